@@ -73,7 +73,7 @@ function protocolOptions({ scheme, transport: { verifies, serverName, offersHttp
   return [
     verifies ? `ssl verify required ca-file @system-ca verifyhost ${serverName}` : 'ssl verify none',
     // SNI cannot carry an address (RFC 6066, section 3).
-    ...(/^[\d.]*$/.test(serverName) ? [] : [`sni str(${serverName})`]),
+    ...(/^[\d.]*$/.test(serverName) ? [] : [`sni str(${serverName}) check-sni ${serverName}`]),
     `alpn ${offersHttp2 ? 'h2,' : ''}http/1.1`,
   ]
 }

@@ -49,14 +49,16 @@ export function readBalancer(service: LabelTree, { name, ports, settings }: Cont
   // Middlewares of a service may ask for a password.
   if (kind !== undefined) throw service.invalid(kind, 'is not supported')
   const labels = service.below('loadbalancer')
+  const destination = ports === undefined ? readUrls(labels, settings) : readTasks(labels, ports, settings)
+  const host = destination.servers[0]?.host ?? 'localhost'
   return {
-    ...(ports === undefined ? readUrls(labels, settings) : readTasks(labels, ports, settings)),
+    ...destination,
     passesHost: labels.flag('passhostheader') ?? true,
     cookie:
       (labels.flag('sticky.cookie') ?? labels.isOn('sticky'))
         ? readCookie(labels.below('sticky.cookie'), name)
         : undefined,
-    healthCheck: labels.isOn('healthcheck') ? readHealthCheck(labels.below('healthcheck')) : undefined,
+    healthCheck: labels.isOn('healthcheck') ? readHealthCheck(labels.below('healthcheck'), host) : undefined,
   }
 }
 
@@ -129,11 +131,11 @@ function readCookie(labels: LabelTree, balancer: string): Balancer['cookie'] {
 /** Every node checks every task, so shorter intervals are raised to this one. */
 const SHORTEST_INTERVAL_MS = 100
 
-function readHealthCheck(labels: LabelTree): HealthCheck {
+function readHealthCheck(labels: LabelTree, host: string): HealthCheck {
   return {
     method: labels.token('method')?.toUpperCase() ?? 'GET',
     path: labels.path('path') ?? labels.missing('path'),
-    host: labels.token('hostname') ?? 'localhost',
+    host: labels.token('hostname') ?? host,
     port: labels.integer('port', 1, 65_535),
     status: labels.integer('status', 100, 599),
     intervalMs: Math.max(labels.durationMs('interval') ?? 30_000, SHORTEST_INTERVAL_MS),

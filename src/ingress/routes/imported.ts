@@ -9,7 +9,7 @@ import { HttpService } from '../../../proto/gen/dispatcher.ts'
 import { badLabel, LabelTree, type Labels } from './label-tree.ts'
 import { readImported } from './labels.ts'
 import { linkRoutes } from './link.ts'
-import { readSettings, SCHEMES, type TraefikSettings } from './settings.ts'
+import { readSettings, type TraefikSettings } from './settings.ts'
 import { IMPORTED_ID, sourcesOfServices } from './sources.ts'
 
 /** The import is part of the cluster object, and every node reads all of it. */
@@ -26,7 +26,7 @@ const KINDS: readonly (readonly [kind: string, start: RegExp])[] = [
   ['tls-options', /^traefik\.tls\.options\.([^.]+)/],
   ['setting', /^traefik\.(serverstransport)\./],
   ['setting', /^traefik\.core\.(defaultrulesyntax)$/],
-  ['setting', /^traefik\.providers\.(?:docker|swarm)\.(exposedbydefault)$/],
+  ['setting', /^traefik\.providers\.(?:docker|swarm)\.(exposedbydefault|constraints)$/],
 ]
 
 /** What users can do about the sections that are not imported. The first match counts. */
@@ -35,8 +35,7 @@ const ADVICE: readonly (readonly [section: RegExp, advice: string])[] = [
   [/^tls\.\w+/, 'store your own certificates as secrets'],
   [/^(tcp|udp)/, 'publish the ports of these services instead'],
   [/^providers\.\w+\.defaultrule/, 'give each router a rule'],
-  [/^providers\.\w+\.constraints/, 'Essaim serves the routes of all services, so check "essaim http ls"'],
-  [/^providers\.file/, 'import these files too'],
+  [/^(providers\.file|configfile)/, 'make sure that you import the files that it names'],
   [/^accesslog/, 'the label essaim.http.access-log=true turns the log on'],
   [/^api/, '"essaim http ls" shows the routes'],
   [/^experimental/, 'only Traefik can run plugins'],
@@ -116,6 +115,7 @@ export function importedItems(services: readonly HttpService[]): readonly ItemRe
     service: (name) => balancers.get(name),
     transport: (name) => settings.transports.get(name),
     entrypoint: (name) => entryPointOf(settings, name),
+    setting: (name) => (name === 'constraints' ? problemAt(settings, '.constraints ') : undefined),
     'tls-options': (name) => settings.tlsOptions.get(name),
   }
   const warningsByItem = Map.groupBy(warnings, (warning) => itemOf(/traefik\.\S+/.exec(warning)?.[0] ?? ''))
@@ -131,10 +131,12 @@ export function importedItems(services: readonly HttpService[]): readonly ItemRe
 
 const PRIVATE = 'it is not the public entry point for HTTP or HTTPS, so its routers get no requests'
 
-function entryPointOf({ schemes, entryPoints }: TraefikSettings, name: string): object | undefined {
-  const scheme = schemes.get(name)
-  if (scheme !== undefined) return entryPoints[scheme]
-  return SCHEMES.map((each) => entryPoints[each]).find(
-    (each) => 'problem' in each && each.problem.includes(`.entrypoints.${name}.`),
-  )
+function entryPointOf(settings: TraefikSettings, name: string): object | undefined {
+  const scheme = settings.schemes.get(name)
+  return scheme === undefined ? problemAt(settings, `.entrypoints.${name}.`) : settings.entryPoints[scheme]
+}
+
+/** Returns the entry point that an option has closed. */
+function problemAt({ entryPoints }: TraefikSettings, option: string): object | undefined {
+  return Object.values(entryPoints).find((each) => 'problem' in each && each.problem.includes(option))
 }

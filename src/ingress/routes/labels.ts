@@ -8,7 +8,7 @@ import { attempt, LabelTree, type Invalid, type Labels } from './label-tree.ts'
 import { RULES_LIMIT_BYTES, rulesBytes } from './sizes.ts'
 import { readMiddleware, type MiddlewareEntry } from './middlewares.ts'
 import { certifiedHosts, parseRule, type Term } from './rule.ts'
-import { IMPORT_ADVICE, readSettings, tlsProblem, type Scheme, type TraefikSettings } from './settings.ts'
+import { IMPORT_ADVICE, missingLabel, readSettings, tlsProblem, type Scheme, type TraefikSettings } from './settings.ts'
 import { fromVersion1 } from './version1.ts'
 
 export interface Router {
@@ -89,23 +89,14 @@ export function parseRoutes(
   settings = DEFAULT_SETTINGS,
 ): Declarations {
   if (!wantsRoutes(labels)) return NOTHING
-  if (settings.needsEnable && !Object.entries(labels).some(isExplicit))
-    return {
-      ...NOTHING,
-      warnings: ['label traefik.enable=true is missing, which the imported exposedByDefault asks for'],
-    }
+  const missing = missingLabel(settings, labels)
+  if (missing !== undefined)
+    return { ...NOTHING, warnings: [`it has no routes, because the imported configuration asks for the label ${missing}`] }
   const own = routeLabels(labels)
   if (Object.keys(own).length > LABEL_LIMIT)
     return { ...NOTHING, warnings: [`there are more than ${LABEL_LIMIT} Traefik labels, so none has an effect`] }
   const defaultName = name.toLowerCase().replaceAll(/[^a-z\d]+/g, '-')
   return withinLimits(new LabelReader(LabelTree.of(fromVersion1(own, defaultName)), settings, defaultName).read(ports))
-}
-
-/** Is true for `traefik.enable`, and for a rule from the option `--route`, which names its router after the host. */
-function isExplicit([key, value]: readonly [string, string]): boolean {
-  const router = /^traefik\.http\.routers\.([\w-]+)-[\da-f]{4}\.rule$/.exec(key)?.[1]
-  const host = /^Host\(`([^`]+)`/.exec(value)?.[1]?.toLowerCase().replaceAll(/\W+/g, '-')
-  return key.toLowerCase() === 'traefik.enable' || (host !== undefined && router?.startsWith(host) === true)
 }
 
 /** Reads an imported configuration. `settings` must have been read from it. Never throws. */

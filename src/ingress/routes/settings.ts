@@ -5,12 +5,12 @@
  * Traefik can have any number of entry points. The proxy has one for HTTP and one for HTTPS. Other entry points may have
  * been private, so their routers get no requests.
  */
-import { attempt, isAddressRange, type Invalid, type LabelTree } from './label-tree.ts'
+import { attempt, badLabel, isAddressRange, type Invalid, type Labels, type LabelTree } from './label-tree.ts'
 import type { RuleSyntax } from './rule.ts'
 
 export type Scheme = 'http' | 'https'
 
-export const SCHEMES = ['http', 'https'] as const
+const SCHEMES = ['http', 'https'] as const
 
 /** What an entry point does with the requests of all its routers. */
 export interface EntryPoint {
@@ -43,6 +43,8 @@ export interface TraefikSettings {
   readonly ruleSyntax: RuleSyntax
   /** Whether only services with `traefik.enable=true` have routes. */
   readonly needsEnable: boolean
+  /** The labels, as `key=value`, with which Traefik chose its services. */
+  readonly constraints: readonly string[]
 }
 
 const USUAL_NAMES: Readonly<Record<Scheme, readonly string[]>> = {
@@ -62,7 +64,9 @@ export function readSettings(traefik: LabelTree): TraefikSettings {
     ...USUAL_NAMES[scheme].filter((name) => !section.names().includes(name)),
     ...chosen[scheme].map(({ name }) => name),
   ]
-  const entryPoint = (scheme: Scheme) => attempt(section, () => readEntryPoint(scheme, chosen[scheme], others))
+  const constraints = attempt(traefik.below('providers'), readConstraints)
+  // Without the constraints, nobody knows which services are meant to be public.
+  const entryPoint = (scheme: Scheme) => 'problem' in constraints ? constraints : attempt(section, () => readEntryPoint(scheme, chosen[scheme], others))
   const hasDefault = (list: readonly Declared[]): boolean => list.some(({ isDefault }) => isDefault)
   const exposes = ['docker', 'swarm'].map((name) => traefik.read(`providers.${name}.exposedbydefault`, String))
   return {
@@ -76,7 +80,33 @@ export function readSettings(traefik: LabelTree): TraefikSettings {
     ),
     ruleSyntax: traefik.read('core.defaultrulesyntax', String) === 'v2' ? 'v2' : 'v3',
     needsEnable: exposes.some((value) => /^[f0]/i.test(value ?? '')),
+    constraints: 'problem' in constraints ? [] : constraints,
   }
+}
+
+function readConstraints(providers: LabelTree): readonly string[] {
+  const parse = (text: string): string => {
+    const [, key, value = ''] = /^\s*Label\(`(traefik\.[^`]+)`,\s*`([^`]*)`\)\s*$/.exec(text) ?? []
+    if (key === undefined) throw badLabel('only Label(`traefik.…`, `…`) and "&&" are supported')
+    return `${key}=${value}`
+  }
+  const read = (name: string) => providers.read(`${name}.constraints`, (text) => (text === '' ? [] : text.split('&&').map(parse)))
+  return ['docker', 'swarm'].flatMap((name) => read(name) ?? [])
+}
+
+/** Returns a label without which Traefik would have ignored the service. The service may not be meant to be public. */
+export function missingLabel({ needsEnable, constraints }: TraefikSettings, labels: Labels): string | undefined {
+  const entries = Object.entries(labels)
+  if (entries.some(isFromRouteOption)) return undefined
+  if (needsEnable && !entries.some(([key]) => key.toLowerCase() === 'traefik.enable')) return 'traefik.enable=true'
+  return constraints.find((wanted) => !entries.some((entry) => entry.join('=') === wanted))
+}
+
+/** The option `--route` was never meant for Traefik. It names its router after the host, and adds a hash. */
+function isFromRouteOption([key, value]: readonly [string, string]): boolean {
+  const router = /^traefik\.http\.routers\.([\w-]+)-[\da-f]{4}\.rule$/.exec(key)?.[1]
+  const host = /^Host\(`([^`]+)`/.exec(value)?.[1]?.toLowerCase().replaceAll(/\W+/g, '-')
+  return host !== undefined && router?.startsWith(host) === true
 }
 
 function readEach<T>(section: LabelTree, read: (labels: LabelTree) => T): Map<string, T | Invalid> {

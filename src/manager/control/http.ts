@@ -95,16 +95,13 @@ const listImports = (view: ReadView) => importedItems(declaredHttpServices(view)
 function requireImports(view: ReadView): Cluster {
   const cluster = view.cluster()
   requireLevel(cluster?.featureLevel ?? 0, HTTP_IMPORT_LEVEL, "Traefik's configuration can be imported")
-  const old = [...view.list('node')].find(
-    ({ description }) => description && description.featureLevel < HTTP_IMPORT_LEVEL,
-  )
+  const [old] = oldNodes(view)
   if (cluster !== undefined && old === undefined) return cluster
-  const name = old?.description?.hostname ?? ''
-  throw failedPrecondition(
-    'feature-level',
-    `the node ${name} runs an earlier version of Essaim; upgrade or remove it first`,
-  )
+  throw failedPrecondition('feature-level', `the node ${old ?? ''} runs an earlier version of Essaim; upgrade or remove it first`)
 }
+
+const oldNodes = (view: ReadView): readonly string[] =>
+  [...view.list('node')].flatMap(({ description }) => description && description.featureLevel < HTTP_IMPORT_LEVEL ? description.hostname : [])
 
 function changed(current: HttpSettings, request: UpdateHttpRequest): HttpSettings {
   const { enabled, httpPort = current.httpPort, httpsPort = current.httpsPort } = request
@@ -132,10 +129,13 @@ function toState(view: ReadView, dateMs: number): HttpState {
     if (name === undefined) return []
     return `the service ${name} publishes port ${port} and keeps it; remove the service or its port, and the proxy takes over`
   })
+  const ignoring = (Object.keys(httpSettings(view.cluster()).imported).length > 0 ? oldNodes(view) : []).map(
+    (name) => `the node ${name} serves routes without the imported entry points and their middlewares; upgrade it`,
+  )
   return {
     settings,
     certificates: certificateStates(view, dateMs),
-    warnings: [...taken, ...[...view.list('service')].flatMap((service) => specWarnings(view, service))],
+    warnings: [...taken, ...ignoring, ...[...view.list('service')].flatMap((service) => specWarnings(view, service))],
   }
 }
 

@@ -149,6 +149,7 @@ test('an import that is too large is refused', () => {
 
 const entryPoints = (yaml: string): string => `${LAN}entryPoints: { ${yaml} }`
 const GUARD = 'http: { middlewares: [lan@file] }'
+const PUBLIC_ONLY = 'providers: { docker: { constraints: "Label(`traefik.tags`, `public`)" } }'
 const MTLS = '{ clientAuth: { caFiles: [ca.pem], clientAuthType: RequireAndVerifyClientCert } }'
 
 const CASES: readonly (readonly [name: string, yaml: string, labels: Labels, routes: readonly string[]])[] = [
@@ -249,6 +250,11 @@ const CASES: readonly (readonly [name: string, yaml: string, labels: Labels, rou
     {},
     [],
   ],
+  ['a route from --route needs no traefik.enable', 'providers: { swarm: { exposedByDefault: false } }', { 'http.routers.b-test-3f0a.rule': 'Host(`b.test`)' }, ['http,https:', 'http,https:']],
+  ["a service outside Traefik's constraints has no routes", PUBLIC_ONLY, { tags: 'intern' }, []],
+  ["a service within Traefik's constraints has its routes", PUBLIC_ONLY, { tags: 'public' }, ['http,https:']],
+  ['constraints that cannot be read close all routes', 'providers: { swarm: { constraints: "!Label(`a`, `b`)" } }', {}, ['http,https: 503']],
+  ['anchors and merge keys of YAML are resolved', `${LAN}entryPoints: { a: &a { address: ":80", ${GUARD} }, b: { <<: *a, address: ":443" } }`, {}, ['http,https: allowClients']],
 ]
 
 for (const [name, yaml, labels, routes] of CASES)
