@@ -38,6 +38,8 @@ export function isAddressRange(text: string): boolean {
   return (ipaddr.IPv4.isValidFourPartDecimal(address) || isIpv6) && (prefix === undefined || ipaddr.isValidCIDR(text))
 }
 
+const firstName = (key: string): string => key.replace(/\..*/s, '')
+
 /**
  * The labels below one prefix. Keys ignore case, as in Traefik, so callers write them in lower case.
  *
@@ -51,6 +53,8 @@ export class LabelTree {
   readonly #values: ReadonlyMap<string, string>
   /** Full keys. All subtrees share this set. */
   readonly #unread: Set<string>
+  /** The labels by their first name. Without it, reading a thousand routers would scan all labels for each. */
+  #byName: ReadonlyMap<string, readonly (readonly [string, string])[]> | undefined
 
   private constructor(
     noun: LabelTree['noun'],
@@ -71,7 +75,8 @@ export class LabelTree {
   }
 
   below(key: string): LabelTree {
-    const inside = [...this.#values].filter(([each]) => each.startsWith(`${key}.`))
+    this.#byName ??= Map.groupBy(this.#values, ([each]) => firstName(each))
+    const inside = (this.#byName.get(firstName(key)) ?? []).filter(([each]) => each.startsWith(`${key}.`))
     const values = new Map(inside.map(([each, value]) => [each.slice(key.length + 1), value]))
     return new LabelTree(this.noun, `${this.prefix}${key}.`, values, this.#unread)
   }
@@ -82,7 +87,7 @@ export class LabelTree {
 
   /** Returns the names on the next level: `web` for `web.rule`. */
   names(): readonly string[] {
-    return [...new Set(this.keys().map((key) => key.replace(/\..*/s, '')))]
+    return [...new Set(this.keys().map(firstName))]
   }
 
   /** Returns the full keys of the unread labels, and marks them as read. */

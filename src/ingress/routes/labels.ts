@@ -91,7 +91,10 @@ export function parseRoutes(
   if (!wantsRoutes(labels)) return NOTHING
   const missing = missingLabel(settings, labels)
   if (missing !== undefined)
-    return { ...NOTHING, warnings: [`it has no routes, because the imported configuration asks for the label ${missing}`] }
+    return {
+      ...NOTHING,
+      warnings: [`it has no routes, because the imported configuration asks for the label ${missing}`],
+    }
   const own = routeLabels(labels)
   if (Object.keys(own).length > LABEL_LIMIT)
     return { ...NOTHING, warnings: [`there are more than ${LABEL_LIMIT} Traefik labels, so none has an effect`] }
@@ -146,8 +149,9 @@ class LabelReader {
     const routers = this.#readAll(http.below('routers'), defaults, (labels, name) =>
       this.#router(labels, name, [...balancers.keys()]),
     )
+    const section = http.below('routers')
     for (const name of routers.size > 1 && this.#defaultName !== undefined ? routers.keys() : []) {
-      if (!http.below(`routers.${name}`).names().includes('rule'))
+      if (!section.below(name).names().includes('rule'))
         this.#warnings.push(`router ${name} has no rule and serves only the host ${defaults.join()}; check its name`)
     }
     for (const key of this.#labels.takeUnread()) {

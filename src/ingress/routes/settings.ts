@@ -66,7 +66,8 @@ export function readSettings(traefik: LabelTree): TraefikSettings {
   ]
   const constraints = attempt(traefik.below('providers'), readConstraints)
   // Without the constraints, nobody knows which services are meant to be public.
-  const entryPoint = (scheme: Scheme) => 'problem' in constraints ? constraints : attempt(section, () => readEntryPoint(scheme, chosen[scheme], others))
+  const entryPoint = (scheme: Scheme) =>
+    'problem' in constraints ? constraints : attempt(section, () => readEntryPoint(scheme, chosen[scheme], others))
   const hasDefault = (list: readonly Declared[]): boolean => list.some(({ isDefault }) => isDefault)
   const exposes = ['docker', 'swarm'].map((name) => traefik.read(`providers.${name}.exposedbydefault`, String))
   return {
@@ -90,7 +91,8 @@ function readConstraints(providers: LabelTree): readonly string[] {
     if (key === undefined) throw badLabel('only Label(`traefik.…`, `…`) and "&&" are supported')
     return `${key}=${value}`
   }
-  const read = (name: string) => providers.read(`${name}.constraints`, (text) => (text === '' ? [] : text.split('&&').map(parse)))
+  const read = (name: string) =>
+    providers.read(`${name}.constraints`, (text) => (text === '' ? [] : text.split('&&').map(parse)))
   return ['docker', 'swarm'].flatMap((name) => read(name) ?? [])
 }
 

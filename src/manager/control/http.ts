@@ -97,11 +97,16 @@ function requireImports(view: ReadView): Cluster {
   requireLevel(cluster?.featureLevel ?? 0, HTTP_IMPORT_LEVEL, "Traefik's configuration can be imported")
   const [old] = oldNodes(view)
   if (cluster !== undefined && old === undefined) return cluster
-  throw failedPrecondition('feature-level', `the node ${old ?? ''} runs an earlier version of Essaim; upgrade or remove it first`)
+  throw failedPrecondition(
+    'feature-level',
+    `the node ${old ?? ''} runs an earlier version of Essaim; upgrade or remove it first`,
+  )
 }
 
 const oldNodes = (view: ReadView): readonly string[] =>
-  [...view.list('node')].flatMap(({ description }) => description && description.featureLevel < HTTP_IMPORT_LEVEL ? description.hostname : [])
+  [...view.list('node')].flatMap(({ description }) =>
+    description && description.featureLevel < HTTP_IMPORT_LEVEL ? description.hostname : [],
+  )
 
 function changed(current: HttpSettings, request: UpdateHttpRequest): HttpSettings {
   const { enabled, httpPort = current.httpPort, httpsPort = current.httpsPort } = request

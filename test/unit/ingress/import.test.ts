@@ -250,11 +250,26 @@ const CASES: readonly (readonly [name: string, yaml: string, labels: Labels, rou
     {},
     [],
   ],
-  ['a route from --route needs no traefik.enable', 'providers: { swarm: { exposedByDefault: false } }', { 'http.routers.b-test-3f0a.rule': 'Host(`b.test`)' }, ['http,https:', 'http,https:']],
+  [
+    'a route from --route needs no traefik.enable',
+    'providers: { swarm: { exposedByDefault: false } }',
+    { 'http.routers.b-test-3f0a.rule': 'Host(`b.test`)' },
+    ['http,https:', 'http,https:'],
+  ],
   ["a service outside Traefik's constraints has no routes", PUBLIC_ONLY, { tags: 'intern' }, []],
   ["a service within Traefik's constraints has its routes", PUBLIC_ONLY, { tags: 'public' }, ['http,https:']],
-  ['constraints that cannot be read close all routes', 'providers: { swarm: { constraints: "!Label(`a`, `b`)" } }', {}, ['http,https: 503']],
-  ['anchors and merge keys of YAML are resolved', `${LAN}entryPoints: { a: &a { address: ":80", ${GUARD} }, b: { <<: *a, address: ":443" } }`, {}, ['http,https: allowClients']],
+  [
+    'constraints that cannot be read close all routes',
+    'providers: { swarm: { constraints: "!Label(`a`, `b`)" } }',
+    {},
+    ['http,https: 503'],
+  ],
+  [
+    'anchors and merge keys of YAML are resolved',
+    `${LAN}entryPoints: { a: &a { address: ":80", ${GUARD} }, b: { <<: *a, address: ":443" } }`,
+    {},
+    ['http,https: allowClients'],
+  ],
 ]
 
 for (const [name, yaml, labels, routes] of CASES)

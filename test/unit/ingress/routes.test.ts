@@ -71,7 +71,10 @@ test('the longest prefix in the table is the matching route with the highest pri
           .sort()
           .at(-1) ?? ''
       const matching = rules.filter((each) => (each.isExact ? asked === each.path : asked.startsWith(each.path)))
-      assert.equal(table.get(longest) ?? 'b:-Infinity', `b:${Math.max(...matching.map(({ priority }) => priority))}`)
+      assert.equal(
+        table.get(longest)?.split(':')[1] ?? '-Infinity',
+        String(Math.max(...matching.map(({ priority }) => priority))),
+      )
     }),
   )
 })
@@ -197,7 +200,8 @@ test('a rate limit allows the bursts and the average of its labels', () => {
     const [limit] = linkRoutes([source('app', { ...uses, ...Object.fromEntries(labels) })])[0]!.middlewares
     return limit?.kind === 'rateLimit' && [limit.requests, limit.windowMs]
   }
-  assert.deepEqual(windowOf({ average: '100', burst: '50' }), [100, 1_000])
+  assert.deepEqual(windowOf({ average: '100', burst: '50' }), [50, 500])
+  assert.deepEqual(windowOf({ average: '100' }), [100, 1_000])
   assert.deepEqual(windowOf({ average: '6', period: '1m', burst: '12' }), [12, 120_000])
   assert.deepEqual(windowOf({ average: '1', period: '12h', burst: '1000' }), [2, 86_400_000])
   assert.equal(windowOf({ average: '0' }), false)
