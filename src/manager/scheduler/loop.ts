@@ -1,7 +1,8 @@
 /** Runs the scheduler on the leader: passes changes of the store to the core and writes its decisions. */
-import { TaskState, NodeAvailability, NodeState, type Task } from '../../../proto/gen/objects.ts'
+import { TaskState, type Task } from '../../../proto/gen/objects.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { Logger } from '../../base/logger.ts'
+import { takesTasks } from '../placement/index.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import type { WriteView } from '../store/contract.ts'
 import {
@@ -198,7 +199,7 @@ function stillHolds(view: WriteView, task: Task, assignment: Assignment): boolea
   const node = view.get('node', assignment.nodeId)
   if (node === undefined) return false
   if (task.spec?.runtime?.$case === 'attachment') return true
-  return node.status?.state === NodeState.READY && node.spec?.availability === NodeAvailability.ACTIVE
+  return takesTasks(node)
 }
 
 function assigned(task: Task, { nodeId, generic, preassigned }: Assignment, nowMs: number): Task {
