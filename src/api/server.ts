@@ -243,6 +243,7 @@ export function unservedRoutes(served: readonly ApiRoute[]): readonly ApiRoute[]
     return {
       method,
       path,
+      role: 'admin',
       handle: () => Promise.reject(notImplemented('route-not-served', `${route} is not served by this engine yet`)),
     }
   })

@@ -97,16 +97,19 @@ export class ManagerApi implements AsyncDisposable {
       {
         method: 'GET',
         path: '/_ping',
+        role: 'admin',
         handle: async (ctx) => void ctx.stream(200, 'text/plain', { 'Api-Version': '1.50', Ostype: 'linux' }).end('OK'),
       },
       {
         method: 'HEAD',
         path: '/_ping',
+        role: 'admin',
         handle: async (ctx) => void ctx.stream(200, 'text/plain', { 'Api-Version': '1.50', Ostype: 'linux' }).end(),
       },
       {
         method: 'GET',
         path: '/info',
+        role: 'admin',
         handle: async (ctx) => ctx.json(200, { Swarm: { LocalNodeState: 'active', ControlAvailable: this.isManager } }),
       },
       distribution,
@@ -141,6 +144,7 @@ export class ManagerApi implements AsyncDisposable {
 const distribution: ApiRoute = {
   method: 'GET',
   path: '/distribution/{name...}/json',
+  role: 'admin',
   async handle(ctx) {
     if (ctx.params['name']?.startsWith('known') !== true) ctx.json(404, { message: 'no such image' })
     else ctx.json(200, { Descriptor: { digest: DIGEST }, Platforms: [{ architecture: 'amd64', os: 'linux' }] })

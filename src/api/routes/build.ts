@@ -25,17 +25,26 @@ export interface BuildRouteDeps {
 
 export function buildRoutes(deps: BuildRouteDeps): readonly ApiRoute[] {
   return [
-    { method: 'POST', path: '/build', long: true, handle: (ctx) => build(ctx, deps) },
-    { method: 'POST', path: '/build/prune', since: 31, handle: (ctx) => prune(ctx, deps) },
+    { method: 'POST', path: '/build', role: 'admin', long: true, handle: (ctx) => build(ctx, deps) },
+    { method: 'POST', path: '/build/prune', role: 'admin', since: 31, handle: (ctx) => prune(ctx, deps) },
     {
       method: 'POST',
       path: '/grpc',
+      role: 'admin',
       since: 39,
       long: true,
       takesOver: true,
       handle: (ctx) => deps.buildkit.serve(upgraded(ctx)),
     },
-    { method: 'POST', path: '/session', since: 31, long: true, takesOver: true, handle: (ctx) => session(ctx, deps) },
+    {
+      method: 'POST',
+      path: '/session',
+      role: 'admin',
+      since: 31,
+      long: true,
+      takesOver: true,
+      handle: (ctx) => session(ctx, deps),
+    },
   ]
 }
 

@@ -13,11 +13,17 @@ const SINCE = 30
 
 export function configRoutes(deps: ConfigRouteDeps): readonly ApiRoute[] {
   return [
-    { method: 'GET', path: '/configs', since: SINCE, handle: (ctx) => list(ctx, deps) },
-    { method: 'POST', path: '/configs/create', since: SINCE, handle: (ctx) => create(ctx, deps) },
-    { method: 'GET', path: '/configs/{id}', since: SINCE, handle: (ctx) => inspect(ctx, deps) },
-    { method: 'POST', path: '/configs/{id}/update', since: SINCE, handle: (ctx) => update(ctx, deps) },
-    { method: 'DELETE', path: '/configs/{id}', since: SINCE, handle: (ctx) => remove(ctx, deps) },
+    { method: 'GET', path: '/configs', role: 'deployer', since: SINCE, handle: (ctx) => list(ctx, deps) },
+    { method: 'POST', path: '/configs/create', role: 'deployer', since: SINCE, handle: (ctx) => create(ctx, deps) },
+    { method: 'GET', path: '/configs/{id}', role: 'deployer', since: SINCE, handle: (ctx) => inspect(ctx, deps) },
+    {
+      method: 'POST',
+      path: '/configs/{id}/update',
+      role: 'deployer',
+      since: SINCE,
+      handle: (ctx) => update(ctx, deps),
+    },
+    { method: 'DELETE', path: '/configs/{id}', role: 'deployer', since: SINCE, handle: (ctx) => remove(ctx, deps) },
   ]
 }
 

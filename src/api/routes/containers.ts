@@ -25,33 +25,49 @@ const STATS_PERIOD_MS = 1000
 
 export function containerRoutes(engine: ContainerEngine, options: ContainerRouteOptions): readonly ApiRoute[] {
   return [
-    { method: 'GET', path: '/containers/json', handle: (ctx) => list(ctx, engine) },
-    { method: 'POST', path: '/containers/create', handle: (ctx) => create(ctx, engine) },
-    { method: 'POST', path: '/containers/prune', since: 25, handle: (ctx) => prune(ctx, engine) },
-    { method: 'GET', path: '/containers/{id}/json', takesLinkNames: true, handle: (ctx) => inspect(ctx, engine) },
+    { method: 'GET', path: '/containers/json', role: 'viewer', handle: (ctx) => list(ctx, engine) },
+    { method: 'POST', path: '/containers/create', role: 'admin', handle: (ctx) => create(ctx, engine) },
+    { method: 'POST', path: '/containers/prune', role: 'admin', since: 25, handle: (ctx) => prune(ctx, engine) },
+    {
+      method: 'GET',
+      path: '/containers/{id}/json',
+      role: 'viewer',
+      takesLinkNames: true,
+      handle: (ctx) => inspect(ctx, engine),
+    },
     {
       method: 'GET',
       path: '/containers/{id}/top',
+      role: 'deployer',
       handle: async (ctx) => ctx.json(200, await engine.top(id(ctx), ctx.query.text('ps_args') ?? '-ef')),
     },
-    { method: 'GET', path: '/containers/{id}/logs', long: follows, handle: (ctx) => logs(ctx, engine) },
+    { method: 'GET', path: '/containers/{id}/logs', role: 'viewer', long: follows, handle: (ctx) => logs(ctx, engine) },
     {
       method: 'GET',
       path: '/containers/{id}/changes',
+      role: 'admin',
       handle: async (ctx) => ctx.json(200, await engine.changes(id(ctx))),
     },
-    { method: 'GET', path: '/containers/{id}/export', long: true, handle: (ctx) => exportTar(ctx, engine) },
+    {
+      method: 'GET',
+      path: '/containers/{id}/export',
+      role: 'admin',
+      long: true,
+      handle: (ctx) => exportTar(ctx, engine),
+    },
     {
       method: 'GET',
       path: '/containers/{id}/stats',
+      role: 'viewer',
       long: (query) => query.flag('stream', true),
       handle: (ctx) => stats(ctx, engine, options),
     },
-    { method: 'POST', path: '/containers/{id}/resize', handle: (ctx) => resize(ctx, engine) },
+    { method: 'POST', path: '/containers/{id}/resize', role: 'admin', handle: (ctx) => resize(ctx, engine) },
     ...stateRoutes(engine),
     {
       method: 'POST',
       path: '/containers/{id}/attach',
+      role: 'admin',
       long: true,
       takesOver: true,
       handle: (ctx) => attach(ctx, engine),
@@ -59,14 +75,16 @@ export function containerRoutes(engine: ContainerEngine, options: ContainerRoute
     {
       method: 'GET',
       path: '/containers/{id}/attach/ws',
+      role: 'admin',
       long: true,
       takesOver: true,
       handle: (ctx) => attachWebSocket(ctx, engine),
     },
-    { method: 'POST', path: '/containers/{id}/wait', long: true, handle: (ctx) => wait(ctx, engine) },
+    { method: 'POST', path: '/containers/{id}/wait', role: 'admin', long: true, handle: (ctx) => wait(ctx, engine) },
     {
       method: 'DELETE',
       path: '/containers/{id}',
+      role: 'admin',
       takesLinkNames: true,
       handle: (ctx) =>
         done(
@@ -78,34 +96,55 @@ export function containerRoutes(engine: ContainerEngine, options: ContainerRoute
           }),
         ),
     },
-    { method: 'HEAD', path: '/containers/{id}/archive', handle: (ctx) => statArchive(ctx, engine) },
-    { method: 'GET', path: '/containers/{id}/archive', long: true, handle: (ctx) => getArchive(ctx, engine) },
-    { method: 'PUT', path: '/containers/{id}/archive', long: true, handle: (ctx) => putArchive(ctx, engine) },
+    { method: 'HEAD', path: '/containers/{id}/archive', role: 'deployer', handle: (ctx) => statArchive(ctx, engine) },
+    {
+      method: 'GET',
+      path: '/containers/{id}/archive',
+      role: 'deployer',
+      long: true,
+      handle: (ctx) => getArchive(ctx, engine),
+    },
+    {
+      method: 'PUT',
+      path: '/containers/{id}/archive',
+      role: 'deployer',
+      long: true,
+      handle: (ctx) => putArchive(ctx, engine),
+    },
   ]
 }
 
 /** The routes that change the state, the limits or the name of a container. */
 function stateRoutes(engine: ContainerEngine): readonly ApiRoute[] {
   return [
-    { method: 'POST', path: '/containers/{id}/start', handle: (ctx) => done(ctx, engine.startContainer(id(ctx))) },
+    {
+      method: 'POST',
+      path: '/containers/{id}/start',
+      role: 'admin',
+      handle: (ctx) => done(ctx, engine.startContainer(id(ctx))),
+    },
     {
       method: 'POST',
       path: '/containers/{id}/stop',
+      role: 'admin',
       handle: (ctx) => done(ctx, engine.stopContainer(id(ctx), stopOptions(ctx))),
     },
     {
       method: 'POST',
       path: '/containers/{id}/restart',
+      role: 'admin',
       handle: (ctx) => done(ctx, engine.restartContainer(id(ctx), stopOptions(ctx))),
     },
     {
       method: 'POST',
       path: '/containers/{id}/kill',
+      role: 'admin',
       handle: (ctx) => done(ctx, engine.kill(id(ctx), ctx.query.text('signal') || 'SIGKILL')),
     },
     {
       method: 'POST',
       path: '/containers/{id}/update',
+      role: 'admin',
       handle: async (ctx) => {
         const request = updateRequestFrom(ctx.version, await readBody(ctx, 'POST /containers/{id}/update'))
         ctx.json(200, { Warnings: (await engine.update(id(ctx), request)).warnings })
@@ -114,10 +153,21 @@ function stateRoutes(engine: ContainerEngine): readonly ApiRoute[] {
     {
       method: 'POST',
       path: '/containers/{id}/rename',
+      role: 'admin',
       handle: (ctx) => done(ctx, engine.rename(id(ctx), ctx.query.text('name') ?? '')),
     },
-    { method: 'POST', path: '/containers/{id}/pause', handle: (ctx) => done(ctx, engine.pause(id(ctx))) },
-    { method: 'POST', path: '/containers/{id}/unpause', handle: (ctx) => done(ctx, engine.unpause(id(ctx))) },
+    {
+      method: 'POST',
+      path: '/containers/{id}/pause',
+      role: 'admin',
+      handle: (ctx) => done(ctx, engine.pause(id(ctx))),
+    },
+    {
+      method: 'POST',
+      path: '/containers/{id}/unpause',
+      role: 'admin',
+      handle: (ctx) => done(ctx, engine.unpause(id(ctx))),
+    },
   ]
 }
 

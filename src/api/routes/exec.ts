@@ -9,12 +9,20 @@ import { frame, pump, streamType, terminalSize } from './stdio-stream.ts'
 
 export function execRoutes(engine: ContainerEngine): readonly ApiRoute[] {
   return [
-    { method: 'POST', path: '/containers/{id}/exec', handle: (ctx) => create(ctx, engine) },
-    { method: 'POST', path: '/exec/{id}/start', long: true, takesOver: true, handle: (ctx) => start(ctx, engine) },
-    { method: 'POST', path: '/exec/{id}/resize', handle: (ctx) => resize(ctx, engine) },
+    { method: 'POST', path: '/containers/{id}/exec', role: 'deployer', handle: (ctx) => create(ctx, engine) },
+    {
+      method: 'POST',
+      path: '/exec/{id}/start',
+      role: 'deployer',
+      long: true,
+      takesOver: true,
+      handle: (ctx) => start(ctx, engine),
+    },
+    { method: 'POST', path: '/exec/{id}/resize', role: 'deployer', handle: (ctx) => resize(ctx, engine) },
     {
       method: 'GET',
       path: '/exec/{id}/json',
+      role: 'deployer',
       handle: async (ctx) => ctx.json(200, await engine.execInspect(ctx.params['id'] ?? '')),
     },
   ]

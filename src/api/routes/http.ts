@@ -38,24 +38,30 @@ const TAIL_LIMIT = 10_000
 
 export function httpRoutes(deps: HttpRouteDeps): readonly ApiRoute[] {
   return [
-    { method: 'GET', path: '/http', handle: (ctx) => status(ctx, deps) },
-    { method: 'POST', path: '/http/enable', handle: (ctx) => enable(ctx, deps) },
-    { method: 'POST', path: '/http/disable', handle: (ctx) => disable(ctx, deps) },
-    { method: 'POST', path: '/http/import', handle: (ctx) => addImports(ctx, deps) },
-    { method: 'GET', path: '/http/import', handle: (ctx) => listImports(ctx, deps) },
-    { method: 'DELETE', path: '/http/import', handle: (ctx) => removeImports(ctx, deps) },
-    { method: 'GET', path: '/http/trace', handle: (ctx) => trace(ctx, deps) },
-    { method: 'GET', path: '/http/logs/{name}', handle: (ctx) => logs(ctx, deps) },
+    { method: 'GET', path: '/http', role: 'admin', handle: (ctx) => status(ctx, deps) },
+    { method: 'POST', path: '/http/enable', role: 'admin', handle: (ctx) => enable(ctx, deps) },
+    { method: 'POST', path: '/http/disable', role: 'admin', handle: (ctx) => disable(ctx, deps) },
+    { method: 'POST', path: '/http/import', role: 'admin', handle: (ctx) => addImports(ctx, deps) },
+    { method: 'GET', path: '/http/import', role: 'admin', handle: (ctx) => listImports(ctx, deps) },
+    { method: 'DELETE', path: '/http/import', role: 'admin', handle: (ctx) => removeImports(ctx, deps) },
+    { method: 'GET', path: '/http/trace', role: 'admin', handle: (ctx) => trace(ctx, deps) },
+    { method: 'GET', path: '/http/logs/{name}', role: 'admin', handle: (ctx) => logs(ctx, deps) },
   ]
 }
 
 /** Returns the routes that managers may call on this node. */
 export function nodeHttpRoutes(proxy: HttpProxy): readonly ApiRoute[] {
   return [
-    { method: 'GET', path: `${NODE_PREFIX}/http`, handle: async (ctx) => ctx.json(200, await proxy.report()) },
+    {
+      method: 'GET',
+      path: `${NODE_PREFIX}/http`,
+      role: 'admin',
+      handle: async (ctx) => ctx.json(200, await proxy.report()),
+    },
     {
       method: 'GET',
       path: `${NODE_PREFIX}/http/logs/{name}`,
+      role: 'admin',
       handle: async (ctx) => ctx.json(200, await ownLogs(ctx, proxy)),
     },
   ]

@@ -58,30 +58,50 @@ export interface ImageRouteDeps {
 export function imageRoutes(deps: ImageRouteDeps): readonly ApiRoute[] {
   const { images } = deps
   return [
-    { method: 'GET', path: '/images/json', handle: (ctx) => list(ctx, images) },
-    { method: 'POST', path: '/images/create', long: true, handle: (ctx) => create(ctx, images) },
-    { method: 'POST', path: '/images/load', long: true, handle: (ctx) => load(ctx, images) },
-    { method: 'GET', path: '/images/search', handle: (ctx) => search(ctx, images) },
-    { method: 'GET', path: '/images/get', long: true, handle: (ctx) => save(ctx, images, ctx.query.all('names')) },
-    { method: 'POST', path: '/images/prune', since: 25, handle: (ctx) => prune(ctx, deps) },
+    { method: 'GET', path: '/images/json', role: 'deployer', handle: (ctx) => list(ctx, images) },
+    { method: 'POST', path: '/images/create', role: 'admin', long: true, handle: (ctx) => create(ctx, images) },
+    { method: 'POST', path: '/images/load', role: 'deployer', long: true, handle: (ctx) => load(ctx, images) },
+    { method: 'GET', path: '/images/search', role: 'admin', handle: (ctx) => search(ctx, images) },
+    {
+      method: 'GET',
+      path: '/images/get',
+      role: 'admin',
+      long: true,
+      handle: (ctx) => save(ctx, images, ctx.query.all('names')),
+    },
+    { method: 'POST', path: '/images/prune', role: 'admin', since: 25, handle: (ctx) => prune(ctx, deps) },
     {
       method: 'POST',
       path: '/images/check',
+      role: 'admin',
       long: true,
       handle: async (ctx) => ctx.json(200, await images.check(ctx.signal)),
     },
-    { method: 'GET', path: '/images/{name...}/get', long: true, handle: (ctx) => save(ctx, images, [nameOf(ctx)]) },
-    { method: 'GET', path: '/images/{name...}/json', handle: (ctx) => inspect(ctx, images) },
+    {
+      method: 'GET',
+      path: '/images/{name...}/get',
+      role: 'admin',
+      long: true,
+      handle: (ctx) => save(ctx, images, [nameOf(ctx)]),
+    },
+    { method: 'GET', path: '/images/{name...}/json', role: 'deployer', handle: (ctx) => inspect(ctx, images) },
     {
       method: 'GET',
       path: '/images/{name...}/history',
+      role: 'admin',
       handle: async (ctx) => ctx.json(200, images.history(variantOf(ctx, images, 48))),
     },
-    { method: 'GET', path: '/images/{name...}/attestations', since: 55, handle: (ctx) => attestations(ctx, images) },
-    { method: 'POST', path: '/images/{name...}/push', long: true, handle: (ctx) => push(ctx, images) },
-    { method: 'POST', path: '/images/{name...}/tag', handle: (ctx) => tag(ctx, images) },
-    { method: 'DELETE', path: '/images/{name...}', handle: (ctx) => remove(ctx, images) },
-    { method: 'POST', path: '/commit', handle: (ctx) => commit(ctx, deps) },
+    {
+      method: 'GET',
+      path: '/images/{name...}/attestations',
+      role: 'admin',
+      since: 55,
+      handle: (ctx) => attestations(ctx, images),
+    },
+    { method: 'POST', path: '/images/{name...}/push', role: 'admin', long: true, handle: (ctx) => push(ctx, images) },
+    { method: 'POST', path: '/images/{name...}/tag', role: 'admin', handle: (ctx) => tag(ctx, images) },
+    { method: 'DELETE', path: '/images/{name...}', role: 'deployer', handle: (ctx) => remove(ctx, images) },
+    { method: 'POST', path: '/commit', role: 'admin', handle: (ctx) => commit(ctx, deps) },
   ]
 }
 
@@ -100,6 +120,7 @@ export function distributionRoutes({ images }: DistributionRouteDeps): readonly 
     {
       method: 'GET',
       path: '/distribution/{name...}/json',
+      role: 'deployer',
       since: 30,
       handle: async (ctx) =>
         ctx.json(

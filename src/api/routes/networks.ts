@@ -65,13 +65,13 @@ const PREDEFINED: readonly string[] = ['bridge', 'host', 'none']
 
 export function networkRoutes(deps: NetworkRouteDeps): readonly ApiRoute[] {
   return [
-    { method: 'GET', path: '/networks', handle: (ctx) => list(ctx, deps) },
-    { method: 'POST', path: '/networks/create', handle: (ctx) => create(ctx, deps) },
-    { method: 'POST', path: '/networks/prune', since: 25, handle: (ctx) => prune(ctx, deps) },
-    { method: 'GET', path: '/networks/{id}', handle: (ctx) => inspect(ctx, deps) },
-    { method: 'POST', path: '/networks/{id}/connect', handle: (ctx) => connect(ctx, deps) },
-    { method: 'POST', path: '/networks/{id}/disconnect', handle: (ctx) => disconnect(ctx, deps) },
-    { method: 'DELETE', path: '/networks/{id}', handle: (ctx) => remove(ctx, deps) },
+    { method: 'GET', path: '/networks', role: 'viewer', handle: (ctx) => list(ctx, deps) },
+    { method: 'POST', path: '/networks/create', role: 'deployer', handle: (ctx) => create(ctx, deps) },
+    { method: 'POST', path: '/networks/prune', role: 'admin', since: 25, handle: (ctx) => prune(ctx, deps) },
+    { method: 'GET', path: '/networks/{id}', role: 'viewer', handle: (ctx) => inspect(ctx, deps) },
+    { method: 'POST', path: '/networks/{id}/connect', role: 'admin', handle: (ctx) => connect(ctx, deps) },
+    { method: 'POST', path: '/networks/{id}/disconnect', role: 'admin', handle: (ctx) => disconnect(ctx, deps) },
+    { method: 'DELETE', path: '/networks/{id}', role: 'deployer', handle: (ctx) => remove(ctx, deps) },
   ]
 }
 

@@ -22,15 +22,16 @@ export interface NodeRouteDeps {
 
 export function nodeRoutes(deps: NodeRouteDeps): readonly ApiRoute[] {
   return [
-    { method: 'GET', path: '/nodes', handle: (ctx) => list(ctx, deps) },
+    { method: 'GET', path: '/nodes', role: 'viewer', handle: (ctx) => list(ctx, deps) },
     {
       method: 'GET',
       path: '/nodes/{id}',
+      role: 'viewer',
       handle: async (ctx) =>
         ctx.json(200, apiNode(await deps.control.getNode({ reference: ctx.params['id'] ?? '' }, ctx.signal))),
     },
-    { method: 'POST', path: '/nodes/{id}/update', handle: (ctx) => update(ctx, deps) },
-    { method: 'DELETE', path: '/nodes/{id}', handle: (ctx) => remove(ctx, deps) },
+    { method: 'POST', path: '/nodes/{id}/update', role: 'admin', handle: (ctx) => update(ctx, deps) },
+    { method: 'DELETE', path: '/nodes/{id}', role: 'admin', handle: (ctx) => remove(ctx, deps) },
   ]
 }
 

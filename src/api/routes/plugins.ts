@@ -40,11 +40,11 @@ export function pluginRoutes(plugins: ManagedPlugins): readonly ApiRoute[] {
 }
 
 function reading(path: string, read: (ctx: RouteContext) => unknown): ApiRoute {
-  return { method: 'GET', path, since: 25, handle: async (ctx) => ctx.json(200, await read(ctx)) }
+  return { method: 'GET', path, role: 'admin', since: 25, handle: async (ctx) => ctx.json(200, await read(ctx)) }
 }
 
 function changing(method: Method, path: string, status: number, change: ApiRoute['handle']): ApiRoute {
-  return { method, path, since: 25, handle: (ctx) => change(ctx).then(() => ctx.empty(status)) }
+  return { method, path, role: 'admin', since: 25, handle: (ctx) => change(ctx).then(() => ctx.empty(status)) }
 }
 
 function transferring(
@@ -56,7 +56,7 @@ function transferring(
     await transfer(ctx, { auth: registryAuth(ctx), signal: ctx.signal, progress: sink })
     end()
   }
-  return { method: 'POST', path, since: 25, long: true, handle }
+  return { method: 'POST', path, role: 'admin', since: 25, long: true, handle }
 }
 
 function parseTimeoutMs(ctx: RouteContext): number {

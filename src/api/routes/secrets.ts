@@ -13,11 +13,17 @@ const SINCE = 25
 
 export function secretRoutes(deps: SecretRouteDeps): readonly ApiRoute[] {
   return [
-    { method: 'GET', path: '/secrets', since: SINCE, handle: (ctx) => list(ctx, deps) },
-    { method: 'POST', path: '/secrets/create', since: SINCE, handle: (ctx) => create(ctx, deps) },
-    { method: 'GET', path: '/secrets/{id}', since: SINCE, handle: (ctx) => inspect(ctx, deps) },
-    { method: 'POST', path: '/secrets/{id}/update', since: SINCE, handle: (ctx) => update(ctx, deps) },
-    { method: 'DELETE', path: '/secrets/{id}', since: SINCE, handle: (ctx) => remove(ctx, deps) },
+    { method: 'GET', path: '/secrets', role: 'deployer', since: SINCE, handle: (ctx) => list(ctx, deps) },
+    { method: 'POST', path: '/secrets/create', role: 'deployer', since: SINCE, handle: (ctx) => create(ctx, deps) },
+    { method: 'GET', path: '/secrets/{id}', role: 'deployer', since: SINCE, handle: (ctx) => inspect(ctx, deps) },
+    {
+      method: 'POST',
+      path: '/secrets/{id}/update',
+      role: 'deployer',
+      since: SINCE,
+      handle: (ctx) => update(ctx, deps),
+    },
+    { method: 'DELETE', path: '/secrets/{id}', role: 'deployer', since: SINCE, handle: (ctx) => remove(ctx, deps) },
   ]
 }
 

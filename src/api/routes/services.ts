@@ -25,13 +25,20 @@ const STATUS_SINCE = 41
 
 export function serviceRoutes(deps: ServiceRouteDeps): readonly ApiRoute[] {
   return [
-    { method: 'GET', path: '/services', handle: (ctx) => list(ctx, deps) },
-    { method: 'POST', path: '/services/create', handle: (ctx) => create(ctx, deps) },
-    { method: 'GET', path: '/services/{id}', handle: (ctx) => inspect(ctx, deps) },
-    { method: 'POST', path: '/services/{id}/update', handle: (ctx) => update(ctx, deps) },
-    { method: 'POST', path: '/services/{id}/webhook', handle: (ctx) => webhook(ctx, deps) },
-    { method: 'DELETE', path: '/services/{id}', handle: (ctx) => remove(ctx, deps) },
-    { method: 'GET', path: '/services/{id}/logs', since: 29, long: follows, handle: (ctx) => logs(ctx, deps) },
+    { method: 'GET', path: '/services', role: 'viewer', handle: (ctx) => list(ctx, deps) },
+    { method: 'POST', path: '/services/create', role: 'deployer', handle: (ctx) => create(ctx, deps) },
+    { method: 'GET', path: '/services/{id}', role: 'viewer', handle: (ctx) => inspect(ctx, deps) },
+    { method: 'POST', path: '/services/{id}/update', role: 'deployer', handle: (ctx) => update(ctx, deps) },
+    { method: 'POST', path: '/services/{id}/webhook', role: 'deployer', handle: (ctx) => webhook(ctx, deps) },
+    { method: 'DELETE', path: '/services/{id}', role: 'deployer', handle: (ctx) => remove(ctx, deps) },
+    {
+      method: 'GET',
+      path: '/services/{id}/logs',
+      role: 'viewer',
+      since: 29,
+      long: follows,
+      handle: (ctx) => logs(ctx, deps),
+    },
   ]
 }
 

@@ -69,20 +69,22 @@ export function swarmRoutes(deps: SwarmRouteDeps): readonly ApiRoute[] {
     {
       method: 'GET',
       path: '/swarm',
+      role: 'admin',
       handle: async (ctx) => ctx.json(200, apiSwarm(await deps.control.getCluster({ reference: '' }, ctx.signal))),
     },
-    { method: 'POST', path: '/swarm/init', handle: (ctx) => init(ctx, deps) },
-    { method: 'POST', path: '/swarm/join', handle: (ctx) => join(ctx, deps) },
-    { method: 'POST', path: '/swarm/leave', handle: (ctx) => leave(ctx, deps) },
-    { method: 'POST', path: '/swarm/update', handle: (ctx) => update(ctx, deps) },
+    { method: 'POST', path: '/swarm/init', role: 'admin', handle: (ctx) => init(ctx, deps) },
+    { method: 'POST', path: '/swarm/join', role: 'admin', handle: (ctx) => join(ctx, deps) },
+    { method: 'POST', path: '/swarm/leave', role: 'admin', handle: (ctx) => leave(ctx, deps) },
+    { method: 'POST', path: '/swarm/update', role: 'admin', handle: (ctx) => update(ctx, deps) },
     {
       method: 'GET',
       path: '/swarm/unlockkey',
+      role: 'admin',
       handle: async (ctx) => ctx.json(200, { UnlockKey: await deps.swarm.unlockKey() }),
     },
-    { method: 'POST', path: '/swarm/snapshot', long: true, handle: (ctx) => snapshot(ctx, deps) },
-    { method: 'POST', path: '/swarm/restore', long: true, handle: (ctx) => restore(ctx, deps) },
-    { method: 'POST', path: '/swarm/unlock', handle: (ctx) => unlock(ctx, deps) },
+    { method: 'POST', path: '/swarm/snapshot', role: 'admin', long: true, handle: (ctx) => snapshot(ctx, deps) },
+    { method: 'POST', path: '/swarm/restore', role: 'admin', long: true, handle: (ctx) => restore(ctx, deps) },
+    { method: 'POST', path: '/swarm/unlock', role: 'admin', handle: (ctx) => unlock(ctx, deps) },
   ]
 }
 

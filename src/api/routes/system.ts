@@ -31,13 +31,18 @@ export interface SystemDeps {
 
 export function systemRoutes(deps: SystemDeps): readonly ApiRoute[] {
   return [
-    { method: 'GET', path: '/_ping', handle: async (ctx) => ping(ctx, deps, 'OK') },
-    { method: 'HEAD', path: '/_ping', handle: async (ctx) => ping(ctx, deps, '') },
-    { method: 'GET', path: '/version', handle: async (ctx) => ctx.json(200, await deps.version()) },
-    { method: 'GET', path: '/info', handle: async (ctx) => ctx.json(200, infoFor(ctx.version, await deps.info())) },
-    { method: 'GET', path: '/events', long: true, handle: (ctx) => events(ctx, deps) },
-    { method: 'GET', path: '/system/df', handle: (ctx) => diskUsage(ctx, deps) },
-    { method: 'POST', path: '/auth', handle: (ctx) => login(ctx, deps) },
+    { method: 'GET', path: '/_ping', role: 'viewer', handle: async (ctx) => ping(ctx, deps, 'OK') },
+    { method: 'HEAD', path: '/_ping', role: 'viewer', handle: async (ctx) => ping(ctx, deps, '') },
+    { method: 'GET', path: '/version', role: 'viewer', handle: async (ctx) => ctx.json(200, await deps.version()) },
+    {
+      method: 'GET',
+      path: '/info',
+      role: 'viewer',
+      handle: async (ctx) => ctx.json(200, infoFor(ctx.version, await deps.info())),
+    },
+    { method: 'GET', path: '/events', role: 'viewer', long: true, handle: (ctx) => events(ctx, deps) },
+    { method: 'GET', path: '/system/df', role: 'admin', handle: (ctx) => diskUsage(ctx, deps) },
+    { method: 'POST', path: '/auth', role: 'deployer', handle: (ctx) => login(ctx, deps) },
   ]
 }
 

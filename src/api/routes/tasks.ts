@@ -17,9 +17,16 @@ const FILTERS = ['id', 'name', 'label', 'service', 'node', 'desired-state', '_up
 
 export function taskRoutes(deps: TaskRouteDeps): readonly ApiRoute[] {
   return [
-    { method: 'GET', path: '/tasks', handle: (ctx) => list(ctx, deps) },
-    { method: 'GET', path: '/tasks/{id}', handle: (ctx) => inspect(ctx, deps) },
-    { method: 'GET', path: '/tasks/{id}/logs', since: 29, long: follows, handle: (ctx) => logs(ctx, deps) },
+    { method: 'GET', path: '/tasks', role: 'viewer', handle: (ctx) => list(ctx, deps) },
+    { method: 'GET', path: '/tasks/{id}', role: 'viewer', handle: (ctx) => inspect(ctx, deps) },
+    {
+      method: 'GET',
+      path: '/tasks/{id}/logs',
+      role: 'viewer',
+      since: 29,
+      long: follows,
+      handle: (ctx) => logs(ctx, deps),
+    },
   ]
 }
 

@@ -22,15 +22,16 @@ const LIST_FILTERS = ['dangling', 'driver', 'label', 'name']
 
 export function volumeRoutes({ volumes }: VolumeRouteDeps): readonly ApiRoute[] {
   return [
-    { method: 'GET', path: '/volumes', handle: (ctx) => list(ctx, volumes) },
-    { method: 'POST', path: '/volumes/create', handle: (ctx) => create(ctx, volumes) },
-    { method: 'POST', path: '/volumes/prune', since: 25, handle: (ctx) => prune(ctx, volumes) },
+    { method: 'GET', path: '/volumes', role: 'viewer', handle: (ctx) => list(ctx, volumes) },
+    { method: 'POST', path: '/volumes/create', role: 'admin', handle: (ctx) => create(ctx, volumes) },
+    { method: 'POST', path: '/volumes/prune', role: 'admin', since: 25, handle: (ctx) => prune(ctx, volumes) },
     {
       method: 'GET',
       path: '/volumes/{name...}',
+      role: 'viewer',
       handle: (ctx) => inspect(ctx, volumes),
     },
-    { method: 'DELETE', path: '/volumes/{name...}', handle: (ctx) => remove(ctx, volumes) },
+    { method: 'DELETE', path: '/volumes/{name...}', role: 'deployer', handle: (ctx) => remove(ctx, volumes) },
   ]
 }
 

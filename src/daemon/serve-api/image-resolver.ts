@@ -103,6 +103,7 @@ export function ownImageRoute(images: Pick<ImageService, 'resolve'>): ApiRoute {
   return {
     method: 'GET',
     path: OWN_IMAGE_PATH,
+    role: 'admin',
     async handle(ctx) {
       const name = ctx.query.text('name') ?? ''
       ctx.json(200, toCopy(images.resolve(name), name))

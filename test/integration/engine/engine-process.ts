@@ -58,6 +58,7 @@ await served.start()
 const load: ApiRoute = {
   method: 'POST',
   path: '/images/load',
+  role: 'admin',
   async handle(ctx) {
     const out = ctx.jsonStream()
     for (const name of await images.load(ctx.bodyStream, { signal: ctx.signal }))
@@ -68,6 +69,7 @@ const load: ApiRoute = {
 const importRoute: ApiRoute = {
   method: 'POST',
   path: '/images/create',
+  role: 'admin',
   async handle(ctx) {
     const out = ctx.jsonStream()
     const reference = `${ctx.query.text('repo') ?? ''}:${ctx.query.text('tag') || 'latest'}`
@@ -89,6 +91,7 @@ interface TaskRequest {
 const task: ApiRoute = {
   method: 'POST',
   path: '/tasks',
+  role: 'admin',
   async handle(ctx) {
     const { request, files } = (await ctx.body()) as TaskRequest
     const memoryFiles = files.map(({ text, ...file }) => ({ ...file, data: Buffer.from(text) }))
@@ -107,6 +110,7 @@ const task: ApiRoute = {
 const freeze: ApiRoute = {
   method: 'POST',
   path: '/freeze/{id}',
+  role: 'admin',
   handle: (ctx) =>
     served.whileFrozen([ctx.params['id'] ?? ''], () => {
       ctx.empty(204)
@@ -117,6 +121,7 @@ const freeze: ApiRoute = {
 const staleEndpoint: ApiRoute = {
   method: 'POST',
   path: '/stale-endpoint/{network}',
+  role: 'admin',
   async handle(ctx) {
     const networkId = plane.network(ctx.params['network'] ?? '')?.id ?? ''
     await plane.createSandbox({
@@ -130,10 +135,11 @@ const staleEndpoint: ApiRoute = {
     ctx.empty(201)
   },
 }
-const ping: ApiRoute = { method: 'GET', path: '/_ping', handle: async (ctx) => ctx.json(200, 'OK') }
+const ping: ApiRoute = { method: 'GET', path: '/_ping', role: 'admin', handle: async (ctx) => ctx.json(200, 'OK') }
 const headPing: ApiRoute = {
   method: 'HEAD',
   path: '/_ping',
+  role: 'admin',
   handle: async (ctx) => void ctx.stream(200, 'text/plain').end(),
 }
 const networks = networkRoutes({

@@ -28,18 +28,25 @@ const cutBodies = new EventEmitter()
 const STALL_MS = 50
 
 const routes: readonly ApiRoute[] = [
-  { method: 'GET', path: '/ping', handle: async (ctx) => ctx.json(200, 'pong') },
-  { method: 'POST', path: '/echo', handle: async (ctx) => ctx.json(200, await ctx.body()) },
-  { method: 'GET', path: '/stream', handle: async (ctx) => void ctx.stream(200, 'text/plain').write('begun') },
+  { method: 'GET', path: '/ping', role: 'admin', handle: async (ctx) => ctx.json(200, 'pong') },
+  { method: 'POST', path: '/echo', role: 'admin', handle: async (ctx) => ctx.json(200, await ctx.body()) },
+  {
+    method: 'GET',
+    path: '/stream',
+    role: 'admin',
+    handle: async (ctx) => void ctx.stream(200, 'text/plain').write('begun'),
+  },
   {
     method: 'GET',
     path: '/lasts',
+    role: 'admin',
     long: (query) => query.flag('follow'),
     handle: async (ctx) => void ctx.stream(200, 'text/plain').write('begun'),
   },
   {
     method: 'POST',
     path: '/attach',
+    role: 'admin',
     long: true,
     takesOver: true,
     handle: async (ctx) => void ctx.hijack('application/vnd.docker.raw-stream').write('begun'),
@@ -47,24 +54,28 @@ const routes: readonly ApiRoute[] = [
   {
     method: 'POST',
     path: '/shout',
+    role: 'admin',
     takesOver: true,
     handle: async (ctx) => void ctx.hijack('application/vnd.docker.raw-stream').write('begun'),
   },
   {
     method: 'POST',
     path: '/say',
+    role: 'admin',
     takesOver: true,
     handle: async (ctx) => void ctx.hijack('application/vnd.docker.raw-stream').end('said'),
   },
   {
     method: 'POST',
     path: '/refuse',
+    role: 'admin',
     takesOver: true,
     handle: () => Promise.reject(notFound('nobody', 'nobody is here')),
   },
   {
     method: 'POST',
     path: '/slow-archive',
+    role: 'admin',
     async handle(ctx) {
       let most = 0
       const body = ctx.bodyStream
@@ -86,6 +97,7 @@ const routes: readonly ApiRoute[] = [
   {
     method: 'POST',
     path: '/unread',
+    role: 'admin',
     async handle(ctx) {
       // The error is expected, and is ignored.
       await new Promise<void>((resolve) => ctx.bodyStream.once('close', resolve))
@@ -95,6 +107,7 @@ const routes: readonly ApiRoute[] = [
   {
     method: 'POST',
     path: '/late-archive',
+    role: 'admin',
     async handle(ctx) {
       const body = ctx.bodyStream
       // The data arrives during the stall.
@@ -106,6 +119,7 @@ const routes: readonly ApiRoute[] = [
   {
     method: 'POST',
     path: '/archive',
+    role: 'admin',
     async handle(ctx) {
       let size = 0
       for await (const chunk of ctx.bodyStream as AsyncIterable<Buffer>) size += chunk.length

@@ -16,6 +16,7 @@ async function connected(t: TestContext, admit: () => void) {
   const route: ApiRoute = {
     method: 'POST',
     path: '/grpc',
+    role: 'admin',
     takesOver: true,
     handle: async (ctx) => void echo.emit('connection', ctx.hijack('')),
   }

@@ -19,7 +19,14 @@ test("another node cannot serve a web page from this node's API", async (t) => {
       body: Readable.from(['<script></script>']),
     })
   const routes = withForwarding(
-    [{ method: 'GET', path: '/containers/{id}/json', handle: () => assert.fail('the container is not here') }],
+    [
+      {
+        method: 'GET',
+        role: 'admin' as const,
+        path: '/containers/{id}/json',
+        handle: () => assert.fail('the container is not here'),
+      },
+    ],
     {
       inspectBriefly: () => Promise.reject(notFound('no-such-container', 'not here')),
       list: () => Promise.resolve([]),

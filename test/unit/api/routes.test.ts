@@ -62,6 +62,7 @@ test('unimplemented routes are listed by name', () => {
   const routes = served.map((route) => ({
     method: route.split(' ')[0] as 'GET',
     path: route.split(' ')[1] ?? '',
+    role: 'admin' as const,
     handle: () => Promise.resolve(),
   }))
   assert.deepEqual(

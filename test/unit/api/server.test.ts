@@ -13,15 +13,22 @@ const routes: readonly ApiRoute[] = [
   {
     method: 'GET',
     path: '/images/{name...}/json',
+    role: 'admin',
     handle: async (ctx) => ctx.json(200, { name: ctx.params['name'], version: ctx.version }),
   },
-  { method: 'POST', path: '/echo', handle: async (ctx) => ctx.json(201, await ctx.body()) },
-  { method: 'GET', path: '/conflict', handle: () => Promise.reject(conflict('taken', 'the name is taken')) },
-  { method: 'GET', path: '/filters', handle: async (ctx) => ctx.json(200, [...ctx.query.filters()]) },
-  { method: 'GET', path: '/new', since: 47, handle: async (ctx) => ctx.empty(204) },
+  { method: 'POST', path: '/echo', role: 'admin', handle: async (ctx) => ctx.json(201, await ctx.body()) },
+  {
+    method: 'GET',
+    path: '/conflict',
+    role: 'admin',
+    handle: () => Promise.reject(conflict('taken', 'the name is taken')),
+  },
+  { method: 'GET', path: '/filters', role: 'admin', handle: async (ctx) => ctx.json(200, [...ctx.query.filters()]) },
+  { method: 'GET', path: '/new', role: 'admin', since: 47, handle: async (ctx) => ctx.empty(204) },
   {
     method: 'GET',
     path: '/progress',
+    role: 'admin',
     async handle(ctx) {
       const stream = ctx.jsonStream()
       await stream.write({ status: 'working' })
@@ -31,6 +38,7 @@ const routes: readonly ApiRoute[] = [
   {
     method: 'POST',
     path: '/full',
+    role: 'admin',
     async handle(ctx) {
       for await (const _ of ctx.bodyStream) throw resourceExhausted('no-space', 'no space left on device')
     },
@@ -38,6 +46,7 @@ const routes: readonly ApiRoute[] = [
   {
     method: 'POST',
     path: '/begin',
+    role: 'admin',
     async handle(ctx) {
       for await (const _ of ctx.bodyStream) break
       ctx.empty(204)
@@ -46,6 +55,7 @@ const routes: readonly ApiRoute[] = [
   {
     method: 'POST',
     path: '/shout',
+    role: 'admin',
     takesOver: true,
     async handle(ctx) {
       const options = (await ctx.body()) as { prefix?: string } | undefined
@@ -267,6 +277,7 @@ test('a client that disconnects early is not logged as an error', async () => {
   const waits: ApiRoute = {
     method: 'GET',
     path: '/waits',
+    role: 'admin',
     handle: (ctx) =>
       new Promise((_, reject) => ctx.signal.addEventListener('abort', () => reject(ctx.signal.reason as Error))),
   }

@@ -32,10 +32,16 @@ const images = {
 } as unknown as ImageService
 
 const ROUTES: readonly ApiRoute[] = [
-  { method: 'GET', path: '/containers/{id}/json', handle: async (ctx) => ctx.json(200, { Id: ctx.params['id'] }) },
+  {
+    method: 'GET',
+    path: '/containers/{id}/json',
+    role: 'admin',
+    handle: async (ctx) => ctx.json(200, { Id: ctx.params['id'] }),
+  },
   {
     method: 'POST',
     path: '/containers/{id}/attach',
+    role: 'admin',
     takesOver: true,
     async handle(ctx) {
       const connection = ctx.hijack('application/vnd.docker.raw-stream')

@@ -1,0 +1,5 @@
+/** JSON of the routes for users, which Docker does not have. */
+
+/** Each role may do all that the roles before it may. */
+export const ROLES = ['viewer', 'deployer', 'admin'] as const
+export type Role = (typeof ROLES)[number]
