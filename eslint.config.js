@@ -6,6 +6,7 @@ import tseslint from 'typescript-eslint'
 const ALLOWED = {
   base: [],
   peer: [],
+  history: ['peer'],
   'api-types': [],
   'service-spec': ['api-types'],
   manager: ['peer', 'overlay/ipam', 'ingress/routes', 'service-spec', 'syntax'],
@@ -17,6 +18,7 @@ const ALLOWED = {
   build: ['engine', 'api-types', 'runtime'],
   plugins: ['engine', 'api-types', 'overlay/contract.ts', 'overlay/ipam', 'runtime'],
   api: [
+    'history',
     'peer',
     'plugins',
     'build',

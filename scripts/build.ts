@@ -20,6 +20,7 @@ const ENTRIES: Readonly<Record<string, string>> = {
   'raft-thread': 'src/manager/raft/thread.ts',
   'overlay-thread': 'src/overlay/thread.ts',
   'heartbeat-thread': 'src/worker/agent/heartbeat-thread.ts',
+  'timeline-thread': 'src/history/thread.ts',
   'file-job': 'src/runtime/file-jobs/process.ts',
 }
 

@@ -2,4 +2,4 @@
 
 /** Each role may do all that the roles before it may. */
 export const ROLES = ['viewer', 'deployer', 'admin'] as const
-export type Role = (typeof ROLES)[number]
+export type UserRole = (typeof ROLES)[number]

@@ -8,7 +8,7 @@
  */
 import type { Duplex, Readable, Writable } from 'node:stream'
 import type { IncomingHttpHeaders } from 'node:http'
-import type { Role } from '../api-types/users.ts'
+import type { UserRole } from '../api-types/users.ts'
 import { invalidArgument } from '../base/errors.ts'
 
 export type Method = 'GET' | 'HEAD' | 'POST' | 'PUT' | 'DELETE'
@@ -78,7 +78,7 @@ export interface ApiRoute {
   /** For example `/containers/{id}/json` or `/images/{name...}/json`. */
   readonly path: string
   /** The lowest role that may call the route. If in doubt, use `admin`. */
-  readonly role: Role
+  readonly role: UserRole
   /** Whether `{id}` can also be the name of a link, which has a slash: `web/db`. */
   readonly takesLinkNames?: boolean
   /** Minor number of the first API version with this route. Defaults to 24. */

@@ -77,6 +77,7 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
   const globalNetworks = cluster.createGlobalNetworks(basics, { control, plugins, swarm })
   const clusterEvents = cluster.createClusterEvents(basics, { bus, control, swarm, globalNetworks })
   const metrics = cluster.createMetrics(basics, { machine, bus, engine, swarm })
+  const timeline = cluster.createTimeline(basics, { swarm, peers })
 
   /** Nothing above needs these. A new feature of the node adds one line. */
   const features: readonly NodePart[] = [
@@ -84,6 +85,7 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
     collection,
     clusterEvents,
     metrics,
+    timeline,
     cluster.createNodeRoutes(basics, { machine, node, peers, images, engine, proxy }),
     { workerFeature: taskLogs },
     { workerFeature: usageReports(proxy) },

@@ -110,6 +110,7 @@ const MANAGERS: readonly CallerKind[] = ['manager']
 /** The calls and streams on the node port (`Peers`). */
 export const NODE_CALLS = {
   'node.find': { callers: NODES, reads: true },
+  'timeline.copy': { callers: MANAGERS, reads: false },
   'relay.listen': { callers: NODES, reads: false },
   'relay.connect': { callers: NODES, reads: false },
   'relay.answer': { callers: NODES, reads: false },

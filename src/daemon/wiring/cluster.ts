@@ -1,4 +1,6 @@
 /** Creates the parts that make this machine a node of a swarm. */
+import { join } from 'node:path'
+import { pathToFileURL } from 'node:url'
 import { WebhooksService } from '../../../proto/gen/control.ts'
 import type { NodeDescription } from '../../../proto/gen/objects.ts'
 import { createControlClient, type ControlClient } from '../../api/control-client.ts'
@@ -9,6 +11,7 @@ import { systemRandom } from '../../base/ids.ts'
 import type { ReconcileLoop } from '../../base/reconcile-loop.ts'
 import { mountMemory } from '../../engine/files/volumes.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
+import { ManagerTimeline } from '../../history/index.ts'
 import { HttpProxy } from '../../ingress/index.ts'
 import { fromServiceError } from '../../manager/rpc/index.ts'
 import type { NetworkPlane } from '../../overlay/index.ts'
@@ -33,6 +36,7 @@ import { createBlobSources, serveNodeRoutes } from '../node/node-routes.ts'
 import { storeMembership } from '../node/members.ts'
 import { SwarmNode } from '../node/swarm.ts'
 import { nodeTlsInfo } from '../node/tls-info.ts'
+import { programFile } from '../paths.ts'
 import { concernsPlugins, globalNetworks } from '../plugins/global-networks.ts'
 import type { NodePlugins } from '../plugins/node-plugins.ts'
 import { answerLoop } from '../queries/answer-loop.ts'
@@ -108,6 +112,24 @@ export function createPeers(
 ): PeerLayer {
   const membership = { ...storeMembership(control), assigned: (nodeId: string) => node.worker()?.peer(nodeId) }
   return new PeerLayer({ clock, logger: logger.child({ part: 'peer' }), membership }, { port: configuration.nodePort })
+}
+
+export function createTimeline(
+  { configuration, clock, logger }: Basics,
+  { swarm, peers }: { swarm: SwarmNode; peers: PeerLayer },
+): ManagerTimeline {
+  return new ManagerTimeline(
+    {
+      clock,
+      peers,
+      logger: logger.child({ part: 'timeline' }),
+      manager: () => (swarm.status().manager ? swarm.identity() : undefined),
+    },
+    {
+      folder: join(configuration.dataRoot, 'timeline'),
+      threadUrl: pathToFileURL(programFile('timeline-thread.js', '../history/thread.ts')),
+    },
+  )
 }
 
 interface NodeRoutesNeeds {

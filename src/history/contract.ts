@@ -1,0 +1,57 @@
+/** What the parts of a manager see of the timeline. */
+
+export interface NewRecord {
+  /** The type of `data`, such as `audit`. Readers must skip kinds that they do not know. */
+  readonly kind: string
+  /** What the record is about, such as `service/shop_web`. */
+  readonly subject: string
+  readonly stack?: string
+  /** Who caused it. */
+  readonly user?: string
+  /** JSON without secrets. The whole record may have `MAX_RECORD_BYTES`. */
+  readonly data: unknown
+  /** Default: now. */
+  readonly atMs?: number
+  /** How long the record is kept if there is room. Default: 30 days. */
+  readonly keepMs?: number
+}
+
+export interface TimelineRecord extends Required<NewRecord> {
+  /** Id of the file in which the record was first stored. */
+  readonly origin: string
+  /** Grows with each record of the origin. */
+  readonly sequence: number
+}
+
+/** A record must match every field that is set, and one value of each list. */
+export interface TimelineQuery {
+  readonly kinds?: readonly string[] | undefined
+  readonly subjects?: readonly string[] | undefined
+  readonly stacks?: readonly string[] | undefined
+  readonly users?: readonly string[] | undefined
+  readonly sinceMs?: number | undefined
+  readonly untilMs?: number | undefined
+  /** The newest records are returned, at most `MAX_QUERY_RECORDS`. */
+  readonly limit: number
+}
+
+export interface Timeline {
+  /** Stores a record soon. Never throws. Does nothing unless this node is a manager. */
+  add(record: NewRecord): void
+  /**
+   * Returns records, oldest first. They include all that were added on this node.
+   *
+   * @throws unavailable `not-a-manager`, `timeline-failed`
+   */
+  query(query: TimelineQuery): Promise<readonly TimelineRecord[]>
+}
+
+/** Half of what fits into one call between nodes. */
+export const MAX_RECORD_BYTES = 30_000
+export const MAX_QUERY_RECORDS = 10_000
+
+/** What a file has received: the highest sequence number of each origin. Deleting a record does not lower it. */
+export interface CopyProgress {
+  readonly origin: string
+  readonly sequences: Readonly<Record<string, number>>
+}

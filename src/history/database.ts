@@ -1,0 +1,175 @@
+/** The SQLite file of the timeline. All calls block, so only `thread.ts` uses it. */
+import { randomBytes } from 'node:crypto'
+import { mkdirSync, renameSync, rmSync } from 'node:fs'
+import { dirname } from 'node:path'
+import { DatabaseSync } from 'node:sqlite'
+import {
+  MAX_QUERY_RECORDS,
+  MAX_RECORD_BYTES,
+  type NewRecord,
+  type CopyProgress,
+  type TimelineQuery,
+  type TimelineRecord,
+} from './contract.ts'
+
+const SCHEMA = `
+  PRAGMA auto_vacuum = FULL;
+  PRAGMA journal_mode = WAL;
+  PRAGMA journal_size_limit = 1000000;
+  CREATE TABLE IF NOT EXISTS own (origin TEXT NOT NULL, expired_until_ms INTEGER NOT NULL);
+  CREATE TABLE IF NOT EXISTS progress (origin TEXT PRIMARY KEY, sequence INTEGER NOT NULL);
+  CREATE TABLE IF NOT EXISTS records (
+    origin TEXT NOT NULL, sequence INTEGER NOT NULL, atMs INTEGER NOT NULL, keepMs INTEGER NOT NULL,
+    kind TEXT NOT NULL, subject TEXT NOT NULL, stack TEXT NOT NULL, user TEXT NOT NULL,
+    share TEXT NOT NULL, bytes INTEGER NOT NULL, data TEXT NOT NULL,
+    UNIQUE (origin, sequence));
+  CREATE INDEX IF NOT EXISTS by_time ON records (atMs);
+  CREATE INDEX IF NOT EXISTS by_subject ON records (subject, atMs);
+  CREATE INDEX IF NOT EXISTS by_share ON records (share, atMs, bytes);`
+const COLUMNS = 'origin, sequence, atMs, keepMs, kind, subject, stack, user, data'
+
+/** A wrong clock must not delete everything. One clean-up moves the time of expiry by at most this much. */
+const MAX_EXPIRY_STEP_MS = 24 * 3_600_000
+/** The size is checked whenever this part of the limit has been added. */
+const SIZE_CHECKS = 100
+const SQLITE_CORRUPT = 11
+const SQLITE_NOTADB = 26
+
+type Row = Omit<TimelineRecord, 'data'> & { readonly data: string }
+const toRecord = (row: Row): TimelineRecord => ({ ...row, data: JSON.parse(row.data) as unknown })
+const sizeOf = (record: unknown): number => Buffer.byteLength(JSON.stringify(record))
+
+export class TimelineDatabase {
+  readonly #db: DatabaseSync
+  readonly #origin: string
+  readonly #maxBytes: number
+  #uncheckedBytes = Infinity
+
+  constructor(path: string, maxBytes: number) {
+    mkdirSync(dirname(path), { recursive: true, mode: 0o700 })
+    this.#maxBytes = maxBytes
+    this.#db = new DatabaseSync(path)
+    try {
+      this.#db.exec(SCHEMA)
+      this.#db
+        .prepare('INSERT INTO own SELECT ?, 0 WHERE NOT EXISTS (SELECT 1 FROM own)')
+        .run(randomBytes(12).toString('base64url'))
+      this.#origin = String(this.#db.prepare('SELECT origin FROM own').get()?.['origin'])
+    } catch (error) {
+      this.#db.close()
+      throw error
+    }
+  }
+
+  /** Stores records of this node. */
+  add(records: readonly Required<NewRecord>[]): void {
+    let sequence = this.progress().sequences[this.#origin] ?? 0
+    // With the time in it, a number is not used again after the machine has been reset to a snapshot.
+    const next = (atMs: number): number => (sequence = Math.max(sequence + 1, Math.floor(atMs) * 1_000))
+    this.#insert(records.map((record) => ({ ...record, origin: this.#origin, sequence: next(record.atMs) })))
+  }
+
+  /** Stores what `missing` has returned on another node. Records that were chosen for an earlier file would leave a gap. */
+  receive(forOrigin: string, records: readonly TimelineRecord[]): CopyProgress {
+    if (forOrigin === this.#origin) this.#insert(records)
+    return this.progress()
+  }
+
+  progress(): CopyProgress {
+    const rows = this.#db.prepare('SELECT * FROM progress').all() as { origin: string; sequence: number }[]
+    return { origin: this.#origin, sequences: Object.fromEntries(rows.map((row) => [row.origin, row.sequence])) }
+  }
+
+  /** Returns the next records that another file lacks, as many as fit into one call between nodes. */
+  missing({ sequences }: CopyProgress): readonly TimelineRecord[] {
+    const after = this.#db.prepare(`SELECT ${COLUMNS} FROM records WHERE origin = ? AND sequence > ? ORDER BY sequence`)
+    const records: TimelineRecord[] = []
+    let bytes = 0
+    for (const origin of Object.keys(this.progress().sequences)) {
+      for (const row of after.iterate(origin, sequences[origin] ?? 0)) {
+        bytes += sizeOf(records[records.push(toRecord(row as unknown as Row)) - 1])
+        if (bytes >= MAX_RECORD_BYTES) return records
+      }
+    }
+    return records
+  }
+
+  query({ kinds, subjects, stacks, users, sinceMs, untilMs, limit }: TimelineQuery): readonly TimelineRecord[] {
+    const lists = Object.entries({ kind: kinds, subject: subjects, stack: stacks, user: users }).filter(
+      ([, values]) => values !== undefined,
+    )
+    const conditions = lists.map(([column]) => `AND ${column} IN (SELECT value FROM json_each(?))`).join(' ')
+    const rows = this.#db
+      .prepare(
+        `SELECT ${COLUMNS} FROM records WHERE atMs BETWEEN ? AND ? ${conditions} ORDER BY atMs DESC, sequence DESC LIMIT ?`,
+      )
+      .all(
+        sinceMs ?? 0,
+        untilMs ?? Number.MAX_SAFE_INTEGER,
+        ...lists.map(([, values]) => JSON.stringify(values)),
+        Math.max(0, Math.min(limit, MAX_QUERY_RECORDS)),
+      )
+    return (rows as unknown as Row[]).map(toRecord).reverse()
+  }
+
+  /** Deletes the records whose time is over. */
+  expire(nowMs: number): void {
+    this.#db
+      .prepare('UPDATE own SET expired_until_ms = iif(expired_until_ms = 0, :now, min(:now, expired_until_ms + :step))')
+      .run({ now: nowMs, step: MAX_EXPIRY_STEP_MS })
+    this.#db.exec('DELETE FROM records WHERE atMs + keepMs < (SELECT expired_until_ms FROM own)')
+  }
+
+  close(): void {
+    this.#db.close()
+  }
+
+  #insert(records: readonly TimelineRecord[]): void {
+    if (records.length === 0) return
+    const advance = this.#db.prepare(
+      'INSERT INTO progress VALUES (:origin, :sequence) ON CONFLICT DO UPDATE SET sequence = :sequence WHERE sequence < :sequence',
+    )
+    const insert = this.#db.prepare(`INSERT INTO records (${COLUMNS}, share, bytes) VALUES (?,?,?,?,?,?,?,?,?,?,?)`)
+    this.#db.exec('BEGIN')
+    try {
+      for (const record of records) {
+        const { origin, sequence, atMs, keepMs, kind, subject, stack, user, data } = record
+        if (advance.run({ origin, sequence }).changes === 0) continue
+        const [share, bytes] = [`${kind} ${user || subject}`, sizeOf(record)]
+        insert.run(origin, sequence, atMs, keepMs, kind, subject, stack, user, JSON.stringify(data), share, bytes)
+        this.#uncheckedBytes += bytes
+      }
+      if (this.#uncheckedBytes > this.#maxBytes / SIZE_CHECKS) this.#shrink()
+      this.#db.exec('COMMIT')
+    } finally {
+      if (this.#db.isTransaction) this.#db.exec('ROLLBACK')
+    }
+  }
+
+  /** Deletes the oldest records of the largest share, so that one user or service cannot push out those of the others. */
+  #shrink(): void {
+    const largest = this.#db.prepare(
+      'SELECT share, count(*) AS count, sum(sum(bytes)) OVER () AS total FROM records GROUP BY share ORDER BY sum(bytes) DESC, min(atMs) LIMIT 1',
+    )
+    const remove = this.#db.prepare(
+      'DELETE FROM records WHERE rowid IN (SELECT rowid FROM records WHERE share = ? ORDER BY atMs LIMIT ?)',
+    )
+    for (;;) {
+      const row = largest.get() as { share: string; count: number; total: number } | undefined
+      if (row === undefined || row.total <= this.#maxBytes) break
+      remove.run(row.share, Math.ceil(row.count / 10))
+    }
+    this.#uncheckedBytes = 0
+  }
+}
+
+export function isDamage(error: unknown): boolean {
+  const code = ((error as { errcode?: number }).errcode ?? 0) & 0xff
+  return code === SQLITE_CORRUPT || code === SQLITE_NOTADB || error instanceof SyntaxError
+}
+
+/** Makes room for a new file, which the other managers fill. The last damaged file is kept for repairs by hand. */
+export function setAside(path: string): void {
+  for (const suffix of ['-wal', '-shm']) rmSync(path + suffix, { force: true })
+  renameSync(path, `${path}.damaged`)
+}

@@ -1,0 +1,200 @@
+/** Stores this manager's records, and copies all records to the other managers. See index.ts. */
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import type { Clock } from '../base/clock.ts'
+import { invalidArgument, messageOf, unavailable } from '../base/errors.ts'
+import { isNumber, isText, mapOf } from '../base/json-shape.ts'
+import type { Logger } from '../base/logger.ts'
+import { ReconcileLoop } from '../base/reconcile-loop.ts'
+import type { Peers } from '../peer/index.ts'
+import {
+  MAX_RECORD_BYTES,
+  type NewRecord,
+  type CopyProgress,
+  type Timeline,
+  type TimelineQuery,
+  type TimelineRecord,
+} from './contract.ts'
+import { DatabaseThread } from './database-thread.ts'
+
+export interface TimelineComponents {
+  readonly clock: Clock
+  readonly logger: Logger
+  readonly peers: Pick<Peers, 'call' | 'onCall' | 'managers'>
+  /** Returns this node if it is a manager. */
+  manager(): { readonly clusterId: string; readonly nodeId: string } | undefined
+}
+
+export interface TimelineOptions {
+  readonly folder: string
+  readonly threadUrl: URL
+  readonly maxBytes?: number
+  /** How often the managers compare their files although nothing was added. */
+  readonly periodMs?: number
+}
+
+const DEFAULT_KEEP_MS = 30 * 24 * 3_600_000
+const DEFAULT_MAX_BYTES = 100_000_000
+const DEFAULT_PERIOD_MS = 10_000
+const EXPIRY_PERIOD_MS = 3_600_000
+/** While the file cannot be written, further records are lost. */
+const MAX_UNSAVED_RECORDS = 2_000
+
+export class ManagerTimeline implements Timeline {
+  readonly #components: TimelineComponents
+  readonly #options: TimelineOptions
+  readonly #saving: ReconcileLoop
+  /** One loop for each other manager, so that a silent one does not delay the rest. */
+  readonly #copying = new Map<string, ReconcileLoop>()
+  readonly #unsaved: Required<NewRecord>[] = []
+  #lastSave: Promise<void> = Promise.resolve()
+  #database: DatabaseThread | undefined
+  #nextExpiryMs = 0
+  #lostRecords = 0
+  #isStopped = false
+
+  constructor(components: TimelineComponents, options: TimelineOptions) {
+    this.#components = components
+    this.#options = options
+    this.#saving = new ReconcileLoop(components, {
+      failed: 'the timeline cannot be written',
+      periodMs: options.periodMs ?? DEFAULT_PERIOD_MS,
+      round: () => this.#round(),
+    })
+    components.peers.onCall('timeline.copy', async (request) => {
+      const { forOrigin, records } = parseCopy(request)
+      return this.#open().call('receive', forOrigin, records)
+    })
+  }
+
+  start(): void {
+    this.#saving.kick()
+  }
+
+  async stop(): Promise<void> {
+    await this.#saving.stop()
+    await Promise.all(this.#copying.values().map((loop) => loop.stop()))
+    await this.#save().catch(() => undefined)
+    this.#isStopped = true
+    await this.#database?.stop()
+  }
+
+  warnings(): readonly string[] {
+    return [
+      ...(this.#saving.failure === ''
+        ? []
+        : [`The timeline and the audit log are not written: ${this.#saving.failure}`]),
+      ...(this.#lostRecords === 0 ? [] : [`The timeline has lost ${this.#lostRecords} records since essaimd started`]),
+    ]
+  }
+
+  add(record: NewRecord): void {
+    const { clock, manager } = this.#components
+    if (manager() === undefined) return
+    const full = { stack: '', user: '', atMs: clock.wallMs(), keepMs: DEFAULT_KEEP_MS, ...record }
+    if (this.#unsaved.length >= MAX_UNSAVED_RECORDS || Buffer.byteLength(JSON.stringify(full)) > MAX_RECORD_BYTES)
+      this.#lostRecords += 1
+    else this.#unsaved.push({ ...full, data: full.data ?? null })
+    this.#saving.kick()
+  }
+
+  async query(query: TimelineQuery): Promise<readonly TimelineRecord[]> {
+    // On a full disk, the older records can still be read.
+    await this.#save().catch(() => undefined)
+    return this.#open().call('query', query)
+  }
+
+  #path(): string | undefined {
+    const clusterId = this.#isStopped ? undefined : this.#components.manager()?.clusterId
+    return clusterId && join(this.#options.folder, `${clusterId}.sqlite`)
+  }
+
+  #open(): DatabaseThread {
+    const path = this.#path()
+    if (path === undefined) throw unavailable('not-a-manager', 'only managers keep the timeline: ask one of them')
+    if (this.#database?.settings.path !== path) {
+      void this.#database?.stop()
+      const { threadUrl, maxBytes = DEFAULT_MAX_BYTES } = this.#options
+      this.#database = new DatabaseThread(threadUrl, { path, maxBytes })
+    }
+    return this.#database
+  }
+
+  /** Calls run one after another, so that no record is stored twice. */
+  #save(): Promise<void> {
+    const save = async (): Promise<void> => {
+      const records = [...this.#unsaved]
+      if (records.length > 0) await this.#open().call('add', records)
+      this.#unsaved.splice(0, records.length)
+    }
+    return (this.#lastSave = this.#lastSave.then(save, save))
+  }
+
+  async #round(): Promise<void> {
+    const { clock, peers, manager } = this.#components
+    const path = this.#path()
+    if (path === undefined) this.#unsaved.length = 0
+    await this.#save()
+    const isUsed = path !== undefined && existsSync(path)
+    this.#copyTo(isUsed ? peers.managers().filter((nodeId) => nodeId !== manager()?.nodeId) : [])
+    if (path === undefined) await this.#database?.stop()
+    else if (isUsed && clock.monotonicMs() >= this.#nextExpiryMs) {
+      await this.#open().call('expire', clock.wallMs())
+      this.#nextExpiryMs = clock.monotonicMs() + EXPIRY_PERIOD_MS
+    }
+  }
+
+  #copyTo(managers: readonly string[]): void {
+    for (const [nodeId, loop] of this.#copying)
+      if (!managers.includes(nodeId) && this.#copying.delete(nodeId)) void loop.stop()
+    for (const nodeId of managers) {
+      const loop = this.#copying.get(nodeId) ?? this.#createCopyLoop(nodeId)
+      this.#copying.set(nodeId, loop)
+      loop.kick()
+    }
+  }
+
+  #createCopyLoop(nodeId: string): ReconcileLoop {
+    const { logger, peers } = this.#components
+    const copy = async (signal: AbortSignal): Promise<void> => {
+      // The first call only asks for the progress.
+      let request: Copy = { forOrigin: '', records: [] }
+      do {
+        const progress = parseProgress(await peers.call(nodeId, 'timeline.copy', request, { signal }))
+        request = { forOrigin: progress.origin, records: await this.#open().call('missing', progress) }
+      } while (request.records.length > 0)
+    }
+    return new ReconcileLoop(this.#components, {
+      failed: 'the timeline cannot be copied',
+      periodMs: EXPIRY_PERIOD_MS,
+      // Managers are often down or of an earlier build, which other messages report. The next round tries again.
+      round: (signal) =>
+        copy(signal).catch((error: unknown) =>
+          logger.debug({ nodeId, reason: messageOf(error) }, 'timeline not copied'),
+        ),
+    })
+  }
+}
+
+interface Copy {
+  readonly forOrigin: string
+  readonly records: readonly TimelineRecord[]
+}
+
+function isRecord(value: Partial<TimelineRecord> | null): boolean {
+  const { origin, kind, subject, stack, user, sequence, atMs, keepMs, data } = value ?? {}
+  const hasNumbers = Number.isSafeInteger(sequence) && [atMs, keepMs].every(isNumber)
+  return hasNumbers && [origin, kind, subject, stack, user].every(isText) && data !== undefined
+}
+
+function parseCopy(request: unknown): Copy {
+  const { forOrigin, records } = (request ?? {}) as Partial<Copy>
+  if (isText(forOrigin) && Array.isArray(records) && records.every(isRecord)) return request as Copy
+  throw invalidArgument('bad-records', 'the records of the timeline are malformed')
+}
+
+function parseProgress(reply: unknown): CopyProgress {
+  const { origin, sequences } = (reply ?? {}) as Partial<CopyProgress>
+  if (isText(origin) && mapOf(isNumber)(sequences)) return reply as CopyProgress
+  throw invalidArgument('bad-progress', 'the progress of the timeline is malformed')
+}

@@ -1,0 +1,115 @@
+/** The timeline with real SQLite files, threads and peer layers. */
+import assert from 'node:assert/strict'
+import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { test, type TestContext } from 'node:test'
+import { setTimeout as delay } from 'node:timers/promises'
+import { systemClock } from '../../../src/base/clock.ts'
+import { silentLogger } from '../../../src/base/logger.ts'
+import { TimelineDatabase } from '../../../src/history/database.ts'
+import { ManagerTimeline, type Timeline } from '../../../src/history/index.ts'
+import type { Peers } from '../../../src/peer/index.ts'
+import { TestPeers } from '../../kit/peers.ts'
+import { timedOut } from '../../kit/time-out.ts'
+
+const DAY_MS = 24 * 3_600_000
+const threadUrl = new URL('../../../src/history/thread.ts', import.meta.url)
+const RECORD = { kind: 'note', subject: 'service/web', stack: '', user: '', atMs: 1, keepMs: DAY_MS, data: 0 }
+
+function setUp(t: TestContext) {
+  const root = mkdtempSync(join(tmpdir(), 'timeline-'))
+  const cluster = new TestPeers()
+  const started: ManagerTimeline[] = []
+  t.after(async () => {
+    for (const timeline of started) await timeline.stop()
+    await cluster.stop()
+    rmSync(root, { recursive: true })
+  })
+  const start = (nodeId: string, peers: Peers): ManagerTimeline => {
+    const timeline = new ManagerTimeline(
+      { clock: systemClock(), logger: silentLogger, peers, manager: () => ({ clusterId: 'c', nodeId }) },
+      { folder: join(root, nodeId), threadUrl, periodMs: 50 },
+    )
+    started.push(timeline)
+    timeline.start()
+    return timeline
+  }
+  return { root, cluster, start }
+}
+
+async function untilCount(timeline: Timeline, count: number): Promise<void> {
+  for (const deadline = Date.now() + 30_000; Date.now() < deadline; await delay(20)) {
+    const records = await timeline.query({ limit: 10_000 }).catch(() => [])
+    if (records.length === count) return
+  }
+  throw timedOut(`the timeline does not get ${count} records`)
+}
+
+test('a new manager gets the records of a lost manager from the remaining one', async (t) => {
+  const { root, cluster, start } = setUp(t)
+  const first = start('a', await cluster.add('a', 'manager'))
+  const second = start('b', await cluster.add('b', 'manager'))
+  assert.equal(existsSync(join(root, 'a')), false)
+  for (let index = 0; index < 500; index++) first.add({ kind: 'note', subject: 'x', data: 'y'.repeat(500) })
+  second.add({ kind: 'note', subject: 'x', data: 'own' })
+  await untilCount(second, 501)
+  await first.stop()
+  await cluster.change('a', 'removed')
+  await untilCount(start('c', await cluster.add('c', 'manager')), 501)
+})
+
+test('a damaged timeline file is set aside and filled again by the other managers', async (t) => {
+  const { root, cluster, start } = setUp(t)
+  const first = start('a', await cluster.add('a', 'manager'))
+  const peers = await cluster.add('b', 'manager')
+  const second = start('b', peers)
+  second.add({ kind: 'note', subject: 'x', data: 1 })
+  await untilCount(first, 1)
+  await second.stop()
+  await peers.stop()
+  for (const suffix of ['', '-wal']) writeFileSync(join(root, `b/c.sqlite${suffix}`), 'garbage'.repeat(1_000))
+  await untilCount(start('b', await cluster.add('b', 'manager')), 1)
+  assert.ok(existsSync(join(root, 'b/c.sqlite.damaged')))
+})
+
+test('a worker cannot write to the timeline of a manager', async (t) => {
+  const { cluster, start } = setUp(t)
+  start('a', await cluster.add('a', 'manager'))
+  const worker = await cluster.add('w', 'worker')
+  await assert.rejects(worker.call('a', 'timeline.copy', { forOrigin: '', records: [] }), {
+    code: 'role-not-authorized',
+  })
+})
+
+test('timeline queries filter, return the newest records, and survive a restart', (t) => {
+  const path = join(setUp(t).root, 'file')
+  const before = new TimelineDatabase(path, 1e6)
+  before.add([1, 2, 3, 4, 5].map((atMs) => ({ ...RECORD, atMs, stack: atMs === 4 ? 'bank' : 'shop' })))
+  before.close()
+  const database = new TimelineDatabase(path, 1e6)
+  const times = (query: object): number[] => database.query({ limit: 10, ...query }).map(({ atMs }) => atMs)
+  assert.deepEqual(times({ stacks: ['shop'], limit: 2 }), [3, 5])
+  assert.deepEqual(times({ sinceMs: 2, untilMs: 3 }), [2, 3])
+  assert.deepEqual(times({ stacks: [] }), [])
+})
+
+test('a noisy user cannot push the records of others out of a full timeline', (t) => {
+  const database = new TimelineDatabase(join(setUp(t).root, 'file'), 50_000)
+  database.add([{ ...RECORD, user: 'quiet' }])
+  database.add(Array.from({ length: 2_000 }, (_, index) => ({ ...RECORD, user: 'noisy', atMs: 2 + index })))
+  const kept = database.query({ limit: 10_000 })
+  assert.ok(JSON.stringify(kept).length < 51_000)
+  assert.deepEqual([kept[0]?.user, kept.at(-1)?.atMs], ['quiet', 2_001])
+})
+
+test('timeline records expire, but not all at once when the clock jumps', (t) => {
+  const database = new TimelineDatabase(join(setUp(t).root, 'file'), 1e6)
+  database.add([RECORD, { ...RECORD, keepMs: 30 * DAY_MS }])
+  database.expire(10)
+  database.expire(1_000 * DAY_MS)
+  assert.deepEqual(
+    database.query({ limit: 10 }).map(({ keepMs }) => keepMs),
+    [30 * DAY_MS],
+  )
+})
