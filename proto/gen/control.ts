@@ -40,6 +40,7 @@ import {
   StoreAction,
   Task,
   TaskSpec,
+  Volume,
 } from "./objects.ts";
 
 export const protobufPackage = "essaim.v1";
@@ -82,6 +83,32 @@ export interface UpdateClusterRequest {
   readonly rotateWorkerToken: boolean;
   readonly rotateManagerToken: boolean;
   readonly rotateUnlockKey: boolean;
+}
+
+export interface VolumeDetails {
+  readonly volume:
+    | Volume
+    | undefined;
+  /** What the volume is doing, or what is wrong with it; "" for nothing. */
+  readonly status: string;
+  /** The slots of existing services that claim it, such as "db.1". */
+  readonly users: readonly string[];
+  readonly inUse: boolean;
+  /** A service needs it on another node, because of a drain or a constraint. */
+  readonly mustMove: boolean;
+  /** The state of its backups; "" without backups. */
+  readonly backup: string;
+}
+
+export interface VolumeList {
+  readonly volumes: readonly VolumeDetails[];
+}
+
+export interface MoveVolumeRequest {
+  readonly reference: string;
+  readonly node: string;
+  /** Ends the volume's move instead of starting one. */
+  readonly cancel: boolean;
 }
 
 export interface NodeList {
@@ -788,6 +815,220 @@ export const UpdateClusterRequest = {
     message.rotateWorkerToken = object.rotateWorkerToken ?? false;
     message.rotateManagerToken = object.rotateManagerToken ?? false;
     message.rotateUnlockKey = object.rotateUnlockKey ?? false;
+    return message;
+  },
+};
+
+function createBaseVolumeDetails(): VolumeDetails {
+  return { volume: undefined, status: "", users: [], inUse: false, mustMove: false, backup: "" };
+}
+
+export const VolumeDetails = {
+  encode(message: VolumeDetails, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.volume !== undefined) {
+      Volume.encode(message.volume, writer.uint32(10).fork()).ldelim();
+    }
+    if (message.status !== "") {
+      writer.uint32(18).string(message.status);
+    }
+    for (const v of message.users) {
+      writer.uint32(26).string(v!);
+    }
+    if (message.inUse !== false) {
+      writer.uint32(32).bool(message.inUse);
+    }
+    if (message.mustMove !== false) {
+      writer.uint32(40).bool(message.mustMove);
+    }
+    if (message.backup !== "") {
+      writer.uint32(50).string(message.backup);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): VolumeDetails {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseVolumeDetails() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.volume = Volume.decode(reader, reader.uint32());
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.status = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.users.push(reader.string());
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.inUse = reader.bool();
+          continue;
+        case 5:
+          if (tag !== 40) {
+            break;
+          }
+
+          message.mustMove = reader.bool();
+          continue;
+        case 6:
+          if (tag !== 50) {
+            break;
+          }
+
+          message.backup = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<VolumeDetails>): VolumeDetails {
+    return VolumeDetails.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<VolumeDetails>): VolumeDetails {
+    const message = createBaseVolumeDetails() as any;
+    message.volume = (object.volume !== undefined && object.volume !== null)
+      ? Volume.fromPartial(object.volume)
+      : undefined;
+    message.status = object.status ?? "";
+    message.users = object.users?.map((e) => e) || [];
+    message.inUse = object.inUse ?? false;
+    message.mustMove = object.mustMove ?? false;
+    message.backup = object.backup ?? "";
+    return message;
+  },
+};
+
+function createBaseVolumeList(): VolumeList {
+  return { volumes: [] };
+}
+
+export const VolumeList = {
+  encode(message: VolumeList, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.volumes) {
+      VolumeDetails.encode(v!, writer.uint32(10).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): VolumeList {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseVolumeList() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.volumes.push(VolumeDetails.decode(reader, reader.uint32()));
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<VolumeList>): VolumeList {
+    return VolumeList.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<VolumeList>): VolumeList {
+    const message = createBaseVolumeList() as any;
+    message.volumes = object.volumes?.map((e) => VolumeDetails.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseMoveVolumeRequest(): MoveVolumeRequest {
+  return { reference: "", node: "", cancel: false };
+}
+
+export const MoveVolumeRequest = {
+  encode(message: MoveVolumeRequest, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.reference !== "") {
+      writer.uint32(10).string(message.reference);
+    }
+    if (message.node !== "") {
+      writer.uint32(18).string(message.node);
+    }
+    if (message.cancel !== false) {
+      writer.uint32(24).bool(message.cancel);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): MoveVolumeRequest {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseMoveVolumeRequest() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.reference = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.node = reader.string();
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.cancel = reader.bool();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<MoveVolumeRequest>): MoveVolumeRequest {
+    return MoveVolumeRequest.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<MoveVolumeRequest>): MoveVolumeRequest {
+    const message = createBaseMoveVolumeRequest() as any;
+    message.reference = object.reference ?? "";
+    message.node = object.node ?? "";
+    message.cancel = object.cancel ?? false;
     return message;
   },
 };
@@ -4198,6 +4439,42 @@ export const ControlService = {
     responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
     responseDeserialize: (value: Buffer) => Empty.decode(value),
   },
+  listVolumes: {
+    path: "/essaim.v1.Control/ListVolumes",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: ListRequest) => Buffer.from(ListRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => ListRequest.decode(value),
+    responseSerialize: (value: VolumeList) => Buffer.from(VolumeList.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => VolumeList.decode(value),
+  },
+  getVolume: {
+    path: "/essaim.v1.Control/GetVolume",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: GetRequest) => Buffer.from(GetRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => GetRequest.decode(value),
+    responseSerialize: (value: VolumeDetails) => Buffer.from(VolumeDetails.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => VolumeDetails.decode(value),
+  },
+  removeVolume: {
+    path: "/essaim.v1.Control/RemoveVolume",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: RemoveRequest) => Buffer.from(RemoveRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => RemoveRequest.decode(value),
+    responseSerialize: (value: VolumeDetails) => Buffer.from(VolumeDetails.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => VolumeDetails.decode(value),
+  },
+  moveVolume: {
+    path: "/essaim.v1.Control/MoveVolume",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: MoveVolumeRequest) => Buffer.from(MoveVolumeRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => MoveVolumeRequest.decode(value),
+    responseSerialize: (value: VolumeDetails) => Buffer.from(VolumeDetails.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => VolumeDetails.decode(value),
+  },
   getHttp: {
     path: "/essaim.v1.Control/GetHttp",
     requestStream: false,
@@ -4303,6 +4580,10 @@ export interface ControlServer extends UntypedServiceImplementation {
   getConfig: handleUnaryCall<GetRequest, Config>;
   updateConfig: handleUnaryCall<UpdateConfigRequest, Config>;
   removeConfig: handleUnaryCall<RemoveRequest, Empty>;
+  listVolumes: handleUnaryCall<ListRequest, VolumeList>;
+  getVolume: handleUnaryCall<GetRequest, VolumeDetails>;
+  removeVolume: handleUnaryCall<RemoveRequest, VolumeDetails>;
+  moveVolume: handleUnaryCall<MoveVolumeRequest, VolumeDetails>;
   getHttp: handleUnaryCall<Empty, HttpState>;
   updateHttp: handleUnaryCall<UpdateHttpRequest, HttpState>;
   importHttp: handleUnaryCall<ImportHttpRequest, HttpImports>;
@@ -4786,6 +5067,66 @@ export interface ControlClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  listVolumes(
+    request: ListRequest,
+    callback: (error: ServiceError | null, response: VolumeList) => void,
+  ): ClientUnaryCall;
+  listVolumes(
+    request: ListRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: VolumeList) => void,
+  ): ClientUnaryCall;
+  listVolumes(
+    request: ListRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: VolumeList) => void,
+  ): ClientUnaryCall;
+  getVolume(
+    request: GetRequest,
+    callback: (error: ServiceError | null, response: VolumeDetails) => void,
+  ): ClientUnaryCall;
+  getVolume(
+    request: GetRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: VolumeDetails) => void,
+  ): ClientUnaryCall;
+  getVolume(
+    request: GetRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: VolumeDetails) => void,
+  ): ClientUnaryCall;
+  removeVolume(
+    request: RemoveRequest,
+    callback: (error: ServiceError | null, response: VolumeDetails) => void,
+  ): ClientUnaryCall;
+  removeVolume(
+    request: RemoveRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: VolumeDetails) => void,
+  ): ClientUnaryCall;
+  removeVolume(
+    request: RemoveRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: VolumeDetails) => void,
+  ): ClientUnaryCall;
+  moveVolume(
+    request: MoveVolumeRequest,
+    callback: (error: ServiceError | null, response: VolumeDetails) => void,
+  ): ClientUnaryCall;
+  moveVolume(
+    request: MoveVolumeRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: VolumeDetails) => void,
+  ): ClientUnaryCall;
+  moveVolume(
+    request: MoveVolumeRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: VolumeDetails) => void,
   ): ClientUnaryCall;
   getHttp(request: Empty, callback: (error: ServiceError | null, response: HttpState) => void): ClientUnaryCall;
   getHttp(

@@ -974,6 +974,7 @@ export interface VolumeOperation {
   readonly keepAs: string;
   /** The owner is lost or has no data, so STOPPING does not wait for it. */
   readonly fenced: boolean;
+  readonly startedAtMs: number;
   readonly kind?: { readonly $case: "move"; readonly value: VolumeOperation_Move } | undefined;
 }
 
@@ -999,6 +1000,8 @@ export interface VolumeFailure {
   readonly nodeId: string;
   readonly reason: string;
   readonly atMs: number;
+  /** It was no longer wanted. This says nothing about the node. */
+  readonly cancelled: boolean;
 }
 
 export interface SecretSpec {
@@ -8260,6 +8263,7 @@ function createBaseVolumeOperation(): VolumeOperation {
     driver: undefined,
     keepAs: "",
     fenced: false,
+    startedAtMs: 0,
     kind: undefined,
   };
 }
@@ -8292,6 +8296,9 @@ export const VolumeOperation = {
     }
     if (message.fenced !== false) {
       writer.uint32(72).bool(message.fenced);
+    }
+    if (message.startedAtMs !== 0) {
+      writer.uint32(160).int64(message.startedAtMs);
     }
     switch (message.kind?.$case) {
       case "move":
@@ -8371,6 +8378,13 @@ export const VolumeOperation = {
 
           message.fenced = reader.bool();
           continue;
+        case 20:
+          if (tag !== 160) {
+            break;
+          }
+
+          message.startedAtMs = safeInteger(reader.int64() as unknown as number);
+          continue;
         case 10:
           if (tag !== 82) {
             break;
@@ -8403,6 +8417,7 @@ export const VolumeOperation = {
       : undefined;
     message.keepAs = object.keepAs ?? "";
     message.fenced = object.fenced ?? false;
+    message.startedAtMs = object.startedAtMs ?? 0;
     if (object.kind?.$case === "move" && object.kind?.value !== undefined && object.kind?.value !== null) {
       message.kind = { $case: "move", value: VolumeOperation_Move.fromPartial(object.kind.value) };
     }
@@ -8545,7 +8560,7 @@ export const FormerData = {
 };
 
 function createBaseVolumeFailure(): VolumeFailure {
-  return { operationId: "", nodeId: "", reason: "", atMs: 0 };
+  return { operationId: "", nodeId: "", reason: "", atMs: 0, cancelled: false };
 }
 
 export const VolumeFailure = {
@@ -8561,6 +8576,9 @@ export const VolumeFailure = {
     }
     if (message.atMs !== 0) {
       writer.uint32(32).int64(message.atMs);
+    }
+    if (message.cancelled !== false) {
+      writer.uint32(40).bool(message.cancelled);
     }
     return writer;
   },
@@ -8600,6 +8618,13 @@ export const VolumeFailure = {
 
           message.atMs = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 5:
+          if (tag !== 40) {
+            break;
+          }
+
+          message.cancelled = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -8618,6 +8643,7 @@ export const VolumeFailure = {
     message.nodeId = object.nodeId ?? "";
     message.reason = object.reason ?? "";
     message.atMs = object.atMs ?? 0;
+    message.cancelled = object.cancelled ?? false;
     return message;
   },
 };

@@ -54,6 +54,8 @@ export interface AbsentVolume {
   readonly secretHash: string;
   /** A user has removed it. */
   readonly removed: boolean;
+  /** The node was to create it, but has a volume of that name whose data is elsewhere, as with NFS or a plugin. */
+  readonly foreign: boolean;
 }
 
 export interface OperationReport {
@@ -301,7 +303,7 @@ export const FoundVolume_LabelsEntry = {
 };
 
 function createBaseAbsentVolume(): AbsentVolume {
-  return { volumeId: "", secretHash: "", removed: false };
+  return { volumeId: "", secretHash: "", removed: false, foreign: false };
 }
 
 export const AbsentVolume = {
@@ -314,6 +316,9 @@ export const AbsentVolume = {
     }
     if (message.removed !== false) {
       writer.uint32(24).bool(message.removed);
+    }
+    if (message.foreign !== false) {
+      writer.uint32(32).bool(message.foreign);
     }
     return writer;
   },
@@ -346,6 +351,13 @@ export const AbsentVolume = {
 
           message.removed = reader.bool();
           continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.foreign = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -363,6 +375,7 @@ export const AbsentVolume = {
     message.volumeId = object.volumeId ?? "";
     message.secretHash = object.secretHash ?? "";
     message.removed = object.removed ?? false;
+    message.foreign = object.foreign ?? false;
     return message;
   },
 };

@@ -32,3 +32,34 @@ export interface VolumesPruneReport {
   readonly VolumesDeleted: readonly string[] | null
   readonly SpaceReclaimed: number
 }
+
+/** Essaim only: a volume as the swarm knows it (`GET /swarm/volumes`). */
+export interface SwarmVolume {
+  readonly ID: string
+  readonly Name: string
+  readonly Driver: string
+  readonly Options: Readonly<Record<string, string>>
+  readonly Labels: Readonly<Record<string, string>>
+  readonly CreatedAt: string
+  readonly NodeID: string
+  /** The node's hostname. */
+  readonly Node: string
+  /** Disk space in bytes, as last measured. -1 when it is not known. */
+  readonly Size: number
+  /** The slots whose data it is, such as `db.1`. */
+  readonly Users: readonly string[]
+  /** False if no service and no container needs it. */
+  readonly InUse: boolean
+  /** What it is doing, or what is wrong with it. '' if there is nothing to say. */
+  readonly Status: string
+  /** The state of its backups. '' without backups. */
+  readonly Backup: string
+  /** A drain or a constraint requires it on another node. */
+  readonly MustMove: boolean
+  /** Why it stays, although it must move. '' otherwise. */
+  readonly Unmovable: string
+  /** The move or other operation that is in progress. */
+  readonly Operation: { readonly ID: string; readonly NodeID: string } | null
+  /** Operations that have ended without a change since the last successful one. */
+  readonly Failures: readonly { readonly OperationID: string; readonly Reason: string }[]
+}

@@ -45,3 +45,10 @@ export function formatDuration(nanoseconds: number): string {
   const rest = `${Number((seconds % 60).toFixed(9))}s`
   return `${hours > 0 ? `${hours}h` : ''}${hours > 0 || minutes > 0 ? `${minutes}m` : ''}${rest}`
 }
+
+/** Formats bytes as Docker shows sizes, in powers of 1000: `1.23GB`. */
+export function formatSize(bytes: number): string {
+  const units = ['B', 'kB', 'MB', 'GB', 'TB', 'PB']
+  const power = Math.min(Math.floor(Math.log10(Math.max(bytes, 1)) / 3), units.length - 1)
+  return `${Number((bytes / 1_000 ** power).toPrecision(3))}${units[power] ?? ''}`
+}

@@ -3,6 +3,7 @@ import type { ApiRoute } from '../api/route.ts'
 import type { Clock } from '../base/clock.ts'
 import type { Logger } from '../base/logger.ts'
 import type { CreateWorkerFeature } from '../worker/index.ts'
+import type { VolumeExtension } from '../worker/volumes/index.ts'
 import type { Configuration } from './config/configuration.ts'
 
 /** What every part may use. */
@@ -28,6 +29,8 @@ export interface NodePart {
   warnings?(): readonly string[]
   /** Follows the node's assignments and session while the node is in a swarm. */
   readonly workerFeature?: CreateWorkerFeature
+  /** Does the work of operations on volumes. The first part that has an operator for one gets it. */
+  readonly volumeExtension?: VolumeExtension
 }
 
 /** Parts in the order of their start. A stage may use the stages before it, also while it stops. */

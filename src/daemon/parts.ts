@@ -16,6 +16,7 @@ import { createApi } from './serve-api/server.ts'
 import * as cluster from './wiring/cluster.ts'
 import * as local from './wiring/engine.ts'
 import type { MachineFacts } from './wiring/machine.ts'
+import { createVolumeComponents, createVolumeMoves } from './wiring/volumes.ts'
 
 export function createParts(basics: Basics, machine: MachineFacts): { stages: Stages; bus: EventBus } {
   const { clock, configuration } = basics
@@ -73,6 +74,12 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
     describeNode: () =>
       cluster.describeThisNode(basics, { machine, plane, plugins, volumes, devices, disk, proxy, swarm, peers }),
     features: () => features.flatMap((part) => part.workerFeature ?? []),
+    volumes: createVolumeComponents({
+      node,
+      volumes,
+      engine,
+      extensions: () => features.flatMap((part) => part.volumeExtension ?? []),
+    }),
   })
   const globalNetworks = cluster.createGlobalNetworks(basics, { control, plugins, swarm })
   const clusterEvents = cluster.createClusterEvents(basics, { bus, control, swarm, globalNetworks })
@@ -87,6 +94,7 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
     metrics,
     timeline,
     cluster.createNodeRoutes(basics, { machine, node, peers, images, engine, proxy }),
+    createVolumeMoves(basics, { peers, volumes, disk }),
     { workerFeature: taskLogs },
     { workerFeature: usageReports(proxy) },
     { workerFeature: httpRoutes(proxy) },

@@ -4,6 +4,7 @@ import { ControlService, WebhooksService } from '../../proto/gen/control.ts'
 import type { ManagerList } from '../../proto/gen/dispatcher.ts'
 import { MembershipService } from '../../proto/gen/membership.ts'
 import { NodeRole, NodeState, type Cluster, type Node, type NodeStatus } from '../../proto/gen/objects.ts'
+import { VolumesService } from '../../proto/gen/volumes.ts'
 import type { Clock } from '../base/clock.ts'
 import { messageOf } from '../base/errors.ts'
 import type { Startable } from '../base/lifecycle.ts'
@@ -47,6 +48,8 @@ import {
 import type { NodeRoleName } from '../peer/identity.ts'
 import { createScheduler } from './scheduler/index.ts'
 import { createStore, type LeaderLoop, type Store, type WriteView } from './store/index.ts'
+import { VolumeLoop } from './volumes/loop.ts'
+import { createReportHandlers } from './volumes/reports.ts'
 
 export interface ManagerComponents {
   readonly clock: Clock
@@ -183,6 +186,7 @@ class ComposedManager implements Manager {
       mount(MembershipService, createMembershipHandlers({ store, raft: this.raft, logger, recoveredAtMs })),
       attachmentsService({ store, clock: store.clock, random }),
       mount(WebhooksService, createWebhookHandlers({ store, clock })),
+      mount(VolumesService, createReportHandlers({ store, clock: store.clock, random })),
       ...dispatcherServices(this.dispatcher),
       logRelayService(this.#logBroker),
     ]
@@ -277,7 +281,8 @@ class ComposedManager implements Manager {
       createRootRotation({ store, clock, random, logger }),
       ...createOrchestration({ store, clock: store.clock, random, logger, programmed: this.dispatcher.programmed }),
       createAllocator({ store, clock: store.clock, logger, random, ipam: this.#ipamQueries }),
-      createScheduler({ store, clock: store.clock, logger }),
+      createScheduler({ store, clock: store.clock, random, logger }),
+      new VolumeLoop({ store, clock: store.clock, random, logger }),
       createAcmeLoop({ store, clock, logger, programmed: this.dispatcher.programmed }),
       new Autoscaler({ store, clock, logger, usage: this.dispatcher.usage }),
       new ScheduleLoop({ store, clock, logger }),

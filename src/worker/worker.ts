@@ -22,6 +22,7 @@ import { AssignmentSet, type AssignedItems } from './state/assignment-set.ts'
 import { StatusKeeper } from './state/status-keeper.ts'
 import { AttachmentTasks } from './tasks/attachment.ts'
 import { TaskSet } from './tasks/task-set.ts'
+import { NodeVolumes, withGate, type VolumeComponents } from './volumes/index.ts'
 
 /** What an executor needs from the worker. */
 export interface ExecutorContext {
@@ -41,6 +42,8 @@ export interface WorkerComponents {
   readonly logger: Logger
   /** Logs, usage reports, HTTP routes and the like. Default: none. */
   readonly features?: readonly CreateWorkerFeature[]
+  /** Absent in tests whose tasks have no volumes. */
+  readonly volumes?: VolumeComponents
   /** Production uses `containerExecutor`. */
   executor(context: ExecutorContext): Executor
   /** Called before each session, and by `descriptionChanged`. */
@@ -133,6 +136,7 @@ class TaskWorker implements NodeWorker {
   readonly #reporter: StatusReporter
   readonly #keeper: StatusKeeper
   readonly #tasks: TaskSet
+  readonly #volumes: NodeVolumes | undefined
   readonly #features: readonly WorkerFeature[]
   readonly #attachments = new AttachmentTasks()
   #set = new AssignmentSet()
@@ -174,6 +178,7 @@ class TaskWorker implements NodeWorker {
       assigned: () => this.#set.items,
       networkSettled: (signal) => this.#network.settled(signal),
     })
+    this.#volumes = this.#createVolumes()
     this.#tasks = new TaskSet(
       {
         clock,
@@ -183,10 +188,20 @@ class TaskWorker implements NodeWorker {
         networkSettled: (signal) => this.#network.settled(signal),
         attachments: this.#attachments,
       },
-      executor,
+      this.#volumes ? withGate(executor, this.#volumes, clock) : executor,
     )
     const context = this.#featureContext()
     this.#features = (components.features ?? []).map((create) => create(context))
+  }
+
+  #createVolumes(): NodeVolumes | undefined {
+    const { volumes, clock, logger } = this.#components
+    const assigned = () => ({
+      volumes: this.#set.items.volumes,
+      storeIndex: this.#set.seenStoreIndex,
+      confirmed: this.#hasAllItems,
+    })
+    return volumes && new NodeVolumes({ ...volumes, nodeId: this.#options.nodeId, clock, logger, assigned })
   }
 
   #featureContext(): FeatureContext {
@@ -218,6 +233,7 @@ class TaskWorker implements NodeWorker {
     this.#description = await this.#components.describeNode()
     this.#dataPathPort = kept.network.dataPathPort
     if (kept.managers.managers.length > 0) this.#managers = kept.managers.managers
+    this.#volumes?.start()
     this.#resume(kept)
     this.#agent = this.#makeAgent()
     this.#agent.start()
@@ -276,6 +292,7 @@ class TaskWorker implements NodeWorker {
     this.#tell((feature) => feature.stop?.())
     await this.#agent?.stop()
     await this.#tasks.close()
+    await this.#volumes?.stop()
     this.#network.close()
     this.#keeper.flush()
     this.#storeRetry?.clear()
@@ -343,6 +360,7 @@ class TaskWorker implements NodeWorker {
     this.#hasAllItems = false
     for (const feature of this.#features) await feature.leave?.()
     await this.#tasks.removeAll()
+    await this.#volumes?.leave()
     this.#network.leave()
     this.#keeper.flush()
     await this.#store.remove()
@@ -395,6 +413,7 @@ class TaskWorker implements NodeWorker {
         this.#tasks.put(task)
       }
     }
+    if (taken.complete || taken.changes.some(({ kind }) => kind === 'volumes' || kind === 'tasks')) this.#volumes?.kick()
     if (taken.complete) {
       this.#tasks.removeLeftovers().catch((error: unknown) => {
         this.#components.logger.warn({ error: messageOf(error) }, 'cannot list the leftovers of old tasks')

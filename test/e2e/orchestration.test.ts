@@ -36,13 +36,6 @@ const says = (service: string, words: RegExp): Promise<boolean> =>
     if (!words.test(said)) throw new Error(said)
     return true
   })
-/** Reads the page from the volume of the service's only task, which must run on this host. */
-const pageOf = async (service: string, host: TestHost): Promise<string> => {
-  const [task] = await settledTasks(m1, service, 1)
-  assert.equal(task?.NodeID, await nodeIdOf(host))
-  const container = task.Status.ContainerStatus?.ContainerID ?? ''
-  return host.docker('exec', container, 'sh', '-c', 'cat /data/page 2>/dev/null || echo empty')
-}
 const countOn = (nodes: readonly string[], id: string): number => nodes.filter((node) => node === id).length
 
 test('replicas are spread by label first, and respect the limit per node', async () => {
@@ -76,27 +69,6 @@ test('replicas are spread by label first, and respect the limit per node', async
   await eventually('the task to be evicted', async () => (await nodesOf('engine')).length === 0)
   await says('engine', /constraint node\.labels\.zone!=a not satisfied on 3 nodes/)
   await remove('zones', 'capped', 'engine')
-})
-
-test('a task stays with the data of its local volume, until the user says otherwise', async () => {
-  const mount = ['--mount', 'source=ledger,target=/data', '--constraint', 'node.role==worker']
-  await create('--name', 'books', ...mount, IMAGE)
-  const [first] = await settledTasks(m1, 'books', 1)
-  const home = first?.NodeID === (await nodeIdOf(w1)) ? w1 : w2
-  await home.docker('exec', first?.Status.ContainerStatus?.ContainerID ?? '', 'sh', '-c', 'echo paid > /data/page')
-  await m1.docker('node', 'update', '--availability', 'drain', home.name)
-  await says('books', new RegExp(`volume ledger is on node ${home.name}.*--label-add essaim.volume.move=empty books`))
-  await m1.docker('node', 'update', '--availability', 'active', home.name)
-  assert.equal(await pageOf('books', home), 'paid')
-  await remove('books')
-  await create('--name', 'books', ...mount, IMAGE)
-  assert.equal(await pageOf('books', home), 'paid', 'a service that is created again finds its data')
-  await m1.docker('node', 'update', '--availability', 'drain', home.name)
-  await says('books', /volume ledger is on node/)
-  await m1.docker('service', 'update', '--detach', '--label-add', 'essaim.volume.move=empty', 'books')
-  assert.equal(await pageOf('books', home === w1 ? w2 : w1), 'empty')
-  await m1.docker('node', 'update', '--availability', 'active', home.name)
-  await remove('books')
 })
 
 /** Returns what the kernel shows after this soft limit is set. Linux 7.3 accepts the value and ignores it. */

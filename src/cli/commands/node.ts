@@ -1,5 +1,5 @@
 /** The commands `essaim node …`. */
-import { invalidArgument } from '../../base/errors.ts'
+import { failedPrecondition, invalidArgument } from '../../base/errors.ts'
 import type { EngineClient } from '../client.ts'
 import type { CommandSpec, GroupSpec, OptionSpec, Cli } from '../command.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
@@ -162,6 +162,44 @@ const update: CommandSpec = {
   },
 }
 
+const drain: CommandSpec = {
+  name: 'drain',
+  arguments: '<node>',
+  help: 'Move the tasks and volumes off a node, and wait until it may be switched off (Essaim only)',
+  async run(cli, [reference = '']) {
+    const { awaitDrain } = await import('../swarm-volumes.ts')
+    const path = `/nodes/${encodeURIComponent(await nodeReference(cli.client(), reference))}`
+    const { ID, Description } = await cli.client().json<NodeObject>('GET', path)
+    const name = Description.Hostname
+    await updateNode(cli, ID, (spec) => ({ ...spec, Availability: 'drain' }))
+    const staying = await awaitDrain(cli, ID, async () => {
+      const { Spec, Status } = await cli.client().json<NodeObject>('GET', path)
+      if (Spec.Availability !== 'drain') throw failedPrecondition('drain-ended', `node ${name} is no longer drained`)
+      if (Status.State === 'down') throw failedPrecondition('node-down', `node ${name} is down, so nothing can leave it`)
+    })
+    for (const { Name, Unmovable, Users } of staying) {
+      const why = Unmovable || (Users.length === 0 ? 'no service uses it' : `it belongs to ${Users.join(', ')} on this node`)
+      cli.stdout.write(`volume ${Name} stays: ${why}\n`)
+    }
+    const waiting = [...new Set(staying.filter(({ MustMove }) => MustMove).flatMap(({ Users }) => Users))]
+    if (waiting.length > 0)
+      throw failedPrecondition(
+        'volumes-stay',
+        `node ${name} runs no tasks and may be switched off, but these wait until it is active again: ${waiting.join(', ')}`,
+      )
+    cli.stdout.write(`Node ${name} may be switched off.${await formatQuorumWarning(cli, ID)}\n`)
+    return 0
+  },
+}
+
+/** Returns a sentence if the other managers have no majority without this node. */
+async function formatQuorumWarning(cli: Cli, nodeId: string): Promise<string> {
+  const managers = (await cli.client().json<NodeObject[]>('GET', '/nodes')).filter(({ ManagerStatus }) => ManagerStatus)
+  const others = managers.filter(({ ID, ManagerStatus }) => ID !== nodeId && ManagerStatus?.Reachability === 'reachable')
+  if (others.length * 2 > managers.length) return ''
+  return ' While it is off, the swarm has no leader: tasks keep running, but nothing can be changed or restarted.'
+}
+
 const roleChange = (
   name: string,
   role: string,
@@ -273,7 +311,7 @@ export async function tasksText(
 const node: GroupSpec = {
   name: 'node',
   help: 'Manage Swarm nodes',
-  commands: [demote, inspect, ls, promote, ps, rm, update],
+  commands: [demote, drain, inspect, ls, promote, ps, rm, update],
 }
 
 export default [node]

@@ -1,12 +1,24 @@
-/** The commands `essaim volume …`. */
+/**
+ * The commands `essaim volume …`. On a manager, they see the volumes of all nodes. The forms that scripts use to remove
+ * many volumes (`ls --quiet`, `ls --format`, `prune`) stay on this node, as in Docker, unless `--all-nodes` is given.
+ */
+import type { SwarmVolume } from '../../api-types/volumes.ts'
 import { invalidArgument } from '../../base/errors.ts'
-import type { CommandSpec, GroupSpec } from '../command.ts'
+import type { Cli, CommandSpec, GroupSpec } from '../command.ts'
 import { confirmed } from '../confirm.ts'
 import { forEach } from '../each.ts'
 import { inspectObjects } from '../inspect.ts'
 import { labelFields } from '../output/labels.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
 import { humanSize } from '../output/units.ts'
+import {
+  awaitMove,
+  formatReference,
+  fromSwarm,
+  listSwarmVolumes,
+  renderSwarmVolumes,
+  swarmVolumePath,
+} from '../swarm-volumes.ts'
 import { parseFilters, parsePairs } from '../values.ts'
 import { LIST_OPTIONS } from './node.ts'
 
@@ -19,6 +31,8 @@ interface VolumeObject {
 }
 
 const path = (name: string): string => `/volumes/${encodeURIComponent(name)}`
+
+const ALL_NODES = { flags: '--all-nodes', help: 'Include the volumes of all nodes of the swarm (Essaim only)' }
 
 const create: CommandSpec = {
   name: 'create',
@@ -49,16 +63,48 @@ const create: CommandSpec = {
   },
 }
 
+type Filters = Readonly<Record<string, readonly string[]>>
+
+async function listLocal(cli: Cli, filters: Filters): Promise<readonly VolumeObject[]> {
+  const query = { filters: Object.keys(filters).length === 0 ? undefined : filters }
+  return (await cli.client().json<{ Volumes: VolumeObject[] | null }>('GET', '/volumes', { query })).Volumes ?? []
+}
+
+/** Tells the user about this node's volumes that the swarm does not keep track of. */
+async function noteOthers(cli: Cli, listed: readonly SwarmVolume[], filters: Filters): Promise<void> {
+  if ('node' in filters) return
+  const others = (await listLocal(cli, filters)).filter(({ Name }) => listed.every((volume) => volume.Name !== Name))
+  if (others.length > 0)
+    cli.stderr.write(`This node has ${others.length} more (anonymous, or with data elsewhere): essaim volume ls --local\n`)
+}
+
+/** A volume of this node has Docker's fields, and the swarm's in addition. */
+async function inspectVolume(cli: Cli, name: string): Promise<object> {
+  const ofSwarm = await fromSwarm(() => cli.client().json<SwarmVolume>('GET', swarmVolumePath(name)))
+  if (ofSwarm === undefined) return await cli.client().json<object>('GET', path(name))
+  const { Swarm } = await cli.client().json<{ Swarm: { NodeID: string } }>('GET', '/info')
+  const isHere = Swarm.NodeID === ofSwarm.NodeID
+  return { ...ofSwarm, ...(isHere && (await fromSwarm(() => cli.client().json<object>('GET', path(ofSwarm.Name))))) }
+}
+
 const ls: CommandSpec = {
   name: 'ls',
   aliases: ['list'],
   help: 'List volumes',
   configuredFormat: 'volumesFormat',
-  options: LIST_OPTIONS,
+  options: [...LIST_OPTIONS, ALL_NODES, { flags: '--local', help: "Only list this node's volumes (Essaim only)" }],
   async run(cli, _args, options) {
-    const { Volumes } = await cli.client().json<{ Volumes: VolumeObject[] | null }>('GET', '/volumes', {
-      query: { filters: parseFilters(options['filter'] as string[] | undefined) },
-    })
+    const filters = parseFilters(options['filter'] as string[] | undefined) ?? {}
+    const [format, quiet] = [options['format'] as string | undefined, options['quiet'] === true]
+    const isForPeople = format === undefined && !quiet && options['local'] !== true
+    const list = (): Promise<SwarmVolume[]> => listSwarmVolumes(cli, filters)
+    const ofSwarm = options['allNodes'] === true ? await list() : isForPeople ? await fromSwarm(list) : undefined
+    if (ofSwarm !== undefined) {
+      cli.stdout.write(renderSwarmVolumes(ofSwarm, format, quiet))
+      if (isForPeople) await noteOthers(cli, ofSwarm, filters)
+      return 0
+    }
+    const Volumes = await listLocal(cli, filters)
     const fields: Fields<VolumeObject> = {
       Driver: ['DRIVER', ({ Driver }) => Driver],
       Name: ['VOLUME NAME', ({ Name }) => Name],
@@ -73,7 +119,7 @@ const ls: CommandSpec = {
       Group: ['GROUP', () => 'N/A'],
       Status: ['STATUS', () => 'N/A'],
     }
-    const rows = [...(Volumes ?? [])].sort((a, b) => a.Name.localeCompare(b.Name, 'en', { numeric: true }))
+    const rows = Volumes.toSorted((a, b) => a.Name.localeCompare(b.Name, 'en', { numeric: true }))
     cli.stdout.write(
       renderListing(rows, {
         fields,
@@ -93,7 +139,7 @@ const inspect: CommandSpec = {
   options: [{ flags: '-f, --format <string>', help: 'Format output using a custom template' }],
   run: (cli, args, options) =>
     inspectObjects(cli, args, {
-      get: (name) => cli.client().json('GET', path(name)),
+      get: (name) => inspectVolume(cli, name),
       format: options['format'] as string | undefined,
     }),
 }
@@ -106,9 +152,28 @@ const rm: CommandSpec = {
   options: [{ flags: '-f, --force', help: 'Force the removal of one or more volumes' }],
   run: (cli, args, options) =>
     forEach(cli, args, async (name) => {
-      await cli.client().json('DELETE', path(name), { query: { force: options['force'] === true } })
+      const query = { force: options['force'] === true }
+      const ofSwarm = await fromSwarm(() => cli.client().json<SwarmVolume>('GET', swarmVolumePath(name)))
+      await cli.client().json('DELETE', ofSwarm ? swarmVolumePath(ofSwarm.ID) : path(name), { query })
       cli.stdout.write(`${name}\n`)
     }),
+}
+
+async function pruneSwarm(cli: Cli, filters: Filters, force: boolean): Promise<number> {
+  const unused = await listSwarmVolumes(cli, { ...filters, dangling: ['true'] })
+  const names = unused.map(formatReference)
+  const question = `WARNING! This will remove these volumes with their data:\n${names.join('\n')}\nAre you sure you want to continue?`
+  if (unused.length > 0 && !force && !(await confirmed(cli, question))) return 0
+  let reclaimed = 0
+  const byId = new Map(unused.map((volume) => [volume.ID, volume]))
+  const status = await forEach(cli, [...byId.keys()], async (id) => {
+    await cli.client().json('DELETE', swarmVolumePath(id))
+    const volume = byId.get(id) as SwarmVolume
+    reclaimed += Math.max(0, volume.Size)
+    cli.stdout.write(`${formatReference(volume)}\n`)
+  })
+  cli.stdout.write(`Total reclaimed space: ${humanSize(reclaimed)}\n`)
+  return status
 }
 
 const prune: CommandSpec = {
@@ -118,8 +183,11 @@ const prune: CommandSpec = {
     { flags: '-a, --all', help: 'Remove all unused volumes, not just anonymous ones' },
     { flags: '--filter <filter>', list: true, help: 'Provide filter values (e.g. "label=<label>")' },
     { flags: '-f, --force', help: 'Do not prompt for confirmation' },
+    { ...ALL_NODES, help: 'Remove the named volumes that nothing uses, on all nodes of the swarm (Essaim only)' },
   ],
   async run(cli, _args, options) {
+    if (options['allNodes'] === true)
+      return await pruneSwarm(cli, parseFilters(options['filter'] as string[] | undefined) ?? {}, options['force'] === true)
     const which = options['all'] === true ? 'all local volumes' : 'anonymous local volumes'
     if (
       options['force'] !== true &&
@@ -145,6 +213,26 @@ const prune: CommandSpec = {
   },
 }
 
-const volume: GroupSpec = { name: 'volume', help: 'Manage volumes', commands: [create, inspect, ls, prune, rm] }
+const move: CommandSpec = {
+  name: 'move',
+  arguments: '<volume> [node]',
+  help: 'Move a volume to another node, with the tasks that use it (Essaim only)',
+  options: [
+    { flags: '--cancel', help: 'Cancel the move of the volume' },
+    { flags: '-d, --detach', help: 'Exit immediately instead of waiting for the move to end' },
+  ],
+  async run(cli, [reference = '', node], options) {
+    const cancel = options['cancel'] === true
+    if (cancel === (node !== undefined)) throw invalidArgument('node', 'name either the node to move to, or --cancel')
+    const volume = await cli
+      .client()
+      .json<SwarmVolume>(cancel ? 'DELETE' : 'POST', `${swarmVolumePath(reference)}/move`, { query: { node } })
+    if (options['detach'] === true) cli.stdout.write(`${reference}\n`)
+    else await awaitMove(cli, volume)
+    return 0
+  },
+}
+
+const volume: GroupSpec = { name: 'volume', help: 'Manage volumes', commands: [create, inspect, ls, move, prune, rm] }
 
 export default [volume]

@@ -13,6 +13,8 @@ const MIN_FREE_SHARE = 0.05
 const MIN_FREE_BYTES = 256 * 2 ** 20
 /** The disk has enough space again at this multiple of the limit. This prevents rapid changes. */
 const RECOVERY_FACTOR = 2
+/** Below this share of free space, data that is only kept as a precaution is deleted. */
+const COMFORTABLE_SHARE = 0.1
 
 export interface DiskSpace {
   readonly freeBytes: number
@@ -31,6 +33,7 @@ export class DiskWatch {
   readonly #parts: DiskWatchParts
   #timer: Timer | undefined
   #isNearlyFull = false
+  #isFillingUp = false
 
   constructor(parts: DiskWatchParts) {
     this.#parts = parts
@@ -38,6 +41,10 @@ export class DiskWatch {
 
   get isNearlyFull(): boolean {
     return this.#isNearlyFull
+  }
+
+  get isFillingUp(): boolean {
+    return this.#isFillingUp
   }
 
   async start(): Promise<void> {
@@ -54,6 +61,7 @@ export class DiskWatch {
   async check(): Promise<void> {
     try {
       const space = await this.#parts.space()
+      this.#isFillingUp = space.freeBytes < space.totalBytes * COMFORTABLE_SHARE
       const minFreeBytes = Math.min(space.totalBytes * MIN_FREE_SHARE, MIN_FREE_BYTES)
       const isNearlyFull = space.freeBytes < minFreeBytes * (this.#isNearlyFull ? RECOVERY_FACTOR : 1)
       if (isNearlyFull === this.#isNearlyFull) return

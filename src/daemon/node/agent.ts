@@ -49,6 +49,7 @@ export interface ClusterWorkerComponents {
     'onIdentity' | 'noticeManagers' | 'noticeCertificate' | 'noticeRemoval' | 'noticeRival' | 'dialAddress'
   >
   readonly plane: WorkerComponents['plane']
+  readonly volumes?: WorkerComponents['volumes']
   /** Returns the features of each new worker. */
   readonly features?: () => readonly CreateWorkerFeature[]
   readonly clock: Clock
@@ -219,6 +220,7 @@ export class ClusterWorker {
       {
         plane,
         features: features?.() ?? [],
+        ...(this.#components.volumes && { volumes: this.#components.volumes }),
         clock,
         random,
         logger: logger.child({ part: 'worker' }),

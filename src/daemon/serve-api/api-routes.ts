@@ -17,6 +17,7 @@ import { serviceRoutes } from '../../api/routes/services.ts'
 import { swarmRoutes } from '../../api/routes/swarm.ts'
 import { systemRoutes, type SystemDeps } from '../../api/routes/system.ts'
 import { taskRoutes } from '../../api/routes/tasks.ts'
+import { swarmVolumeRoutes } from '../../api/routes/swarm-volumes.ts'
 import { volumeRoutes } from '../../api/routes/volumes.ts'
 import type { ApiRoute } from '../../api/route.ts'
 import { sleep, type Clock } from '../../base/clock.ts'
@@ -146,6 +147,7 @@ function clusterRoutes(parts: RouteParts, control: ControlClient, resolver: Imag
     ...taskRoutes({ control, localNodeId: () => swarm.identity()?.nodeId }),
     ...secretRoutes({ control }),
     ...configRoutes({ control }),
+    ...swarmVolumeRoutes({ control, clock: parts.clock }),
     ...httpRoutes({ control, proxy: parts.proxy, ...otherNodes(parts) }),
   ]
 }

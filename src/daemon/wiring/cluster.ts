@@ -159,7 +159,7 @@ export function createNodeRoutes({ clock, logger }: Basics, needs: NodeRoutesNee
   })
 }
 
-interface AgentNeeds extends Pick<ClusterWorkerComponents, 'describeNode' | 'features'> {
+interface AgentNeeds extends Pick<ClusterWorkerComponents, 'describeNode' | 'features' | 'volumes'> {
   readonly images: NodeImages
   readonly engine: ContainerEngine
   readonly plane: NetworkPlane

@@ -1,5 +1,5 @@
 /**
- * The `Control` service for services, tasks, networks, secrets and configs. The calls for the cluster and its nodes are
+ * The `Control` service for services, tasks, networks, volumes, secrets and configs. The calls for the cluster and its nodes are
  * in `../membership`.
  *
  * A spec is validated completely before anything is written. Errors have swarm's texts, and their facts name the field.
@@ -21,6 +21,7 @@ import { configHandlers, secretHandlers } from './payloads.ts'
 import { serviceHandlers } from './services.ts'
 import { streamHandlers } from './streams.ts'
 import { taskHandlers } from './tasks.ts'
+import { volumeHandlers } from './volumes.ts'
 import { webhookHandlers } from './webhooks.ts'
 
 export { attachmentsService, createAttachmentHandlers } from './attachments.ts'
@@ -47,6 +48,7 @@ export function createControlHandlers(
     ...networkHandlers(parts),
     ...secretHandlers(parts),
     ...configHandlers(parts),
+    ...volumeHandlers(parts),
     ...httpHandlers(parts),
     ...streamHandlers(parts),
   }

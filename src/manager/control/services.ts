@@ -42,6 +42,7 @@ import { badField, nameTaken } from './refusals.ts'
 import { isJob, validateServiceSpec } from './validate/service.ts'
 import { checkPortAddresses, portWarnings } from './ports.ts'
 import { canonical } from '../../syntax/image-reference.ts'
+import { checkMovePolicy, volumeWarnings } from '../volumes/status.ts'
 
 const FILTER_KEYS = ['id', 'name', 'label', 'mode', 'runtime']
 const MODE_NAMES: Readonly<Record<string, string>> = {
@@ -162,8 +163,10 @@ function acceptSpec(view: ReadView, spec: ServiceSpec & { readonly task: TaskSpe
 }
 
 /** Validates the labels that the cluster acts on. Returns warnings. */
-function checkLabels(view: ReadView, { spec }: Service): readonly string[] {
-  return spec === undefined ? [] : checkAutomation(spec, view.cluster())
+function checkLabels(view: ReadView, service: Service): readonly string[] {
+  const { spec } = service
+  checkMovePolicy(service)
+  return spec === undefined ? [] : [...checkAutomation(spec, view.cluster()), ...volumeWarnings(service)]
 }
 
 function requireIngress(view: ReadView, service: Service): void {

@@ -4,6 +4,7 @@ import { TaskSpec, TaskState, type Task } from '../../../proto/gen/objects.ts'
 import { invalidArgument } from '../../base/errors.ts'
 import { isTaskDirty } from '../orchestrator/dirty.ts'
 import type { ReadView } from '../store/contract.ts'
+import { withVolumeNotice } from '../volumes/status.ts'
 import { ListFilters } from './filters.ts'
 import type { ControlParts } from './parts.ts'
 import { redactTask, redactTaskSpec } from './redact.ts'
@@ -17,7 +18,7 @@ const SLOT = /^([^.]+)\.([1-9]\d{0,9})$/
 export function taskHandlers({ store }: ControlParts) {
   return {
     async getTask({ reference }: GetRequest): Promise<Task> {
-      return store.view((view) => redactTask(findTask(view, reference)))
+      return store.view((view) => redactTask(withVolumeNotice(view, findTask(view, reference))))
     },
 
     async listTasks(request: ListRequest): Promise<TaskList> {
@@ -67,7 +68,7 @@ function* matchingTasks(view: ReadView, filters: ListFilters): Generator<Task> {
     if (!(filters.has('runtime') ? filters.matches('runtime', runtimeOf(task)) : runtimeOf(task) === 'container'))
       continue
     if (upToDate && !isUpToDate(view, task)) continue
-    yield task
+    yield withVolumeNotice(view, task)
   }
 }
 

@@ -21,6 +21,7 @@ import { withoutDemotion } from './roles.ts'
 import { batch } from '../store/batch.ts'
 import type { Store, WriteView } from '../store/contract.ts'
 import { requireSpecSeen } from '../store/spec-lock.ts'
+import { dataRefusal } from '../volumes/status.ts'
 import { nodeFilter } from './node-filters.ts'
 import { resolveNode } from './references.ts'
 import { demotionRefusal, memberOfNode, removalRefusal } from './safeguards.ts'
@@ -63,7 +64,7 @@ export function createNodeHandlers(components: NodeHandlerComponents): NodeHandl
     removeNode: async ({ reference, force }, { signal }) => {
       const node = store.view((view) => resolveNode(view, reference))
       const { members } = raft.status()
-      const refused = removalRefusal(node, members, force)
+      const refused = removalRefusal(node, members, force) ?? (force ? undefined : store.view((view) => dataRefusal(view, node)))
       if (refused) throw refused
       const member = memberOfNode(members, node.id)
       if (member) await raft.removeMember(member.raftId, signal)

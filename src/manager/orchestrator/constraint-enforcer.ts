@@ -10,6 +10,7 @@ import {
 } from '../../../proto/gen/objects.ts'
 import { belongsOn } from '../placement/index.ts'
 import type { LeaderLoop, ReadView } from '../store/index.ts'
+import { standingOf } from '../volumes/index.ts'
 import { isRelevant } from './eligibility.ts'
 import { createKeyedLoop } from './keyed-loop.ts'
 import type { LoopComponents } from './service-loop.ts'
@@ -19,6 +20,8 @@ import { isDrained, isWanted, mayRun } from './task-life.ts'
 export interface PlacedTask {
   readonly task: Task
   readonly service: Service | undefined
+  /** The task leaves a node that breaks its constraints together with its volumes, so it is not rejected for that. */
+  readonly followsVolumes?: boolean
 }
 
 /** Returns the steps that reject tasks on `node`. The orchestrators replace rejected tasks on other nodes. */
@@ -26,10 +29,10 @@ export function decideEviction(node: Node, tasks: readonly PlacedTask[], nowMs: 
   if (node.status?.state === NodeState.DOWN || isDrained(node)) return []
   const left = { ...(node.description?.resources ?? NOTHING_KNOWN) }
   const evicted: StoreStep[] = []
-  for (const { task, service } of tasks) {
+  for (const { task, service, followsVolumes = false } of tasks) {
     if (!isWanted(task) || !mayRun(task)) continue
     const needs = task.spec?.resources?.reservations
-    const fits = belongsOn(currentSpec(task, service), node) && hasRoom(left, needs)
+    const fits = (followsVolumes || belongsOn(currentSpec(task, service), node)) && hasRoom(left, needs)
     if (!fits) evicted.push(reject(task, nowMs))
     else {
       left.nanoCpus -= needs?.nanoCpus ?? 0
@@ -88,6 +91,6 @@ export function createConstraintEnforcer(components: LoopComponents): LeaderLoop
  * themselves.
  */
 function placedOn(view: ReadView, nodeId: string): readonly PlacedTask[] {
-  const placed = [...view.tasks({ nodeId })].map((task) => ({ task, service: view.get('service', task.serviceId) }))
+  const placed = [...view.tasks({ nodeId })].map((task) => ({ task, service: view.get('service', task.serviceId), followsVolumes: standingOf(view, task) !== 'free' }))
   return placed.filter(({ service }) => !['global', 'globalJob'].includes(service?.spec?.mode?.mode?.$case ?? ''))
 }

@@ -3,6 +3,7 @@ import { TaskState, type Task } from '../../../proto/gen/objects.ts'
 import { refusalOn } from '../placement/index.ts'
 import { effectiveMode } from '../service-state.ts'
 import type { LeaderLoop } from '../store/index.ts'
+import { standingOf } from '../volumes/index.ts'
 import { isTaskDirty } from './dirty.ts'
 import { eligibility, isRelevant, leaveNode } from './eligibility.ts'
 import { createServiceLoop, type LoopComponents } from './service-loop.ts'
@@ -65,6 +66,7 @@ function slotInput({ view, service, nowMs, make }: ModeContext, key: SlotKey): S
     job: false,
     nodeOf: () => node,
     isDirty: (task) => isTaskDirty(service, task, node),
+    standingOf: (task) => standingOf(view, task),
     refusal: (task, on, without) => refusalOn(view, task, on, without),
     make: (desiredState, startAfterMs) => make(key, desiredState, startAfterMs),
   }

@@ -3,6 +3,7 @@ import { TaskState, type Service, type Task } from '../../../proto/gen/objects.t
 import { refusalOn } from '../placement/index.ts'
 import { effectiveMode } from '../service-state.ts'
 import type { LeaderLoop } from '../store/index.ts'
+import { standingOf } from '../volumes/index.ts'
 import { eligibility, isRelevant, leaveNode } from './eligibility.ts'
 import { freeSlots } from './scale.ts'
 import { createServiceLoop, type LoopComponents } from './service-loop.ts'
@@ -112,6 +113,7 @@ function jobSlot({ view, service, nowMs, make }: ModeContext, key: SlotKey): Slo
     job: true,
     nodeOf: (task: Task) => view.get('node', task.nodeId),
     isDirty: () => false,
+    standingOf: (task) => standingOf(view, task),
     refusal: (task, on, without) => refusalOn(view, task, on, without),
     make: (desiredState, startAfterMs) => make(key, desiredState, startAfterMs),
   }
@@ -163,6 +165,7 @@ function jobInput({ view, service, nowMs, make }: ModeContext, key: SlotKey): Sl
     job: true,
     nodeOf: () => node,
     isDirty: () => false,
+    standingOf: (task) => standingOf(view, task),
     refusal: (task, on, without) => refusalOn(view, task, on, without),
     make: (desiredState, startAfterMs) => make(key, desiredState, startAfterMs),
   }

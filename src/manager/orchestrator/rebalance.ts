@@ -10,7 +10,7 @@
 import { TaskState, type Node, type Service, type Task } from '../../../proto/gen/objects.ts'
 import { effectiveMode } from '../service-state.ts'
 import { nodeAttribute } from '../constraint/index.ts'
-import { mayMoveEmpty, usesLocalVolumes } from '../local-volumes.ts'
+import { keepsData } from '../volumes/index.ts'
 import { belongsOn, takesTasks } from '../placement/index.ts'
 import type { Change, LeaderLoop, ReadView } from '../store/index.ts'
 import { createKeyedLoop, type KeyedDecision } from './keyed-loop.ts'
@@ -104,7 +104,7 @@ export function createRebalancer(components: LoopComponents): LeaderLoop {
   const wantsRebalance = (service: Service | undefined): service is Service =>
     service?.spec?.rebalance === true &&
     effectiveMode(service)?.$case === 'replicated' &&
-    (!usesLocalVolumes(service.spec.task) || mayMoveEmpty(service))
+    !keepsData(service)
   const finished = (serviceId: string): KeyedDecision => {
     pending.delete(serviceId)
     return { steps: [] }

@@ -3,6 +3,7 @@ import { TaskState, type Service, type Task } from '../../../proto/gen/objects.t
 import { refusalOn } from '../placement/index.ts'
 import { effectiveMode } from '../service-state.ts'
 import type { LeaderLoop } from '../store/index.ts'
+import { keepsData, standingOf } from '../volumes/index.ts'
 import { isTaskDirty } from './dirty.ts'
 import { freeSlots, removalOrder } from './scale.ts'
 import { createServiceLoop, type LoopComponents } from './service-loop.ts'
@@ -59,6 +60,7 @@ function slotInput({ view, service, nowMs, make }: ModeContext, key: SlotKey): S
     job: false,
     nodeOf,
     isDirty: (task) => isTaskDirty(service, task, nodeOf(task)),
+    standingOf: (task) => standingOf(view, task),
     refusal: (task, on, without) => refusalOn(view, task, on, without),
     make: (desiredState, startAfterMs) => make(key, desiredState, startAfterMs),
   }
@@ -85,10 +87,13 @@ function scaleDown(
   limit: number,
 ): ReturnType<ModeStrategy['balance']> {
   const steps: StoreStep[] = []
-  if (slotState.removals.length === 0)
-    slotState.removals = [
-      ...removalOrder(slotState.occupied as ReadonlySet<number>, (slot) => slotState.places.get(slot)),
-    ].reverse()
+  if (slotState.removals.length === 0) {
+    const slots = slotState.occupied as ReadonlySet<number>
+    // Scaling up fills the lowest slots. So the highest must go first, or the service would return with other data.
+    slotState.removals = keepsData(context.service)
+      ? [...slots].sort((left, right) => left - right)
+      : removalOrder(slots, (slot) => slotState.places.get(slot)).toReversed()
+  }
   while (slotState.occupied.size > replicas && steps.length < limit) {
     const key = slotState.removals.pop()
     if (key === undefined) break

@@ -5,20 +5,20 @@
  * uses the current state. The cost of a slot does not depend on the size of its service. All state in memory can be
  * rebuilt from the store, which happens after a failed transaction.
  */
-import { type Node, type Service, type Task, TaskState } from '../../../proto/gen/objects.ts'
+import { type Node, type Service, type Task } from '../../../proto/gen/objects.ts'
 import type { Clock } from '../../base/clock.ts'
+import { VOLUMES_LEVEL } from '../../base/feature-level.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { Random } from '../../base/random.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
-import type { Change, Commit, LeaderLoop, Store, WriteView, ReadView } from '../store/index.ts'
-import { heldVolume, mayMoveEmpty, usesLocalVolumes } from '../local-volumes.ts'
+import type { Change, Commit, LeaderLoop, Store, WriteView } from '../store/index.ts'
+import { affectsTasks, bindingOf, tasksUsing } from '../volumes/index.ts'
 import type { ModeStrategy, ServiceSlots } from './service-mode.ts'
 import { applySteps, type StoreStep } from './steps.ts'
 import { newTask } from './task-factory.ts'
 import { TimerQueue } from './timer-queue.ts'
 import { decideFailure, decideUpdate, type SlotKey, type UpdateProgress } from './update.ts'
 import { isRollingBack, updateConfigOf } from './update-status.ts'
-import { isDrained, isLost, newestFirst } from './task-life.ts'
 
 export interface LoopComponents {
   readonly store: Store
@@ -91,6 +91,7 @@ class ServiceLoop extends RoundLoop {
       if (change.kind === 'task') this.#onTask(change as Change<'task'>)
       else if (change.kind === 'service') this.#onService(change as Change<'service'>)
       else if (change.kind === 'node') this.#onNode(change as Change<'node'>)
+      else if (change.kind === 'volume') this.#onVolume(change as Change<'volume'>)
     }
     if (this.#queue.size > 0) this.wake()
   }
@@ -125,12 +126,20 @@ class ServiceLoop extends RoundLoop {
     const { object: node } = change
     if (this.#mode.followsNode(change)) for (const state of this.#services.values()) this.#markDirty(state, node.id)
     if (!changesItsTasks(change)) return
-    this.#components.store.view((view) => {
-      for (const task of view.tasks({ nodeId: node.id })) {
-        const state = this.#services.get(task.serviceId)
-        if (state !== undefined) this.#markDirty(state, this.#mode.keyOf(task))
-      }
-    })
+    this.#markTasks(this.#components.store.view((view) => [...view.tasks({ nodeId: node.id })]))
+  }
+
+  #onVolume(change: Change<'volume'>): void {
+    if (!affectsTasks(change)) return
+    for (const volume of [change.object, change.previous ?? []].flat())
+      this.#markTasks(this.#components.store.view((view) => tasksUsing(view, volume)))
+  }
+
+  #markTasks(tasks: readonly Task[]): void {
+    for (const task of tasks) {
+      const state = this.#services.get(task.serviceId)
+      if (state !== undefined) this.#markDirty(state, this.#mode.keyOf(task))
+    }
   }
 
   #onTimer(key: TimerKey): void {
@@ -275,7 +284,10 @@ class ServiceLoop extends RoundLoop {
     const { clock, random } = this.#components
     const nowMs = clock.wallMs()
     const cluster = view.cluster()
-    const volumeNodeOf = volumeNodes(view, service)
+    const user = { serviceId: service.id, serviceAnnotations: service.spec?.annotations, spec: service.spec?.task }
+    // The scheduler decides again. This is for a leader of an earlier version, which may follow this one.
+    const volumeNodeOf = (slot: number): string =>
+      (cluster?.featureLevel ?? 0) < VOLUMES_LEVEL ? bindingOf(view, { ...user, slot, nodeId: '' }).nodeId : ''
     const make = (key: SlotKey, desiredState: Task['desiredState'], startAfterMs: number): Task =>
       newTask({
         service,
@@ -353,46 +365,4 @@ function changesItsTasks({ type, object, previous }: Change<'node'>): boolean {
 
 function availabilityAndState(node: Node): string {
   return `${String(node.spec?.availability)} ${String(node.status?.state)}`
-}
-
-/**
- * Returns a function that chooses the node for the next task of a slot; '' lets the scheduler choose.
- *
- * A slot keeps the node of its earlier tasks. A new slot gets a node that has the volume but no other task of the
- * service. So a service that was removed and created again finds its data. The first new slot needs one pass over the
- * service's tasks and the nodes. Consecutive calls return different nodes for different slots.
- */
-export function volumeNodes(view: ReadView, service: Service): (slot: number) => string {
-  if (!usesLocalVolumes(service.spec?.task) || mayMoveEmpty(service)) return () => ''
-  const given = new Set<string>()
-  let unused: readonly Node[] | undefined
-  return (slot) => {
-    const user = {
-      serviceId: service.id,
-      serviceAnnotations: service.spec?.annotations,
-      slot,
-      spec: service.spec?.task,
-    }
-    const holds = (nodeId: string): boolean => heldVolume(view.get('node', nodeId), user) !== undefined
-    let nodeId = [...view.tasks({ serviceId: service.id, slot })].sort(newestFirst).map(nodeOf).find(holds)
-    if (nodeId === undefined) {
-      unused ??= unusedNodes(view, service)
-      nodeId = unused.find(({ id }) => !given.has(id) && holds(id))?.id ?? ''
-    }
-    given.add(nodeId)
-    return nodeId
-  }
-}
-
-/** Returns the nodes without a task of the service, available ones first. */
-function unusedNodes(view: ReadView, service: Service): readonly Node[] {
-  const staying = [...view.tasks({ serviceId: service.id })].filter((task) => task.desiredState !== TaskState.REMOVE)
-  const used = new Set(staying.map(nodeOf))
-  const unused = [...view.list('node')].filter(({ id }) => !used.has(id))
-  const isAvailable = (node: Node): boolean => !isLost(node) && !isDrained(node)
-  return [...unused.filter(isAvailable), ...unused.filter((node) => !isAvailable(node))]
-}
-
-function nodeOf({ nodeId, volumeNodeId }: Task): string {
-  return nodeId === '' ? volumeNodeId : nodeId
 }

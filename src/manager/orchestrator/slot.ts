@@ -11,9 +11,12 @@
  *
  * With start-first, the old task stops when the new one runs, or when it is the only obstacle on its node. If the
  * preparation of the new task fails, the old task keeps running.
+ *
+ * A task whose volumes are moving stops only when the move says so, in either order of update.
  */
 import { TaskState, type Node, type Task } from '../../../proto/gen/objects.ts'
-import type { NodeCheck } from '../placement/index.ts'
+import { belongsOn, type NodeCheck } from '../placement/index.ts'
+import type { Standing } from '../volumes/index.ts'
 import { OLD_TASK_WAIT_MS, restartDelayMs, shouldRestart } from './restart.ts'
 import type { SlotState } from './scale.ts'
 import { stopStep, type StoreStep } from './steps.ts'
@@ -28,6 +31,7 @@ export interface SlotInput {
   readonly job: boolean
   nodeOf(task: Task): Node | undefined
   isDirty(task: Task): boolean
+  standingOf(task: Task): Standing
   /** Returns why the node refuses the task, if `without` had ended. See `refusalOn`. */
   refusal(task: Task, node: Node, without?: Task): NodeCheck | undefined
   /** Creates a task for the slot. */
@@ -51,12 +55,14 @@ export interface SlotDecision {
 interface Classes {
   /** Not ended, on an available node or not placed yet. The task to keep comes first. */
   readonly fit: readonly Task[]
-  /** On a drained node. */
+  /** On a drained node, or on a node that its volumes are leaving. */
   readonly leaving: readonly Task[]
   /** Ended by itself. */
   readonly failed: readonly Task[]
-  /** On a node that is down or removed. */
+  /** On a node that is down or removed, and not tied to it by its data. */
   readonly lost: readonly Task[]
+  /** Its volumes are being replaced, or are no longer on its node. */
+  readonly evicted: readonly Task[]
   /** Failed during preparation, before its restart delay ended. It is replaced only after the delay. */
   readonly held: readonly Task[]
 }
@@ -67,7 +73,10 @@ const OBSTACLE_RECHECK_MS = 5_000
 export function decideSlot(input: SlotInput): SlotDecision {
   const classes = classify(input)
   const gone = [...classes.failed, ...classes.lost]
-  const stops: StoreStep[] = gone.map((task) => ({ type: 'desire', taskId: task.id, state: TaskState.SHUTDOWN }))
+  const stops = [
+    ...gone.map((task): StoreStep => ({ type: 'desire', taskId: task.id, state: TaskState.SHUTDOWN })),
+    ...classes.evicted.map((task) => stopStep(task, TaskState.SHUTDOWN, input.nowMs)),
+  ]
   const cause = classes.held.length > 0 ? undefined : causeOfReplacement(input, classes)
   if (cause === undefined) {
     const kept = classes.fit[0]
@@ -76,7 +85,8 @@ export function decideSlot(input: SlotInput): SlotDecision {
       ? decision
       : { ...decision, wakeAtMs: Math.min(...classes.held.map(({ startAfterMs }) => startAfterMs)) }
   }
-  if (!shouldRestart(cause, input.tasks, input.job)) return decideUnrestarted(input, classes, cause, stops)
+  const followsData = !isDead(cause) && ['moving', 'evicted'].includes(input.standingOf(cause))
+  if (!followsData && !shouldRestart(cause, input.tasks, input.job)) return decideUnrestarted(input, classes, cause, stops)
   // The delay slows down repeated failures. It does not apply if the task has an old spec or lost its node.
   const delayMs = classes.failed.includes(cause) && !input.isDirty(cause) ? restartDelayMs(cause) : 0
   const create = createReplacement(input, delayMs)
@@ -99,35 +109,28 @@ export function createReplacement(input: SlotInput, delayMs: number): Extract<St
   return { type: 'create', task: input.make(waits ? TaskState.READY : running, delayMs > 0 ? nowMs + delayMs : 0) }
 }
 
-function classify({ tasks, nodeOf, isDirty, nowMs }: SlotInput): Classes {
-  const fit: Task[] = []
-  const leaving: Task[] = []
-  const failed: Task[] = []
-  const lost: Task[] = []
-  const held: Task[] = []
-  for (const task of tasks) {
-    if (!isWanted(task)) continue
-    const node = task.nodeId === '' ? undefined : nodeOf(task)
-    if (isDead(task)) (task.startAfterMs > nowMs ? held : failed).push(task)
-    else if (task.nodeId === '') fit.push(task)
-    else if (isLost(node)) lost.push(task)
-    else if (isDrained(node)) leaving.push(task)
-    else fit.push(task)
-  }
-  const rank = (task: Task): number => (isDirty(task) ? 1 : 0)
-  fit.sort((left, right) => rank(left) - rank(right) || newestFirst(left, right))
-  return {
-    fit,
-    leaving: leaving.sort(newestFirst),
-    failed: failed.sort(newestFirst),
-    lost: lost.sort(newestFirst),
-    held,
-  }
+function classify(input: SlotInput): Classes {
+  const classes: Record<keyof Classes, Task[]> = { fit: [], leaving: [], failed: [], lost: [], evicted: [], held: [] }
+  for (const task of input.tasks.filter(isWanted).sort(newestFirst)) classes[classOf(task, input)].push(task)
+  const rank = (task: Task): number => (input.isDirty(task) ? 1 : 0)
+  classes.fit.sort((left, right) => rank(left) - rank(right))
+  return classes
+}
+
+function classOf(task: Task, { nodeOf, standingOf, nowMs }: SlotInput): keyof Classes {
+  if (isDead(task)) return task.startAfterMs > nowMs ? 'held' : 'failed'
+  if (task.nodeId === '') return 'fit'
+  const [node, standing] = [nodeOf(task), standingOf(task)]
+  if (standing === 'evicted') return 'evicted'
+  if (standing === 'moving' || standing === 'stranded') return 'leaving'
+  // Its replacement could run only on the same node. If the node was only cut off, the task needs no restart.
+  if (isLost(node) && standing !== 'anchored') return 'lost'
+  return isDrained(node) ? 'leaving' : 'fit'
 }
 
 /** Returns the task that must be replaced, or undefined if a replacement already exists. */
-function causeOfReplacement({ isDirty }: SlotInput, { fit, leaving, failed, lost }: Classes): Task | undefined {
-  const causes = [...failed, ...lost, ...leaving]
+function causeOfReplacement({ isDirty }: SlotInput, { fit, leaving, failed, lost, evicted }: Classes): Task | undefined {
+  const causes = [...failed, ...lost, ...evicted, ...leaving]
   const kept = fit[0]
   if (kept === undefined) return causes.find((task) => !isDirty(task)) ?? causes[0]
   // The old task still runs, but the task that was to replace it has failed.
@@ -149,7 +152,7 @@ function decideUnrestarted(
   cause: Task,
   stops: readonly StoreStep[],
 ): SlotDecision {
-  const departing = fit.length > 0 ? [] : leaving.map((task) => stopStep(task, TaskState.SHUTDOWN, input.nowMs))
+  const departing = (fit.length > 0 ? [] : leaving).filter((task) => ['free', 'stranded'].includes(input.standingOf(task))).map((task) => stopStep(task, TaskState.SHUTDOWN, input.nowMs))
   return { ...UNCHANGED, steps: [...stops, ...departing], outdated: input.isDirty(fit[0] ?? cause) }
 }
 
@@ -183,8 +186,21 @@ function isIncoming({ tasks, isDirty }: SlotInput, kept: Task): boolean {
 
 /** Returns true if the old task may stop in favour of the task that stays. */
 function mayRetire(old: Task, kept: Task, input: SlotInput): boolean {
-  if (stateOf(kept) >= (input.startFirst ? TaskState.RUNNING : TaskState.READY)) return true
-  return isStuck(kept) && mayMakeRoom(old, kept, input)
+  const standing = input.standingOf(old)
+  if (standing === 'moving') return false
+  if (stateOf(kept) >= (startsFirst(kept, input) ? TaskState.RUNNING : TaskState.READY)) return true
+  if (!isStuck(kept)) return false
+  if (standing === 'stranded') return true
+  return !(standing === 'anchored' && awaitsMove(old, kept, input)) && mayMakeRoom(old, kept, input)
+}
+
+/** An exclusive task waits for the old one on its node, even if the service has become start-first since. */
+const startsFirst = (kept: Task, { startFirst }: SlotInput): boolean => startFirst && !kept.exclusive
+
+/** Returns true if the new task needs the data on another node, and it is not decided yet whether the data can move. */
+function awaitsMove(old: Task, kept: Task, { nodeOf }: SlotInput): boolean {
+  const node = nodeOf(old)
+  return node !== undefined && kept.volumeNodeId !== '' && (isDrained(node) || !belongsOn(kept.spec, node))
 }
 
 /**
@@ -210,7 +226,7 @@ function decideStart(
 ): { readonly step: readonly StoreStep[]; readonly wakeAtMs: number | undefined } {
   if (kept.desiredState !== TaskState.READY) return { step: [], wakeAtMs: undefined }
   if (kept.startAfterMs > input.nowMs) return { step: [], wakeAtMs: kept.startAfterMs }
-  const inTheWay = input.startFirst ? [] : input.tasks.filter((task) => task !== kept && isInTheWay(task, input))
+  const inTheWay = startsFirst(kept, input) ? [] : input.tasks.filter((task) => task !== kept && isInTheWay(task, input))
   if (inTheWay.length === 0) {
     const state = input.job ? TaskState.COMPLETE : TaskState.RUNNING
     return { step: [{ type: 'desire', taskId: kept.id, state }], wakeAtMs: undefined }

@@ -1,7 +1,10 @@
 /** Creates tasks. */
 import { TaskState, type Cluster, type Service, type Task } from '../../../proto/gen/objects.ts'
+import { VOLUMES_LEVEL } from '../../base/feature-level.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
 import type { Random } from '../../base/random.ts'
+import { isExclusive } from '../volumes/index.ts'
+import { isStartFirst } from './update-status.ts'
 
 export interface NewTask {
   readonly service: Service
@@ -64,6 +67,11 @@ export function newTask(input: NewTask): Task {
     drainTo: TaskState.NEW,
     volumeNodeId,
     volumeIds: [],
-    exclusive: false,
+    exclusive: (cluster?.featureLevel ?? 0) >= VOLUMES_LEVEL && !mayOverlap(service) && isExclusive(spec?.task),
   }
+}
+
+/** Returns true if the user lets a new task run beside the previous one of its slot. */
+function mayOverlap(service: Service): boolean {
+  return service.jobStatus === undefined ? isStartFirst(service) : service.schedule?.replacesEarlierRuns === false
 }

@@ -3,6 +3,7 @@ import {
   NodeAvailability,
   NodeState,
   TaskState,
+  TaskStatus,
   type Network,
   type Node,
   type Task,
@@ -36,15 +37,27 @@ export function toNetworkFacts({ spec, ipam }: Network): NetworkFacts {
  * @param without a task of the node to treat as ended too
  */
 export function refusalOn(view: ReadView, task: Task, node: Node, without?: Task): NodeCheck | undefined {
+  const others = [...view.tasks({ nodeId: node.id })].filter(({ id }) => id !== without?.id)
+  return refusalAmong(others, task, node, toClusterFacts(view))
+}
+
+/** Returns why the node cannot run all these tasks in addition to its own. */
+export function refusalOfAll(view: ReadView, tasks: readonly Task[], node: Node): NodeCheck | undefined {
+  const placed = [...view.tasks({ nodeId: node.id })]
+  for (const task of tasks) {
+    const refusal = refusalAmong(placed, task, node, toClusterFacts(view))
+    if (refusal !== undefined) return refusal
+    placed.push({ ...task, draining: false, status: TaskStatus.fromPartial({ state: TaskState.ASSIGNED }) })
+  }
+  return undefined
+}
+
+function toClusterFacts(view: ReadView): ClusterFacts {
   const facts = (networkId: string): NetworkFacts | undefined => {
     const network = view.get('network', networkId)
     return network && toNetworkFacts(network)
   }
-  const others = [...view.tasks({ nodeId: node.id })].filter(({ id }) => id !== without?.id)
-  return refusalAmong(others, task, node, {
-    subnetsOf: (networkId) => facts(networkId)?.subnets ?? [],
-    pluginOf: (networkId) => facts(networkId)?.plugin,
-  })
+  return { subnetsOf: (networkId) => facts(networkId)?.subnets ?? [], pluginOf: (networkId) => facts(networkId)?.plugin }
 }
 
 /** Like `refusalOn`, with the node's tasks as a list. */

@@ -13,7 +13,7 @@ import {
   type Task,
 } from '../../../proto/gen/objects.ts'
 import { effectiveMode } from '../service-state.ts'
-import { mayMoveEmpty } from '../local-volumes.ts'
+import { UNBOUND, type Binding } from '../volumes/index.ts'
 import { Candidates } from './candidates.ts'
 import { FailureLog } from './failures.ts'
 import {
@@ -30,7 +30,7 @@ import {
 import { NodeTable, type NodeEntry } from './node-table.ts'
 import { TaskGroup, TaskPlacement } from './placement.ts'
 import { strategyNamed } from './strategies.ts'
-import { explainBound, isFree, targetOf, type BoundTask } from './volumes.ts'
+import { isSameBinding, targetOf, type BoundTask } from './volumes.ts'
 
 export interface Assignment {
   readonly taskId: string
@@ -49,6 +49,8 @@ export interface Refusal {
    */
   taskIds(): readonly string[]
   readonly reason: string
+  /** The node to which the task's data bound it when it was refused. */
+  readonly boundTo?: string
 }
 
 export interface Decisions {
@@ -78,8 +80,6 @@ export class SchedulerCore {
   readonly #groups = new Map<string, TaskGroup>()
   /** Tasks whose node was chosen before, by task id. */
   readonly #boundTasks = new Map<string, BoundTask>()
-  /** Services whose tasks may start with empty volumes on another node. */
-  readonly #movable = new Set<string>()
   /** All other tasks by id. A single map, because it can hold a million tasks and each state change needs a look-up. */
   readonly #tasks = new Map<string, TaskPlacement>()
   /** Number of waiting tasks in all groups. */
@@ -119,17 +119,13 @@ export class SchedulerCore {
 
   setService(service: Service): void {
     const replicas = replicasOf(service)
-    const movable = mayMoveEmpty(service)
-    if (this.#replicas.get(service.id) === replicas && this.#movable.has(service.id) === movable) return
-    if (movable) this.#movable.add(service.id)
-    else this.#movable.delete(service.id)
+    if (this.#replicas.get(service.id) === replicas) return
     this.#replicas.set(service.id, replicas)
     this.#forgetCandidates((key) => key.startsWith(`${service.id}:`))
   }
 
   removeService(serviceId: string): void {
     this.#replicas.delete(serviceId)
-    this.#movable.delete(serviceId)
     this.#keys.forget(serviceId)
     this.#forgetCandidates((key) => key.startsWith(`${serviceId}:`))
   }
@@ -146,13 +142,13 @@ export class SchedulerCore {
     this.#networks.delete(networkId)
   }
 
-  /** Applies a task's state from the store. */
-  setTask(task: Task, nowMs: number): void {
+  /** Applies a task's state from the store. Call it again when the binding of a pending task changes. */
+  setTask(task: Task, nowMs: number, binding: Binding = UNBOUND): void {
     const state = task.status?.state ?? TaskState.NEW
     const wanted = task.desiredState <= TaskState.COMPLETE
     if (state > TaskState.RUNNING) this.#end(task, nowMs)
     else if (state >= TaskState.ASSIGNED) this.#reserve(task, wanted)
-    else if (state === TaskState.PENDING && wanted) this.#enqueue(task)
+    else if (state === TaskState.PENDING && wanted) this.#enqueue(task, binding)
     else if (!this.#isTentative(task.id)) this.removeTask(task.id)
   }
 
@@ -166,9 +162,9 @@ export class SchedulerCore {
   }
 
   /** Reverts a decision that was not written. `task` is the current object in the store. */
-  reject(taskId: string, task: Task | undefined, nowMs: number): void {
+  reject(taskId: string, task: Task | undefined, nowMs: number, binding?: Binding): void {
     this.removeTask(taskId)
-    if (task !== undefined) this.setTask(task, nowMs)
+    if (task !== undefined) this.setTask(task, nowMs, binding)
   }
 
   /**
@@ -209,28 +205,15 @@ export class SchedulerCore {
   #decideBound(assignments: Assignment[], refusals: Refusal[], limit: number): void {
     for (const waiting of this.#boundTasks.values()) {
       if (assignments.length >= limit) return
-      const { task } = waiting
-      const entry = this.#table.entry(targetOf(task))
+      const { task, binding } = waiting
+      const entry = this.#table.entry(targetOf(waiting))
       if (waiting.stuckAt === (entry?.changedAt ?? 0)) continue
       waiting.stuckAt = entry?.changedAt ?? 0
-      if (isFree(task, entry?.node, this.#movable.has(task.serviceId))) {
-        // The task can go to any node, so it joins the groups, which are handled next.
-        this.#enqueue(task)
-        continue
-      }
       const key = computeGroupKey(task)
       const requirement = this.#requirementFor(key, task)
-      const attachment = task.spec?.runtime?.$case === 'attachment'
-      const reason =
-        entry === undefined
-          ? 'no suitable node (the node is gone)'
-          : this.#candidatesFor(key, requirement).explainNode(entry)
-      if (entry === undefined || (reason !== undefined && !attachment)) {
-        refusals.push({
-          group: `${key}:${task.id}`,
-          taskIds: () => [task.id],
-          reason: entry === undefined ? (reason ?? '') : explainBound(task, entry.node, reason ?? 'no suitable node'),
-        })
+      const reason = binding.waitsFor ?? this.#refusalOfBound(waiting, entry, key, requirement)
+      if (entry === undefined || reason !== undefined) {
+        refusals.push({ group: `${key}:${task.id}`, taskIds: () => [task.id], reason: reason ?? '', boundTo: binding.nodeId })
         continue
       }
       this.#boundTasks.delete(task.id)
@@ -238,6 +221,18 @@ export class SchedulerCore {
       this.#tasks.set(task.id, placement)
       assignments.push(this.#assign(placement, entry, task.nodeId !== ''))
     }
+  }
+
+  #refusalOfBound(
+    { task, binding }: BoundTask,
+    entry: NodeEntry | undefined,
+    key: string,
+    requirement: Requirement,
+  ): string | undefined {
+    if (entry === undefined) return 'no suitable node (the node is gone)'
+    if (task.spec?.runtime?.$case === 'attachment') return undefined
+    const reason = this.#candidatesFor(key, requirement).explainNode(entry)
+    return reason === undefined || task.nodeId !== '' ? reason : (binding.explain?.(reason) ?? reason)
   }
 
   #decideGroup(group: TaskGroup, assignments: Assignment[], refusals: Refusal[], limit: number): void {
@@ -288,12 +283,14 @@ export class SchedulerCore {
     return { taskId, nodeId: entry.node.id, generic: placement.generic, preassigned }
   }
 
-  #enqueue(task: Task): void {
+  #enqueue(task: Task, binding: Binding): void {
     const known = this.#tasks.get(task.id)
     if (known?.entry !== undefined) return
-    if (!isFree(task, this.#table.entry(task.volumeNodeId)?.node, this.#movable.has(task.serviceId))) {
+    if (targetOf({ task, binding }) !== '') {
       if (known !== undefined) this.removeTask(task.id)
-      this.#boundTasks.set(task.id, { task, stuckAt: this.#boundTasks.get(task.id)?.stuckAt ?? -1 })
+      const before = this.#boundTasks.get(task.id)
+      const stuckAt = before !== undefined && isSameBinding(before.binding, binding) ? before.stuckAt : -1
+      this.#boundTasks.set(task.id, { task, binding, stuckAt })
       return
     }
     this.#boundTasks.delete(task.id)

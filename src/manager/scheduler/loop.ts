@@ -2,6 +2,8 @@
 import { TaskState, type Task } from '../../../proto/gen/objects.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { Logger } from '../../base/logger.ts'
+import { newClusterObjectId } from '../../base/ids.ts'
+import type { Random } from '../../base/random.ts'
 import { takesTasks } from '../placement/index.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import type { WriteView } from '../store/contract.ts'
@@ -14,6 +16,7 @@ import {
   type ReadView,
   type Store,
 } from '../store/index.ts'
+import { affectsTasks, bindingOf, claimVolumes, trackedMounts } from '../volumes/index.ts'
 import { SchedulerCore, type Assignment, type Decisions, type Refusal } from './core.ts'
 import { FAILURE_WINDOW_MS } from './failures.ts'
 
@@ -21,6 +24,8 @@ export interface SchedulerComponents {
   readonly store: Store
   readonly clock: Clock
   readonly logger: Logger
+  /** For the ids of new volumes. */
+  readonly random?: Random
 }
 
 /** Limit of assignments per round. They take some tens of milliseconds, and then other work gets its turn. */
@@ -37,16 +42,21 @@ export function createScheduler(components: SchedulerComponents): LeaderLoop {
 class SchedulerLoop extends RoundLoop {
   readonly #store: Store
   readonly #clock: Clock
+  readonly #random: Random | undefined
   #core = new SchedulerCore()
+  /** Pending tasks with volumes. Their bindings are computed at the start of a round. */
+  readonly #withVolumes = new Set<string>()
+  #bindingsChanged = false
   /** The newest unwritten reason of each group. */
   readonly #refusals = new Map<string, Refusal>()
   /** When the last reason of each group was written. */
   readonly #explainedAtMs = new Map<string, number>()
 
-  constructor({ store, clock, logger }: SchedulerComponents) {
+  constructor({ store, clock, logger, random }: SchedulerComponents) {
     super({ clock, logger }, { name: 'scheduler', retryMs: RETRY_DELAY_MS })
     this.#store = store
     this.#clock = clock
+    this.#random = random
   }
 
   protected follow(): readonly Cleanup[] {
@@ -60,12 +70,13 @@ class SchedulerLoop extends RoundLoop {
     const wallMs = this.#clock.wallMs()
     const failures: Failure[] = []
     this.#core = new SchedulerCore()
+    this.#withVolumes.clear()
     this.#core.setStrategy(view.cluster()?.spec?.schedulerStrategy ?? '')
     for (const network of view.list('network')) this.#core.setNetwork(network)
     for (const node of view.list('node')) this.#core.setNode(node)
     for (const service of view.list('service')) this.#core.setService(service)
     for (const task of view.list('task')) {
-      this.#core.setTask(task, nowMs)
+      this.#setTask(task, nowMs)
       const failure = recentFailure(task, wallMs)
       if (failure !== undefined) failures.push(failure)
     }
@@ -73,17 +84,38 @@ class SchedulerLoop extends RoundLoop {
     for (const { task, agoMs } of failures) this.#core.noteFailure(task, nowMs - agoMs)
   }
 
+  #setTask(task: Task, nowMs: number): void {
+    const waits = task.status?.state === TaskState.PENDING && task.desiredState <= TaskState.COMPLETE
+    if (waits && trackedMounts(task.spec).length > 0) {
+      this.#withVolumes.add(task.id)
+      this.#bindingsChanged = true
+      return
+    }
+    this.#withVolumes.delete(task.id)
+    this.#core.setTask(task, nowMs)
+  }
+
+  #bindTasks(view: ReadView): void {
+    this.#bindingsChanged = false
+    for (const id of this.#withVolumes) {
+      const task = view.get('task', id)
+      if (task === undefined) this.#withVolumes.delete(id)
+      else this.#core.setTask(task, this.#clock.monotonicMs(), bindingOf(view, task))
+    }
+  }
+
   #take(commit: Commit): void {
     const nowMs = this.#clock.monotonicMs()
     for (const change of commit.changes) this.#takeChange(change, nowMs)
-    if (this.#core.pendingCount > 0) this.wake()
+    if (this.#core.pendingCount > 0 || this.#withVolumes.size > 0) this.wake()
   }
 
   #takeChange(change: Change, nowMs: number): void {
     const removed = change.type === 'remove'
+    if (isKind(change, 'volume') ? affectsTasks(change) : change.kind !== 'task') this.#bindingsChanged = true
     if (isKind(change, 'task')) {
       if (removed) this.#core.removeTask(change.object.id)
-      else this.#core.setTask(change.object, nowMs)
+      else this.#setTask(change.object, nowMs)
     } else if (isKind(change, 'node')) {
       if (removed) this.#core.removeNode(change.object.id)
       else this.#core.setNode(change.object)
@@ -98,6 +130,7 @@ class SchedulerLoop extends RoundLoop {
 
   /** Changes that arrive while the decisions are written are handled in the next round. */
   protected async round(signal: AbortSignal): Promise<void> {
+    if (this.#bindingsChanged) this.#store.view((view) => this.#bindTasks(view))
     if (this.#core.pendingCount === 0) return
     const { assignments, refusals, more } = this.#decide()
     if (more) this.wake()
@@ -124,14 +157,18 @@ class SchedulerLoop extends RoundLoop {
     let stale = assignments
     try {
       const nowMs = this.#clock.wallMs()
-      const written = await batch(this.#store, assignments, (view, item) => writeAssignment(view, item, nowMs), {
+      const newId = (): string => newClusterObjectId(this.#random)
+      const written = await batch(this.#store, assignments, (view, item) => writeAssignment(view, item, nowMs, newId), {
         signal,
       })
       stale = assignments.filter((_, index) => written[index] !== true)
     } finally {
       const nowMs = this.#clock.monotonicMs()
       this.#store.view((view) => {
-        for (const { taskId } of stale) this.#core.reject(taskId, view.get('task', taskId), nowMs)
+        for (const { taskId } of stale) {
+          const task = view.get('task', taskId)
+          this.#core.reject(taskId, task, nowMs, task && bindingOf(view, task))
+        }
       })
       if (stale.length > 0) this.wake()
     }
@@ -151,11 +188,11 @@ class SchedulerLoop extends RoundLoop {
       this.#refusals.delete(group)
     }
     if (this.#refusals.size > 0) this.wakeWithin(EXPLAIN_PERIOD_MS)
-    const texts = due.flatMap(({ taskIds, reason }) => taskIds().map((taskId) => ({ taskId, reason })))
+    const texts = due.flatMap((refusal) => refusal.taskIds().map((taskId) => ({ taskId, refusal })))
     await batch(
       this.#store,
       texts,
-      (view, { taskId, reason }) => writeRefusal(view, taskId, reason, this.#clock.wallMs()),
+      (view, { taskId, refusal }) => writeRefusal(view, taskId, refusal, this.#clock.wallMs()),
       { signal },
     )
   }
@@ -179,18 +216,24 @@ function isKind<K extends Change['kind']>(change: Change, kind: K): change is Ch
 }
 
 /** Writes an assignment. Returns false if the task or the node has changed, so that it is no longer valid. */
-function writeAssignment(view: WriteView, assignment: Assignment, nowMs: number): boolean {
+function writeAssignment(view: WriteView, assignment: Assignment, nowMs: number, newId: () => string): boolean {
   const task = view.get('task', assignment.taskId)
   if (task === undefined || !stillHolds(view, task, assignment)) return false
-  view.update('task', assigned(task, assignment, nowMs))
+  const node = view.get('node', assignment.nodeId)
+  const volumeIds = node ? claimVolumes(view, task, node, newId) : []
+  view.update('task', { ...assigned(task, assignment, nowMs), volumeIds })
   return true
 }
 
 /** Writes why a task has no node, unless the status already contains that reason. */
-function writeRefusal(view: WriteView, taskId: string, reason: string, nowMs: number): void {
+function writeRefusal(view: WriteView, taskId: string, { reason, boundTo = '' }: Refusal, nowMs: number): void {
   const task = view.get('task', taskId)
   if (task?.status?.state !== TaskState.PENDING || task.status.error === reason) return
-  view.update('task', { ...task, status: { ...task.status, timestampMs: nowMs, error: reason } })
+  if (bindingOf(view, task).nodeId !== boundTo) return
+  const node = view.get('node', boundTo)
+  // Only claimed volumes move away from a node that refuses their tasks.
+  if (node !== undefined) claimVolumes(view, task, node)
+  view.update('task', { ...task, volumeNodeId: boundTo, status: { ...task.status, timestampMs: nowMs, error: reason } })
 }
 
 function stillHolds(view: WriteView, task: Task, assignment: Assignment): boolean {
@@ -199,6 +242,8 @@ function stillHolds(view: WriteView, task: Task, assignment: Assignment): boolea
   const node = view.get('node', assignment.nodeId)
   if (node === undefined) return false
   if (task.spec?.runtime?.$case === 'attachment') return true
+  const binding = bindingOf(view, task)
+  if (binding.waitsFor !== undefined || !['', node.id].includes(binding.nodeId)) return false
   return takesTasks(node)
 }
 

@@ -8,6 +8,10 @@ export interface DriverTraits {
   readonly oneForCluster: boolean
   /** Returns the nodes to which the volume can move fastest. */
   preferredNodes?(volume: Volume): readonly string[]
+  /** Returns a text for `volume ls` and for the volume's tasks in `service ps`; '' for none. */
+  notice?(volume: Volume): string
+  /** Returns true if the data would survive the loss of its owner. */
+  hasCopy?(volume: Volume): boolean
 }
 
 const DRIVERS = new Map<string, DriverTraits>([

@@ -8,8 +8,10 @@ import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
 
 /** Failures are kept for this many nodes. The oldest is dropped. */
 const FAILURES_KEPT = 16
+/** Only nodes that never return leave so many entries. Data of a dropped one would be adopted as another volume. */
+const FORMER_KEPT = 32
 
-export interface NewOperation extends Partial<Pick<VolumeOperation, 'driver' | 'fenced'>> {
+export interface NewOperation extends Partial<Pick<VolumeOperation, 'driver' | 'fenced' | 'startedAtMs'>> {
   /** A new id from `newClusterObjectId`. */
   readonly id: string
   /** The node that does the work, and owns the volumes afterwards. */
@@ -29,9 +31,9 @@ export function startOperation(view: WriteView, volumes: readonly Volume[], oper
   for (const volume of volumes) {
     if (volume.operation !== undefined || volume.removing)
       throw conflict('volume-busy', `volume ${volume.name} is being moved, replaced or removed`)
-    const { id, nodeId, kind, fenced = false, driver = volume.driver } = operation
+    const { id, nodeId, kind, fenced = false, startedAtMs = 0, driver = volume.driver } = operation
     const keepAs = operation.keepAs?.(volume) ?? ''
-    const started = { ...VolumeOperation.create(), id, nodeId, kind, fenced, driver, keepAs }
+    const started = { ...VolumeOperation.create(), id, nodeId, kind, fenced, startedAtMs, driver, keepAs }
     view.update('volume', { ...volume, operation: started, unmovable: '' })
   }
 }
@@ -39,6 +41,9 @@ export function startOperation(view: WriteView, volumes: readonly Volume[], oper
 export function volumesOfOperation(view: ReadView, operationId: string): readonly Volume[] {
   return view.byName('volume', volumeKeys.operation(operationId))
 }
+
+/** Returns the node on which the volume will be when its operation has succeeded. */
+export const destinationOf = ({ operation, nodeId }: Volume): string => operation?.nodeId ?? nodeId
 
 /** Returns true while no task may run on the volume's current data. */
 export function isHeld({ operation }: Volume): boolean {
@@ -63,7 +68,7 @@ export function commitOperation(view: WriteView, operationId: string): void {
       secretHash,
       driver,
       epoch: volume.epoch + 1,
-      former: old.secretHash === '' ? volume.former : [...volume.former, old],
+      former: old.secretHash === '' ? volume.former : [...volume.former, old].slice(-FORMER_KEPT),
       operation: undefined,
       failures: [],
       missing: false,
@@ -72,11 +77,11 @@ export function commitOperation(view: WriteView, operationId: string): void {
 }
 
 /** Ends an operation without a change. The owner unlocks its data, and the working node deletes the staged volumes. */
-export function abortOperation(view: WriteView, operationId: string, reason: string, nowMs: number): void {
+export function abortOperation(view: WriteView, operationId: string, reason: string, nowMs: number, cancelled = false): void {
   for (const volume of volumesOfOperation(view, operationId)) {
     const nodeId = volume.operation?.nodeId ?? ''
     const others = volume.failures.filter((failure) => failure.nodeId !== nodeId)
-    const failures = [...others, { operationId, nodeId, reason, atMs: nowMs }].slice(-FAILURES_KEPT)
+    const failures = [...others, { operationId, nodeId, reason, atMs: nowMs, cancelled }].slice(-FAILURES_KEPT)
     view.update('volume', { ...volume, operation: undefined, failures })
   }
 }

@@ -89,9 +89,10 @@ function openExisting(root: number, path: string): number | undefined {
 }
 
 /** Returns the disk space that a copy of the folder needs, in bytes. Holes and further hard links need none. */
-export async function usedSpace(folder: string): Promise<number> {
+export async function usedSpace(folder: string, signal?: AbortSignal): Promise<number> {
   let bytes = 0
   await walk(folder, (_path, stats) => {
+    signal?.throwIfAborted()
     bytes += (stats.blocks * BLOCK_BYTES) / (stats.isFile() ? Math.max(1, stats.nlink) : 1)
   })
   return Math.ceil(bytes)

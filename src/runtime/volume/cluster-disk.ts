@@ -2,8 +2,8 @@
 import type { Clock } from '../../base/clock.ts'
 import { conflict, notFound } from '../../base/errors.ts'
 import { newLocalId } from '../../base/ids.ts'
-import { treeSize } from '../layers/changes.ts'
 import { syncFilesystem } from '../layers/linux/syscalls.ts'
+import { usedSpace } from './changed-files.ts'
 import type {
   ClusterDisk,
   DiskVolume,
@@ -17,7 +17,7 @@ import { checkName, dataIdOf, type PlacedRecord, type Shelf, type VolumeFolders 
 import { driverOf, formatCreationTime, toState, type VolumeState, type VolumeTable } from './table.ts'
 
 interface DiskComponents {
-  readonly service: Pick<VolumeService, 'create' | 'remove' | 'onEvent'>
+  readonly service: Pick<VolumeService, 'create' | 'remove'>
   readonly table: VolumeTable
   readonly folders: VolumeFolders
   readonly clock: Clock
@@ -78,15 +78,18 @@ class FolderDisk implements ClusterDisk {
   }
 
   async create({ name, driver, labels }: NewVolume): Promise<void> {
-    await this.#service.create({ Name: name, Driver: driver.name, DriverOpts: driver.options, Labels: labels })
+    const explicit = driver.name === 'local' ? {} : { Driver: driver.name, DriverOpts: driver.options }
+    await this.#service.create({ Name: name, Labels: labels, ...explicit })
+    await this.identify()
   }
 
-  remove(name: string): Promise<void> {
-    return this.#service.remove(name, { force: false })
+  async remove(name: string): Promise<void> {
+    this.#unmounted(name).referrers.clear()
+    await this.#service.remove(name, { force: false })
   }
 
-  measure(name: string): Promise<number> {
-    return treeSize(this.#describe(this.#need(name)).path)
+  async measure(name: string, signal: AbortSignal): Promise<number> {
+    return await usedSpace(this.#describe(this.#need(name)).path, signal)
   }
 
   removed(): readonly string[] {
@@ -111,6 +114,7 @@ class FolderDisk implements ClusterDisk {
         await this.#hide(await this.#table.update(volume, { retiredAtMs: this.#clock.wallMs() }))
         this.#table.delete(name)
       } else await this.#rename(volume, keepAs)
+      this.#table.changed(name)
     })
   }
 
@@ -166,10 +170,11 @@ class FolderDisk implements ClusterDisk {
     return this.#toStaged(placed)
   }
 
-  async seal(dataId: string): Promise<void> {
+  async flush(dataId: string, { seal }: { readonly seal: boolean }): Promise<void> {
     const record = this.#shelved('@staged', dataId)
     const { path, operationId } = this.#toStaged(record)
     await syncFilesystem(path)
+    if (!seal) return
     const sealed = { ...record, staged: { operationId, sealed: true } }
     await this.#folders.write(sealed)
     this.#shelf('@staged').set(dataId, sealed)
@@ -185,6 +190,7 @@ class FolderDisk implements ClusterDisk {
       await this.#folders.move(record, folder)
       this.#shelf('@staged').delete(dataId)
       this.#table.set(name, toState({ ...record, folder, staged: undefined }, true))
+      this.#table.changed(name)
     })
   }
 
@@ -202,14 +208,18 @@ class FolderDisk implements ClusterDisk {
 
   async #delete(shelf: Shelf, dataId: string): Promise<void> {
     const record = this.#shelved(shelf, dataId)
-    await this.#table.driver(driverOf(record)).remove(record, { force: false })
-    await this.#folders.delete(record.folder)
-    this.#shelf(shelf).delete(dataId)
+    await this.#table.changes.run(dataId, async () => {
+      if (!this.#shelf(shelf).has(dataId)) return
+      await this.#table.driver(driverOf(record)).remove(record, { force: false })
+      await this.#folders.delete(record.folder)
+      this.#shelf(shelf).delete(dataId)
+    })
   }
 
-  onChange(listener: () => void): () => void {
+  onChange(listener: (name: string) => void): () => void {
     this.#table.removed = this.#shelf('@removed')
-    return this.#service.onEvent(listener)
+    this.#table.listeners.add(listener)
+    return () => this.#table.listeners.delete(listener)
   }
 
   #shelved(shelf: Shelf, dataId: string): PlacedRecord {

@@ -133,7 +133,8 @@ export interface VolumeService {
 /** Keeps containers out of a volume while the cluster replaces it. */
 export interface VolumeLock {
   readonly operationId: string
-  /** Store index of the assignments that asked for the lock. Older ones must not release it. */
+  /** The node's id at that time, and the store index of the assignments. Older ones must not release the lock. */
+  readonly nodeId: string
   readonly storeIndex: number
 }
 
@@ -173,11 +174,12 @@ export interface ClusterDisk {
   identify(): Promise<void>
   live(): readonly LiveVolume[]
   find(name: string): LiveVolume | undefined
+  /** Does nothing if the node has a volume of this name that a container with such a mount would get. */
   create(volume: NewVolume): Promise<void>
-  /** @throws conflict `volume-in-use` if a container refers to the volume */
+  /** Also removes a volume that stopped containers refer to. @throws conflict `volume-in-use` if one has it mounted */
   remove(name: string): Promise<void>
-  /** Returns the size of the data in bytes. This reads all folders. */
-  measure(name: string): Promise<number>
+  /** Returns the disk space of the data in bytes. This reads all folders. */
+  measure(name: string, signal: AbortSignal): Promise<number>
   /** Returns the data ids of volumes that users have removed, until they are forgotten. */
   removed(): readonly string[]
   forgetRemoved(dataId: string): Promise<void>
@@ -201,15 +203,15 @@ export interface ClusterDisk {
   staged(): readonly StagedVolume[]
   /** Creates an empty volume that no container can use. */
   stage(volume: NewVolume, operationId: string): Promise<StagedVolume>
-  /** Writes the data of a staged volume to the disk. */
-  seal(dataId: string): Promise<void>
+  /** Writes the data of a staged volume to the disk. With `seal`, it is complete. */
+  flush(dataId: string, options: { readonly seal: boolean }): Promise<void>
   /** Makes a staged volume the live one of its name. That name must be free. */
   install(dataId: string): Promise<void>
   /** Deletes a staged volume. A sealed one is retired instead. */
   discard(dataId: string): Promise<void>
 
-  /** Calls the listener when a volume was created, removed, mounted or unmounted. */
-  onChange(listener: () => void): () => void
+  /** Calls the listener when a volume has come or gone, or the containers that use it have changed. */
+  onChange(listener: (name: string) => void): () => void
 }
 
 export type FindSource = (source: string) => Promise<BindSource>

@@ -31,6 +31,7 @@ export const formatCreationTime = (clock: Clock): string => `${new Date(clock.wa
 export class VolumeTable extends Map<string, VolumeState> {
   /** Runs the changes of each name one after another. */
   readonly changes = new KeyedQueue()
+  readonly listeners = new Set<(name: string) => void>()
   readonly driver: (name: string) => VolumeDriver
   /** Removed volumes that the cluster may still know, by data id. Undefined until a cluster has looked at the disk. */
   removed: Map<string, PlacedRecord> | undefined
@@ -40,6 +41,10 @@ export class VolumeTable extends Map<string, VolumeState> {
     super()
     this.#folders = folders
     this.driver = driver
+  }
+
+  changed(name: string): void {
+    for (const listener of this.listeners) listener(name)
   }
 
   /** See `VolumeDriver.dataPath`. */

@@ -261,10 +261,12 @@ export class Volumes implements VolumeService {
 
   refer(name: string, containerId: string): void {
     this.#need(name).referrers.add(containerId)
+    this.#volumes.changed(name)
   }
 
   unrefer(name: string, containerId: string): void {
     this.#volumes.get(name)?.referrers.delete(containerId)
+    this.#volumes.changed(name)
   }
 
   referrers(name: string): readonly string[] {
@@ -329,6 +331,7 @@ export class Volumes implements VolumeService {
 
   #emit(action: VolumeEvent['action'], id: string, attributes: Readonly<Record<string, string>>): void {
     for (const listener of this.#listeners) listener({ action, id, attributes })
+    this.#volumes.changed(id)
   }
 
   #pluginsFor(driver: string): VolumePlugins {

@@ -1,7 +1,7 @@
 /** Runs one task as one container. */
 import type { LimitFunction } from 'p-limit'
 import type { LogOptions } from '../../../proto/gen/dispatcher.ts'
-import { TaskState, type PortConfig, type Task } from '../../../proto/gen/objects.ts'
+import { TaskState, type PortConfig, type Task, type Volume } from '../../../proto/gen/objects.ts'
 import { EssaimError, messageOf, notFound, unavailable } from '../../base/errors.ts'
 import { untilAborted } from '../../base/lifecycle.ts'
 import type { ContainerEngine, BriefInspect, CreateOptions } from '../../engine/contract.ts'
@@ -20,6 +20,7 @@ import {
   hostPorts,
   imagesOf,
   portKey,
+  withStoredDrivers,
   type TaskNetworks,
 } from './container-request.ts'
 import type { TaskController, TaskCounters, TaskFacts, TaskLogEntry } from './contract.ts'
@@ -67,6 +68,7 @@ export interface ControllerComponents {
   readonly creations: LimitFunction
   node(): TaskNode
   networks(): TaskNetworks
+  volumes(): ReadonlyMap<string, Volume>
   dependenciesOf(task: Task, signal: AbortSignal): Promise<TaskDependencies>
   registryAuthKnown(taskId: string, signal: AbortSignal): Promise<void>
   networkSettled(signal: AbortSignal): Promise<void>
@@ -81,6 +83,8 @@ const UNHEALTHY = 'dockerexec: unhealthy container'
 export function containerController(components: ControllerComponents, task: () => Task): TaskController {
   const controller = new ContainerController(components, task)
   return {
+    fetch: (signal) => controller.fetch(signal),
+    hasRival: () => controller.hasRival(),
     prepare: (signal) => controller.prepare(signal),
     start: (signal) => controller.start(signal),
     wait: (signal) => controller.wait(signal),
@@ -120,17 +124,37 @@ class ContainerController {
     }
   }
 
-  async prepare(signal: AbortSignal): Promise<void> {
-    if ((await this.#inspectBriefly()) !== undefined) return
-    const task = this.#task()
+  async fetch(signal: AbortSignal): Promise<void> {
+    if ((await this.#inspectBriefly()) === undefined) await this.#fetch(this.#task(), signal)
+  }
+
+  async #fetch(task: Task, signal: AbortSignal): Promise<TaskDependencies> {
     const [dependencies] = await Promise.all([
       this.#components.dependenciesOf(task, signal),
       ...imagesOf(task).map((image) => this.#fetchImage(task, image, signal)),
       this.#components.networkSettled(signal),
     ])
+    return dependencies
+  }
+
+  /** Compares names, because a service that was removed and created again has another id. */
+  async hasRival(): Promise<boolean> {
+    const task = this.#task()
+    const name = containerName(task)
+    const slot = name.slice(0, -task.id.length)
+    const filters = new Map([['label', [`com.docker.swarm.service.name=${task.serviceAnnotations?.name ?? ''}`]]])
+    const running = await this.#components.engine.list({ all: false, size: false, filters })
+    return running.map(({ Labels }) => Labels['com.docker.swarm.task.name'] ?? '').some((other) => other !== name && other.startsWith(slot))
+  }
+
+  async prepare(signal: AbortSignal): Promise<void> {
+    if ((await this.#inspectBriefly()) !== undefined) return
+    const task = this.#task()
+    const dependencies = await this.#fetch(task, signal)
     await this.#components.creations(async () => {
       signal.throwIfAborted()
-      const request = containerRequest(task, this.#components.node(), this.#components.networks())
+      const volumes = task.volumeIds.flatMap((id) => this.#components.volumes().get(id) ?? [])
+      const request = withStoredDrivers(containerRequest(task, this.#components.node(), this.#components.networks()), volumes)
       const { id } = await this.#components.engine.create({
         name: containerName(task),
         request,

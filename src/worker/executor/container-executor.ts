@@ -47,6 +47,7 @@ export function containerExecutor(
       starts: pLimit(options.startsAtOnce ?? availableParallelism() + 2),
       node: () => context.node(),
       networks: () => context.assigned().networks,
+      volumes: () => context.assigned().volumes,
       dependenciesOf: (task, signal) => context.dependencies.dependenciesOf(task, signal),
       registryAuthKnown: (taskId, signal) => context.dependencies.authKnown(taskId, signal),
       networkSettled: (signal) => context.networkSettled(signal),

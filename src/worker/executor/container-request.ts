@@ -9,6 +9,7 @@ import {
   type Network,
   type PortConfig,
   type Task,
+  type Volume,
 } from '../../../proto/gen/objects.ts'
 import { requestsAmong } from '../../base/device-requests.ts'
 import { invalidArgument } from '../../base/errors.ts'
@@ -62,6 +63,20 @@ export function containerRequest(task: Task, node: TaskNode, networks: TaskNetwo
     },
     NetworkingConfig: { EndpointsConfig: endpoints(task, networks) },
   }
+}
+
+/**
+ * Leaves out the driver of volumes whose driver or options may have been changed since they were created. The service
+ * still names the old ones. For other volumes, the engine reports a difference to the user.
+ */
+export function withStoredDrivers(request: ContainerCreateRequest, volumes: readonly Volume[]): ContainerCreateRequest {
+  const changed = volumes.filter(({ driver, epoch }) => driver?.name !== 'local' || epoch > 0).map(({ name }) => name)
+  if (changed.length === 0) return request
+  const Mounts = (request.HostConfig?.Mounts ?? []).map((mount) => {
+    const { DriverConfig: _, ...VolumeOptions } = mount.VolumeOptions ?? {}
+    return mount.Type === 'volume' && changed.includes(mount.Source ?? '') ? { ...mount, VolumeOptions } : mount
+  })
+  return { ...request, HostConfig: { ...request.HostConfig, Mounts } }
 }
 
 function systemLabels(task: Task): Record<string, string> {

@@ -31,6 +31,10 @@ export interface TaskCounters {
  * existing container is not created twice, and a container that has run is not started again.
  */
 export interface TaskController {
+  /** Does the slow part of `prepare`, which needs no volumes: it gets the images, secrets and networks. */
+  fetch?(signal: AbortSignal): Promise<void>
+  /** Returns true if the container of another task of the same slot runs on this node. */
+  hasRival?(): Promise<boolean>
   /** Prepares everything except the process: image, volumes, secrets, container. */
   prepare(signal: AbortSignal): Promise<void>
   /**

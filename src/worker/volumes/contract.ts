@@ -37,7 +37,6 @@ export interface VolumeComponents {
   extensions(): readonly VolumeExtension[]
   /** Sends a report to the leader. */
   report(report: VolumeReport, signal: AbortSignal): Promise<unknown>
-  /** Returns false for a container that a user has created. */
-  isTaskContainer(containerId: string): Promise<boolean>
-  isDiskNearlyFull(): boolean
+  /** Returns false for a container that a user has created; undefined for one that is being created or removed. */
+  isTaskContainer(containerId: string): Promise<boolean | undefined>
 }

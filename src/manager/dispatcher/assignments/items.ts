@@ -80,6 +80,7 @@ export function concernsAgent(before: Task, after: Task): boolean {
   return (
     before.desiredState !== after.desiredState ||
     before.draining !== after.draining ||
+    before.volumeIds.length !== after.volumeIds.length ||
     before.specVersion !== after.specVersion ||
     before.networks.length !== after.networks.length ||
     before.networks.some((attachment, at) => attachment.addresses.join() !== after.networks[at]?.addresses.join()) ||

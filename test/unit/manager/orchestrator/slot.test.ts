@@ -386,7 +386,8 @@ for (const {
       startFirst,
       job: false,
       nodeOf: ({ nodeId }) => nodes.find(({ id }) => id === nodeId),
-      isDirty: ({ id }) => dirty.includes(id),
+      standingOf: () => 'free',
+    isDirty: ({ id }) => dirty.includes(id),
       refusal(candidate, on, without) {
         const others = [...tasks, ...neighbours].filter((other) => other.nodeId === on.id && other !== without)
         return refusalAmong(others, candidate, on, { subnetsOf: () => [], pluginOf: () => undefined })

@@ -1,0 +1,92 @@
+/** The routes `/swarm/volumes`, which Docker does not have: the volumes of all nodes. Only managers serve them. */
+import type { VolumeDetails } from '../../../proto/gen/control.ts'
+import { Volume } from '../../../proto/gen/objects.ts'
+import type { SwarmVolume } from '../../api-types/volumes.ts'
+import { sleep, type Clock } from '../../base/clock.ts'
+import { deadlineExceeded, hasCode, invalidArgument } from '../../base/errors.ts'
+import type { ControlClient } from '../control-client.ts'
+import { timeToJson } from '../convert/json.ts'
+import type { ApiRoute, RouteContext } from '../route.ts'
+
+const REMOVAL_POLL_MS = 50
+const REMOVAL_TIMEOUT_MS = 30_000
+
+export interface SwarmVolumeRouteDeps {
+  readonly control: ControlClient
+  readonly clock: Clock
+}
+
+export function swarmVolumeRoutes(deps: SwarmVolumeRouteDeps): readonly ApiRoute[] {
+  const { control } = deps
+  return [
+    { method: 'GET', path: '/swarm/volumes', handle: (ctx) => list(ctx, control) },
+    {
+      method: 'GET',
+      path: '/swarm/volumes/{id}',
+      handle: async (ctx) => ctx.json(200, toJson(await control.getVolume({ reference: referenceOf(ctx) }, ctx.signal))),
+    },
+    { method: 'DELETE', path: '/swarm/volumes/{id}', handle: (ctx) => remove(ctx, deps) },
+    { method: 'POST', path: '/swarm/volumes/{id}/move', handle: (ctx) => move(ctx, control, false) },
+    { method: 'DELETE', path: '/swarm/volumes/{id}/move', handle: (ctx) => move(ctx, control, true) },
+  ]
+}
+
+const referenceOf = (ctx: RouteContext): string => ctx.params['id'] ?? ''
+
+async function list(ctx: RouteContext, control: ControlClient): Promise<void> {
+  const filters = Object.fromEntries([...ctx.query.filters()].map(([key, values]) => [key, { values }]))
+  const { volumes } = await control.listVolumes({ filters }, ctx.signal)
+  ctx.json(200, volumes.map(toJson))
+}
+
+/** Answers when the node has deleted the volume, so that the name is free. */
+async function remove(ctx: RouteContext, { control, clock }: SwarmVolumeRouteDeps): Promise<void> {
+  const request = { reference: referenceOf(ctx), force: ctx.query.flag('force') }
+  const { ID, Name, Node } = toJson(await control.removeVolume(request, ctx.signal))
+  const deadlineMs = clock.monotonicMs() + REMOVAL_TIMEOUT_MS
+  while (await exists(control, ID, ctx.signal)) {
+    if (clock.monotonicMs() > deadlineMs)
+      throw deadlineExceeded('volume-not-removed', `node ${Node} has not removed volume ${Name} yet; it does so when it can`)
+    await sleep(clock, REMOVAL_POLL_MS, ctx.signal)
+  }
+  ctx.empty(204)
+}
+
+async function exists(control: ControlClient, reference: string, signal: AbortSignal): Promise<boolean> {
+  try {
+    await control.getVolume({ reference }, signal)
+    return true
+  } catch (error) {
+    if (hasCode(error, 'volume-not-found')) return false
+    throw error
+  }
+}
+
+async function move(ctx: RouteContext, control: ControlClient, cancel: boolean): Promise<void> {
+  const node = ctx.query.text('node') ?? ''
+  if (!cancel && node === '') throw invalidArgument('bad-parameter', 'the parameter node must name a node of the swarm')
+  ctx.json(200, toJson(await control.moveVolume({ reference: referenceOf(ctx), node, cancel }, ctx.signal)))
+}
+
+function toJson({ volume = Volume.create(), ...details }: VolumeDetails): SwarmVolume {
+  const { operation } = volume
+  return {
+    ID: volume.id,
+    Name: volume.name,
+    Driver: volume.driver?.name ?? '',
+    Options: volume.driver?.options ?? {},
+    Labels: volume.labels,
+    CreatedAt: timeToJson(volume.meta?.createdAtMs ?? 0),
+    NodeID: volume.nodeId,
+    Node: volume.hostname,
+    Size: volume.sizeBytes,
+    Users: details.users,
+    InUse: details.inUse,
+    Status: details.status,
+    Backup: details.backup,
+    MustMove: details.mustMove,
+    Unmovable: volume.unmovable,
+    Operation: operation ? { ID: operation.id, NodeID: operation.nodeId } : null,
+    Failures: volume.failures.map(({ operationId, reason }) => ({ OperationID: operationId, Reason: reason })),
+  }
+}

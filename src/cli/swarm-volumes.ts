@@ -1,0 +1,116 @@
+/** What `essaim volume …` and `essaim node drain` do with the volumes of the whole swarm. */
+import { setTimeout as delay } from 'node:timers/promises'
+import type { SwarmVolume } from '../api-types/volumes.ts'
+import { EssaimError, failedPrecondition } from '../base/errors.ts'
+import type { Cli } from './command.ts'
+import { labelFields } from './output/labels.ts'
+import { renderListing, type Fields } from './output/listing.ts'
+import { humanSize } from './output/units.ts'
+import type { TaskObject } from './swarm-types.ts'
+
+const POLL_MS = 250
+
+export const swarmVolumePath = (reference: string): string => `/swarm/volumes/${encodeURIComponent(reference)}`
+
+export function listSwarmVolumes(cli: Cli, filters: Readonly<Record<string, readonly string[]>>): Promise<SwarmVolume[]> {
+  return cli.client().json<SwarmVolume[]>('GET', '/swarm/volumes', { query: { filters } })
+}
+
+/**
+ * Returns the result of `ask`, or undefined if the engine has to answer for itself: it is no manager, the swarm does not
+ * know the volume, or it does not keep track of volumes yet. A manager without a leader is an error.
+ */
+export async function fromSwarm<T>(ask: () => Promise<T>): Promise<T | undefined> {
+  try {
+    return await ask()
+  } catch (error) {
+    const isLocal = /not a swarm manager|not part of a swarm|some still run an earlier one|not implemented/i
+    if (error instanceof EssaimError && (error.class === 'not-found' || isLocal.test(error.message))) return undefined
+    throw error
+  }
+}
+
+export const formatReference = ({ Name, Node }: SwarmVolume): string => `${Name}@${Node}`
+
+const FIELDS: Fields<SwarmVolume> = {
+  ID: ['ID', ({ ID }) => ID],
+  Name: ['VOLUME NAME', ({ Name }) => Name],
+  Driver: ['DRIVER', ({ Driver }) => Driver],
+  Node: ['NODE', ({ Node }) => Node],
+  Size: ['SIZE', ({ Size }) => (Size < 0 ? 'N/A' : humanSize(Size, 3))],
+  Users: ['USED BY', ({ Users, InUse }) => formatUsers(Users) || (InUse ? 'a container' : '')],
+  Backup: ['LAST BACKUP', ({ Backup }) => Backup || 'none'],
+  Status: ['STATUS', ({ Status }) => Status],
+  ...labelFields(({ Labels }) => Labels),
+}
+
+function formatUsers(users: readonly string[]): string {
+  return users.length > 3 ? `${users.slice(0, 2).join(', ')} and ${users.length - 2} more` : users.join(', ')
+}
+
+export function renderSwarmVolumes(volumes: readonly SwarmVolume[], format: string | undefined, quiet: boolean): string {
+  const rows = volumes.toSorted((a, b) => formatReference(a).localeCompare(formatReference(b), 'en', { numeric: true }))
+  return renderListing(rows, {
+    fields: FIELDS,
+    columns: '{{.Name}}\t{{.Driver}}\t{{.Node}}\t{{.Size}}\t{{.Users}}\t{{.Backup}}\t{{.Status}}',
+    format,
+    quiet: quiet ? ({ ID }) => ID : undefined,
+  })
+}
+
+/** Returns a function that prints a line whenever the text for a key changes. */
+function createReporter(cli: Cli): (key: string, text: string) => void {
+  const shown = new Map<string, string>()
+  return (key, text) => {
+    if (text !== '' && shown.get(key) !== text) cli.stdout.write(`${key}: ${text}\n`)
+    shown.set(key, text)
+  }
+}
+
+/** Waits until the move has ended. @throws failed-precondition `move-failed` */
+export async function awaitMove(cli: Cli, started: SwarmVolume): Promise<void> {
+  const report = createReporter(cli)
+  const { Operation: move } = started
+  let volume = started
+  while (move !== null && volume.Operation?.ID === move.ID) {
+    report(volume.Name, volume.Status)
+    await delay(POLL_MS, undefined, { signal: cli.signal })
+    volume = await cli.client().json<SwarmVolume>('GET', swarmVolumePath(started.ID))
+  }
+  if (move !== null && volume.NodeID !== move.NodeID) {
+    const reason = volume.Failures.find(({ OperationID }) => OperationID === move.ID)?.Reason ?? 'the move has ended'
+    throw failedPrecondition('move-failed', `volume ${volume.Name} stays on node ${volume.Node}: ${reason}`)
+  }
+  report(volume.Name, `is on ${volume.Node}`)
+}
+
+const ENDED = ['complete', 'shutdown', 'failed', 'rejected', 'remove', 'orphaned']
+
+/**
+ * Waits until a drained node has no tasks and no volumes that can move. Returns the volumes that stay there.
+ *
+ * @param check throws when waiting has become pointless
+ */
+export async function awaitDrain(
+  cli: Cli,
+  nodeId: string,
+  check: () => Promise<void>,
+): Promise<readonly SwarmVolume[]> {
+  const report = createReporter(cli)
+  const names = new Map<string, string>()
+  for (;;) {
+    await check()
+    const volumes = (await fromSwarm(() => listSwarmVolumes(cli, { node: [nodeId] }))) ?? []
+    const tasks = await cli.client().json<TaskObject[]>('GET', '/tasks', { query: { filters: { node: [nodeId] } } })
+    const leaving = volumes.filter(({ Operation, MustMove, Unmovable }) => Operation !== null || (MustMove && Unmovable === ''))
+    for (const { ID, Name, Status } of leaving) {
+      names.set(ID, Name)
+      report(`volume ${Name}`, Status)
+    }
+    for (const [id, name] of names) if (volumes.every(({ ID }) => ID !== id)) report(`volume ${name}`, 'has moved')
+    const running = tasks.filter(({ Status }) => !ENDED.includes(Status.State)).length
+    if (leaving.length === 0 && running === 0) return volumes
+    report('tasks', `${running} left`)
+    await delay(POLL_MS, undefined, { signal: cli.signal })
+  }
+}

@@ -1,0 +1,62 @@
+/** Connects the node's volumes to the cluster. */
+import { VolumesService } from '../../../proto/gen/volumes.ts'
+import { EssaimError } from '../../base/errors.ts'
+import { ReconcileLoop } from '../../base/reconcile-loop.ts'
+import type { ContainerEngine } from '../../engine/index.ts'
+import type { Peers } from '../../peer/index.ts'
+import type { Volumes } from '../../runtime/volume/index.ts'
+import type { FeatureContext } from '../../worker/features/contract.ts'
+import type { VolumeComponents, VolumeExtension } from '../../worker/volumes/index.ts'
+import { MoveOperator, serveMoves } from '../../worker/volumes/move.ts'
+import type { DiskWatch } from '../disk/watch.ts'
+import { loopPart, type Basics, type NodePart } from '../node-part.ts'
+import { callManager } from '../node/call-manager.ts'
+import type { NodeAccess } from './cluster.ts'
+
+/** How long the old copy of a moved volume is kept. */
+const RETIRED_LIFE_MS = 24 * 3_600_000
+
+export function createVolumeComponents(needs: {
+  node: NodeAccess
+  volumes: Volumes
+  engine: ContainerEngine
+  extensions: () => readonly VolumeExtension[]
+}): VolumeComponents {
+  const { node, volumes, engine, extensions } = needs
+  return {
+    disk: volumes.cluster,
+    extensions,
+    report: (report, signal) => callManager(node, VolumesService.report, report, signal),
+    async isTaskContainer(id) {
+      try {
+        return Object.hasOwn((await engine.inspectBriefly(id)).Config.Labels, 'com.docker.swarm.task.id')
+      } catch (error) {
+        if (error instanceof EssaimError && error.class === 'not-found') return undefined
+        throw error
+      }
+    },
+  }
+}
+
+/** Sends and receives the files of volumes that move. List it after the parts that move some volumes in a faster way. */
+export function createVolumeMoves({ clock, logger }: Basics, { peers, volumes, disk }: { peers: Peers; volumes: Volumes; disk: DiskWatch }): NodePart {
+  let worker: FeatureContext | undefined
+  const components = { peers, clock, disk: volumes.cluster, assigned: (id: string) => worker?.assigned()?.volumes.get(id) }
+  const operator = new MoveOperator(components)
+  serveMoves(components)
+  const purging = new ReconcileLoop(
+    { clock, logger },
+    {
+      failed: 'cannot delete the old copies of moved volumes; retrying',
+      round: () => volumes.cluster.purge(disk.isFillingUp ? Infinity : clock.wallMs() - RETIRED_LIFE_MS),
+    },
+  )
+  return {
+    ...loopPart(purging),
+    workerFeature(context) {
+      worker = context
+      return {}
+    },
+    volumeExtension: { operator: ({ operation }) => (operation?.kind?.$case === 'move' ? operator : undefined) },
+  }
+}

@@ -1,0 +1,148 @@
+/** Handlers for volumes. */
+import type {
+  GetRequest,
+  ListRequest,
+  MoveVolumeRequest,
+  RemoveRequest,
+  VolumeDetails,
+  VolumeList,
+} from '../../../proto/gen/control.ts'
+import { NodeState, TaskState, type Volume } from '../../../proto/gen/objects.ts'
+import { conflict, failedPrecondition } from '../../base/errors.ts'
+import { requireLevel, VOLUMES_LEVEL } from '../../base/feature-level.ts'
+import { newClusterObjectId } from '../../base/ids.ts'
+import type { CallContext } from '../rpc/contract.ts'
+import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
+import { abortOperation, findVolume, tasksUsing } from '../volumes/index.ts'
+import { servicesUsing, slotsClaiming } from '../volumes/mounts.ts'
+import { groupOf, isSettled, needsMove, startMove, whyFixed, whyNotTo } from '../volumes/moves.ts'
+import { formatStatus } from '../volumes/status.ts'
+import { ListFilters } from './filters.ts'
+import type { ControlParts } from './parts.ts'
+import { find } from './references.ts'
+
+const FILTER_KEYS = ['name', 'node', 'label', 'driver', 'dangling']
+
+export function volumeHandlers({ store, clock, random }: ControlParts) {
+  return {
+    async listVolumes(request: ListRequest): Promise<VolumeList> {
+      const filters = new ListFilters(request, FILTER_KEYS)
+      return store.view((view) => ({ volumes: listVolumes(known(view), filters) }))
+    },
+
+    async getVolume({ reference }: GetRequest): Promise<VolumeDetails> {
+      return store.view((view) => toDetails(view, findVolume(known(view), reference)))
+    },
+
+    /** Resolves when the removal is recorded. The volume is listed until its node has deleted the data. */
+    async removeVolume({ reference, force }: RemoveRequest, { signal }: CallContext): Promise<VolumeDetails> {
+      return await store.update((view) => {
+        const volume = findVolume(known(view), reference)
+        const details = toDetails(view, volume)
+        removeVolume(view, volume, force)
+        return details
+      }, signal)
+    },
+
+    async moveVolume({ reference, node, cancel }: MoveVolumeRequest, { signal }: CallContext): Promise<VolumeDetails> {
+      return await store.update((view) => {
+        const volume = findVolume(known(view), reference)
+        if (cancel) cancelMove(view, volume, clock.wallMs())
+        else moveVolume(view, volume, node, { id: newClusterObjectId(random), nowMs: clock.wallMs() })
+        return toDetails(view, view.get('volume', volume.id) ?? volume)
+      }, signal)
+    },
+  }
+}
+
+function known(view: ReadView): ReadView {
+  requireLevel(view.cluster()?.featureLevel ?? 0, VOLUMES_LEVEL, 'the swarm keeps track of volumes')
+  return view
+}
+
+function listVolumes(view: ReadView, filters: ListFilters): readonly VolumeDetails[] {
+  const nodeIds = filters.values('node').map((reference) => find(view, 'node', reference).id)
+  const names = filters.values('name')
+  const volumes =
+    nodeIds.length === 0
+      ? [...view.list('volume')]
+      : [...new Set(nodeIds.flatMap((id) => view.byName('volume', volumeKeys.node(id))))].filter(({ nodeId }) =>
+          nodeIds.includes(nodeId),
+        )
+  const dangling = filters.values('dangling').map((value) => value === 'true' || value === '1')
+  return volumes
+    .filter(({ name }) => names.length === 0 || names.some((part) => name.includes(part)))
+    .filter(({ labels, driver }) => filters.labels('label', labels) && filters.matches('driver', driver?.name ?? ''))
+    .map((volume) => toDetails(view, volume))
+    .filter(({ inUse }) => dangling.length === 0 || dangling.includes(!inUse))
+}
+
+function toDetails(view: ReadView, volume: Volume): VolumeDetails {
+  const users = servicesUsing(view, volume).flatMap(({ spec }) => {
+    const name = spec?.annotations?.name ?? ''
+    return slotsClaiming(volume, name).map((slot) => (slot === 0 ? name : `${name}.${slot}`))
+  })
+  return {
+    volume,
+    status: formatStatus(view, volume),
+    users,
+    inUse: users.length > 0 || volume.hasContainers || volume.operation !== undefined,
+    backup: '',
+    mustMove: needsMove(view, volume),
+  }
+}
+
+function removeVolume(view: WriteView, volume: Volume, force: boolean): void {
+  const { id, name, hostname } = volume
+  if (volume.operation) throw conflict('volume-busy', `volume ${name} is being moved or replaced`)
+  const isReachable = (view.get('node', volume.nodeId)?.status?.state ?? NodeState.DOWN) !== NodeState.DOWN
+  if (force && (!isReachable || volume.missing)) {
+    view.remove('volume', id)
+    return
+  }
+  const user = formatUser(view, volume)
+  if (user !== undefined) throw conflict('volume-in-use', `volume ${name} on node ${hostname} is in use by ${user}`)
+  if (!isReachable)
+    throw failedPrecondition(
+      'node-down',
+      `volume ${name} cannot be removed while node ${hostname} is down; with --force, the swarm only forgets it`,
+    )
+  if (volume.secretHash === '') view.remove('volume', id)
+  else view.update('volume', { ...volume, removing: true })
+}
+
+function formatUser(view: ReadView, volume: Volume): string | undefined {
+  const [service] = servicesUsing(view, volume)
+  if (service) return `service ${service.spec?.annotations?.name ?? ''}`
+  const task = tasksUsing(view, volume).find(({ status }) => (status?.state ?? 0) <= TaskState.RUNNING)
+  if (task) return `task ${task.annotations?.name ?? task.id}`
+  return volume.hasContainers ? 'a container' : undefined
+}
+
+function moveVolume(view: WriteView, volume: Volume, nodeReference: string, move: { id: string; nowMs: number }): void {
+  const target = find(view, 'node', nodeReference)
+  const refuse = (reason: string): Error =>
+    failedPrecondition('volume-unmovable', `cannot move volume ${volume.name} to node ${nodeReference}: ${reason}`)
+  const group = groupOf(view, volume)
+  if (volume.operation?.kind?.$case === 'move' && volume.operation.nodeId === target.id) return
+  if (volume.operation === undefined && volume.nodeId === target.id) return
+  const busy = group.volumes.find((member) => !isSettled(member))
+  const reason =
+    whyFixed(view, group, false) ??
+    (busy && `volume ${busy.name} is being created, moved, replaced or removed`) ??
+    whyNotTo(view, group, target)
+  if (reason !== undefined) throw refuse(reason)
+  startMove(view, group, { ...move, nodeId: target.id, automatic: false })
+}
+
+function cancelMove(view: WriteView, volume: Volume, nowMs: number): void {
+  const { name, hostname, operation } = volume
+  if (operation?.kind?.$case !== 'move') throw failedPrecondition('volume-not-moving', `volume ${name} is not moving`)
+  if (operation.kind.value.automatic && groupOf(view, volume).volumes.some((member) => needsMove(view, member)))
+    throw failedPrecondition(
+      'move-needed',
+      `volume ${name} moves because its tasks must leave node ${hostname}, and would start to move again; ` +
+        'make the node active, or undo the constraint',
+    )
+  abortOperation(view, operation.id, 'the move was cancelled', nowMs, true)
+}

@@ -1,0 +1,199 @@
+/** Decides on which node a task finds the data of its slot, and records the volumes that a slot uses. Pure. */
+import { TaskState, type Node, type Service, type Task, type Volume } from '../../../proto/gen/objects.ts'
+import { VOLUMES_LEVEL } from '../../base/feature-level.ts'
+import { belongsOn, takesTasks } from '../placement/index.ts'
+import { effectiveMode } from '../service-state.ts'
+import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
+import { traitsOf } from './drivers.ts'
+import {
+  driverOfMount,
+  expandFor,
+  mountsVolume,
+  MOVE_LABEL,
+  movePolicyOf,
+  nameOfNode,
+  serviceNameOf,
+  slotsClaiming,
+  trackedMounts,
+  withClaim,
+  type VolumeUser,
+} from './mounts.ts'
+import { destinationOf, isHeld, newVolume } from './operations.ts'
+
+export interface Binding {
+  /** The only node that the task may run on; '' for any. */
+  readonly nodeId: string
+  /** Why the task cannot be assigned at all. */
+  readonly waitsFor?: string
+  /** Returns the task's status if the node refuses it for this reason. */
+  readonly explain?: (reason: string) => string
+}
+
+export const UNBOUND: Binding = { nodeId: '' }
+
+type Placed = VolumeUser & Pick<Task, 'nodeId'>
+
+export function bindingOf(view: ReadView, task: Placed): Binding {
+  if (trackedMounts(task.spec).length === 0) return UNBOUND
+  const service = view.get('service', task.serviceId)
+  const leavesData = movePolicyOf(service) === 'empty'
+  const own = [...(leavesData ? [] : claimedBy(view, task)), ...sharedByCluster(view, task)]
+  const [first] = own
+  if (first !== undefined) return bindTo(view, task, first, own)
+  if (leavesData || task.nodeId !== '' || service === undefined) return UNBOUND
+  return findUnclaimed(view, task, service) ?? UNBOUND
+}
+
+/** The tasks of a global service share one slot number, so their volumes differ by the node. */
+function claimedBy(view: ReadView, task: Placed): readonly Volume[] {
+  const serviceName = serviceNameOf(task)
+  const isGlobal = task.slot === 0
+  return view
+    .byName('volume', isGlobal ? volumeKeys.node(task.nodeId) : volumeKeys.service(serviceName))
+    .filter((volume) => slotsClaiming(volume, serviceName).includes(task.slot) && mountsVolume(task, volume))
+    .filter((volume) => !isGlobal || volume.nodeId === task.nodeId)
+}
+
+function sharedByCluster(view: ReadView, task: Placed): readonly Volume[] {
+  return trackedMounts(task.spec).flatMap(({ source }) =>
+    view
+      .byName('volume', expandFor(source, task, { nodeId: '', hostname: '' }))
+      .filter(({ driver }) => traitsOf(driver)?.oneForCluster === true),
+  )
+}
+
+function bindTo(view: ReadView, task: Placed, first: Volume, volumes: readonly Volume[]): Binding {
+  const nodeId = task.nodeId === '' ? destinationOf(first) : task.nodeId
+  const apart = volumes.find((volume) => destinationOf(volume) !== nodeId)
+  const waitsFor =
+    volumes.map((volume) => obstacleOf(view, volume)).find((text) => text !== undefined) ??
+    (apart && `volume ${apart.name} is on node ${apart.hostname}, and the task needs node ${hostnameOf(view, nodeId)}: ` +
+        `essaim volume move ${apart.id} ${hostnameOf(view, nodeId)}`)
+  const explain = explainer(task, first.name, hostnameOf(view, nodeId), first.unmovable)
+  return waitsFor === undefined ? { nodeId, explain } : { nodeId, waitsFor }
+}
+
+export const hostnameOf = (view: ReadView, nodeId: string): string =>
+  view.get('node', nodeId)?.description?.hostname ?? nodeId
+
+/** Returns why no task can use the volume at present. */
+function obstacleOf(view: ReadView, volume: Volume): string | undefined {
+  const { id, name, hostname, operation } = volume
+  if (destinationOf(volume) !== volume.nodeId) return undefined
+  if (isHeld(volume) || (operation && volume.missing)) return `the data of volume ${name} is being replaced`
+  if (volume.removing) return `volume ${name} is being removed`
+  const remedy = `restore a backup, or start with an empty volume: essaim volume rm --force ${id}`
+  if (view.get('node', volume.nodeId) === undefined)
+    return `volume ${name} is on node ${hostname}, which was removed from the swarm; let that machine join again, ${remedy}`
+  return volume.missing ? `the data of volume ${name} is missing on node ${hostname}; ${remedy}` : undefined
+}
+
+function explainer(task: VolumeUser, name: string, hostname: string, unmovable: string): (reason: string) => string {
+  return (reason) =>
+    `volume ${name} is on node ${hostname}, which cannot take the task: ${reason}; ` +
+    (unmovable === '' ? '' : `the volume cannot move: ${unmovable}; `) +
+    `to start with an empty volume on another node: docker service update --label-add ${MOVE_LABEL}=empty ${serviceNameOf(task)}`
+}
+
+/** A volume that a task would find on a node. */
+interface Holding {
+  readonly node: Node
+  readonly name: string
+  /** Undefined if only the node's description names it: the node or the cluster is of an earlier version. */
+  readonly volume: Volume | undefined
+}
+
+/**
+ * Looks for data for a slot without claims. A slot keeps the node of its earlier tasks. A new slot takes a volume of the
+ * right name that no other slot of the service needs, so it finds what a user or another service has put there.
+ */
+function findUnclaimed(view: ReadView, task: Placed, service: Service): Binding | undefined {
+  const holdings = [...view.list('node')].flatMap((node) => holdingOn(view, task, node) ?? [])
+  if (holdings.length === 0) return undefined
+  const slots = slotsOf(view, service)
+  const found =
+    holdings.find(({ node }) => node.id === slots.get(task.slot)) ?? pickUnused(holdings, task, service, slots)
+  if (found === undefined) return undefined
+  if (found.volume) return bindTo(view, task, found.volume, [found.volume])
+  return { nodeId: found.node.id, explain: explainer(task, found.name, hostnameOf(view, found.node.id), '') }
+}
+
+function holdingOn(view: ReadView, task: Placed, node: Node): Holding | undefined {
+  const described = node.description?.volumes ?? []
+  const known = view.byName('volume', volumeKeys.node(node.id))
+  if (described.length === 0 && known.length === 0) return undefined
+  for (const { source } of trackedMounts(task.spec)) {
+    const name = expandFor(source, task, nameOfNode(node))
+    const volume = known.find((each) => each.name === name)
+    if (volume === undefined ? described.includes(name) : volume.nodeId === node.id && !volume.removing)
+      return { node, name, volume }
+  }
+  return undefined
+}
+
+/** Returns the service's slots, each with the node of its newest task that had one; '' if none had. */
+function slotsOf(view: ReadView, service: Service): ReadonlyMap<number, string> {
+  const oldestFirst = [...view.tasks({ serviceId: service.id })]
+    .filter(({ desiredState }) => desiredState !== TaskState.REMOVE)
+    .sort((left, right) => (left.meta?.createdAtMs ?? 0) - (right.meta?.createdAtMs ?? 0))
+  const slots = new Map<number, string>()
+  for (const { slot, nodeId } of oldestFirst) if (nodeId !== '' || !slots.has(slot)) slots.set(slot, nodeId)
+  return slots
+}
+
+/** Gives the first unused volume to the first new slot, the second one to the second, and so on. */
+function pickUnused(
+  holdings: readonly Holding[],
+  task: Placed,
+  service: Service,
+  slots: ReadonlyMap<number, string>,
+): Holding | undefined {
+  const mode = effectiveMode(service)
+  const replicas = mode?.$case === 'replicated' ? mode.value.replicas : 0
+  const claimsOf = ({ volume }: Holding): readonly number[] => (volume ? slotsClaiming(volume, serviceNameOf(task)) : [])
+  const isPerSlot = trackedMounts(task.spec).every(({ source }) => source.includes('.Task.Slot'))
+  const usedNodes = new Set(isPerSlot ? [] : slots.values())
+  const unused = holdings
+    .filter((holding) => !claimsOf(holding).some((slot) => slot <= replicas || slots.has(slot)))
+    .filter(({ node }) => !usedNodes.has(node.id) && belongsOn(task.spec, node))
+    .sort((left, right) => Number(takesTasks(right.node)) - Number(takesTasks(left.node)))
+  const claiming = new Set(holdings.flatMap(claimsOf))
+  const before = [...slots].filter(([slot, nodeId]) => slot < task.slot && nodeId === '' && !claiming.has(slot))
+  return unused[isPerSlot ? 0 : before.length]
+}
+
+/**
+ * Records that the task's slot uses its volumes on this node, and returns their ids.
+ *
+ * @param newId creates the volumes that the node lacks. Without it, they are left out.
+ */
+export function claimVolumes(view: WriteView, task: Placed, node: Node, newId?: () => string): readonly string[] {
+  if ((view.cluster()?.featureLevel ?? 0) < VOLUMES_LEVEL) return []
+  const ids = new Set<string>()
+  for (const mount of trackedMounts(task.spec)) {
+    const expand = (text: string): string => expandFor(text, task, nameOfNode(node))
+    const expandAll = (values: Readonly<Record<string, string>>): Record<string, string> =>
+      Object.fromEntries(Object.entries(values).map(([key, value]) => [key, expand(value)]))
+    const name = expand(mount.source)
+    const known = view.byName('volume', name).find((each) => [each.nodeId, destinationOf(each)].includes(node.id))
+    if (known !== undefined) {
+      setClaim(view, known, task, true)
+      ids.add(known.id)
+    } else if (newId !== undefined) {
+      const driver = driverOfMount(mount)
+      const labels = expandAll(mount.volume?.labels ?? {})
+      const fields = { id: newId(), name, labels, driver: { ...driver, options: expandAll(driver.options) } }
+      view.create('volume', withClaim(newVolume(fields, node), task, true))
+      ids.add(fields.id)
+    }
+  }
+  // Only a service with the label `empty` has claims on other nodes. Its slot has left that data behind.
+  if (newId !== undefined)
+    for (const volume of claimedBy(view, task)) if (!ids.has(volume.id)) setClaim(view, volume, task, false)
+  return [...ids]
+}
+
+export function setClaim(view: WriteView, volume: Volume, task: VolumeUser, isClaimed: boolean): void {
+  const changed = withClaim(volume, task, isClaimed)
+  if (changed !== volume) view.update('volume', changed)
+}

@@ -1,0 +1,26 @@
+/** Finds the volume that a user means. */
+import type { Volume } from '../../../proto/gen/objects.ts'
+import { invalidArgument, notFound } from '../../base/errors.ts'
+import type { ReadView } from '../store/index.ts'
+
+/** Shorter texts are taken as names only. Otherwise `rm db` could remove a volume whose id starts with `db`. */
+const SHORTEST_ID_PREFIX = 8
+const LISTED_MATCHES = 10
+
+/**
+ * Accepts an id, the beginning of an id, a name, or `NAME@NODE` with a hostname or a node's id.
+ *
+ * @throws not-found `volume-not-found`; invalid-argument `volume-ambiguous`
+ */
+export function findVolume(view: ReadView, reference: string): Volume {
+  const [name = '', node] = reference.split(/@(.*)/s)
+  const named = view
+    .byName('volume', name)
+    .filter((volume) => volume.name === name && (node === undefined || [volume.hostname, volume.nodeId].includes(node)))
+  const isId = named.length === 0 && reference.length >= SHORTEST_ID_PREFIX
+  const [volume, ...others] = isId ? view.byIdPrefix('volume', reference, LISTED_MATCHES) : named
+  if (volume === undefined) throw notFound('volume-not-found', `no node of the swarm has a volume ${reference}`)
+  if (others.length === 0) return volume
+  const choices = [volume, ...others].slice(0, LISTED_MATCHES).map((each) => `${each.name}@${each.hostname} (${each.id})`)
+  throw invalidArgument('volume-ambiguous', `volume ${reference} is ambiguous; use one of: ${choices.sort().join(', ')}`)
+}

@@ -1,0 +1,14 @@
+/**
+ * What the leader knows and decides about volumes. docs/design/volumes.md explains the design.
+ *
+ * Promises: a slot that has claimed a volume is assigned only to the node that has its current data, or that is about to
+ * receive it. The owner of a volume changes only when an operation commits, or when a node proves that it has the data.
+ *
+ * The scheduler asks `bindingOf`, and calls `claimVolumes` in the transaction that assigns a task. The orchestrator asks
+ * `standingOf`. Neither imports the loop, which plans moves and drives operations.
+ */
+export { bindingOf, claimVolumes, UNBOUND, type Binding } from './binding.ts'
+export { findVolume } from './find.ts'
+export { isExclusive, keepsData, trackedMounts } from './mounts.ts'
+export { abortOperation, newVolume, startOperation, volumesOfOperation } from './operations.ts'
+export { affectsTasks, standingOf, tasksUsing, type Standing } from './standing.ts'

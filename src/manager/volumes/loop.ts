@@ -1,0 +1,124 @@
+/** The leader's loop that starts moves for drains and constraints, and takes every operation through its phases. */
+import type { Node, Service, Task, Volume } from '../../../proto/gen/objects.ts'
+import type { Clock } from '../../base/clock.ts'
+import { newClusterObjectId } from '../../base/ids.ts'
+import type { Logger } from '../../base/logger.ts'
+import type { Random } from '../../base/random.ts'
+import { RoundLoop, type Cleanup } from '../round-loop.ts'
+import { volumeKeys, type Change, type ReadView, type Store, type WriteView } from '../store/index.ts'
+import { GLOBAL_SLOT, serviceNameOf } from './mounts.ts'
+import { groupOf, needsMove, planMove, startMove } from './moves.ts'
+import { abortOperation, commitOperation, enterPhase, volumesOfOperation } from './operations.ts'
+import { decidePhase } from './phases.ts'
+
+/** A volume that cannot move is checked this often: other tasks may have made room, or a back-off may have ended. */
+const RECHECK_MS = 5_000
+/** Each volume has a transaction of its own. The store groups them. */
+const VOLUMES_PER_ROUND = 100
+
+export interface VolumeLoopComponents {
+  readonly store: Store
+  readonly clock: Clock
+  readonly random: Random
+  readonly logger: Logger
+}
+
+export class VolumeLoop extends RoundLoop {
+  readonly #components: VolumeLoopComponents
+  readonly #dirty = new Set<string>()
+  /** Volumes that must move and have not started to. */
+  readonly #waiting = new Set<string>()
+  #recheckAtMs = 0
+
+  constructor(components: VolumeLoopComponents) {
+    super(components, { name: 'volumes' })
+    this.#components = components
+  }
+
+  protected follow(): readonly Cleanup[] {
+    const { store } = this.#components
+    store.view((view) => {
+      for (const { id } of view.list('volume')) this.#dirty.add(id)
+    })
+    const unsubscribe = store.onCommit(({ changes }) => {
+      store.view((view) => {
+        if (view.count('volume') === 0) return
+        for (const change of changes) for (const { id } of concernedVolumes(view, change)) this.#dirty.add(id)
+      })
+      if (this.#dirty.size > 0) this.wake()
+    })
+    return [unsubscribe, () => this.#dirty.clear(), () => this.#waiting.clear()]
+  }
+
+  protected async round(signal: AbortSignal): Promise<void> {
+    const { store, clock } = this.#components
+    if (clock.monotonicMs() >= this.#recheckAtMs) {
+      for (const id of this.#waiting) this.#dirty.add(id)
+      this.#recheckAtMs = clock.monotonicMs() + RECHECK_MS
+    }
+    const ids = [...this.#dirty.values().take(VOLUMES_PER_ROUND)]
+    for (const id of ids) this.#dirty.delete(id)
+    try {
+      await Promise.all(ids.map((id) => store.update((view) => this.#reconcile(view, id), signal)))
+    } catch (error) {
+      for (const id of ids) this.#dirty.add(id)
+      throw error
+    }
+    if (this.#dirty.size > 0) this.wake()
+    if (this.#waiting.size > 0) this.wakeWithin(Math.max(1, this.#recheckAtMs - clock.monotonicMs()))
+  }
+
+  #reconcile(view: WriteView, id: string): void {
+    this.#waiting.delete(id)
+    const volume = view.get('volume', id)
+    if (volume === undefined) return
+    if (volume.operation) this.#advance(view, volume)
+    else if (isObsolete(view, volume)) view.remove('volume', id)
+    else if (needsMove(view, volume)) this.#move(view, volume)
+    else if (volume.unmovable !== '') view.update('volume', { ...volume, unmovable: '' })
+  }
+
+  #advance(view: WriteView, { operation, name }: Volume): void {
+    if (operation === undefined) return
+    const { clock, logger } = this.#components
+    const step = decidePhase(view, operation, volumesOfOperation(view, operation.id))
+    if (step.type === 'wait') return
+    logger.info({ volume: name, operation: operation.kind?.$case, ...step }, 'an operation on a volume takes a step')
+    if (step.type === 'enter') enterPhase(view, operation.id, step.phase)
+    else if (step.type === 'commit') commitOperation(view, operation.id)
+    else abortOperation(view, operation.id, step.reason, clock.wallMs(), step.cancelled)
+  }
+
+  #move(view: WriteView, volume: Volume): void {
+    const { clock, random } = this.#components
+    const group = groupOf(view, volume)
+    const plan = planMove(view, group, clock.wallMs())
+    if (plan.kind === 'move') {
+      startMove(view, group, { id: newClusterObjectId(random), nodeId: plan.target.id, automatic: true, nowMs: clock.wallMs() })
+      return
+    }
+    this.#waiting.add(volume.id)
+    if (plan.kind === 'impossible' && plan.reason !== volume.unmovable)
+      view.update('volume', { ...volume, unmovable: plan.reason })
+  }
+}
+
+/** Returns true if the data is out of reach, and no slot has to wait for it. A node that still has it reports it again. */
+function isObsolete(view: ReadView, { nodeId, claims, missing, removing }: Volume): boolean {
+  if (view.get('node', nodeId) !== undefined) return missing && claims.length === 0
+  return removing || claims.every(({ slots }) => slots.every((slot) => slot === GLOBAL_SLOT))
+}
+
+function concernedVolumes(view: ReadView, { kind, object }: Change): readonly Pick<Volume, 'id'>[] {
+  if (kind === 'volume') return [object]
+  if (kind === 'node') return view.byName('volume', volumeKeys.node((object as Node).id))
+  if (kind === 'service')
+    return view.byName('volume', volumeKeys.service((object as Service).spec?.annotations?.name ?? ''))
+  if (kind !== 'task') return []
+  const task = object as Task
+  const candidates =
+    task.volumeIds.length > 0 || task.volumeNodeId === ''
+      ? task.volumeIds.flatMap((id) => view.get('volume', id) ?? [])
+      : view.byName('volume', volumeKeys.service(serviceNameOf(task)))
+  return candidates.filter(({ operation }) => operation !== undefined)
+}

@@ -1,0 +1,110 @@
+/** Finds out which volumes the tasks of a service mount, and which slots claim a volume. Pure. */
+import {
+  MountType,
+  type Driver,
+  type Mount,
+  type Node,
+  type Service,
+  type Task,
+  type TaskSpec,
+  type Volume,
+} from '../../../proto/gen/objects.ts'
+import { hasCode } from '../../base/errors.ts'
+import { expandTemplate } from '../../service-spec/templates.ts'
+import type { ReadView } from '../store/index.ts'
+import { traitsOf } from './drivers.ts'
+
+/**
+ * With `never` on a service or a volume, the volume does not move by itself. With `empty` on a service, its tasks leave
+ * their data behind.
+ */
+export const MOVE_LABEL = 'essaim.volume.move'
+/** The slot of the tasks of global services. */
+export const GLOBAL_SLOT = 0
+
+/** The fields of a task that decide which volumes it mounts. */
+export type VolumeUser = Pick<Task, 'serviceId' | 'serviceAnnotations' | 'slot' | 'spec'>
+type Slot = Pick<Task, 'serviceAnnotations' | 'slot'>
+export type NodeName = Pick<Volume, 'nodeId' | 'hostname'>
+
+export const serviceNameOf = ({ serviceAnnotations }: Slot): string => serviceAnnotations?.name ?? ''
+export const nameOfNode = ({ id, description }: Node): NodeName => ({ nodeId: id, hostname: description?.hostname ?? '' })
+export const movePolicyOf = (service: Service | undefined): string | undefined =>
+  service?.spec?.annotations?.labels[MOVE_LABEL]
+
+export function toUser({ id, spec }: Service, slot: number): VolumeUser {
+  return { serviceId: id, serviceAnnotations: spec?.annotations, slot, spec: spec?.task }
+}
+
+export function driverOfMount({ volume }: Mount): Driver {
+  const name = volume?.driverName ?? ''
+  return { name: name === '' ? 'local' : name, options: volume?.driverOptions ?? {} }
+}
+
+const mountsOf = (spec: TaskSpec | undefined): readonly Mount[] =>
+  spec?.runtime?.$case === 'container' ? spec.runtime.value.mounts : []
+
+/** Returns the mounts of volumes that the cluster keeps track of. A volume that is named after one task or a platform is not among them. */
+export function trackedMounts(spec: TaskSpec | undefined): readonly Mount[] {
+  return mountsOf(spec).filter(
+    (mount) =>
+      mount.type === MountType.VOLUME &&
+      mount.source !== '' &&
+      !/\.Task\.(ID|Name)|\.Node\.Platform/.test(mount.source) &&
+      traitsOf(driverOfMount(mount)) !== undefined,
+  )
+}
+
+/** Returns true if the service's tasks must run where their data is. */
+export function keepsData(service: Service): boolean {
+  return trackedMounts(service.spec?.task).length > 0 && movePolicyOf(service) !== 'empty'
+}
+
+/** Returns true if two tasks with this spec could write to the same files. */
+export function isExclusive(spec: TaskSpec | undefined): boolean {
+  return mountsOf(spec).some(
+    ({ type, source, readOnly }) => !readOnly && source !== '' && (type === MountType.VOLUME || type === MountType.BIND),
+  )
+}
+
+/** Expands a template of a mount as the node would. An invalid one is returned as it is: the node rejects the task. */
+export function expandFor(text: string, user: VolumeUser, { nodeId, hostname }: NodeName): string {
+  try {
+    return expandTemplate(text, {
+      service: { id: user.serviceId, name: serviceNameOf(user), labels: user.serviceAnnotations?.labels ?? {} },
+      node: { id: nodeId, hostname, os: 'linux', architecture: '' },
+      task: { id: '', name: '', slot: user.slot === GLOBAL_SLOT ? nodeId : String(user.slot) },
+    })
+  } catch (error) {
+    if (hasCode(error, 'bad-template')) return text
+    throw error
+  }
+}
+
+/** Returns true if the task would mount a volume of this name on that node. */
+export function mountsVolume(user: VolumeUser, volume: NodeName & Pick<Volume, 'name'>): boolean {
+  return trackedMounts(user.spec).some(({ source }) => expandFor(source, user, volume) === volume.name)
+}
+
+export function slotsClaiming({ claims }: Volume, serviceName: string): readonly number[] {
+  return claims.find((claim) => claim.serviceName === serviceName)?.slots ?? []
+}
+
+/** Returns the volume with the slot's claim, or without it. Returns the same object if nothing changes. */
+export function withClaim(volume: Volume, user: Slot, isClaimed: boolean): Volume {
+  const serviceName = serviceNameOf(user)
+  const before = slotsClaiming(volume, serviceName)
+  if (before.includes(user.slot) === isClaimed) return volume
+  const slots = isClaimed ? [...before, user.slot].sort((a, b) => a - b) : before.filter((slot) => slot !== user.slot)
+  const others = volume.claims.filter((claim) => claim.serviceName !== serviceName)
+  return { ...volume, claims: slots.length === 0 ? others : [...others, { serviceName, slots }] }
+}
+
+/** Returns the existing services that claim the volume and still mount it. They may have no tasks at present. */
+export function servicesUsing(view: ReadView, volume: Volume): readonly Service[] {
+  return volume.claims.flatMap(({ serviceName, slots }) =>
+    view
+      .byName('service', serviceName)
+      .filter((service) => slots.some((slot) => mountsVolume(toUser(service, slot), volume))),
+  )
+}

@@ -1,0 +1,201 @@
+/** Decides which volumes move together, whether they can, and where to. Pure. */
+import {
+  NodeState,
+  TaskState,
+  type Node,
+  type Service,
+  type Task,
+  type Volume,
+} from '../../../proto/gen/objects.ts'
+import { VOLUMES_LEVEL } from '../../base/feature-level.ts'
+import { hasPlugin } from '../../base/plugin-names.ts'
+import { belongsOn, refusalOfAll, takesTasks } from '../placement/index.ts'
+import { containerOf } from '../service-state.ts'
+import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
+import { traitsOf } from './drivers.ts'
+import {
+  GLOBAL_SLOT,
+  mountsVolume,
+  MOVE_LABEL,
+  movePolicyOf,
+  nameOfNode,
+  servicesUsing,
+  slotsClaiming,
+  toUser,
+} from './mounts.ts'
+import { startOperation } from './operations.ts'
+import { mustLeave } from './standing.ts'
+
+/** A node on which a move has failed is not chosen again for this long. */
+const RETRY_AFTER_MS = 60_000
+/** All volumes of a move change in one transaction. */
+const MAX_GROUP_SIZE = 100
+/** Reasons are given for this many nodes. */
+const EXPLAINED_NODES = 5
+
+/** Volumes of one node that must move together, because slots use several of them. */
+export interface VolumeGroup {
+  readonly owner: Node | undefined
+  readonly volumes: readonly Volume[]
+  readonly services: readonly Service[]
+  /** One task for each slot that is meant to run, with the service's current spec. */
+  readonly tasks: readonly Task[]
+}
+
+export function groupOf(view: ReadView, first: Volume): VolumeGroup {
+  const volumes = new Map([[first.id, first]])
+  const neighbours = view.byName('volume', volumeKeys.node(first.nodeId)).filter(({ nodeId }) => nodeId === first.nodeId)
+  for (const volume of volumes.values()) {
+    const slots = slotsOf(view, volume)
+    for (const other of neighbours)
+      if (other.claims.length > 0 && !volumes.has(other.id) && !slots.isDisjointFrom(slotsOf(view, other)))
+        volumes.set(other.id, other)
+  }
+  const members = [...volumes.values()]
+  const services = [...new Set(members.flatMap((volume) => servicesUsing(view, volume)))]
+  const tasks = services.flatMap((service) => wantedTasks(view, service, members))
+  return { owner: view.get('node', first.nodeId), volumes: members, services, tasks }
+}
+
+/** Returns the slots that need the volume, as `service.slot`. Those of a removed service may come back. */
+function slotsOf(view: ReadView, volume: Volume): ReadonlySet<string> {
+  return new Set(
+    volume.claims.flatMap(({ serviceName, slots }) => {
+      const [service] = view.byName('service', serviceName)
+      const needing = slots.filter((slot) => service === undefined || mountsVolume(toUser(service, slot), volume))
+      return needing.map((slot) => `${serviceName}.${slot}`)
+    }),
+  )
+}
+
+function wantedTasks(view: ReadView, service: Service, volumes: readonly Volume[]): readonly Task[] {
+  const slots = new Set(volumes.flatMap((volume) => slotsClaiming(volume, service.spec?.annotations?.name ?? '')))
+  return [...slots].flatMap((slot) => {
+    const tasks = [...view.tasks({ serviceId: service.id, slot })].filter(isAlive)
+    const task = tasks.find(({ specVersion }) => specVersion === service.specVersion) ?? tasks[0]
+    return task === undefined ? [] : { ...task, spec: service.spec?.task, nodeId: '', volumeNodeId: '' }
+  })
+}
+
+/** Returns true if the task is meant to run and has not ended. */
+export function isAlive({ desiredState, status }: Task): boolean {
+  return desiredState <= TaskState.COMPLETE && (status?.state ?? TaskState.NEW) <= TaskState.RUNNING
+}
+
+const isGlobalUser = (volume: Volume, service: Service): boolean =>
+  slotsClaiming(volume, service.spec?.annotations?.name ?? '').includes(GLOBAL_SLOT)
+
+/** Returns true if a service needs the volume on another node, because of a drain or a constraint. */
+export function needsMove(view: ReadView, volume: Volume): boolean {
+  const owner = view.get('node', volume.nodeId)
+  if (owner === undefined) return false
+  return servicesUsing(view, volume).some(
+    (service) => !isGlobalUser(volume, service) && movePolicyOf(service) !== 'empty' && mustLeave(service, owner),
+  )
+}
+
+/** Returns why the group cannot leave its node, wherever it would go. */
+export function whyFixed(view: ReadView, group: VolumeGroup, automatic: boolean): string | undefined {
+  const { owner, volumes, services } = group
+  const hostname = volumes[0]?.hostname ?? ''
+  if (owner === undefined) return `node ${hostname} was removed from the swarm`
+  if (!knowsVolumes(owner)) return `node ${hostname} runs an earlier version of Essaim`
+  if (owner.status?.state === NodeState.DOWN) return `node ${hostname} is down`
+  if (volumes.length > MAX_GROUP_SIZE) return `more than ${MAX_GROUP_SIZE} volumes would have to move together`
+  const pinned = automatic ? services.find((service) => movePolicyOf(service) === 'never') : undefined
+  if (pinned) return `service ${pinned.spec?.annotations?.name ?? ''} has the label ${MOVE_LABEL}=never`
+  return volumes.map((volume) => whyVolumeIsFixed(view, volume, automatic)).find((text) => text !== undefined)
+}
+
+function whyVolumeIsFixed(view: ReadView, volume: Volume, automatic: boolean): string | undefined {
+  const { name } = volume
+  if (automatic && volume.labels[MOVE_LABEL] === 'never') return `volume ${name} has the label ${MOVE_LABEL}=never`
+  if (volume.missing) return `the data of volume ${name} is missing`
+  if (volume.hasContainers) return `a container that belongs to no service uses volume ${name}`
+  const global = servicesUsing(view, volume).find((service) => isGlobalUser(volume, service))
+  return global && `the global service ${global.spec?.annotations?.name ?? ''} uses volume ${name}`
+}
+
+const knowsVolumes = (node: Node): boolean => (node.description?.featureLevel ?? 0) >= VOLUMES_LEVEL
+
+/** Returns why the group cannot move to this node. */
+export function whyNotTo(view: ReadView, { volumes, services, tasks }: VolumeGroup, node: Node): string | undefined {
+  if (!takesTasks(node)) return 'it is not available for new tasks'
+  if (!knowsVolumes(node)) return 'it runs an earlier version of Essaim'
+  if (node.description?.diskNearlyFull === true) return 'its disk is nearly full'
+  const there = view.byName('volume', volumeKeys.node(node.id))
+  for (const volume of volumes) {
+    const driver = volume.driver?.name ?? 'local'
+    if (driver !== 'local' && !hasPlugin(node.description?.engine?.plugins, 'Volume', driver))
+      return `it does not have the volume driver ${driver}`
+    if (there.some(({ id, name }) => name === volume.name && id !== volume.id))
+      return `it has another volume named ${volume.name}`
+    const renamed = servicesUsing(view, volume).some((service) =>
+      slotsClaiming(volume, service.spec?.annotations?.name ?? '').every(
+        (slot) => !mountsVolume(toUser(service, slot), { ...nameOfNode(node), name: volume.name }),
+      ),
+    )
+    if (renamed) return `the name of volume ${volume.name} depends on its node`
+  }
+  const excluded = services.find((service) => !belongsOn(service.spec?.task, node))
+  if (excluded) return `it does not meet the constraints of service ${excluded.spec?.annotations?.name ?? ''}`
+  return refusalOfAll(view, tasks, node)?.explain(1).replace(/ on 1 node$/, '')
+}
+
+export type MovePlan =
+  | { readonly kind: 'move'; readonly target: Node }
+  | { readonly kind: 'impossible'; readonly reason: string }
+  /** It will soon be known. The tasks keep running meanwhile. */
+  | { readonly kind: 'undecided' }
+
+/** Chooses the target of a move that the leader starts by itself: the node with the fewest tasks. */
+export function planMove(view: ReadView, group: VolumeGroup, nowMs: number): MovePlan {
+  const fixed = whyFixed(view, group, true)
+  if (fixed !== undefined) return { kind: 'impossible', reason: fixed }
+  const others = [...view.list('node')].filter(({ id }) => id !== group.owner?.id)
+  if (!group.volumes.every(isSettled)) return { kind: 'undecided' }
+  const verdicts = others.map((node) => ({ node, reason: whyNotTo(view, group, node) ?? recentFailure(group, node, nowMs) }))
+  const preferred = new Set(group.volumes.flatMap((volume) => traitsOf(volume.driver)?.preferredNodes?.(volume) ?? []))
+  const [best] = verdicts
+    .filter(({ reason }) => reason === undefined)
+    .map(({ node }) => ({ node, load: loadOf(view, node) }))
+    .sort((a, b) => Number(preferred.has(b.node.id)) - Number(preferred.has(a.node.id)) || a.load - b.load)
+  if (best) return { kind: 'move', target: best.node }
+  if (others.some(isReconnecting)) return { kind: 'undecided' }
+  const reasons = verdicts.map(({ node, reason = '' }) => `${nameOfNode(node).hostname}: ${reason}`).sort()
+  const listed = reasons.slice(0, EXPLAINED_NODES).join('; ')
+  return { kind: 'impossible', reason: listed === '' ? 'there is no other node' : `no node can take it (${listed})` }
+}
+
+/** Returns false while the volume is being created, changed or removed. */
+export function isSettled({ secretHash, operation, removing, former }: Volume): boolean {
+  return secretHash !== '' && operation === undefined && !removing && former.every(({ released }) => released)
+}
+
+const isReconnecting = ({ status }: Node): boolean =>
+  status?.state !== NodeState.READY && status?.state !== NodeState.DOWN
+
+function recentFailure({ volumes }: VolumeGroup, node: Node, nowMs: number): string | undefined {
+  return volumes
+    .flatMap(({ failures }) => failures)
+    .find(({ nodeId, atMs, cancelled }) => nodeId === node.id && !cancelled && nowMs - atMs < RETRY_AFTER_MS)?.reason
+}
+
+/** Counts incoming volumes too, so that the volumes of a drained node do not all choose the same target. */
+function loadOf(view: ReadView, node: Node): number {
+  const incoming = view.byName('volume', volumeKeys.node(node.id)).filter(({ operation }) => operation?.nodeId === node.id)
+  return [...view.tasks({ nodeId: node.id })].filter(isAlive).length + incoming.length
+}
+
+export function startMove(
+  view: WriteView,
+  { volumes, services }: VolumeGroup,
+  move: { readonly id: string; readonly nodeId: string; readonly automatic: boolean; readonly nowMs: number },
+): void {
+  const privileged = services.some((service) => {
+    const { privileged: all = false, capabilityAdd = [] } = containerOf(service.spec) ?? {}
+    return all || capabilityAdd.some((name) => /^(CAP_)?(SYS_ADMIN|ALL)$/i.test(name))
+  })
+  const { id, nodeId, automatic, nowMs: startedAtMs } = move
+  startOperation(view, volumes, { id, nodeId, startedAtMs, kind: { $case: 'move', value: { automatic, privileged } } })
+}

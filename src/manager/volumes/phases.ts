@@ -1,0 +1,96 @@
+/** Decides when an operation enters its next phase, commits, or ends without a change. Pure. */
+import {
+  NodeAvailability,
+  NodeState,
+  OperationPhase,
+  TaskState,
+  type Task,
+  type Volume,
+  type VolumeOperation,
+} from '../../../proto/gen/objects.ts'
+import type { ReadView } from '../store/index.ts'
+import { hostnameOf } from './binding.ts'
+import { groupOf, isAlive, needsMove } from './moves.ts'
+import { tasksUsing } from './standing.ts'
+
+export type PhaseStep =
+  | { readonly type: 'wait' }
+  | { readonly type: 'enter'; readonly phase: OperationPhase }
+  | { readonly type: 'commit' }
+  | { readonly type: 'abort'; readonly reason: string; readonly cancelled?: boolean }
+
+/** @param volumes all volumes of the operation */
+export function decidePhase(view: ReadView, operation: VolumeOperation, volumes: readonly Volume[]): PhaseStep {
+  const isDone = volumes.every((volume) => volume.operation?.done === true)
+  // Even complete data is not committed to a node that is down: the owner can serve it sooner.
+  const reason = whyHopeless(view, operation, volumes)
+  if (reason !== undefined) return { type: 'abort', reason }
+  switch (operation.phase) {
+    case OperationPhase.PREPARING:
+      return decidePreparing(view, operation, volumes, isDone)
+    case OperationPhase.STOPPING:
+      return isDone || operation.fenced ? { type: 'enter', phase: OperationPhase.FINISHING } : { type: 'wait' }
+    case OperationPhase.FINISHING:
+      return { type: isDone ? 'commit' : 'wait' }
+  }
+}
+
+function whyHopeless(view: ReadView, operation: VolumeOperation, volumes: readonly Volume[]): string | undefined {
+  const isLost = (nodeId: string): boolean =>
+    (view.get('node', nodeId)?.status?.state ?? NodeState.DOWN) === NodeState.DOWN
+  if (isLost(operation.nodeId)) return `node ${hostnameOf(view, operation.nodeId)} is down`
+  if (operation.fenced) return undefined
+  const needsOwner = operation.phase !== OperationPhase.FINISHING
+  for (const { nodeId, hostname, name, missing } of volumes) {
+    if (needsOwner && isLost(nodeId)) return `node ${hostname} is down`
+    if (missing) return `the data of volume ${name} is missing`
+  }
+  return undefined
+}
+
+function decidePreparing(
+  view: ReadView,
+  operation: VolumeOperation,
+  volumes: readonly Volume[],
+  isDone: boolean,
+): PhaseStep {
+  const STOP: PhaseStep = { type: 'enter', phase: OperationPhase.STOPPING }
+  if (operation.kind?.$case !== 'move') return isDone ? STOP : { type: 'wait' }
+  if (operation.kind.value.automatic && !volumes.some((volume) => needsMove(view, volume)))
+    return { type: 'abort', reason: 'the tasks may stay on their node', cancelled: true }
+  const reason = whyMoveFails(view, operation, volumes)
+  if (reason !== undefined) return { type: 'abort', reason }
+  return isDone && unpreparedTasks(view, operation, volumes).length === 0 ? STOP : { type: 'wait' }
+}
+
+function whyMoveFails(view: ReadView, operation: VolumeOperation, volumes: readonly Volume[]): string | undefined {
+  const target = hostnameOf(view, operation.nodeId)
+  if (view.get('node', operation.nodeId)?.spec?.availability !== NodeAvailability.ACTIVE)
+    return `node ${target} is no longer active`
+  const shared = volumes.find(({ hasContainers }) => hasContainers)
+  if (shared) return `a container that belongs to no service uses volume ${shared.name}`
+  const joined = volumes.slice(0, 1).flatMap((first) => groupOf(view, first).volumes).find((volume) => volume.operation?.id !== operation.id)
+  if (joined) return `the tasks now also use volume ${joined.name}`
+  const failed = volumes
+    .flatMap((volume) => tasksUsing(view, volume))
+    .flatMap((task) => (task.nodeId === operation.nodeId ? [task] : slotTasks(view, task)))
+    .find((task) => hasFailedOn(task, operation))
+  return failed && `the new task cannot start on node ${target}: ${failed.status?.error ?? ''}`
+}
+
+const slotTasks = (view: ReadView, { serviceId, slot }: Task): readonly Task[] => [...view.tasks({ serviceId, slot })]
+
+function hasFailedOn(task: Task, { nodeId, startedAtMs }: VolumeOperation): boolean {
+  const { state = TaskState.NEW, error = '', appliedAtMs = 0 } = task.status ?? {}
+  if (state === TaskState.PENDING) return isAlive(task) && task.volumeNodeId === nodeId && error !== ''
+  return state === TaskState.REJECTED && task.nodeId === nodeId && appliedAtMs > startedAtMs
+}
+
+/** Returns the running tasks whose replacements are not ready on the target. Stopping them now would lengthen the pause. */
+export function unpreparedTasks(view: ReadView, { nodeId }: VolumeOperation, volumes: readonly Volume[]): readonly Task[] {
+  const isReady = (task: Task): boolean =>
+    task.nodeId === nodeId && isAlive(task) && (task.status?.state ?? TaskState.NEW) >= TaskState.READY
+  return volumes
+    .flatMap((volume) => tasksUsing(view, volume))
+    .filter((task) => task.nodeId !== nodeId && isAlive(task) && !slotTasks(view, task).some(isReady))
+}

@@ -1,0 +1,186 @@
+/**
+ * Writes what nodes report about their volumes. A node is not trusted: it changes only volumes that it owns or works on,
+ * and takes over another node's volume only with that volume's secret.
+ */
+import { hash } from 'node:crypto'
+import { isDeepStrictEqual } from 'node:util'
+import {
+  NodeState,
+  OperationPhase,
+  TaskState,
+  type Node,
+  type Task,
+  type Volume,
+} from '../../../proto/gen/objects.ts'
+import type { AbsentVolume, FoundVolume, OperationReport, VolumesService } from '../../../proto/gen/volumes.ts'
+import type { Clock } from '../../base/clock.ts'
+import { invalidArgument, permissionDenied } from '../../base/errors.ts'
+import { requireLevel, VOLUMES_LEVEL } from '../../base/feature-level.ts'
+import { newClusterObjectId } from '../../base/ids.ts'
+import type { Random } from '../../base/random.ts'
+import { MAX_REPORT_ITEMS } from '../../base/volume-limits.ts'
+import type { Handlers } from '../rpc/contract.ts'
+import { volumeKeys, type Store, type WriteView } from '../store/index.ts'
+import { bindingOf, setClaim } from './binding.ts'
+import { traitsOf } from './drivers.ts'
+import { mountsVolume, nameOfNode, withClaim } from './mounts.ts'
+import { abortOperation, destinationOf, newVolume } from './operations.ts'
+import { isAlive } from './moves.ts'
+import { tasksUsing } from './standing.ts'
+
+/** Further volumes of a node are not adopted. Those that the scheduler creates are not limited. */
+const MAX_ADOPTED_PER_NODE = 2_000
+/** Larger labels and options are not stored. */
+const MAX_TEXTS_LENGTH = 4_096
+const MAX_ERROR_LENGTH = 1_000
+/** Ended tasks beyond this number get no claim at an adoption, so that it fits into a transaction. */
+const MAX_ADOPTED_TASKS = 90
+const VOLUME_NAME = /^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,254}$/
+const HASH = /^[0-9a-f]{64}$/
+
+export function createReportHandlers(components: {
+  readonly store: Store
+  readonly clock: Clock
+  readonly random: Random
+}): Handlers<typeof VolumesService> {
+  const { store, clock, random } = components
+  return {
+    async report({ found, absent, operations }, { caller, signal }) {
+      if (caller.kind !== 'node') throw permissionDenied('role-not-authorized', 'only a node can report volumes')
+      if (found.length + absent.length + operations.length > MAX_REPORT_ITEMS)
+        throw invalidArgument('report-too-large', `a report has at most ${MAX_REPORT_ITEMS} items`)
+      const level = store.view((view) => view.cluster()?.featureLevel ?? 0)
+      requireLevel(level, VOLUMES_LEVEL, 'the cluster keeps track of volumes')
+      const write = (change: (view: WriteView, node: Node) => void): Promise<void> =>
+        store.update((view) => {
+          const node = view.get('node', caller.nodeId)
+          if (node !== undefined) change(view, node)
+        }, signal)
+      await Promise.all([
+        ...absent.map((item) => write((view, node) => writeAbsent(view, node, item))),
+        ...found.map((item) => write((view, node) => writeFound(view, node, item, () => newClusterObjectId(random)))),
+        ...operations.map((item) => write((view, node) => writeProgress(view, node, item, clock.wallMs()))),
+      ])
+      return {}
+    },
+  }
+}
+
+export function writeFound(view: WriteView, node: Node, found: FoundVolume, newId: () => string): void {
+  if (!VOLUME_NAME.test(found.name) || traitsOf(found.driver) === undefined || found.secret === '') return
+  const secretHash = hash('sha256', found.secret)
+  const named = view.byName('volume', found.name)
+  const current = named.find((volume) => volume.secretHash === secretHash)
+  const superseded = named.find(({ former }) => former.some((data) => data.secretHash === secretHash))
+  const here = named.find((volume) => [volume.nodeId, destinationOf(volume)].includes(node.id))
+  if (current?.nodeId === node.id) refresh(view, current, node, found)
+  else if (current) takeOver(view, current, node, here)
+  else if (superseded) relocateFormer(view, superseded, node, secretHash)
+  else if (here === undefined) adopt(view, node, found, { id: newId(), secretHash })
+  else if (isUncreated(here)) refresh(view, { ...here, ...describe(found), secretHash }, node, found)
+}
+
+const isUncreated = (volume: Volume): boolean => volume.secretHash === '' && !volume.missing && !volume.operation
+
+function describe({ driver, labels }: FoundVolume): Pick<Volume, 'driver' | 'labels'> {
+  const fits = (texts: object): boolean => JSON.stringify(texts).length <= MAX_TEXTS_LENGTH
+  return {
+    driver: driver && { name: driver.name, options: fits(driver.options) ? driver.options : {} },
+    labels: fits(labels) ? labels : {},
+  }
+}
+
+function refresh(view: WriteView, volume: Volume, node: Node, { sizeBytes, hasContainers }: FoundVolume): void {
+  const next = {
+    ...volume,
+    ...nameOfNode(node),
+    sizeBytes: sizeBytes < 0 ? volume.sizeBytes : sizeBytes,
+    hasContainers,
+    missing: false,
+    former: volume.former.map((data) => ({ ...data, released: true })),
+  }
+  if (!isDeepStrictEqual(next, view.get('volume', volume.id))) view.update('volume', next)
+}
+
+/** While a node may be up, another machine with its secrets is a copy of it, and has older data. */
+function hasLeft(view: WriteView, nodeId: string): boolean {
+  return (view.get('node', nodeId)?.status?.state ?? NodeState.DOWN) === NodeState.DOWN
+}
+
+/** Gives a volume to the node that has its secret: the old owner has joined again with a new id. */
+function takeOver(view: WriteView, volume: Volume, node: Node, here: Volume | undefined): void {
+  if (!hasLeft(view, volume.nodeId) || volume.operation || (here && !isUncreated(here))) return
+  let next: Volume = { ...volume, ...nameOfNode(node), missing: false, unmovable: '' }
+  // A task was assigned to the node before this report. Its slot gets the volume that it would have found there.
+  for (const { serviceName, slots } of here?.claims ?? [])
+    for (const slot of slots) next = withClaim(next, { serviceAnnotations: { name: serviceName, labels: {} }, slot }, true)
+  if (here) view.remove('volume', here.id)
+  view.update('volume', next)
+}
+
+function relocateFormer(view: WriteView, volume: Volume, node: Node, secretHash: string): void {
+  const moved = volume.former.find((data) => data.secretHash === secretHash && data.nodeId !== node.id)
+  if (moved === undefined || !hasLeft(view, moved.nodeId)) return
+  const former = volume.former.map((data) => (data === moved ? { ...data, nodeId: node.id } : data))
+  view.update('volume', { ...volume, former })
+}
+
+function adopt(view: WriteView, node: Node, found: FoundVolume, identity: Pick<Volume, 'id' | 'secretHash'>): void {
+  if (view.byName('volume', volumeKeys.node(node.id)).length >= MAX_ADOPTED_PER_NODE) return
+  const { name, sizeBytes, hasContainers } = found
+  const isTaken = (volume: Volume): boolean => traitsOf(volume.driver)?.oneForCluster === true
+  if (traitsOf(found.driver)?.oneForCluster === true && view.byName('volume', name).some(isTaken)) return
+  const volume = { ...newVolume({ ...identity, name, ...describe(found) }, node), ...identity, sizeBytes, hasContainers }
+  view.create('volume', volume)
+  for (const task of earlierUsers(view, volume)) {
+    setClaim(view, view.get('volume', volume.id) ?? volume, task, true)
+    view.update('task', { ...task, volumeIds: [...task.volumeIds, volume.id] })
+  }
+}
+
+/** Returns the tasks that an earlier version has assigned to the volume's node, if their slots belong there. */
+function earlierUsers(view: WriteView, volume: Volume): readonly Task[] {
+  const belongsHere = (task: Task): boolean =>
+    task.slot === 0 || [volume.nodeId, ''].includes(bindingOf(view, { ...task, nodeId: '' }).nodeId)
+  return [...view.tasks({ nodeId: volume.nodeId })]
+    .filter(({ status, desiredState }) => (status?.state ?? 0) >= TaskState.ASSIGNED && desiredState < TaskState.REMOVE)
+    .filter((task) => mountsVolume(task, volume) && belongsHere(task))
+    .sort((left, right) => left.desiredState - right.desiredState)
+    .slice(0, MAX_ADOPTED_TASKS)
+}
+
+export function writeAbsent(view: WriteView, node: Node, { volumeId, secretHash, removed, foreign }: AbsentVolume): void {
+  const volume = view.get('volume', volumeId)
+  if (volume === undefined) return
+  const former = volume.former.filter((data) => data.nodeId !== node.id || data.secretHash !== secretHash)
+  if (former.length < volume.former.length) view.update('volume', { ...volume, former })
+  else if (volume.nodeId !== node.id || volume.secretHash !== secretHash) return
+  else if (foreign && isUncreated(volume)) forget(view, volume)
+  else if (volume.removing || (removed && !volume.operation)) view.remove('volume', volume.id)
+  else if (!volume.missing) view.update('volume', { ...volume, missing: true })
+}
+
+/** Lets the tasks use a volume that is not the cluster's concern. */
+function forget(view: WriteView, volume: Volume): void {
+  for (const task of tasksUsing(view, volume).filter(isAlive).slice(0, MAX_ADOPTED_TASKS))
+    view.update('task', { ...task, volumeIds: task.volumeIds.filter((id) => id !== volume.id) })
+  view.remove('volume', volume.id)
+}
+
+export function writeProgress(view: WriteView, node: Node, report: OperationReport, nowMs: number): void {
+  const volume = view.get('volume', report.volumeId)
+  const operation = volume?.operation
+  if (volume === undefined || operation?.id !== report.operationId || operation.phase !== report.phase) return
+  const actor = operation.phase === OperationPhase.STOPPING ? volume.nodeId : operation.nodeId
+  if (actor !== node.id || operation.done) return
+  if (report.error !== '') {
+    abortOperation(view, operation.id, report.error.slice(0, MAX_ERROR_LENGTH).replace(/\p{Cc}/gu, ' '), nowMs)
+    return
+  }
+  const isLast = report.done && operation.phase === OperationPhase.FINISHING
+  if (isLast && !HASH.test(report.secretHash)) return
+  const copiedBytes = Math.max(operation.copiedBytes, report.copiedBytes)
+  const secretHash = isLast ? report.secretHash : ''
+  if (report.done || copiedBytes !== operation.copiedBytes)
+    view.update('volume', { ...volume, operation: { ...operation, done: report.done, copiedBytes, secretHash } })
+}

@@ -1,0 +1,52 @@
+/** Tells the orchestrator what the volumes of an assigned task mean for that task. Pure. */
+import { NodeAvailability, TaskState, type Node, type Service, type Task, type Volume } from '../../../proto/gen/objects.ts'
+import { belongsOn } from '../placement/index.ts'
+import { concernedNodes, type Change, type ReadView } from '../store/index.ts'
+import { GLOBAL_SLOT, movePolicyOf } from './mounts.ts'
+import { destinationOf, isHeld } from './operations.ts'
+
+export type Standing =
+  /** No data ties the task to its node. */
+  | 'free'
+  /** A replacement could run only on the same node. So the task stays, also while that node is down. */
+  | 'anchored'
+  /** The task must leave its node, and its data cannot follow. */
+  | 'stranded'
+  /** Its data is being copied to another node. The task runs on, and a replacement is prepared there. */
+  | 'moving'
+  /** The task must stop now and be replaced: its data is being replaced, or is not on its node. */
+  | 'evicted'
+
+export function standingOf(view: ReadView, task: Task): Standing {
+  if (task.volumeIds.length === 0) return 'free'
+  const volumes = task.volumeIds.flatMap((id) => view.get('volume', id) ?? [])
+  // A running container keeps its mounts, even if its node no longer finds the volume.
+  const isRunning = task.status?.state === TaskState.RUNNING
+  const isUsable = (volume: Volume): boolean =>
+    volume.nodeId === task.nodeId ? !isHeld(volume) && (isRunning || !volume.missing) : destinationOf(volume) === task.nodeId
+  if (volumes.length < task.volumeIds.length || !volumes.every(isUsable)) return 'evicted'
+  if (volumes.some((volume) => destinationOf(volume) !== task.nodeId)) return 'moving'
+  const [service, node] = [view.get('service', task.serviceId), view.get('node', task.nodeId)]
+  if (service === undefined || node === undefined || task.slot === GLOBAL_SLOT || movePolicyOf(service) === 'empty')
+    return 'free'
+  return volumes.some(({ unmovable }) => unmovable !== '') && mustLeave(service, node) ? 'stranded' : 'anchored'
+}
+
+/** Returns true if the user wants the service's tasks off this node. */
+export function mustLeave(service: Service, node: Node): boolean {
+  return node.spec?.availability === NodeAvailability.DRAIN || !belongsOn(service.spec?.task, node)
+}
+
+/** Returns the tasks that were assigned with this volume, including those that have ended. */
+export function tasksUsing(view: ReadView, volume: Volume): readonly Task[] {
+  return concernedNodes(volume).flatMap((nodeId) =>
+    [...view.tasks({ nodeId })].filter(({ volumeIds }) => volumeIds.includes(volume.id)),
+  )
+}
+
+/** Returns false for changes that no binding and no standing depends on, such as a new size. */
+export function affectsTasks({ type, object, previous }: Change<'volume'>): boolean {
+  const facts = (volume: Volume): string =>
+    [volume.nodeId, destinationOf(volume), isHeld(volume), volume.missing, volume.removing, volume.unmovable].join()
+  return type !== 'update' || previous === undefined || facts(object) !== facts(previous)
+}

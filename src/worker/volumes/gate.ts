@@ -1,0 +1,96 @@
+/**
+ * Holds back the start of a task until it is safe. A task starts only on the data that the store names for its volumes,
+ * and an exclusive task only when no other container of its slot runs on this node.
+ */
+import type { Task, Volume } from '../../../proto/gen/objects.ts'
+import { sleep, type Clock } from '../../base/clock.ts'
+import { KeyedQueue, untilAborted } from '../../base/lifecycle.ts'
+import type { Executor, TaskController } from '../executor/contract.ts'
+
+/** The other container may have no runner that would announce its end, so it is polled. */
+const RIVAL_POLL_MS = 100
+
+/** What the gate needs from the node's volume loop. */
+export interface VolumeAccess {
+  /** Returns undefined unless the task can use all its volumes now. @throws why one of them cannot be created */
+  usable(task: Task): readonly Volume[] | undefined
+  /** Returns true if an operation is bringing a volume of the task to this node. */
+  isArriving(task: Task): boolean
+  /** Resolves when the answer of `usable` may have changed. */
+  changed(): Promise<void>
+  /** Keeps the volumes from being locked or taken away, until the result is disposed. */
+  hold(volumes: readonly Volume[]): Disposable
+  beforeStart(task: Task, volumes: readonly Volume[], signal: AbortSignal): Promise<void>
+}
+
+/** Returns an executor whose tasks pass the gate. */
+export function withGate(executor: Executor, access: VolumeAccess, clock: Clock): Executor {
+  const slots = new KeyedQueue()
+  return {
+    leftovers: () => executor.leftovers(),
+    removeLeftover: (taskId) => executor.removeLeftover(taskId),
+    controller(task) {
+      const controller = executor.controller(task)
+      const { exclusive, volumeIds } = task()
+      if (!exclusive && volumeIds.length === 0) return controller
+      const startAlone = async (signal: AbortSignal): Promise<void> => {
+        signal.throwIfAborted()
+        while ((await controller.hasRival?.()) === true) await sleep(clock, RIVAL_POLL_MS, signal)
+        await start(controller, task, access, signal)
+      }
+      return {
+        ...controller,
+        prepare: (signal) => prepare(controller, task, access, signal),
+        async start(signal) {
+          if (!exclusive) return start(controller, task, access, signal)
+          // A task that waits for its volumes must not block its slot.
+          await untilUsable(task, access, signal)
+          const { serviceAnnotations, slot } = task()
+          const turn = Promise.withResolvers<undefined>()
+          const started = slots.run(`${serviceAnnotations?.name ?? ''}.${slot}`, () => {
+            turn.resolve(undefined)
+            return startAlone(signal)
+          })
+          started.catch(() => undefined)
+          await untilAborted(turn.promise, signal)
+          await started
+        },
+      }
+    },
+  }
+}
+
+/** Creating the container would create a missing volume. So a task whose data is still elsewhere only fetches its image. */
+async function prepare(
+  controller: TaskController,
+  task: () => Task,
+  access: VolumeAccess,
+  signal: AbortSignal,
+): Promise<void> {
+  await controller.fetch?.(signal)
+  let volumes = access.usable(task())
+  for (; volumes === undefined; volumes = access.usable(task())) {
+    if (access.isArriving(task())) return
+    await untilAborted(access.changed(), signal)
+  }
+  using _held = access.hold(volumes)
+  await controller.prepare(signal)
+}
+
+async function start(
+  controller: TaskController,
+  task: () => Task,
+  access: VolumeAccess,
+  signal: AbortSignal,
+): Promise<void> {
+  let volumes = access.usable(task())
+  for (; volumes === undefined; volumes = access.usable(task())) await untilAborted(access.changed(), signal)
+  using _held = access.hold(volumes)
+  await controller.prepare(signal)
+  await access.beforeStart(task(), volumes, signal)
+  await controller.start(signal)
+}
+
+async function untilUsable(task: () => Task, access: VolumeAccess, signal: AbortSignal): Promise<void> {
+  while (access.usable(task()) === undefined) await untilAborted(access.changed(), signal)
+}

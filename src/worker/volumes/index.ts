@@ -1,0 +1,246 @@
+/**
+ * Makes the volumes on this node's disk match those that the cluster has assigned to it, and reports the differences that
+ * only the leader can settle. docs/design/volumes.md explains the design.
+ *
+ * Promises: data is deleted only when a user has asked for it, or a day after a complete copy has taken its place. The
+ * disk changes only for assignments that a manager has sent to this process.
+ */
+import type { Task, Volume } from '../../../proto/gen/objects.ts'
+import type { VolumeReport } from '../../../proto/gen/volumes.ts'
+import type { Clock } from '../../base/clock.ts'
+import { messageOf } from '../../base/errors.ts'
+import type { Logger } from '../../base/logger.ts'
+import { ReconcileLoop } from '../../base/reconcile-loop.ts'
+import { MAX_REPORT_ITEMS } from '../../base/volume-limits.ts'
+import type { LiveVolume } from '../../runtime/volume/index.ts'
+import type { VolumeComponents } from './contract.ts'
+import type { VolumeAccess } from './gate.ts'
+import { VolumeJobs } from './jobs.ts'
+import { isUsable, listAbsent, listFound, listLocked, planDisk, type DiskStep, type VolumeView } from './plan.ts'
+import { VolumeSizes } from './sizes.ts'
+
+export type * from './contract.ts'
+export { withGate } from './gate.ts'
+
+/** A report that has failed is repeated after this time. A task may be waiting for it. */
+const REPORT_RETRY_MS = 1_000
+
+export interface NodeVolumesComponents extends VolumeComponents {
+  readonly nodeId: string
+  readonly clock: Clock
+  readonly logger: Logger
+  /** `confirmed` is false while the volumes are those that an earlier process has stored. */
+  assigned(): { readonly volumes: ReadonlyMap<string, Volume>; readonly storeIndex: number; readonly confirmed: boolean }
+}
+
+export class NodeVolumes implements VolumeAccess {
+  readonly #components: NodeVolumesComponents
+  readonly #jobs: VolumeJobs
+  readonly #sizes: VolumeSizes
+  readonly #disk: ReconcileLoop
+  readonly #reports: ReconcileLoop
+  readonly #measures: ReconcileLoop
+  /** The volumes of tasks that are starting. */
+  readonly #holds = new Set<readonly Volume[]>()
+  /** For volumes that this node was to create, by id: the error, or `foreign`. */
+  readonly #uncreated = new Map<string, Error | 'foreign'>()
+  /** Whether a container belongs to a task, by its id. */
+  #isTask = new Map<string, boolean>()
+  #change = Promise.withResolvers<undefined>()
+  #unsubscribe: (() => void) | undefined
+
+  constructor(components: NodeVolumesComponents) {
+    this.#components = components
+    this.#jobs = new VolumeJobs({ ...components, changed: () => this.kick() })
+    this.#sizes = new VolumeSizes(components.disk, components.clock)
+    const loop = (failed: string, round: (signal: AbortSignal) => Promise<void>): ReconcileLoop =>
+      new ReconcileLoop(components, { failed, round })
+    this.#disk = loop("cannot update the node's volumes; retrying", () => this.#reconcile())
+    this.#reports = loop("cannot report the node's volumes; retrying", (signal) => this.#report(signal))
+    this.#measures = loop("cannot measure the node's volumes", async (signal) => {
+      if (await this.#sizes.measure(signal)) this.#reports.kick()
+    })
+  }
+
+  start(): void {
+    const { disk } = this.#components
+    this.#unsubscribe ??= disk.onChange((name) => {
+      this.#sizes.noteMounts([disk.find(name) ?? []].flat())
+      this.kick()
+    })
+    this.#measures.kick()
+  }
+
+  async stop(): Promise<void> {
+    this.#unsubscribe?.()
+    await Promise.all([this.#disk.stop(), this.#reports.stop(), this.#measures.stop()])
+    await this.#jobs.stop()
+  }
+
+  /** Gives locked volumes back to the node's own containers. Call this when the node has left the cluster. */
+  async leave(): Promise<void> {
+    await this.stop()
+    const { disk } = this.#components
+    for (const { name, lock } of disk.live()) if (lock !== undefined) await disk.lock(name, undefined)
+  }
+
+  /** Call this when the assigned volumes, or the volumes of a task, have changed. */
+  kick(): void {
+    this.#disk.kick()
+    this.#announceChange()
+  }
+
+  usable({ volumeIds }: Task): readonly Volume[] | undefined {
+    const { nodeId, disk } = this.#components
+    const assigned = this.#components.assigned().volumes
+    for (const id of volumeIds) {
+      const failure = this.#uncreated.get(id)
+      if (failure instanceof Error) throw failure
+    }
+    const volumes = volumeIds.flatMap((id) => assigned.get(id) ?? [])
+    const areUsable = volumes.every((volume) => isUsable(nodeId, volume, disk.find(volume.name)))
+    return volumes.length === volumeIds.length && areUsable ? volumes : undefined
+  }
+
+  isArriving({ volumeIds }: Task): boolean {
+    const { volumes } = this.#components.assigned()
+    return volumeIds.some((id) => volumes.get(id)?.operation?.nodeId === this.#components.nodeId)
+  }
+
+  changed(): Promise<void> {
+    return this.#change.promise
+  }
+
+  hold(volumes: readonly Volume[]): Disposable {
+    this.#holds.add(volumes)
+    return {
+      [Symbol.dispose]: () => {
+        this.#holds.delete(volumes)
+        if (volumes.length > 0) this.#disk.kick()
+      },
+    }
+  }
+
+  async beforeStart(task: Task, volumes: readonly Volume[], signal: AbortSignal): Promise<void> {
+    for (const extension of this.#components.extensions()) await extension.beforeStart?.(task, volumes, signal)
+  }
+
+  #announceChange(): void {
+    this.#change.resolve(undefined)
+    this.#change = Promise.withResolvers()
+  }
+
+  /** Returns undefined until a manager has sent the assignments. */
+  #view(): VolumeView | undefined {
+    const { nodeId, disk } = this.#components
+    const { volumes, storeIndex, confirmed } = this.#components.assigned()
+    if (!confirmed) return undefined
+    return {
+      nodeId,
+      storeIndex,
+      assigned: [...volumes.values()],
+      live: new Map(disk.live().map((volume) => [volume.name, volume])),
+      staged: disk.staged(),
+      removed: disk.removed(),
+      isInUse: ({ name, isMounted }) =>
+        isMounted || this.#holds.values().some((held) => held.some((volume) => volume.name === name)),
+    }
+  }
+
+  /** Takes one step at a time, because the assignments may change during each. A step that fails does not stop others. */
+  async #reconcile(): Promise<void> {
+    const { disk } = this.#components
+    const errors: unknown[] = []
+    const attempt = (work: Promise<void>): Promise<unknown> => work.catch((error: unknown) => errors.push(error))
+    await attempt(disk.identify())
+    const tried = new Set<string>()
+    for (let view = this.#view(); view !== undefined; view = this.#view()) {
+      this.#jobs.follow(view.assigned)
+      const { staged } = view
+      const isBusy = (step: DiskStep): boolean =>
+        step.type === 'discard' && staged.some((each) => each.dataId === step.dataId && this.#jobs.isWriting(each))
+      const step = planDisk(view).find((each) => !tried.has(JSON.stringify(each)) && !isBusy(each))
+      if (step === undefined) break
+      tried.add(JSON.stringify(step))
+      await attempt(this.#apply(step))
+      this.#announceChange()
+    }
+    const { volumes } = this.#components.assigned()
+    for (const id of this.#uncreated.keys()) if (volumes.get(id)?.secretHash !== '') this.#uncreated.delete(id)
+    this.#reports.kick()
+    if (errors.length > 0) throw errors[0]
+  }
+
+  #apply(step: DiskStep): Promise<void> {
+    const { disk } = this.#components
+    switch (step.type) {
+      case 'create':
+        return this.#create(step.volume)
+      case 'remove':
+        return disk.remove(step.name)
+      case 'lock':
+        return disk.lock(step.name, step.lock)
+      case 'retire':
+        return disk.retire(step.name, step.keepAs)
+      case 'install':
+        return disk.install(step.dataId)
+      case 'discard':
+        return disk.discard(step.dataId)
+      case 'forget':
+        return disk.forgetRemoved(step.dataId)
+    }
+  }
+
+  async #create({ id, name, labels, driver = { name: 'local', options: {} } }: Volume): Promise<void> {
+    const { disk } = this.#components
+    try {
+      await disk.create({ name, labels, driver })
+      if (disk.find(name) === undefined) this.#uncreated.set(id, 'foreign')
+      else this.#uncreated.delete(id)
+    } catch (error) {
+      this.#uncreated.set(id, new Error(`cannot create volume ${name}: ${messageOf(error)}`, { cause: error }))
+      throw error
+    }
+  }
+
+  async #report(signal: AbortSignal): Promise<void> {
+    await this.#classifyContainers()
+    const view = this.#view()
+    if (view === undefined) return
+    const facts = {
+      sizeOf: (volume: LiveVolume) => this.#sizes.of(volume),
+      hasContainers: ({ referrers }: LiveVolume) => referrers.some((id) => this.#isTask.get(id) === false),
+      isForeign: ({ id }: Volume) => this.#uncreated.get(id) === 'foreign',
+    }
+    const operations = [...listLocked(view, facts), ...this.#jobs.reports(view.assigned)]
+    const { clock, logger } = this.#components
+    try {
+      for (const report of split({ operations, absent: listAbsent(view, facts), found: listFound(view, facts) }))
+        await this.#components.report(report, signal)
+    } catch (error) {
+      // This is normal without a leader, and while a manager of an earlier version is in the cluster.
+      logger.debug({ error: messageOf(error) }, "cannot report the node's volumes")
+      if (view.assigned.length > 0 && !signal.aborted) clock.after(REPORT_RETRY_MS, () => this.#reports.kick())
+    }
+  }
+
+  async #classifyContainers(): Promise<void> {
+    const known = new Map<string, boolean>()
+    for (const { referrers } of this.#components.disk.live())
+      for (const id of referrers) {
+        const isTask = this.#isTask.get(id) ?? (await this.#components.isTaskContainer(id))
+        if (isTask !== undefined) known.set(id, isTask)
+      }
+    this.#isTask = known
+  }
+}
+
+/** Returns reports within the leader's limit; none if there is nothing to say. */
+function split({ operations, absent, found }: VolumeReport): readonly VolumeReport[] {
+  const size = Math.floor(MAX_REPORT_ITEMS / 3)
+  const count = Math.ceil(Math.max(operations.length, absent.length, found.length) / size)
+  return Array.from({ length: count }, (_, index) => {
+    const part = <T>(items: readonly T[]): readonly T[] => items.slice(index * size, (index + 1) * size)
+    return { operations: part(operations), absent: part(absent), found: part(found) }
+  })
+}

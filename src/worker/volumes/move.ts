@@ -1,0 +1,218 @@
+/**
+ * Moves the files of a volume between two nodes. The target pulls them in passes: while the tasks run, and once more when
+ * the owner has locked the volume. Each side treats the other as hostile.
+ */
+import { statfs } from 'node:fs/promises'
+import { Readable } from 'node:stream'
+import { pipeline } from 'node:stream/promises'
+import type { Volume } from '../../../proto/gen/objects.ts'
+import { sleep, type Clock } from '../../base/clock.ts'
+import {
+  alreadyExists,
+  EssaimError,
+  hasCode,
+  invalidArgument,
+  messageOf,
+  resourceExhausted,
+  systemErrorCode,
+  unavailable,
+} from '../../base/errors.ts'
+import { createShape, isFlag, isNumber, isText } from '../../base/json-shape.ts'
+import { formatSize } from '../../base/units.ts'
+import type { PeerContext, Peers } from '../../peer/index.ts'
+import {
+  changedFiles,
+  markOutdated,
+  markPass,
+  receiveFolder,
+  sendFolder,
+  usedSpace,
+  type ClusterDisk,
+  type PassMark,
+} from '../../runtime/volume/index.ts'
+import type { VolumeJob, VolumeOperator } from './contract.ts'
+
+/** Passes are repeated while the tasks run, until one is this short or no shorter than the one before. */
+const SHORT_PASS_MS = 3_000
+const MAX_LIVE_PASSES = 4
+/** A move leaves this much of the target's disk to the node and its tasks: the smaller of the two. */
+const RESERVE_BYTES = 512 * 2 ** 20
+const RESERVE_SHARE = 0.1
+const SPACE_CHECK_MS = 250
+/** How long old copies may take to be deleted, when a move needs their space. */
+const PURGE_WAIT_MS = 3_000
+/** rsync's exit codes for a connection that has failed. */
+const CONNECTION_LOST = [10, 12, 30, 35, 255]
+/** Longer than any path that the owner lists. */
+const MAX_PATH_BYTES = 8_192
+
+interface PassRequest {
+  readonly volumeId: string
+  readonly operationId: string
+  /** Only for the last pass, which needs a locked volume. */
+  readonly last: boolean
+  readonly since?: PassMark
+}
+
+const isMark = createShape({ wallMs: isNumber, bootMs: isNumber })
+const isPassRequest = createShape({ volumeId: isText, operationId: isText, last: isFlag, since: isMark })
+
+export interface MoveComponents {
+  readonly peers: Pick<Peers, 'call' | 'stream' | 'onCall' | 'onStream'>
+  readonly disk: Pick<ClusterDisk, 'find' | 'purge'>
+  readonly clock: Clock
+  /** Returns a volume of this node's assignments, if a manager has sent them. */
+  assigned(volumeId: string): Volume | undefined
+}
+
+/** Lets the target of a move read the volume. No other node can. */
+export function serveMoves(components: MoveComponents): void {
+  const { peers, clock } = components
+  peers.onCall('volume.measure', (request, context) => usedSpace(admit(components, request, context).folder))
+  peers.onCall('volume.mark', (request, context) => markPass(admit(components, request, context).folder, clock))
+  peers.onStream('volume.changes', async (request, context) => {
+    const { folder, since } = admit(components, request, context)
+    const paths = Readable.from(encodePaths(changedFiles(folder, since, clock)))
+    await pipeline(paths, context.accept(), { signal: context.signal })
+  })
+  peers.onStream('volume.files', async (request, context) => {
+    const { folder, privileged } = admit(components, request, context)
+    await sendFolder(context.accept(), folder, { privileged, signal: context.signal })
+  })
+}
+
+function admit(
+  { disk, assigned }: MoveComponents,
+  request: unknown,
+  { caller }: PeerContext,
+): { readonly folder: string; readonly since: PassMark | undefined; readonly privileged: boolean } {
+  if (!isPassRequest(request)) throw invalidArgument('bad-request', 'the request for a volume is invalid')
+  const { volumeId = '', operationId, last, since } = request as Partial<PassRequest>
+  const volume = assigned(volumeId)
+  const operation = volume?.operation
+  const live = volume && disk.find(volume.name)
+  // The caller may only have received its assignments first, so it may try again.
+  if (operation?.kind?.$case !== 'move' || operation.id !== operationId || operation.nodeId !== caller.nodeId)
+    throw unavailable('volume-not-offered', 'the owner of the volume does not know of a move to this node')
+  if (live === undefined || live.dataId !== volume?.secretHash || (last === true && live.lock?.operationId !== operation.id))
+    throw unavailable('volume-not-offered', 'the owner of the volume is not ready to send it')
+  return { folder: live.path, since: since ?? undefined, privileged: operation.kind.value.privileged }
+}
+
+/** Each path ends with a zero byte. An empty path proves that the list is complete. */
+async function* encodePaths(paths: AsyncIterable<string>): AsyncGenerator<Buffer> {
+  for await (const path of paths) yield Buffer.from(`${path}\0`, 'latin1')
+  yield Buffer.from('\0')
+}
+
+async function* decodePaths(stream: AsyncIterable<Buffer>): AsyncGenerator<string> {
+  let rest = ''
+  for await (const chunk of stream) {
+    const paths = (rest + chunk.toString('latin1')).split('\0')
+    rest = paths.pop() ?? ''
+    for (const path of paths) {
+      if (path === '') return
+      yield path
+    }
+    if (rest.length > MAX_PATH_BYTES) throw invalidArgument('bad-path', 'the owner of the volume sent an overlong path')
+  }
+  throw unavailable('node-unreachable', 'the list of changed files has ended early')
+}
+
+/** Receives volumes. */
+export class MoveOperator implements VolumeOperator {
+  readonly #components: MoveComponents
+  /** The last complete pass of each volume, by volume id. After a restart, a pass compares the content of all files. */
+  readonly #passes = new Map<string, { readonly dataId: string; readonly mark: PassMark }>()
+
+  constructor(components: MoveComponents) {
+    this.#components = components
+  }
+
+  async prepare(job: VolumeJob): Promise<void> {
+    const { clock } = this.#components
+    await this.#requireSpace(job)
+    for (let passes = 1, beforeMs = Infinity; ; passes += 1) {
+      const startMs = clock.monotonicMs()
+      await this.#pass(job, false)
+      const tookMs = clock.monotonicMs() - startMs
+      if (tookMs < SHORT_PASS_MS || tookMs > beforeMs || passes === MAX_LIVE_PASSES) return
+      beforeMs = tookMs
+    }
+  }
+
+  async finish(job: VolumeJob): Promise<void> {
+    await this.#pass(job, true)
+    this.#passes.delete(job.volume.id)
+  }
+
+  async #requireSpace(job: VolumeJob): Promise<void> {
+    const { peers, disk, clock } = this.#components
+    const { volume, staged, signal } = job
+    const size = await peers.call(volume.nodeId, 'volume.measure', toRequest(job, false), { signal, timeoutMs: Infinity })
+    const needed = Number(size) - (await usedSpace(staged.path))
+    if (needed <= (await usableSpace(staged.path))) return
+    await disk.purge(Infinity)
+    await sleep(clock, PURGE_WAIT_MS, signal)
+    const usable = Math.max(0, await usableSpace(staged.path))
+    if (needed <= usable) return
+    const message = `volume ${volume.name} needs ${formatSize(needed)}, and the disk has room for ${formatSize(usable)}`
+    throw resourceExhausted('no-space', message)
+  }
+
+  async #pass(job: VolumeJob, last: boolean): Promise<void> {
+    const { disk, clock } = this.#components
+    const { volume, staged } = job
+    if (disk.find(volume.name) !== undefined)
+      throw alreadyExists('volume-exists', `it has another volume named ${volume.name}`)
+    const full = new AbortController()
+    const checkSpace = async (): Promise<void> => {
+      if ((await usableSpace(staged.path)) < 0) full.abort(resourceExhausted('no-space', 'its disk is nearly full'))
+    }
+    const timer = clock.every(SPACE_CHECK_MS, () => void checkSpace().catch((error: unknown) => full.abort(error)))
+    try {
+      await this.#copy({ ...job, signal: AbortSignal.any([job.signal, full.signal]) }, last)
+    } catch (error) {
+      full.signal.throwIfAborted()
+      throw isConnectionLost(error) ? unavailable('node-unreachable', messageOf(error), { cause: error }) : error
+    } finally {
+      timer.clear()
+    }
+  }
+
+  async #copy(job: VolumeJob, last: boolean): Promise<void> {
+    const { peers } = this.#components
+    const { volume, operation, staged, signal } = job
+    const before = this.#passes.get(volume.id)
+    const request = { ...toRequest(job, last), ...(before?.dataId === staged.dataId && { since: before.mark }) }
+    const mark = await peers.call(volume.nodeId, 'volume.mark', request, { signal, timeoutMs: Infinity })
+    if (!isMark(mark)) throw invalidArgument('bad-reply', 'the owner of the volume sent an invalid reply')
+    const changes = await peers.stream(volume.nodeId, 'volume.changes', request, { signal })
+    await markOutdated(staged.path, decodePaths(changes)).finally(() => changes.destroy())
+    await receiveFolder(await peers.stream(volume.nodeId, 'volume.files', request, { signal }), staged.path, {
+      live: !last,
+      privileged: operation.kind?.$case === 'move' && operation.kind.value.privileged,
+      progress: (bytes) => job.progress(bytes),
+      signal,
+    })
+    this.#passes.set(volume.id, { dataId: staged.dataId, mark: mark as PassMark })
+  }
+}
+
+const toRequest = ({ volume, operation }: VolumeJob, last: boolean): PassRequest => ({
+  volumeId: volume.id,
+  operationId: operation.id,
+  last,
+})
+
+/** Returns how many bytes a move may still write. Negative if it has used a part of the reserve. */
+async function usableSpace(folder: string): Promise<number> {
+  const { blocks, bavail, bsize } = await statfs(folder)
+  return bavail * bsize - Math.min(RESERVE_BYTES, blocks * bsize * RESERVE_SHARE)
+}
+
+function isConnectionLost(error: unknown): boolean {
+  if (hasCode(error, 'program-failed')) return CONNECTION_LOST.includes(Number(error.facts['exitCode']))
+  const code = error instanceof EssaimError ? '' : (systemErrorCode(error) ?? '')
+  return ['ECONNRESET', 'ETIMEDOUT', 'EPIPE', 'ERR_STREAM_PREMATURE_CLOSE'].includes(code)
+}

@@ -1,0 +1,146 @@
+/** Compares the volumes that the cluster has assigned to this node with its disk. Pure. */
+import { OperationPhase, type Volume } from '../../../proto/gen/objects.ts'
+import type { AbsentVolume, FoundVolume, OperationReport } from '../../../proto/gen/volumes.ts'
+import type { LiveVolume, StagedVolume, VolumeLock } from '../../runtime/volume/index.ts'
+
+export interface VolumeView {
+  readonly nodeId: string
+  readonly assigned: readonly Volume[]
+  /** Store index of the assignments. */
+  readonly storeIndex: number
+  /** By name. */
+  readonly live: ReadonlyMap<string, LiveVolume>
+  readonly staged: readonly StagedVolume[]
+  /** Data ids of volumes that users have removed. */
+  readonly removed: readonly string[]
+  /** Returns true while a container has the volume mounted, or is about to. */
+  isInUse(volume: LiveVolume): boolean
+}
+
+export type DiskStep =
+  | { readonly type: 'create'; readonly volume: Volume }
+  | { readonly type: 'remove'; readonly name: string }
+  | { readonly type: 'lock'; readonly name: string; readonly lock: VolumeLock | undefined }
+  | { readonly type: 'retire'; readonly name: string; readonly keepAs: string }
+  | { readonly type: 'install' | 'discard' | 'forget'; readonly dataId: string }
+
+/** Returns the next steps, at most one for each volume. Plan again when they are done. */
+export function planDisk(view: VolumeView): readonly DiskStep[] {
+  const { assigned, staged, removed } = view
+  const current = new Set(assigned.map(({ secretHash }) => secretHash))
+  const operations = new Set(assigned.flatMap(({ operation }) => (operation?.nodeId === view.nodeId ? operation.id : [])))
+  return [
+    ...assigned.flatMap((volume) => stepFor(view, volume) ?? []),
+    ...staged
+      .filter(({ dataId, operationId }) => !current.has(dataId) && !operations.has(operationId))
+      .map(({ dataId }): DiskStep => ({ type: 'discard', dataId })),
+    ...removed.filter((dataId) => !current.has(dataId)).map((dataId): DiskStep => ({ type: 'forget', dataId })),
+  ]
+}
+
+function stepFor(view: VolumeView, volume: Volume): DiskStep | undefined {
+  const { name, secretHash } = volume
+  const live = view.live.get(name)
+  const isOwner = volume.nodeId === view.nodeId
+  const arrives = isOwner && view.staged.some(({ dataId }) => dataId === secretHash)
+  const former = volume.former.find((data) => data.secretHash === live?.dataId)
+  if (live !== undefined && (former !== undefined || arrives)) {
+    // Without an entry, a user has created a volume of this name at the last moment. It is never overwritten.
+    const { keepAs = `${name}.displaced`, released = true } = former ?? {}
+    if (view.isInUse(live)) return undefined
+    if (released || arrives) return { type: 'retire', name, keepAs }
+    return live.lock ? undefined : { type: 'lock', name, lock: newLock(view, '') }
+  }
+  if (arrives) return { type: 'install', dataId: secretHash }
+  if (!isOwner) return undefined
+  if (live?.dataId === secretHash) return stepForOwn(view, volume, live)
+  return live === undefined && isUncreated(volume) ? { type: 'create', volume } : undefined
+}
+
+const newLock = ({ nodeId, storeIndex }: VolumeView, operationId: string): VolumeLock => ({ operationId, nodeId, storeIndex })
+
+const isUncreated = ({ secretHash, missing, operation }: Volume): boolean => secretHash === '' && !missing && !operation
+
+function stepForOwn(view: VolumeView, { name, removing, operation }: Volume, live: LiveVolume): DiskStep | undefined {
+  if (removing) return view.isInUse(live) ? undefined : { type: 'remove', name }
+  if (operation !== undefined && operation.phase !== OperationPhase.PREPARING) {
+    const isSettled = live.lock?.operationId === operation.id || view.isInUse(live)
+    return isSettled ? undefined : { type: 'lock', name, lock: newLock(view, operation.id) }
+  }
+  const isOutdated = live.lock && (live.lock.nodeId !== view.nodeId || live.lock.storeIndex < view.storeIndex)
+  return isOutdated === true ? { type: 'lock', name, lock: undefined } : undefined
+}
+
+/** What only the node knows about its volumes. */
+export interface VolumeFacts {
+  /** Returns -1 if the volume was not measured yet. */
+  sizeOf(volume: LiveVolume): number
+  /** Returns true if a container outside services refers to the volume. */
+  hasContainers(volume: LiveVolume): boolean
+  /** Returns true if creating the volume found one whose data is not on this node. */
+  isForeign(volume: Volume): boolean
+}
+
+/** Returns the volumes on the disk about which the store is wrong or silent. */
+export function listFound(view: VolumeView, facts: VolumeFacts): readonly FoundVolume[] {
+  const owned = new Map(view.assigned.filter(({ nodeId }) => nodeId === view.nodeId).map((each) => [each.secretHash, each]))
+  const former = new Set(view.assigned.flatMap((volume) => formerHere(view, volume)))
+  return [...view.live.values()].flatMap((live) => {
+    const { name, secret, driver, labels, dataId } = live
+    const found = { name, secret, driver, labels, sizeBytes: facts.sizeOf(live), hasContainers: facts.hasContainers(live) }
+    const stored = owned.get(dataId)
+    return former.has(dataId) || (stored !== undefined && agrees(stored, found)) ? [] : found
+  })
+}
+
+function agrees(stored: Volume, { sizeBytes, hasContainers }: FoundVolume): boolean {
+  return (
+    !stored.missing &&
+    stored.hasContainers === hasContainers &&
+    (sizeBytes < 0 || sizeBytes === stored.sizeBytes) &&
+    stored.former.every(({ released }) => released)
+  )
+}
+
+const formerHere = (view: VolumeView, { former }: Volume): readonly string[] =>
+  former.filter(({ nodeId }) => nodeId === view.nodeId).map(({ secretHash }) => secretHash)
+
+/** Returns the data that the store expects on this node, and that is not here. */
+export function listAbsent(view: VolumeView, facts: VolumeFacts): readonly AbsentVolume[] {
+  return view.assigned.flatMap((volume) => {
+    const { id: volumeId, secretHash } = volume
+    const isHere = (dataId: string): boolean =>
+      view.live.get(volume.name)?.dataId === dataId || view.staged.some((staged) => staged.dataId === dataId)
+    const absent = (dataId: string): AbsentVolume => ({
+      volumeId,
+      secretHash: dataId,
+      removed: view.removed.includes(dataId),
+      foreign: dataId === '',
+    })
+    const own = absent(secretHash)
+    const isNews = secretHash === '' ? facts.isForeign(volume) : !volume.missing || volume.removing || own.removed
+    const former = formerHere(view, volume).filter((dataId) => !isHere(dataId))
+    return [...former.map(absent), ...(volume.nodeId === view.nodeId && isNews && !isHere(secretHash) ? [own] : [])]
+  })
+}
+
+/** Returns the owner's answers for operations that wait until nothing can write to their volumes. */
+export function listLocked(view: VolumeView, facts: VolumeFacts): readonly OperationReport[] {
+  return view.assigned.flatMap(({ id: volumeId, name, nodeId, secretHash, operation }) => {
+    const live = view.live.get(name)
+    if (nodeId !== view.nodeId || live?.dataId !== secretHash) return []
+    if (operation?.phase !== OperationPhase.STOPPING || operation.done) return []
+    const done = live.lock?.operationId === operation.id
+    const isBlocked = !done && live.isMounted && facts.hasContainers(live)
+    const error = isBlocked ? `a container that belongs to no service uses volume ${name}` : ''
+    const { id: operationId, phase } = operation
+    return done || isBlocked ? { volumeId, operationId, phase, done, error, copiedBytes: 0, secretHash: '' } : []
+  })
+}
+
+/** Returns true if a task may start on the volume now. */
+export function isUsable(nodeId: string, volume: Volume, live: LiveVolume | undefined): boolean {
+  const { operation, removing, secretHash } = volume
+  const isHeld = operation !== undefined && operation.phase !== OperationPhase.PREPARING
+  return volume.nodeId === nodeId && !isHeld && !removing && live?.dataId === secretHash && live.lock === undefined
+}

@@ -1,0 +1,67 @@
+/** Measures volumes from time to time, one after another. Only a volume that was mounted since is measured again. */
+import type { Clock } from '../../base/clock.ts'
+import type { ClusterDisk, LiveVolume } from '../../runtime/volume/index.ts'
+
+/** The pause between two measurements doubles from the first value to the second. */
+const FIRST_PAUSE_MS = 5_000
+const LONGEST_PAUSE_MS = 10 * 60_000
+/** The pause is at least this multiple of the time that a measurement took. */
+const PAUSE_FACTOR = 200
+/** Smaller changes are not reported, because each report is a write to the store. */
+const NOTABLE_CHANGE = 0.01
+
+interface Measurement {
+  readonly bytes: number
+  readonly pauseMs: number
+  readonly dueMs: number
+  /** A container has had the volume mounted since. */
+  isStale: boolean
+}
+
+export class VolumeSizes {
+  readonly #disk: ClusterDisk
+  readonly #clock: Clock
+  /** By data id. */
+  #known = new Map<string, Measurement>()
+
+  constructor(disk: ClusterDisk, clock: Clock) {
+    this.#disk = disk
+    this.#clock = clock
+  }
+
+  /** Returns bytes; -1 if the volume was not measured yet. */
+  of({ dataId }: LiveVolume): number {
+    return this.#known.get(dataId)?.bytes ?? -1
+  }
+
+  /** Call this whenever a container may have mounted a volume. */
+  noteMounts(volumes: Iterable<LiveVolume>): void {
+    for (const { dataId, isMounted } of volumes) {
+      const known = this.#known.get(dataId)
+      if (known !== undefined) known.isStale ||= isMounted
+    }
+  }
+
+  /** Measures the volumes that are due. Returns true if a size has changed. */
+  async measure(signal: AbortSignal): Promise<boolean> {
+    const volumes = this.#disk.live()
+    const dataIds = new Set(volumes.map(({ dataId }) => dataId))
+    this.#known = new Map([...this.#known].filter(([dataId]) => dataIds.has(dataId)))
+    let hasChanged = false
+    for (const volume of volumes) {
+      const before = this.#known.get(volume.dataId)
+      const startMs = this.#clock.monotonicMs()
+      if (before !== undefined && (!before.isStale || startMs < before.dueMs)) continue
+      // A volume that vanishes meanwhile needs no size.
+      const measured = await this.#disk.measure(volume.name, signal).catch(() => before?.bytes ?? -1)
+      signal.throwIfAborted()
+      const isNotable = before === undefined || Math.abs(measured - before.bytes) > before.bytes * NOTABLE_CHANGE
+      const endMs = this.#clock.monotonicMs()
+      const pauseMs = Math.min(before === undefined ? FIRST_PAUSE_MS : before.pauseMs * 2, LONGEST_PAUSE_MS)
+      const dueMs = endMs + Math.max(pauseMs, (endMs - startMs) * PAUSE_FACTOR)
+      this.#known.set(volume.dataId, { bytes: isNotable ? measured : before.bytes, pauseMs, dueMs, isStale: volume.isMounted })
+      hasChanged ||= isNotable
+    }
+    return hasChanged
+  }
+}
