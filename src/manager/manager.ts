@@ -48,6 +48,7 @@ import {
 import type { NodeRoleName } from '../peer/identity.ts'
 import { createScheduler } from './scheduler/index.ts'
 import { createStore, type LeaderLoop, type Store, type WriteView } from './store/index.ts'
+import { abortOperation } from './volumes/index.ts'
 import { VolumeLoop } from './volumes/loop.ts'
 import { createReportHandlers } from './volumes/reports.ts'
 
@@ -352,6 +353,10 @@ class ComposedManager implements Manager {
         }),
       ),
     )
+    // The lost managers may have ended an operation, so a node's finished copy may be older than the volume by now.
+    const operations = this.store.view((view) => [...view.list('volume')].flatMap(({ operation }) => operation?.id ?? []))
+    for (const id of new Set(operations))
+      await this.store.update((view) => abortOperation(view, id, 'the swarm was recovered', this.store.clock.wallMs(), true))
     this.#mustDemoteOthers = false
   }
 }

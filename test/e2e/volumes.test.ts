@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { existsSync, readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
-import { after, before, test } from 'node:test'
+import { after, afterEach, before, test } from 'node:test'
 import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { essaim, runningTask, taskSays, tasksOf, tryEssaim, volumesNamed, type RunningTask } from '../kit/volumes.ts'
 
@@ -15,12 +15,14 @@ before(async () => {
   m1 = cluster.host('m1')
   await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage(IMAGE)])
 })
+afterEach(async () => {
+  for (const name of ['w1', 'w2']) await m1.docker('node', 'update', '--availability', 'active', name)
+})
 after(() => cluster[Symbol.asyncDispose]())
 
 const ON_WORKERS = ['--constraint', 'node.role==worker']
 const running = (service: string, slot = 1): Promise<RunningTask> => runningTask(cluster, m1, service, slot)
 const otherWorker = ({ name }: TestHost): TestHost => cluster.host(name === 'w1' ? 'w2' : 'w1')
-const activate = ({ name }: TestHost): Promise<string> => m1.docker('node', 'update', '--availability', 'active', name)
 const shell = ({ host, container }: RunningTask, script: string): Promise<string> =>
   host.docker('exec', container, 'sh', '-c', script)
 
@@ -94,8 +96,7 @@ test('a drain moves all volumes of a start-first task, with the other service th
   assert.equal(await shell(await running('web'), 'cat /up/picture'), 'cat')
   await eventually('the old copies to be hidden', async () => (await before.host.docker('volume', 'ls', '-q')) === '')
   assert.equal(readdirSync(join(before.host.dataRoot, 'volumes/@retired')).length, 3)
-  assert.match((await before.host.tryDocker('start', before.container)).stderr, /no such volume/)
-  await activate(before.host)
+  assert.match((await before.host.tryDocker('cp', `${before.container}:/data`, '-')).stderr, /no such volume/)
   await m1.docker('service', 'rm', 'web')
 })
 
@@ -124,7 +125,6 @@ test('a task whose volume may not move stops at a drain and says why, until the 
   await taskSays(m1, 'pinned', /volume pinned-data is on node w.*the volume cannot move: service pinned has the label/)
   await m1.docker('service', 'update', '--detach', '--label-add', 'essaim.volume.move=empty', 'pinned')
   assert.equal(await shell(await running('pinned'), 'ls /data'), '')
-  await activate(host)
   await m1.docker('service', 'rm', 'pinned')
 })
 

@@ -20,12 +20,12 @@ import { Wires } from './wires.ts'
 
 const WORKERS = 3
 
-export class ClusterScene {
+export class ClusterScene<Worker extends SimWorker = SimWorker> {
   readonly checkers: ClusterCheckers
   readonly random: Random
   readonly clock = new SimClock({ quick: true })
   readonly managers = new Map<string, SimManager>()
-  readonly workers: readonly SimWorker[]
+  readonly workers: readonly Worker[]
   readonly around: ManagerOverrides & WorkerContext
   /** Blocked links, as `from>to`. */
   readonly cut = new Set<string>()
@@ -39,7 +39,7 @@ export class ClusterScene {
   backup: SimBackup | undefined
   readonly #wires: Wires
 
-  constructor(seed: number, checkers: ClusterCheckers, plant: Plant | undefined) {
+  constructor(seed: number, checkers: ClusterCheckers, plant: Plant | undefined, createWorker = (around: WorkerContext, nodeId: string) => new SimWorker(around, nodeId) as Worker) {
     this.checkers = checkers
     this.random = seededRandom(seed)
     const network = seededRandom(seed ^ 0x5eed)
@@ -76,7 +76,7 @@ export class ClusterScene {
         if (plant === undefined) this.checkers.seen(worker, index)
       },
     }
-    this.workers = Array.from({ length: WORKERS }, (_, at) => new SimWorker(this.around, `w${at + 1}`))
+    this.workers = Array.from({ length: WORKERS }, (_, at) => createWorker(this.around, `w${at + 1}`))
   }
 
   #isCut(from: string, to: string): boolean {

@@ -3,8 +3,9 @@
  *
  * - `--minutes M` is the simulated time for each seed (default 10).
  * - `--part raft` runs only Raft, under the hardest faults. `--part cluster` runs managers with their loops and agents.
- * `--part roles` runs nodes that change their roles, and ignores `--minutes`. The default is all parts.
- * - `--plant NAME` plants a bug (plants.ts, ../kit/old-bugs.ts), and stops at the first seed that finds it.
+ * `--part roles` runs nodes that change their roles, and ignores `--minutes`. `--part volumes` runs services with
+ * volumes that move. The default is all parts.
+ * - `--plant NAME` plants a bug (plants.ts, volume-plants.ts, ../kit/old-bugs.ts), and stops at the first seed that finds it.
  */
 import { parseArgs } from 'node:util'
 import { importEdited } from '../kit/edited-source.ts'
@@ -12,6 +13,7 @@ import { OLD_BUGS } from '../kit/old-bugs.ts'
 import type { Plant } from './plants.ts'
 import type { RunResult } from './raft-run.ts'
 import { useCollectableSignals } from './signals.ts'
+import { VOLUME_PLANTS } from './volume-plants.ts'
 import { startWatchdog } from './watchdog.ts'
 
 /** These counters are results of a run. All others count faults. */
@@ -46,13 +48,15 @@ const { values } = parseArgs({
 
 useCollectableSignals()
 // An old bug changes the source, so nothing of the product may be imported before this.
-const oldBug = OLD_BUGS[values.plant ?? '']
+const volumePlant = VOLUME_PLANTS[values.plant ?? '']
+const oldBug = OLD_BUGS[values.plant ?? ''] ?? volumePlant
 if (oldBug) importEdited(oldBug)
 const { CLUSTER_PLANTS, plantNamed } = await import('./plants.ts')
 const PARTS: Readonly<Record<string, (seed: number, minutes: number, plant?: Plant) => Promise<RunResult>>> = {
   raft: (await import('./raft-run.ts')).runRaftSeed,
   cluster: (await import('./cluster-run.ts')).runClusterSeed,
   roles: (await import('./roles-run.ts')).runRolesSeed,
+  volumes: (await import('./volume-run.ts')).runVolumesSeed,
 }
 
 const minutes = Number(values.minutes)
@@ -64,7 +68,7 @@ const planted =
   plant === undefined
     ? Object.keys(PARTS)
     : [(CLUSTER_PLANTS as readonly string[]).includes(plant) ? 'cluster' : 'raft']
-const chosen = values.part ?? (oldBug && 'roles')
+const chosen = values.part ?? (volumePlant && 'volumes') ?? (oldBug && 'roles')
 const parts = chosen === undefined ? planted : [chosen]
 /** Several hundred times the duration of a run. */
 const begins = startWatchdog(300_000)

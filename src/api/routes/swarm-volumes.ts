@@ -19,15 +19,15 @@ export interface SwarmVolumeRouteDeps {
 export function swarmVolumeRoutes(deps: SwarmVolumeRouteDeps): readonly ApiRoute[] {
   const { control } = deps
   return [
-    { method: 'GET', path: '/swarm/volumes', handle: (ctx) => list(ctx, control) },
+    { method: 'GET', path: '/swarm/volumes', role: 'admin', handle: (ctx) => list(ctx, control) },
     {
       method: 'GET',
       path: '/swarm/volumes/{id}',
-      handle: async (ctx) => ctx.json(200, toJson(await control.getVolume({ reference: referenceOf(ctx) }, ctx.signal))),
+      role: 'admin', handle: async (ctx) => ctx.json(200, toJson(await control.getVolume({ reference: referenceOf(ctx) }, ctx.signal))),
     },
-    { method: 'DELETE', path: '/swarm/volumes/{id}', handle: (ctx) => remove(ctx, deps) },
-    { method: 'POST', path: '/swarm/volumes/{id}/move', handle: (ctx) => move(ctx, control, false) },
-    { method: 'DELETE', path: '/swarm/volumes/{id}/move', handle: (ctx) => move(ctx, control, true) },
+    { method: 'DELETE', path: '/swarm/volumes/{id}', role: 'admin', handle: (ctx) => remove(ctx, deps) },
+    { method: 'POST', path: '/swarm/volumes/{id}/move', role: 'admin', handle: (ctx) => move(ctx, control, false) },
+    { method: 'DELETE', path: '/swarm/volumes/{id}/move', role: 'admin', handle: (ctx) => move(ctx, control, true) },
   ]
 }
 

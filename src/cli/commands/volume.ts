@@ -4,7 +4,7 @@
  */
 import type { SwarmVolume } from '../../api-types/volumes.ts'
 import { invalidArgument } from '../../base/errors.ts'
-import type { Cli, CommandSpec, GroupSpec } from '../command.ts'
+import type { Cli, CommandSpec, ExitStatus, GroupSpec } from '../command.ts'
 import { confirmed } from '../confirm.ts'
 import { forEach } from '../each.ts'
 import { inspectObjects } from '../inspect.ts'
@@ -159,7 +159,7 @@ const rm: CommandSpec = {
     }),
 }
 
-async function pruneSwarm(cli: Cli, filters: Filters, force: boolean): Promise<number> {
+async function pruneSwarm(cli: Cli, filters: Filters, force: boolean): Promise<ExitStatus> {
   const unused = await listSwarmVolumes(cli, { ...filters, dangling: ['true'] })
   const names = unused.map(formatReference)
   const question = `WARNING! This will remove these volumes with their data:\n${names.join('\n')}\nAre you sure you want to continue?`

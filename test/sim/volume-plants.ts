@@ -1,0 +1,17 @@
+/** Bugs that break one of the two rules for volumes. `--plant NAME` shows that the simulator finds each. */
+import type { SourceEdit } from '../kit/edited-source.ts'
+
+export const VOLUME_PLANTS: Readonly<Record<string, readonly SourceEdit[]>> = {
+  /** The scheduler forgets which volumes a slot has claimed. */
+  'forgotten-claim': [{ file: 'src/manager/volumes/binding.ts', find: 'leavesData ? [] : claimedBy(view, task)', put: '[]' }],
+  /** The last pass of a move begins without waiting for the owner's lock. */
+  'copy-before-lock': [{ file: 'src/manager/volumes/phases.ts', find: 'isDone || operation.fenced', put: 'true' }],
+  /** A task starts although its data has not arrived. */
+  'start-before-data': [
+    { file: 'src/worker/volumes/index.ts', find: 'volumeIds.length && areUsable', put: 'volumeIds.length' },
+  ],
+  /** A container starts while another one of its slot still stops. */
+  'start-beside-rival': [
+    { file: 'src/worker/volumes/gate.ts', find: '(await controller.hasRival?.()) === true', put: 'false' },
+  ],
+}

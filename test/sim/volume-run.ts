@@ -1,0 +1,209 @@
+/**
+ * One run of a cluster whose services have volumes. It has the faults of the cluster simulation, and a user who drains,
+ * moves, cancels, scales, updates and deploys again. Every container writes, and two rules are checked at each start:
+ *
+ * 1. A slot that has had data never starts on an empty or older volume.
+ * 2. Two containers of one slot never run at the same time.
+ */
+import { ControlService } from '../../proto/gen/control.ts'
+import { FailureAction, MountType, NodeAvailability, ServiceSpec } from '../../proto/gen/objects.ts'
+import type { ReadView } from '../../src/manager/store/index.ts'
+import { ClusterCheckers } from './cluster-checkers.ts'
+import { ClusterFaults } from './cluster-faults.ts'
+import type { Method } from './cluster-manager.ts'
+import { recoverFrom } from './cluster-recovery.ts'
+import { ClusterScene } from './cluster-scene.ts'
+import type { RunResult } from './raft-run.ts'
+import { VolumeWorker, type DataObserver, type Writer } from './volume-worker.ts'
+
+/** The volumes of each service. `shop` and `web` share one, and the replicas of `cache` have one on each node. */
+const SERVICES: Readonly<Record<string, { readonly sources: readonly string[]; readonly mostReplicas: number }>> = {
+  db: { sources: ['db-{{.Task.Slot}}'], mostReplicas: 3 },
+  shop: { sources: ['orders', 'uploads'], mostReplicas: 1 },
+  web: { sources: ['uploads'], mostReplicas: 1 },
+  cache: { sources: ['cache'], mostReplicas: 3 },
+}
+const WRITE_PERIOD_MS = 200
+const SETTLING_LIMIT_MS = 240_000
+
+export async function runVolumesSeed(seed: number, minutes: number): Promise<RunResult> {
+  const run = new VolumesRun(seed)
+  await run.go(minutes * 60_000).catch((error: unknown) => run.checkers.found(`the run broke off: ${String((error as Error).stack)}`))
+  const { violations, counts } = run.checkers
+  return { seed, violations, covered: counts, simulatedMs: run.scene.clock.monotonicMs() }
+}
+
+class VolumesRun implements DataObserver {
+  readonly checkers = new ClusterCheckers()
+  readonly scene: ClusterScene<VolumeWorker>
+  /** The number of the last write, by `service.slot/volume`. */
+  readonly #written = new Map<string, number>()
+  readonly #lastWorker = new Map<string, VolumeWorker>()
+
+  constructor(seed: number) {
+    this.scene = new ClusterScene(seed, this.checkers, undefined, (around, nodeId) => new VolumeWorker(around, nodeId, this))
+  }
+
+  workerOf(nodeId: string): VolumeWorker | undefined {
+    return this.scene.workers.find((worker) => worker.nodeId === nodeId)
+  }
+
+  opened(worker: VolumeWorker, taskId: string, writer: Writer): void {
+    const { slot, volumes } = writer
+    for (const { name, marks } of volumes) {
+      const [found, written] = [marks.get(slot) ?? 0, this.#written.get(`${slot}/${name}`) ?? 0]
+      if (found !== written)
+        this.checkers.found(`rule 1: ${slot} starts on ${worker.nodeId}, where ${name} has ${found} of ${written} writes`)
+    }
+    for (const other of this.scene.workers)
+      for (const [otherId, { slot: otherSlot }] of other.writers())
+        if (otherSlot === slot)
+          this.checkers.found(`rule 2: ${slot} starts ${taskId} on ${worker.nodeId} while ${otherId} runs on ${other.nodeId}`)
+    if ((this.#lastWorker.get(slot) ?? worker) !== worker) this.#count('tasksMoved')
+    this.#lastWorker.set(slot, worker)
+    this.#write(writer)
+  }
+
+  #write({ slot, volumes }: Writer): void {
+    for (const { name, marks } of volumes) {
+      const number = (this.#written.get(`${slot}/${name}`) ?? 0) + 1
+      this.#written.set(`${slot}/${name}`, number)
+      marks.set(slot, number)
+    }
+  }
+
+  #count(name: string | undefined): void {
+    if (name !== undefined) this.checkers.counts[name] = (this.checkers.counts[name] ?? 0) + 1
+  }
+
+  async go(durationMs: number): Promise<void> {
+    const { scene } = this
+    await scene.form()
+    scene.clock.every(WRITE_PERIOD_MS, () => {
+      for (const worker of scene.workers) for (const writer of worker.writers().values()) this.#write(writer)
+    })
+    for (const name of Object.keys(SERVICES)) await this.#deploy(name, 1)
+    const faults = new ClusterFaults(scene)
+    const endMs = scene.clock.monotonicMs() + durationMs
+    while (scene.clock.monotonicMs() < endMs && this.checkers.violations.length === 0) {
+      await scene.clock.run(scene.random.below(6_000))
+      this.#count(await (scene.random.below(2) === 0 ? faults.next() : this.#act()))
+    }
+    if (this.checkers.violations.length === 0) await this.#heal()
+  }
+
+  /** Does what a user may do, or what may happen to the machines while a volume moves. */
+  async #act(): Promise<string | undefined> {
+    const { scene } = this
+    const name = scene.pick(Object.keys(SERVICES)) ?? ''
+    const worker = scene.pick(scene.workers)
+    const volumes = this.#read((view) => [...view.list('volume')]) ?? []
+    const moving = scene.pick(volumes.filter(({ operation }) => operation !== undefined))
+    const move = (reference = '', cancel = false): Promise<boolean> =>
+      this.#ask(ControlService.moveVolume, { reference, node: worker?.nodeId ?? '', cancel })
+    const actions: Readonly<Record<string, () => Promise<boolean>>> = {
+      deployed: () => this.#deploy(name, scene.random.below((SERVICES[name]?.mostReplicas ?? 0) + 1)),
+      updated: () => this.#deploy(name, SERVICES[name]?.mostReplicas ?? 0),
+      deployedAgain: async () => (await this.#ask(ControlService.removeService, { reference: name })) && this.#deploy(name, 1),
+      moveStarted: () => move(scene.pick(volumes)?.id),
+      moveCancelled: () => move(moving?.id, true),
+      drained: () => scene.respecify(worker?.nodeId ?? '', { availability: NodeAvailability.DRAIN }),
+      activated: () => this.#activateWorkers(),
+      rebootedInMove: () => this.#reboot(scene.random.below(2) === 0 ? moving?.nodeId : moving?.operation?.nodeId),
+      restarted: () => this.#restartAll(),
+    }
+    const chosen = scene.pick(Object.keys(actions)) ?? ''
+    return (await actions[chosen]?.()) === true ? chosen : undefined
+  }
+
+  #read<T>(read: (view: ReadView) => T): T | undefined {
+    return this.scene.leader()?.manager?.store.view(read)
+  }
+
+  async #ask(method: Method, request: unknown): Promise<boolean> {
+    const leader = this.scene.leader()
+    return leader !== undefined && (await this.scene.drive(leader.ask(method, request)))
+  }
+
+  /** Creates or updates a service. Some updates keep its tasks off one node. */
+  #deploy(name: string, replicas: number, mayConstrain = true): Promise<boolean> {
+    const { random, workers } = this.scene
+    const mounts = (SERVICES[name]?.sources ?? []).map((source) => ({ type: MountType.VOLUME, source, target: `/${source}` }))
+    const constraints = mayConstrain && random.below(4) === 0 ? [`node.id!=${this.scene.pick(workers)?.nodeId ?? ''}`] : []
+    const spec = ServiceSpec.fromPartial({
+      annotations: { name },
+      task: {
+        runtime: { $case: 'container', value: { image: `app:${random.below(2)}`, mounts } },
+        networks: [{ target: 'back' }],
+        restart: { delayNs: 5e8 },
+        placement: { constraints },
+      },
+      mode: { mode: { $case: 'replicated', value: { replicas } } },
+      update: { parallelism: 2, monitorNs: 5e8, failureAction: FailureAction.CONTINUE },
+    })
+    const version = this.#read((view) => view.byName('service', name)[0]?.meta?.version)
+    return version === undefined
+      ? this.#ask(ControlService.createService, { spec })
+      : this.#ask(ControlService.updateService, { reference: name, version, spec, rollback: false, registryAuthFrom: '' })
+  }
+
+  async #reboot(nodeId = ''): Promise<boolean> {
+    const worker = this.workerOf(nodeId)
+    if (worker?.place.isUp !== true) return false
+    worker.crash(this.scene.random.below(2) === 0)
+    await this.scene.clock.run(this.scene.random.below(4_000))
+    return await this.scene.drive(worker.start())
+  }
+
+  async #activateWorkers(): Promise<boolean> {
+    let areActive = true
+    for (const { nodeId } of this.scene.workers)
+      areActive = (await this.scene.respecify(nodeId, { availability: NodeAvailability.ACTIVE })) && areActive
+    return areActive
+  }
+
+  async #restartAll(): Promise<boolean> {
+    const { scene } = this
+    await scene.healNetwork()
+    for (const manager of scene.managers.values()) await scene.restartManager(manager)
+    for (const worker of scene.workers) if (!worker.place.isUp) await scene.drive(worker.start())
+    return true
+  }
+
+  /** Ends all faults, and sometimes recovers the cluster from one manager. Every slot must then run again, on its data. */
+  async #heal(): Promise<void> {
+    const { scene } = this
+    await this.#restartAll()
+    await scene.clock.run(30_000)
+    const survivor = scene.random.below(4) === 0 ? scene.leader() : undefined
+    if (survivor !== undefined) {
+      for (const manager of scene.managers.values()) manager.crash(true)
+      this.checkers.resetHistory()
+      scene.recoveredAtMs = scene.clock.wallMs()
+      await scene.drive(recoverFrom(survivor, scene.recoveredAtMs))
+      await scene.clock.run(30_000)
+    }
+    await this.#activateWorkers()
+    for (const [name, { mostReplicas }] of Object.entries(SERVICES))
+      if (!(await this.#deploy(name, mostReplicas, false))) await this.#deploy(name, mostReplicas, false)
+    const why = (): string | undefined => (scene.leader() ? this.#read((view) => this.#whyUnsettled(view)) : 'no leader')
+    const limitMs = scene.clock.monotonicMs() + SETTLING_LIMIT_MS
+    while (why() !== undefined && scene.clock.monotonicMs() < limitMs) await scene.clock.run(1_000)
+    if (why() !== undefined) this.checkers.found(`not settled after all faults were healed: ${String(why())}`)
+    this.checkers.sameState(scene.up())
+  }
+
+  /** The disks must have exactly the volumes of the store, with no locks and no staged copies. */
+  #whyUnsettled(view: ReadView): string | undefined {
+    const volumes = [...view.list('volume')]
+    const busy = volumes.find(({ operation, former, missing }) => operation !== undefined || former.length > 0 || missing)
+    if (busy) return `volume ${JSON.stringify(busy)} is not at rest`
+    for (const { nodeId, disk } of this.scene.workers) {
+      if (disk.staged.size > 0) return `${nodeId} keeps a staged volume`
+      for (const { name, dataId, lock } of disk.live.values())
+        if (lock !== undefined || !volumes.some((volume) => volume.secretHash === dataId && volume.nodeId === nodeId))
+          return `${nodeId} keeps ${name}, which is locked or unknown`
+    }
+    return this.checkers.whyUnsettled(view, this.scene.workers)
+  }
+}
