@@ -1,7 +1,7 @@
 /** The machines and the network of a simulated cluster, and how managers and workers join it. */
 import { ControlService } from '../../proto/gen/control.ts'
 import { MembershipService } from '../../proto/gen/membership.ts'
-import { Node, NodeAvailability, NodeRole, IssuanceState, type NodeSpec } from '../../proto/gen/objects.ts'
+import { NetworkSpec, Node, NodeAvailability, NodeRole, IssuanceState, type NodeSpec } from '../../proto/gen/objects.ts'
 import { systemErrorCode } from '../../src/base/errors.ts'
 import { FEATURE_LEVEL } from '../../src/base/feature-level.ts'
 import { seededRandom, type Random } from '../../src/base/random.ts'
@@ -159,16 +159,8 @@ export class ClusterScene<Worker extends SimWorker = SimWorker> {
       await this.createNode(worker.nodeId, NodeRole.WORKER)
       await this.drive(worker.start())
     }
-    const network = {
-      annotations: { name: 'back', labels: {} },
-      driver: undefined,
-      ipv6: false,
-      internal: false,
-      attachable: false,
-      ingress: false,
-      ipam: undefined,
-    }
-    await this.drive(manager.ask(ControlService.createNetwork, { spec: network }))
+    const spec = NetworkSpec.fromPartial({ annotations: { name: 'back' } })
+    if (!(await this.drive(manager.ask(ControlService.createNetwork, { spec })))) throw new Error('no network was created')
   }
 
   /** Creates a node as the CA does for a first certificate. */

@@ -82,7 +82,8 @@ class VolumesRun implements DataObserver {
     scene.clock.every(WRITE_PERIOD_MS, () => {
       for (const worker of scene.workers) for (const writer of worker.writers().values()) this.#write(writer)
     })
-    for (const name of Object.keys(SERVICES)) await this.#deploy(name, 1)
+    for (const name of Object.keys(SERVICES))
+      if (!(await this.#deploy(name, 1))) throw new Error(`service ${name} was not created`)
     const faults = new ClusterFaults(scene)
     const endMs = scene.clock.monotonicMs() + durationMs
     while (scene.clock.monotonicMs() < endMs && this.checkers.violations.length === 0) {
