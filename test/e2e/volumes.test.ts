@@ -131,7 +131,7 @@ test('a task whose volume may not move stops at a drain and says why, until the 
 test('a task uses an existing volume whose data is on another device, and the cluster does not keep track of it', async () => {
   await cluster.host('w1').docker('volume', 'create', '-o', 'type=tmpfs', '-o', 'device=tmpfs', 'cache-data')
   await create('cache', '--constraint', 'node.hostname==w1')
-  assert.match(await shell(await running('cache'), 'grep /data /proc/mounts'), /^tmpfs/)
+  assert.match(await shell(await running('cache'), 'cat /proc/mounts'), /^tmpfs \/data /m)
   assert.deepEqual(await volumesNamed(m1, 'cache-data'), [])
   await m1.docker('service', 'rm', 'cache')
 })
