@@ -12,7 +12,10 @@ const POLL_MS = 250
 
 export const swarmVolumePath = (reference: string): string => `/swarm/volumes/${encodeURIComponent(reference)}`
 
-export function listSwarmVolumes(cli: Cli, filters: Readonly<Record<string, readonly string[]>>): Promise<SwarmVolume[]> {
+export function listSwarmVolumes(
+  cli: Cli,
+  filters: Readonly<Record<string, readonly string[]>>,
+): Promise<SwarmVolume[]> {
   return cli.client().json<SwarmVolume[]>('GET', '/swarm/volumes', { query: { filters } })
 }
 
@@ -48,7 +51,11 @@ function formatUsers(users: readonly string[]): string {
   return users.length > 3 ? `${users.slice(0, 2).join(', ')} and ${users.length - 2} more` : users.join(', ')
 }
 
-export function renderSwarmVolumes(volumes: readonly SwarmVolume[], format: string | undefined, quiet: boolean): string {
+export function renderSwarmVolumes(
+  volumes: readonly SwarmVolume[],
+  format: string | undefined,
+  quiet: boolean,
+): string {
   const rows = volumes.toSorted((a, b) => formatReference(a).localeCompare(formatReference(b), 'en', { numeric: true }))
   return renderListing(rows, {
     fields: FIELDS,
@@ -102,7 +109,9 @@ export async function awaitDrain(
     await check()
     const volumes = (await fromSwarm(() => listSwarmVolumes(cli, { node: [nodeId] }))) ?? []
     const tasks = await cli.client().json<TaskObject[]>('GET', '/tasks', { query: { filters: { node: [nodeId] } } })
-    const leaving = volumes.filter(({ Operation, MustMove, Unmovable }) => Operation !== null || (MustMove && Unmovable === ''))
+    const leaving = volumes.filter(
+      ({ Operation, MustMove, Unmovable }) => Operation !== null || (MustMove && Unmovable === ''),
+    )
     for (const { ID, Name, Status } of leaving) {
       names.set(ID, Name)
       report(`volume ${Name}`, Status)

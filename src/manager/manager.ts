@@ -354,9 +354,13 @@ class ComposedManager implements Manager {
       ),
     )
     // The lost managers may have ended an operation, so a node's finished copy may be older than the volume by now.
-    const operations = this.store.view((view) => [...view.list('volume')].flatMap(({ operation }) => operation?.id ?? []))
+    const operations = this.store.view((view) =>
+      [...view.list('volume')].flatMap(({ operation }) => operation?.id ?? []),
+    )
     for (const id of new Set(operations))
-      await this.store.update((view) => abortOperation(view, id, 'the swarm was recovered', this.store.clock.wallMs(), true))
+      await this.store.update((view) =>
+        abortOperation(view, id, 'the swarm was recovered', this.store.clock.wallMs(), true),
+      )
     this.#mustDemoteOthers = false
   }
 }

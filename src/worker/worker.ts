@@ -413,7 +413,8 @@ class TaskWorker implements NodeWorker {
         this.#tasks.put(task)
       }
     }
-    if (taken.complete || taken.changes.some(({ kind }) => kind === 'volumes' || kind === 'tasks')) this.#volumes?.kick()
+    if (taken.complete || taken.changes.some(({ kind }) => kind === 'volumes' || kind === 'tasks'))
+      this.#volumes?.kick()
     if (taken.complete) {
       this.#tasks.removeLeftovers().catch((error: unknown) => {
         this.#components.logger.warn({ error: messageOf(error) }, 'cannot list the leftovers of old tasks')

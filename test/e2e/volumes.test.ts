@@ -111,7 +111,15 @@ test('a volume moves with the move command and with a changed constraint, but ne
   await eventually('its removal', async () => (await volumesNamed(m1, 'uploads')).length === 1)
   assert.match(await essaim(m1, 'volume', 'move', 'shop-data', other.name), new RegExp(`is on ${other.name}$`))
   assert.equal((await findsPage('shop')).host, other)
-  await m1.docker('service', 'update', '--constraint-rm', 'node.role==worker', '--constraint-add', 'node.role==manager', 'shop')
+  await m1.docker(
+    'service',
+    'update',
+    '--constraint-rm',
+    'node.role==worker',
+    '--constraint-add',
+    'node.role==manager',
+    'shop',
+  )
   assert.equal((await findsPage('shop')).host, m1)
   await m1.docker('service', 'rm', 'shop')
 })
@@ -121,7 +129,10 @@ test('a task whose volume may not move stops at a drain and says why, until the 
   const { host } = await createWithPage('pinned', ...ON_WORKERS, ...flags)
   const { status, stdout, stderr } = await tryEssaim(m1, 'node', 'drain', host.name)
   assert.equal(status, 1)
-  assert.match(stdout + stderr, /pinned-data stays: service pinned has the label.*wait until it is active again: pinned\.1/s)
+  assert.match(
+    stdout + stderr,
+    /pinned-data stays: service pinned has the label.*wait until it is active again: pinned\.1/s,
+  )
   await taskSays(m1, 'pinned', /volume pinned-data is on node w.*the volume cannot move: service pinned has the label/)
   await m1.docker('service', 'update', '--detach', '--label-add', 'essaim.volume.move=empty', 'pinned')
   assert.equal(await shell(await running('pinned'), 'ls /data'), '')

@@ -35,7 +35,15 @@ export const PLANNED_CHANGES = {
   },
   async update({ manager }, database, round) {
     const { id } = await database.task()
-    await manager.docker('service', 'update', '--detach', '--no-resolve-image', '--env-add', `ROUND=${round}`, database.name)
+    await manager.docker(
+      'service',
+      'update',
+      '--detach',
+      '--no-resolve-image',
+      '--env-add',
+      `ROUND=${round}`,
+      database.name,
+    )
     await eventually('the new task', async () => (await database.task()).id !== id)
   },
 } satisfies Record<string, Change>

@@ -82,7 +82,15 @@ export class Database {
     await manager.docker(
       ...['service', 'create', '--detach', '--no-resolve-image', '--name', name, '--network', `${name}-net`],
       ...['--mount', [`source=${database.volume}`, `target=${folder}`, mount ?? []].flat().join(',')],
-      ...['--restart-delay', '1s', '--stop-grace-period', '60s', ...env.flatMap((pair) => ['--env', pair]), ...flags, image],
+      ...[
+        '--restart-delay',
+        '1s',
+        '--stop-grace-period',
+        '60s',
+        ...env.flatMap((pair) => ['--env', pair]),
+        ...flags,
+        image,
+      ],
     )
     await database.query('create table if not exists ledger (session int, n int, primary key (session, n))')
     return database
@@ -133,12 +141,19 @@ export class Database {
   /** Resolves when the database has acknowledged further rows. */
   async moreRows(count = 10): Promise<void> {
     const wanted = (await this.acknowledged()).length + count
-    await eventually(`${this.name} to acknowledge rows`, async () => (await this.acknowledged()).length >= wanted, START_TIMEOUT_MS)
+    await eventually(
+      `${this.name} to acknowledge rows`,
+      async () => (await this.acknowledged()).length >= wanted,
+      START_TIMEOUT_MS,
+    )
   }
 
   async stored(): Promise<readonly Row[]> {
     const output = await this.query('select session, n from ledger')
-    return [...output.matchAll(/^(\d+)\s(\d+)$/gm)].map(([, session, n]) => ({ session: Number(session), n: Number(n) }))
+    return [...output.matchAll(/^(\d+)\s(\d+)$/gm)].map(([, session, n]) => ({
+      session: Number(session),
+      n: Number(n),
+    }))
   }
 
   /** Returns the acknowledged rows that the database does not have. */

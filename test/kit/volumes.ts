@@ -47,7 +47,9 @@ export function runningTask(cluster: TestCluster, manager: TestHost, service: st
     const tasks = (await tasksOf(manager, service)).filter(({ Slot }) => Slot === slot)
     const [task, ...others] = tasks.filter(({ DesiredState }) => ['ready', 'running'].includes(DesiredState))
     if (task?.Status.State !== 'running' || others.length > 0)
-      throw new Error(tasks.map(({ DesiredState, Status }) => `${DesiredState}/${Status.State} ${Status.Err ?? ''}`).join('; '))
+      throw new Error(
+        tasks.map(({ DesiredState, Status }) => `${DesiredState}/${Status.State} ${Status.Err ?? ''}`).join('; '),
+      )
     const { body } = await manager.api('GET', `/nodes/${task.NodeID}`)
     const node = body as { Description: { Hostname: string }; Status: { State: string } }
     const container = task.Status.ContainerStatus?.ContainerID ?? ''

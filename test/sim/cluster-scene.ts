@@ -39,7 +39,12 @@ export class ClusterScene<Worker extends SimWorker = SimWorker> {
   backup: SimBackup | undefined
   readonly #wires: Wires
 
-  constructor(seed: number, checkers: ClusterCheckers, plant: Plant | undefined, createWorker = (around: WorkerContext, nodeId: string) => new SimWorker(around, nodeId) as Worker) {
+  constructor(
+    seed: number,
+    checkers: ClusterCheckers,
+    plant: Plant | undefined,
+    createWorker = (around: WorkerContext, nodeId: string) => new SimWorker(around, nodeId) as Worker,
+  ) {
     this.checkers = checkers
     this.random = seededRandom(seed)
     const network = seededRandom(seed ^ 0x5eed)
@@ -160,7 +165,8 @@ export class ClusterScene<Worker extends SimWorker = SimWorker> {
       await this.drive(worker.start())
     }
     const spec = NetworkSpec.fromPartial({ annotations: { name: 'back' } })
-    if (!(await this.drive(manager.ask(ControlService.createNetwork, { spec })))) throw new Error('no network was created')
+    if (!(await this.drive(manager.ask(ControlService.createNetwork, { spec }))))
+      throw new Error('no network was created')
   }
 
   /** Creates a node as the CA does for a first certificate. */

@@ -3,7 +3,9 @@ import type { SourceEdit } from '../kit/edited-source.ts'
 
 export const VOLUME_PLANTS: Readonly<Record<string, readonly SourceEdit[]>> = {
   /** The scheduler forgets which volumes a slot has claimed. */
-  'forgotten-claim': [{ file: 'src/manager/volumes/binding.ts', find: 'leavesData ? [] : claimedBy(view, task)', put: '[]' }],
+  'forgotten-claim': [
+    { file: 'src/manager/volumes/binding.ts', find: 'leavesData ? [] : claimedBy(view, task)', put: '[]' },
+  ],
   /** The last pass of a move begins without waiting for the owner's lock. */
   'copy-before-lock': [{ file: 'src/manager/volumes/phases.ts', find: 'isDone || operation.fenced', put: 'true' }],
   /** A task starts although its data has not arrived. */

@@ -28,7 +28,9 @@ const SETTLING_LIMIT_MS = 240_000
 
 export async function runVolumesSeed(seed: number, minutes: number): Promise<RunResult> {
   const run = new VolumesRun(seed)
-  await run.go(minutes * 60_000).catch((error: unknown) => run.checkers.found(`the run broke off: ${String((error as Error).stack)}`))
+  await run
+    .go(minutes * 60_000)
+    .catch((error: unknown) => run.checkers.found(`the run broke off: ${String((error as Error).stack)}`))
   const { violations, counts } = run.checkers
   return { seed, violations, covered: counts, simulatedMs: run.scene.clock.monotonicMs() }
 }
@@ -41,7 +43,12 @@ class VolumesRun implements DataObserver {
   readonly #lastWorker = new Map<string, VolumeWorker>()
 
   constructor(seed: number) {
-    this.scene = new ClusterScene(seed, this.checkers, undefined, (around, nodeId) => new VolumeWorker(around, nodeId, this))
+    this.scene = new ClusterScene(
+      seed,
+      this.checkers,
+      undefined,
+      (around, nodeId) => new VolumeWorker(around, nodeId, this),
+    )
   }
 
   workerOf(nodeId: string): VolumeWorker | undefined {
@@ -53,12 +60,16 @@ class VolumesRun implements DataObserver {
     for (const { name, marks } of volumes) {
       const [found, written] = [marks.get(slot) ?? 0, this.#written.get(`${slot}/${name}`) ?? 0]
       if (found !== written)
-        this.checkers.found(`rule 1: ${slot} starts on ${worker.nodeId}, where ${name} has ${found} of ${written} writes`)
+        this.checkers.found(
+          `rule 1: ${slot} starts on ${worker.nodeId}, where ${name} has ${found} of ${written} writes`,
+        )
     }
     for (const other of this.scene.workers)
       for (const [otherId, { slot: otherSlot }] of other.writers())
         if (otherSlot === slot)
-          this.checkers.found(`rule 2: ${slot} starts ${taskId} on ${worker.nodeId} while ${otherId} runs on ${other.nodeId}`)
+          this.checkers.found(
+            `rule 2: ${slot} starts ${taskId} on ${worker.nodeId} while ${otherId} runs on ${other.nodeId}`,
+          )
     if ((this.#lastWorker.get(slot) ?? worker) !== worker) this.#count('tasksMoved')
     this.#lastWorker.set(slot, worker)
     this.#write(writer)
@@ -105,7 +116,8 @@ class VolumesRun implements DataObserver {
     const actions: Readonly<Record<string, () => Promise<boolean>>> = {
       deployed: () => this.#deploy(name, scene.random.below((SERVICES[name]?.mostReplicas ?? 0) + 1)),
       updated: () => this.#deploy(name, SERVICES[name]?.mostReplicas ?? 0),
-      deployedAgain: async () => (await this.#ask(ControlService.removeService, { reference: name })) && this.#deploy(name, 1),
+      deployedAgain: async () =>
+        (await this.#ask(ControlService.removeService, { reference: name })) && this.#deploy(name, 1),
       moveStarted: () => move(scene.pick(volumes)?.id),
       moveCancelled: () => move(moving?.id, true),
       drained: () => scene.respecify(worker?.nodeId ?? '', { availability: NodeAvailability.DRAIN }),
@@ -129,8 +141,13 @@ class VolumesRun implements DataObserver {
   /** Creates or updates a service. Some updates keep its tasks off one node. */
   #deploy(name: string, replicas: number, mayConstrain = true): Promise<boolean> {
     const { random, workers } = this.scene
-    const mounts = (SERVICES[name]?.sources ?? []).map((source) => ({ type: MountType.VOLUME, source, target: `/${source}` }))
-    const constraints = mayConstrain && random.below(4) === 0 ? [`node.id!=${this.scene.pick(workers)?.nodeId ?? ''}`] : []
+    const mounts = (SERVICES[name]?.sources ?? []).map((source) => ({
+      type: MountType.VOLUME,
+      source,
+      target: `/${source}`,
+    }))
+    const constraints =
+      mayConstrain && random.below(4) === 0 ? [`node.id!=${this.scene.pick(workers)?.nodeId ?? ''}`] : []
     const spec = ServiceSpec.fromPartial({
       annotations: { name },
       task: {
@@ -145,7 +162,13 @@ class VolumesRun implements DataObserver {
     const version = this.#read((view) => view.byName('service', name)[0]?.meta?.version)
     return version === undefined
       ? this.#ask(ControlService.createService, { spec })
-      : this.#ask(ControlService.updateService, { reference: name, version, spec, rollback: false, registryAuthFrom: '' })
+      : this.#ask(ControlService.updateService, {
+          reference: name,
+          version,
+          spec,
+          rollback: false,
+          registryAuthFrom: '',
+        })
   }
 
   async #reboot(nodeId = ''): Promise<boolean> {
@@ -187,7 +210,8 @@ class VolumesRun implements DataObserver {
     await this.#activateWorkers()
     for (const [name, { mostReplicas }] of Object.entries(SERVICES))
       if (!(await this.#deploy(name, mostReplicas, false))) await this.#deploy(name, mostReplicas, false)
-    const why = (): string | undefined => (scene.leader() ? this.#read((view) => this.#whyUnsettled(view)) : 'no leader')
+    const why = (): string | undefined =>
+      scene.leader() ? this.#read((view) => this.#whyUnsettled(view)) : 'no leader'
     const limitMs = scene.clock.monotonicMs() + SETTLING_LIMIT_MS
     while (why() !== undefined && scene.clock.monotonicMs() < limitMs) await scene.clock.run(1_000)
     if (why() !== undefined) this.checkers.found(`not settled after all faults were healed: ${String(why())}`)
@@ -197,7 +221,9 @@ class VolumesRun implements DataObserver {
   /** The disks must have exactly the volumes of the store, with no locks and no staged copies. */
   #whyUnsettled(view: ReadView): string | undefined {
     const volumes = [...view.list('volume')]
-    const busy = volumes.find(({ operation, former, missing }) => operation !== undefined || former.length > 0 || missing)
+    const busy = volumes.find(
+      ({ operation, former, missing }) => operation !== undefined || former.length > 0 || missing,
+    )
     if (busy) return `volume ${JSON.stringify(busy)} is not at rest`
     for (const { nodeId, disk } of this.scene.workers) {
       if (disk.staged.size > 0) return `${nodeId} keeps a staged volume`

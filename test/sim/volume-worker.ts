@@ -95,7 +95,8 @@ export class VolumeWorker extends SimWorker {
         prepare: async (signal) => {
           if (this.containers.containers.includes(id)) return
           await base.prepare(signal)
-          for (const name of volumeNames(task())) this.disk.provide({ name, labels: {}, driver: { name: 'local', options: {} } })
+          for (const name of volumeNames(task()))
+            this.disk.provide({ name, labels: {}, driver: { name: 'local', options: {} } })
         },
         start: async (signal) => {
           await base.start(signal)
@@ -151,7 +152,8 @@ export class VolumeWorker extends SimWorker {
       manager.place.machine.run(() => void manager.askAs(caller, VolumesService.report, report).catch(() => undefined))
     }
     const latencyMs = manager && wires.passage(this.place.name, manager.place.name)
-    if (latencyMs !== undefined) this.#around.clock.after(random.below(20) === 0 ? random.below(20_000) : latencyMs, send)
+    if (latencyMs !== undefined)
+      this.#around.clock.after(random.below(20) === 0 ? random.below(20_000) : latencyMs, send)
     await sleep(clock, 10)
     if (latencyMs === undefined) throw unavailable('no-manager', 'no manager answers')
   }

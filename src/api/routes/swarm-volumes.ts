@@ -23,11 +23,23 @@ export function swarmVolumeRoutes(deps: SwarmVolumeRouteDeps): readonly ApiRoute
     {
       method: 'GET',
       path: '/swarm/volumes/{id}',
-      role: 'admin', handle: async (ctx) => ctx.json(200, toJson(await control.getVolume({ reference: referenceOf(ctx) }, ctx.signal))),
+      role: 'admin',
+      handle: async (ctx) =>
+        ctx.json(200, toJson(await control.getVolume({ reference: referenceOf(ctx) }, ctx.signal))),
     },
     { method: 'DELETE', path: '/swarm/volumes/{id}', role: 'admin', handle: (ctx) => remove(ctx, deps) },
-    { method: 'POST', path: '/swarm/volumes/{id}/move', role: 'admin', handle: (ctx) => move(ctx, control, false) },
-    { method: 'DELETE', path: '/swarm/volumes/{id}/move', role: 'admin', handle: (ctx) => move(ctx, control, true) },
+    {
+      method: 'POST',
+      path: '/swarm/volumes/{id}/move',
+      role: 'admin',
+      handle: (ctx) => move(ctx, control, false),
+    },
+    {
+      method: 'DELETE',
+      path: '/swarm/volumes/{id}/move',
+      role: 'admin',
+      handle: (ctx) => move(ctx, control, true),
+    },
   ]
 }
 
@@ -46,7 +58,10 @@ async function remove(ctx: RouteContext, { control, clock }: SwarmVolumeRouteDep
   const deadlineMs = clock.monotonicMs() + REMOVAL_TIMEOUT_MS
   while (await exists(control, ID, ctx.signal)) {
     if (clock.monotonicMs() > deadlineMs)
-      throw deadlineExceeded('volume-not-removed', `node ${Node} has not removed volume ${Name} yet; it does so when it can`)
+      throw deadlineExceeded(
+        'volume-not-removed',
+        `node ${Node} has not removed volume ${Name} yet; it does so when it can`,
+      )
     await sleep(clock, REMOVAL_POLL_MS, ctx.signal)
   }
   ctx.empty(204)

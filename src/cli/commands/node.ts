@@ -175,10 +175,12 @@ const drain: CommandSpec = {
     const staying = await awaitDrain(cli, ID, async () => {
       const { Spec, Status } = await cli.client().json<NodeObject>('GET', path)
       if (Spec.Availability !== 'drain') throw failedPrecondition('drain-ended', `node ${name} is no longer drained`)
-      if (Status.State === 'down') throw failedPrecondition('node-down', `node ${name} is down, so nothing can leave it`)
+      if (Status.State === 'down')
+        throw failedPrecondition('node-down', `node ${name} is down, so nothing can leave it`)
     })
     for (const { Name, Unmovable, Users } of staying) {
-      const why = Unmovable || (Users.length === 0 ? 'no service uses it' : `it belongs to ${Users.join(', ')} on this node`)
+      const why =
+        Unmovable || (Users.length === 0 ? 'no service uses it' : `it belongs to ${Users.join(', ')} on this node`)
       cli.stdout.write(`volume ${Name} stays: ${why}\n`)
     }
     const waiting = [...new Set(staying.filter(({ MustMove }) => MustMove).flatMap(({ Users }) => Users))]
@@ -195,7 +197,9 @@ const drain: CommandSpec = {
 /** Returns a sentence if the other managers have no majority without this node. */
 async function formatQuorumWarning(cli: Cli, nodeId: string): Promise<string> {
   const managers = (await cli.client().json<NodeObject[]>('GET', '/nodes')).filter(({ ManagerStatus }) => ManagerStatus)
-  const others = managers.filter(({ ID, ManagerStatus }) => ID !== nodeId && ManagerStatus?.Reachability === 'reachable')
+  const others = managers.filter(
+    ({ ID, ManagerStatus }) => ID !== nodeId && ManagerStatus?.Reachability === 'reachable',
+  )
   if (others.length * 2 > managers.length) return ''
   return ' While it is off, the swarm has no leader: tasks keep running, but nothing can be changed or restarted.'
 }

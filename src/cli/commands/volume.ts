@@ -75,7 +75,9 @@ async function noteOthers(cli: Cli, listed: readonly SwarmVolume[], filters: Fil
   if ('node' in filters) return
   const others = (await listLocal(cli, filters)).filter(({ Name }) => listed.every((volume) => volume.Name !== Name))
   if (others.length > 0)
-    cli.stderr.write(`This node has ${others.length} more (anonymous, or with data elsewhere): essaim volume ls --local\n`)
+    cli.stderr.write(
+      `This node has ${others.length} more (anonymous, or with data elsewhere): essaim volume ls --local\n`,
+    )
 }
 
 /** A volume of this node has Docker's fields, and the swarm's in addition. */
@@ -187,7 +189,11 @@ const prune: CommandSpec = {
   ],
   async run(cli, _args, options) {
     if (options['allNodes'] === true)
-      return await pruneSwarm(cli, parseFilters(options['filter'] as string[] | undefined) ?? {}, options['force'] === true)
+      return await pruneSwarm(
+        cli,
+        parseFilters(options['filter'] as string[] | undefined) ?? {},
+        options['force'] === true,
+      )
     const which = options['all'] === true ? 'all local volumes' : 'anonymous local volumes'
     if (
       options['force'] !== true &&

@@ -39,9 +39,17 @@ export function createVolumeComponents(needs: {
 }
 
 /** Sends and receives the files of volumes that move. List it after the parts that move some volumes in a faster way. */
-export function createVolumeMoves({ clock, logger }: Basics, { peers, volumes, disk }: { peers: Peers; volumes: Volumes; disk: DiskWatch }): NodePart {
+export function createVolumeMoves(
+  { clock, logger }: Basics,
+  { peers, volumes, disk }: { peers: Peers; volumes: Volumes; disk: DiskWatch },
+): NodePart {
   let worker: FeatureContext | undefined
-  const components = { peers, clock, disk: volumes.cluster, assigned: (id: string) => worker?.assigned()?.volumes.get(id) }
+  const components = {
+    peers,
+    clock,
+    disk: volumes.cluster,
+    assigned: (id: string) => worker?.assigned()?.volumes.get(id),
+  }
   const operator = new MoveOperator(components)
   serveMoves(components)
   const purging = new ReconcileLoop(

@@ -64,7 +64,8 @@ export function createNodeHandlers(components: NodeHandlerComponents): NodeHandl
     removeNode: async ({ reference, force }, { signal }) => {
       const node = store.view((view) => resolveNode(view, reference))
       const { members } = raft.status()
-      const refused = removalRefusal(node, members, force) ?? (force ? undefined : store.view((view) => dataRefusal(view, node)))
+      const refused =
+        removalRefusal(node, members, force) ?? (force ? undefined : store.view((view) => dataRefusal(view, node)))
       if (refused) throw refused
       const member = memberOfNode(members, node.id)
       if (member) await raft.removeMember(member.raftId, signal)

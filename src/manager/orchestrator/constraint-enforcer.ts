@@ -91,6 +91,10 @@ export function createConstraintEnforcer(components: LoopComponents): LeaderLoop
  * themselves.
  */
 function placedOn(view: ReadView, nodeId: string): readonly PlacedTask[] {
-  const placed = [...view.tasks({ nodeId })].map((task) => ({ task, service: view.get('service', task.serviceId), followsVolumes: standingOf(view, task) !== 'free' }))
+  const placed = [...view.tasks({ nodeId })].map((task) => ({
+    task,
+    service: view.get('service', task.serviceId),
+    followsVolumes: standingOf(view, task) !== 'free',
+  }))
   return placed.filter(({ service }) => !['global', 'globalJob'].includes(service?.spec?.mode?.mode?.$case ?? ''))
 }

@@ -102,9 +102,7 @@ export function createRebalancer(components: LoopComponents): LeaderLoop {
   /** Services to rebalance, with the time of the next move. */
   const pending = new Map<string, number>()
   const wantsRebalance = (service: Service | undefined): service is Service =>
-    service?.spec?.rebalance === true &&
-    effectiveMode(service)?.$case === 'replicated' &&
-    !keepsData(service)
+    service?.spec?.rebalance === true && effectiveMode(service)?.$case === 'replicated' && !keepsData(service)
   const finished = (serviceId: string): KeyedDecision => {
     pending.delete(serviceId)
     return { steps: [] }

@@ -86,7 +86,8 @@ export function decideSlot(input: SlotInput): SlotDecision {
       : { ...decision, wakeAtMs: Math.min(...classes.held.map(({ startAfterMs }) => startAfterMs)) }
   }
   const followsData = !isDead(cause) && ['moving', 'evicted'].includes(input.standingOf(cause))
-  if (!followsData && !shouldRestart(cause, input.tasks, input.job)) return decideUnrestarted(input, classes, cause, stops)
+  if (!followsData && !shouldRestart(cause, input.tasks, input.job))
+    return decideUnrestarted(input, classes, cause, stops)
   // The delay slows down repeated failures. It does not apply if the task has an old spec or lost its node.
   const delayMs = classes.failed.includes(cause) && !input.isDirty(cause) ? restartDelayMs(cause) : 0
   const create = createReplacement(input, delayMs)
@@ -129,7 +130,10 @@ function classOf(task: Task, { nodeOf, standingOf, nowMs }: SlotInput): keyof Cl
 }
 
 /** Returns the task that must be replaced, or undefined if a replacement already exists. */
-function causeOfReplacement({ isDirty }: SlotInput, { fit, leaving, failed, lost, evicted }: Classes): Task | undefined {
+function causeOfReplacement(
+  { isDirty }: SlotInput,
+  { fit, leaving, failed, lost, evicted }: Classes,
+): Task | undefined {
   const causes = [...failed, ...lost, ...evicted, ...leaving]
   const kept = fit[0]
   if (kept === undefined) return causes.find((task) => !isDirty(task)) ?? causes[0]
@@ -152,7 +156,9 @@ function decideUnrestarted(
   cause: Task,
   stops: readonly StoreStep[],
 ): SlotDecision {
-  const departing = (fit.length > 0 ? [] : leaving).filter((task) => ['free', 'stranded'].includes(input.standingOf(task))).map((task) => stopStep(task, TaskState.SHUTDOWN, input.nowMs))
+  const departing = (fit.length > 0 ? [] : leaving)
+    .filter((task) => ['free', 'stranded'].includes(input.standingOf(task)))
+    .map((task) => stopStep(task, TaskState.SHUTDOWN, input.nowMs))
   return { ...UNCHANGED, steps: [...stops, ...departing], outdated: input.isDirty(fit[0] ?? cause) }
 }
 
@@ -226,7 +232,9 @@ function decideStart(
 ): { readonly step: readonly StoreStep[]; readonly wakeAtMs: number | undefined } {
   if (kept.desiredState !== TaskState.READY) return { step: [], wakeAtMs: undefined }
   if (kept.startAfterMs > input.nowMs) return { step: [], wakeAtMs: kept.startAfterMs }
-  const inTheWay = startsFirst(kept, input) ? [] : input.tasks.filter((task) => task !== kept && isInTheWay(task, input))
+  const inTheWay = startsFirst(kept, input)
+    ? []
+    : input.tasks.filter((task) => task !== kept && isInTheWay(task, input))
   if (inTheWay.length === 0) {
     const state = input.job ? TaskState.COMPLETE : TaskState.RUNNING
     return { step: [{ type: 'desire', taskId: kept.id, state }], wakeAtMs: undefined }

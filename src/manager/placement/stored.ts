@@ -57,7 +57,10 @@ function toClusterFacts(view: ReadView): ClusterFacts {
     const network = view.get('network', networkId)
     return network && toNetworkFacts(network)
   }
-  return { subnetsOf: (networkId) => facts(networkId)?.subnets ?? [], pluginOf: (networkId) => facts(networkId)?.plugin }
+  return {
+    subnetsOf: (networkId) => facts(networkId)?.subnets ?? [],
+    pluginOf: (networkId) => facts(networkId)?.plugin,
+  }
 }
 
 /** Like `refusalOn`, with the node's tasks as a list. */

@@ -213,7 +213,12 @@ export class SchedulerCore {
       const requirement = this.#requirementFor(key, task)
       const reason = binding.waitsFor ?? this.#refusalOfBound(waiting, entry, key, requirement)
       if (entry === undefined || reason !== undefined) {
-        refusals.push({ group: `${key}:${task.id}`, taskIds: () => [task.id], reason: reason ?? '', boundTo: binding.nodeId })
+        refusals.push({
+          group: `${key}:${task.id}`,
+          taskIds: () => [task.id],
+          reason: reason ?? '',
+          boundTo: binding.nodeId,
+        })
         continue
       }
       this.#boundTasks.delete(task.id)

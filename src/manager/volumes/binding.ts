@@ -67,7 +67,8 @@ function bindTo(view: ReadView, task: Placed, first: Volume, volumes: readonly V
   const apart = volumes.find((volume) => destinationOf(volume) !== nodeId)
   const waitsFor =
     volumes.map((volume) => obstacleOf(view, volume)).find((text) => text !== undefined) ??
-    (apart && `volume ${apart.name} is on node ${apart.hostname}, and the task needs node ${hostnameOf(view, nodeId)}: ` +
+    (apart &&
+      `volume ${apart.name} is on node ${apart.hostname}, and the task needs node ${hostnameOf(view, nodeId)}: ` +
         `essaim volume move ${apart.id} ${hostnameOf(view, nodeId)}`)
   const explain = explainer(task, first.name, hostnameOf(view, nodeId), first.unmovable)
   return waitsFor === undefined ? { nodeId, explain } : { nodeId, waitsFor }
@@ -150,7 +151,8 @@ function pickUnused(
 ): Holding | undefined {
   const mode = effectiveMode(service)
   const replicas = mode?.$case === 'replicated' ? mode.value.replicas : 0
-  const claimsOf = ({ volume }: Holding): readonly number[] => (volume ? slotsClaiming(volume, serviceNameOf(task)) : [])
+  const claimsOf = ({ volume }: Holding): readonly number[] =>
+    volume ? slotsClaiming(volume, serviceNameOf(task)) : []
   const isPerSlot = trackedMounts(task.spec).every(({ source }) => source.includes('.Task.Slot'))
   const usedNodes = new Set(isPerSlot ? [] : slots.values())
   const unused = holdings

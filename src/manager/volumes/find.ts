@@ -21,6 +21,11 @@ export function findVolume(view: ReadView, reference: string): Volume {
   const [volume, ...others] = isId ? view.byIdPrefix('volume', reference, LISTED_MATCHES) : named
   if (volume === undefined) throw notFound('volume-not-found', `no node of the swarm has a volume ${reference}`)
   if (others.length === 0) return volume
-  const choices = [volume, ...others].slice(0, LISTED_MATCHES).map((each) => `${each.name}@${each.hostname} (${each.id})`)
-  throw invalidArgument('volume-ambiguous', `volume ${reference} is ambiguous; use one of: ${choices.sort().join(', ')}`)
+  const choices = [volume, ...others]
+    .slice(0, LISTED_MATCHES)
+    .map((each) => `${each.name}@${each.hostname} (${each.id})`)
+  throw invalidArgument(
+    'volume-ambiguous',
+    `volume ${reference} is ambiguous; use one of: ${choices.sort().join(', ')}`,
+  )
 }

@@ -94,7 +94,12 @@ export class VolumeLoop extends RoundLoop {
     const group = groupOf(view, volume)
     const plan = planMove(view, group, clock.wallMs())
     if (plan.kind === 'move') {
-      startMove(view, group, { id: newClusterObjectId(random), nodeId: plan.target.id, automatic: true, nowMs: clock.wallMs() })
+      startMove(view, group, {
+        id: newClusterObjectId(random),
+        nodeId: plan.target.id,
+        automatic: true,
+        nowMs: clock.wallMs(),
+      })
       return
     }
     this.#waiting.add(volume.id)

@@ -28,7 +28,10 @@ type Slot = Pick<Task, 'serviceAnnotations' | 'slot'>
 export type NodeName = Pick<Volume, 'nodeId' | 'hostname'>
 
 export const serviceNameOf = ({ serviceAnnotations }: Slot): string => serviceAnnotations?.name ?? ''
-export const nameOfNode = ({ id, description }: Node): NodeName => ({ nodeId: id, hostname: description?.hostname ?? '' })
+export const nameOfNode = ({ id, description }: Node): NodeName => ({
+  nodeId: id,
+  hostname: description?.hostname ?? '',
+})
 export const movePolicyOf = (service: Service | undefined): string | undefined =>
   service?.spec?.annotations?.labels[MOVE_LABEL]
 
@@ -63,7 +66,8 @@ export function keepsData(service: Service): boolean {
 /** Returns true if two tasks with this spec could write to the same files. */
 export function isExclusive(spec: TaskSpec | undefined): boolean {
   return mountsOf(spec).some(
-    ({ type, source, readOnly }) => !readOnly && source !== '' && (type === MountType.VOLUME || type === MountType.BIND),
+    ({ type, source, readOnly }) =>
+      !readOnly && source !== '' && (type === MountType.VOLUME || type === MountType.BIND),
   )
 }
 

@@ -1,12 +1,5 @@
 /** Decides which volumes move together, whether they can, and where to. Pure. */
-import {
-  NodeState,
-  TaskState,
-  type Node,
-  type Service,
-  type Task,
-  type Volume,
-} from '../../../proto/gen/objects.ts'
+import { NodeState, TaskState, type Node, type Service, type Task, type Volume } from '../../../proto/gen/objects.ts'
 import { VOLUMES_LEVEL } from '../../base/feature-level.ts'
 import { hasPlugin } from '../../base/plugin-names.ts'
 import { belongsOn, refusalOfAll, takesTasks } from '../placement/index.ts'
@@ -44,7 +37,9 @@ export interface VolumeGroup {
 
 export function groupOf(view: ReadView, first: Volume): VolumeGroup {
   const volumes = new Map([[first.id, first]])
-  const neighbours = view.byName('volume', volumeKeys.node(first.nodeId)).filter(({ nodeId }) => nodeId === first.nodeId)
+  const neighbours = view
+    .byName('volume', volumeKeys.node(first.nodeId))
+    .filter(({ nodeId }) => nodeId === first.nodeId)
   for (const volume of volumes.values()) {
     const slots = slotsOf(view, volume)
     for (const other of neighbours)
@@ -139,7 +134,9 @@ export function whyNotTo(view: ReadView, { volumes, services, tasks }: VolumeGro
   }
   const excluded = services.find((service) => !belongsOn(service.spec?.task, node))
   if (excluded) return `it does not meet the constraints of service ${excluded.spec?.annotations?.name ?? ''}`
-  return refusalOfAll(view, tasks, node)?.explain(1).replace(/ on 1 node$/, '')
+  return refusalOfAll(view, tasks, node)
+    ?.explain(1)
+    .replace(/ on 1 node$/, '')
 }
 
 export type MovePlan =
@@ -154,7 +151,10 @@ export function planMove(view: ReadView, group: VolumeGroup, nowMs: number): Mov
   if (fixed !== undefined) return { kind: 'impossible', reason: fixed }
   const others = [...view.list('node')].filter(({ id }) => id !== group.owner?.id)
   if (!group.volumes.every(isSettled)) return { kind: 'undecided' }
-  const verdicts = others.map((node) => ({ node, reason: whyNotTo(view, group, node) ?? recentFailure(group, node, nowMs) }))
+  const verdicts = others.map((node) => ({
+    node,
+    reason: whyNotTo(view, group, node) ?? recentFailure(group, node, nowMs),
+  }))
   const preferred = new Set(group.volumes.flatMap((volume) => traitsOf(volume.driver)?.preferredNodes?.(volume) ?? []))
   const [best] = verdicts
     .filter(({ reason }) => reason === undefined)
@@ -183,7 +183,9 @@ function recentFailure({ volumes }: VolumeGroup, node: Node, nowMs: number): str
 
 /** Counts incoming volumes too, so that the volumes of a drained node do not all choose the same target. */
 function loadOf(view: ReadView, node: Node): number {
-  const incoming = view.byName('volume', volumeKeys.node(node.id)).filter(({ operation }) => operation?.nodeId === node.id)
+  const incoming = view
+    .byName('volume', volumeKeys.node(node.id))
+    .filter(({ operation }) => operation?.nodeId === node.id)
   return [...view.tasks({ nodeId: node.id })].filter(isAlive).length + incoming.length
 }
 

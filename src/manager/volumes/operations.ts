@@ -77,7 +77,13 @@ export function commitOperation(view: WriteView, operationId: string): void {
 }
 
 /** Ends an operation without a change. The owner unlocks its data, and the working node deletes the staged volumes. */
-export function abortOperation(view: WriteView, operationId: string, reason: string, nowMs: number, cancelled = false): void {
+export function abortOperation(
+  view: WriteView,
+  operationId: string,
+  reason: string,
+  nowMs: number,
+  cancelled = false,
+): void {
   for (const volume of volumesOfOperation(view, operationId)) {
     const nodeId = volume.operation?.nodeId ?? ''
     const others = volume.failures.filter((failure) => failure.nodeId !== nodeId)

@@ -69,7 +69,10 @@ function whyMoveFails(view: ReadView, operation: VolumeOperation, volumes: reado
     return `node ${target} is no longer active`
   const shared = volumes.find(({ hasContainers }) => hasContainers)
   if (shared) return `a container that belongs to no service uses volume ${shared.name}`
-  const joined = volumes.slice(0, 1).flatMap((first) => groupOf(view, first).volumes).find((volume) => volume.operation?.id !== operation.id)
+  const joined = volumes
+    .slice(0, 1)
+    .flatMap((first) => groupOf(view, first).volumes)
+    .find((volume) => volume.operation?.id !== operation.id)
   if (joined) return `the tasks now also use volume ${joined.name}`
   const failed = volumes
     .flatMap((volume) => tasksUsing(view, volume))
@@ -87,7 +90,11 @@ function hasFailedOn(task: Task, { nodeId, startedAtMs }: VolumeOperation): bool
 }
 
 /** Returns the running tasks whose replacements are not ready on the target. Stopping them now would lengthen the pause. */
-export function unpreparedTasks(view: ReadView, { nodeId }: VolumeOperation, volumes: readonly Volume[]): readonly Task[] {
+export function unpreparedTasks(
+  view: ReadView,
+  { nodeId }: VolumeOperation,
+  volumes: readonly Volume[],
+): readonly Task[] {
   const isReady = (task: Task): boolean =>
     task.nodeId === nodeId && isAlive(task) && (task.status?.state ?? TaskState.NEW) >= TaskState.READY
   return volumes

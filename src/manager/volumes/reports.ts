@@ -4,14 +4,7 @@
  */
 import { hash } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
-import {
-  NodeState,
-  OperationPhase,
-  TaskState,
-  type Node,
-  type Task,
-  type Volume,
-} from '../../../proto/gen/objects.ts'
+import { NodeState, OperationPhase, TaskState, type Node, type Task, type Volume } from '../../../proto/gen/objects.ts'
 import type { AbsentVolume, FoundVolume, OperationReport, VolumesService } from '../../../proto/gen/volumes.ts'
 import type { Clock } from '../../base/clock.ts'
 import { invalidArgument, permissionDenied } from '../../base/errors.ts'
@@ -113,7 +106,8 @@ function takeOver(view: WriteView, volume: Volume, node: Node, here: Volume | un
   let next: Volume = { ...volume, ...nameOfNode(node), missing: false, unmovable: '' }
   // A task was assigned to the node before this report. Its slot gets the volume that it would have found there.
   for (const { serviceName, slots } of here?.claims ?? [])
-    for (const slot of slots) next = withClaim(next, { serviceAnnotations: { name: serviceName, labels: {} }, slot }, true)
+    for (const slot of slots)
+      next = withClaim(next, { serviceAnnotations: { name: serviceName, labels: {} }, slot }, true)
   if (here) view.remove('volume', here.id)
   view.update('volume', next)
 }
@@ -130,7 +124,12 @@ function adopt(view: WriteView, node: Node, found: FoundVolume, identity: Pick<V
   const { name, sizeBytes, hasContainers } = found
   const isTaken = (volume: Volume): boolean => traitsOf(volume.driver)?.oneForCluster === true
   if (traitsOf(found.driver)?.oneForCluster === true && view.byName('volume', name).some(isTaken)) return
-  const volume = { ...newVolume({ ...identity, name, ...describe(found) }, node), ...identity, sizeBytes, hasContainers }
+  const volume = {
+    ...newVolume({ ...identity, name, ...describe(found) }, node),
+    ...identity,
+    sizeBytes,
+    hasContainers,
+  }
   view.create('volume', volume)
   for (const task of earlierUsers(view, volume)) {
     setClaim(view, view.get('volume', volume.id) ?? volume, task, true)
@@ -149,7 +148,11 @@ function earlierUsers(view: WriteView, volume: Volume): readonly Task[] {
     .slice(0, MAX_ADOPTED_TASKS)
 }
 
-export function writeAbsent(view: WriteView, node: Node, { volumeId, secretHash, removed, foreign }: AbsentVolume): void {
+export function writeAbsent(
+  view: WriteView,
+  node: Node,
+  { volumeId, secretHash, removed, foreign }: AbsentVolume,
+): void {
   const volume = view.get('volume', volumeId)
   if (volume === undefined) return
   const former = volume.former.filter((data) => data.nodeId !== node.id || data.secretHash !== secretHash)

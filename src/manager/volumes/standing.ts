@@ -1,5 +1,12 @@
 /** Tells the orchestrator what the volumes of an assigned task mean for that task. Pure. */
-import { NodeAvailability, TaskState, type Node, type Service, type Task, type Volume } from '../../../proto/gen/objects.ts'
+import {
+  NodeAvailability,
+  TaskState,
+  type Node,
+  type Service,
+  type Task,
+  type Volume,
+} from '../../../proto/gen/objects.ts'
 import { belongsOn } from '../placement/index.ts'
 import { concernedNodes, type Change, type ReadView } from '../store/index.ts'
 import { GLOBAL_SLOT, movePolicyOf } from './mounts.ts'
@@ -23,7 +30,9 @@ export function standingOf(view: ReadView, task: Task): Standing {
   // A running container keeps its mounts, even if its node no longer finds the volume.
   const isRunning = task.status?.state === TaskState.RUNNING
   const isUsable = (volume: Volume): boolean =>
-    volume.nodeId === task.nodeId ? !isHeld(volume) && (isRunning || !volume.missing) : destinationOf(volume) === task.nodeId
+    volume.nodeId === task.nodeId
+      ? !isHeld(volume) && (isRunning || !volume.missing)
+      : destinationOf(volume) === task.nodeId
   if (volumes.length < task.volumeIds.length || !volumes.every(isUsable)) return 'evicted'
   if (volumes.some((volume) => destinationOf(volume) !== task.nodeId)) return 'moving'
   const [service, node] = [view.get('service', task.serviceId), view.get('node', task.nodeId)]

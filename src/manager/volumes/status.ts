@@ -58,7 +58,9 @@ function formatOperation(view: ReadView, { operation, sizeBytes }: Volume): stri
 export function withVolumeNotice(view: ReadView, task: Task): Task {
   const { status } = task
   if (task.volumeIds.length === 0 || status?.error !== '' || !isAlive(task)) return task
-  const notices = task.volumeIds.flatMap((id) => view.get('volume', id) ?? []).map((volume) => noticeFor(view, task, volume))
+  const notices = task.volumeIds
+    .flatMap((id) => view.get('volume', id) ?? [])
+    .map((volume) => noticeFor(view, task, volume))
   const error = notices.find((text) => text !== '')
   return error === undefined ? task : { ...task, status: { ...status, error } }
 }
@@ -69,7 +71,9 @@ function noticeFor(view: ReadView, task: Task, volume: Volume): string {
   if (operation) return isRunning ? '' : `volume ${name}: ${formatOperation(view, volume)}`
   const notice = traitsOf(volume.driver)?.notice?.(volume) ?? ''
   if (notice !== '') return `volume ${name}: ${notice}`
-  return isDown(view, task.nodeId) ? `node ${hostname} is down; the task waits for it, because volume ${name} is there` : ''
+  return isDown(view, task.nodeId)
+    ? `node ${hostname} is down; the task waits for it, because volume ${name} is there`
+    : ''
 }
 
 /** Returns why the node should not be removed: it has the only copy of volumes. Those of global services do not count. */

@@ -144,7 +144,9 @@ class ContainerController {
     const slot = name.slice(0, -task.id.length)
     const filters = new Map([['label', [`com.docker.swarm.service.name=${task.serviceAnnotations?.name ?? ''}`]]])
     const running = await this.#components.engine.list({ all: false, size: false, filters })
-    return running.map(({ Labels }) => Labels['com.docker.swarm.task.name'] ?? '').some((other) => other !== name && other.startsWith(slot))
+    return running
+      .map(({ Labels }) => Labels['com.docker.swarm.task.name'] ?? '')
+      .some((other) => other !== name && other.startsWith(slot))
   }
 
   async prepare(signal: AbortSignal): Promise<void> {
@@ -154,7 +156,10 @@ class ContainerController {
     await this.#components.creations(async () => {
       signal.throwIfAborted()
       const volumes = task.volumeIds.flatMap((id) => this.#components.volumes().get(id) ?? [])
-      const request = withStoredDrivers(containerRequest(task, this.#components.node(), this.#components.networks()), volumes)
+      const request = withStoredDrivers(
+        containerRequest(task, this.#components.node(), this.#components.networks()),
+        volumes,
+      )
       const { id } = await this.#components.engine.create({
         name: containerName(task),
         request,

@@ -30,7 +30,11 @@ export interface NodeVolumesComponents extends VolumeComponents {
   readonly clock: Clock
   readonly logger: Logger
   /** `confirmed` is false while the volumes are those that an earlier process has stored. */
-  assigned(): { readonly volumes: ReadonlyMap<string, Volume>; readonly storeIndex: number; readonly confirmed: boolean }
+  assigned(): {
+    readonly volumes: ReadonlyMap<string, Volume>
+    readonly storeIndex: number
+    readonly confirmed: boolean
+  }
 }
 
 export class NodeVolumes implements VolumeAccess {

@@ -105,8 +105,12 @@ export class VolumeJobs {
         signal.throwIfAborted()
         // A copy of many hours may lose its connection several times.
         if (clock.monotonicMs() - startMs > 10 * 60_000) attempt = 0
-        const pauseMs = error instanceof EssaimError && error.class === 'unavailable' ? RETRY_PAUSES_MS[attempt] : undefined
-        logger.warn({ volume: volume.name, error: messageOf(error), retryMs: pauseMs }, 'an operation on a volume fails')
+        const pauseMs =
+          error instanceof EssaimError && error.class === 'unavailable' ? RETRY_PAUSES_MS[attempt] : undefined
+        logger.warn(
+          { volume: volume.name, error: messageOf(error), retryMs: pauseMs },
+          'an operation on a volume fails',
+        )
         if (pauseMs === undefined) throw error
         await sleep(clock, pauseMs, signal)
       }

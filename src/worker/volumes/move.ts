@@ -94,7 +94,11 @@ function admit(
   // The caller may only have received its assignments first, so it may try again.
   if (operation?.kind?.$case !== 'move' || operation.id !== operationId || operation.nodeId !== caller.nodeId)
     throw unavailable('volume-not-offered', 'the owner of the volume does not know of a move to this node')
-  if (live === undefined || live.dataId !== volume?.secretHash || (last === true && live.lock?.operationId !== operation.id))
+  if (
+    live === undefined ||
+    live.dataId !== volume?.secretHash ||
+    (last === true && live.lock?.operationId !== operation.id)
+  )
     throw unavailable('volume-not-offered', 'the owner of the volume is not ready to send it')
   return { folder: live.path, since: since ?? undefined, privileged: operation.kind.value.privileged }
 }
@@ -149,7 +153,10 @@ export class MoveOperator implements VolumeOperator {
   async #requireSpace(job: VolumeJob): Promise<void> {
     const { peers, disk, clock } = this.#components
     const { volume, staged, signal } = job
-    const size = await peers.call(volume.nodeId, 'volume.measure', toRequest(job, false), { signal, timeoutMs: Infinity })
+    const size = await peers.call(volume.nodeId, 'volume.measure', toRequest(job, false), {
+      signal,
+      timeoutMs: Infinity,
+    })
     const needed = Number(size) - (await usedSpace(staged.path))
     if (needed <= (await usableSpace(staged.path))) return
     await disk.purge(Infinity)

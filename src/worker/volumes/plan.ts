@@ -28,7 +28,9 @@ export type DiskStep =
 export function planDisk(view: VolumeView): readonly DiskStep[] {
   const { assigned, staged, removed } = view
   const current = new Set(assigned.map(({ secretHash }) => secretHash))
-  const operations = new Set(assigned.flatMap(({ operation }) => (operation?.nodeId === view.nodeId ? operation.id : [])))
+  const operations = new Set(
+    assigned.flatMap(({ operation }) => (operation?.nodeId === view.nodeId ? operation.id : [])),
+  )
   return [
     ...assigned.flatMap((volume) => stepFor(view, volume) ?? []),
     ...staged
@@ -57,7 +59,11 @@ function stepFor(view: VolumeView, volume: Volume): DiskStep | undefined {
   return live === undefined && isUncreated(volume) ? { type: 'create', volume } : undefined
 }
 
-const newLock = ({ nodeId, storeIndex }: VolumeView, operationId: string): VolumeLock => ({ operationId, nodeId, storeIndex })
+const newLock = ({ nodeId, storeIndex }: VolumeView, operationId: string): VolumeLock => ({
+  operationId,
+  nodeId,
+  storeIndex,
+})
 
 const isUncreated = ({ secretHash, missing, operation }: Volume): boolean => secretHash === '' && !missing && !operation
 
@@ -83,11 +89,20 @@ export interface VolumeFacts {
 
 /** Returns the volumes on the disk about which the store is wrong or silent. */
 export function listFound(view: VolumeView, facts: VolumeFacts): readonly FoundVolume[] {
-  const owned = new Map(view.assigned.filter(({ nodeId }) => nodeId === view.nodeId).map((each) => [each.secretHash, each]))
+  const owned = new Map(
+    view.assigned.filter(({ nodeId }) => nodeId === view.nodeId).map((each) => [each.secretHash, each]),
+  )
   const former = new Set(view.assigned.flatMap((volume) => formerHere(view, volume)))
   return [...view.live.values()].flatMap((live) => {
     const { name, secret, driver, labels, dataId } = live
-    const found = { name, secret, driver, labels, sizeBytes: facts.sizeOf(live), hasContainers: facts.hasContainers(live) }
+    const found = {
+      name,
+      secret,
+      driver,
+      labels,
+      sizeBytes: facts.sizeOf(live),
+      hasContainers: facts.hasContainers(live),
+    }
     const stored = owned.get(dataId)
     return former.has(dataId) || (stored !== undefined && agrees(stored, found)) ? [] : found
   })

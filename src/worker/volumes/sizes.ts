@@ -59,7 +59,12 @@ export class VolumeSizes {
       const endMs = this.#clock.monotonicMs()
       const pauseMs = Math.min(before === undefined ? FIRST_PAUSE_MS : before.pauseMs * 2, LONGEST_PAUSE_MS)
       const dueMs = endMs + Math.max(pauseMs, (endMs - startMs) * PAUSE_FACTOR)
-      this.#known.set(volume.dataId, { bytes: isNotable ? measured : before.bytes, pauseMs, dueMs, isStale: volume.isMounted })
+      this.#known.set(volume.dataId, {
+        bytes: isNotable ? measured : before.bytes,
+        pauseMs,
+        dueMs,
+        isStale: volume.isMounted,
+      })
       hasChanged ||= isNotable
     }
     return hasChanged

@@ -387,7 +387,7 @@ for (const {
       job: false,
       nodeOf: ({ nodeId }) => nodes.find(({ id }) => id === nodeId),
       standingOf: () => 'free',
-    isDirty: ({ id }) => dirty.includes(id),
+      isDirty: ({ id }) => dirty.includes(id),
       refusal(candidate, on, without) {
         const others = [...tasks, ...neighbours].filter((other) => other.nodeId === on.id && other !== without)
         return refusalAmong(others, candidate, on, { subnetsOf: () => [], pluginOf: () => undefined })
