@@ -16,7 +16,7 @@
  */
 import { TaskState, type Node, type Task } from '../../../proto/gen/objects.ts'
 import { belongsOn, type NodeCheck } from '../placement/index.ts'
-import type { Standing } from '../volumes/index.ts'
+import type { VolumeStanding } from '../volumes/index.ts'
 import { OLD_TASK_WAIT_MS, restartDelayMs, shouldRestart } from './restart.ts'
 import type { SlotState } from './scale.ts'
 import { stopStep, type StoreStep } from './steps.ts'
@@ -31,7 +31,7 @@ export interface SlotInput {
   readonly job: boolean
   nodeOf(task: Task): Node | undefined
   isDirty(task: Task): boolean
-  standingOf(task: Task): Standing
+  standingOf(task: Task): VolumeStanding
   /** Returns why the node refuses the task, if `without` had ended. See `refusalOn`. */
   refusal(task: Task, node: Node, without?: Task): NodeCheck | undefined
   /** Creates a task for the slot. */

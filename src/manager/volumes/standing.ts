@@ -12,7 +12,7 @@ import { concernedNodes, type Change, type ReadView } from '../store/index.ts'
 import { GLOBAL_SLOT, movePolicyOf } from './mounts.ts'
 import { destinationOf, isHeld } from './operations.ts'
 
-export type Standing =
+export type VolumeStanding =
   /** No data ties the task to its node. */
   | 'free'
   /** A replacement could run only on the same node. So the task stays, also while that node is down. */
@@ -24,7 +24,7 @@ export type Standing =
   /** The task must stop now and be replaced: its data is being replaced, or is not on its node. */
   | 'evicted'
 
-export function standingOf(view: ReadView, task: Task): Standing {
+export function standingOf(view: ReadView, task: Task): VolumeStanding {
   if (task.volumeIds.length === 0) return 'free'
   const volumes = task.volumeIds.flatMap((id) => view.get('volume', id) ?? [])
   // A running container keeps its mounts, even if its node no longer finds the volume.
