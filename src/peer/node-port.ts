@@ -1,6 +1,5 @@
 /** Listens on the node port while the node is in a cluster. */
 import { isIP, type Socket } from 'node:net'
-import { networkInterfaces } from 'node:os'
 import type { TLSSocket } from 'node:tls'
 import type { Clock } from '../base/clock.ts'
 import { systemErrorCode } from '../base/errors.ts'
@@ -17,17 +16,20 @@ export interface NodePortComponents {
   readonly logger: Logger
   serve(socket: TLSSocket, identity: NodeIdentity): void
   onServerName(name: string): void
+  hasAddress(address: string): boolean
 }
 
 export class NodePort {
   readonly #logger: Logger
+  readonly #hasAddress: (address: string) => boolean
   readonly #host: string
   readonly #credentials: RotatingCredentials
   readonly #listener: TlsListener
   #isOnAllAddresses = false
 
-  constructor({ clock, logger, serve, onServerName }: NodePortComponents, own: OwnNode) {
+  constructor({ clock, logger, serve, onServerName, hasAddress }: NodePortComponents, own: OwnNode) {
     this.#logger = logger
+    this.#hasAddress = hasAddress
     this.#host = own.advertiseAddress
     this.#credentials = new RotatingCredentials(own.credentials)
     this.#listener = new TlsListener(
@@ -64,9 +66,7 @@ export class NodePort {
   /** Listens on the advertised address. If the port is taken, the kernel chooses another one. */
   async start(port: number): Promise<void> {
     // Behind NAT, no interface has the advertised address. Only nodes with a certificate get an answer anyway.
-    this.#isOnAllAddresses = !Object.values(networkInterfaces())
-      .flat()
-      .some((each) => each?.address === this.#host)
+    this.#isOnAllAddresses = !this.#hasAddress(this.#host)
     const allAddresses = isIP(this.#host) === 6 ? '::' : '0.0.0.0'
     try {
       await this.#listener.start(this.#isOnAllAddresses ? allAddresses : this.#host, port)

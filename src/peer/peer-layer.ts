@@ -39,6 +39,8 @@ export interface PeerLayerComponents {
   readonly clock: Clock
   readonly logger: Logger
   readonly membership: Membership
+  /** Returns whether an interface of this machine has the address. */
+  hasAddress(address: string): boolean
 }
 
 export class PeerLayer implements Peers, HttpPeers {
@@ -247,11 +249,12 @@ export class PeerLayer implements Peers, HttpPeers {
   }
 
   async #listen(own: OwnNode): Promise<void> {
-    const { clock, logger } = this.#components
+    const { clock, logger, hasAddress } = this.#components
     const port = new NodePort(
       {
         clock,
         logger,
+        hasAddress,
         serve: (socket, identity) => this.#server.serve(socket, identity),
         onServerName: (name) => this.twins.heard(name),
       },

@@ -38,6 +38,8 @@ export interface TestClusterOptions {
   readonly prefix?: string
   /** Flags for every essaimd. */
   readonly flags?: readonly string[]
+  /** Folder with the bin/ and dist/ that the hosts start with. */
+  readonly product?: string
 }
 
 export interface CommandResult {
@@ -264,6 +266,7 @@ export class TestCluster implements AsyncDisposable {
           new TestHost(await network.addHost(name, 11 + index), `${sharedRunDir}/${name}.sock`, options.flags ?? []),
         )
       }
+      for (const host of hosts) host.product = options.product ?? PRODUCT
       await Promise.all(hosts.map((host) => host.startDaemon()))
       return cluster
     } catch (error) {

@@ -34,6 +34,7 @@ import type { SwarmIdentity } from '../node/contract.ts'
 import { NetworkAttachments } from '../node/network-attachments.ts'
 import { createBlobSources, serveNodeRoutes } from '../node/node-routes.ts'
 import { storeMembership } from '../node/members.ts'
+import { hasAddress } from '../node/own-addresses.ts'
 import { SwarmNode } from '../node/swarm.ts'
 import { nodeTlsInfo } from '../node/tls-info.ts'
 import { programFile } from '../paths.ts'
@@ -111,7 +112,7 @@ export function createPeers(
   { node, control }: { node: NodeAccess; control: ControlClient },
 ): PeerLayer {
   const membership = { ...storeMembership(control), assigned: (nodeId: string) => node.worker()?.peer(nodeId) }
-  return new PeerLayer({ clock, logger: logger.child({ part: 'peer' }), membership }, { port: configuration.nodePort })
+  return new PeerLayer({ clock, logger: logger.child({ part: 'peer' }), membership, hasAddress }, { port: configuration.nodePort })
 }
 
 export function createTimeline(

@@ -1,0 +1,15 @@
+/** The last build before this release, made from git's history. It is built once, and kept in a cache folder. */
+import { execFileSync } from 'node:child_process'
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import { ROOT } from './cluster.ts'
+
+export const PREVIOUS_COMMIT = '4d60e306'
+
+/** Returns the folder with its bin/ and dist/. */
+export function buildPrevious(): string {
+  const folder = join(ROOT, 'out/builds', `essaim-${PREVIOUS_COMMIT}`)
+  if (!existsSync(join(folder, 'dist/build.json')))
+    execFileSync(join(ROOT, 'test/kit/build-commit.sh'), [PREVIOUS_COMMIT, folder], { stdio: ['ignore', 'ignore', 'inherit'] })
+  return folder
+}
