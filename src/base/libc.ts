@@ -118,6 +118,9 @@ export const libc = {
   setsockopt: declare<[...Numbers<3>, Bytes, number]>(
     'int setsockopt(int fd, int level, int name, const void *value, unsigned int size)',
   ),
+  getsockopt: declare<[...Numbers<3>, Bytes, size: Bytes]>(
+    'int getsockopt(int fd, int level, int name, void *value, void *size)',
+  ),
   getsockname: declare<[number, Bytes, size: Bytes]>('int getsockname(int fd, void *address, void *size)'),
   send: declare<[number, Bytes, number, number]>('intptr_t send(int fd, const void *data, size_t size, int flags)'),
   sendto: declare<[number, Bytes, number, number, Bytes, number]>(

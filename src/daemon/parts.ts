@@ -95,6 +95,7 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
     timeline,
     cluster.createNodeRoutes(basics, { machine, node, peers, images, engine, proxy }),
     createVolumeMoves(basics, { peers, volumes, disk }),
+    { warnings: () => agent.worker?.networkProblems() ?? [] },
     { workerFeature: taskLogs },
     { workerFeature: usageReports(proxy) },
     { workerFeature: httpRoutes(proxy) },

@@ -4,6 +4,7 @@ import { EssaimError, messageOf } from '../base/errors.ts'
 import type { Logger } from '../base/logger.ts'
 import type { ClusterNetworkState, HostPortBinding } from './contract.ts'
 import type { Kernel } from './linux/kernel.ts'
+import { WIREGUARD_LINK } from './model/names.ts'
 import { addressesOf, hasLimitedPorts, meshPorts } from './plan/desired.ts'
 import type { NoticeKey, PlaneState } from './plane-state.ts'
 import type { PortHolder } from './port-holder.ts'
@@ -152,7 +153,7 @@ export class ClusterProgrammer {
   async programNow(repair?: () => Promise<void>): Promise<void> {
     const { state, programmer } = this.#o
     const cluster = state.cluster
-    await this.#learnPathMtu(cluster)
+    await this.#learnUplink(cluster)
     await learnEncryption(this.#o.kernel, state)
     await this.#holdMeshPorts()
     const flows = { dead: [...this.#ended], moved: [...this.#moved], silent: [...this.#silent] }
@@ -213,13 +214,14 @@ export class ClusterProgrammer {
     state.store.saveFlowsToEnd(undefined)
   }
 
-  /** Reads the MTU of the link that sends VXLAN packets. */
-  async #learnPathMtu(cluster: ClusterNetworkState | undefined): Promise<void> {
+  /** Finds the link that has the data path address, and reads its MTU. */
+  async #learnUplink(cluster: ClusterNetworkState | undefined): Promise<void> {
     if (cluster === undefined) return
     const { links, addresses } = await this.#o.kernel.observe('', 'brief')
     const own = addresses.filter((entry) => entry.address === cluster.dataPathAddress)
-    // The tunnel for encrypted networks has the same address.
-    const link = links.find((entry) => entry.kind !== 'wireguard' && own.some(({ index }) => index === entry.index))
+    // The tunnel for encrypted networks has the same address. A WireGuard device of the user counts.
+    const link = links.find((entry) => entry.name !== WIREGUARD_LINK && own.some(({ index }) => index === entry.index))
+    this.#o.state.isBehindNat = link === undefined
     if (link !== undefined && link.name !== 'lo') this.#o.state.pathMtu = link.mtu
   }
 

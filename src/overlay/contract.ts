@@ -311,7 +311,8 @@ export interface NetworkPlane {
    */
   applyCluster(state: ClusterNetworkState | undefined): void
   /**
-   * Returns whether another node answers on the data path within one second.
+   * Returns whether another node answers on the data path within one second. If it does, also adapts to the MTU of
+   * the path from time to time.
    *
    * @param ingressAddress address of the node's gateway on the ingress network, in CIDR notation
    */

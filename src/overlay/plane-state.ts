@@ -48,6 +48,7 @@ export class PlaneState {
   #newVips = new Set<string>()
   defaultBridgeName = DEFAULT_BRIDGE
   pathMtu = 1500
+  isBehindNat = false
   hostAddresses: readonly string[] = []
   /** Whether the kernel has WireGuard. Checked only when an encrypted network needs it. */
   encrypts = true
@@ -94,6 +95,7 @@ export class PlaneState {
       ...this.#settings,
       defaultBridgeName: this.defaultBridgeName,
       pathMtu: this.pathMtu,
+      isBehindNat: this.isBehindNat,
       networks: [...this.networks.values()],
       sandboxes: [...this.#sandboxes.values()],
       cluster: this.#cluster,

@@ -37,7 +37,9 @@ import { Ipv6Relay } from './ipv6-relay.ts'
 import { addressPart } from './ipam/cidr.ts'
 import { Kernel } from './linux/kernel.ts'
 import { foreignSubnets, LocalNetworks } from './local-networks.ts'
+import { largestEcho, reportPathMtu } from './linux/icmp.ts'
 import { answersOnDataPath } from './node-probe.ts'
+import { PathMtus, pathTo } from './path-mtu.ts'
 import type { NetworkPlaneOptions } from './options.ts'
 import { overlaysInUse } from './plan/desired.ts'
 import type { NetworkRequest } from './plan/local-network.ts'
@@ -77,6 +79,7 @@ export class Plane implements NetworkPlane {
   readonly #queue = new SerialQueue()
   readonly #owner: string
   readonly #state: PlaneState
+  readonly #pathMtus: PathMtus
   #parts: Parts | undefined
   #timers: Timer[] = []
   #sweep: Timer | undefined
@@ -84,6 +87,8 @@ export class Plane implements NetworkPlane {
 
   constructor(options: NetworkPlaneOptions) {
     this.#options = options
+    const { clock, logger } = options
+    this.#pathMtus = new PathMtus({ clock, logger, reportPathMtu, largestEcho: (...probe) => largestEcho(clock, ...probe) })
     this.#owner = createHash('sha256').update(options.stateDir).digest('hex').slice(0, 8)
     this.#state = new PlaneState(openPlaneStore(options), {
       owner: this.#owner,
@@ -344,12 +349,17 @@ export class Plane implements NetworkPlane {
   }
 
   applyCluster(state: ClusterNetworkState | undefined): void {
+    this.#pathMtus.keep(state?.peers.map(({ vtepAddress }) => vtepAddress) ?? [])
     this.#parts?.cluster.apply(state)
   }
 
-  reaches(ingressAddress: string): Promise<boolean> {
-    const port = this.#state.cluster?.dataPathPort
-    return port === undefined ? Promise.resolve(false) : answersOnDataPath(addressPart(ingressAddress), port)
+  async reaches(ingressAddress: string): Promise<boolean> {
+    const { cluster, pathMtu } = this.#state
+    const gateway = addressPart(ingressAddress)
+    if (cluster === undefined || !(await answersOnDataPath(gateway, cluster.dataPathPort))) return false
+    const path = pathTo(cluster, pathMtu, ingressAddress)
+    if (path !== undefined) void this.#pathMtus.check(path)
+    return true
   }
 
   onProgrammed(listener: (sequence: number) => void): void {

@@ -27,6 +27,7 @@ import {
   MAX_HANDSHAKES,
   MAX_RATED_ADDRESSES,
 } from './limits.ts'
+import { useSmallSegments } from './tcp.ts'
 import { toSecureOptions } from './tls.ts'
 
 export interface TlsListenerComponents {
@@ -100,6 +101,7 @@ export class TlsListener {
       this.#server.once('error', reject)
       this.#server.listen({ host, port }, () => {
         this.#server.off('error', reject)
+        useSmallSegments(this.#server)
         resolve()
       })
     })

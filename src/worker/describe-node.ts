@@ -66,5 +66,8 @@ export async function describeNode(source: NodeFactsSource, options: NodeFactsOp
     volumes: source.volumes().slice(0, VOLUMES_LIMIT),
     diskNearlyFull: source.diskNearlyFull(),
     httpDomains: source.httpDomains?.() ?? [],
+    // The worker fills these in.
+    networkProblems: [],
+    roundTripMs: 0,
   }
 }

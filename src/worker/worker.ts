@@ -16,6 +16,7 @@ import type { Executor } from './executor/contract.ts'
 import type { CreateWorkerFeature, FeatureContext, WorkerFeature } from './features/contract.ts'
 import type { NodeNetworkFacts } from './network/cluster-state.ts'
 import { NetworkSync, type ClusterPlane } from './network/network-sync.ts'
+import { explainUnreachable } from './network/problems.ts'
 import { AgentStore, type KeptState } from './state/agent-store.ts'
 import type { AgentDatabase } from './state/level-database.ts'
 import { AssignmentSet, type AssignedItems } from './state/assignment-set.ts'
@@ -87,6 +88,8 @@ export interface NodeWorker extends Startable {
   manager(): ManagerAddress | undefined
   /** Returns why this node's heartbeats have not reached the leader for some seconds. '' if they reach it. */
   trouble(): string
+  /** Returns sentences about the nodes whose tasks this node cannot reach. */
+  networkProblems(): readonly string[]
   managers(): readonly ManagerAddress[]
   /** Gives an agent without a session further managers to try. Those that it knows may all have been demoted. */
   suggestManagers(managers: readonly ManagerAddress[]): void
@@ -119,6 +122,8 @@ export interface NodeWorker extends Startable {
 }
 
 const DEFAULT_STATUS_MERGE_MS = 20
+/** An unreachable node is reported after this time. If it is dead, the managers have usually removed its tasks by then. */
+const PROBLEM_DELAY_MS = 5_000
 
 /** Pause between attempts to write the agent's database, for example while the disk is full. */
 const STORE_RETRY_MS = 5_000
@@ -146,6 +151,7 @@ class TaskWorker implements NodeWorker {
   #managers: readonly ManagerAddress[]
   #dataPathPort = 0
   #storeRetry: Timer | undefined
+  #describing: Timer | undefined
   #started = false
   /** Sequences of assignments count only within one session. */
   #sessionId = ''
@@ -162,7 +168,10 @@ class TaskWorker implements NodeWorker {
       components.clock,
       Math.floor(components.clock.monotonicMs()),
       (sequence) => void this.#programmed(sequence),
-      () => this.#tell((feature) => feature.silentNodesChanged?.()),
+      () => {
+        this.#tell((feature) => feature.silentNodesChanged?.())
+        this.#describeSoon(PROBLEM_DELAY_MS)
+      },
     )
     this.#reporter = new StatusReporter(components.clock, options.statusMergeMs ?? DEFAULT_STATUS_MERGE_MS)
     const { clock, logger } = components
@@ -269,7 +278,8 @@ class TaskWorker implements NodeWorker {
         },
       },
       {
-        describe: async () => (this.#description = await this.#components.describeNode()),
+        describe: () => this.#describe(),
+        roundTripChanged: () => this.#describeSoon(0),
         seenStoreIndex: () => this.#set.seenStoreIndex,
         sessionStarted: (welcome) => this.#sessionStarted(welcome),
         assigned: (frame) => this.#assigned(frame),
@@ -296,6 +306,7 @@ class TaskWorker implements NodeWorker {
     this.#network.close()
     this.#keeper.flush()
     this.#storeRetry?.clear()
+    this.#describing?.clear()
     await this.#store.close()
   }
 
@@ -325,8 +336,34 @@ class TaskWorker implements NodeWorker {
   }
 
   async descriptionChanged(): Promise<void> {
-    this.#description = await this.#components.describeNode()
-    this.#agent?.described(this.#description)
+    const description = await this.#describe()
+    this.#agent?.described(description)
+  }
+
+  async #describe(): Promise<NodeDescription> {
+    const machine = await this.#components.describeNode()
+    const roundTripMs = this.#agent?.roundTripMs ?? 0
+    return (this.#description = { ...machine, roundTripMs, networkProblems: this.networkProblems() })
+  }
+
+  /** Sends the description if what this worker adds to it has changed. A failure is repaired by the next description. */
+  #describeSoon(delayMs: number): void {
+    this.#describing?.clear()
+    this.#describing = this.#components.clock.after(delayMs, () => {
+      const { roundTripMs, networkProblems = [] } = this.#description ?? {}
+      const isSame = roundTripMs === this.#agent?.roundTripMs && networkProblems.join() === this.networkProblems().join()
+      if (!isSame) this.descriptionChanged().catch(() => undefined)
+      // Tasks may start or end on a node that stays silent.
+      if (this.#network.silentNodes.size > 0) this.#describeSoon(PROBLEM_DELAY_MS)
+    })
+  }
+
+  networkProblems(): readonly string[] {
+    const nodes = this.#network.unreachable().flatMap(({ nodeId, hasAnswered }) => {
+      const peer = this.peer(nodeId)
+      return peer === undefined ? [] : [{ peer, hasAnswered }]
+    })
+    return explainUnreachable(this.#node, nodes, this.#network.dataPathPort)
   }
 
   reconnect(reason: string): void {

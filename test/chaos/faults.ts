@@ -6,6 +6,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import type { Random } from '../../src/base/random.ts'
 import { flipBit } from '../kit/bit-rot.ts'
 import { eventually } from '../kit/cluster.ts'
+import { addDelay, limitMtu, putBehindNat, type Undo } from '../kit/internet.ts'
 import { ABSENT } from './ledger.ts'
 import { CONMON, DAEMON, MANAGER, readProc, signal, type Machine } from './machine.ts'
 import { swarmInfo } from './view.ts'
@@ -56,6 +57,15 @@ const drop =
     await host.run(['nft', `${chain}; add rule ip chaos drops ${match} drop`])
     await delay(lastsMs)
     await host.run(['nft', 'delete table ip chaos'])
+  }
+
+/** Changes the path between the machine and the others for a while. */
+const changePath =
+  (begin: (network: World['setting']['network'], strike: Strike) => Promise<Undo>): Fault =>
+  async (strike) => {
+    const undo = await begin(strike.world.setting.network, strike)
+    await delay(strike.lastsMs)
+    await undo()
   }
 
 /** Kills each conmon and then its container, as the OOM killer may. */
@@ -173,6 +183,8 @@ export const PASSING_FAULTS: Readonly<Record<string, Fault>> = {
   'drop-from-leader': (strike) =>
     drop('prerouting', `iifname eth0 ip saddr ${strike.world.machine(strike.world.settled.leader).address}`)(strike),
   'packet-loss': drop('prerouting', 'iifname eth0 numgen random mod 5 == 0'),
+  'long-round-trip': changePath((network, { machine, random }) => addDelay(network, machine, pick(random, [40, 110, 300]))),
+  'small-mtu': changePath((network, { machine, random }) => limitMtu(network, machine, pick(random, [1280, 1360, 1460]))),
   'power-cut': powerCut(),
   'empty-agent-database': powerCut(emptyFiles('worker/CURRENT')),
   'empty-container-records': restart('SIGKILL', emptyFiles('containers/*/*.json*')),
@@ -186,6 +198,8 @@ export const PASSING_FAULTS: Readonly<Record<string, Fault>> = {
 export const SINGLE_FAULTS: Readonly<Record<string, Fault>> = {
   'flip-bits': restart('SIGTERM', flipBits),
   'flip-bits-while-off': powerCut(flipBits),
+  'behind-nat': changePath((network, { machine }) => putBehindNat(network, machine, 'one-to-one')),
+  'behind-masquerade': changePath((network, { machine }) => putBehindNat(network, machine, 'masquerade')),
   'change-address': ({ machine }) => machine.changeAddress(),
   clone,
 }

@@ -49,11 +49,12 @@ test(`a cluster of ${PREVIOUS_COMMIT} is upgraded node by node: no request fails
   const [m1, m3] = [cluster.host('m1'), cluster.host('m3')]
   await cluster.formSwarm(MANAGERS)
   await cluster.importDemoImage(IMAGE, [m1])
+  await m1.docker('config', 'create', 'page', '/etc/hostname')
   await m1.docker('network', 'create', '--driver', 'overlay', 'back')
-  await m1.docker(...`service create --detach --name web --mode global --network back --publish 8080:80 ${IMAGE}`.split(' '))
+  await m1.docker(...`service create --detach --name web --mode global --network back --publish 8080:80 --config src=page,target=/www/page ${IMAGE}`.split(' '))
   await m1.docker('run', '--detach', '--name', 'alone', IMAGE)
   await eventually('five tasks', async () => (await m1.docker('service', 'ls', '--format', '{{.Replicas}}')) === '5/5')
-  const urls = cluster.hosts.map(({ address }) => `http://${address}:8080/`)
+  const urls = cluster.hosts.map(({ address }) => `http://${address}:8080/page`)
   for (const url of urls) await eventually(`an answer from ${url}`, () => cluster.curl(url))
   const before = { containers: await containers(cluster), tasks: await tasks(m1) }
 
@@ -69,7 +70,7 @@ test(`a cluster of ${PREVIOUS_COMMIT} is upgraded node by node: no request fails
   assert.deepEqual(failures, {})
   assert.ok(answered > 100, `only ${answered} requests were answered`)
   assert.deepEqual({ containers: await containers(cluster), tasks: await tasks(m1) }, before)
-  assert.equal((await m1.docker('config', 'ls', '--quiet')).split('\n').length, ORDER.length)
+  assert.equal((await m1.docker('config', 'ls', '--quiet')).split('\n').length, ORDER.length + 1)
   await m1.docker('service', 'update', '--detach', '--update-parallelism', '0', '--env-add', 'AFTER=1', 'web')
   await eventually('the upgraded cluster to update the service', async () =>
     (await m1.docker('service', 'inspect', '--format', '{{.UpdateStatus.State}}', 'web')) === 'completed',

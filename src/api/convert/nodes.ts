@@ -60,6 +60,8 @@ export function toNodeSpec(spec: ApiNodeSpec): NodeSpec {
 }
 
 export function apiNode(node: Node): ApiNode {
+  const problems = node.status?.state === NodeState.READY ? node.description?.networkProblems : undefined
+  const message = node.status?.message || (problems?.join('. ') ?? '')
   return {
     ID: node.id,
     Version: { Index: node.meta?.version ?? 0 },
@@ -74,7 +76,7 @@ export function apiNode(node: Node): ApiNode {
     Description: description(node.description),
     Status: {
       State: STATES.get(node.status?.state ?? NodeState.UNKNOWN) ?? 'unknown',
-      ...(node.status?.message ? { Message: node.status.message } : {}),
+      ...(message === '' ? {} : { Message: message }),
       ...(node.status?.address ? { Addr: node.status.address } : {}),
     },
     ...managerStatus(node),

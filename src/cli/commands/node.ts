@@ -69,6 +69,8 @@ const ls: CommandSpec = {
         quiet: options['quiet'] === true ? (node) => node.ID : undefined,
       }),
     )
+    for (const { Status } of nodes)
+      if (Status.State === 'ready' && Status.Message) cli.stderr.write(`WARNING: ${Status.Message}\n`)
     return 0
   },
 }

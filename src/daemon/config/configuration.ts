@@ -68,6 +68,7 @@ export interface Configuration {
   readonly defaultAdvertiseAddress: string
   /** Port on which other nodes fetch images, and managers reach the containers of tasks. */
   readonly nodePort: number
+  readonly electionTimeoutMs: number
   readonly metricsAddress: string
   readonly defaultRuntime: string
   readonly runtimes: ReadonlyMap<string, string>
@@ -261,6 +262,7 @@ export function toConfiguration(settings: Settings): Configuration {
       : cdiFolders(settings.has('cdi-spec-dir') ? list('cdi-spec-dir') : undefined),
     defaultAdvertiseAddress: text('swarm-default-advertise-addr'),
     nodePort: checkedRange('node-port', number('node-port', DEFAULT_NODE_PORT), 1, 65_535),
+    electionTimeoutMs: checkedRange('raft-election-timeout', number('raft-election-timeout', 600), 300, 10_000),
     metricsAddress: checkedMetricsAddress(text('metrics-addr')),
     defaultRuntime: text('default-runtime', 'crun'),
     runtimes: new Map(list('add-runtime').map((entry) => parsePair('add-runtime', entry))),

@@ -447,6 +447,13 @@ export const FLAGS: readonly DaemonFlag[] = [
     disposition: implemented,
   },
   {
+    name: 'raft-election-timeout',
+    kind: 'number',
+    value: 'milliseconds',
+    help: 'Shortest time without a leader before this manager starts an election (default 600)',
+    disposition: implemented,
+  },
+  {
     name: 'node-port',
     kind: 'number',
     value: 'port',

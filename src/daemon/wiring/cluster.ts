@@ -91,10 +91,10 @@ export function createSwarm(
   { configuration, clock, logger }: Basics,
   needs: Pick<ConstructorParameters<typeof SwarmNode>[0], 'findsTwin' | 'settled'>,
 ): SwarmNode {
-  const { dataRoot, execRoot, logLevel, defaultAdvertiseAddress } = configuration
+  const { dataRoot, execRoot, logLevel, defaultAdvertiseAddress, electionTimeoutMs } = configuration
   return new SwarmNode(
     { ...needs, clock, random: systemRandom, logger: logger.child({ part: 'swarm' }) },
-    { dataRoot, execRoot, logLevel, defaultAdvertiseAddr: defaultAdvertiseAddress },
+    { dataRoot, execRoot, logLevel, defaultAdvertiseAddr: defaultAdvertiseAddress, timings: { electionMs: electionTimeoutMs } },
   )
 }
 

@@ -57,7 +57,7 @@ export function descriptionRefusal(description: NodeDescription | undefined): Es
     if (description[field].length > MAX_NAME_LENGTH)
       return refusal(`${field} has more than ${MAX_NAME_LENGTH} characters`)
   // Clients print these texts, and a terminal would obey their escape sequences.
-  const shown = [description.hostname, description.engine?.version ?? '']
+  const shown = [description.hostname, description.engine?.version ?? '', ...description.networkProblems]
   if (shown.some((text) => /\p{Cc}/u.test(text)))
     return invalidArgument('bad-description', "the node's hostname or version has a control character")
   if (NodeDescription.encode(description).pos <= MAX_DESCRIPTION_BYTES) return undefined

@@ -61,3 +61,16 @@ function paceOf(nodes: number): number {
   while (periodMs < SLOWEST_PACE_MS && nodes * 1_000 > periodMs * HEARTBEATS_PER_SECOND) periodMs *= 2
   return Math.min(periodMs, SLOWEST_PACE_MS)
 }
+
+/**
+ * After an outage, a distant node needs a handshake of several round trips, and each lost packet costs TCP's back-off.
+ * With 110 ms, this gives 4.4 s.
+ */
+const EXTRA_ROUND_TRIPS = 40
+/** A node reports its own round trip, so the time that it gains is limited. */
+const MAX_EXTRA_MS = 12_000
+
+/** Returns the time that is added to all limits of a node. It is 0 in a LAN. */
+export function distanceAllowanceMs(roundTripMs: number): number {
+  return Math.min(MAX_EXTRA_MS, EXTRA_ROUND_TRIPS * Math.max(0, roundTripMs))
+}

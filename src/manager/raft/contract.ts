@@ -119,7 +119,7 @@ export interface RaftTimings {
   readonly tickMs: number
   /** Default 100. */
   readonly heartbeatMs: number
-  /** Default 600. Each election time-out is random in [electionMs, 2 × electionMs). */
+  /** Default 600, and at least ten round trips. Each election time-out is random in [electionMs, 2 × electionMs). */
   readonly electionMs: number
 }
 

@@ -190,7 +190,8 @@ export class RouteSocket {
       name,
       'vxlan',
       (data) => {
-        data.attrU32(IFLA_VXLAN_ID, options.vni).attr(IFLA_VXLAN_LOCAL, addressBytes(options.local))
+        data.attrU32(IFLA_VXLAN_ID, options.vni)
+        if (options.local !== '') data.attr(IFLA_VXLAN_LOCAL, addressBytes(options.local))
         data.attrU8(IFLA_VXLAN_LEARNING, 0).attrU16BE(IFLA_VXLAN_PORT, options.port)
       },
       (writer) => writer.attr(IFLA_ADDRESS, macBytes(options.macAddress)).attrU32(IFLA_MTU, options.mtu),

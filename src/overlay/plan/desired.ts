@@ -188,7 +188,9 @@ function tunnelPlan(model: Model, network: NetworkDefinition): TunnelPlan {
   return {
     bridge: bridgeNameOf(model, network),
     vni,
-    local: model.cluster?.dataPathAddress ?? '',
+    // Behind NAT, the kernel chooses the private address. Inside WireGuard no router translates, and its device has the
+    // public one.
+    local: model.isBehindNat === true && !isEncrypted(network) ? '' : (model.cluster?.dataPathAddress ?? ''),
     port: model.cluster?.dataPathPort ?? 4789,
     macAddress: macOfTunnel(vni),
     mtu: mtuOf(model, network),
@@ -343,6 +345,7 @@ export function hostRulesInput(model: Model): HostRulesInput {
     vxlanPort: model.cluster?.dataPathPort,
     nodeAddress: model.cluster?.dataPathAddress,
     vteps: otherVteps(model.cluster),
+    gateways: ingressGateways(model).map(({ address }) => address),
     encryptedVnis: overlays.filter(isEncrypted).map((network) => network.vni ?? 0),
     neighbourTableSize: model.neighbourTableSize,
     throttled: model.throttled.flatMap((endpoint) => endpoint.address || []),

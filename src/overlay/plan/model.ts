@@ -88,6 +88,8 @@ export interface Model {
   readonly directRouting?: boolean
   /** MTU of the path between nodes. */
   readonly pathMtu: number
+  /** True if no interface has the node's data path address, because a router translates it (1:1 NAT). */
+  readonly isBehindNat?: boolean
   readonly networks: readonly NetworkDefinition[]
   readonly sandboxes: readonly SandboxRecord[]
   readonly cluster: ClusterNetworkState | undefined
@@ -135,7 +137,7 @@ export const OPTION_MTU = 'com.docker.network.driver.mtu'
 export const OTHER_GATEWAY = { 4: 'DefaultGatewayIPv4', 6: 'DefaultGatewayIPv6' } as const
 
 /** Bytes that VXLAN adds to each packet: outer Ethernet, IP, UDP and VXLAN headers. */
-const VXLAN_OVERHEAD = 50
+export const VXLAN_OVERHEAD = 50
 
 export function isTrue(value: string | undefined, fallback: boolean): boolean {
   if (value === undefined || value === '') return fallback

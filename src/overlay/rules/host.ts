@@ -73,6 +73,8 @@ export interface HostRulesInput {
   readonly nodeAddress?: string | undefined
   /** Source addresses of other nodes' VXLAN packets. */
   readonly vteps: readonly string[]
+  /** The nodes' addresses on the ingress network. */
+  readonly gateways?: readonly string[]
   /** VNIs of encrypted networks. Their packets must pass through WireGuard. */
   readonly encryptedVnis: readonly number[]
   readonly neighbourTableSize: number
@@ -165,6 +167,7 @@ export function hostRuleset(input: HostRulesInput, words = IPV4): Ruleset {
     'type filter hook output priority -300',
   )
   builder.chain('e_reset', ['meta l4proto tcp reject with tcp reset', words.refusal])
+  if (ingress.length > 0) builder.set('e_nodes', 'type ipv4_addr', new Set(input.gateways))
   builder.chain('e_in', inputRules(input, ingress, words), 'type filter hook input priority 0')
   const passages = passageRules(builder, input.passages ?? [])
   builder.chain(
@@ -209,6 +212,8 @@ function inputRules(
   { family: ip }: FamilyWords,
 ): readonly string[] {
   return [
+    // Other nodes measure the MTU of their path with echo requests (`path-mtu.ts`).
+    ...ingress.map((name) => `iifname ${quoted(name)} ip saddr @e_nodes meta l4proto icmp accept`),
     ...ingress.map(onlyReplies),
     // Other senders of VXLAN packets could reach every overlay that is not encrypted.
     ...(vxlanPort === undefined

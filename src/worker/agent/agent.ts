@@ -56,6 +56,8 @@ export interface AgentWorker {
   received(frame: FrameFromManager, reply: ReplyToManager): void
   /** Reports whether the managers have a leader, as far as this node can see. The same value may be reported again. */
   leaderChanged(hasLeader: boolean): void
+  /** Called when `roundTripMs` has changed. */
+  roundTripChanged?(): void
   /** Called when the session has ended. Its subscriptions end too. */
   sessionEnded(): void
   /** Reports a refusal by a manager or a connection error. `lastedMs`: time since the welcome. */
@@ -76,6 +78,8 @@ const RESTART_NOTICE_MS = 2_000
 const BRIEF_TROUBLE_MS = 5_000
 /** Time limit for asking a manager whether it knows a leader. */
 const PROBE_MS = 1_000
+/** A new connection needs this many round trips until its first answer: for TCP, TLS, HTTP/2 and the call. */
+const CONNECT_ROUND_TRIPS = 4
 
 export class Agent {
   readonly #components: AgentComponents
@@ -85,6 +89,7 @@ export class Agent {
   #session: ManagerSession | undefined
   #loop: Promise<void> | undefined
   #probing = false
+  #roundTripMs = 0
   /** Number of calls of `reconnect`. */
   #reconnects = 0
   /** Number of successive sessions that ended before a heartbeat was answered. */
@@ -102,7 +107,15 @@ export class Agent {
     this.#components = components
     this.#worker = worker
     this.#picker = new ManagerPicker(components.random, managers)
-    components.heartbeats.onReport((report) => this.#heartbeat(report.sessionId, report.kind, report.reason))
+    components.heartbeats.onReport(({ sessionId, kind, reason, roundTripMs = this.#roundTripMs }) => {
+      const hasChanged = roundTripMs !== this.#roundTripMs
+      this.#roundTripMs = roundTripMs
+      if (hasChanged) {
+        components.logger.info({ roundTripMs }, 'time limits follow a new round trip to the manager')
+        worker.roundTripChanged?.()
+      }
+      this.#heartbeat(sessionId, kind, reason)
+    })
   }
 
   start(): void {
@@ -137,6 +150,11 @@ export class Agent {
   /** The manager of the current session. Undefined without a session. */
   get manager(): ManagerAddress | undefined {
     return this.#session?.sessionId ? this.#session.manager : undefined
+  }
+
+  /** The round trip to the manager; 0 in a LAN. */
+  get roundTripMs(): number {
+    return this.#roundTripMs
   }
 
   /** Why this node's heartbeats have not reached the leader for some seconds. '' if they reach it. */
@@ -213,11 +231,12 @@ export class Agent {
       seenStoreIndex: this.#worker.seenStoreIndex(),
       featureLevel: FEATURE_LEVEL,
     }
+    const timeoutMs = this.#picker.timeoutMs + CONNECT_ROUND_TRIPS * this.#roundTripMs
     let welcomedMs = clock.monotonicMs()
     await new Promise<void>((resolve) => {
       const session: ManagerSession = new ManagerSession(
         clock,
-        { connect, manager, credentials: credentials.current(), timeoutMs: this.#picker.timeoutMs },
+        { connect, manager, credentials: credentials.current(), timeoutMs },
         hello,
         {
           onWelcome: (welcome) => {
@@ -345,7 +364,8 @@ export class Agent {
     try {
       for (const other of this.#picker.others(session.manager.address)) {
         if (session.ended) return
-        if (!(await knowsLeader(this.#components, other, this.#components.credentials.current()))) continue
+        const timeoutMs = PROBE_MS + CONNECT_ROUND_TRIPS * this.#roundTripMs
+        if (!(await knowsLeader(this.#components, other, this.#components.credentials.current(), timeoutMs))) continue
         session.end(`manager ${session.manager.address} has no leader; switching to ${other.address}`)
         return
       }
@@ -360,6 +380,7 @@ function knowsLeader(
   { clock, connect }: { readonly clock: Clock; readonly connect: ConnectDispatcher },
   manager: ManagerAddress,
   credentials: AgentCredentials | undefined,
+  timeoutMs: number,
 ): Promise<boolean> {
   return new Promise((resolve) => {
     const client = connect(manager.address, credentials)
@@ -370,7 +391,7 @@ function knowsLeader(
       client.close()
       resolve(answer)
     }
-    const timer = clock.after(PROBE_MS, () => done(false))
+    const timer = clock.after(timeoutMs, () => done(false))
     stream.on('data', (reply: HeartbeatReply) => done(reply.healthy))
     stream.on('error', () => done(false))
     stream.on('end', () => done(false))

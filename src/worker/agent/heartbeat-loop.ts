@@ -10,6 +10,7 @@ import type { HeartbeatReply, HeartbeatRequest } from '../../../proto/gen/dispat
 import type { Clock, Timer } from '../../base/clock.ts'
 import { messageOf } from '../../base/errors.ts'
 import { connectDispatcher, type ConnectDispatcher, type DispatcherLink, type AgentCredentials } from './connection.ts'
+import { RoundTrip } from './round-trip.ts'
 
 export interface HeartbeatTarget {
   readonly address: string
@@ -25,10 +26,14 @@ export interface HeartbeatReport {
   /** `lost`: no answer for SILENCE_MS, or the stream failed. */
   readonly kind: 'healthy' | 'unhealthy' | 'lost'
   readonly reason: string
+  /** See `RoundTrip`. Absent if the report does not come from an answer. */
+  readonly roundTripMs?: number
 }
 
 /** After this time without an answer, the agent changes to another manager. */
 const SILENCE_MS = 1_000
+/** A distant manager gets this many round trips more: enough for TCP to send a lost packet again. */
+const SILENCE_ROUND_TRIPS = 5
 /** Interval between checks for an answer. It wakes an idle node rarely, and is still short compared with SILENCE_MS. */
 const CHECK_MS = 250
 /** If a check is later than this, this thread itself was delayed. */
@@ -39,6 +44,9 @@ export class HeartbeatLoop {
   readonly #programmedSequence: () => number
   readonly #report: (report: HeartbeatReport) => void
   readonly #connect: ConnectDispatcher
+  readonly #roundTrip = new RoundTrip()
+  /** When the unanswered heartbeats were sent, oldest first. Silence ends the stream before this grows long. */
+  #sentMs: number[] = []
   #client: DispatcherLink | undefined
   #timers: Timer[] = []
   #target: HeartbeatTarget | undefined
@@ -60,6 +68,7 @@ export class HeartbeatLoop {
   follow(target: HeartbeatTarget): void {
     this.stop()
     this.#target = target
+    this.#sentMs = []
     const client = this.#connect(target.address, target.credentials)
     this.#client = client
     const stream = client.heartbeat()
@@ -81,7 +90,9 @@ export class HeartbeatLoop {
     }
     stream.on('data', (reply: HeartbeatReply) => {
       answeredMs = this.#clock.monotonicMs()
-      silenceMs = SILENCE_MS
+      const sentMs = current() ? this.#sentMs.shift() : undefined
+      if (sentMs !== undefined) this.#roundTrip.add(answeredMs - sentMs)
+      silenceMs = SILENCE_MS + SILENCE_ROUND_TRIPS * this.#roundTrip.ms
       if (current() && reply.periodMs > 0 && reply.periodMs !== periodMs) {
         periodMs = reply.periodMs
         pace()
@@ -91,6 +102,7 @@ export class HeartbeatLoop {
           sessionId: target.sessionId,
           kind: reply.healthy ? 'healthy' : 'unhealthy',
           reason: reply.reason,
+          roundTripMs: this.#roundTrip.ms,
         })
     })
     stream.on('error', (error: Error) => lost(messageOf(error)))
@@ -111,6 +123,7 @@ export class HeartbeatLoop {
   }
 
   #beat(stream: ClientDuplexStream<HeartbeatRequest, HeartbeatReply>, target: HeartbeatTarget): void {
+    this.#sentMs.push(this.#clock.monotonicMs())
     stream.write({ sessionId: target.sessionId, programmedSequence: this.#programmedSequence() })
   }
 

@@ -57,23 +57,36 @@ export function clusterState(items: AssignedItems, facts: NodeNetworkFacts): Clu
   }
 }
 
-/** Returns the other nodes to whose tasks this node sends connections, with their addresses on the ingress network. */
-export function balancedPeers({ nodeId: own, endpoints, peers }: ClusterNetworkState): readonly WatchedPeer[] {
-  const serving = new Set(endpoints.filter((endpoint) => endpoint.serving).map(({ nodeId }) => nodeId))
+/** Returns the other nodes with their addresses on the ingress network. Each may send or receive requests. */
+export function watchedPeers({ nodeId: own, peers }: ClusterNetworkState): readonly WatchedPeer[] {
   return peers.flatMap(({ nodeId, ingressAddress }) =>
-    ingressAddress === undefined || nodeId === own || !serving.has(nodeId) ? [] : [{ nodeId, address: ingressAddress }],
+    ingressAddress === undefined || nodeId === own ? [] : [{ nodeId, address: ingressAddress }],
   )
 }
 
 /** Removes the tasks of silent nodes from load balancers and DNS. Existing connections stay. */
 export function withoutNodes(state: ClusterNetworkState, nodeIds: ReadonlySet<string>): ClusterNetworkState {
   if (nodeIds.size === 0) return state
+  const isLeftOut = createLeftOutCheck(state.endpoints, nodeIds)
   return {
     ...state,
     endpoints: state.endpoints.map((endpoint) =>
-      nodeIds.has(endpoint.nodeId) ? { ...endpoint, serving: false, silent: true } : endpoint,
+      isLeftOut(endpoint) ? { ...endpoint, serving: false, silent: true } : endpoint,
     ),
   }
+}
+
+type BalancedEndpoint = Pick<ClusterNetworkState['endpoints'][number], 'serviceId' | 'networkId' | 'nodeId' | 'serving'>
+
+/** A service keeps its tasks on silent nodes if it has no others, because it may be only the probes that are lost. */
+function createLeftOutCheck(
+  endpoints: Iterable<BalancedEndpoint>,
+  silentNodes: ReadonlySet<string>,
+): (endpoint: BalancedEndpoint) => boolean {
+  const keyOf = ({ serviceId, networkId }: BalancedEndpoint): string => `${serviceId} ${networkId}`
+  const all = silentNodes.size === 0 ? [] : [...endpoints]
+  const reachable = new Set(all.filter(({ nodeId, serving }) => serving && !silentNodes.has(nodeId)).map(keyOf))
+  return (endpoint) => silentNodes.has(endpoint.nodeId) && reachable.has(keyOf(endpoint))
 }
 
 /** Returns true for the networks that every node has by itself, under its own ids. */
@@ -141,14 +154,16 @@ function withoutPrefixLength(address: string): string {
  * Returns the state of the HTTP proxy, or undefined while the HTTP ingress is disabled. The proxy gets the same
  * endpoints as the virtual IPs.
  *
- * @param silentNodes nodes that do not answer while the managers have no leader
+ * @param silentNodes nodes that do not answer on the data path
  */
 export function httpAssignment(items: AssignedItems, silentNodes: ReadonlySet<string>): HttpAssignment | undefined {
   const [listeners] = items.httpListeners.values()
   if (listeners === undefined) return undefined
   const endpoints = new Map(items.httpServices.keys().map((id): [string, HttpEndpoint[]] => [id, []]))
-  for (const { serviceId, networkId, nodeId, name, address, serving } of items.endpoints.values()) {
-    if (serving && !silentNodes.has(nodeId) && items.networks.get(networkId)?.spec?.ingress === true)
+  const isLeftOut = createLeftOutCheck(items.endpoints.values(), silentNodes)
+  for (const endpoint of items.endpoints.values()) {
+    const { serviceId, networkId, name, address, serving } = endpoint
+    if (serving && !isLeftOut(endpoint) && items.networks.get(networkId)?.spec?.ingress === true)
       endpoints.get(serviceId)?.push({ name, address: withoutPrefixLength(address) })
   }
   return {

@@ -7,7 +7,7 @@
 import type { Clock } from '../../base/clock.ts'
 import type { ClusterNetworkState, NetworkPlane } from '../../overlay/contract.ts'
 import type { AssignedItems } from '../state/assignment-set.ts'
-import { balancedPeers, clusterState, withoutNodes, type NodeNetworkFacts } from './cluster-state.ts'
+import { watchedPeers, clusterState, withoutNodes, type NodeNetworkFacts } from './cluster-state.ts'
 import { PeerWatch } from './peer-watch.ts'
 
 export type ClusterPlane = Pick<NetworkPlane, 'applyCluster' | 'onProgrammed' | 'reaches'>
@@ -59,9 +59,21 @@ export class NetworkSync {
     })
   }
 
-  /** The nodes that do not answer while the managers have no leader. */
+  /** The nodes that do not answer on the data path. */
   get silentNodes(): ReadonlySet<string> {
     return this.#watch.silent
+  }
+
+  /** Returns the silent nodes that have serving tasks. A node that the managers know to be down has none. */
+  unreachable(): readonly { readonly nodeId: string; readonly hasAnswered: boolean }[] {
+    const { silent } = this.#watch
+    const serving = this.#state?.endpoints.filter(({ nodeId, serving }) => serving && silent.has(nodeId)) ?? []
+    const nodeIds = [...new Set(serving.map(({ nodeId }) => nodeId))].sort()
+    return nodeIds.map((nodeId) => ({ nodeId, hasAnswered: this.#watch.hasAnswered(nodeId) }))
+  }
+
+  get dataPathPort(): number {
+    return this.#state?.dataPathPort ?? 0
   }
 
   /** Starts a new session. The new manager does not know the sequences of the last one. */
@@ -78,7 +90,7 @@ export class NetworkSync {
   apply(items: AssignedItems, facts: NodeNetworkFacts, sequence: number, changed: boolean): void {
     if (changed) {
       this.#state = clusterState(items, facts)
-      this.#watch.follow(balancedPeers(this.#state))
+      this.#watch.follow(watchedPeers(this.#state))
       this.#handOver(sequence)
       return
     }
@@ -88,8 +100,7 @@ export class NetworkSync {
   }
 
   /**
-   * Sets whether the managers have a leader, which could report dead nodes. Without a leader, this node sends no
-   * connections to nodes that do not answer.
+   * Sets whether the managers have a leader, which could report dead nodes. Without one, this node probes more often.
    */
   setHasLeader(hasLeader: boolean): void {
     this.#watch.setHasLeader(hasLeader)

@@ -1,13 +1,8 @@
 /**
- * Detects nodes that no longer answer on the data path while the managers have no leader.
+ * Detects nodes that do not answer on the data path, by probing each of them for as long as this node runs.
  *
- * Normally, the managers remove the tasks of a dead node from all load balancers. Without a leader, for example because
- * most managers lost power, tasks on those machines would stay in them. So each node then probes the nodes to which it
- * sends connections.
- *
- * Only a node that has answered once can become silent. A node whose firewall drops the probes never answers, and is
- * left to the managers. When there is a leader again, the managers decide. Nodes that are still silent stay so for a
- * while, because a new leader needs time to detect dead nodes.
+ * The managers cannot do this. A node may reach them while a firewall or NAT blocks its VXLAN packets, and without a
+ * leader they report nothing at all.
  */
 import type { Clock, Timer } from '../../base/clock.ts'
 
@@ -22,21 +17,23 @@ interface PeerState {
   answered: boolean
   /** Number of probes without an answer since the last answer. */
   misses: number
-  /** Time of the next probe, in milliseconds of the monotonic clock. Infinity: none. */
+  /** Time of the next probe, in milliseconds of the monotonic clock. */
   dueMs: number
 }
 
-/** Time without a leader before probing starts. An election is shorter. */
-const PROBE_AFTER_MS = 3_000
 const ROUND_MS = 1_000
 /** Limit for probes per round, that is per second. In large clusters, the other nodes follow in later rounds. */
 const PROBES_PER_ROUND = 32
+/** Pause between probes of a node while there is a leader, which reports dead nodes faster than this. */
+const PERIOD_MS = 5_000
+/** The period grows by this for each node, so that a node of a large cluster sends four probes per second. */
+const PERIOD_PER_NODE_MS = 250
+/** Time without a leader before all nodes are probed in every round. An election is shorter. */
+const HURRY_AFTER_MS = 3_000
 /** After this many unanswered probes in a row, a node counts as silent. */
 const MAX_MISSES = 3
-/** Longest pause between probes of a node that never answered. */
-const MAX_PAUSE_MS = 30_000
-/** After this time, a new leader has reported all dead nodes. */
-const HANDOVER_MS = 60_000
+/** The same for a node that has never answered. One of the two nodes may still be setting up its tunnel. */
+const MAX_FIRST_MISSES = 6
 
 export class PeerWatch {
   readonly #clock: Clock
@@ -44,8 +41,8 @@ export class PeerWatch {
   readonly #onChange: () => void
   #peers = new Map<string, PeerState>()
   #silent: ReadonlySet<string> = new Set()
-  #hasLeader = true
-  #leaderChangedAtMs = 0
+  /** From this time on, all nodes are probed in every round. Infinity while there is a leader. */
+  #hurryFromMs = Infinity
   #timer: Timer | undefined
   #roundMs = 0
   #asking = false
@@ -61,12 +58,17 @@ export class PeerWatch {
     this.#onChange = onChange
   }
 
-  /** Ids of the nodes that answered once and no longer do. */
+  /** Ids of the nodes that do not answer. */
   get silent(): ReadonlySet<string> {
     return this.#silent
   }
 
-  /** Sets all nodes to which this node sends connections. */
+  /** Returns whether a node has answered at its current address since this process started. */
+  hasAnswered(nodeId: string): boolean {
+    return this.#peers.get(nodeId)?.answered === true
+  }
+
+  /** Sets the nodes to probe. */
   follow(peers: readonly WatchedPeer[]): void {
     const nowMs = this.#clock.monotonicMs()
     const known = this.#peers
@@ -79,22 +81,15 @@ export class PeerWatch {
         ]
       }),
     )
+    this.#silent = new Set([...this.#silent].filter((nodeId) => this.#peers.get(nodeId) === known.get(nodeId)))
     this.#scheduleRound()
   }
 
   /** Sets whether the managers of this node have a leader. */
   setHasLeader(hasLeader: boolean): void {
-    if (hasLeader === this.#hasLeader) return
-    this.#hasLeader = hasLeader
-    const nowMs = this.#clock.monotonicMs()
-    this.#leaderChangedAtMs = nowMs
-    for (const [nodeId, peerState] of this.#peers) {
-      if (!peerState.answered || this.#silent.has(nodeId)) continue
-      peerState.misses = 0
-      peerState.dueMs = hasLeader ? Infinity : nowMs + PROBE_AFTER_MS
-    }
-    this.#timer?.clear()
-    this.#timer = undefined
+    if (hasLeader === (this.#hurryFromMs === Infinity)) return
+    this.#hurryFromMs = hasLeader ? Infinity : this.#clock.monotonicMs() + HURRY_AFTER_MS
+    for (const peerState of this.#peers.values()) peerState.dueMs = Math.min(peerState.dueMs, this.#hurryFromMs)
     this.#scheduleRound()
   }
 
@@ -104,16 +99,12 @@ export class PeerWatch {
   }
 
   #scheduleRound(): void {
-    if (this.#closed || this.#asking || this.#timer !== undefined) return
+    if (this.#closed || this.#asking) return
+    this.#timer?.clear()
     const dueMs = Math.min(...[...this.#peers.values()].map((peerState) => peerState.dueMs))
     if (dueMs === Infinity) return
-    this.#timer = this.#clock.after(
-      Math.max(0, Math.max(dueMs, this.#roundMs + ROUND_MS) - this.#clock.monotonicMs()),
-      () => {
-        this.#timer = undefined
-        void this.#round()
-      },
-    )
+    const delayMs = Math.max(dueMs, this.#roundMs + ROUND_MS) - this.#clock.monotonicMs()
+    this.#timer = this.#clock.after(Math.max(0, delayMs), () => void this.#round())
   }
 
   async #round(): Promise<void> {
@@ -136,21 +127,12 @@ export class PeerWatch {
 
   #recordProbe(peerState: PeerState, answered: boolean): void {
     const nowMs = this.#clock.monotonicMs()
-    if (answered) {
-      peerState.answered = true
-      peerState.misses = 0
-      peerState.dueMs = this.#hasLeader ? Infinity : nowMs
-    } else if (!peerState.answered) {
-      peerState.dueMs = nowMs + Math.min(MAX_PAUSE_MS, ROUND_MS * 2 ** peerState.misses)
-      peerState.misses += 1
-    } else if (this.#hasLeader && (!isSilent(peerState) || nowMs - this.#leaderChangedAtMs > HANDOVER_MS)) {
-      peerState.misses = 0
-      peerState.dueMs = Infinity
-    } else {
-      peerState.misses += 1
-      // Probe this node before all others.
-      peerState.dueMs = 0
-    }
+    peerState.answered ||= answered
+    peerState.misses = answered ? 0 : peerState.misses + 1
+    const periodMs = Math.max(PERIOD_MS, this.#peers.size * PERIOD_PER_NODE_MS)
+    // A node in doubt is probed before all others. A silent one is probed often, so that it is used again soon.
+    if (answered) peerState.dueMs = Math.max(nowMs, Math.min(nowMs + periodMs, this.#hurryFromMs))
+    else peerState.dueMs = isSilent(peerState) ? nowMs : 0
   }
 
   #updateSilent(): void {
@@ -161,4 +143,4 @@ export class PeerWatch {
   }
 }
 
-const isSilent = ({ answered, misses }: PeerState): boolean => answered && misses >= MAX_MISSES
+const isSilent = ({ answered, misses }: PeerState): boolean => misses >= (answered ? MAX_MISSES : MAX_FIRST_MISSES)

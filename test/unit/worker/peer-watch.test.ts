@@ -1,5 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import type { ClusterNetworkState } from '../../../src/overlay/contract.ts'
+import { withoutNodes } from '../../../src/worker/network/cluster-state.ts'
 import { PeerWatch } from '../../../src/worker/network/peer-watch.ts'
 import { ManualClock } from '../../kit/manual-clock.ts'
 
@@ -30,13 +32,12 @@ class World {
   }
 }
 
-test('while there is a leader, each node is probed only once', async () => {
+test('with a leader, each node is probed every five seconds, and is silent after three misses', async () => {
   const world = new World('a', 'b')
-  assert.deepEqual(await world.during(2), ['a', 'b'])
+  assert.deepEqual(await world.during(7), ['a', 'b', 'a', 'b'])
   world.down.add('a')
-  assert.deepEqual(await world.during(3_600), [])
-  assert.equal(world.clock.pending, 0)
-  assert.deepEqual([...world.watch.silent], [])
+  await world.during(7)
+  assert.deepEqual([[...world.watch.silent], world.watch.hasAnswered('a')], [['a'], true])
 })
 
 test('without a leader, a node is silent after three missed probes until it answers', async () => {
@@ -65,27 +66,26 @@ test('one lost probe does not make a node silent', async () => {
   assert.equal(world.changes, 0)
 })
 
-test('a node that never answered is not marked as silent', async () => {
+test('a node that never answered is silent after six probes', async () => {
   const world = new World('a', 'walled')
   world.down.add('walled')
-  world.watch.setHasLeader(false)
-  await world.during(600)
+  await world.during(4)
   assert.deepEqual([...world.watch.silent], [])
+  await world.during(3)
+  assert.deepEqual([[...world.watch.silent], world.watch.hasAnswered('walled')], [['walled'], false])
 })
 
-test('when a leader returns, a node stays silent until it answers or the leader had time to report it', async () => {
-  const world = new World('a', 'b', 'c')
-  await world.during(2)
-  world.watch.setHasLeader(false)
-  world.down.add('a').add('b')
-  await world.during(10)
-  world.watch.setHasLeader(true)
-  world.down.delete('a')
-  world.down.add('c')
-  await world.during(10)
-  assert.deepEqual([...world.watch.silent], ['b'], 'c is the business of the leader')
-  await world.during(60)
-  assert.deepEqual([[...world.watch.silent], world.clock.pending], [[], 0])
+test('with a leader and 1,000 nodes, a node sends four probes per second', async () => {
+  const world = new World(...Array.from({ length: 1_000 }, (_, at) => `n${at}`))
+  await world.during(100)
+  assert.equal((await world.during(1_000)).length, 4_000)
+})
+
+test('a service keeps its tasks on silent nodes only if it has no others', () => {
+  const endpoint = (serviceId: string, nodeId: string) => ({ serviceId, nodeId, networkId: 'n', serving: true })
+  const endpoints = [endpoint('web', 'a'), endpoint('web', 'silent'), endpoint('db', 'silent')]
+  const state = withoutNodes({ endpoints } as unknown as ClusterNetworkState, new Set(['silent']))
+  assert.deepEqual(state.endpoints.map(({ serving }) => serving), [true, false, true])
 })
 
 test('with 1,000 nodes a round stays small, and nodes that missed a probe come first', async () => {
@@ -99,12 +99,11 @@ test('with 1,000 nodes a round stays small, and nodes that missed a probe come f
   assert.deepEqual([...world.watch.silent], ['n5'])
 })
 
-test('a node that comes back at another address begins again', async () => {
+test('a silent node that comes back at another address is no longer silent', async () => {
   const world = new World('a')
-  await world.during(2)
-  world.watch.setHasLeader(false)
   world.down.add('a').add('new')
+  await world.during(10)
+  assert.deepEqual([...world.watch.silent], ['a'])
   world.watch.follow([{ nodeId: 'a', address: 'new' }])
-  await world.during(100)
-  assert.equal(world.changes, 0)
+  assert.deepEqual([...world.watch.silent], [])
 })

@@ -13,7 +13,7 @@ import type { Logger } from '../../../base/logger.ts'
 import type { Store } from '../../store/contract.ts'
 import type { Channel } from '../channel.ts'
 import type { ProgrammedTracker } from '../contract.ts'
-import type { HeartbeatTimings } from '../timings.ts'
+import { distanceAllowanceMs, type HeartbeatTimings } from '../timings.ts'
 import { Liveness } from './liveness.ts'
 import { WriteQueue } from './write-queue.ts'
 
@@ -69,7 +69,7 @@ export class LeaderHub implements ProgrammedTracker {
   ) {
     this.#components = components
     this.#timings = timings
-    this.#liveness = new Liveness({ ...timings, tickMs: TICK_MS })
+    this.#liveness = new Liveness({ ...timings, tickMs: TICK_MS }, (nodeId) => distanceAllowanceMs(this.#roundTripMs(nodeId)))
     this.#writes = new WriteQueue(components)
     this.#liveness.advance(components.clock.monotonicMs())
     components.store.view((view) => {
@@ -255,6 +255,10 @@ export class LeaderHub implements ProgrammedTracker {
       this.#components.logger.warn({ nodeId }, 'node is down')
     }
     if (down.length > 0) this.#sessionsChanged()
+  }
+
+  #roundTripMs(nodeId: string): number {
+    return this.#components.store.view((view) => view.get('node', nodeId)?.description?.roundTripMs ?? 0)
   }
 
   #stateOf(nodeId: string): NodeState | undefined {

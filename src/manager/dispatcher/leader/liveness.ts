@@ -38,7 +38,11 @@ export class Liveness {
   #nowMs = 0
   #realMs: number | undefined
 
-  constructor(timings: LivenessTimings) {
+  readonly #allowanceMs: (nodeId: string) => number
+
+  /** @param allowanceMs returns the time that a node gets in addition to the limits */
+  constructor(timings: LivenessTimings, allowanceMs: (nodeId: string) => number = () => 0) {
+    this.#allowanceMs = allowanceMs
     this.#timings = timings
   }
 
@@ -149,7 +153,7 @@ export class Liveness {
     for (const [nodeId, node] of this.#nodes) {
       const silenceMs = this.#nowMs - node.heardMs
       if (silenceMs < silentFromMs) break
-      silent.push([nodeId, node, silenceMs])
+      silent.push([nodeId, node, silenceMs - this.#allowanceMs(nodeId)])
     }
     const mass = this.#nodes.size >= MASS_MINIMUM && silent.length * MASS_SHARE > this.#nodes.size
     const limitMs = mass ? massDownAfterMs : downAfterMs

@@ -1,7 +1,7 @@
 /** The changes that the leader's dispatcher writes to the store: task statuses and node states. */
 import type { TaskStatusUpdate } from '../../../../proto/gen/dispatcher.ts'
 import { NodeDescription, type NodeState, type TaskStatus } from '../../../../proto/gen/objects.ts'
-import { LOCAL_VOLUMES_LEVEL } from '../../../base/feature-level.ts'
+import { LOCAL_VOLUMES_LEVEL, NODE_PATHS_LEVEL } from '../../../base/feature-level.ts'
 import type { WriteView } from '../../store/contract.ts'
 
 export interface NodeWrite {
@@ -61,8 +61,14 @@ export function writeNode(view: WriteView, nodeId: string, write: NodeWrite): vo
 
 /** Removes fields that managers of an earlier version would drop, as long as the cluster has such managers. */
 function readableByAll(view: WriteView, description: NodeDescription | undefined): NodeDescription | undefined {
-  const isKnown = (view.cluster()?.featureLevel ?? 0) >= LOCAL_VOLUMES_LEVEL
-  return description === undefined || isKnown ? description : { ...description, volumes: [], diskNearlyFull: false }
+  const level = view.cluster()?.featureLevel ?? 0
+  return (
+    description && {
+      ...description,
+      ...(level < LOCAL_VOLUMES_LEVEL && { volumes: [], diskNearlyFull: false }),
+      ...(level < NODE_PATHS_LEVEL && { networkProblems: [], roundTripMs: 0 }),
+    }
+  )
 }
 
 function sameDescription(a: NodeDescription | undefined, b: NodeDescription | undefined): boolean {

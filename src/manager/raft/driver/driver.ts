@@ -16,7 +16,7 @@ import {
   tooLarge,
 } from './errors.ts'
 import { MemberChanges } from './member-changes.ts'
-import {
+import { electionTicks,
   ALONE_TICK_MS,
   ANNOUNCE_COMMIT_MS,
   MAX_INFLIGHT_APPENDS,
@@ -153,9 +153,12 @@ export class RaftDriver implements RaftNode {
 
   #coreOptions(): ConstructorParameters<typeof RaftCore>[0] {
     const { timings } = this.settings
+    const { transport } = this.components
     return {
       raftId: this.settings.self.raftId,
-      electionTicks: Math.max(2, Math.round(timings.electionMs / timings.tickMs)),
+      get electionTicks() {
+        return electionTicks(timings, transport.roundTripMs?.() ?? 0)
+      },
       heartbeatTicks: Math.max(1, Math.round(timings.heartbeatMs / timings.tickMs)),
       maxMessageBytes: MAX_MESSAGE_BYTES,
       maxInflight: MAX_INFLIGHT_APPENDS,

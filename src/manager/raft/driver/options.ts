@@ -69,3 +69,13 @@ export const MAX_UNAPPLIED_BYTES = 2 << 20
 /** Limit for the entries of one append message. See also the transport's frame limit. */
 export const MAX_MESSAGE_BYTES = 1 << 20
 export const MAX_INFLIGHT_APPENDS = 256
+
+/** etcd's advice: an election time-out of at least ten round trips. */
+const ELECTION_ROUND_TRIPS = 10
+const MAX_MEASURED_ELECTION_MS = 5_000
+
+/** Returns the election time-out: the configured one, or a longer one if a member is far away. Safety never depends on it. */
+export function electionTicks({ electionMs, tickMs }: RaftTimings, roundTripMs: number): number {
+  const measuredMs = Math.min(MAX_MEASURED_ELECTION_MS, ELECTION_ROUND_TRIPS * roundTripMs)
+  return Math.max(2, Math.round(Math.max(electionMs, measuredMs) / tickMs))
+}

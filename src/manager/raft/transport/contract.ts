@@ -52,6 +52,8 @@ export interface Transport {
   /** Tells a peer that it is no longer a member. */
   notifyRemoved(raftId: number): void
   isReachable(raftId: number): boolean
+  /** Returns the longest round trip to a member, as last measured. Absent if the transport does not measure. */
+  roundTripMs?(): number
   setCredentials(credentials: RaftCredentials): void
   /** Closes the connections of these nodes and accepts no new ones. Tells removed nodes about their removal. */
   refuseNodes(nodes: RefusedNodes): void

@@ -5,6 +5,7 @@
 import type { Clock, Timer } from '../../../base/clock.ts'
 import type { Random } from '../../../base/random.ts'
 import { Hello, RaftFrame } from '../../../../proto/gen/raft.ts'
+import { roundTripMs } from '../../../peer/tcp.ts'
 import type { Member, PeerPolicy, RaftCredentials } from '../contract.ts'
 import type { Message } from '../core/index.ts'
 import { CONNECT_TIMEOUT_MS, connectTo, type RaftSocket } from './sockets.ts'
@@ -21,6 +22,8 @@ const LAST_PAUSE_MS = 1000
  */
 const SILENCE_MS = 2000
 const CHECK_MS = 500
+/** The time limits for a distant peer are longer by this many round trips. */
+const EXTRA_ROUND_TRIPS = 4
 
 export interface LinkHost {
   readonly clock: Clock
@@ -45,6 +48,8 @@ export class PeerLink {
   #retry: Timer | undefined
   #check: Timer | undefined
   #lastAnswerMs = 0
+  /** The last measured value. It outlasts the connection. */
+  roundTripMs = 0
 
   constructor(host: LinkHost, peer: Member) {
     this.#host = host
@@ -61,7 +66,7 @@ export class PeerLink {
     const { clock } = this.#host
     const socket = connectTo(this.peer, this.#host.credentials(), this.#host.policy, () => this.#opened(socket))
     this.#socket = socket
-    const timeout = clock.after(CONNECT_TIMEOUT_MS, () => {
+    const timeout = clock.after(CONNECT_TIMEOUT_MS + EXTRA_ROUND_TRIPS * this.roundTripMs, () => {
       if (!this.#isOpen && this.#socket === socket) socket.destroy(new Error('the connection took too long'))
     })
     const reader = new FrameReader()
@@ -87,7 +92,8 @@ export class PeerLink {
     this.#lastAnswerMs = this.#host.clock.monotonicMs()
     socket.write(framed(encodeHello(this.#host.self(), this.peer.raftId, 'messages', this.#host.recoveredAtMs)))
     this.#check = this.#host.clock.every(CHECK_MS, () => {
-      if (this.#host.clock.monotonicMs() - this.#lastAnswerMs > SILENCE_MS)
+      this.roundTripMs = roundTripMs(socket)
+      if (this.#host.clock.monotonicMs() - this.#lastAnswerMs > SILENCE_MS + EXTRA_ROUND_TRIPS * this.roundTripMs)
         socket.destroy(new Error('the peer does not respond'))
     })
     this.#host.onUp(this.peer)

@@ -7,6 +7,7 @@ import net from 'node:net'
 import tls from 'node:tls'
 import { PendingConnections } from '../../../base/pending-connections.ts'
 import { identifyClient, identityMismatch, parseIdentity } from '../../../peer/identity.ts'
+import { useSmallSegments } from '../../../peer/tcp.ts'
 import { connectTls, toSecureOptions } from '../../../peer/tls.ts'
 import type { Member, PeerPolicy, RaftCredentials, RefusedNodes } from '../contract.ts'
 
@@ -121,6 +122,7 @@ export function listenOn(
     server.once('error', reject)
     server.listen({ host: at.host, port: at.port }, () => {
       server.removeListener('error', reject)
+      useSmallSegments(server)
       // If the listener fails later, peers can no longer reach this member and elect another leader. `close` still
       // closes it.
       server.on('error', () => undefined)

@@ -209,6 +209,10 @@ class TcpTransport implements Transport {
     await sendSnapshotOver(socket, message, open, signal)
   }
 
+  roundTripMs(): number {
+    return Math.max(0, ...this.#links.values().map((link) => link.roundTripMs))
+  }
+
   isReachable(raftId: number): boolean {
     return this.#links.get(raftId)?.isOpen === true
   }
