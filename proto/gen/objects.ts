@@ -794,6 +794,10 @@ export interface NodeDescription {
   readonly diskNearlyFull: boolean;
   /** Domain names for which this node's standalone containers need certificates. */
   readonly httpDomains: readonly string[];
+  /** Sentences about the nodes whose tasks this node cannot reach on the data path. */
+  readonly networkProblems: readonly string[];
+  /** Round trip to its manager; 0 in a LAN. A distant node gets more time before it counts as down. */
+  readonly roundTripMs: number;
 }
 
 export interface NodeStatus {
@@ -6771,6 +6775,8 @@ function createBaseNodeDescription(): NodeDescription {
     volumes: [],
     diskNearlyFull: false,
     httpDomains: [],
+    networkProblems: [],
+    roundTripMs: 0,
   };
 }
 
@@ -6814,6 +6820,12 @@ export const NodeDescription = {
     }
     for (const v of message.httpDomains) {
       writer.uint32(106).string(v!);
+    }
+    for (const v of message.networkProblems) {
+      writer.uint32(162).string(v!);
+    }
+    if (message.roundTripMs !== 0) {
+      writer.uint32(168).int64(message.roundTripMs);
     }
     return writer;
   },
@@ -6916,6 +6928,20 @@ export const NodeDescription = {
 
           message.httpDomains.push(reader.string());
           continue;
+        case 20:
+          if (tag !== 162) {
+            break;
+          }
+
+          message.networkProblems.push(reader.string());
+          continue;
+        case 21:
+          if (tag !== 168) {
+            break;
+          }
+
+          message.roundTripMs = safeInteger(reader.int64() as unknown as number);
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -6949,6 +6975,8 @@ export const NodeDescription = {
     message.volumes = object.volumes?.map((e) => e) || [];
     message.diskNearlyFull = object.diskNearlyFull ?? false;
     message.httpDomains = object.httpDomains?.map((e) => e) || [];
+    message.networkProblems = object.networkProblems?.map((e) => e) || [];
+    message.roundTripMs = object.roundTripMs ?? 0;
     return message;
   },
 };

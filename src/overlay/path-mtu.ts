@@ -19,7 +19,7 @@ const SIZES_PER_ROUND = 12
 const COPIES = 3
 const WIREGUARD_IPV4_OVERHEAD = 60
 
-export interface Path {
+export interface NodePath {
   /** The node's gateway on the ingress network, which answers the probes. */
   readonly gateway: string
   readonly vtepAddress: string
@@ -30,7 +30,7 @@ export interface Path {
 }
 
 /** Returns the path to the node that has an address on the ingress network. */
-export function pathTo(cluster: ClusterNetworkState, linkMtu: number, ingressAddress: string): Path | undefined {
+export function pathTo(cluster: ClusterNetworkState, linkMtu: number, ingressAddress: string): NodePath | undefined {
   const ingress = cluster.networks.find((network) => network.ingress)
   const vtepAddress = cluster.peers.find((peer) => peer.ingressAddress === ingressAddress)?.vtepAddress ?? ''
   if (ingress === undefined || !isIpv4Text(vtepAddress)) return undefined
@@ -56,7 +56,7 @@ export class PathMtus {
   }
 
   /** Measures the path to a node that has just answered, unless that was done recently. Never rejects. */
-  async check({ gateway, vtepAddress, mtu, overhead }: Path): Promise<void> {
+  async check({ gateway, vtepAddress, mtu, overhead }: NodePath): Promise<void> {
     const { clock, logger, reportPathMtu } = this.#components
     const known = this.#paths.get(vtepAddress) ?? { limit: Infinity, dueMs: -Infinity }
     if (clock.monotonicMs() < known.dueMs) return
@@ -87,7 +87,7 @@ export class PathMtus {
       this.#components.largestEcho(gateway, [...sizes, ...Array<number>(COPIES).fill(expected)])
     let passes = expected > SMALLEST_BYTES ? await ask([SMALLEST_BYTES]) : 0
     if (passes === 0) return expected
-    for (let fails = expected; fails - passes > 1; ) {
+    for (let fails = expected; fails - passes > 1;) {
       const step = Math.ceil((fails - passes) / SIZES_PER_ROUND)
       const sizes = Array.from({ length: SIZES_PER_ROUND }, (_, at) => passes + (at + 1) * step)
       const between = sizes.filter((size) => size < fails)

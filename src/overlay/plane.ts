@@ -88,7 +88,12 @@ export class Plane implements NetworkPlane {
   constructor(options: NetworkPlaneOptions) {
     this.#options = options
     const { clock, logger } = options
-    this.#pathMtus = new PathMtus({ clock, logger, reportPathMtu, largestEcho: (...probe) => largestEcho(clock, ...probe) })
+    this.#pathMtus = new PathMtus({
+      clock,
+      logger,
+      reportPathMtu,
+      largestEcho: (...probe) => largestEcho(clock, ...probe),
+    })
     this.#owner = createHash('sha256').update(options.stateDir).digest('hex').slice(0, 8)
     this.#state = new PlaneState(openPlaneStore(options), {
       owner: this.#owner,

@@ -351,7 +351,8 @@ class TaskWorker implements NodeWorker {
     this.#describing?.clear()
     this.#describing = this.#components.clock.after(delayMs, () => {
       const { roundTripMs, networkProblems = [] } = this.#description ?? {}
-      const isSame = roundTripMs === this.#agent?.roundTripMs && networkProblems.join() === this.networkProblems().join()
+      const isSame =
+        roundTripMs === this.#agent?.roundTripMs && networkProblems.join() === this.networkProblems().join()
       if (!isSame) this.descriptionChanged().catch(() => undefined)
       // Tasks may start or end on a node that stays silent.
       if (this.#network.silentNodes.size > 0) this.#describeSoon(PROBLEM_DELAY_MS)

@@ -183,8 +183,12 @@ export const PASSING_FAULTS: Readonly<Record<string, Fault>> = {
   'drop-from-leader': (strike) =>
     drop('prerouting', `iifname eth0 ip saddr ${strike.world.machine(strike.world.settled.leader).address}`)(strike),
   'packet-loss': drop('prerouting', 'iifname eth0 numgen random mod 5 == 0'),
-  'long-round-trip': changePath((network, { machine, random }) => addDelay(network, machine, pick(random, [40, 110, 300]))),
-  'small-mtu': changePath((network, { machine, random }) => limitMtu(network, machine, pick(random, [1280, 1360, 1460]))),
+  'long-round-trip': changePath((network, { machine, random }) =>
+    addDelay(network, machine, pick(random, [40, 110, 300])),
+  ),
+  'small-mtu': changePath((network, { machine, random }) =>
+    limitMtu(network, machine, pick(random, [1280, 1360, 1460])),
+  ),
   'power-cut': powerCut(),
   'empty-agent-database': powerCut(emptyFiles('worker/CURRENT')),
   'empty-container-records': restart('SIGKILL', emptyFiles('containers/*/*.json*')),

@@ -4,7 +4,8 @@ import { test } from 'node:test'
 import { TestCluster, eventually, type TestHost } from '../kit/cluster.ts'
 
 const IMAGE = 'vpn:1'
-const shell = async ({ host }: TestHost, script: string): Promise<string> => (await host.run(['sh', '-ec', script])).trim()
+const shell = async ({ host }: TestHost, script: string): Promise<string> =>
+  (await host.run(['sh', '-ec', script])).trim()
 
 async function connect(hosts: readonly TestHost[]): Promise<void> {
   const keys = await Promise.all(hosts.map((host) => shell(host, 'umask 077; wg genkey | tee /run/key | wg pubkey')))
@@ -12,7 +13,9 @@ async function connect(hosts: readonly TestHost[]): Promise<void> {
     const other = 1 - own
     host.host.spawn(['wireguard-go', '--foreground', 'wg0'])
     const peer = `peer ${keys[other]!} endpoint ${hosts[other]!.address}:51820 allowed-ips 198.19.200.${other + 1}/32`
-    await eventually('wireguard-go to start', () => shell(host, `wg set wg0 listen-port 51820 private-key /run/key ${peer}`))
+    await eventually('wireguard-go to start', () =>
+      shell(host, `wg set wg0 listen-port 51820 private-key /run/key ${peer}`),
+    )
     await shell(host, `ip address add 198.19.200.${own + 1}/24 dev wg0; ip link set wg0 mtu 1420 up`)
   }
 }

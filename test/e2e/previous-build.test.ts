@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { PRODUCT, TestCluster, eventually, type TestHost } from '../kit/cluster.ts'
+import { importServers, NODE_MOUNTS, SERVER_HEALTH } from '../kit/graceful-server.ts'
 import { buildPrevious, PREVIOUS_COMMIT } from '../kit/previous-build.ts'
 import { startLoad } from '../kit/steady-load.ts'
 
@@ -39,22 +40,31 @@ async function untilWhole(manager: TestHost): Promise<void> {
 async function execOnWorkers(cluster: TestCluster, manager: TestHost): Promise<void> {
   for (const worker of ['w1', 'w2']) {
     const id = await cluster.host(worker).docker('ps', '--quiet', '--no-trunc', '--filter', 'name=web')
-    const fetch = ['wget', '-q', '-O', '-', 'http://web/']
+    const fetch = ['/busybox', 'wget', '-q', '-O', '-', 'http://web/']
     await eventually(`exec from ${manager.name} on ${worker}`, () => manager.docker('exec', id, ...fetch))
   }
 }
 
 test(`a cluster of ${PREVIOUS_COMMIT} is upgraded node by node: no request fails and no container restarts`, async () => {
-  await using cluster = await TestCluster.start({ name: 'e2up', prefix: '198.18.141', hosts: ORDER, product: buildPrevious() })
+  await using cluster = await TestCluster.start({
+    name: 'e2up',
+    prefix: '198.18.141',
+    hosts: ORDER,
+    product: buildPrevious(),
+  })
   const [m1, m3] = [cluster.host('m1'), cluster.host('m3')]
   await cluster.formSwarm(MANAGERS)
-  await cluster.importDemoImage(IMAGE, [m1])
-  await m1.docker('config', 'create', 'page', '/etc/hostname')
+  await importServers([m1], 'upgrade', 1)
   await m1.docker('network', 'create', '--driver', 'overlay', 'back')
-  await m1.docker(...`service create --detach --name web --mode global --network back --publish 8080:80 --config src=page,target=/www/page ${IMAGE}`.split(' '))
-  await m1.docker('run', '--detach', '--name', 'alone', IMAGE)
+  await m1.docker(
+    ...'service create --detach --name web --mode global --network back --publish 8080:80'.split(' '),
+    ...NODE_MOUNTS,
+    ...SERVER_HEALTH,
+    IMAGE,
+  )
+  await m1.docker('run', '--detach', '--name', 'alone', IMAGE, '/busybox', 'sleep', '3600')
   await eventually('five tasks', async () => (await m1.docker('service', 'ls', '--format', '{{.Replicas}}')) === '5/5')
-  const urls = cluster.hosts.map(({ address }) => `http://${address}:8080/page`)
+  const urls = cluster.hosts.map(({ address }) => `http://${address}:8080/`)
   for (const url of urls) await eventually(`an answer from ${url}`, () => cluster.curl(url))
   const before = { containers: await containers(cluster), tasks: await tasks(m1) }
 
@@ -65,14 +75,15 @@ test(`a cluster of ${PREVIOUS_COMMIT} is upgraded node by node: no request fails
     for (const manager of [m1, m3]) await execOnWorkers(cluster, manager)
     await m3.docker('config', 'create', `after-${name}`, '/etc/hostname')
   }
-  const { answered, failures } = await load.stop()
+  const { answered, failures, losses } = await load.stop()
 
-  assert.deepEqual(failures, {})
+  assert.deepEqual(failures, {}, `the first failed requests: ${JSON.stringify(losses)}`)
   assert.ok(answered > 100, `only ${answered} requests were answered`)
   assert.deepEqual({ containers: await containers(cluster), tasks: await tasks(m1) }, before)
-  assert.equal((await m1.docker('config', 'ls', '--quiet')).split('\n').length, ORDER.length + 1)
+  assert.equal((await m1.docker('config', 'ls', '--quiet')).split('\n').length, ORDER.length)
   await m1.docker('service', 'update', '--detach', '--update-parallelism', '0', '--env-add', 'AFTER=1', 'web')
-  await eventually('the upgraded cluster to update the service', async () =>
-    (await m1.docker('service', 'inspect', '--format', '{{.UpdateStatus.State}}', 'web')) === 'completed',
+  await eventually(
+    'the upgraded cluster to update the service',
+    async () => (await m1.docker('service', 'inspect', '--format', '{{.UpdateStatus.State}}', 'web')) === 'completed',
   )
 })

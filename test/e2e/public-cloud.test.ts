@@ -18,7 +18,10 @@ let m1: TestHost, cloud: TestHost, home: TestHost, far: TestHost
 let folder: string
 
 const taskOn = (host: TestHost, service: string): Promise<string> =>
-  eventually(`a task of ${service} on ${host.name}`, async () => (await host.docker('ps', '-q', '--no-trunc', '-f', `name=${service}`)) || undefined)
+  eventually(
+    `a task of ${service} on ${host.name}`,
+    async () => (await host.docker('ps', '-q', '--no-trunc', '-f', `name=${service}`)) || undefined,
+  )
 
 /** Fetches a file of 300 KB from the task on one host into the task on another, over an overlay. */
 async function transfer(service: string, network: string, from: TestHost, to: TestHost): Promise<void> {
@@ -48,7 +51,9 @@ before(async () => {
   await home.docker('swarm', 'join', '--token', token, `${m1.address}:2377`)
   await cluster.importDemoImage(IMAGE, [m1])
   await m1.docker(...words('network create --driver overlay plain'))
-  await m1.docker(...words(`service create --detach --name web --mode global --network plain --publish 8080:80 ${IMAGE}`))
+  await m1.docker(
+    ...words(`service create --detach --name web --mode global --network plain --publish 8080:80 ${IMAGE}`),
+  )
   await Promise.all(cluster.hosts.map((host) => taskOn(host, 'web')))
 })
 after(async () => {
@@ -62,7 +67,11 @@ test('exec, logs and cp reach a worker behind a masquerading router', async () =
     await assert.rejects(m1.host.run(words(`busybox nc -w 1 ${address} 2378 -e true`)), /connect|timed out/)
   await eventually('the task to be known', () => m1.docker('exec', id, 'sh', '-c', 'echo marker >/proc/1/fd/1'))
   await eventually('the log line', async () => (await m1.docker('logs', id)).includes('marker'))
-  const typed = await runCommand('docker', ['-H', `unix://${m1.socket}`, 'exec', '-i', id, 'busybox', 'tr', 'a-z', 'A-Z'], { input: 'abc' })
+  const typed = await runCommand(
+    'docker',
+    ['-H', `unix://${m1.socket}`, 'exec', '-i', id, 'busybox', 'tr', 'a-z', 'A-Z'],
+    { input: 'abc' },
+  )
   assert.equal(typed.stdout, 'ABC')
   const data = randomBytes(8 << 20)
   writeFileSync(join(folder, 'sent'), data)
@@ -92,13 +101,18 @@ test('a node that overlays cannot reach is named with the cause, and load balanc
     const { stderr } = await runCommand(join(PRODUCT, 'bin/essaim'), ['-H', `unix://${m1.socket}`, 'node', 'ls'])
     return warning.test(stderr) && cause.test(stderr)
   })
-  for (const host of [m1, home]) for (let count = 0; count < 20; count += 1) await host.host.run(words(`curl -sf --max-time 20 http://127.0.0.1:8080/`))
+  for (const host of [m1, home])
+    for (let count = 0; count < 20; count += 1)
+      await host.host.run(words(`curl -sf --max-time 20 http://127.0.0.1:8080/`))
 })
 
 test('a firewall that begins to block VXLAN is reported, and the warning ends with it', async () => {
   const isReported = async (): Promise<boolean> =>
     /cloud: [\d.]+ has stopped answering/.test(await m1.docker('info', '-f', '{{.Warnings}}'))
-  await cloud.host.run(['nft', 'table ip wall { chain in { type filter hook input priority -10; udp dport 4789 drop; }; }'])
+  await cloud.host.run([
+    'nft',
+    'table ip wall { chain in { type filter hook input priority -10; udp dport 4789 drop; }; }',
+  ])
   await eventually('the warning', isReported)
   await cloud.host.run(['nft', 'delete table ip wall'])
   await eventually('the end of the warning', async () => !(await isReported()))

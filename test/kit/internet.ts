@@ -21,7 +21,11 @@ export const privateAddress = (host: TestHost): string => `198.19.${numberOf(hos
  * @param kind `one-to-one` forwards everything to the host, as AWS, GCP and Oracle do. `masquerade` forwards only
  * replies, as a router at home does.
  */
-export async function putBehindNat(network: HostNetwork, host: TestHost, kind: 'one-to-one' | 'masquerade'): Promise<Undo> {
+export async function putBehindNat(
+  network: HostNetwork,
+  host: TestHost,
+  kind: 'one-to-one' | 'masquerade',
+): Promise<Undo> {
   const [port, prefix] = [portOf(network, host), `198.19.${numberOf(host)}`]
   const forward = kind === 'one-to-one' ? `ip daddr ${host.address} dnat to ${prefix}.2;` : ''
   await outside(

@@ -38,7 +38,10 @@ export class TestPeers {
     const life = { fromMs: Date.now() - 2 * HOUR_MS, toMs: Date.now() + HOUR_MS }
     const credentials = await issueFor(await this.#root, subject, life)
     const own = { ...subject, credentials, advertiseAddress: '127.0.0.1', managers: [] }
-    const layer = new PeerLayer({ clock: this.#clock, logger, membership: this.#membership, hasAddress: () => true }, { port })
+    const layer = new PeerLayer(
+      { clock: this.#clock, logger, membership: this.#membership, hasAddress: () => true },
+      { port },
+    )
     await layer.become(own)
     this.#nodes.set(nodeId, { layer, own })
     this.store.set(nodeId, { nodeId, role, hostname: `host-${nodeId}`, peerAddress: layer.address, isDown: false })

@@ -10,6 +10,8 @@ export const PREVIOUS_COMMIT = '4d60e306'
 export function buildPrevious(): string {
   const folder = join(ROOT, 'out/builds', `essaim-${PREVIOUS_COMMIT}`)
   if (!existsSync(join(folder, 'dist/build.json')))
-    execFileSync(join(ROOT, 'test/kit/build-commit.sh'), [PREVIOUS_COMMIT, folder], { stdio: ['ignore', 'ignore', 'inherit'] })
+    execFileSync(join(ROOT, 'test/kit/build-commit.sh'), [PREVIOUS_COMMIT, folder], {
+      stdio: ['ignore', 'ignore', 'inherit'],
+    })
   return folder
 }

@@ -8,7 +8,11 @@ export const REQUESTS_PER_SECOND = 500
 const KEPT_CONNECTIONS = 12
 
 /** Sends requests to the URLs in turn. `stop` returns the results. */
-export function startLoad(cluster: TestCluster, urls: readonly string[], perSecond = REQUESTS_PER_SECOND): Disposable & { stop(): Promise<LoadResult> } {
+export function startLoad(
+  cluster: TestCluster,
+  urls: readonly string[],
+  perSecond = REQUESTS_PER_SECOND,
+): Disposable & { stop(): Promise<LoadResult> } {
   const [file, ...args] = cluster.network.enterOutside([
     process.execPath,
     join(ROOT, 'test/kit/load-client.ts'),

@@ -94,7 +94,13 @@ export function createSwarm(
   const { dataRoot, execRoot, logLevel, defaultAdvertiseAddress, electionTimeoutMs } = configuration
   return new SwarmNode(
     { ...needs, clock, random: systemRandom, logger: logger.child({ part: 'swarm' }) },
-    { dataRoot, execRoot, logLevel, defaultAdvertiseAddr: defaultAdvertiseAddress, timings: { electionMs: electionTimeoutMs } },
+    {
+      dataRoot,
+      execRoot,
+      logLevel,
+      defaultAdvertiseAddr: defaultAdvertiseAddress,
+      timings: { electionMs: electionTimeoutMs },
+    },
   )
 }
 
@@ -112,7 +118,10 @@ export function createPeers(
   { node, control }: { node: NodeAccess; control: ControlClient },
 ): PeerLayer {
   const membership = { ...storeMembership(control), assigned: (nodeId: string) => node.worker()?.peer(nodeId) }
-  return new PeerLayer({ clock, logger: logger.child({ part: 'peer' }), membership, hasAddress }, { port: configuration.nodePort })
+  return new PeerLayer(
+    { clock, logger: logger.child({ part: 'peer' }), membership, hasAddress },
+    { port: configuration.nodePort },
+  )
 }
 
 export function createTimeline(

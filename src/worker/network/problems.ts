@@ -16,7 +16,8 @@ export function explainUnreachable(own: Node | undefined, nodes: readonly Unreac
   const advertised = own?.description?.peerAddress.replace(/^\[?(.*?)\]?:\d+$/, '$1') ?? ''
   const seen = own?.status?.address ?? ''
   const causeOf = ({ peer: { hostname, vtepAddress }, hasAnswered }: UnreachableNode): string => {
-    if (hasAnswered) return `${vtepAddress} has stopped answering; check the link, and UDP port ${port} in new firewall rules`
+    if (hasAnswered)
+      return `${vtepAddress} has stopped answering; check the link, and UDP port ${port} in new firewall rules`
     if (advertised !== '' && seen !== '' && seen !== advertised)
       return `${name} seems to be behind NAT, because it advertises ${advertised} and the managers see ${seen}; advertise the public address and forward UDP port ${port}, or use a VPN`
     return `a firewall probably blocks UDP port ${port} to or from ${vtepAddress}, or ${hostname} is behind NAT`

@@ -50,7 +50,7 @@ before(async () => {
 after(() => lab.close())
 
 /** Gives every host a state with one task on each host. With `mesh`, the second task serves a published port. */
-async function program(mesh = false): Promise<void> {
+async function program(mesh = false, advertised = (host: Host): string => host.address): Promise<void> {
   sequence += 1
   const keys = await Promise.all(lab.hosts.map((host) => host.plane.tunnelKey()))
   const state: Omit<ClusterNetworkState, 'nodeId' | 'dataPathAddress'> = {
@@ -59,7 +59,7 @@ async function program(mesh = false): Promise<void> {
     networks: mesh ? [VAULT, INGRESS] : [VAULT],
     peers: lab.hosts.map((host, index) => ({
       nodeId: `n${index}`,
-      vtepAddress: host.address,
+      vtepAddress: advertised(host),
       ordinal: index + 1,
       tunnelKey: keys[index]!,
       ...(mesh ? { ingressAddress: `10.255.0.${index + 1}/16` } : {}),
@@ -83,7 +83,7 @@ async function program(mesh = false): Promise<void> {
   }
   await Promise.all(
     lab.hosts.map((host, index) =>
-      host.call('program', [{ ...state, nodeId: `n${index}`, dataPathAddress: host.address }]),
+      host.call('program', [{ ...state, nodeId: `n${index}`, dataPathAddress: advertised(host) }]),
     ),
   )
 }
@@ -145,6 +145,32 @@ it('the overlay carries an encrypted network through WireGuard only, or refuses 
 
   await Promise.all(lab.hosts.map((host, index) => host.plane.destroySandbox(states[index]!.containerId)))
   assert.doesNotMatch(one.sh('ip -o link'), /essaim-wg/)
+})
+
+it('an encrypted overlay works between nodes whose advertised address is on no interface', async (t) => {
+  if (!kernelHasWireguard()) {
+    t.skip('this kernel has no WireGuard')
+    return
+  }
+  const [one, two] = lab.hosts as [Host, Host]
+  const publicAddress = (host: Host): string => (host === one ? '203.0.113.1' : '203.0.113.2')
+  // Translates on eth0 as the providers' routers would.
+  for (const [host, other] of [
+    [one, two],
+    [two, one],
+  ] as const) {
+    const [inside, outside] = [other.address, publicAddress(other)]
+    host.sh(`ip route add ${outside} via ${inside}; nft 'table ip router {
+      chain out { type filter hook postrouting priority 400; oifname eth0 ip daddr ${outside} ip daddr set ${inside}; }
+      chain in { type filter hook prerouting priority -500; iifname eth0 ip saddr ${inside} ip saddr set ${outside}; }
+    }'`)
+    t.after(() => host.sh(`ip route delete ${outside}; nft delete table ip router`))
+  }
+  await program(false, publicAddress)
+  const states = [await task(one, 0), await task(two, 1)] as const
+  await lab.server(states[1].netnsPath, 'second')
+  assert.deepEqual(await lab.ask(states[0].netnsPath, 'tcp', ADDRESSES[1]!, 80), [`second ${ADDRESSES[0]!}`])
+  await Promise.all(lab.hosts.map((host, index) => host.plane.destroySandbox(states[index]!.containerId)))
 })
 
 it('CVE-2026-92542: the overlay lets no user of a node send VXLAN packets through the tunnel, although users reach tasks', async (t) => {

@@ -43,11 +43,17 @@ before(async () => {
     if (!/^(relay\.|node\.find)/.test(name)) target.onCall(name, async () => null)
   const routes = Object.keys(NODE_ROUTES).map((row): ApiRoute => {
     const [method, path] = row.split(' ') as [Method, string]
-    return { method, path, handle: async (ctx) => ctx.empty(204) }
+    return { method, path, role: 'admin', handle: async (ctx) => ctx.empty(204) }
   })
   const served = serveNodeRoutes({
     peers: target,
-    images: { blobsUnder: () => [DIGEST], verifyBlob: async () => true, contentBlob: () => { throw notFound('no-such-blob', '') } },
+    images: {
+      blobsUnder: () => [DIGEST],
+      verifyBlob: async () => true,
+      contentBlob: () => {
+        throw notFound('no-such-blob', '')
+      },
+    },
     clock: systemClock(),
     logger: silentLogger,
     identity: () => cluster.identity('target'),
@@ -74,12 +80,15 @@ async function call(socket: TLSSocket, name: string): Promise<Outcome> {
 function fetch(socket: TLSSocket, row: string, nodeId: string): Promise<Outcome> {
   const [method, path = ''] = row.replace('{digest}', DIGEST).replace(/{\w+}/, 'x').split(' ')
   const credentials = new RotatingCredentials(cluster.identity('manager').credentials)
-  const headers = { authorization: `Essaim-Ticket ${ticketIssuer({ credentials, clock: systemClock() })(nodeId, DIGEST)}` }
+  const headers = {
+    authorization: `Essaim-Ticket ${ticketIssuer({ credentials, clock: systemClock() })(nodeId, DIGEST)}`,
+  }
   return new Promise((resolve, reject) => {
     const sent = request({ method, path, headers, createConnection: () => socket }, (response) => {
       // 410: the image service was asked, and has no such blob.
       const outcome = ({ 204: 'served', 410: 'served', 403: 'refused' } as const)[response.statusCode as 204]
-      if (outcome === undefined) void text(response).then((body) => reject(new Error(`${row}: ${response.statusCode} ${body}`)))
+      if (outcome === undefined)
+        void text(response).then((body) => reject(new Error(`${row}: ${response.statusCode} ${body}`)))
       else resolve(outcome)
     })
     sent.on('error', () => resolve('disconnected')).end()
@@ -88,7 +97,11 @@ function fetch(socket: TLSSocket, row: string, nodeId: string): Promise<Outcome>
 
 async function outcomeOf(row: string, nodeId: string, credentials: NodeCredentials): Promise<Outcome> {
   const isCall = Object.hasOwn(NODE_CALLS, row)
-  const to = { host: '127.0.0.1', port: Number(target.address.split(':')[1]), ALPNProtocols: [isCall ? CALL_PROTOCOL : HTTP_PROTOCOL] }
+  const to = {
+    host: '127.0.0.1',
+    port: Number(target.address.split(':')[1]),
+    ALPNProtocols: [isCall ? CALL_PROTOCOL : HTTP_PROTOCOL],
+  }
   // The client trusts the server, so that it is the server that refuses.
   const trusting = { ...credentials, ca: cluster.identity('target').credentials.ca }
   const socket = connectTls(to, trusting, { clusterId: 'cluster' }).on('error', () => undefined)
@@ -98,7 +111,12 @@ async function outcomeOf(row: string, nodeId: string, credentials: NodeCredentia
 
 const of = (peers: TestPeers, nodeId: string) => ({ nodeId, credentials: () => peers.identity(nodeId).credentials })
 const CALLERS: readonly (ReturnType<typeof of> & { who: string; as?: CallerKind; otherwise: Outcome })[] = [
-  { who: 'a stranger', nodeId: '', credentials: () => ({ ca: '', certificate: '', privateKey: '' }), otherwise: 'disconnected' },
+  {
+    who: 'a stranger',
+    nodeId: '',
+    credentials: () => ({ ca: '', certificate: '', privateKey: '' }),
+    otherwise: 'disconnected',
+  },
   { who: 'a worker', ...of(cluster, 'worker'), as: 'worker', otherwise: 'refused' },
   { who: 'a manager', ...of(cluster, 'manager'), as: 'manager', otherwise: 'refused' },
   { who: 'a demoted manager', ...of(cluster, 'demoted'), as: 'worker', otherwise: 'refused' },
@@ -118,5 +136,8 @@ for (const { who, nodeId, credentials, as, otherwise } of CALLERS) {
 
 test('the only HTTP route of the node port for workers is the one for image blobs', () => {
   const open = Object.entries(NODE_ROUTES).filter(([, { callers }]) => callers.includes('worker'))
-  assert.deepEqual(open.map(([row]) => row), ['GET /v1/blobs/{digest}'])
+  assert.deepEqual(
+    open.map(([row]) => row),
+    ['GET /v1/blobs/{digest}'],
+  )
 })

@@ -42,8 +42,13 @@ async function whenReachable(from: PeerLayer, nodeId: string): Promise<void> {
   while (await from.call(nodeId, 'node.find', 0).then(() => false, isUnreachable)) await sleep(systemClock(), 20)
 }
 
-const closed = (socket: Socket): Promise<unknown> =>
-  new Promise((resolve) => socket.resume().once('end', resolve).once('close', resolve))
+const closed = (socket: Socket): Promise<void> =>
+  new Promise((resolve) =>
+    socket
+      .resume()
+      .once('end', resolve)
+      .once('close', () => resolve()),
+  )
 
 describe('calls between nodes', () => {
   test('a handler gets the request and the verified caller, also from a worker and from its own node', async (t) => {
@@ -110,7 +115,7 @@ describe('calls between nodes', () => {
 
   test('open streams end when their caller is demoted or removed', async (t) => {
     const { cluster, m2, w1, w2 } = await start(t)
-    for (const name of [ANY, MANAGERS]) w1.onStream(name, async (_request, { accept }) => void (await closed(accept())))
+    for (const name of [ANY, MANAGERS]) w1.onStream(name, (_request, { accept }) => closed(accept()))
     const [ofManager, ofWorker] = [await m2.stream('w1', MANAGERS, {}), await w2.stream('w1', ANY, {})]
     const stillAllowed = await m2.stream('w1', ANY, {})
     await cluster.change('m2', { role: 'worker' })
@@ -212,7 +217,7 @@ for (const { way, from, at } of WAYS) {
 
     test(`over ${way}, a stream ends when the other node stops`, async (t) => {
       const { client, server } = await connected(t)
-      server.onStream(ANY, async (_request, { accept }) => void (await closed(accept())))
+      server.onStream(ANY, (_request, { accept }) => closed(accept()))
       const socket = await client.stream('w1', ANY, {})
       await server.stop()
       await closed(socket)

@@ -85,7 +85,10 @@ test('a service keeps its tasks on silent nodes only if it has no others', () =>
   const endpoint = (serviceId: string, nodeId: string) => ({ serviceId, nodeId, networkId: 'n', serving: true })
   const endpoints = [endpoint('web', 'a'), endpoint('web', 'silent'), endpoint('db', 'silent')]
   const state = withoutNodes({ endpoints } as unknown as ClusterNetworkState, new Set(['silent']))
-  assert.deepEqual(state.endpoints.map(({ serving }) => serving), [true, false, true])
+  assert.deepEqual(
+    state.endpoints.map(({ serving }) => serving),
+    [true, false, true],
+  )
 })
 
 test('with 1,000 nodes a round stays small, and nodes that missed a probe come first', async () => {

@@ -69,7 +69,9 @@ export class LeaderHub implements ProgrammedTracker {
   ) {
     this.#components = components
     this.#timings = timings
-    this.#liveness = new Liveness({ ...timings, tickMs: TICK_MS }, (nodeId) => distanceAllowanceMs(this.#roundTripMs(nodeId)))
+    this.#liveness = new Liveness({ ...timings, tickMs: TICK_MS }, (nodeId) =>
+      distanceAllowanceMs(this.#roundTripMs(nodeId)),
+    )
     this.#writes = new WriteQueue(components)
     this.#liveness.advance(components.clock.monotonicMs())
     components.store.view((view) => {

@@ -16,7 +16,8 @@ import {
   tooLarge,
 } from './errors.ts'
 import { MemberChanges } from './member-changes.ts'
-import { electionTicks,
+import {
+  electionTicks,
   ALONE_TICK_MS,
   ANNOUNCE_COMMIT_MS,
   MAX_INFLIGHT_APPENDS,
