@@ -211,6 +211,8 @@ class LabelReader {
     )
     const schemes = orElse<readonly Scheme[]>(['http', 'https'], () => this.#schemes(labels))
     const priority = orElse(NaN, () => labels.integer('priority', -PRIORITY_LIMIT, PRIORITY_LIMIT) || byteLength(rule))
+    // Read the label only so that it causes no warning. The cluster's certificate authority replaces every resolver.
+    orElse('', () => labels.text('tls.certresolver'))
     const details = {
       certificates: orElse([], () => (schemes.includes('https') ? readCertificates(labels.below('tls'), terms) : [])),
       tlsOptions: orElse('', () => labels.text('tls.options') ?? ''),
@@ -288,9 +290,6 @@ function withPriorities(routers: readonly Router[]): readonly Router[] {
 }
 
 function readCertificates(tls: LabelTree, terms: readonly Term[]): readonly (readonly string[])[] {
-  // Read the label only so that it causes no warning. The cluster has one certificate authority, which replaces every
-  // resolver.
-  tls.text('certresolver')
   const named = tls
     .names()
     .filter((name) => /^domains\[\d+\]$/.test(name))
