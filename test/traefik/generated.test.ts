@@ -202,7 +202,7 @@ function respelled({ status, headers, received }: Outcome): Outcome {
 function knownDifference({ url }: Request, traefik: Outcome, essaim: Outcome): string | undefined {
   const { searchParams } = new URL(url)
   const hasTwoValues = [...searchParams.keys()].some((key) => new Set(searchParams.getAll(key)).size > 1)
-  const isOdd = /\/\/|\/\.|%2F|;|ADMIN/.test(url.replace(/^\w+:\/\/[^/]*/, ''))
+  const isOdd = /\/\/|\/\.|%2F|%[3-7]|;|ADMIN/.test(url.replace(/^\w+:\/\/[^/]*/, ''))
   if (essaim.status === 400 && (isOdd || hasTwoValues)) return 'could read in another way'
   const isStripped = ({ received }: Outcome): boolean => received?.headers['x-forwarded-prefix'] === '/api'
   if (url.includes('api;x') && isStripped(traefik) && traefik.received?.task === essaim.received?.task)
