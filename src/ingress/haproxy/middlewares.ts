@@ -1,9 +1,10 @@
 /** Translates middlewares to the rules of an HAProxy backend. */
 import { escapePattern, isLimit, type Headers, type LimitKey, type Middleware } from '../routes/index.ts'
+import { answerRefusal, errorPage, pageAction, refuse } from './error-pages.ts'
 import { ROUTED_HOST } from './matching.ts'
 import { NORMAL_PATH, NORMALISE, REFUSE_DOT_DOT } from './readings.ts'
 import { BUFFER_BYTES } from './script.ts'
-import { argument, bounded, fingerprint, literal, matches, word } from './syntax.ts'
+import { argument, bounded, fingerprint, isSet, literal, matches, word } from './syntax.ts'
 
 export interface Rules {
   /** These run in the order of the middlewares. */
@@ -91,20 +92,6 @@ export function rulesOf(middleware: Middleware, position: number, all: readonly 
       return errorPage(middleware, variable)
   }
 }
-
-const isSet = (variable: string): string => `{ var(${variable}) -m found }`
-
-/** The status with which a middleware is about to refuse the request. The script reads it. */
-const REFUSAL = 'txn.refusal'
-
-/** Returns the rules that answer by `action` if the condition holds, unless an error page replaces that answer. */
-function refuse({ pages }: Pick<Place, 'pages'>, status: number, action: string, condition: string): readonly string[] {
-  if (pages.length === 0) return [`http-request ${action} if ${condition}`]
-  return [`http-request set-var(${REFUSAL}) int(${status}) if ${condition}`, ...answerRefusal([...pages, action])]
-}
-
-const answerRefusal = (actions: readonly string[]): readonly string[] =>
-  actions.map((action) => `http-request ${action} if ${isSet(REFUSAL)}`)
 
 function setHeaders(phase: string, headers: Headers): readonly string[] {
   return headers.map(([name, value]) =>
@@ -386,26 +373,4 @@ function compress({ included, excluded }: Of<'compress'>): Rules {
   const types = (included.length > 0 ? included : COMPRESSIBLE).filter((type) => !excluded.includes(type))
   if (types.length === 0) return {}
   return { request: ['compression algo gzip', ...types.map((type) => `compression type ${word(type)}`)] }
-}
-
-/** Returns the action that answers with the page, if the status is one of the middleware's. */
-function pageAction({ statuses, service, path, rewrites }: Of<'errorPage'>, variable: string): string {
-  const lists = [statuses, rewrites].map((ranges) => `,${ranges.map((range) => range.join('-')).join()}`)
-  return `lua.error_page ${fingerprint(service)} ${word(path)} ${lists.join(' ')} ${variable}`
-}
-
-function errorPage(middleware: Of<'errorPage'>, variable: string): Rules {
-  const page = pageAction(middleware, variable)
-  return {
-    // The request is gone when the response arrives.
-    request: [
-      `http-request set-var(${variable}) req.hdrs`,
-      `http-request set-var-fmt(${variable}_url) %[${SCHEME}]://%[req.fhdr(host)]%[pathq]`,
-    ],
-    response: [
-      // Without a task, there is no response whose status could be tested.
-      `http-request ${page} if { nbsrv eq 0 }`,
-      ...middleware.statuses.map(([first, last]) => `http-response ${page} if { status ${first}:${last} }`),
-    ],
-  }
 }

@@ -33,5 +33,7 @@ export function matches(sample: string, method: string, value: string): string {
 /** Returns the path of one of the proxy's own sockets. */
 export const socketFile = (name: string): string => `${name}.sock`
 
+export const isSet = (variable: string): string => `{ var(${variable}) -m found }`
+
 /** Returns a short name that depends on the content alone. */
 export const fingerprint = (content: string): string => hash('sha256', content).slice(0, 20)

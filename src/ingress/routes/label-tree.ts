@@ -103,8 +103,13 @@ export class LabelTree {
     if (value === undefined) return undefined
     this.#unread.delete(this.prefix + key)
     if (value.length > VALUE_LIMIT) throw this.invalid(key, `is longer than ${VALUE_LIMIT} characters`)
+    return this.convert(key, value.trim(), convert)
+  }
+
+  /** Converts a value of the label, so that an error names the label. */
+  convert<T>(key: string, value: string, convert: (value: string) => T): T {
     try {
-      return convert(value.trim())
+      return convert(value)
     } catch (error) {
       throw hasCode(error, 'http-label') ? this.invalid(key, `is invalid: ${error.message}`) : error
     }

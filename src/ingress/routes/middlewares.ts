@@ -144,7 +144,7 @@ const READERS: Readonly<Record<string, Reader>> = {
     return [{ kind: 'stripPrefix', prefixes }]
   },
   stripprefixregex: (labels) => {
-    const patterns = labels.list('regex').map((text) => toPattern(labels, 'regex', text))
+    const patterns = labels.list('regex').map((text) => toPattern(labels, text))
     return [{ kind: 'stripPattern', patterns: patterns.length > 0 ? patterns : labels.missing('regex') }]
   },
 }
@@ -165,16 +165,11 @@ export function readMiddleware(labels: LabelTree): readonly MiddlewareEntry[] {
   return labels.isOn(type) ? reader(labels.below(type)) : []
 }
 
-/** Checks a regular expression from the label `key`. */
-const toPattern = (labels: LabelTree, key: string, text: string): string =>
-  labels.read(key, () => parsePattern(text).source) ?? ''
+/** Checks a regular expression from the label `regex`. */
+const toPattern = (labels: LabelTree, text: string): string => labels.convert('regex', text, parsePattern).source
 
 function rewrite(labels: LabelTree): { readonly pattern: string; readonly replacement: string } {
-  const pattern = toPattern(
-    labels,
-    'regex',
-    labels.text('regex', /./, 'a regular expression') ?? labels.missing('regex'),
-  )
+  const pattern = toPattern(labels, labels.text('regex', /./, 'a regular expression') ?? labels.missing('regex'))
   const groups = groupNames(pattern)
   // As in Go, a name is as long as possible, and one without a group stands for nothing: `$1x` is not `${1}x`.
   const replacement = (labels.text('replacement') ?? '').replaceAll(/\$(\$|\w+|\{\w+\})?/g, (_, reference = '$') => {

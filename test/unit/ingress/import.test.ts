@@ -294,6 +294,12 @@ test('an imported URL leads to a server outside, or to the service that it names
     assert.notEqual(to(url).problem, '', url)
 })
 
+test('an entry of a list in a file may contain a comma', () => {
+  const file = imported("http: { middlewares: { m: { stripPrefixRegex: { regex: ['/a{1,2}', /b] } } } }")
+  const [strip] = routesOf(file, app({ 'http.routers.app.middlewares': 'm@file' }))[0]!.middlewares
+  assert.equal(strip?.kind === 'stripPattern' && strip.patterns.join(' '), '/a{1,2} /b')
+})
+
 const VERSION_1 = { 'frontend.rule': 'Host:old.test', port: '81' }
 
 test('labels of Traefik 2 replace those of Traefik 1 on the same service', () => {
