@@ -7,7 +7,6 @@ import { connect } from 'node:http2'
 import { createServer } from 'node:https'
 import { join } from 'node:path'
 import { after, afterEach, test } from 'node:test'
-import type { TLSSocket } from 'node:tls'
 import { addImport, importedService, type Labels } from '../../../src/ingress/routes/index.ts'
 import { eventually } from '../../kit/cluster.ts'
 import { certificateFor, routed, TestProxy, visit } from '../../kit/http-proxy.ts'
@@ -62,7 +61,7 @@ test('plain requests are redirected once their host has a certificate, unless th
 test('the certificate of an outside server is checked, unless its transport says otherwise', async (t) => {
   const { keyPem: key, chainPem: cert } = certificateFor('nas.test')
   const server = createServer({ key, cert }, (request, response) =>
-    response.end(String((request.socket as TLSSocket).servername)),
+    response.end(String(Reflect.get(request.socket, 'servername'))),
   )
   await once(server.listen(8_443), 'listening')
   t.after(() => server.close().closeAllConnections())
