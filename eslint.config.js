@@ -31,6 +31,7 @@ const ALLOWED = {
     'runtime',
     'service-spec',
   ],
+  backup: ['api', 'api-types', 'engine', 'runtime', 'service-spec', 'worker'],
   syntax: [],
   compose: ['api-types', 'syntax'],
   cli: ['api-types', 'compose', 'preflight', 'syntax'],

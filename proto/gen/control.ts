@@ -20,6 +20,16 @@ import {
   type UntypedServiceImplementation,
 } from "@grpc/grpc-js";
 import _m0 from "protobufjs/minimal.js";
+import {
+  BackupOverview,
+  RecordBackupsRequest,
+  RecoveryPlan,
+  RestoreState,
+  RestoreStateRequest,
+  StartedRestore,
+  StartRestoreRequest,
+  UpdateBackupsRequest,
+} from "./backup.ts";
 import { LogLine, LogOptions } from "./dispatcher.ts";
 import {
   CertificateState,
@@ -4520,6 +4530,71 @@ export const ControlService = {
     responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
     responseDeserialize: (value: Buffer) => Empty.decode(value),
   },
+  /** Has the credentials and the recovery key. Only for essaimd, which must not pass them on. */
+  getBackups: {
+    path: "/essaim.v1.Control/GetBackups",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => Empty.decode(value),
+    responseSerialize: (value: BackupOverview) => Buffer.from(BackupOverview.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => BackupOverview.decode(value),
+  },
+  /** The same without secrets, from this manager's copy of the store. It works without a leader. */
+  peekBackups: {
+    path: "/essaim.v1.Control/PeekBackups",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => Empty.decode(value),
+    responseSerialize: (value: BackupOverview) => Buffer.from(BackupOverview.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => BackupOverview.decode(value),
+  },
+  updateBackups: {
+    path: "/essaim.v1.Control/UpdateBackups",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: UpdateBackupsRequest) => Buffer.from(UpdateBackupsRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => UpdateBackupsRequest.decode(value),
+    responseSerialize: (value: BackupOverview) => Buffer.from(BackupOverview.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => BackupOverview.decode(value),
+  },
+  recordBackups: {
+    path: "/essaim.v1.Control/RecordBackups",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: RecordBackupsRequest) => Buffer.from(RecordBackupsRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => RecordBackupsRequest.decode(value),
+    responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => Empty.decode(value),
+  },
+  startRestore: {
+    path: "/essaim.v1.Control/StartRestore",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: StartRestoreRequest) => Buffer.from(StartRestoreRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => StartRestoreRequest.decode(value),
+    responseSerialize: (value: StartedRestore) => Buffer.from(StartedRestore.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => StartedRestore.decode(value),
+  },
+  getRestore: {
+    path: "/essaim.v1.Control/GetRestore",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: RestoreStateRequest) => Buffer.from(RestoreStateRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => RestoreStateRequest.decode(value),
+    responseSerialize: (value: RestoreState) => Buffer.from(RestoreState.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => RestoreState.decode(value),
+  },
+  getRecoveryPlan: {
+    path: "/essaim.v1.Control/GetRecoveryPlan",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => Empty.decode(value),
+    responseSerialize: (value: RecoveryPlan) => Buffer.from(RecoveryPlan.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => RecoveryPlan.decode(value),
+  },
   watch: {
     path: "/essaim.v1.Control/Watch",
     requestStream: false,
@@ -4589,6 +4664,15 @@ export interface ControlServer extends UntypedServiceImplementation {
   importHttp: handleUnaryCall<ImportHttpRequest, HttpImports>;
   listHttpImports: handleUnaryCall<Empty, HttpImports>;
   removeHttpImports: handleUnaryCall<RemoveHttpImportsRequest, Empty>;
+  /** Has the credentials and the recovery key. Only for essaimd, which must not pass them on. */
+  getBackups: handleUnaryCall<Empty, BackupOverview>;
+  /** The same without secrets, from this manager's copy of the store. It works without a leader. */
+  peekBackups: handleUnaryCall<Empty, BackupOverview>;
+  updateBackups: handleUnaryCall<UpdateBackupsRequest, BackupOverview>;
+  recordBackups: handleUnaryCall<RecordBackupsRequest, Empty>;
+  startRestore: handleUnaryCall<StartRestoreRequest, StartedRestore>;
+  getRestore: handleUnaryCall<RestoreStateRequest, RestoreState>;
+  getRecoveryPlan: handleUnaryCall<Empty, RecoveryPlan>;
   watch: handleServerStreamingCall<WatchRequest, WatchEvent>;
   logs: handleServerStreamingCall<LogsRequest, LogsReply>;
 }
@@ -5199,6 +5283,110 @@ export interface ControlClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  /** Has the credentials and the recovery key. Only for essaimd, which must not pass them on. */
+  getBackups(request: Empty, callback: (error: ServiceError | null, response: BackupOverview) => void): ClientUnaryCall;
+  getBackups(
+    request: Empty,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: BackupOverview) => void,
+  ): ClientUnaryCall;
+  getBackups(
+    request: Empty,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: BackupOverview) => void,
+  ): ClientUnaryCall;
+  /** The same without secrets, from this manager's copy of the store. It works without a leader. */
+  peekBackups(
+    request: Empty,
+    callback: (error: ServiceError | null, response: BackupOverview) => void,
+  ): ClientUnaryCall;
+  peekBackups(
+    request: Empty,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: BackupOverview) => void,
+  ): ClientUnaryCall;
+  peekBackups(
+    request: Empty,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: BackupOverview) => void,
+  ): ClientUnaryCall;
+  updateBackups(
+    request: UpdateBackupsRequest,
+    callback: (error: ServiceError | null, response: BackupOverview) => void,
+  ): ClientUnaryCall;
+  updateBackups(
+    request: UpdateBackupsRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: BackupOverview) => void,
+  ): ClientUnaryCall;
+  updateBackups(
+    request: UpdateBackupsRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: BackupOverview) => void,
+  ): ClientUnaryCall;
+  recordBackups(
+    request: RecordBackupsRequest,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  recordBackups(
+    request: RecordBackupsRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  recordBackups(
+    request: RecordBackupsRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  startRestore(
+    request: StartRestoreRequest,
+    callback: (error: ServiceError | null, response: StartedRestore) => void,
+  ): ClientUnaryCall;
+  startRestore(
+    request: StartRestoreRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: StartedRestore) => void,
+  ): ClientUnaryCall;
+  startRestore(
+    request: StartRestoreRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: StartedRestore) => void,
+  ): ClientUnaryCall;
+  getRestore(
+    request: RestoreStateRequest,
+    callback: (error: ServiceError | null, response: RestoreState) => void,
+  ): ClientUnaryCall;
+  getRestore(
+    request: RestoreStateRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: RestoreState) => void,
+  ): ClientUnaryCall;
+  getRestore(
+    request: RestoreStateRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: RestoreState) => void,
+  ): ClientUnaryCall;
+  getRecoveryPlan(
+    request: Empty,
+    callback: (error: ServiceError | null, response: RecoveryPlan) => void,
+  ): ClientUnaryCall;
+  getRecoveryPlan(
+    request: Empty,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: RecoveryPlan) => void,
+  ): ClientUnaryCall;
+  getRecoveryPlan(
+    request: Empty,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: RecoveryPlan) => void,
   ): ClientUnaryCall;
   watch(request: WatchRequest, options?: Partial<CallOptions>): ClientReadableStream<WatchEvent>;
   watch(request: WatchRequest, metadata?: Metadata, options?: Partial<CallOptions>): ClientReadableStream<WatchEvent>;

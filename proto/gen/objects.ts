@@ -671,6 +671,8 @@ export interface ContainerStatus {
   readonly containerId: string;
   readonly pid: number;
   readonly exitCode: number;
+  /** The paths that the image declares as volumes, separated by commas. Without a mount, each gets an anonymous volume. */
+  readonly imageVolumes?: string | undefined;
 }
 
 export interface TaskStatus {
@@ -979,7 +981,10 @@ export interface VolumeOperation {
   /** The owner is lost or has no data, so STOPPING does not wait for it. */
   readonly fenced: boolean;
   readonly startedAtMs: number;
-  readonly kind?: { readonly $case: "move"; readonly value: VolumeOperation_Move } | undefined;
+  readonly kind?: { readonly $case: "move"; readonly value: VolumeOperation_Move } | {
+    readonly $case: "restore";
+    readonly value: BackupChoice;
+  } | undefined;
 }
 
 export interface VolumeOperation_Move {
@@ -1006,6 +1011,94 @@ export interface VolumeFailure {
   readonly atMs: number;
   /** It was no longer wanted. This says nothing about the node. */
   readonly cancelled: boolean;
+}
+
+/** What `essaim backup enable` sets. */
+export interface BackupSettings {
+  readonly enabled: boolean;
+  readonly target:
+    | BackupTarget
+    | undefined;
+  /** Every repository's password is derived from it. It never changes. */
+  readonly recoveryKey: string;
+  /** As in the labels `essaim.backup.schedule` and `essaim.backup.keep`. */
+  readonly schedule: string;
+  readonly keep: string;
+  readonly enabledAtMs: number;
+  /** How often the cluster had been restored when a user last allowed it to write to the target. */
+  readonly restores: number;
+}
+
+export interface BackupTarget {
+  readonly url: string;
+  /** For S3: the access key and its secret. */
+  readonly user: string;
+  readonly password: string;
+  readonly sshKey: string;
+  /** Lines of known_hosts. */
+  readonly hostKeys: string;
+  readonly region: string;
+  readonly caPem: string;
+  /** Only for a folder: the manager that has it. */
+  readonly nodeId: string;
+  /** The hostname of the node whose loss would destroy the target too; "" if there is none. */
+  readonly onNode: string;
+}
+
+/**
+ * A restic repository at the target, and the backups in it. Workers can write to repositories, so only this list is
+ * trusted.
+ */
+export interface BackupRepository {
+  /** The folder at the target: "cluster", "images" or "volume-<id>". */
+  readonly id: string;
+  readonly meta:
+    | Meta
+    | undefined;
+  /** The volume at its last backup, without its changing state. It can be created again from this. */
+  readonly volume:
+    | Volume
+    | undefined;
+  /** The oldest first. */
+  readonly backups: readonly Backup[];
+  /** Snapshots that are no longer kept, and that the target still has. */
+  readonly expired: readonly string[];
+  /** Set if the last backup has failed. */
+  readonly failure:
+    | BackupFailure
+    | undefined;
+  /** The last attempt to delete expired snapshots, and its error. */
+  readonly prunedAtMs: number;
+  readonly pruneError: string;
+  readonly verifiedAtMs: number;
+  /** What is wrong with the repository. Only a successful verification clears it. */
+  readonly damage: string;
+}
+
+export interface Backup {
+  /** restic's id of the snapshot. */
+  readonly snapshotId: string;
+  /** The same for all volumes that were backed up together. */
+  readonly timeMs: number;
+  readonly sizeBytes: number;
+  /** It contains the output of a dump command instead of files. */
+  readonly dump: boolean;
+  /** It contains this image. */
+  readonly image: string;
+  /** When it was added to the list. For an image: when a backup of the cluster's state last needed it. */
+  readonly recordedAtMs: number;
+}
+
+export interface BackupFailure {
+  readonly reason: string;
+  readonly atMs: number;
+  /** Number of failures in a row. */
+  readonly count: number;
+}
+
+export interface BackupChoice {
+  readonly repository: string;
+  readonly backup: Backup | undefined;
 }
 
 export interface SecretSpec {
@@ -1249,6 +1342,7 @@ export interface Cluster {
     | undefined;
   /** Workers that were managers: node id → start of validity of its last certificate as a manager (ms). */
   readonly demotedNodes: { [key: string]: number };
+  readonly backup: BackupSettings | undefined;
 }
 
 export interface Cluster_BlacklistedCertificatesEntry {
@@ -1278,6 +1372,7 @@ export interface StoreAction {
     | { readonly $case: "volume"; readonly value: Volume }
     | { readonly $case: "acmeAccount"; readonly value: AcmeAccount }
     | { readonly $case: "acmeCertificate"; readonly value: AcmeCertificate }
+    | { readonly $case: "backupRepository"; readonly value: BackupRepository }
     | undefined;
   /**
    * Bits for the omitted parts of a task (src/manager/store/sharing.ts). An update copies them from the stored task. A
@@ -5771,7 +5866,7 @@ export const Service = {
 };
 
 function createBaseContainerStatus(): ContainerStatus {
-  return { containerId: "", pid: 0, exitCode: 0 };
+  return { containerId: "", pid: 0, exitCode: 0, imageVolumes: undefined };
 }
 
 export const ContainerStatus = {
@@ -5784,6 +5879,9 @@ export const ContainerStatus = {
     }
     if (message.exitCode !== 0) {
       writer.uint32(24).int64(message.exitCode);
+    }
+    if (message.imageVolumes !== undefined) {
+      writer.uint32(34).string(message.imageVolumes);
     }
     return writer;
   },
@@ -5816,6 +5914,13 @@ export const ContainerStatus = {
 
           message.exitCode = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.imageVolumes = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -5833,6 +5938,7 @@ export const ContainerStatus = {
     message.containerId = object.containerId ?? "";
     message.pid = object.pid ?? 0;
     message.exitCode = object.exitCode ?? 0;
+    message.imageVolumes = object.imageVolumes ?? undefined;
     return message;
   },
 };
@@ -8332,6 +8438,9 @@ export const VolumeOperation = {
       case "move":
         VolumeOperation_Move.encode(message.kind.value, writer.uint32(82).fork()).ldelim();
         break;
+      case "restore":
+        BackupChoice.encode(message.kind.value, writer.uint32(90).fork()).ldelim();
+        break;
     }
     return writer;
   },
@@ -8420,6 +8529,13 @@ export const VolumeOperation = {
 
           message.kind = { $case: "move", value: VolumeOperation_Move.decode(reader, reader.uint32()) };
           continue;
+        case 11:
+          if (tag !== 90) {
+            break;
+          }
+
+          message.kind = { $case: "restore", value: BackupChoice.decode(reader, reader.uint32()) };
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -8448,6 +8564,9 @@ export const VolumeOperation = {
     message.startedAtMs = object.startedAtMs ?? 0;
     if (object.kind?.$case === "move" && object.kind?.value !== undefined && object.kind?.value !== null) {
       message.kind = { $case: "move", value: VolumeOperation_Move.fromPartial(object.kind.value) };
+    }
+    if (object.kind?.$case === "restore" && object.kind?.value !== undefined && object.kind?.value !== null) {
+      message.kind = { $case: "restore", value: BackupChoice.fromPartial(object.kind.value) };
     }
     return message;
   },
@@ -8672,6 +8791,636 @@ export const VolumeFailure = {
     message.reason = object.reason ?? "";
     message.atMs = object.atMs ?? 0;
     message.cancelled = object.cancelled ?? false;
+    return message;
+  },
+};
+
+function createBaseBackupSettings(): BackupSettings {
+  return { enabled: false, target: undefined, recoveryKey: "", schedule: "", keep: "", enabledAtMs: 0, restores: 0 };
+}
+
+export const BackupSettings = {
+  encode(message: BackupSettings, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.enabled !== false) {
+      writer.uint32(8).bool(message.enabled);
+    }
+    if (message.target !== undefined) {
+      BackupTarget.encode(message.target, writer.uint32(18).fork()).ldelim();
+    }
+    if (message.recoveryKey !== "") {
+      writer.uint32(26).string(message.recoveryKey);
+    }
+    if (message.schedule !== "") {
+      writer.uint32(34).string(message.schedule);
+    }
+    if (message.keep !== "") {
+      writer.uint32(42).string(message.keep);
+    }
+    if (message.enabledAtMs !== 0) {
+      writer.uint32(48).int64(message.enabledAtMs);
+    }
+    if (message.restores !== 0) {
+      writer.uint32(56).int64(message.restores);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): BackupSettings {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseBackupSettings() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 8) {
+            break;
+          }
+
+          message.enabled = reader.bool();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.target = BackupTarget.decode(reader, reader.uint32());
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.recoveryKey = reader.string();
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.schedule = reader.string();
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.keep = reader.string();
+          continue;
+        case 6:
+          if (tag !== 48) {
+            break;
+          }
+
+          message.enabledAtMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 7:
+          if (tag !== 56) {
+            break;
+          }
+
+          message.restores = safeInteger(reader.int64() as unknown as number);
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<BackupSettings>): BackupSettings {
+    return BackupSettings.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<BackupSettings>): BackupSettings {
+    const message = createBaseBackupSettings() as any;
+    message.enabled = object.enabled ?? false;
+    message.target = (object.target !== undefined && object.target !== null)
+      ? BackupTarget.fromPartial(object.target)
+      : undefined;
+    message.recoveryKey = object.recoveryKey ?? "";
+    message.schedule = object.schedule ?? "";
+    message.keep = object.keep ?? "";
+    message.enabledAtMs = object.enabledAtMs ?? 0;
+    message.restores = object.restores ?? 0;
+    return message;
+  },
+};
+
+function createBaseBackupTarget(): BackupTarget {
+  return { url: "", user: "", password: "", sshKey: "", hostKeys: "", region: "", caPem: "", nodeId: "", onNode: "" };
+}
+
+export const BackupTarget = {
+  encode(message: BackupTarget, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.url !== "") {
+      writer.uint32(10).string(message.url);
+    }
+    if (message.user !== "") {
+      writer.uint32(18).string(message.user);
+    }
+    if (message.password !== "") {
+      writer.uint32(26).string(message.password);
+    }
+    if (message.sshKey !== "") {
+      writer.uint32(34).string(message.sshKey);
+    }
+    if (message.hostKeys !== "") {
+      writer.uint32(42).string(message.hostKeys);
+    }
+    if (message.region !== "") {
+      writer.uint32(50).string(message.region);
+    }
+    if (message.caPem !== "") {
+      writer.uint32(58).string(message.caPem);
+    }
+    if (message.nodeId !== "") {
+      writer.uint32(66).string(message.nodeId);
+    }
+    if (message.onNode !== "") {
+      writer.uint32(74).string(message.onNode);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): BackupTarget {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseBackupTarget() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.url = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.user = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.password = reader.string();
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.sshKey = reader.string();
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.hostKeys = reader.string();
+          continue;
+        case 6:
+          if (tag !== 50) {
+            break;
+          }
+
+          message.region = reader.string();
+          continue;
+        case 7:
+          if (tag !== 58) {
+            break;
+          }
+
+          message.caPem = reader.string();
+          continue;
+        case 8:
+          if (tag !== 66) {
+            break;
+          }
+
+          message.nodeId = reader.string();
+          continue;
+        case 9:
+          if (tag !== 74) {
+            break;
+          }
+
+          message.onNode = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<BackupTarget>): BackupTarget {
+    return BackupTarget.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<BackupTarget>): BackupTarget {
+    const message = createBaseBackupTarget() as any;
+    message.url = object.url ?? "";
+    message.user = object.user ?? "";
+    message.password = object.password ?? "";
+    message.sshKey = object.sshKey ?? "";
+    message.hostKeys = object.hostKeys ?? "";
+    message.region = object.region ?? "";
+    message.caPem = object.caPem ?? "";
+    message.nodeId = object.nodeId ?? "";
+    message.onNode = object.onNode ?? "";
+    return message;
+  },
+};
+
+function createBaseBackupRepository(): BackupRepository {
+  return {
+    id: "",
+    meta: undefined,
+    volume: undefined,
+    backups: [],
+    expired: [],
+    failure: undefined,
+    prunedAtMs: 0,
+    pruneError: "",
+    verifiedAtMs: 0,
+    damage: "",
+  };
+}
+
+export const BackupRepository = {
+  encode(message: BackupRepository, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    if (message.meta !== undefined) {
+      Meta.encode(message.meta, writer.uint32(18).fork()).ldelim();
+    }
+    if (message.volume !== undefined) {
+      Volume.encode(message.volume, writer.uint32(26).fork()).ldelim();
+    }
+    for (const v of message.backups) {
+      Backup.encode(v!, writer.uint32(34).fork()).ldelim();
+    }
+    for (const v of message.expired) {
+      writer.uint32(42).string(v!);
+    }
+    if (message.failure !== undefined) {
+      BackupFailure.encode(message.failure, writer.uint32(50).fork()).ldelim();
+    }
+    if (message.prunedAtMs !== 0) {
+      writer.uint32(56).int64(message.prunedAtMs);
+    }
+    if (message.pruneError !== "") {
+      writer.uint32(66).string(message.pruneError);
+    }
+    if (message.verifiedAtMs !== 0) {
+      writer.uint32(72).int64(message.verifiedAtMs);
+    }
+    if (message.damage !== "") {
+      writer.uint32(82).string(message.damage);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): BackupRepository {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseBackupRepository() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.id = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.meta = Meta.decode(reader, reader.uint32());
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.volume = Volume.decode(reader, reader.uint32());
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.backups.push(Backup.decode(reader, reader.uint32()));
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.expired.push(reader.string());
+          continue;
+        case 6:
+          if (tag !== 50) {
+            break;
+          }
+
+          message.failure = BackupFailure.decode(reader, reader.uint32());
+          continue;
+        case 7:
+          if (tag !== 56) {
+            break;
+          }
+
+          message.prunedAtMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 8:
+          if (tag !== 66) {
+            break;
+          }
+
+          message.pruneError = reader.string();
+          continue;
+        case 9:
+          if (tag !== 72) {
+            break;
+          }
+
+          message.verifiedAtMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 10:
+          if (tag !== 82) {
+            break;
+          }
+
+          message.damage = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<BackupRepository>): BackupRepository {
+    return BackupRepository.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<BackupRepository>): BackupRepository {
+    const message = createBaseBackupRepository() as any;
+    message.id = object.id ?? "";
+    message.meta = (object.meta !== undefined && object.meta !== null) ? Meta.fromPartial(object.meta) : undefined;
+    message.volume = (object.volume !== undefined && object.volume !== null)
+      ? Volume.fromPartial(object.volume)
+      : undefined;
+    message.backups = object.backups?.map((e) => Backup.fromPartial(e)) || [];
+    message.expired = object.expired?.map((e) => e) || [];
+    message.failure = (object.failure !== undefined && object.failure !== null)
+      ? BackupFailure.fromPartial(object.failure)
+      : undefined;
+    message.prunedAtMs = object.prunedAtMs ?? 0;
+    message.pruneError = object.pruneError ?? "";
+    message.verifiedAtMs = object.verifiedAtMs ?? 0;
+    message.damage = object.damage ?? "";
+    return message;
+  },
+};
+
+function createBaseBackup(): Backup {
+  return { snapshotId: "", timeMs: 0, sizeBytes: 0, dump: false, image: "", recordedAtMs: 0 };
+}
+
+export const Backup = {
+  encode(message: Backup, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.snapshotId !== "") {
+      writer.uint32(10).string(message.snapshotId);
+    }
+    if (message.timeMs !== 0) {
+      writer.uint32(16).int64(message.timeMs);
+    }
+    if (message.sizeBytes !== 0) {
+      writer.uint32(24).int64(message.sizeBytes);
+    }
+    if (message.dump !== false) {
+      writer.uint32(32).bool(message.dump);
+    }
+    if (message.image !== "") {
+      writer.uint32(42).string(message.image);
+    }
+    if (message.recordedAtMs !== 0) {
+      writer.uint32(48).int64(message.recordedAtMs);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Backup {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseBackup() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.snapshotId = reader.string();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.timeMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.sizeBytes = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.dump = reader.bool();
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.image = reader.string();
+          continue;
+        case 6:
+          if (tag !== 48) {
+            break;
+          }
+
+          message.recordedAtMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Backup>): Backup {
+    return Backup.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Backup>): Backup {
+    const message = createBaseBackup() as any;
+    message.snapshotId = object.snapshotId ?? "";
+    message.timeMs = object.timeMs ?? 0;
+    message.sizeBytes = object.sizeBytes ?? 0;
+    message.dump = object.dump ?? false;
+    message.image = object.image ?? "";
+    message.recordedAtMs = object.recordedAtMs ?? 0;
+    return message;
+  },
+};
+
+function createBaseBackupFailure(): BackupFailure {
+  return { reason: "", atMs: 0, count: 0 };
+}
+
+export const BackupFailure = {
+  encode(message: BackupFailure, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.reason !== "") {
+      writer.uint32(10).string(message.reason);
+    }
+    if (message.atMs !== 0) {
+      writer.uint32(16).int64(message.atMs);
+    }
+    if (message.count !== 0) {
+      writer.uint32(24).int64(message.count);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): BackupFailure {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseBackupFailure() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.reason = reader.string();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.atMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.count = safeInteger(reader.int64() as unknown as number);
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<BackupFailure>): BackupFailure {
+    return BackupFailure.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<BackupFailure>): BackupFailure {
+    const message = createBaseBackupFailure() as any;
+    message.reason = object.reason ?? "";
+    message.atMs = object.atMs ?? 0;
+    message.count = object.count ?? 0;
+    return message;
+  },
+};
+
+function createBaseBackupChoice(): BackupChoice {
+  return { repository: "", backup: undefined };
+}
+
+export const BackupChoice = {
+  encode(message: BackupChoice, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.repository !== "") {
+      writer.uint32(10).string(message.repository);
+    }
+    if (message.backup !== undefined) {
+      Backup.encode(message.backup, writer.uint32(18).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): BackupChoice {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseBackupChoice() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.repository = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.backup = Backup.decode(reader, reader.uint32());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<BackupChoice>): BackupChoice {
+    return BackupChoice.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<BackupChoice>): BackupChoice {
+    const message = createBaseBackupChoice() as any;
+    message.repository = object.repository ?? "";
+    message.backup = (object.backup !== undefined && object.backup !== null)
+      ? Backup.fromPartial(object.backup)
+      : undefined;
     return message;
   },
 };
@@ -10672,6 +11421,7 @@ function createBaseCluster(): Cluster {
     nextRaftId: 0,
     http: undefined,
     demotedNodes: {},
+    backup: undefined,
   };
 }
 
@@ -10716,6 +11466,9 @@ export const Cluster = {
     Object.entries(message.demotedNodes).forEach(([key, value]) => {
       Cluster_DemotedNodesEntry.encode({ key: key as any, value }, writer.uint32(106).fork()).ldelim();
     });
+    if (message.backup !== undefined) {
+      BackupSettings.encode(message.backup, writer.uint32(242).fork()).ldelim();
+    }
     return writer;
   },
 
@@ -10823,6 +11576,13 @@ export const Cluster = {
             message.demotedNodes[entry13.key] = entry13.value;
           }
           continue;
+        case 30:
+          if (tag !== 242) {
+            break;
+          }
+
+          message.backup = BackupSettings.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -10871,6 +11631,9 @@ export const Cluster = {
       },
       {},
     );
+    message.backup = (object.backup !== undefined && object.backup !== null)
+      ? BackupSettings.fromPartial(object.backup)
+      : undefined;
     return message;
   },
 };
@@ -11027,6 +11790,9 @@ export const StoreAction = {
       case "acmeCertificate":
         AcmeCertificate.encode(message.target.value, writer.uint32(170).fork()).ldelim();
         break;
+      case "backupRepository":
+        BackupRepository.encode(message.target.value, writer.uint32(242).fork()).ldelim();
+        break;
     }
     if (message.shared !== 0) {
       writer.uint32(72).uint32(message.shared);
@@ -11118,6 +11884,13 @@ export const StoreAction = {
 
           message.target = { $case: "acmeCertificate", value: AcmeCertificate.decode(reader, reader.uint32()) };
           continue;
+        case 30:
+          if (tag !== 242) {
+            break;
+          }
+
+          message.target = { $case: "backupRepository", value: BackupRepository.decode(reader, reader.uint32()) };
+          continue;
         case 9:
           if (tag !== 72) {
             break;
@@ -11171,6 +11944,11 @@ export const StoreAction = {
       object.target?.$case === "acmeCertificate" && object.target?.value !== undefined && object.target?.value !== null
     ) {
       message.target = { $case: "acmeCertificate", value: AcmeCertificate.fromPartial(object.target.value) };
+    }
+    if (
+      object.target?.$case === "backupRepository" && object.target?.value !== undefined && object.target?.value !== null
+    ) {
+      message.target = { $case: "backupRepository", value: BackupRepository.fromPartial(object.target.value) };
     }
     message.shared = object.shared ?? 0;
     return message;

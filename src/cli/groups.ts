@@ -11,6 +11,7 @@ type Loader = (words: readonly string[]) => Promise<Specs>
 const swarm: Loader = async () => (await import('./commands/swarm.ts')).default
 const node: Loader = async () => (await import('./commands/node.ts')).default
 const http: Loader = async () => (await import('./commands/http.ts')).default
+const backup: Loader = async () => (await import('./commands/backup.ts')).default
 const image: Loader = async () => (await import('./commands/image.ts')).default
 const network: Loader = async () => (await import('./commands/network.ts')).default
 const secret: Loader = async () => (await import('./commands/secret.ts')).default
@@ -30,7 +31,7 @@ const each = (names: readonly string[], loader: Loader): readonly (readonly [str
   names.map((name) => [name, loader] as const)
 
 const MANAGEMENT = ['builder', 'container', 'context', 'image', 'network', 'plugin', 'system', 'volume'] as const
-const SWARM = ['config', 'http', 'node', 'secret', 'service', 'stack', 'swarm'] as const
+const SWARM = ['backup', 'config', 'http', 'node', 'secret', 'service', 'stack', 'swarm'] as const
 const CONTAINER = [
   'attach',
   'commit',
@@ -77,6 +78,7 @@ export const GROUPS: ReadonlyMap<string, Loader> = new Map<string, Loader>([
   ['swarm', swarm],
   ['node', node],
   ['http', http],
+  ['backup', backup],
   ['service', service],
   ['stack', stack],
   ['secret', secret],

@@ -26,7 +26,7 @@ export interface NodePart {
   /** Routes that the part adds to the Engine API. */
   readonly routes?: readonly ApiRoute[]
   /** Returns sentences for the warnings of `docker info`. */
-  warnings?(): readonly string[]
+  warnings?(): readonly string[] | Promise<readonly string[]>
   /** Follows the node's assignments and session while the node is in a swarm. */
   readonly workerFeature?: CreateWorkerFeature
   /** Does the work of operations on volumes. The first part that has an operator for one gets it. */

@@ -13,6 +13,7 @@ import { createEventBus, type EventBus } from './events/event-bus.ts'
 import { loopPart, type Basics, type NodePart, type Stages } from './node-part.ts'
 import { untilSettled } from './node/settling.ts'
 import { createApi } from './serve-api/server.ts'
+import { createBackupPart } from './wiring/backups.ts'
 import * as cluster from './wiring/cluster.ts'
 import * as local from './wiring/engine.ts'
 import type { MachineFacts } from './wiring/machine.ts'
@@ -85,6 +86,7 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
   const clusterEvents = cluster.createClusterEvents(basics, { bus, control, swarm, globalNetworks })
   const metrics = cluster.createMetrics(basics, { machine, bus, engine, swarm })
   const timeline = cluster.createTimeline(basics, { swarm, peers })
+  const backups = createBackupPart(basics, { control, peers, swarm, engine, images, volumes })
 
   /** Nothing above needs these. A new feature of the node adds one line. */
   const features: readonly NodePart[] = [
@@ -93,6 +95,7 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
     clusterEvents,
     metrics,
     timeline,
+    backups,
     cluster.createNodeRoutes(basics, { machine, node, peers, images, engine, proxy }),
     createVolumeMoves(basics, { peers, volumes, disk }),
     { warnings: () => agent.worker?.networkProblems() ?? [] },

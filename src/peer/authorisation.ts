@@ -77,6 +77,14 @@ const SERVICES: Readonly<Record<string, Readonly<Record<string, MethodRule>>>> =
     ImportHttp: CONTROL,
     ListHttpImports: reading(CONTROL),
     RemoveHttpImports: CONTROL,
+    GetBackups: reading(CONTROL),
+    // It only reads, but must answer without a majority.
+    PeekBackups: LOCAL,
+    UpdateBackups: CONTROL,
+    RecordBackups: CONTROL,
+    StartRestore: CONTROL,
+    GetRestore: reading(CONTROL),
+    GetRecoveryPlan: reading(CONTROL),
     Watch: reading(CONTROL_STREAM),
     Logs: reading(CONTROL_STREAM),
   },
@@ -114,6 +122,13 @@ const MANAGERS: readonly CallerKind[] = ['manager']
 
 /** The calls and streams on the node port (`Peers`). */
 export const NODE_CALLS = {
+  'backup.command': { callers: MANAGERS, reads: false },
+  'backup.save': { callers: MANAGERS, reads: false },
+  'backup.save-image': { callers: MANAGERS, reads: false },
+  // These three also need a permit, or a restore that the store assigns to the caller.
+  'backup.repository': { callers: NODES, reads: false },
+  'backup.restore': { callers: NODES, reads: true },
+  'backup.restore-stream': { callers: NODES, reads: true },
   'node.find': { callers: NODES, reads: true },
   'timeline.copy': { callers: MANAGERS, reads: false },
   // The owner of a volume answers only the node to which that volume is moving.

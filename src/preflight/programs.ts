@@ -40,5 +40,7 @@ export const PROGRAMS: readonly Check[] = [
   program('haproxy', 'the HTTP ingress', 'haproxy', limited, '-v'),
   program('rsync', 'moving volumes to other nodes', 'rsync', limited),
   program('bwrap', 'confining the programs that copy volumes', 'bubblewrap', limited),
+  program('restic', 'backups', 'restic', limited, 'version'),
+  program('rclone', 'backups to S3, SFTP and folders', 'rclone', limited, 'version'),
   program('xz', 'layers compressed with xz', 'xz-utils', limited),
 ]

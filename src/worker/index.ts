@@ -22,6 +22,8 @@ export {
   type ContainerExecutorComponents,
   type ContainerExecutorOptions,
 } from './executor/container-executor.ts'
+export { containerRequest, containerSpec, imagesOf } from './executor/container-request.ts'
+export { memoryFiles } from './executor/memory-files.ts'
 export type { Executor, TaskController, TaskFacts, TaskLogEntry } from './executor/contract.ts'
 export type { CreateWorkerFeature, FeatureContext, WorkerFeature } from './features/contract.ts'
 export { httpRoutes } from './features/http-routes.ts'

@@ -11,6 +11,7 @@ import { SERVICE_FIELDS } from '../../service-spec/service.ts'
 import { CONFIG_FIELDS, SECRET_FIELDS } from '../convert/payloads.ts'
 import { FieldTree } from '../convert/read.ts'
 import type { RouteContext } from '../route.ts'
+import { BACKUP_ENABLE_FIELDS, CLUSTER_RESTORE_FIELDS, VOLUME_RESTORE_FIELDS } from './backups.ts'
 import {
   CONTAINER_CREATE_FIELDS,
   CONTAINER_UPDATE_FIELDS,
@@ -144,6 +145,9 @@ export const REQUESTS = {
   'POST /secrets/{id}/update': { fields: SECRET_FIELDS, test: PAYLOAD },
   'POST /configs/create': { fields: CONFIG_FIELDS, test: PAYLOAD },
   'POST /configs/{id}/update': { fields: CONFIG_FIELDS, test: PAYLOAD },
+  'POST /backups/enable': { fields: BACKUP_ENABLE_FIELDS, test: 'test/e2e/backups.test.ts' },
+  'POST /backups/restore': { fields: VOLUME_RESTORE_FIELDS, test: 'test/e2e/backups.test.ts' },
+  'POST /backups/restore-cluster': { fields: CLUSTER_RESTORE_FIELDS, test: 'test/e2e/backup-recovery.test.ts' },
   'POST /http/enable': { fields: HTTP_ENABLE_FIELDS, test: 'test/e2e/http.test.ts: settings' },
   'POST /http/import': { fields: HTTP_IMPORT_FIELDS, test: 'test/e2e/http.test.ts: moving from Traefik' },
 } as const satisfies Readonly<Record<string, RequestTable>>

@@ -2,6 +2,7 @@
  * The commands `essaim volume …`. On a manager, they see the volumes of all nodes. The forms that scripts use to remove
  * many volumes (`ls --quiet`, `ls --format`, `prune`) stay on this node, as in Docker, unless `--all-nodes` is given.
  */
+import type { BackupStatus } from '../../api-types/backups.ts'
 import type { SwarmVolume } from '../../api-types/volumes.ts'
 import { invalidArgument } from '../../base/errors.ts'
 import type { Cli, CommandSpec, ExitStatus, GroupSpec } from '../command.ts'
@@ -89,6 +90,15 @@ async function inspectVolume(cli: Cli, name: string): Promise<object> {
   return { ...ofSwarm, ...(isHere && (await fromSwarm(() => cli.client().json<object>('GET', path(ofSwarm.Name))))) }
 }
 
+/** The list is complete without these warnings, so an engine that does not give them is no error. */
+async function warnOfBackups(cli: Cli): Promise<void> {
+  const status = await cli
+    .client()
+    .json<BackupStatus>('GET', '/backups')
+    .catch(() => undefined)
+  for (const warning of status?.Warnings ?? []) cli.stderr.write(`WARNING: ${warning}\n`)
+}
+
 const ls: CommandSpec = {
   name: 'ls',
   aliases: ['list'],
@@ -104,6 +114,7 @@ const ls: CommandSpec = {
     if (ofSwarm !== undefined) {
       cli.stdout.write(renderSwarmVolumes(ofSwarm, format, quiet))
       if (isForPeople) await noteOthers(cli, ofSwarm, filters)
+      if (isForPeople) await warnOfBackups(cli)
       return 0
     }
     const Volumes = await listLocal(cli, filters)

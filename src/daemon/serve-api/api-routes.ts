@@ -75,7 +75,7 @@ export interface RouteParts {
   readonly remote: RemoteContainers
   readonly peers: Peers & HttpPeers
   /** Returns the warnings of the node's features. */
-  readonly warnings: () => readonly string[]
+  readonly warnings: () => Promise<readonly string[]>
   /** Called after a successful action on a container. */
   readonly recordAction: (action: 'commit', seconds: number) => void
 }
@@ -200,8 +200,8 @@ function systemDeps(parts: RouteParts): SystemDeps {
         images: () => images.list({ filters: NO_FILTERS }).length,
         eventListeners: () => bus.listeners(),
         swarm: () => swarmInfo(swarm, agent.failure),
-        notices: () => [
-          ...parts.warnings().map((message) => `WARNING: ${message}`),
+        notices: async () => [
+          ...(await parts.warnings()).map((message) => `WARNING: ${message}`),
           ...plane.notices().map(({ message }) => `WARNING: ${message}`),
           ...(parts.disk.isNearlyFull ? [diskWarning(configuration().dataRoot)] : []),
         ],

@@ -33,7 +33,7 @@ export interface InfoParts {
   images(): number
   eventListeners(): number
   swarm(): Promise<SwarmInfo>
-  notices(): readonly string[]
+  notices(): Promise<readonly string[]>
   tools(): Promise<ToolVersions>
   devices(): Promise<DeviceListing>
   nowMs(): number
@@ -146,7 +146,7 @@ export async function systemInfo(parts: InfoParts): Promise<SystemInfo> {
     ...(configuration.addressPools.length > 0 && {
       DefaultAddressPools: configuration.addressPools.map(({ base, size }) => ({ Base: base, Size: size })),
     }),
-    Warnings: warningsOf(parts, problems),
+    Warnings: await warningsOf(parts, problems),
   }
 }
 
@@ -226,14 +226,17 @@ function securityOptions({ hostInfo, configuration }: InfoParts): SystemInfo['Se
   ]
 }
 
-function warningsOf({ hostInfo, notices }: InfoParts, cdiProblems: readonly string[]): readonly string[] | null {
+async function warningsOf(
+  { hostInfo, notices }: InfoParts,
+  cdiProblems: readonly string[],
+): Promise<readonly string[] | null> {
   const missing = (['memory', 'pids', 'cpu', 'cpuset'] as const)
     .filter((name) => !hostInfo.controllers.has(name))
     .map((name) => `WARNING: No ${name} limit support`)
   const warnings = [
     ...missing,
     ...(hostInfo.swapAccounting ? [] : ['WARNING: No swap limit support']),
-    ...notices(),
+    ...(await notices()),
     ...cdiProblems.map((problem) => `WARNING: CDI: ${problem}`),
   ]
   return warnings.length === 0 ? null : warnings

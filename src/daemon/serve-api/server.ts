@@ -34,7 +34,7 @@ export function createApi(basics: Basics, { machine, features, control, metrics,
       isManager: () => swarm.status().manager,
     }),
     recordAction: (action, seconds) => metrics.recordAction(action, seconds),
-    warnings: () => features.flatMap((part) => part.warnings?.() ?? []),
+    warnings: async () => (await Promise.all(features.map(async (part) => part.warnings?.() ?? []))).flat(),
   })
   const server = createApiServer(
     {

@@ -94,7 +94,10 @@ export class HealthMonitor {
     if (outcome.exitCode !== 0) this.counts.failed += 1
     if (this.#watches.get(container.id) !== watch) return
     // A probe that was frozen with its container says nothing about the container's health.
-    if (outcome.exitCode !== 0 && container.freezes !== freezes) return this.#schedule(container, watch)
+    if (outcome.exitCode !== 0 && container.freezes !== freezes) {
+      this.#schedule(container, watch)
+      return
+    }
     const result: HealthcheckResult = {
       Start: start,
       End: formatTimestampNs(nowNs(this.#context)),

@@ -64,9 +64,9 @@ export function checkAutomation(spec: ServiceSpec, cluster: Cluster | undefined)
 /** Refuses a label such as `essaim.schedul`. If it were ignored, the job would have no schedule and run at once. */
 function refuseMisspelled(name: string): void {
   const prefix = name.split('.', 2).join('.')
-  const meant = OWN_PREFIXES.find((each) => distance(prefix, each) <= 2)
-  if (meant !== undefined && !OWN_PREFIXES.includes(prefix))
-    throw badLabel(name, `unknown label; did you mean ${meant}?`)
+  const known = [...OWN_PREFIXES, 'essaim.backup']
+  const meant = known.find((each) => distance(prefix, each) <= 2)
+  if (meant !== undefined && !known.includes(prefix)) throw badLabel(name, `unknown label; did you mean ${meant}?`)
 }
 
 function routeWarnings(

@@ -79,7 +79,8 @@ export function cronjobWarnings(labels: LabelReader, spec: ServiceSpec): readonl
   return warnings
 }
 
-function readTimes(labels: LabelReader, name: string): Times {
+/** Reads a cron expression or `@every DURATION`, with an optional `TZ=ZONE` before it. */
+export function readTimes(labels: LabelReader, name: string): Times {
   const [, prefixed, expression = ''] = /^(?:(?:CRON_)?TZ=(\S+)\s+)?(.*)$/s.exec(labels.text(name)?.trim() ?? '') ?? []
   if (expression === '') throw badLabel(name, 'missing; set a cron expression such as "0 3 * * *"')
   const zone = prefixed ?? labels.text(`${SCHEDULE}.timezone`) ?? 'UTC'

@@ -24,6 +24,11 @@ export { backupKeyBytes, openBackup, sealBackup, type BackupMeta, type OpenedBac
  */
 const RESTORED_INDEX_STEP = 2 ** 40
 
+/** Returns how often the cluster was restored from a backup. It is right from the restored cluster's first moment. */
+export function countRestores(storeIndex: number): number {
+  return Math.floor(storeIndex / RESTORED_INDEX_STEP)
+}
+
 /** Writes the snapshot to an empty Raft folder `dir`. See `writeRestoredSnapshot`. */
 export async function writeRestoredLog(
   components: { readonly random: Random },

@@ -14,10 +14,12 @@ import { systemRandom } from '../../base/ids.ts'
 import type { IpamQueries } from '../allocator/index.ts'
 import type { TagQueries } from '../automation/index.ts'
 import type { Handlers } from '../rpc/contract.ts'
+import { backupHandlers } from '../volume-backups/index.ts'
 import { httpHandlers } from './http.ts'
 import { networkHandlers } from './networks.ts'
 import type { ControlParts } from './parts.ts'
 import { configHandlers, secretHandlers } from './payloads.ts'
+import { find } from './references.ts'
 import { serviceHandlers } from './services.ts'
 import { streamHandlers } from './streams.ts'
 import { taskHandlers } from './tasks.ts'
@@ -50,6 +52,7 @@ export function createControlHandlers(
     ...configHandlers(parts),
     ...volumeHandlers(parts),
     ...httpHandlers(parts),
+    ...backupHandlers({ ...parts, findNode: (view, reference) => find(view, 'node', reference) }),
     ...streamHandlers(parts),
   }
 }

@@ -29,6 +29,7 @@ export function redactAction(action: StoreAction): StoreAction {
       ...target.value,
       rootCa: undefined,
       unlockKey: '',
+      backup: undefined,
       spec: target.value.spec && { ...target.value.spec, signingCaKeyPem: '' },
     }
     return { ...action, target: { $case: 'cluster', value } }

@@ -32,6 +32,7 @@ import { createdAtMs } from '../orchestrator/task-life.ts'
 import { effectiveMode, nextSpecVersion } from '../service-state.ts'
 import type { ReadView } from '../store/contract.ts'
 import { requireSpecSeen } from '../store/spec-lock.ts'
+import { checkBackupLabels } from '../volume-backups/index.ts'
 import type { ControlParts } from './parts.ts'
 import { ListFilters } from './filters.ts'
 import { checkPorts, checkReferences, resolveNetworks } from './dependencies.ts'
@@ -164,9 +165,11 @@ function acceptSpec(view: ReadView, spec: ServiceSpec & { readonly task: TaskSpe
 
 /** Validates the labels that the cluster acts on. Returns warnings. */
 function checkLabels(view: ReadView, service: Service): readonly string[] {
-  const { spec } = service
+  const [{ spec }, cluster] = [service, view.cluster()]
   checkMovePolicy(service)
-  return spec === undefined ? [] : [...checkAutomation(spec, view.cluster()), ...volumeWarnings(service)]
+  if (spec === undefined) return []
+  const ofBackups = checkBackupLabels(spec, cluster?.backup?.enabled ?? false)
+  return [...checkAutomation(spec, cluster), ...volumeWarnings(service), ...ofBackups]
 }
 
 function requireIngress(view: ReadView, service: Service): void {

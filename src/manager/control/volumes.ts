@@ -13,6 +13,7 @@ import { requireLevel, VOLUMES_LEVEL } from '../../base/feature-level.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
 import type { CallContext } from '../rpc/contract.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
+import { summarizeBackups } from '../volume-backups/index.ts'
 import { abortOperation, findVolume, tasksUsing } from '../volumes/index.ts'
 import { servicesUsing, slotsClaiming } from '../volumes/mounts.ts'
 import { groupOf, isSettled, needsMove, startMove, whyFixed, whyNotTo } from '../volumes/moves.ts'
@@ -24,14 +25,18 @@ import { find } from './references.ts'
 const FILTER_KEYS = ['name', 'node', 'label', 'driver', 'dangling']
 
 export function volumeHandlers({ store, clock, random }: ControlParts) {
+  const withBackups = (view: ReadView): ((details: VolumeDetails) => VolumeDetails) => {
+    const summaries = summarizeBackups(view, clock.wallMs())
+    return (details) => ({ ...details, backup: summaries.get(details.volume?.id ?? '') ?? '' })
+  }
   return {
     async listVolumes(request: ListRequest): Promise<VolumeList> {
       const filters = new ListFilters(request, FILTER_KEYS)
-      return store.view((view) => ({ volumes: listVolumes(known(view), filters) }))
+      return store.view((view) => ({ volumes: listVolumes(known(view), filters).map(withBackups(view)) }))
     },
 
     async getVolume({ reference }: GetRequest): Promise<VolumeDetails> {
-      return store.view((view) => toDetails(view, findVolume(known(view), reference)))
+      return store.view((view) => withBackups(view)(toDetails(view, findVolume(known(view), reference))))
     },
 
     /** Resolves when the removal is recorded. The volume is listed until its node has deleted the data. */

@@ -36,7 +36,13 @@ function bounded(status: TaskStatus, task: Task): TaskStatus {
     timestampMs: Math.min(Math.max(status.timestampMs, 0), LATEST_MS),
     message: cut(status.message, MAX_TEXT_LENGTH),
     error: cut(status.error, MAX_TEXT_LENGTH),
-    container: container && { ...container, containerId: cut(container.containerId, MAX_NAME_LENGTH) },
+    container: container && {
+      ...container,
+      containerId: cut(container.containerId, MAX_NAME_LENGTH),
+      ...(container.imageVolumes && {
+        imageVolumes: cut(container.imageVolumes, MAX_TEXT_LENGTH).replace(/\p{Cc}/gu, ' '),
+      }),
+    },
     ports: status.ports
       .slice(0, task.endpoint?.ports.length ?? 0)
       .map((port) => ({ ...port, name: cut(port.name, MAX_NAME_LENGTH) })),

@@ -64,6 +64,7 @@ function withoutKeys(cluster: Cluster): Cluster {
   return {
     ...cluster,
     unlockKey: '',
+    backup: undefined,
     ...(cluster.rootCa
       ? {
           rootCa: {

@@ -8,6 +8,7 @@ import type { Clock } from '../../base/clock.ts'
 import type {
   AcmeAccount,
   AcmeCertificate,
+  BackupRepository,
   Cluster,
   Config,
   Network,
@@ -29,6 +30,7 @@ export interface ObjectKinds {
   readonly secret: Secret
   readonly config: Config
   readonly volume: Volume
+  readonly backupRepository: BackupRepository
   readonly acmeAccount: AcmeAccount
   readonly acmeCertificate: AcmeCertificate
 }

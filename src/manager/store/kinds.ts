@@ -64,6 +64,7 @@ export const KINDS: { readonly [K in ObjectKind]: Kind<K> } = {
   secret: { kind: 'secret', noun: 'secret', names: specName, uniqueName: true },
   config: { kind: 'config', noun: 'config', names: specName, uniqueName: true },
   volume: { kind: 'volume', noun: 'volume', names: volumeNames, uniqueName: false },
+  backupRepository: { kind: 'backupRepository', noun: 'backup repository', names: () => [], uniqueName: false },
   acmeAccount: { kind: 'acmeAccount', noun: 'ACME account', names: () => [], uniqueName: false },
   acmeCertificate: { kind: 'acmeCertificate', noun: 'certificate', names: () => [], uniqueName: false },
   service: { kind: 'service', noun: 'service', names: specName, uniqueName: true },

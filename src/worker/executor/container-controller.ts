@@ -327,7 +327,11 @@ class ContainerController {
     const container = await this.#inspectBriefly()
     if (container === undefined) return { container: undefined, ports: [] }
     const { Pid: pid, ExitCode: exitCode } = container.State
-    return { container: { containerId: container.Id, pid, exitCode }, ports: await this.#ports(container.Id) }
+    const imageVolumes = Object.keys(container.Config.Volumes ?? {}).join() || undefined
+    return {
+      container: { containerId: container.Id, pid, exitCode, imageVolumes },
+      ports: await this.#ports(container.Id),
+    }
   }
 
   async counters(): Promise<TaskCounters> {

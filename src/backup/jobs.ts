@@ -1,0 +1,209 @@
+/** The jobs of the coordinator. Each reads the overview when it starts, and stores its results when it ends. */
+import type { BackupItem, BackupOverview, BackupResult, ServiceImage } from '../../proto/gen/backup.ts'
+import { Backup, type BackupRepository } from '../../proto/gen/objects.ts'
+import { parseRegistryAuth } from '../api-types/registry-auth.ts'
+import type { ControlClient } from '../api/control-client.ts'
+import type { Clock } from '../base/clock.ts'
+import { EssaimError, failedPrecondition, hasCode, internalError, messageOf, notFound } from '../base/errors.ts'
+import type { Peers } from '../peer/index.ts'
+import type { ImageService } from '../runtime/image/index.ts'
+import type { Gateway } from './gateway.ts'
+import { deriveSnapshotKey } from './keys.ts'
+import type { Permits } from './permits.ts'
+import { SAVE_REPLY, type SaveRequest } from './protocol.ts'
+import { IMAGES, STATE, type TargetSession } from './session.ts'
+
+export interface BackupJobComponents {
+  readonly clock: Clock
+  readonly control: ControlClient
+  readonly peers: Peers
+  readonly images: Pick<ImageService, 'distribution'>
+  /** Returns the file of `essaim swarm snapshot`. */
+  snapshotState(key: string, signal: AbortSignal): AsyncIterable<{ readonly data: Uint8Array }>
+}
+
+export interface BackupJob extends BackupJobComponents {
+  readonly overview: BackupOverview
+  readonly session: TargetSession
+  readonly permits: Permits
+  /** When a registry last offered each image. */
+  readonly offeredAtMs: Map<string, number>
+  readonly signal: AbortSignal
+  record(results: readonly BackupResult[]): Promise<void>
+}
+
+const REGISTRY_TIMEOUT_MS = 30_000
+/** A registry is asked about an image once a day, because it may count each question as a pull. */
+const REGISTRY_PERIOD_MS = 20 * 3_600_000
+const REASON_LENGTH = 500
+
+export const repositoryOf = (item: BackupItem | undefined): BackupRepository => item?.repository as BackupRepository
+
+export function findItem({ items }: BackupOverview, id: string): BackupItem | undefined {
+  return items.find(({ repository }) => repository?.id === id)
+}
+
+/** Returns a text that is safe to store and to print. It may come from a worker or a container. */
+export function toReason(error: unknown): string {
+  return (
+    messageOf(error)
+      .replace(/\p{Cc}+/gu, ' ')
+      .slice(0, REASON_LENGTH) || 'unknown error'
+  )
+}
+
+function saved(repository: string, fields: Partial<Backup>): BackupResult {
+  return { repository, outcome: { $case: 'saved', value: Backup.fromPartial(fields) } }
+}
+
+async function commit(gateway: Gateway): Promise<string> {
+  const snapshotId = await gateway.commit()
+  if (snapshotId === undefined) throw internalError('no-snapshot', 'the node has reported a backup, but sent none')
+  return snapshotId
+}
+
+/** Drops the backups from the list that the target no longer has. Returns whether there were any. */
+async function recordLosses(job: BackupJob, { id, backups }: BackupRepository): Promise<boolean> {
+  const present = await job.session.snapshotIds(id)
+  const ids = backups.map(({ snapshotId }) => snapshotId).filter((snapshotId) => !present.has(snapshotId))
+  if (ids.length > 0) await job.record([{ repository: id, outcome: { $case: 'lost', value: { ids } } }])
+  return ids.length > 0
+}
+
+async function prepare(job: BackupJob, repository: BackupRepository): Promise<void> {
+  await job.session.prepare(repository.id)
+  await recordLosses(job, repository)
+}
+
+/** Lets a node save the volumes of one group. Either all of them get a backup, or none. */
+export async function saveGroup(job: BackupJob, items: readonly BackupItem[]): Promise<void> {
+  const { clock, peers, session, signal } = job
+  const startMs = clock.monotonicMs()
+  const obstacle = items.map(({ source }) => source?.obstacle).find(Boolean)
+  if (obstacle !== undefined) throw failedPrecondition('backup-impossible', obstacle)
+  const nodeId = items[0]?.source?.volume?.nodeId ?? ''
+  for (const item of items) await prepare(job, repositoryOf(item))
+  await using held = new AsyncDisposableStack()
+  const parts = items.map((item) => ({
+    ...item,
+    ...held.use(job.permits.grant(session, repositoryOf(item).id, nodeId)),
+  }))
+  const request: SaveRequest = {
+    maxPauseMs: Math.min(...items.map(({ source }) => source?.maxPauseMs ?? Infinity)),
+    volumes: parts.map(({ source, permit }) => ({
+      name: source?.volume?.name ?? '',
+      dataId: source?.volume?.secretHash ?? '',
+      permit,
+      ...(source?.dumpCommand && { dump: { containerId: source.containerId, command: source.dumpCommand } }),
+    })),
+  }
+  const askedMs = clock.monotonicMs()
+  const reply = await peers
+    .call(nodeId, 'backup.save', request, { signal, timeoutMs: Infinity })
+    .catch((error: unknown) => {
+      throw parts.map(({ gateway }) => gateway.failure).find(Boolean) ?? error
+    })
+  const { sizes, capturedAfterMs } = SAVE_REPLY.parse(reply)
+  // The worker's word counts only within the time of the call.
+  const timeMs = job.overview.nowMs + Math.ceil(Math.min(askedMs + capturedAfterMs, clock.monotonicMs()) - startMs)
+  const results: BackupResult[] = []
+  for (const [index, part] of parts.entries()) {
+    const fields = { timeMs, sizeBytes: sizes[index] ?? 0, dump: part.source?.dumpCommand !== '' }
+    results.push(saved(repositoryOf(part).id, { ...fields, snapshotId: await commit(part.gateway) }))
+  }
+  await job.record(results)
+}
+
+export async function saveState(job: BackupJob): Promise<void> {
+  const { control, session, signal } = job
+  await prepare(job, repositoryOf(findItem(job.overview, STATE)))
+  // Every backup that was recorded before this time is listed in the snapshot.
+  const { nowMs: timeMs, settings } = await control.getBackups({}, signal)
+  async function* file(): AsyncGenerator<Buffer> {
+    for await (const { data } of job.snapshotState(deriveSnapshotKey(settings?.recoveryKey ?? ''), signal))
+      yield Buffer.from(data)
+  }
+  await session.withRestic(STATE, 'append', async (restic, gateway) => {
+    const sizeBytes = await restic.saveStream(file(), STATE)
+    await job.record([saved(STATE, { timeMs, sizeBytes, snapshotId: await commit(gateway) })])
+  })
+}
+
+/** Saves each image of a service that no registry offers, once. */
+export async function saveImages(job: BackupJob): Promise<void> {
+  const item = findItem(job.overview, IMAGES)
+  const repository = repositoryOf(item)
+  const present = await job.session.snapshotIds(IMAGES)
+  await recordLosses(job, repository)
+  const kept = repository.backups.filter(({ snapshotId }) => present.has(snapshotId)).map(({ image }) => image)
+  const failures: string[] = []
+  for (const image of item?.images ?? []) {
+    if (kept.includes(image.reference) || (await isInRegistry(job, image))) continue
+    await saveImage(job, image.reference).catch((error: unknown) => failures.push(messageOf(error)))
+    job.signal.throwIfAborted()
+  }
+  if (failures.length > 0) throw failedPrecondition('image-not-saved', failures.join('; '))
+  await job.record([{ repository: IMAGES, outcome: { $case: 'complete', value: true } }])
+}
+
+async function isInRegistry(job: BackupJob, { reference, registryAuth }: ServiceImage): Promise<boolean> {
+  const { images, offeredAtMs, overview } = job
+  for (const [known, atMs] of offeredAtMs) if (overview.nowMs - atMs > REGISTRY_PERIOD_MS) offeredAtMs.delete(known)
+  if (offeredAtMs.has(reference)) return true
+  const signal = AbortSignal.any([job.signal, AbortSignal.timeout(REGISTRY_TIMEOUT_MS)])
+  try {
+    await images.distribution(reference, { auth: parseRegistryAuth(registryAuth), signal })
+    offeredAtMs.set(reference, overview.nowMs)
+    return true
+  } catch {
+    // A needless backup does less harm than a missing one.
+    return false
+  }
+}
+
+/** Only managers are asked: a worker must not decide what a restored cluster runs. */
+async function saveImage(job: BackupJob, reference: string): Promise<void> {
+  const { peers, session, signal } = job
+  await session.prepare(IMAGES)
+  for (const nodeId of peers.managers()) {
+    await using granted = job.permits.grant(session, IMAGES, nodeId)
+    try {
+      const request = { reference, permit: granted.permit }
+      const sizeBytes = Number(await peers.call(nodeId, 'backup.save-image', request, { signal, timeoutMs: Infinity }))
+      const snapshotId = await commit(granted.gateway)
+      return await job.record([saved(IMAGES, { image: reference, timeMs: job.overview.nowMs, sizeBytes, snapshotId })])
+    } catch (error) {
+      if (!hasCode(error, 'no-such-image') && !hasCode(error, 'node-unreachable'))
+        throw granted.gateway.failure ?? error
+    }
+  }
+  const name = reference.split('@')[0] ?? ''
+  throw notFound('no-such-image', `neither a registry nor a manager has the image ${name}; load it on a manager`)
+}
+
+/** Deletes the expired snapshots, and the data that only they use. */
+export async function prune(job: BackupJob, { id, expired }: BackupRepository): Promise<void> {
+  const { session } = job
+  if (await session.exists(id)) {
+    await session.prepare(id)
+    for (const snapshotId of expired) await session.target.remove(`${id}/snapshots/${snapshotId}`)
+    await session.withRestic(id, 'manage', (restic) => restic.prune())
+  }
+  await job.record([{ repository: id, outcome: { $case: 'pruned', value: { ids: expired } } }])
+}
+
+/** Reads all backups of a repository. A target that does not answer is an error, but no damage. */
+export async function verify(job: BackupJob, repository: BackupRepository): Promise<void> {
+  const { id } = repository
+  const result = (value: string): BackupResult => ({ repository: id, outcome: { $case: 'verified', value } })
+  if (await recordLosses(job, repository))
+    throw failedPrecondition('backup-damaged', 'the target has lost some backups; they are no longer listed')
+  try {
+    if (await job.session.exists(id)) await job.session.withRestic(id, 'read', (restic) => restic.verify())
+  } catch (error) {
+    if (error instanceof EssaimError && ['program-failed', 'backup-damaged'].includes(error.code))
+      await job.record([result(toReason(error))])
+    throw error
+  }
+  await job.record([result('')])
+}

@@ -1,0 +1,114 @@
+/** The work that any node does: it saves its volumes and images, and restores volumes. */
+import assert from 'node:assert/strict'
+import { DumpReader } from '../../proto/gen/backup.ts'
+import { EssaimError, failedPrecondition, unavailable } from '../base/errors.ts'
+import type { PeerContext, Peers } from '../peer/index.ts'
+import type { ImageService } from '../runtime/image/index.ts'
+import { copyFolder } from '../runtime/volume/index.ts'
+import type { VolumeJob } from '../worker/volumes/contract.ts'
+import { captureVolumes, requireVolume, type CaptureComponents } from './capture.ts'
+import { readDump, restoreDump, type DumpComponents } from './dump.ts'
+import { IMAGE_REQUEST, RESTORE_REPLY, SAVE_REQUEST, type RepositoryPermit, type SaveReply } from './protocol.ts'
+import { Restic } from './restic.ts'
+import { claimSpace } from './workspace.ts'
+
+export type BackupNodeComponents = CaptureComponents &
+  DumpComponents & { readonly peers: Peers; readonly images: Pick<ImageService, 'save'> }
+
+/** Longer than the election of a new leader. */
+const MANAGER_TIMEOUT_MS = 30_000
+
+function openRestic(
+  { peers, workspace }: BackupNodeComponents,
+  permit: RepositoryPermit,
+  context: PeerContext,
+): Restic {
+  const { caller, signal } = context
+  const connect = () => peers.stream(caller.nodeId, 'backup.repository', { token: permit.token }, { signal })
+  return new Restic({ password: permit.password, connect }, workspace, signal)
+}
+
+/** Serves `backup.save`. The coordinator commits the snapshots only after this has succeeded. */
+export async function saveVolumes(
+  components: BackupNodeComponents,
+  request: unknown,
+  context: PeerContext,
+): Promise<SaveReply> {
+  const { clock, disk, engine } = components
+  const { volumes, maxPauseMs } = SAVE_REQUEST.parse(request)
+  const { signal } = context
+  const startMs = clock.monotonicMs()
+  for (const volume of volumes) requireVolume(disk, volume)
+  const asFiles = volumes.filter(({ dump }) => dump === undefined)
+  await using capture = asFiles.length > 0 ? await captureVolumes(components, asFiles, { maxPauseMs, signal }) : null
+  const capturedAfterMs = clock.monotonicMs() - startMs
+  const sizes = volumes.map(() => 0)
+  // Dumps come first, so that they are as close as possible to the moment of the files.
+  for (const volume of [...volumes.filter(({ dump }) => dump), ...asFiles]) {
+    const { name, dump, permit } = volume
+    const restic = openRestic(components, permit, context)
+    sizes[volumes.indexOf(volume)] = await (dump
+      ? restic.saveStream(readDump(engine, dump, signal), name)
+      : restic.saveFolder(capture?.folders.get(name) ?? '', name))
+  }
+  return { sizes, capturedAfterMs }
+}
+
+/** Serves `backup.save-image`. @throws not-found `no-such-image` */
+export async function saveImage(components: BackupNodeComponents, request: unknown, context: PeerContext) {
+  const { reference, permit } = IMAGE_REQUEST.parse(request)
+  const archive = await components.images.save([reference], {})
+  try {
+    return await openRestic(components, permit, context).saveStream(archive, reference)
+  } finally {
+    archive.destroy()
+  }
+}
+
+/** Fills the staged volume of a restore. The volume's current data is not touched. */
+export async function restoreVolume(components: BackupNodeComponents, job: VolumeJob): Promise<void> {
+  const { clock, peers, workspace } = components
+  const { volume, operation, staged } = job
+  const backup = operation.kind?.$case === 'restore' ? operation.kind.value.backup : undefined
+  assert(backup !== undefined)
+  const request = { volumeId: volume.id }
+  const { password, nodeId, reader } = RESTORE_REPLY.parse(await askManagers(peers, request, job.signal))
+  // An interrupted attempt may have left files.
+  await using empty = await workspace.createFolder()
+  await copyFolder(empty.path, staged.path, { live: false, since: undefined, clock, signal: job.signal })
+  using space = await claimSpace(clock, staged.path, {
+    bytes: backup.sizeBytes,
+    purpose: `the restored ${volume.name}`,
+  })
+  const signal = AbortSignal.any([job.signal, space.signal])
+  const connect = async () => {
+    const socket = await peers.stream(nodeId, 'backup.restore-stream', request, {
+      signal,
+      timeoutMs: MANAGER_TIMEOUT_MS,
+    })
+    return socket.pause().on('data', () => job.progress(socket.bytesRead))
+  }
+  const restic = new Restic({ password, connect }, workspace, signal)
+  if (!backup.dump) return await restic.restoreFolder(backup.snapshotId, staged.path)
+  if (reader === undefined)
+    throw failedPrecondition('no-restore-command', 'the service has no restore command any more')
+  await restoreDump(
+    components,
+    DumpReader.decode(Buffer.from(reader, 'base64')),
+    { folder: staged.path, signal },
+    (read) => restic.restoreStream(backup.snapshotId, read),
+  )
+}
+
+async function askManagers(peers: Peers, request: unknown, signal: AbortSignal): Promise<unknown> {
+  let last: unknown = unavailable('no-manager', 'no manager of the swarm is known')
+  for (const nodeId of peers.managers()) {
+    try {
+      return await peers.call(nodeId, 'backup.restore', request, { signal, timeoutMs: MANAGER_TIMEOUT_MS })
+    } catch (error) {
+      if (!(error instanceof EssaimError) || error.class !== 'unavailable') throw error
+      last = error
+    }
+  }
+  throw last
+}

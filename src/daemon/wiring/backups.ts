@@ -1,0 +1,83 @@
+/** Connects src/backup to the daemon. Its code is loaded when the node first takes part in a backup. */
+import { join } from 'node:path'
+import type { BackupOverview } from '../../../proto/gen/backup.ts'
+import { backupRoutes } from '../../api/routes/backups.ts'
+import type { BackupComponents, Backups } from '../../backup/index.ts'
+import { Workspace } from '../../backup/workspace.ts'
+import type { Timer } from '../../base/clock.ts'
+import { ReconcileLoop } from '../../base/reconcile-loop.ts'
+import type { VolumeOperator } from '../../worker/volumes/contract.ts'
+import type { Basics, NodePart } from '../node-part.ts'
+import type { SwarmNode } from '../node/swarm.ts'
+
+interface BackupNeeds extends Pick<BackupComponents, 'control' | 'peers' | 'engine' | 'images' | 'snapshot'> {
+  readonly swarm: SwarmNode
+  readonly volumes: BackupComponents['volumes'] & { readonly cluster: BackupComponents['disk'] }
+}
+
+/** Every manager checks at this interval whether it has become the coordinator. */
+const IDLE_PERIOD_MS = 60_000
+/** The coordinator notices new volumes and labels within this time. */
+const ACTIVE_PERIOD_MS = 10_000
+/** `docker info` must answer also when the manager does not. */
+const WARNINGS_TIMEOUT_MS = 2_000
+
+const CALLS = ['backup.save', 'backup.save-image', 'backup.restore', 'backup.command'] as const
+const STREAMS = ['backup.repository', 'backup.restore-stream'] as const
+
+export function createBackupPart(basics: Basics, needs: BackupNeeds): NodePart {
+  const { clock, configuration } = basics
+  const { control, peers, swarm, volumes } = needs
+  const logger = basics.logger.child({ part: 'backups' })
+  const workspace = new Workspace(join(configuration.dataRoot, 'backup'))
+  const nodeId = (): string => swarm.identity()?.nodeId ?? ''
+  const snapshotState = (key: string, signal: AbortSignal) => swarm.snapshot(key, signal)
+  const own = { clock, logger, workspace, nodeId, snapshotState, disk: volumes.cluster, wake: () => loop.kick() }
+  let loaded: Promise<Backups> | undefined
+  const load = (): Promise<Backups> =>
+    (loaded ??= import('../../backup/index.ts').then(({ createBackups }) => createBackups({ ...needs, ...own })))
+  const coordinatorOf = ({ settings }: BackupOverview): string =>
+    settings?.target?.nodeId || (swarm.status().managerState?.leaderNodeId ?? '')
+  const peek = async (signal: AbortSignal) =>
+    swarm.status().manager ? control.peekBackups({}, signal).catch(() => undefined) : undefined
+  let timer: Timer | undefined
+  const loop = new ReconcileLoop(
+    { clock, logger },
+    { failed: 'cannot start the backups that are due', periodMs: IDLE_PERIOD_MS, round },
+  )
+  async function round(signal: AbortSignal): Promise<void> {
+    timer?.clear()
+    const overview = await peek(signal)
+    if (!overview?.settings?.enabled || overview.readOnly || coordinatorOf(overview) !== nodeId())
+      return (await loaded)?.coordinator.resign()
+    const untilDueMs = (await load()).coordinator.advance(overview)
+    timer = clock.after(Math.min(untilDueMs, ACTIVE_PERIOD_MS), () => loop.kick())
+  }
+  for (const name of CALLS) peers.onCall(name, async (request, context) => (await load()).calls[name](request, context))
+  for (const name of STREAMS)
+    peers.onStream(name, async (request, context) => (await load()).streams[name](request, context))
+  const restorer = {
+    prepare: async (job) => (await load()).restoreVolume(job),
+    finish: async () => undefined,
+  } satisfies VolumeOperator
+  return {
+    start() {
+      workspace.clean()
+      swarm.onManagerState(() => loop.kick())
+      loop.kick()
+    },
+    async stop() {
+      await loop.stop()
+      timer?.clear()
+      await (await loaded)?.coordinator.resign()
+    },
+    routes: backupRoutes({
+      control,
+      coordinatorOf,
+      commands: async () => (await load()).commands,
+      nowMs: () => clock.wallMs(),
+    }),
+    warnings: async () => (await peek(AbortSignal.timeout(WARNINGS_TIMEOUT_MS)))?.warnings ?? [],
+    volumeExtension: { operator: ({ operation }) => (operation?.kind?.$case === 'restore' ? restorer : undefined) },
+  }
+}

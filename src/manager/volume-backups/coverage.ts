@@ -1,0 +1,127 @@
+/** Finds out which data of services is backed up, by which rules, and which volumes are backed up together. Pure. */
+import { posix } from 'node:path'
+import {
+  MountType,
+  TaskState,
+  type BackupSettings,
+  type Mount,
+  type Service,
+  type Task,
+  type Volume,
+} from '../../../proto/gen/objects.ts'
+import { LabelReader, readTimes, type Times } from '../automation/index.ts'
+import { containerOf } from '../service-state.ts'
+import type { ReadView } from '../store/index.ts'
+import { expandFor, toUser, trackedMounts } from '../volumes/mounts.ts'
+import { BACKUP, parseBackupPolicy, type BackupPolicy } from './policy.ts'
+import { parseRetention, type RetentionRule } from './retention.ts'
+
+export const STATE_REPOSITORY = 'cluster'
+export const IMAGE_REPOSITORY = 'images'
+export const repositoryOf = (volumeId: string): string => `volume-${volumeId}`
+
+export const DEFAULT_SCHEDULE = '0 3 * * *'
+export const DEFAULT_KEEP = 'last=3,daily=7,weekly=4,monthly=6'
+
+/** A service that claims a volume and still mounts it. */
+export interface MountingService {
+  readonly service: Service
+  readonly slots: readonly number[]
+  readonly mounts: readonly Mount[]
+  readonly policy: BackupPolicy
+}
+
+export const nameOf = (service: Service): string => service.spec?.annotations?.name ?? ''
+
+export function usersOf(view: ReadView, volume: Volume): readonly MountingService[] {
+  return volume.claims.flatMap(({ serviceName, slots }) => {
+    const [service] = view.byName('service', serviceName)
+    if (service?.spec === undefined) return []
+    const mounts = trackedMounts(service.spec.task).filter(({ source }) =>
+      slots.some((slot) => expandFor(source, toUser(service, slot), volume) === volume.name),
+    )
+    return mounts.length > 0 ? { service, slots, mounts, policy: parseBackupPolicy(service.spec) } : []
+  })
+}
+
+/** Returns the users that want backups of the volume. One is enough, so no service can end the backups of another. */
+export function wantingBackups(users: readonly MountingService[]): readonly MountingService[] {
+  return users.filter(({ mounts, policy }) => mounts.some((mount) => !policy.excluded.includes(mount)))
+}
+
+/** Returns the user whose dump stands for the volume. */
+export function findDumper(users: readonly MountingService[]): MountingService | undefined {
+  return users.find(({ mounts, policy }) => mounts.some((mount) => mount === policy.dump?.mount))
+}
+
+/** Returns the tasks of the user that are on the volume's node, or were there. */
+export function tasksOf(view: ReadView, { service, slots }: MountingService, volume: Volume): readonly Task[] {
+  const tasks = [...view.tasks({ serviceId: service.id, nodeId: volume.nodeId })]
+  return tasks.filter(({ slot }) => slots.includes(slot))
+}
+
+export function parseSchedule(text: string): Times {
+  return readTimes(new LabelReader({ [`${BACKUP}.schedule`]: text }), `${BACKUP}.schedule`)
+}
+
+/** Returns what the cluster and the users keep. A user without a rule counts as having the cluster's. */
+export function retentionOf(settings: BackupSettings, users: readonly MountingService[]): RetentionRule {
+  const usual = parseRetention(settings.keep) ?? [{ period: 'last', count: Infinity }]
+  return users.length === 0 ? usual : users.flatMap(({ policy }) => policy.keep ?? usual)
+}
+
+/**
+ * Groups volumes so that all volumes of a task are in one group. A volume that two tasks share joins their groups.
+ * Returns the groups in the order of their first volumes.
+ */
+export function groupVolumes(volumes: readonly Volume[]): readonly (readonly Volume[])[] {
+  const slotsOf = ({ claims, nodeId }: Volume): readonly string[] =>
+    claims.flatMap(({ serviceName, slots }) => slots.map((slot) => `${nodeId}/${serviceName}/${slot}`))
+  const bySlot = Map.groupBy(
+    volumes.flatMap((volume) => slotsOf(volume).map((slot) => ({ slot, volume }))),
+    ({ slot }) => slot,
+  )
+  const left = new Set(volumes)
+  const groups: Volume[][] = []
+  for (const first of left) {
+    const group = new Set([first])
+    // The loop also visits the members that it adds.
+    for (const member of group)
+      for (const { volume } of slotsOf(member).flatMap((slot) => bySlot.get(slot) ?? [])) group.add(volume)
+    for (const member of group) left.delete(member)
+    groups.push([...group])
+  }
+  return groups
+}
+
+/** Host paths that hold no data of a service, although services mount them writable. */
+const NO_DATA = /^\/(dev|proc|sys|run|var\/run)(\/|$)|\.sock$|^\/etc\/(localtime|timezone)$/
+
+/** Returns a sentence about the writable mounts of the service that no backup covers; undefined if there are none. */
+export function describeUncovered(view: ReadView, service: Service): string | undefined {
+  if (service.spec === undefined) return undefined
+  const { excluded, excludesPath, problem } = parseBackupPolicy(service.spec)
+  if (problem !== undefined) return `service ${nameOf(service)}: its labels for backups are ignored: ${problem}`
+  const mounts = containerOf(service.spec)?.mounts ?? []
+  const known = [...excluded, ...trackedMounts(service.spec.task)]
+  const uncovered = mounts.filter((mount) => !mount.readOnly && !known.includes(mount)).flatMap(describeMount)
+  const [task] = view.tasks({ serviceId: service.id, desiredState: TaskState.RUNNING })
+  const declared = task?.status?.container?.imageVolumes?.split(',') ?? []
+  const isCovered = (path: string): boolean =>
+    excludesPath(path) || mounts.some(({ target }) => posix.resolve(target) === posix.resolve(path))
+  const places = [
+    ...uncovered,
+    ...declared.filter((path) => !isCovered(path)).map((path) => `the image's volume ${path}`),
+  ]
+  const advice = `use a named volume, or list it in the label ${BACKUP}.exclude`
+  return places.length === 0
+    ? undefined
+    : `service ${nameOf(service)}: no backup covers ${places.join(', ')}; ${advice}`
+}
+
+function describeMount({ type, source, target, volume }: Mount): readonly string[] {
+  if (type === MountType.BIND) return NO_DATA.test(source) ? [] : [`the host folder ${source}`]
+  if (type !== MountType.VOLUME || volume?.driverOptions['type'] === 'tmpfs') return []
+  if (source === '') return [`the anonymous volume at ${target}`]
+  return [`the volume ${source}, which the cluster does not manage`]
+}

@@ -1,0 +1,128 @@
+/**
+ * The managers' part of `essaim backup`: the settings, the list of backups, and all decisions about them. The work is
+ * done by essaimd (src/backup), which asks for the overview and reports results. docs/design/backups.md has the whole
+ * picture.
+ *
+ * The control API must pass every service spec to `checkBackupLabels`.
+ */
+import type {
+  BackupOverview,
+  RecordBackupsRequest,
+  RestoreState,
+  RestoreStateRequest,
+  StartRestoreRequest,
+  UpdateBackupsRequest,
+} from '../../../proto/gen/backup.ts'
+import { BackupTarget, type BackupSettings, type Node } from '../../../proto/gen/objects.ts'
+import { failedPrecondition, invalidArgument, messageOf, notFound } from '../../base/errors.ts'
+import { BACKUPS_LEVEL, requireLevel } from '../../base/feature-level.ts'
+import { newClusterObjectId } from '../../base/ids.ts'
+import type { Random } from '../../base/random.ts'
+import { countRestores } from '../backup/index.ts'
+import type { ReadView, Store } from '../store/index.ts'
+import { parseSchedule } from './coverage.ts'
+import { computeOverview, isReadOnly, settingsOf } from './overview.ts'
+import { findDumpReader, planRecovery, startRestore } from './restores.ts'
+import { applyResult } from './results.ts'
+import { parseRetention, RETENTION } from './retention.ts'
+
+export { summarizeBackups } from './overview.ts'
+export { checkBackupLabels } from './policy.ts'
+
+interface HandlerComponents {
+  readonly store: Store
+  readonly random: Random
+  findNode(view: ReadView, reference: string): Node
+}
+
+export function backupHandlers({ store, random, findNode }: HandlerComponents) {
+  const overview = (): BackupOverview => store.view((view) => computeOverview(view, store.clock.wallMs()))
+  return {
+    getBackups: async () => overview(),
+    peekBackups: async () => redact(overview()),
+    getRecoveryPlan: async () => store.view(planRecovery),
+
+    async updateBackups(request: UpdateBackupsRequest): Promise<BackupOverview> {
+      await store.update((view) => {
+        const cluster = view.cluster()
+        requireLevel(cluster?.featureLevel ?? 0, BACKUPS_LEVEL, 'backups are available')
+        const backup = changeSettings(view, request, store.clock.wallMs())
+        if (cluster && !request.dryRun) view.update('cluster', { ...cluster, backup })
+      })
+      const forgotten = request.forgetBackups ? store.view((view) => [...view.list('backupRepository')]) : []
+      // One transaction for all could exceed the store's limits.
+      await Promise.all(forgotten.map(({ id }) => store.update((view) => view.remove('backupRepository', id))))
+      return overview()
+    },
+
+    async recordBackups({ targetUrl, results }: RecordBackupsRequest) {
+      await store.update((view) => {
+        if (settingsOf(view).target?.url !== targetUrl)
+          throw failedPrecondition('backup-target-changed', 'the backup target was changed meanwhile')
+        for (const result of results) applyResult(view, result, store.clock.wallMs())
+      })
+      return {}
+    },
+
+    startRestore: (request: StartRestoreRequest) =>
+      store.update((view) => {
+        const node = request.node === '' ? undefined : findNode(view, request.node)
+        return startRestore(view, request, {
+          node,
+          newId: () => newClusterObjectId(random),
+          nowMs: store.clock.wallMs(),
+        })
+      }),
+
+    getRestore: async ({ volumeId }: RestoreStateRequest): Promise<RestoreState> =>
+      store.view((view) => {
+        const volume = view.get('volume', volumeId)
+        if (volume === undefined) throw notFound('volume-not-found', `volume ${volumeId} not found`)
+        return { volume, reader: findDumpReader(view, volume) }
+      }),
+  }
+}
+
+function changeSettings(view: ReadView, request: UpdateBackupsRequest, nowMs: number): BackupSettings {
+  const current = settingsOf(view)
+  const {
+    enabled = current.enabled,
+    target = current.target,
+    schedule = current.schedule,
+    keep = current.keep,
+  } = request
+  if (parseRetention(keep) === undefined) throw badSetting('Keep', `invalid retention "${keep}"; use ${RETENTION}`)
+  try {
+    parseSchedule(schedule)
+  } catch (error) {
+    throw badSetting('Schedule', messageOf(error).replace(/^label \S+: /, ''))
+  }
+  const mayWrite = request.takeOver || !isReadOnly(view)
+  if (request.enabled === true && !mayWrite) {
+    const advice = 'if the old cluster is gone for good, add --take-over'
+    throw failedPrecondition('backups-read-only', `this cluster was restored, and may only read its backups; ${advice}`)
+  }
+  const starts = enabled && (!current.enabled || isReadOnly(view))
+  return {
+    enabled,
+    target,
+    schedule,
+    keep,
+    recoveryKey: current.recoveryKey || request.recoveryKey,
+    enabledAtMs: starts ? nowMs : current.enabledAtMs,
+    restores: mayWrite ? countRestores(view.index) : current.restores,
+  }
+}
+
+const badSetting = (field: string, message: string): Error =>
+  invalidArgument('bad-backup-setting', message, { facts: { field } })
+
+function redact({ settings, items, ...rest }: BackupOverview): BackupOverview {
+  const { url = '', nodeId = '' } = settings?.target ?? {}
+  const target = settings?.target && BackupTarget.fromPartial({ url, nodeId })
+  return {
+    ...rest,
+    settings: settings && { ...settings, target, recoveryKey: '' },
+    items: items.map((item) => ({ ...item, images: [] })),
+  }
+}

@@ -1,0 +1,258 @@
+/** Computes what is backed up when, and what users must be told. Pure. */
+import { BackupItem, VolumeSource, type BackupOverview, type ServiceImage } from '../../../proto/gen/backup.ts'
+import {
+  BackupRepository,
+  BackupSettings,
+  MountType,
+  NodeState,
+  TaskState,
+  type Volume,
+} from '../../../proto/gen/objects.ts'
+import type { Times } from '../automation/index.ts'
+import { countRestores } from '../backup/index.ts'
+import { containerOf } from '../service-state.ts'
+import type { ReadView } from '../store/index.ts'
+import {
+  DEFAULT_KEEP,
+  DEFAULT_SCHEDULE,
+  describeUncovered,
+  findDumper,
+  groupVolumes,
+  IMAGE_REPOSITORY,
+  nameOf,
+  parseSchedule,
+  repositoryOf,
+  STATE_REPOSITORY,
+  tasksOf,
+  usersOf,
+  wantingBackups,
+  type MountingService,
+} from './coverage.ts'
+import { planBackup } from './timing.ts'
+
+/**
+ * - `off`: the cluster makes no backups.
+ * - `waiting`: the first backup is not made yet.
+ * - `excluded`, `unused`, `removed`: no more backups are made, because of a label, or because the service or the volume
+ *   is gone.
+ */
+type ItemState = 'ok' | 'off' | 'waiting' | 'overdue' | 'failed' | 'damaged' | 'excluded' | 'unused' | 'removed'
+
+/** A new volume gets its first backup after this time, when its application has set itself up. */
+const FIRST_BACKUP_MS = 10 * 60_000
+const MAX_PAUSE_MS = 60_000
+/** Freeing space reads the repository's folders and rewrites packs, so it is done once a day at most. */
+const PRUNE_PERIOD_MS = 20 * 3_600_000
+
+interface Facts {
+  readonly view: ReadView
+  readonly settings: BackupSettings
+  /** The cluster makes backups. */
+  readonly isActive: boolean
+  readonly times: Times
+  readonly nowMs: number
+}
+
+export function settingsOf(view: ReadView): BackupSettings {
+  return view.cluster()?.backup ?? BackupSettings.fromPartial({ schedule: DEFAULT_SCHEDULE, keep: DEFAULT_KEEP })
+}
+
+export function isReadOnly(view: ReadView): boolean {
+  const { target, restores } = settingsOf(view)
+  return target !== undefined && restores !== countRestores(view.index)
+}
+
+export function storedRepository(view: ReadView, id: string): BackupRepository {
+  return view.get('backupRepository', id) ?? BackupRepository.fromPartial({ id })
+}
+
+export function computeOverview(view: ReadView, nowMs: number): BackupOverview {
+  const [settings, readOnly] = [settingsOf(view), isReadOnly(view)]
+  const isActive = settings.enabled && !readOnly
+  const facts: Facts = { view, settings, isActive, times: parseSchedule(settings.schedule), nowMs }
+  const volumes = volumeItems(facts)
+  const items = [...(settings.target ? clusterItems(facts, volumes) : []), ...volumes]
+  const restoring = new Set([...view.list('volume')].map(restoredFrom))
+  const mayPrune = ({ id = '', expired = [], prunedAtMs = 0 }: Partial<BackupRepository> = {}): boolean =>
+    isActive && expired.length > 0 && nowMs >= prunedAtMs + PRUNE_PERIOD_MS && !restoring.has(id)
+  return {
+    settings,
+    readOnly,
+    nowMs,
+    items: items.map((item) => ({ ...item, prune: mayPrune(item.repository) })),
+    warnings: isActive ? activeWarnings(facts, items) : inactiveWarnings(items, readOnly && settings.enabled),
+  }
+}
+
+function restoredFrom({ operation }: Volume): string | undefined {
+  return operation?.kind?.$case === 'restore' ? operation.kind.value.repository : undefined
+}
+
+function clusterItems(facts: Facts, volumes: readonly BackupItem[]): readonly BackupItem[] {
+  const { view, settings, times, nowMs } = facts
+  const state = plannedItem(facts, storedRepository(view, STATE_REPOSITORY), [times], settings.enabledAtMs)
+  // The state has the list of backups. A restore of the cluster knows only those that it lists.
+  const savedMs = state.repository?.backups.at(-1)?.timeMs ?? 0
+  const isBehind = volumes.some(({ repository }) => (repository?.backups.at(-1)?.recordedAtMs ?? 0) > savedMs)
+  const isDue = isBehind && state.repository?.failure === undefined
+  // Images are saved with the state. They have a time of their own only after a failure.
+  const repository = storedRepository(view, IMAGE_REPOSITORY)
+  const images = repository.failure
+    ? plannedItem(facts, repository, [times], nowMs)
+    : idleItem(repository, facts.isActive ? 'ok' : 'off')
+  return [
+    { ...state, dueMs: isDue ? Math.min(state.dueMs, nowMs) : state.dueMs },
+    { ...images, images: serviceImages(view) },
+  ]
+}
+
+export function serviceImages(view: ReadView): readonly ServiceImage[] {
+  const images = [...view.list('service')].flatMap(({ spec }) => {
+    const { image = '', registryAuth = '', mounts = [] } = containerOf(spec) ?? {}
+    const mounted = mounts.filter(({ type }) => type === MountType.IMAGE)
+    return [
+      { reference: image, registryAuth },
+      ...mounted.map(({ source }) => ({ reference: source, registryAuth: '' })),
+    ]
+  })
+  const withAuthLast = images.toSorted((left, right) => left.registryAuth.length - right.registryAuth.length)
+  return [...new Map(withAuthLast.map((image) => [image.reference, image])).values()]
+}
+
+function volumeItems(facts: Facts): readonly BackupItem[] {
+  const { view } = facts
+  const existing = [...view.list('volume')].filter(({ secretHash, removing }) => secretHash !== '' && !removing)
+  const users = new Map(existing.map((volume) => [volume, usersOf(view, volume)]))
+  const wanting = (volume: Volume): readonly MountingService[] => wantingBackups(users.get(volume) ?? [])
+  const included = groupVolumes(existing.filter((volume) => wanting(volume).length > 0)).flatMap((group) =>
+    group.map((volume) => includedItem(facts, volume, wanting(volume), group)),
+  )
+  const others = existing
+    .filter((volume) => wanting(volume).length === 0)
+    .map((volume) =>
+      idleItem(
+        { ...storedRepository(view, repositoryOf(volume.id)), volume },
+        users.get(volume)?.length ? 'excluded' : 'unused',
+      ),
+    )
+  const ids = new Set(existing.map(({ id }) => id))
+  const removed = [...view.list('backupRepository')].filter(({ volume }) => volume && !ids.has(volume.id))
+  return [...included, ...others, ...removed.map((repository) => idleItem(repository, 'removed'))]
+}
+
+function idleItem(repository: BackupRepository, state: ItemState): BackupItem {
+  const problem = repository.damage
+  return { ...BackupItem.create(), repository, state: problem === '' ? state : 'damaged', problem }
+}
+
+function includedItem(
+  facts: Facts,
+  volume: Volume,
+  users: readonly MountingService[],
+  group: readonly Volume[],
+): BackupItem {
+  const { view, settings, times } = facts
+  const repository = { ...storedRepository(view, repositoryOf(volume.id)), volume }
+  const schedules = users.map(({ policy }) => policy.times ?? times)
+  const createdMs = volume.meta?.createdAtMs ?? 0
+  const firstMs = Math.min(createdMs + FIRST_BACKUP_MS, ...schedules.map((each) => each.after(createdMs)))
+  const item = plannedItem(facts, repository, schedules, Math.max(firstMs, settings.enabledAtMs))
+  const source = { ...toSource(view, volume, users), group: group[0]?.id ?? '' }
+  // A move or a restore ends soon, so the backup waits for it.
+  return { ...item, source, dueMs: group.some(({ operation }) => operation) ? 0 : item.dueMs }
+}
+
+function plannedItem(
+  facts: Facts,
+  repository: BackupRepository,
+  schedules: readonly Times[],
+  firstMs: number,
+): BackupItem {
+  if (!facts.isActive) return idleItem(repository, 'off')
+  const { failure, backups, damage } = repository
+  const lastMs = backups.at(-1)?.timeMs
+  const { dueMs, overdueMs } = planBackup(schedules, { lastMs, firstMs, failure })
+  const item = { ...idleItem(repository, lastMs === undefined ? 'waiting' : 'ok'), dueMs }
+  if (damage !== '') return item
+  if (failure) return { ...item, state: 'failed', problem: failure.reason }
+  return facts.nowMs > overdueMs ? { ...item, state: 'overdue' } : item
+}
+
+function toSource(view: ReadView, volume: Volume, users: readonly MountingService[]): VolumeSource {
+  const limits = users.flatMap(({ policy }) => policy.maxPauseMs ?? [])
+  const maxPauseMs = limits.length > 0 ? Math.min(...limits) : MAX_PAUSE_MS
+  const source = { ...VolumeSource.create(), volume, maxPauseMs, obstacle: obstacleOf(view, volume) }
+  const dumper = findDumper(users)
+  const wanted = dumper ? tasksOf(view, dumper, volume).filter((task) => task.desiredState <= TaskState.RUNNING) : []
+  // The files of a service that is scaled to zero are saved instead.
+  if (dumper === undefined || wanted.length === 0) return source
+  const containerId = wanted.find(({ status }) => status?.state === TaskState.RUNNING)?.status?.container?.containerId
+  if (containerId !== undefined) return { ...source, containerId, dumpCommand: dumper.policy.dump?.command ?? '' }
+  return {
+    ...source,
+    obstacle: source.obstacle || `no task of ${nameOf(dumper.service)} runs that could make the dump`,
+  }
+}
+
+function obstacleOf(view: ReadView, { nodeId, hostname, missing, operation, name }: Volume): string {
+  if (view.get('node', nodeId)?.status?.state !== NodeState.READY) return `node ${hostname} is not ready`
+  if (missing) return `node ${hostname} does not find the data of ${name}`
+  return operation ? `volume ${name} is being moved or replaced` : ''
+}
+
+function inactiveWarnings(items: readonly BackupItem[], isRestored: boolean): readonly string[] {
+  if (isRestored)
+    return [
+      'this cluster was restored and makes no backups; if it replaces the old one, run "essaim backup enable --take-over"',
+    ]
+  const count = items.filter(({ source }) => source).length
+  return count === 0
+    ? []
+    : [`backups are off for ${count} ${count === 1 ? 'volume' : 'volumes'} of services; run "essaim backup enable"`]
+}
+
+function activeWarnings({ view, settings }: Facts, items: readonly BackupItem[]): readonly string[] {
+  const onNode = settings.target?.onNode ?? ''
+  return [
+    ...items.flatMap(itemWarnings),
+    ...[...view.list('service')].flatMap((service) => describeUncovered(view, service) ?? []),
+    ...(onNode === ''
+      ? []
+      : [`the backup target is on node ${onNode}, so the loss of that machine destroys the backups too`]),
+  ]
+}
+
+function itemWarnings({ repository, state, problem }: BackupItem): readonly string[] {
+  const { id, volume, backups = [], pruneError = '' } = repository ?? {}
+  const what = volume
+    ? `volume ${volume.name} on ${volume.hostname}`
+    : `the cluster's ${id === IMAGE_REPOSITORY ? 'images' : 'state'}`
+  const lastMs = backups.at(-1)?.timeMs
+  const last =
+    lastMs === undefined ? 'there is none yet' : `the last one is from ${new Date(lastMs).toISOString().slice(0, 16)}Z`
+  const text = {
+    failed: `the backup of ${what} has failed: ${problem}`,
+    overdue: `the backup of ${what} is overdue; ${last}`,
+    damaged: `the backups of ${what} are damaged: ${problem}`,
+  }[state]
+  return [text ?? [], pruneError === '' ? [] : `old backups of ${what} cannot be deleted: ${pruneError}`].flat()
+}
+
+/** Returns the column of `volume ls` by the id of each volume: "3h ago", "failed, last 2d ago", or '' without backups. */
+export function summarizeBackups(view: ReadView, nowMs: number): ReadonlyMap<string, string> {
+  const items = settingsOf(view).target ? computeOverview(view, nowMs).items : []
+  return new Map(
+    items.map(({ repository, state }) => {
+      const lastMs = repository?.backups.at(-1)?.timeMs
+      const last = lastMs === undefined ? '' : `${formatAge(nowMs - lastMs)} ago`
+      const isPlain = ['ok', 'waiting', 'unused'].includes(state)
+      return [repository?.volume?.id ?? '', isPlain ? last : `${state}${last && `, last ${last}`}`]
+    }),
+  )
+}
+
+function formatAge(ms: number): string {
+  const minutes = Math.max(0, Math.floor(ms / 60_000))
+  if (minutes < 120) return `${minutes}m`
+  return minutes < 48 * 60 ? `${Math.floor(minutes / 60)}h` : `${Math.floor(minutes / (24 * 60))}d`
+}

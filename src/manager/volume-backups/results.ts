@@ -1,0 +1,84 @@
+/** Stores the results of backups, and applies the retention rules. Pure. */
+import type { BackupResult } from '../../../proto/gen/backup.ts'
+import { Volume, type Backup, type BackupRepository } from '../../../proto/gen/objects.ts'
+import type { ReadView, WriteView } from '../store/index.ts'
+import { IMAGE_REPOSITORY, repositoryOf, retentionOf, STATE_REPOSITORY, usersOf, wantingBackups } from './coverage.ts'
+import { serviceImages, settingsOf, storedRepository } from './overview.ts'
+import { selectKept } from './retention.ts'
+
+/** Beyond this, the oldest stay at the target for ever. It happens if the target never allows a deletion. */
+const MOST_EXPIRED = 2_000
+
+export function applyResult(view: WriteView, { repository: id, outcome }: BackupResult, nowMs: number): void {
+  if (outcome === undefined) return
+  const volume = view.get('volume', id.slice(repositoryOf('').length))
+  const stored = storedRepository(view, id)
+  const before = volume ? { ...stored, volume: toDescription(volume) } : stored
+  const after = withOutcome(before, outcome, nowMs)
+  if (outcome.$case !== 'saved' || id === IMAGE_REPOSITORY) return writeRepository(view, after)
+  const rule = retentionOf(settingsOf(view), volume ? wantingBackups(usersOf(view, volume)) : [])
+  writeRepository(view, keepOnly(after, selectKept(after.backups, rule)))
+  if (id === STATE_REPOSITORY) writeRepository(view, withNeededImages(view, nowMs))
+}
+
+function toDescription({ id, name, labels, driver, hostname, claims }: Volume): Volume {
+  return { ...Volume.create(), id, name, labels, driver, hostname, claims }
+}
+
+function withOutcome(
+  repository: BackupRepository,
+  outcome: NonNullable<BackupResult['outcome']>,
+  nowMs: number,
+): BackupRepository {
+  const { backups, expired, failure } = repository
+  switch (outcome.$case) {
+    case 'saved': {
+      const others = backups.filter(({ snapshotId }) => snapshotId !== outcome.value.snapshotId)
+      return { ...repository, backups: [...others, { ...outcome.value, recordedAtMs: nowMs }], failure: undefined }
+    }
+    case 'complete':
+      return { ...repository, failure: undefined }
+    case 'failed':
+      return { ...repository, failure: { reason: outcome.value, atMs: nowMs, count: (failure?.count ?? 0) + 1 } }
+    case 'lost': {
+      const left = backups.filter(({ snapshotId }) => !outcome.value.ids.includes(snapshotId))
+      return { ...repository, backups: left, damage: `the target has lost ${backups.length - left.length} of them` }
+    }
+    case 'pruned': {
+      const left = expired.filter((id) => !outcome.value.ids.includes(id))
+      return { ...repository, expired: left, prunedAtMs: nowMs, pruneError: '' }
+    }
+    case 'pruneFailed':
+      return { ...repository, prunedAtMs: nowMs, pruneError: outcome.value }
+    case 'verified':
+      return { ...repository, verifiedAtMs: nowMs, damage: outcome.value }
+    case 'removed':
+      return { ...keepOnly(repository, []), failure: undefined, damage: '' }
+  }
+}
+
+function keepOnly(repository: BackupRepository, kept: readonly Backup[]): BackupRepository {
+  const dropped = repository.backups.filter((backup) => !kept.includes(backup)).map(({ snapshotId }) => snapshotId)
+  return { ...repository, backups: kept, expired: [...repository.expired, ...dropped].slice(-MOST_EXPIRED) }
+}
+
+/** Keeps an image while a service uses it, or a kept backup of the state is from the time of its use. */
+function withNeededImages(view: ReadView, nowMs: number): BackupRepository {
+  const used = new Set(serviceImages(view).map(({ reference }) => reference))
+  const states = storedRepository(view, STATE_REPOSITORY).backups
+  const stored = storedRepository(view, IMAGE_REPOSITORY)
+  const backups = stored.backups.map((backup) => (used.has(backup.image) ? { ...backup, recordedAtMs: nowMs } : backup))
+  const isNeeded = ({ image, timeMs, recordedAtMs }: Backup): boolean =>
+    used.has(image) || states.some((state) => state.timeMs >= timeMs && state.timeMs <= recordedAtMs)
+  return keepOnly({ ...stored, backups }, backups.filter(isNeeded))
+}
+
+/** A repository that lists nothing has no object. */
+function writeRepository(view: WriteView, repository: BackupRepository): void {
+  const { id, backups, expired, failure, damage } = repository
+  const isEmpty = backups.length + expired.length === 0 && failure === undefined && damage === ''
+  if (view.get('backupRepository', id) === undefined) {
+    if (!isEmpty) view.create('backupRepository', repository)
+  } else if (isEmpty) view.remove('backupRepository', id)
+  else view.update('backupRepository', repository)
+}

@@ -1,0 +1,45 @@
+/** Decides which backups are kept. Pure. The rules mean the same as restic's `--keep-*`, with days in UTC. */
+
+const HOUR_MS = 3_600_000
+const DAY_MS = 24 * HOUR_MS
+
+/** Each rule keeps the newest backup of its last N periods that have one. */
+const PERIODS = {
+  last: (_ms: number, position: number) => position,
+  hourly: (ms: number) => Math.floor(ms / HOUR_MS),
+  daily: (ms: number) => Math.floor(ms / DAY_MS),
+  // Weeks start on Monday. The first day of 1970 was a Thursday.
+  weekly: (ms: number) => Math.floor((ms / DAY_MS + 3) / 7),
+  monthly: (ms: number) => new Date(ms).toISOString().slice(0, 7),
+  yearly: (ms: number) => new Date(ms).getUTCFullYear(),
+}
+
+export type RetentionRule = readonly { readonly period: keyof typeof PERIODS; readonly count: number }[]
+
+/** Limits the size of a repository's object in the store. */
+const MOST_BACKUPS = 500
+
+export const RETENTION = `counts such as "last=3,daily=7", for ${Object.keys(PERIODS).join(', ')}; ${MOST_BACKUPS} in total at most`
+
+/** Parses a `RETENTION`. Returns undefined for any other text. */
+export function parseRetention(text: string): RetentionRule | undefined {
+  const parts = text.split(',').map((part) => /^\s*([a-z]+)=([1-9]\d*)\s*$/.exec(part) ?? [])
+  if (!parts.every(([, period = '']) => Object.hasOwn(PERIODS, period))) return undefined
+  const rule = parts.map(([, period, count]) => ({ period: period as keyof typeof PERIODS, count: Number(count) }))
+  return rule.reduce((sum, { count }) => sum + count, 0) <= MOST_BACKUPS ? rule : undefined
+}
+
+/**
+ * Returns the backups to keep, in the given order: the oldest first. The newest is always kept. The current time plays
+ * no part, so neither a wrong clock nor months without a backup delete anything.
+ */
+export function selectKept<T extends { readonly timeMs: number }>(backups: readonly T[], rule: RetentionRule): T[] {
+  const newestFirst = backups.toReversed()
+  const kept = new Set(
+    rule.flatMap(({ period, count }) => {
+      const periods = Map.groupBy(newestFirst, ({ timeMs }, position) => PERIODS[period](timeMs, position))
+      return [...periods.values()].slice(0, count).map(([newest]) => newest)
+    }),
+  )
+  return backups.filter((backup) => kept.has(backup))
+}

@@ -1,0 +1,32 @@
+/**
+ * Backups to S3. The server is SeaweedFS, whose command `weed` must be in the PATH:
+ *
+ *     micromamba create -y -p /opt/seaweedfs -c conda-forge seaweedfs
+ */
+import assert from 'node:assert/strict'
+import { spawn, spawnSync } from 'node:child_process'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { openSession, roundTrip } from '../kit/backup-targets.ts'
+import { eventually } from '../kit/cluster.ts'
+
+const skip = spawnSync('weed', ['version']).error !== undefined && 'SeaweedFS is not there'
+
+test('S3 keeps a backup in a new bucket, and a wrong secret key is named', { skip }, async (t) => {
+  const root = mkdtempSync(join(tmpdir(), 'backup-s3-'))
+  const credentials = [{ accessKey: 'shop', secretKey: 'sesame' }]
+  writeFileSync(`${root}/s3.json`, JSON.stringify({ identities: [{ name: 'shop', credentials, actions: ['Admin'] }] }))
+  const flags = [`-dir=${root}`, '-ip=127.0.0.1', '-master.volumeSizeLimitMB=64', '-s3', `-s3.config=${root}/s3.json`]
+  const server = spawn('weed', ['server', ...flags], { stdio: 'ignore', cwd: root })
+  t.after(() => {
+    server.kill('SIGKILL')
+    rmSync(root, { recursive: true, force: true, maxRetries: 5 })
+  })
+  await eventually('SeaweedFS to answer', () => fetch('http://127.0.0.1:8333/'))
+  const target = { url: 's3:http://127.0.0.1:8333/backups/shop', user: 'shop', password: 'sesame', region: 'eu-west-3' }
+  await roundTrip(target, root)
+  await using refused = await openSession({ ...target, password: 'wrong' }, root)
+  await assert.rejects(refused.exists('volume-a'), /SignatureDoesNotMatch/)
+})

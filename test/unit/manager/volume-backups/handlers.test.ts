@@ -1,0 +1,259 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { StartRestoreRequest, UpdateBackupsRequest, type BackupResult } from '../../../../proto/gen/backup.ts'
+import {
+  Backup,
+  Cluster,
+  MountType,
+  Node,
+  NodeState,
+  Service,
+  Task,
+  TaskState,
+  Volume,
+  type DeepPartial,
+  type Mount,
+} from '../../../../proto/gen/objects.ts'
+import { systemRandom } from '../../../../src/base/ids.ts'
+import { createStore } from '../../../../src/manager/store/index.ts'
+import { backupHandlers, checkBackupLabels } from '../../../../src/manager/volume-backups/index.ts'
+import { ManualClock } from '../../../kit/manual-clock.ts'
+import { MemoryProposer } from '../../../kit/memory-proposer.ts'
+
+const HOUR_MS = 3_600_000
+const URL = '/backups'
+const named = (source: string): DeepPartial<Mount> => ({ type: MountType.VOLUME, source, target: `/${source}` })
+
+function service(name: string, mounts: DeepPartial<Mount>[], labels = {}, constraints: string[] = []): Service {
+  const task = {
+    runtime: { $case: 'container', value: { image: `${name}:1`, mounts } },
+    placement: { constraints },
+  } as const
+  return Service.fromPartial({ id: name, spec: { annotations: { name, labels }, task } })
+}
+
+function volume(name: string, users: readonly string[], fields: DeepPartial<Volume> = {}): Volume {
+  const claims = users.map((serviceName) => ({ serviceName, slots: [1] }))
+  return Volume.fromPartial({ id: name, name, nodeId: 'a', hostname: 'a', secretHash: 'x', claims, ...fields })
+}
+
+/** A cluster with the ready nodes `a` and `b`, the node `lost`, and backups enabled. */
+async function scene(services: readonly Service[], volumes: readonly Volume[], settings: object = {}) {
+  const clock = new ManualClock()
+  await clock.advance(24 * HOUR_MS)
+  const proposer = new MemoryProposer()
+  const store = createStore({ clock, proposer })
+  proposer.attach(store)
+  await store.update((view) => {
+    view.create('cluster', Cluster.fromPartial({ id: 'c', featureLevel: 6 }))
+    for (const [id, state] of Object.entries({ a: NodeState.READY, b: NodeState.READY, lost: NodeState.DOWN }))
+      view.create('node', Node.fromPartial({ id, spec: {}, description: { hostname: id }, status: { state } }))
+    for (const each of services) view.create('service', each)
+    for (const each of volumes) view.create('volume', each)
+  })
+  const calls = backupHandlers({ store, random: systemRandom, findNode: (view, id) => view.get('node', id)! })
+  const update = (change: object) => calls.updateBackups(UpdateBackupsRequest.fromPartial(change))
+  await update({ enabled: true, target: { url: URL, password: 'sesame' }, recoveryKey: 'the-key', ...settings })
+  const record = (repository: string, outcome: BackupResult['outcome']) =>
+    calls.recordBackups({ targetUrl: URL, results: [{ repository, outcome }] })
+  let count = 0
+  return {
+    clock,
+    store,
+    calls,
+    update,
+    record,
+    async save(repository: string, fields: Partial<Backup> = {}) {
+      await clock.advance(1_000)
+      const value = Backup.fromPartial({ snapshotId: `s${(count += 1)}`, timeMs: store.clock.wallMs(), ...fields })
+      await record(repository, { $case: 'saved', value })
+      return value
+    },
+    item: async (id: string) => (await calls.getBackups()).items.find(({ repository }) => repository?.id === id)!,
+    warnings: async () => (await calls.getBackups()).warnings.join('\n'),
+    restore: (request: Partial<StartRestoreRequest>) => calls.startRestore(StartRestoreRequest.fromPartial(request)),
+  }
+}
+
+const database = (settings = {}) => scene([service('db', [named('v')])], [volume('v', ['db'])], settings)
+
+test('volumes that tasks share are backed up in one group, and other replicas in their own', async () => {
+  const { item } = await scene(
+    [service('web', [named('x'), named('y')]), service('cron', [named('y'), named('z')])],
+    [
+      volume('x', ['web']),
+      volume('y', ['web', 'cron']),
+      volume('z', ['cron']),
+      volume('x', ['web'], { id: 'x2', nodeId: 'b' }),
+    ],
+  )
+  const groups = await Promise.all(['x', 'y', 'z', 'x2'].map(async (id) => (await item(`volume-${id}`)).source?.group))
+  assert.deepEqual(groups, ['x', 'x', 'x', 'x2'])
+})
+
+test('a volume is excluded from backups only if all its services exclude it', async () => {
+  const { item } = await scene(
+    [
+      service('db', [named('v'), named('cache')], { 'essaim.backup.exclude': 'cache' }),
+      service('tool', [named('v')], { 'essaim.backup': 'false' }),
+    ],
+    [volume('v', ['db', 'tool']), volume('cache', ['db']), volume('old', ['gone'])],
+  )
+  const states = await Promise.all(['v', 'cache', 'old'].map(async (id) => (await item(`volume-${id}`)).state))
+  assert.deepEqual(states, ['waiting', 'excluded', 'unused'])
+})
+
+test('a backup is shown as overdue, then as failed, until one succeeds', async () => {
+  const { clock, item, record, save, warnings } = await database()
+  await save('volume-v')
+  assert.equal((await item('volume-v')).state, 'ok')
+  await clock.advance(31 * HOUR_MS)
+  assert.match(await warnings(), /backup of volume v on a is overdue; the last one is from/)
+  await record('volume-v', { $case: 'failed', value: 'disk full' })
+  assert.match(await warnings(), /backup of volume v on a has failed: disk full/)
+  await save('volume-v')
+  assert.doesNotMatch(await warnings(), /volume v/)
+})
+
+test('damaged backups stay reported after a new backup, until a verification succeeds', async () => {
+  const { item, record, save } = await database()
+  await record('volume-v', { $case: 'lost', value: { ids: [(await save('volume-v')).snapshotId] } })
+  await save('volume-v')
+  assert.equal((await item('volume-v')).state, 'damaged')
+  await record('volume-v', { $case: 'verified', value: '' })
+  assert.equal((await item('volume-v')).state, 'ok')
+})
+
+test("the cluster's state is due again after each backup of a volume", async () => {
+  const { item, save, store } = await database()
+  await save('cluster')
+  assert.ok((await item('cluster')).dueMs > store.clock.wallMs())
+  await save('volume-v')
+  assert.ok((await item('cluster')).dueMs <= store.clock.wallMs())
+})
+
+test('writable data that no backup covers is reported, unless a label excludes it', async () => {
+  const bind = (source: string, readOnly = false) => ({ type: MountType.BIND, source, target: source, readOnly })
+  const mounts = [
+    ...[bind('/srv/data'), bind('/srv/known'), bind('/etc/app', true), bind('/var/run/docker.sock')],
+    { type: MountType.VOLUME, target: '/anonymous' },
+    { ...named('nfs'), volume: { driverOptions: { type: 'nfs' } } },
+  ]
+  const { store, warnings } = await scene(
+    [service('app', mounts, { 'essaim.backup.exclude': '/srv/known,/cache' })],
+    [],
+  )
+  const status = { container: { imageVolumes: '/var/lib/db,/cache,/nfs/' } }
+  await store.update((view) =>
+    view.create('task', Task.fromPartial({ id: 't', serviceId: 'app', desiredState: TaskState.RUNNING, status })),
+  )
+  const places = /no backup covers (.*);/.exec(await warnings())?.[1]
+  const expected =
+    "the host folder /srv/data, the anonymous volume at /anonymous, the volume nfs, which the cluster does not manage, the image's volume /var/lib/db"
+  assert.equal(places, expected)
+})
+
+test('expired backups are not deleted while their volume is being restored', async () => {
+  const { item, restore, save } = await database({ keep: 'last=1' })
+  await save('volume-v')
+  await save('volume-v')
+  assert.deepEqual([(await item('volume-v')).repository?.expired, (await item('volume-v')).prune], [['s1'], true])
+  await restore({ repositories: ['volume-v'] })
+  assert.equal((await item('volume-v')).prune, false)
+})
+
+test('the backup of an image is kept as long as a backup of the state needs it', async () => {
+  const { item, save, store } = await database({ keep: 'last=2' })
+  await save('images', { image: 'db:1' })
+  await save('cluster')
+  await store.update((view) => view.remove('service', 'db'))
+  await save('cluster')
+  assert.equal((await item('images')).repository?.backups.length, 1)
+  await save('cluster')
+  assert.equal((await item('images')).repository?.backups.length, 0)
+})
+
+test('a restore takes the newest backup up to the given time, and keeps the replaced data', async () => {
+  const { restore, save } = await database()
+  const [first, second] = [await save('volume-v'), await save('volume-v'), await save('volume-v')]
+  await assert.rejects(restore({ repositories: ['volume-v'], atMs: first.timeMs - 1 }), /no backup that old/)
+  const { hostname, volumes } = await restore({ repositories: ['volume-v'], atMs: second.timeMs + 1 })
+  assert.deepEqual([hostname, volumes[0]?.timeMs], ['a', second.timeMs])
+  assert.match(volumes[0]?.keptAs ?? '', /^v\.before-restore-\d{8}T\d{6}$/)
+  await assert.rejects(restore({ repositories: ['volume-v'] }), { code: 'volume-busy' })
+})
+
+test('the backup of a removed volume replaces the volume that its service has now', async () => {
+  const { restore, save, store } = await database()
+  await save('volume-v')
+  await store.update((view) => {
+    view.remove('volume', 'v')
+    view.create('volume', volume('v', ['db'], { id: 'new', nodeId: 'b' }))
+  })
+  const { hostname, volumes } = await restore({ repositories: ['volume-v'] })
+  assert.deepEqual([hostname, volumes[0]?.volumeId], ['b', 'new'])
+})
+
+test('volumes of a lost node are restored on nodes that meet the constraints, never two of one name', async () => {
+  const lost = (id: string, slot: number) =>
+    volume('v', [], { id, nodeId: 'lost', claims: [{ serviceName: 'db', slots: [slot] }] })
+  const { calls, restore, save } = await scene(
+    [service('db', [named('v'), named('w')], {}, ['node.hostname==b']), service('gpu', [], {}, ['node.labels.gpu==1'])],
+    [lost('v1', 1), lost('v2', 2), lost('v3', 3), volume('w', ['db'], { nodeId: 'lost', hostname: 'lost' })],
+  )
+  for (const id of ['v1', 'v2', 'v3']) await save(`volume-${id}`)
+  const { groups, withoutBackup, unmetConstraints } = await calls.getRecoveryPlan()
+  assert.deepEqual(withoutBackup, ['w@lost'])
+  assert.deepEqual(unmetConstraints, ['no node meets the constraints node.labels.gpu==1 of service gpu'])
+  assert.deepEqual([(await restore(groups[0]!)).hostname, (await restore(groups[1]!)).hostname], ['b', 'a'])
+  await assert.rejects(restore(groups[2]!), /add a node/)
+})
+
+test('a restored store makes no backups until it takes over, and keeps its recovery key', async () => {
+  const original = await database()
+  const proposer = new MemoryProposer({ firstIndex: 2 ** 40 + 100 })
+  const store = createStore({ clock: original.clock, proposer })
+  proposer.attach(store)
+  await store.restore(2 ** 40 + 100, original.store.snapshot().chunks)
+  const calls = backupHandlers({ store, random: systemRandom, findNode: () => assert.fail() })
+  const update = (change: object) => calls.updateBackups(UpdateBackupsRequest.fromPartial(change))
+  await assert.rejects(update({ enabled: true }), { code: 'backups-read-only' })
+  const { readOnly, items } = await update({ target: { url: '/copy' } })
+  assert.deepEqual([readOnly, items.some(({ dueMs, prune }) => dueMs !== 0 || prune)], [true, false])
+  const after = await update({ enabled: true, takeOver: true, recoveryKey: 'another' })
+  assert.deepEqual([after.readOnly, after.settings?.recoveryKey], [false, 'the-key'])
+})
+
+test('the overview of backups for docker info has no secrets', async () => {
+  const { calls } = await database()
+  assert.match(JSON.stringify(await calls.getBackups()), /sesame.*the-key/)
+  assert.doesNotMatch(JSON.stringify(await calls.peekBackups()), /sesame|the-key/)
+})
+
+const DUMP = { 'essaim.backup.dump': 'dump', 'essaim.backup.restore': 'load' }
+
+test('a dump needs a running task, but the files of a service without tasks are saved', async () => {
+  const { item, store } = await scene([service('db', [named('v')], DUMP)], [volume('v', ['db'])])
+  const source = async () => [(await item('volume-v')).source?.dumpCommand, (await item('volume-v')).source?.obstacle]
+  assert.deepEqual(await source(), ['', ''])
+  const task = Task.fromPartial({ id: 't', serviceId: 'db', slot: 1, nodeId: 'a', desiredState: TaskState.RUNNING })
+  await store.update((view) => view.create('task', task))
+  assert.deepEqual(await source(), ['', 'no task of db runs that could make the dump'])
+  const { status } = Task.fromPartial({ status: { state: TaskState.RUNNING, container: { containerId: 'c' } } })
+  await store.update((view) => view.update('task', { ...view.get('task', 't')!, status }))
+  assert.deepEqual(await source(), ['dump', ''])
+})
+
+for (const [labels, message] of [
+  [{ 'essaim.backup': 'no' }, /use true or false/],
+  [{ 'essaim.backup.shedule': '@daily' }, /unknown label/],
+  [{ 'essaim.backup.schedule': '61 * * * *' }, /invalid schedule/],
+  [{ 'essaim.backup.keep': '7' }, /such as "last=3,daily=7"/],
+  [{ 'essaim.backup.exclude': 'u' }, /no mount "u"; use v, w/],
+  [{ 'essaim.backup.dump': 'dump' }, /essaim.backup.restore: missing/],
+  [DUMP, /dump-volume: missing; the service has several volumes/],
+] as const)
+  test(`the labels ${JSON.stringify(labels)} are refused`, () => {
+    const { spec } = service('db', [named('v'), named('w')], labels)
+    assert.throws(() => checkBackupLabels(spec!, true), { code: 'bad-label', message })
+  })
