@@ -34,20 +34,22 @@ build() {
 }
 
 case "${1:-up}" in
-  up | down | status)
+  up | down | status | stop | start)
     install_packages
     scripts/install-modules.sh
     [ "${1:-up}" = up ] && build
-    exec node_modules/node/bin/node deploy/quickstart/main.ts "${1:-up}"
+    exec node_modules/node/bin/node deploy/quickstart/main.ts "${1:-up}" "${2:-}"
     ;;
   -h | --help | help)
     cat <<'EOF'
-usage: deploy/quickstart.sh [up|down|status]
+usage: deploy/quickstart.sh [up|down|status|stop NODE|start NODE]
 
-  up      install what is missing, start the cluster and the demo service (the default)
+  up      install what is missing, start the cluster and the demo services (the default)
   status  show the nodes and the services
+  stop    switch off one node, as if its power failed
+  start   switch it on again
   down    stop the cluster and remove all its data
 EOF
     ;;
-  *) fail "unknown command '$1': up, down or status" ;;
+  *) fail "unknown command '$1': up, down, status, stop or start" ;;
 esac

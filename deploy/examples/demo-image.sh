@@ -15,7 +15,7 @@ write_tar() {
   busybox=$(command -v busybox) || { echo 'demo-image.sh: busybox is missing: apt-get install busybox-static' >&2; exit 1; }
   root=$(mktemp -d)
   trap 'rm -rf "$root"' EXIT
-  for path in bin etc tmp proc sys dev www/cgi-bin; do mkdir -p "$root/$path"; done
+  for path in bin etc tmp proc sys dev www/cgi-bin counter/cgi-bin; do mkdir -p "$root/$path"; done
   cp "$(readlink -f "$busybox")" "$root/bin/busybox"
   chroot "$root" /bin/busybox true 2>/dev/null || { echo "demo-image.sh: $busybox needs libraries: apt-get install busybox-static" >&2; exit 1; }
   for applet in sh httpd sleep echo cat ls ps ip wget nslookup nc env hostname top kill date true false; do ln -s busybox "$root/bin/$applet"; done
@@ -29,7 +29,14 @@ printf 'Content-Type: text/plain\r\n\r\n'
 client=${REMOTE_ADDR#[[]::ffff:}
 echo "task $TASK on node $NODE answers client ${client%]}${GREETING:+, $GREETING}"
 CGI
-  chmod 755 "$root" "$root/www/cgi-bin/index.cgi"
+  # A second site counts its visits in /data.
+  cat >"$root/counter/cgi-bin/index.cgi" <<'CGI'
+#!/bin/sh
+printf 'Content-Type: text/plain\r\n\r\n'
+date >>/data/visits && busybox sync /data/visits
+echo "visit $(busybox wc -l </data/visits) on node $NODE"
+CGI
+  chmod 755 "$root" "$root"/*/cgi-bin/index.cgi
   tar --numeric-owner --owner=0 --group=0 -C "$root" -cf "$1" .
 }
 

@@ -124,6 +124,15 @@ export class HostNetwork {
     return host
   }
 
+  /** Ends all processes of a host, which another process may have added. Its state folder stays. */
+  async killHost(name: string, lastOctet: number): Promise<void> {
+    await killCgroup(`/${this.options.name}/${name}`)
+    // The kernel removes the interface of a deleted namespace with a delay. Delete it now, because the host may be
+    // added again immediately.
+    await this.#onSwitch(['ip', 'link', 'delete', `${this.options.name}-${lastOctet}`]).catch(() => undefined)
+    this.hosts.delete(name)
+  }
+
   /** Ends all processes of all hosts, and removes their resources. */
   async stop(): Promise<void> {
     await Promise.all([...this.hosts.values()].map((host) => host.kill()))
@@ -227,13 +236,7 @@ export class HostNetwork {
         await this.#onSwitch(['ip', 'link', 'set', port, up ? 'up' : 'down'])
       },
       pids: () => pidsOfCgroup(cgroup),
-      kill: async () => {
-        await killCgroup(cgroup)
-        // The kernel removes the interface of a deleted namespace with a delay. Delete it now, because the host may be
-        // added again immediately.
-        await this.#onSwitch(['ip', 'link', 'delete', port]).catch(() => undefined)
-        this.hosts.delete(name)
-      },
+      kill: () => this.killHost(name, Number(address.split('.')[3])),
     }
   }
 }

@@ -30,8 +30,11 @@ const HOSTS = [
   ['worker2', 22],
 ] as const
 const PORT = 8080
-const REPLICAS = 3
-const STACK = join(ROOT, 'deploy/examples/demo.yaml')
+/** Three web servers and the counter. */
+const TASKS = 4
+const COUNTER_PORT = 8081
+/** Each is deployed from deploy/examples/<name>.yaml. */
+const STACKS = ['demo', 'counter']
 /** This file is created when everything has started. If it is missing, an earlier start did not finish. */
 const FINISHED = join(STATE_DIR, 'finished')
 /**
@@ -71,7 +74,7 @@ async function up(): Promise<void> {
     throw new Error(
       missing.map(({ name, purpose, detail, remedy }) => `${name} (for ${purpose}): ${detail}; ${remedy}`).join('\n'),
     )
-  if (existsSync(FINISHED) && (await answers('manager1'))) {
+  if (existsSync(FINISHED) && (await answeringManager()) !== undefined) {
     step('the cluster is already running')
     await show()
     return
@@ -85,22 +88,19 @@ async function up(): Promise<void> {
   await formCluster()
   step('building a demo image from this machine’s busybox')
   await importImage()
-  step(`deploying ${STACK.slice(ROOT.length + 1)}`)
-  say(await essaim('manager1', 'stack', 'deploy', '--compose-file', STACK, 'demo'))
+  for (const stack of STACKS) {
+    step(`deploying deploy/examples/${stack}.yaml`)
+    say(await essaim('manager1', 'stack', 'deploy', '--compose-file', join(ROOT, `deploy/examples/${stack}.yaml`), stack))
+  }
   await waitForService()
   writeFileSync(FINISHED, '')
   step('the service is running')
   await show()
 }
 
+const network = new HostNetwork({ name: NAME, prefix: PREFIX, bridge: 'machine', stateDir: STATE_DIR, sharedRunDir: RUN_DIR })
+
 async function makeHosts(): Promise<readonly Host[]> {
-  const network = new HostNetwork({
-    name: NAME,
-    prefix: PREFIX,
-    bridge: 'machine',
-    stateDir: STATE_DIR,
-    sharedRunDir: RUN_DIR,
-  })
   await network.start()
   // The hosts reach registries through this machine. The command `down` restores the setting.
   writeFileSync(join(STATE_DIR, 'ip_forward'), readFileSync(FORWARDING))
@@ -225,7 +225,8 @@ async function waitForService(): Promise<void> {
     const services = JSON.parse(
       (await get({ socketPath: socketOf('manager1'), path: '/services?status=true', timeout: 10_000 })) ?? '[]',
     ) as readonly ServiceSummary[]
-    if (services.some(({ ServiceStatus }) => ServiceStatus.RunningTasks === REPLICAS)) break
+    const running = services.reduce((sum, { ServiceStatus }) => sum + ServiceStatus.RunningTasks, 0)
+    if (running === TASKS) break
     if (performance.now() > deadline)
       throw new Error(
         `the service does not converge:\n${await essaim('manager1', 'stack', 'ps', '--no-trunc', 'demo')}`,
@@ -242,9 +243,15 @@ async function waitForService(): Promise<void> {
 
 const ask = (address: string): Promise<string | undefined> => get({ host: address, port: PORT, timeout: 2_000 })
 
+async function answeringManager(): Promise<string | undefined> {
+  for (const [name] of HOSTS) if (name.startsWith('manager') && (await answers(name))) return name
+  return undefined
+}
+
 async function show(): Promise<void> {
-  say(`\n$ essaim node ls\n${await essaim('manager1', 'node', 'ls')}`)
-  say(`\n$ essaim stack ps demo\n${await essaim('manager1', 'stack', 'ps', 'demo')}`)
+  const manager = (await answeringManager()) ?? 'manager1'
+  for (const command of ['node ls', 'stack ps demo', 'volume ls'])
+    say(`\n$ essaim ${command}\n${await essaim(manager, ...command.split(' '))}`)
   say('\nThe port is open on every host, and the task sees the client’s real address:')
   for (const [name, octet] of HOSTS)
     say(
@@ -252,10 +259,15 @@ async function show(): Promise<void> {
     )
   say(`
 Use the cluster with docker, or with bin/essaim:
-  export DOCKER_HOST=unix://${socketOf('manager1')}
+  export DOCKER_HOST=unix://${socketOf(manager)}
   docker node ls                                     # or: bin/essaim node ls
   docker service scale demo_web=10
   docker service logs -f demo_web
+
+The counter keeps its data in a volume. Switch its node off and on again:
+  curl http://${PREFIX}.11:${COUNTER_PORT}/
+  deploy/quickstart.sh stop NODE
+  deploy/quickstart.sh start NODE
 
 Open a shell in a new container on the stack’s network:
   docker run -it --rm --network demo_front essaim/demo:1 sh
@@ -284,7 +296,30 @@ async function down(): Promise<void> {
   step('the cluster is removed')
 }
 
-const commands: Readonly<Record<string, () => Promise<void>>> = { up, down, status: show }
+/** Returns the host that the command line names. */
+function namedHost(): (typeof HOSTS)[number] {
+  if (!existsSync(FINISHED)) throw new Error('the cluster is not running: deploy/quickstart.sh')
+  const host = HOSTS.find(([name]) => name === process.argv[3])
+  if (host === undefined) throw new Error(`name one of the nodes: ${HOSTS.map(([name]) => name).join(', ')}`)
+  return host
+}
+
+async function stop(): Promise<void> {
+  const [name, octet] = namedHost()
+  await network.killHost(name, octet)
+  step(`${name} is switched off`)
+}
+
+async function start(): Promise<void> {
+  const [name, octet] = namedHost()
+  if (!(await answers(name))) {
+    await network.killHost(name, octet)
+    await startDaemon(await network.addHost(name, octet))
+  }
+  step(`${name} is running`)
+}
+
+const commands: Readonly<Record<string, () => Promise<void>>> = { up, down, status: show, stop, start }
 
 // The reader may close the pipe early, as in `| head`.
 process.stdout.on('error', () => undefined)

@@ -40,6 +40,7 @@ export async function watch(world: World, signal: AbortSignal): Promise<void> {
       if (machine.hasCrashed) assert.fail(`essaimd on ${machine.name} has ended: ${machine.log().slice(-1_500)}`)
       tasks.set(machine, await tasksOn(machine).catch(() => []))
       assertDistinct([...tasks.values()].flat(), 'a task has two containers')
+      await world.data.probe(machine)
       // The managers take turns, because reading the whole cluster is most of the work that a run causes at rest.
       if (turn % world.setting.managerCount !== 0) continue
       const checkFacts = world.ledger.expect()

@@ -1,6 +1,7 @@
 /** What users do during the faults. Any command may fail. The ledgers record which ones were acknowledged. */
 import { DEMO_IMAGE_CHANGES } from '../../deploy/quickstart/demo-image.ts'
 import type { Random } from '../../src/base/random.ts'
+import { DATA } from './data.ts'
 import { ABSENT, PRESENT } from './ledger.ts'
 import type { Machine } from './machine.ts'
 import { noteUnlockKeys, setRole } from './operator.ts'
@@ -103,6 +104,12 @@ const update: Operation = ({ world, random, manager }) => {
   return world.command(manager, 'service', 'update', '--detach', '--force', ...flags, WEB.name)
 }
 
+const moveVolume: Operation = async ({ world, random, manager }) => {
+  const { name } = pick(random, world.machines)
+  const answer = await manager.api('POST', `/swarm/volumes/${DATA.volume}/move?node=${name}`).catch(() => undefined)
+  world.say(`  ${manager.name}$ essaim volume move ${DATA.volume} ${name}${answer?.status === 200 ? '' : ' (failed)'}`)
+}
+
 /** The start fails after the container's network was requested, because its working directory is a file. */
 const failingStart: Operation = async ({ world, random }) => {
   const machine = pick(random, world.machines)
@@ -144,6 +151,8 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
   config: payload('config'),
   scale,
   update,
+  'move-volume': moveVolume,
+  'update-data': ({ world, manager }) => world.command(manager, 'service', 'update', '--detach', '--force', DATA.name),
   'failing-start': failingStart,
   'change-role': changeRole,
   'remove-node': removeNode,

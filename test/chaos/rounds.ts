@@ -4,6 +4,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { seededRandom, type Random } from '../../src/base/random.ts'
 import type { DistributionInspect } from '../../src/api-types/images.ts'
 import { recovered, soon } from './checks.ts'
+import { DATA, DATA_FLAGS } from './data.ts'
 import { PASSING_FAULTS, SINGLE_FAULTS } from './faults.ts'
 import { checkFootprints, footprintOf, type Footprint } from './leaks.ts'
 import { ABSENT } from './ledger.ts'
@@ -55,7 +56,7 @@ export async function runRounds(world: World, plan: Plan): Promise<number> {
   const endMs = performance.now() + plan.minutes * 60_000
   let round = 0
   while (performance.now() < endMs) {
-    await createWeb(world)
+    await createServices(world)
     do {
       round += 1
       world.say(`round ${round}, led by ${world.settled.leader}`)
@@ -69,6 +70,8 @@ export async function runRounds(world: World, plan: Plan): Promise<number> {
     await soon(world, () => checkFootprints(world.machines, before))
     world.say('nothing has leaked')
   }
+  assert(world.data.size > 0, 'nothing was written to the volume')
+  world.say(`the volume has all ${world.data.size} acknowledged files`)
   return round
 }
 
@@ -137,18 +140,23 @@ async function forceNewCluster(world: World): Promise<void> {
   }
 }
 
-/** Runs the service once first, because the first task creates what a node then keeps. */
+/** Runs the services once first, because the first task creates what a node then keeps. */
 async function firstFootprint(world: World): Promise<Footprint> {
-  await createWeb(world)
+  await createServices(world)
   await removeServices(world)
   return footprintOf(world.machine(world.settled.leader), world.machines)
 }
 
-async function createWeb(world: World): Promise<void> {
+async function createServices(world: World): Promise<void> {
   await soon(world, async () => {
     const manager = await world.answering()
     await createService({ world, manager }, WEB.name, world.machines.length, [`--publish=${WEB.port}:80`])
     await manager.get(`/services/${WEB.name}`)
+  })
+  await soon(world, async () => {
+    const manager = await world.answering()
+    await createService({ world, manager }, DATA.name, 1, DATA_FLAGS)
+    await manager.get(`/services/${DATA.name}`)
   })
   await recovered(world)
 }

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import type { HostNetwork } from '../../deploy/hosts/index.ts'
 import type { Random } from '../../src/base/random.ts'
+import { DataLedger } from './data.ts'
 import { Ledger, type Facts } from './ledger.ts'
 import type { Machine } from './machine.ts'
 import { namesIn, swarmInfo } from './view.ts'
@@ -30,6 +31,7 @@ export class World {
   readonly ledger = new Ledger()
   /** Acknowledged changes to the facts of `inventoryOf`. */
   readonly inventory = new Ledger()
+  readonly data = new DataLedger()
   /** `IMAGE` with its digest. Its tag is not enough while the only machine that has the tag is down or a worker. */
   pinnedImage = ''
   /** Unlock keys that managers have shown, the newest first. */

@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { eventually, ROOT, runCommand } from '../kit/cluster.ts'
 import { machineState } from '../kit/machine-state.ts'
+import { commandsOf } from '../kit/page.ts'
 
 /** Cgroup parent for a container outside the quick start's cgroups. */
 const PARENT = '/essaimq-elsewhere'
@@ -32,6 +33,17 @@ async function essaim(...args: readonly string[]): Promise<string> {
   return `${stdout}${stderr}`.trim()
 }
 
+/** Runs the README's commands for the service with data. */
+async function assertCounterKeepsItsData(): Promise<void> {
+  const commands = commandsOf(join(ROOT, 'README.md')).get('Try it') ?? []
+  const lines = commands.slice(commands.findIndex((line) => line.includes(':8081/')), commands.indexOf('npm test'))
+  const script = [`cd ${ROOT}`, 'docker() { bin/essaim "$@"; }', ...lines].join('\n')
+  const env = { DOCKER_HOST: 'unix:///run/essaim/manager1.sock' }
+  const { status, stdout, stderr } = await runCommand('bash', ['-ec', script], { env, timeoutMs: 240_000 })
+  assert.equal(status, 0, stdout + stderr)
+  assert.match(stdout, /visit 1 on node (\w+)$.*switched off.*visit 2 on node \1$.*visit 3 on node (?!\1)/ms)
+}
+
 /** Interrupts the quick start when its first daemon answers, so that it leaves an incomplete cluster. */
 async function startHalfway(): Promise<void> {
   const run = spawn(SCRIPT, [], { stdio: 'ignore' })
@@ -43,7 +55,7 @@ async function startHalfway(): Promise<void> {
 
 test(
   'one command starts a cluster with a service on it, also after one that was interrupted, a second run finds it, and `down` leaves nothing',
-  { timeout: 300_000 },
+  { timeout: 480_000 },
   async () => {
     await runCommand(SCRIPT, ['down'])
     const before = await machineState()
@@ -74,6 +86,7 @@ test(
         '0',
         'the demo ends at the first signal',
       )
+      await assertCounterKeepsItsData()
     } finally {
       const down = await runCommand(SCRIPT, ['down'])
       assert.equal(down.status, 0, down.stderr)

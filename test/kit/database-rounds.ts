@@ -1,7 +1,8 @@
 /** Planned changes to databases under write load. None of them may lose an acknowledged row, with any driver. */
 import assert from 'node:assert/strict'
-import { eventually, type TestCluster, type TestHost } from './cluster.ts'
-import type { Database } from './databases.ts'
+import { after, before, test } from 'node:test'
+import { eventually, TestCluster, type TestHost } from './cluster.ts'
+import { Database } from './databases.ts'
 import { essaim } from './volumes.ts'
 
 export interface RoundScene {
@@ -58,4 +59,32 @@ export async function runRounds(scene: RoundScene, change: Change, rounds: numbe
         assert.deepEqual(await each.missingRows(), [], `${each.name} in round ${round}`)
       }
     }
+}
+
+/**
+ * Declares a test for each planned change, with both databases on a cluster of its own.
+ *
+ * @param options.mount further fields of `--mount`, to choose a driver
+ */
+export function testPlannedChanges(options: { readonly name: string; readonly rounds: number; readonly mount?: string }): void {
+  const { name, rounds, mount } = options
+  let cluster: TestCluster
+  let scene: RoundScene
+  before(async () => {
+    cluster = await TestCluster.start({ name, hosts: ['m1', 'w1', 'w2'] })
+    await cluster.formSwarm(['m1'])
+    const manager = cluster.host('m1')
+    const settings = { flags: ['--constraint', 'node.role==worker'], ...(mount !== undefined && { mount }) }
+    const engines = ['postgres', 'mariadb'] as const
+    const databases = await Promise.all(engines.map((engine) => Database.create(cluster, manager, { engine, name: engine, ...settings })))
+    await Promise.all(databases.map((database) => database.startWriter()))
+    scene = { cluster, manager, databases }
+  })
+  after(() => cluster[Symbol.asyncDispose]())
+  for (const [kind, change] of Object.entries(PLANNED_CHANGES))
+    test(`PostgreSQL and MariaDB lose no acknowledged row at any ${kind}`, async (context) => {
+      await runRounds(scene, change, rounds)
+      for (const database of scene.databases)
+        context.diagnostic(`${database.name} has all ${(await database.acknowledged()).length} rows`)
+    })
 }

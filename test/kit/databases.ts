@@ -46,8 +46,8 @@ const ENGINES = {
   mariadb: {
     image: 'mariadb:10.11',
     folder: '/var/lib/mysql',
-    env: ['MARIADB_ROOT_PASSWORD=secret', 'MARIADB_DATABASE=shop'],
-    client: (host: string) => `mariadb -h ${host} -u root -psecret --batch --skip-column-names --unbuffered shop`,
+    env: ['MARIADB_ROOT_PASSWORD=secret', 'MARIADB_DATABASE=shop', 'MARIADB_USER=shop', 'MARIADB_PASSWORD=secret'],
+    client: (host: string) => `mariadb -h ${host} -u shop -psecret --batch --skip-column-names --unbuffered shop`,
     pause: 'sleep',
   },
 } as const

@@ -100,10 +100,16 @@ export class VolumeFolders {
     return join(this.#root, external ? `_${hash('sha256', name)}` : name)
   }
 
-  /** Returns the volumes on a shelf. Folders without a record are left by a crash during `make`, and are empty. */
-  loadShelf(shelf: Shelf): readonly PlacedRecord[] {
+  /** Returns the volumes on a shelf, and deletes what a crash during `make` has left. */
+  *loadShelf(shelf: Shelf): Generator<PlacedRecord> {
     const root = join(this.#root, shelf)
-    return existsSync(root) ? readdirSync(root).flatMap((name) => readRecord(join(root, name)) ?? []) : []
+    for (const name of existsSync(root) ? readdirSync(root) : []) {
+      const [folder, data] = [join(root, name), join(root, name, '_data')]
+      const record = readRecord(folder)
+      if (record) yield record
+      else if (!existsSync(data) || readdirSync(data).length === 0) this.#deleteInBackground(folder)
+      else this.#logger.warn({ folder }, 'ignoring a volume folder without a record')
+    }
   }
 
   folderOn(shelf: Shelf, record: VolumeRecord): string {

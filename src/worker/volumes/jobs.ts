@@ -146,7 +146,7 @@ export class VolumeJobs {
 
   #progress(job: Job, copiedBytes: number): void {
     const nowMs = this.#components.clock.monotonicMs()
-    if (nowMs - job.progressAtMs < PROGRESS_PERIOD_MS) return
+    if (copiedBytes <= job.report.copiedBytes || nowMs - job.progressAtMs < PROGRESS_PERIOD_MS) return
     job.progressAtMs = nowMs
     job.report = { ...job.report, copiedBytes: Math.floor(copiedBytes) }
     this.#components.changed()

@@ -46,6 +46,9 @@ const CONNECTION_LOST = [10, 12, 30, 35, 255]
 /** Longer than any path that the owner lists. */
 const MAX_PATH_BYTES = 8_192
 
+/** The peer layer and `pipeline` together need more listeners than Node.js allows without a warning. */
+const SOCKET_LISTENERS = 20
+
 interface PassRequest {
   readonly volumeId: string
   readonly operationId: string
@@ -73,7 +76,7 @@ export function serveMoves(components: MoveComponents): void {
   peers.onStream('volume.changes', async (request, context) => {
     const { folder, since } = admit(components, request, context)
     const paths = Readable.from(encodePaths(changedFiles(folder, since, clock)))
-    await pipeline(paths, context.accept(), { signal: context.signal })
+    await pipeline(paths, context.accept().setMaxListeners(SOCKET_LISTENERS), { signal: context.signal })
   })
   peers.onStream('volume.files', async (request, context) => {
     const { folder, privileged } = admit(components, request, context)
