@@ -90,7 +90,9 @@ async function up(): Promise<void> {
   await importImage()
   for (const stack of STACKS) {
     step(`deploying deploy/examples/${stack}.yaml`)
-    say(await essaim('manager1', 'stack', 'deploy', '--compose-file', join(ROOT, `deploy/examples/${stack}.yaml`), stack))
+    say(
+      await essaim('manager1', 'stack', 'deploy', '--compose-file', join(ROOT, `deploy/examples/${stack}.yaml`), stack),
+    )
   }
   await waitForService()
   writeFileSync(FINISHED, '')
@@ -98,7 +100,13 @@ async function up(): Promise<void> {
   await show()
 }
 
-const network = new HostNetwork({ name: NAME, prefix: PREFIX, bridge: 'machine', stateDir: STATE_DIR, sharedRunDir: RUN_DIR })
+const network = new HostNetwork({
+  name: NAME,
+  prefix: PREFIX,
+  bridge: 'machine',
+  stateDir: STATE_DIR,
+  sharedRunDir: RUN_DIR,
+})
 
 async function makeHosts(): Promise<readonly Host[]> {
   await network.start()

@@ -14,7 +14,11 @@ export const VICTIMS = ['owner', 'target', 'leader'] as const
 /** The moment of the fault, with the status that shows it. */
 export const MOMENTS = { 'the first copy': /copied [1-9]/, 'the last copy': /copying the last changes/ } as const
 
-export type MoveFault = readonly [(typeof FAULTS)[number] | 'a cancellation', (typeof VICTIMS)[number], keyof typeof MOMENTS]
+export type MoveFault = readonly [
+  (typeof FAULTS)[number] | 'a cancellation',
+  (typeof VICTIMS)[number],
+  keyof typeof MOMENTS,
+]
 
 /** Replaces a random file and its checksum durably. */
 const write = (name: string): string =>
@@ -73,21 +77,44 @@ class Scene {
   async startMove(): Promise<{ readonly owner: Machine; readonly target: Machine }> {
     const { Node } = await this.volume()
     const [owner, target] = this.machines.slice(1).toSorted((a) => (a.name === Node ? -1 : 1)) as [Machine, Machine]
-    await owner.host.run(['tc', 'qdisc', 'replace', 'dev', 'eth0', 'root', 'tbf', 'rate', LINK_RATE, 'burst', '64k', 'latency', '50ms'])
-    await eventually('the move to start', async () => (await this.leader.api('POST', `/swarm/volumes/db/move?node=${target.name}`)).status === 200)
+    await owner.host.run([
+      'tc',
+      'qdisc',
+      'replace',
+      'dev',
+      'eth0',
+      'root',
+      'tbf',
+      'rate',
+      LINK_RATE,
+      'burst',
+      '64k',
+      'latency',
+      '50ms',
+    ])
+    await eventually(
+      'the move to start',
+      async () => (await this.leader.api('POST', `/swarm/volumes/db/move?node=${target.name}`)).status === 200,
+    )
     return { owner, target }
   }
 
   /** Waits until the volume is at rest: one node has it, and no node has a staged copy. */
   async rested(): Promise<SwarmVolume> {
-    return await eventually('the move to end', async () => {
-      const volume = await this.volume()
-      const has = ({ files }: Machine, path: string): boolean => existsSync(join(files, 'volumes', path))
-      const isStaging = (machine: Machine): boolean =>
-        has(machine, '@staged') && readdirSync(join(machine.files, 'volumes/@staged')).length > 0
-      const isTidy = this.machines.every((machine) => has(machine, 'db') === (machine.name === volume.Node) && !isStaging(machine))
-      return volume.Operation === null && isTidy && volume
-    }, 150_000)
+    return await eventually(
+      'the move to end',
+      async () => {
+        const volume = await this.volume()
+        const has = ({ files }: Machine, path: string): boolean => existsSync(join(files, 'volumes', path))
+        const isStaging = (machine: Machine): boolean =>
+          has(machine, '@staged') && readdirSync(join(machine.files, 'volumes/@staged')).length > 0
+        const isTidy = this.machines.every(
+          (machine) => has(machine, 'db') === (machine.name === volume.Node) && !isStaging(machine),
+        )
+        return volume.Operation === null && isTidy && volume
+      },
+      150_000,
+    )
   }
 }
 
@@ -115,19 +142,23 @@ export function testMoveFaults(name: string, cases: readonly MoveFault[]): void 
     if (skip === false) await scene.cluster[Symbol.asyncDispose]()
   })
   for (const [fault, victim, moment] of cases)
-    test(`a move is completed or undone, and no data is lost, after ${fault} at the ${victim} during ${moment}`, { skip }, async (context) => {
-      const written = await scene.shell(`rm -f last last.sum; ${write('first')}; cat first.sum`)
-      const { owner, target } = await scene.startMove()
-      await eventually(moment, async () => MOMENTS[moment].test((await scene.volume()).Status))
-      await strike(fault, { owner, target, leader: scene.leader }[victim], scene.leader)
-      const { Node } = await scene.rested()
-      context.diagnostic(Node === owner.name ? 'the move was undone' : 'the move was completed')
-      if (fault === 'a cancellation') assert.equal(Node, owner.name)
-      const mustHaveStopped = Node === target.name || moment === 'the last copy'
-      const check = `busybox md5sum -sc first.sum ${mustHaveStopped ? '&& busybox md5sum -sc last.sum' : ''} && cat first.sum`
-      // After a power cut, the store shows the old container as running for a moment.
-      await eventually('the task to find its data', async () => (await scene.shell(check)) === written)
-    })
+    test(
+      `a move is completed or undone, and no data is lost, after ${fault} at the ${victim} during ${moment}`,
+      { skip },
+      async (context) => {
+        const written = await scene.shell(`rm -f last last.sum; ${write('first')}; cat first.sum`)
+        const { owner, target } = await scene.startMove()
+        await eventually(moment, async () => MOMENTS[moment].test((await scene.volume()).Status))
+        await strike(fault, { owner, target, leader: scene.leader }[victim], scene.leader)
+        const { Node } = await scene.rested()
+        context.diagnostic(Node === owner.name ? 'the move was undone' : 'the move was completed')
+        if (fault === 'a cancellation') assert.equal(Node, owner.name)
+        const mustHaveStopped = Node === target.name || moment === 'the last copy'
+        const check = `busybox md5sum -sc first.sum ${mustHaveStopped ? '&& busybox md5sum -sc last.sum' : ''} && cat first.sum`
+        // After a power cut, the store shows the old container as running for a moment.
+        await eventually('the task to find its data', async () => (await scene.shell(check)) === written)
+      },
+    )
 
   test('a move fails without stopping the task if the target has too little space', { skip }, async () => {
     const before = await runningTask(scene.cluster, scene.leader, 'db')

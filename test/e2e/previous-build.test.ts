@@ -5,6 +5,7 @@ import { PRODUCT, TestCluster, eventually, type TestHost } from '../kit/cluster.
 import { importServers, NODE_MOUNTS, SERVER_HEALTH } from '../kit/graceful-server.ts'
 import { buildPrevious, PREVIOUS_COMMIT } from '../kit/previous-build.ts'
 import { startLoad } from '../kit/steady-load.ts'
+import { essaim, runningTask, volumesNamed } from '../kit/volumes.ts'
 
 const IMAGE = 'upgrade:1'
 const MANAGERS = ['m1', 'm2', 'm3']
@@ -62,8 +63,15 @@ test(`a cluster of ${PREVIOUS_COMMIT} is upgraded node by node: no request fails
     ...SERVER_HEALTH,
     IMAGE,
   )
+  await m1.docker(
+    ...'service create --detach --name db --constraint node.role==worker --mount source=db,target=/data'.split(' '),
+    ...['--stop-grace-period', '1s', IMAGE, '/busybox', 'sh', '-c', 'echo started >> /data/log; /busybox sleep 3600'],
+  )
+  const database = await runningTask(cluster, m1, 'db')
   await m1.docker('run', '--detach', '--name', 'alone', IMAGE, '/busybox', 'sleep', '3600')
-  await eventually('five tasks', async () => (await m1.docker('service', 'ls', '--format', '{{.Replicas}}')) === '5/5')
+  await eventually('five tasks', async () =>
+    (await m1.docker('service', 'ls', '--format', '{{.Replicas}}')).includes('5/5'),
+  )
   const urls = cluster.hosts.map(({ address }) => `http://${address}:8080/`)
   for (const url of urls) await eventually(`an answer from ${url}`, () => cluster.curl(url))
   const before = { containers: await containers(cluster), tasks: await tasks(m1) }
@@ -81,6 +89,11 @@ test(`a cluster of ${PREVIOUS_COMMIT} is upgraded node by node: no request fails
   assert.ok(answered > 100, `only ${answered} requests were answered`)
   assert.deepEqual({ containers: await containers(cluster), tasks: await tasks(m1) }, before)
   assert.equal((await m1.docker('config', 'ls', '--quiet')).split('\n').length, ORDER.length)
+  await eventually('the volume to be adopted', async () => (await volumesNamed(m1, 'db'))[0]?.Users.join() === 'db.1')
+  await essaim(m1, 'node', 'drain', database.host.name)
+  const { host, container } = await runningTask(cluster, m1, 'db')
+  const readLog = (): Promise<string> => host.docker('exec', container, '/busybox', 'cat', '/data/log')
+  await eventually('the moved task to have its data', async () => (await readLog()) === 'started\nstarted')
   await m1.docker('service', 'update', '--detach', '--update-parallelism', '0', '--env-add', 'AFTER=1', 'web')
   await eventually(
     'the upgraded cluster to update the service',

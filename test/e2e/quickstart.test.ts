@@ -36,7 +36,10 @@ async function essaim(...args: readonly string[]): Promise<string> {
 /** Runs the README's commands for the service with data. */
 async function assertCounterKeepsItsData(): Promise<void> {
   const commands = commandsOf(join(ROOT, 'README.md')).get('Try it') ?? []
-  const lines = commands.slice(commands.findIndex((line) => line.includes(':8081/')), commands.indexOf('npm test'))
+  const lines = commands.slice(
+    commands.findIndex((line) => line.includes(':8081/')),
+    commands.indexOf('npm test'),
+  )
   const script = [`cd ${ROOT}`, 'docker() { bin/essaim "$@"; }', ...lines].join('\n')
   const env = { DOCKER_HOST: 'unix:///run/essaim/manager1.sock' }
   const { status, stdout, stderr } = await runCommand('bash', ['-ec', script], { env, timeoutMs: 240_000 })

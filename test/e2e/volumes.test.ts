@@ -195,3 +195,11 @@ test('a task waits when its data has vanished from the disk, until the user give
   await essaim(m1, 'volume', 'rm', '--force', 'ledger-data')
   assert.equal(await shell(await running('ledger'), 'ls /data'), '')
 })
+
+test('a task starts empty on another node when the user gives up the volume of a node that is down', async () => {
+  const { host } = await running('ledger')
+  await host.killDaemon('SIGKILL')
+  await taskSays(m1, 'ledger', /is down; the task waits for it/)
+  await essaim(m1, 'volume', 'rm', '--force', 'ledger-data')
+  assert.equal((await running('ledger')).host, otherWorker(host))
+})

@@ -2,7 +2,17 @@
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
-import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs'
 import { connect, createServer, type AddressInfo, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -42,14 +52,22 @@ async function connection(): Promise<[Socket, Socket]> {
 /** Runs a script with all that a receiving rsync has, as an attacker who has taken it over. */
 async function asReceiver(volume: string, script: string): Promise<string> {
   const mounts = [{ source: volume, target: '/volume', writable: true }]
-  const program = runConfined({ command: ['bash', '-c', `{ ${script}; } 2>&1; true`], mounts, capabilities: WRITE_FILES, signal })
+  const program = runConfined({
+    command: ['bash', '-c', `{ ${script}; } 2>&1; true`],
+    mounts,
+    capabilities: WRITE_FILES,
+    signal,
+  })
   return (await Promise.all([text(program.stdout), program.ended]))[0]
 }
 
 test('a program that receives a volume reaches no file of the host through links or ".."', async () => {
   const [volume, host] = [folder(), hostFolder()]
   symlinkSync(host, join(volume, 'link'))
-  const output = await asReceiver(volume, `cd /volume; echo ran > mark; cat link/secret ../..${host}/secret; echo x > link/new; touch /usr/new /new`)
+  const output = await asReceiver(
+    volume,
+    `cd /volume; echo ran > mark; cat link/secret ../..${host}/secret; echo x > link/new; touch /usr/new /new`,
+  )
   assert.equal(readFileSync(join(volume, 'mark'), 'utf8'), 'ran\n')
   assert.doesNotMatch(output, /of the host/)
   assert.equal(output.match(/Read-only file system/g)?.length, 2)
@@ -80,7 +98,9 @@ test('a confined program ends when the process that started it is killed', async
     runConfined({ command, mounts, capabilities: [], signal: new AbortController().signal })
       .stdout.on('data', () => process.kill(process.pid, 'SIGKILL'))`
   assert.throws(() => execFileSync(process.execPath, ['--input-type=module', '--eval', script]), { signal: 'SIGKILL' })
-  await eventually('the lock to be free', async () => execFileSync('flock', ['--nonblock', join(volume, 'lock'), 'true']))
+  await eventually('the lock to be free', async () =>
+    execFileSync('flock', ['--nonblock', join(volume, 'lock'), 'true']),
+  )
 })
 
 test('a hostile receiver cannot make the sender follow links to the host, or read another folder', async () => {
@@ -90,7 +110,10 @@ test('a hostile receiver cannot make the sender follow links to the host, or rea
   const [[near, middle], [onward, far]] = await Promise.all([connection(), connection()])
   // -L and -k make rsync send what links point to.
   middle.once('data', (line: Buffer) => {
-    onward.write(line.toString('latin1').replace('--sender -l', '--sender -Lkl').replace('. /volume/', `. ${host}/`), 'latin1')
+    onward.write(
+      line.toString('latin1').replace('--sender -l', '--sender -Lkl').replace('. /volume/', `. ${host}/`),
+      'latin1',
+    )
     middle.pipe(onward).pipe(middle)
   })
   await Promise.allSettled([
@@ -116,7 +139,10 @@ test('a hostile list of changed files touches nothing outside the staged volume'
   mkdirSync(join(volume, 'sub'))
   writeFileSync(join(volume, 'sub/own'), '')
   const before = statSync(join(host, 'secret')).mtimeMs
-  await markOutdated(volume, Readable.from(['link/secret', 'file', `${host}/secret`, `../../../..${host}/secret`, 'sub/own']))
+  await markOutdated(
+    volume,
+    Readable.from(['link/secret', 'file', `${host}/secret`, `../../../..${host}/secret`, 'sub/own']),
+  )
   assert.equal(statSync(join(host, 'secret')).mtimeMs, before)
   assert.equal(statSync(join(volume, 'sub/own')).mtime.getUTCFullYear(), 1970)
 })
@@ -124,9 +150,15 @@ test('a hostile list of changed files touches nothing outside the staged volume'
 test('the owner of a volume answers only the target of its move, and offers the last pass only under the lock', async () => {
   const handlers = new Map<string, CallHandler>()
   const operation = { id: 'move', nodeId: 'target', kind: { $case: 'move', value: {} } } as const
-  const volumes = [Volume.fromPartial({ id: 'moving', secretHash: 'data', operation }), Volume.fromPartial({ id: 'resting', secretHash: 'data' })]
+  const volumes = [
+    Volume.fromPartial({ id: 'moving', secretHash: 'data', operation }),
+    Volume.fromPartial({ id: 'resting', secretHash: 'data' }),
+  ]
   serveMoves({
-    peers: { onCall: (name: string, handler: CallHandler) => handlers.set(name, handler), onStream: () => undefined } as never,
+    peers: {
+      onCall: (name: string, handler: CallHandler) => handlers.set(name, handler),
+      onStream: () => undefined,
+    } as never,
     disk: { find: () => ({ dataId: 'data', path: folder() }) as LiveVolume, purge: () => Promise.resolve() },
     clock: systemClock(),
     assigned: (id) => volumes.find((volume) => volume.id === id),
@@ -137,6 +169,11 @@ test('the owner of a volume answers only the target of its move, and offers the 
       { caller: { nodeId, role: 'worker' }, signal },
     )
   assert.equal(await ask('target'), 0)
-  for (const refused of [ask('other'), ask('target', { volumeId: 'resting' }), ask('target', { operationId: 'old' }), ask('target', { last: true })])
+  for (const refused of [
+    ask('other'),
+    ask('target', { volumeId: 'resting' }),
+    ask('target', { operationId: 'old' }),
+    ask('target', { last: true }),
+  ])
     await assert.rejects(refused, (error) => hasCode(error, 'volume-not-offered'))
 })

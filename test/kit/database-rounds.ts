@@ -66,7 +66,11 @@ export async function runRounds(scene: RoundScene, change: Change, rounds: numbe
  *
  * @param options.mount further fields of `--mount`, to choose a driver
  */
-export function testPlannedChanges(options: { readonly name: string; readonly rounds: number; readonly mount?: string }): void {
+export function testPlannedChanges(options: {
+  readonly name: string
+  readonly rounds: number
+  readonly mount?: string
+}): void {
   const { name, rounds, mount } = options
   let cluster: TestCluster
   let scene: RoundScene
@@ -76,7 +80,9 @@ export function testPlannedChanges(options: { readonly name: string; readonly ro
     const manager = cluster.host('m1')
     const settings = { flags: ['--constraint', 'node.role==worker'], ...(mount !== undefined && { mount }) }
     const engines = ['postgres', 'mariadb'] as const
-    const databases = await Promise.all(engines.map((engine) => Database.create(cluster, manager, { engine, name: engine, ...settings })))
+    const databases = await Promise.all(
+      engines.map((engine) => Database.create(cluster, manager, { engine, name: engine, ...settings })),
+    )
     await Promise.all(databases.map((database) => database.startWriter()))
     scene = { cluster, manager, databases }
   })

@@ -4,6 +4,8 @@ import { FAULTS, testMoveFaults, VICTIMS, type MoveFault } from '../chaos/move-f
 const MOMENTS = ['the first copy', 'the last copy'] as const
 
 testMoveFaults('longmove', [
-  ...FAULTS.flatMap((fault) => VICTIMS.flatMap((victim) => MOMENTS.map((moment): MoveFault => [fault, victim, moment]))),
+  ...FAULTS.flatMap((fault) =>
+    VICTIMS.flatMap((victim) => MOMENTS.map((moment): MoveFault => [fault, victim, moment])),
+  ),
   ...MOMENTS.map((moment): MoveFault => ['a cancellation', 'leader', moment]),
 ])

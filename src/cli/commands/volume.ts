@@ -85,9 +85,20 @@ async function noteOthers(cli: Cli, listed: readonly SwarmVolume[], filters: Fil
 async function inspectVolume(cli: Cli, name: string): Promise<object> {
   const ofSwarm = await fromSwarm(() => cli.client().json<SwarmVolume>('GET', swarmVolumePath(name)))
   if (ofSwarm === undefined) return await cli.client().json<object>('GET', path(name))
-  const { Swarm } = await cli.client().json<{ Swarm: { NodeID: string } }>('GET', '/info')
-  const isHere = Swarm.NodeID === ofSwarm.NodeID
-  return { ...ofSwarm, ...(isHere && (await fromSwarm(() => cli.client().json<object>('GET', path(ofSwarm.Name))))) }
+  const isLocal = await isHere(cli, ofSwarm)
+  return { ...ofSwarm, ...(isLocal && (await fromSwarm(() => cli.client().json<object>('GET', path(ofSwarm.Name))))) }
+}
+
+async function isHere(cli: Cli, { NodeID }: SwarmVolume): Promise<boolean> {
+  return (await cli.client().json<{ Swarm: { NodeID: string } }>('GET', '/info')).Swarm.NodeID === NodeID
+}
+
+/** This node removes its own volumes itself, unless services need them: it knows best whether a container uses one. */
+async function removalPath(cli: Cli, reference: string): Promise<string> {
+  const ofSwarm = await fromSwarm(() => cli.client().json<SwarmVolume>('GET', swarmVolumePath(reference)))
+  if (ofSwarm === undefined) return path(reference)
+  const isPlain = ofSwarm.Users.length === 0 && ofSwarm.Status === ''
+  return isPlain && (await isHere(cli, ofSwarm)) ? path(ofSwarm.Name) : swarmVolumePath(ofSwarm.ID)
 }
 
 /** The list is complete without these warnings, so an engine that does not give them is no error. */
@@ -165,9 +176,7 @@ const rm: CommandSpec = {
   options: [{ flags: '-f, --force', help: 'Force the removal of one or more volumes' }],
   run: (cli, args, options) =>
     forEach(cli, args, async (name) => {
-      const query = { force: options['force'] === true }
-      const ofSwarm = await fromSwarm(() => cli.client().json<SwarmVolume>('GET', swarmVolumePath(name)))
-      await cli.client().json('DELETE', ofSwarm ? swarmVolumePath(ofSwarm.ID) : path(name), { query })
+      await cli.client().json('DELETE', await removalPath(cli, name), { query: { force: options['force'] === true } })
       cli.stdout.write(`${name}\n`)
     }),
 }

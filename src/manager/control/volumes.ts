@@ -102,7 +102,7 @@ function removeVolume(view: WriteView, volume: Volume, force: boolean): void {
   if (volume.operation) throw conflict('volume-busy', `volume ${name} is being moved or replaced`)
   const isReachable = (view.get('node', volume.nodeId)?.status?.state ?? NodeState.DOWN) !== NodeState.DOWN
   if (force && (!isReachable || volume.missing)) {
-    view.remove('volume', id)
+    forgetVolume(view, volume)
     return
   }
   const user = formatUser(view, volume)
@@ -114,6 +114,15 @@ function removeVolume(view: WriteView, volume: Volume, force: boolean): void {
     )
   if (volume.secretHash === '') view.remove('volume', id)
   else view.update('volume', { ...volume, removing: true })
+}
+
+/** Also corrects the node's last description, which would otherwise still bind the volume's slots to that node. */
+function forgetVolume(view: WriteView, { id, name, nodeId }: Volume): void {
+  view.remove('volume', id)
+  const node = view.get('node', nodeId)
+  if (node?.description === undefined) return
+  const volumes = node.description.volumes.filter((each) => each !== name)
+  view.update('node', { ...node, description: { ...node.description, volumes } })
 }
 
 function formatUser(view: ReadView, volume: Volume): string | undefined {

@@ -16,7 +16,7 @@ import {
   type ReadView,
   type Store,
 } from '../store/index.ts'
-import { affectsTasks, bindingOf, claimVolumes, trackedMounts } from '../volumes/index.ts'
+import { bindingOf, claimVolumes, trackedMounts } from '../volumes/index.ts'
 import { SchedulerCore, type Assignment, type Decisions, type Refusal } from './core.ts'
 import { FAILURE_WINDOW_MS } from './failures.ts'
 
@@ -112,7 +112,7 @@ class SchedulerLoop extends RoundLoop {
 
   #takeChange(change: Change, nowMs: number): void {
     const removed = change.type === 'remove'
-    if (isKind(change, 'volume') ? affectsTasks(change) : change.kind !== 'task') this.#bindingsChanged = true
+    if (change.kind !== 'task' || removed) this.#bindingsChanged = true
     if (isKind(change, 'task')) {
       if (removed) this.#core.removeTask(change.object.id)
       else this.#setTask(change.object, nowMs)

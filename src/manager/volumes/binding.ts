@@ -111,9 +111,8 @@ interface Holding {
 function findUnclaimed(view: ReadView, task: Placed, service: Service): Binding | undefined {
   const holdings = [...view.list('node')].flatMap((node) => holdingOn(view, task, node) ?? [])
   if (holdings.length === 0) return undefined
-  const slots = slotsOf(view, service)
-  const found =
-    holdings.find(({ node }) => node.id === slots.get(task.slot)) ?? pickUnused(holdings, task, service, slots)
+  const earlier = nodesBySlot(view.tasks({ serviceId: service.id, slot: task.slot })).get(task.slot)
+  const found = holdings.find(({ node }) => node.id === earlier) ?? pickUnused(view, holdings, task, service)
   if (found === undefined) return undefined
   if (found.volume) return bindTo(view, task, found.volume, [found.volume])
   return { nodeId: found.node.id, explain: explainer(task, found.name, hostnameOf(view, found.node.id), '') }
@@ -132,9 +131,9 @@ function holdingOn(view: ReadView, task: Placed, node: Node): Holding | undefine
   return undefined
 }
 
-/** Returns the service's slots, each with the node of its newest task that had one; '' if none had. */
-function slotsOf(view: ReadView, service: Service): ReadonlyMap<number, string> {
-  const oldestFirst = [...view.tasks({ serviceId: service.id })]
+/** Returns the slots of these tasks, each with the node of its newest task that had one; '' if none had. */
+function nodesBySlot(tasks: Iterable<Task>): ReadonlyMap<number, string> {
+  const oldestFirst = [...tasks]
     .filter(({ desiredState }) => desiredState !== TaskState.REMOVE)
     .sort((left, right) => (left.meta?.createdAtMs ?? 0) - (right.meta?.createdAtMs ?? 0))
   const slots = new Map<number, string>()
@@ -143,16 +142,14 @@ function slotsOf(view: ReadView, service: Service): ReadonlyMap<number, string> 
 }
 
 /** Gives the first unused volume to the first new slot, the second one to the second, and so on. */
-function pickUnused(
-  holdings: readonly Holding[],
-  task: Placed,
-  service: Service,
-  slots: ReadonlyMap<number, string>,
-): Holding | undefined {
+function pickUnused(view: ReadView, holdings: readonly Holding[], task: Placed, service: Service): Holding | undefined {
   const mode = effectiveMode(service)
   const replicas = mode?.$case === 'replicated' ? mode.value.replicas : 0
   const claimsOf = ({ volume }: Holding): readonly number[] =>
     volume ? slotsClaiming(volume, serviceNameOf(task)) : []
+  // This spares a large service a pass over its tasks for each new one.
+  if (holdings.every((holding) => claimsOf(holding).some((slot) => slot <= replicas))) return undefined
+  const slots = nodesBySlot(view.tasks({ serviceId: service.id }))
   const isPerSlot = trackedMounts(task.spec).every(({ source }) => source.includes('.Task.Slot'))
   const usedNodes = new Set(isPerSlot ? [] : slots.values())
   const unused = holdings

@@ -21,6 +21,7 @@ interface DiskComponents {
   readonly table: VolumeTable
   readonly folders: VolumeFolders
   readonly clock: Clock
+  emit(action: 'create' | 'destroy', name: string, attributes: { readonly driver: string }): void
 }
 
 export function createClusterDisk(components: DiskComponents): ClusterDisk {
@@ -32,14 +33,16 @@ class FolderDisk implements ClusterDisk {
   readonly #table: VolumeTable
   readonly #folders: VolumeFolders
   readonly #clock: Clock
+  readonly #emit: DiskComponents['emit']
   /** Each is read at its first use, so a node outside a cluster reads none. */
   readonly #shelves = new Map<Shelf, Map<string, PlacedRecord>>()
 
-  constructor({ service, table, folders, clock }: DiskComponents) {
+  constructor({ service, table, folders, clock, emit }: DiskComponents) {
     this.#service = service
     this.#table = table
     this.#folders = folders
     this.#clock = clock
+    this.#emit = emit
   }
 
   #shelf(shelf: Shelf): Map<string, PlacedRecord> {
@@ -114,7 +117,7 @@ class FolderDisk implements ClusterDisk {
         await this.#hide(await this.#table.update(volume, { retiredAtMs: this.#clock.wallMs() }))
         this.#table.delete(name)
       } else await this.#rename(volume, keepAs)
-      this.#table.changed(name)
+      this.#emit('destroy', name, { driver: driverOf(volume) })
     })
   }
 
@@ -190,7 +193,7 @@ class FolderDisk implements ClusterDisk {
       await this.#folders.move(record, folder)
       this.#shelf('@staged').delete(dataId)
       this.#table.set(name, toState({ ...record, folder, staged: undefined }, true))
-      this.#table.changed(name)
+      this.#emit('create', name, { driver: driverOf(record) })
     })
   }
 

@@ -64,6 +64,7 @@ export class Volumes implements VolumeService {
       table: this.#volumes,
       folders: this.#folders,
       clock: this.#clock,
+      emit: (...event) => this.#emit(...event),
     })
   }
 

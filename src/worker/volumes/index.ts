@@ -7,7 +7,7 @@
  */
 import type { Task, Volume } from '../../../proto/gen/objects.ts'
 import type { VolumeReport } from '../../../proto/gen/volumes.ts'
-import type { Clock } from '../../base/clock.ts'
+import type { Clock, Timer } from '../../base/clock.ts'
 import { messageOf } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
 import { ReconcileLoop } from '../../base/reconcile-loop.ts'
@@ -51,6 +51,7 @@ export class NodeVolumes implements VolumeAccess {
   /** Whether a container belongs to a task, by its id. */
   #isTask = new Map<string, boolean>()
   #change = Promise.withResolvers<undefined>()
+  #retry: Timer | undefined
   #unsubscribe: (() => void) | undefined
 
   constructor(components: NodeVolumesComponents) {
@@ -78,6 +79,7 @@ export class NodeVolumes implements VolumeAccess {
   async stop(): Promise<void> {
     this.#unsubscribe?.()
     await Promise.all([this.#disk.stop(), this.#reports.stop(), this.#measures.stop()])
+    this.#retry?.clear()
     await this.#jobs.stop()
   }
 
@@ -224,7 +226,9 @@ export class NodeVolumes implements VolumeAccess {
     } catch (error) {
       // This is normal without a leader, and while a manager of an earlier version is in the cluster.
       logger.debug({ error: messageOf(error) }, "cannot report the node's volumes")
-      if (view.assigned.length > 0 && !signal.aborted) clock.after(REPORT_RETRY_MS, () => this.#reports.kick())
+      this.#retry?.clear()
+      if (view.assigned.length > 0 && !signal.aborted)
+        this.#retry = clock.after(REPORT_RETRY_MS, () => this.#reports.kick())
     }
   }
 

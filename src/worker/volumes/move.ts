@@ -5,6 +5,7 @@
 import { statfs } from 'node:fs/promises'
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
+import pLimit from 'p-limit'
 import type { Volume } from '../../../proto/gen/objects.ts'
 import { sleep, type Clock } from '../../base/clock.ts'
 import {
@@ -35,6 +36,8 @@ import type { VolumeJob, VolumeOperator } from './contract.ts'
 /** Passes are repeated while the tasks run, until one is this short or no shorter than the one before. */
 const SHORT_PASS_MS = 3_000
 const MAX_LIVE_PASSES = 4
+/** Further volumes wait for their first copy. A last pass never waits, because its tasks are stopped. */
+const COPIES_AT_ONCE = 4
 /** A move leaves this much of the target's disk to the node and its tasks: the smaller of the two. */
 const RESERVE_BYTES = 512 * 2 ** 20
 const RESERVE_SHARE = 0.1
@@ -129,6 +132,7 @@ async function* decodePaths(stream: AsyncIterable<Buffer>): AsyncGenerator<strin
 /** Receives volumes. */
 export class MoveOperator implements VolumeOperator {
   readonly #components: MoveComponents
+  readonly #copies = pLimit(COPIES_AT_ONCE)
   /** The last complete pass of each volume, by volume id. After a restart, a pass compares the content of all files. */
   readonly #passes = new Map<string, { readonly dataId: string; readonly mark: PassMark }>()
 
@@ -136,8 +140,13 @@ export class MoveOperator implements VolumeOperator {
     this.#components = components
   }
 
-  async prepare(job: VolumeJob): Promise<void> {
+  prepare(job: VolumeJob): Promise<void> {
+    return this.#copies(() => this.#copyLive(job))
+  }
+
+  async #copyLive(job: VolumeJob): Promise<void> {
     const { clock } = this.#components
+    job.signal.throwIfAborted()
     await this.#requireSpace(job)
     for (let passes = 1, beforeMs = Infinity; ; passes += 1) {
       const startMs = clock.monotonicMs()

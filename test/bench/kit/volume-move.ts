@@ -31,7 +31,11 @@ export async function measureLocalMove(files: number): Promise<readonly Row[]> {
   await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage('essaim/demo:1')])
   await manager.docker(
     ...['service', 'create', '--detach', '--no-resolve-image', '--name=files', '--mount=source=files,target=/data'],
-    ...['--stop-grace-period=60s', `--entrypoint=sh -c 'stop() { ${REWRITE}; exit; }; trap stop TERM; sleep 9999 & wait'`, 'essaim/demo:1'],
+    ...[
+      '--stop-grace-period=60s',
+      `--entrypoint=sh -c 'stop() { ${REWRITE}; exit; }; trap stop TERM; sleep 9999 & wait'`,
+      'essaim/demo:1',
+    ],
   )
   const before = await runningTask(cluster, manager, 'files')
   for (let at = 0; at < files; at += 1) {

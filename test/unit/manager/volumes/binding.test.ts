@@ -11,25 +11,42 @@ const DESCRIBED = { description: { volumes: ['data'] } }
 const CASES: Readonly<Record<string, readonly [World, string | RegExp]>> = {
   'a slot without data may run on any node': [{}, ''],
   'a slot runs on the node of its claim': [{ volumes: [volume('data@a'), volume('data@b', { db: [1] })] }, 'b'],
-  'a slot runs on the target of its moving volume': [{ volumes: [volume('data@a', { db: [1] }, { operation: { id: 'o', nodeId: 'c' } })] }, 'c'],
+  'a slot runs on the target of its moving volume': [
+    { volumes: [volume('data@a', { db: [1] }, { operation: { id: 'o', nodeId: 'c' } })] },
+    'c',
+  ],
   'a slot waits while its data is replaced in place': [
-    { volumes: [volume('data@a', { db: [1] }, { operation: { id: 'o', nodeId: 'a', phase: OperationPhase.STOPPING } })] },
+    {
+      volumes: [volume('data@a', { db: [1] }, { operation: { id: 'o', nodeId: 'a', phase: OperationPhase.STOPPING } })],
+    },
     /is being replaced/,
   ],
   'a slot waits for missing data, although another node has a volume of that name': [
     { volumes: [volume('data@a', { db: [1] }, { missing: true }), volume('data@b')] },
     /is missing on node a/,
   ],
-  'a slot waits for the volume of a removed node': [{ volumes: [volume('data@gone', { db: [1] })] }, /was removed from the swarm/],
+  'a slot waits for the volume of a removed node': [
+    { volumes: [volume('data@gone', { db: [1] })] },
+    /was removed from the swarm/,
+  ],
   'a slot waits if its volumes are on two nodes': [
-    { services: [service('db', { sources: ['data', 'log'] })], volumes: [volume('data@a', { db: [1] }), volume('log@b', { db: [1] })] },
+    {
+      services: [service('db', { sources: ['data', 'log'] })],
+      volumes: [volume('data@a', { db: [1] }), volume('log@b', { db: [1] })],
+    },
     /essaim volume move log@b a/,
   ],
   'a slot of a service with the label empty ignores its claim': [
-    { services: [service('db', { labels: { 'essaim.volume.move': 'empty' } })], volumes: [volume('data@a', { db: [1] })] },
+    {
+      services: [service('db', { labels: { 'essaim.volume.move': 'empty' } })],
+      volumes: [volume('data@a', { db: [1] })],
+    },
     '',
   ],
-  'a slot ignores its claim on a volume that the service no longer mounts': [{ volumes: [volume('old@a', { db: [1] })] }, ''],
+  'a slot ignores its claim on a volume that the service no longer mounts': [
+    { volumes: [volume('old@a', { db: [1] })] },
+    '',
+  ],
   'a new slot takes the volume of another service': [{ volumes: [volume('data@b', { web: [1] })] }, 'b'],
   'a new slot takes the volume of a higher slot that is gone': [{ volumes: [volume('data@c', { db: [3] })] }, 'c'],
   'a new slot leaves the volume of a slot that is about to return': [
@@ -45,11 +62,18 @@ const CASES: Readonly<Record<string, readonly [World, string | RegExp]>> = {
     '',
   ],
   'a new slot finds a volume that is named after it': [
-    { services: [service('db', { sources: ['data-{{.Task.Slot}}'] })], volumes: [volume('data-2@a'), volume('data-1@b')] },
+    {
+      services: [service('db', { sources: ['data-{{.Task.Slot}}'] })],
+      volumes: [volume('data-2@a'), volume('data-1@b')],
+    },
     'b',
   ],
   'before the cluster keeps track of volumes, a slot stays on the node of its earlier task': [
-    { level: 5, nodes: [node('a', DESCRIBED), node('b', DESCRIBED)], tasks: [task(db, 1, { nodeId: 'b', desiredState: TaskState.SHUTDOWN })] },
+    {
+      level: 5,
+      nodes: [node('a', DESCRIBED), node('b', DESCRIBED)],
+      tasks: [task(db, 1, { nodeId: 'b', desiredState: TaskState.SHUTDOWN })],
+    },
     'b',
   ],
 }
@@ -57,7 +81,9 @@ const CASES: Readonly<Record<string, readonly [World, string | RegExp]>> = {
 for (const [sentence, [world, expected]] of Object.entries(CASES))
   test(sentence, async () => {
     const [first = db] = world.services ?? []
-    const { nodeId, waitsFor } = (await storeWith({ services: [db], ...world })).view((view) => bindingOf(view, task(first, 1)))
+    const { nodeId, waitsFor } = (await storeWith({ services: [db], ...world })).view((view) =>
+      bindingOf(view, task(first, 1)),
+    )
     if (typeof expected === 'string') assert.deepEqual([nodeId, waitsFor], [expected, undefined])
     else assert.match(waitsFor ?? '', expected)
   })
@@ -66,14 +92,20 @@ test('new slots that wait together each get another unused volume', async () => 
   const three = service('db', { replicas: 3 })
   const tasks = [1, 2, 3].map((slot) => task(three, slot))
   const store = await storeWith({ services: [three], tasks, volumes: [volume('data@a'), volume('data@c')] })
-  assert.deepEqual(store.view((view) => tasks.map((each) => bindingOf(view, each).nodeId)), ['a', 'c', ''])
+  assert.deepEqual(
+    store.view((view) => tasks.map((each) => bindingOf(view, each).nodeId)),
+    ['a', 'c', ''],
+  )
 })
 
 test('a slot that starts empty on another node gives up its old volume', async () => {
   const store = await storeWith({ services: [db], volumes: [volume('data@a', { db: [1, 2] })] })
   assert.deepEqual(await store.update((view) => claimVolumes(view, task(db, 1), node('b'), () => 'new')), ['new'])
   const claims = store.view((view) => [...view.list('volume')].map((each) => [each.nodeId, each.claims[0]?.slots]))
-  assert.deepEqual(claims, [['a', [2]], ['b', [1]]])
+  assert.deepEqual(claims, [
+    ['a', [2]],
+    ['b', [1]],
+  ])
 })
 
 test('no volume is stored while a manager of an earlier version is in the cluster', async () => {

@@ -17,12 +17,21 @@ async function after(world: World, report: (view: WriteView) => void): Promise<r
   return store.view((view) => [...view.list('volume')])
 }
 
-const found = (nodeId: string, secret: string, name = 'data') => (view: WriteView) =>
-  writeFound(view, node(nodeId), FoundVolume.fromPartial({ name, secret, driver: { name: 'local' } }), () => 'new')
-const absent = (nodeId: string, removed: boolean, secretHash = own.secretHash) => (view: WriteView) =>
-  writeAbsent(view, node(nodeId), AbsentVolume.fromPartial({ volumeId: own.id, secretHash, removed }))
+const found =
+  (nodeId: string, secret: string, name = 'data') =>
+  (view: WriteView) =>
+    writeFound(view, node(nodeId), FoundVolume.fromPartial({ name, secret, driver: { name: 'local' } }), () => 'new')
+const absent =
+  (nodeId: string, removed: boolean, secretHash = own.secretHash) =>
+  (view: WriteView) =>
+    writeAbsent(view, node(nodeId), AbsentVolume.fromPartial({ volumeId: own.id, secretHash, removed }))
 const summary = (volumes: readonly Volume[]): string =>
-  volumes.map(({ id, nodeId, claims }) => `${id} on ${nodeId} for [${claims.map((claim) => `${claim.serviceName}.${claim.slots.join()}`).join()}]`).join('; ')
+  volumes
+    .map(
+      ({ id, nodeId, claims }) =>
+        `${id} on ${nodeId} for [${claims.map((claim) => `${claim.serviceName}.${claim.slots.join()}`).join()}]`,
+    )
+    .join('; ')
 
 test('an adopted volume is claimed by the slots that already run on it', async () => {
   const tasks = [task(db, 1, { nodeId: 'a' }), task(db, 2, { nodeId: 'b' })]
@@ -30,12 +39,18 @@ test('an adopted volume is claimed by the slots that already run on it', async (
 })
 
 test('a node with the secret takes over the volume of a node that is down', async () => {
-  assert.equal(summary(await after({ nodes: A_IS_DOWN, volumes: [own] }, found('b', 'data@a'))), 'data@a on b for [db.1]')
+  assert.equal(
+    summary(await after({ nodes: A_IS_DOWN, volumes: [own] }, found('b', 'data@a'))),
+    'data@a on b for [db.1]',
+  )
 })
 
 test('a node cannot take over a volume without its secret, or while its owner is up', async () => {
   for (const secret of ['guess', own.secretHash])
-    assert.equal(summary(await after({ nodes: A_IS_DOWN, volumes: [own] }, found('b', secret))), 'data@a on a for [db.1]; new on b for []')
+    assert.equal(
+      summary(await after({ nodes: A_IS_DOWN, volumes: [own] }, found('b', secret))),
+      'data@a on a for [db.1]; new on b for []',
+    )
   assert.equal(summary(await after({ volumes: [own] }, found('b', 'data@a'))), 'data@a on a for [db.1]')
 })
 
@@ -47,7 +62,10 @@ test('the data from before a move is neither adopted nor current again, even on 
 
 test('an empty volume of the same name does not replace missing data', async () => {
   const volumes = await after({ volumes: [{ ...own, missing: true }] }, found('a', 'fresh'))
-  assert.deepEqual(volumes.map(({ missing, secretHash }) => [missing, secretHash]), [[true, own.secretHash]])
+  assert.deepEqual(
+    volumes.map(({ missing, secretHash }) => [missing, secretHash]),
+    [[true, own.secretHash]],
+  )
 })
 
 test('a reported name cannot be a path, or a key of the indexes', async () => {
@@ -65,10 +83,20 @@ test('a report of absence has no effect if it comes from another node, or is abo
 })
 
 test('only the node that acts in a phase can end it', async () => {
-  for (const [phase, actor] of [[OperationPhase.PREPARING, 'b'], [OperationPhase.STOPPING, 'a'], [OperationPhase.FINISHING, 'b']] as const)
+  for (const [phase, actor] of [
+    [OperationPhase.PREPARING, 'b'],
+    [OperationPhase.STOPPING, 'a'],
+    [OperationPhase.FINISHING, 'b'],
+  ] as const)
     for (const nodeId of ['a', 'b', 'c']) {
       const moving = volume('data@a', {}, { operation: { id: 'move', nodeId: 'b', phase } })
-      const report = OperationReport.fromPartial({ volumeId: own.id, operationId: 'move', phase, done: true, secretHash: hash('sha256', '') })
+      const report = OperationReport.fromPartial({
+        volumeId: own.id,
+        operationId: 'move',
+        phase,
+        done: true,
+        secretHash: hash('sha256', ''),
+      })
       const [result] = await after({ volumes: [moving] }, (view) => writeProgress(view, node(nodeId), report, 0))
       assert.equal(result?.operation?.done, nodeId === actor, `node ${nodeId} in phase ${phase}`)
     }

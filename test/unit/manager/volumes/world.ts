@@ -70,7 +70,11 @@ export const task = ({ id, spec }: Service, slot: number, more: Fields<typeof Ta
   })
 
 /** Returns the volume with the id and secret `name@node`. @param claims slots by service */
-export function volume(id: string, claims: Record<string, readonly number[]> = {}, more: Fields<typeof Volume> = {}): Volume {
+export function volume(
+  id: string,
+  claims: Record<string, readonly number[]> = {},
+  more: Fields<typeof Volume> = {},
+): Volume {
   const [name = '', nodeId = ''] = id.split('@')
   return Volume.fromPartial({
     id,
@@ -93,7 +97,13 @@ export interface World {
   readonly volumes?: readonly Volume[]
 }
 
-export async function storeWith({ level = FEATURE_LEVEL, nodes = [], services = [], tasks = [], volumes = [] }: World): Promise<Store> {
+export async function storeWith({
+  level = FEATURE_LEVEL,
+  nodes = [],
+  services = [],
+  tasks = [],
+  volumes = [],
+}: World): Promise<Store> {
   const proposer = new MemoryProposer({ firstIndex: 0 })
   const store = createStore({ proposer, clock: new ManualClock() })
   proposer.attach(store)
