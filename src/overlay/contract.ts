@@ -255,6 +255,19 @@ export interface ClusterNetworkState {
   }[]
 }
 
+/**
+ * One change of a sandbox's fence, which lets packets pass only until a timeout in the kernel ends. Loopback always
+ * passes. `timer` is a name of letters and digits that the sandbox has not had before.
+ */
+export type FenceChange = { readonly containerId: string } & (
+  | /** Starts a timer. This does not affect any packet. */
+    { readonly do: 'start'; readonly timer: string; readonly timeoutMs: number }
+    /** Lets packets pass until this timer ends, whether that is earlier or later than before. */
+  | { readonly do: 'use'; readonly timer: string; readonly unusedTimers: readonly string[] }
+  /** Lets packets pass for ever. */
+  | { readonly do: 'remove' }
+)
+
 /** A message for the user, for example that a firewall drops packets. */
 export interface PlaneNotice {
   readonly code: string
@@ -305,6 +318,8 @@ export interface NetworkPlane {
   renameSandbox(containerId: string, containerName: string): Promise<void>
   /** Removes the namespace and everything that belongs to it. Ignores unknown ids. */
   destroySandbox(containerId: string): Promise<void>
+  /** Changes fences, without waiting for other changes of the plane. Returns the failure of each change, or undefined. */
+  changeFences(changes: readonly FenceChange[]): Promise<readonly (Error | undefined)[]>
 
   /**
    * Replaces the cluster's state. Frequent calls are merged. Undefined means that the node has left the cluster.

@@ -13,6 +13,7 @@ import type {
   DnsOptions,
   EndpointRequest,
   EndpointState,
+  FenceChange,
   NetworkDefinition,
   NetworkPlane,
   Passage,
@@ -45,10 +46,12 @@ import { overlaysInUse } from './plan/desired.ts'
 import type { NetworkRequest } from './plan/local-network.ts'
 import type { EndpointRecord, SandboxRecord } from './plan/model.ts'
 import { ALIAS_PREFIX } from './model/names.ts'
+import type { KernelStep } from './model/steps.ts'
 import { relayTarget } from './plan/publishing.ts'
 import { PlaneState } from './plane-state.ts'
 import { PortHolder } from './port-holder.ts'
 import { Programmer } from './programmer.ts'
+import { planFenceChange } from './rules/fence.ts'
 import { NEIGHBOUR_TABLE_SIZE } from './rules/limits.ts'
 import { explainKernelError, isNamespace, upstreamsFor } from './sandbox-parts.ts'
 import { recoverSandboxes, type SandboxRecoveryOptions } from './sandbox-recovery.ts'
@@ -336,6 +339,16 @@ export class Plane implements NetworkPlane {
       this.#state.putSandbox({ ...record, passages })
       await parts.programmer.program(this.#state.model())
     })
+  }
+
+  async changeFences(changes: readonly FenceChange[]): Promise<readonly (Error | undefined)[]> {
+    if (this.#parts === undefined) throw conflict('plane-stopped', 'the network plane is not running')
+    const toSteps = (change: FenceChange): readonly KernelStep[] => {
+      // A sandbox that is gone needs no fence. The path '' would mean the host's namespace.
+      const ns = this.#state.sandbox(change.containerId)?.netnsPath ?? ''
+      return ns === '' ? [] : [{ do: 'nft', ns, changes: [planFenceChange(change)] }]
+    }
+    return await this.#parts.kernel.runGroups(changes.map(toSteps))
   }
 
   renameSandbox(containerId: string, containerName: string): Promise<void> {

@@ -61,6 +61,7 @@ export function withNetworkPlugins(components: NetworkPluginComponents, folder: 
     sandboxes: plane.sandboxes.bind(plane),
     adoptLink: plane.adoptLink.bind(plane),
     setPassages: plane.setPassages.bind(plane),
+    changeFences: plane.changeFences.bind(plane),
     renameSandbox: plane.renameSandbox.bind(plane),
     applyCluster: plane.applyCluster.bind(plane),
     reaches: plane.reaches.bind(plane),

@@ -53,6 +53,7 @@ const always = (condition: string): Selector['needs'] => ({ ip: condition, ip6: 
 
 /** Parts of a packet that conditions can use, with their offsets in the headers of Ethernet, IPv4, ARP, UDP and TCP. */
 const SELECTORS: Readonly<Record<string, Selector>> = {
+  'meta nfproto': meta(x.META.nfproto, TYPES.nf_proto),
   'meta l4proto': meta(x.META.l4proto, TYPES.inet_proto),
   'meta mark': meta(x.META.mark, TYPES.mark),
   'meta priority': meta(x.META.priority, TYPES.classid),
@@ -359,6 +360,7 @@ const CACHE_LIMIT = 2_048
 const caches: Readonly<Record<RulesFamily, Map<string, CompiledRule>>> = {
   ip: new Map(),
   ip6: new Map(),
+  inet: new Map(),
   bridge: new Map(),
 }
 

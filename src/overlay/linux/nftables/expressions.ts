@@ -60,6 +60,7 @@ export const writeValue = (writer: AttributeWriter, type: number, value: Buffer)
   void writer.nest(type, (data) => data.attr(NFTA_DATA_VALUE, value))
 
 export const META = {
+  nfproto: 15,
   l4proto: 16,
   iifname: 6,
   oifname: 7,

@@ -77,7 +77,7 @@ export const NFT_SET_DYNAMIC = 0x30
 const NFT_DATA_VERDICT = 0xffff_ff00
 
 /** Numbers of the address families and hooks (`enum nf_inet_hooks`, which bridges use as well). */
-const FAMILIES = { ip: 2, bridge: 7, ip6: 10 } as const
+const FAMILIES = { inet: 1, ip: 2, bridge: 7, ip6: 10 } as const
 const HOOKS: Readonly<Record<string, number>> = { prerouting: 0, input: 1, forward: 2, output: 3, postrouting: 4 }
 
 /**

@@ -42,6 +42,7 @@ function interfaceName(text: string): Buffer {
 }
 
 export const TYPES = {
+  nf_proto: { id: 2, bytes: 1, hostOrder: true, parse: (text) => Buffer.of(named({ ipv4: 2, ipv6: 10 }, text)) },
   integer: { id: 4, bytes: 4, hostOrder: true, parse: (text) => u32(Number(text)) },
   ipv4_addr: { id: 7, bytes: 4, hostOrder: false, parse: addressBytes },
   ipv6_addr: { id: 8, bytes: 16, hostOrder: false, parse: addressBytes },
@@ -127,7 +128,7 @@ export interface Declaration {
   /** Type of the values in a map; undefined for a set. */
   readonly value: readonly DataType[] | 'verdict' | undefined
   readonly userData: Buffer
-  /** Lifetime of the elements in a set that rules fill. Undefined for other sets. */
+  /** Lifetime of the elements. Undefined if they stay. */
   readonly timeoutMs?: number
 }
 
@@ -147,15 +148,14 @@ const declarations = new Map<string, Declaration>()
 
 /** Parses a set's declaration. The results are cached. There are only about a dozen different declarations. */
 export function parseDeclaration(text: string): Declaration {
+  const [types = '', timeout, unit] = text.split(/; flags dynamic,timeout; timeout (\d+)(m?s)$/)
+  if (timeout !== undefined)
+    return { ...parseDeclaration(types), timeoutMs: Number(timeout) * (unit === 's' ? 1_000 : 1) }
   const known = declarations.get(text)
   if (known !== undefined) return known
-  const [types = '', timeoutS] = text.split(/; flags dynamic,timeout; timeout (\d+)s$/)
   const space = types.indexOf(' ')
   const [key = '', value] = types.slice(space + 1).split(' : ')
-  const parsed = {
-    ...(types.slice(0, space) === 'typeof' ? ofExpressions(key, value) : ofTypes(key, value)),
-    ...(timeoutS === undefined ? {} : { timeoutMs: Number(timeoutS) * 1_000 }),
-  }
+  const parsed = types.slice(0, space) === 'typeof' ? ofExpressions(key, value) : ofTypes(key, value)
   declarations.set(text, parsed)
   return parsed
 }
