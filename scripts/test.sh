@@ -77,7 +77,8 @@ part() {
     lint) npm run -s lint ;;
     generated) scripts/generate.sh --check ;;
     unit) find_files test/unit test/scenarios test/compliance; run "$(nproc)" "${files[@]}" ;;
-    sim) "$node" test/sim/main.ts --seeds 1..3 && "$node" test/sim/main.ts --part roles --seeds 4..100 ;;
+    sim) "$node" test/sim/main.ts --seeds 1..3 && "$node" test/sim/main.ts --part roles --seeds 4..100 &&
+      "$node" test/sim/main.ts --part replication --seeds 4..300 ;;
     build) "$node" scripts/build.ts ;;
     quick) mapfile -t files < <(find "${ROOT_FOLDERS[@]}" -name '*.test.ts' | sort | grep -vxFf <(slow_files)); run_apart ;;
     slow) mapfile -t files < <(slow_files); run_apart ;;

@@ -52,6 +52,7 @@ import {
   TaskSpec,
   Volume,
 } from "./objects.ts";
+import { ForceTakeoverRequest, UpdateVolumeRequest } from "./replication.ts";
 
 export const protobufPackage = "essaim.v1";
 
@@ -108,6 +109,13 @@ export interface VolumeDetails {
   readonly mustMove: boolean;
   /** The state of its backups; "" without backups. */
   readonly backup: string;
+  /** Of the nodes with copies, by id. */
+  readonly hostnames: { [key: string]: string };
+}
+
+export interface VolumeDetails_HostnamesEntry {
+  readonly key: string;
+  readonly value: string;
 }
 
 export interface VolumeList {
@@ -830,7 +838,7 @@ export const UpdateClusterRequest = {
 };
 
 function createBaseVolumeDetails(): VolumeDetails {
-  return { volume: undefined, status: "", users: [], inUse: false, mustMove: false, backup: "" };
+  return { volume: undefined, status: "", users: [], inUse: false, mustMove: false, backup: "", hostnames: {} };
 }
 
 export const VolumeDetails = {
@@ -853,6 +861,9 @@ export const VolumeDetails = {
     if (message.backup !== "") {
       writer.uint32(50).string(message.backup);
     }
+    Object.entries(message.hostnames).forEach(([key, value]) => {
+      VolumeDetails_HostnamesEntry.encode({ key: key as any, value }, writer.uint32(322).fork()).ldelim();
+    });
     return writer;
   },
 
@@ -905,6 +916,16 @@ export const VolumeDetails = {
 
           message.backup = reader.string();
           continue;
+        case 40:
+          if (tag !== 322) {
+            break;
+          }
+
+          const entry40 = VolumeDetails_HostnamesEntry.decode(reader, reader.uint32());
+          if (entry40.value !== undefined) {
+            message.hostnames[entry40.key] = entry40.value;
+          }
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -927,6 +948,71 @@ export const VolumeDetails = {
     message.inUse = object.inUse ?? false;
     message.mustMove = object.mustMove ?? false;
     message.backup = object.backup ?? "";
+    message.hostnames = Object.entries(object.hostnames ?? {}).reduce<{ [key: string]: string }>(
+      (acc, [key, value]) => {
+        if (value !== undefined) {
+          acc[key] = globalThis.String(value);
+        }
+        return acc;
+      },
+      {},
+    );
+    return message;
+  },
+};
+
+function createBaseVolumeDetails_HostnamesEntry(): VolumeDetails_HostnamesEntry {
+  return { key: "", value: "" };
+}
+
+export const VolumeDetails_HostnamesEntry = {
+  encode(message: VolumeDetails_HostnamesEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== "") {
+      writer.uint32(18).string(message.value);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): VolumeDetails_HostnamesEntry {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseVolumeDetails_HostnamesEntry() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.value = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<VolumeDetails_HostnamesEntry>): VolumeDetails_HostnamesEntry {
+    return VolumeDetails_HostnamesEntry.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<VolumeDetails_HostnamesEntry>): VolumeDetails_HostnamesEntry {
+    const message = createBaseVolumeDetails_HostnamesEntry() as any;
+    message.key = object.key ?? "";
+    message.value = object.value ?? "";
     return message;
   },
 };
@@ -4485,6 +4571,26 @@ export const ControlService = {
     responseSerialize: (value: VolumeDetails) => Buffer.from(VolumeDetails.encode(value).finish()),
     responseDeserialize: (value: Buffer) => VolumeDetails.decode(value),
   },
+  /** Changes the driver of a volume, or its options. */
+  updateVolume: {
+    path: "/essaim.v1.Control/UpdateVolume",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: UpdateVolumeRequest) => Buffer.from(UpdateVolumeRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => UpdateVolumeRequest.decode(value),
+    responseSerialize: (value: VolumeDetails) => Buffer.from(VolumeDetails.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => VolumeDetails.decode(value),
+  },
+  /** Makes a copy take over from an owner that is lost, whatever the copy lacks. */
+  forceTakeover: {
+    path: "/essaim.v1.Control/ForceTakeover",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: ForceTakeoverRequest) => Buffer.from(ForceTakeoverRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => ForceTakeoverRequest.decode(value),
+    responseSerialize: (value: VolumeDetails) => Buffer.from(VolumeDetails.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => VolumeDetails.decode(value),
+  },
   getHttp: {
     path: "/essaim.v1.Control/GetHttp",
     requestStream: false,
@@ -4659,6 +4765,10 @@ export interface ControlServer extends UntypedServiceImplementation {
   getVolume: handleUnaryCall<GetRequest, VolumeDetails>;
   removeVolume: handleUnaryCall<RemoveRequest, VolumeDetails>;
   moveVolume: handleUnaryCall<MoveVolumeRequest, VolumeDetails>;
+  /** Changes the driver of a volume, or its options. */
+  updateVolume: handleUnaryCall<UpdateVolumeRequest, VolumeDetails>;
+  /** Makes a copy take over from an owner that is lost, whatever the copy lacks. */
+  forceTakeover: handleUnaryCall<ForceTakeoverRequest, VolumeDetails>;
   getHttp: handleUnaryCall<Empty, HttpState>;
   updateHttp: handleUnaryCall<UpdateHttpRequest, HttpState>;
   importHttp: handleUnaryCall<ImportHttpRequest, HttpImports>;
@@ -5208,6 +5318,38 @@ export interface ControlClient extends Client {
   ): ClientUnaryCall;
   moveVolume(
     request: MoveVolumeRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: VolumeDetails) => void,
+  ): ClientUnaryCall;
+  /** Changes the driver of a volume, or its options. */
+  updateVolume(
+    request: UpdateVolumeRequest,
+    callback: (error: ServiceError | null, response: VolumeDetails) => void,
+  ): ClientUnaryCall;
+  updateVolume(
+    request: UpdateVolumeRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: VolumeDetails) => void,
+  ): ClientUnaryCall;
+  updateVolume(
+    request: UpdateVolumeRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: VolumeDetails) => void,
+  ): ClientUnaryCall;
+  /** Makes a copy take over from an owner that is lost, whatever the copy lacks. */
+  forceTakeover(
+    request: ForceTakeoverRequest,
+    callback: (error: ServiceError | null, response: VolumeDetails) => void,
+  ): ClientUnaryCall;
+  forceTakeover(
+    request: ForceTakeoverRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: VolumeDetails) => void,
+  ): ClientUnaryCall;
+  forceTakeover(
+    request: ForceTakeoverRequest,
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: VolumeDetails) => void,

@@ -947,6 +947,8 @@ export interface Volume {
   readonly failures: readonly VolumeFailure[];
   /** Why the volume stays on a node that its tasks must leave. "" if they need not leave, or if it can move. */
   readonly unmovable: string;
+  /** Only with the driver `replicated`. */
+  readonly replication: Replication | undefined;
 }
 
 export interface Volume_LabelsEntry {
@@ -981,10 +983,15 @@ export interface VolumeOperation {
   /** The owner is lost or has no data, so STOPPING does not wait for it. */
   readonly fenced: boolean;
   readonly startedAtMs: number;
-  readonly kind?: { readonly $case: "move"; readonly value: VolumeOperation_Move } | {
-    readonly $case: "restore";
-    readonly value: BackupChoice;
-  } | undefined;
+  readonly kind?:
+    | { readonly $case: "move"; readonly value: VolumeOperation_Move }
+    | { readonly $case: "restore"; readonly value: BackupChoice }
+    | { readonly $case: "convert"; readonly value: VolumeOperation_Convert }
+    | { readonly $case: "takeover"; readonly value: Takeover }
+    | undefined;
+}
+
+export interface VolumeOperation_Convert {
 }
 
 export interface VolumeOperation_Move {
@@ -1099,6 +1106,69 @@ export interface BackupFailure {
 export interface BackupChoice {
   readonly repository: string;
   readonly backup: Backup | undefined;
+}
+
+/** The copies of a replicated volume, and which of them may take over. See docs/design/replication.md. */
+export interface Replication {
+  /** Rises with each change that concerns the nodes. A node never goes back to an earlier version. */
+  readonly version: number;
+  /** The volume's epoch and owner, for which `copies` is valid. */
+  readonly epoch: number;
+  readonly ownerId: string;
+  readonly copies: readonly VolumeCopy[];
+  readonly terms:
+    | ReplicationTerms
+    | undefined;
+  /** A takeover has begun: nobody grants the owner a lease. */
+  readonly revoked: boolean;
+  /** No lease of a leader lasts longer than this from now on. A new leader waits for so long. */
+  readonly longestLeaseMs: number;
+  /**
+   * When the cluster that vouches for this record was recovered; 0 if it never was. Another value than the cluster's
+   * means that the record may be out of date.
+   */
+  readonly recoveredAtMs: number;
+  /** The node that a user has told to take over, whatever may be lost. */
+  readonly forcedNodeId: string;
+  /** What the user should know, such as why there are too few copies. "" if all is well. */
+  readonly notice: string;
+  /** The last takeover, or the one in progress. */
+  readonly takeover: Takeover | undefined;
+}
+
+/** Volumes that one task uses form a group. They have the same terms, copies and snapshots. */
+export interface ReplicationTerms {
+  /** The smallest id of the group's volumes. */
+  readonly group: string;
+  readonly everyMs: number;
+  readonly leaseMs: number;
+  readonly maxLagMs: number;
+  /** Space that each node reserves for this volume. */
+  readonly sizeBytes: number;
+  /** False for `failover: manual`. */
+  readonly automatic: boolean;
+}
+
+export interface VolumeCopy {
+  readonly nodeId: string;
+  /** It is at most `max_lag_ms` behind the owner. */
+  readonly current: boolean;
+  /** The version from which the copy is a standby: the owner needs its promise. 0 if it is none. */
+  readonly standbySince: number;
+  /** The owner's kernel enforces that. Only then may the standby take over. */
+  readonly acknowledged: boolean;
+}
+
+export interface Takeover {
+  /** The epoch that the takeover begins. */
+  readonly epoch: number;
+  readonly snapshot: string;
+  /** Changes of so long may be lost if the old owner stopped when it fell silent. -1 if unknown. */
+  readonly lostMs: number;
+  /** The same if it kept running until its lease ended. -1 if unknown. */
+  readonly mostLostMs: number;
+  /** What users are told, including these figures. */
+  readonly message: string;
 }
 
 export interface SecretSpec {
@@ -8019,6 +8089,7 @@ function createBaseVolume(): Volume {
     former: [],
     failures: [],
     unmovable: "",
+    replication: undefined,
   };
 }
 
@@ -8077,6 +8148,9 @@ export const Volume = {
     }
     if (message.unmovable !== "") {
       writer.uint32(146).string(message.unmovable);
+    }
+    if (message.replication !== undefined) {
+      Replication.encode(message.replication, writer.uint32(322).fork()).ldelim();
     }
     return writer;
   },
@@ -8217,6 +8291,13 @@ export const Volume = {
 
           message.unmovable = reader.string();
           continue;
+        case 40:
+          if (tag !== 322) {
+            break;
+          }
+
+          message.replication = Replication.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -8258,6 +8339,9 @@ export const Volume = {
     message.former = object.former?.map((e) => FormerData.fromPartial(e)) || [];
     message.failures = object.failures?.map((e) => VolumeFailure.fromPartial(e)) || [];
     message.unmovable = object.unmovable ?? "";
+    message.replication = (object.replication !== undefined && object.replication !== null)
+      ? Replication.fromPartial(object.replication)
+      : undefined;
     return message;
   },
 };
@@ -8441,6 +8525,12 @@ export const VolumeOperation = {
       case "restore":
         BackupChoice.encode(message.kind.value, writer.uint32(90).fork()).ldelim();
         break;
+      case "convert":
+        VolumeOperation_Convert.encode(message.kind.value, writer.uint32(98).fork()).ldelim();
+        break;
+      case "takeover":
+        Takeover.encode(message.kind.value, writer.uint32(106).fork()).ldelim();
+        break;
     }
     return writer;
   },
@@ -8536,6 +8626,20 @@ export const VolumeOperation = {
 
           message.kind = { $case: "restore", value: BackupChoice.decode(reader, reader.uint32()) };
           continue;
+        case 12:
+          if (tag !== 98) {
+            break;
+          }
+
+          message.kind = { $case: "convert", value: VolumeOperation_Convert.decode(reader, reader.uint32()) };
+          continue;
+        case 13:
+          if (tag !== 106) {
+            break;
+          }
+
+          message.kind = { $case: "takeover", value: Takeover.decode(reader, reader.uint32()) };
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -8568,6 +8672,46 @@ export const VolumeOperation = {
     if (object.kind?.$case === "restore" && object.kind?.value !== undefined && object.kind?.value !== null) {
       message.kind = { $case: "restore", value: BackupChoice.fromPartial(object.kind.value) };
     }
+    if (object.kind?.$case === "convert" && object.kind?.value !== undefined && object.kind?.value !== null) {
+      message.kind = { $case: "convert", value: VolumeOperation_Convert.fromPartial(object.kind.value) };
+    }
+    if (object.kind?.$case === "takeover" && object.kind?.value !== undefined && object.kind?.value !== null) {
+      message.kind = { $case: "takeover", value: Takeover.fromPartial(object.kind.value) };
+    }
+    return message;
+  },
+};
+
+function createBaseVolumeOperation_Convert(): VolumeOperation_Convert {
+  return {};
+}
+
+export const VolumeOperation_Convert = {
+  encode(_: VolumeOperation_Convert, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): VolumeOperation_Convert {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseVolumeOperation_Convert() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<VolumeOperation_Convert>): VolumeOperation_Convert {
+    return VolumeOperation_Convert.fromPartial(base ?? {});
+  },
+  fromPartial(_: DeepPartial<VolumeOperation_Convert>): VolumeOperation_Convert {
+    const message = createBaseVolumeOperation_Convert() as any;
     return message;
   },
 };
@@ -9421,6 +9565,444 @@ export const BackupChoice = {
     message.backup = (object.backup !== undefined && object.backup !== null)
       ? Backup.fromPartial(object.backup)
       : undefined;
+    return message;
+  },
+};
+
+function createBaseReplication(): Replication {
+  return {
+    version: 0,
+    epoch: 0,
+    ownerId: "",
+    copies: [],
+    terms: undefined,
+    revoked: false,
+    longestLeaseMs: 0,
+    recoveredAtMs: 0,
+    forcedNodeId: "",
+    notice: "",
+    takeover: undefined,
+  };
+}
+
+export const Replication = {
+  encode(message: Replication, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.version !== 0) {
+      writer.uint32(8).int64(message.version);
+    }
+    if (message.epoch !== 0) {
+      writer.uint32(16).int64(message.epoch);
+    }
+    if (message.ownerId !== "") {
+      writer.uint32(26).string(message.ownerId);
+    }
+    for (const v of message.copies) {
+      VolumeCopy.encode(v!, writer.uint32(34).fork()).ldelim();
+    }
+    if (message.terms !== undefined) {
+      ReplicationTerms.encode(message.terms, writer.uint32(42).fork()).ldelim();
+    }
+    if (message.revoked !== false) {
+      writer.uint32(48).bool(message.revoked);
+    }
+    if (message.longestLeaseMs !== 0) {
+      writer.uint32(56).int64(message.longestLeaseMs);
+    }
+    if (message.recoveredAtMs !== 0) {
+      writer.uint32(64).int64(message.recoveredAtMs);
+    }
+    if (message.forcedNodeId !== "") {
+      writer.uint32(74).string(message.forcedNodeId);
+    }
+    if (message.notice !== "") {
+      writer.uint32(82).string(message.notice);
+    }
+    if (message.takeover !== undefined) {
+      Takeover.encode(message.takeover, writer.uint32(90).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Replication {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseReplication() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 8) {
+            break;
+          }
+
+          message.version = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.epoch = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.ownerId = reader.string();
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.copies.push(VolumeCopy.decode(reader, reader.uint32()));
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.terms = ReplicationTerms.decode(reader, reader.uint32());
+          continue;
+        case 6:
+          if (tag !== 48) {
+            break;
+          }
+
+          message.revoked = reader.bool();
+          continue;
+        case 7:
+          if (tag !== 56) {
+            break;
+          }
+
+          message.longestLeaseMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 8:
+          if (tag !== 64) {
+            break;
+          }
+
+          message.recoveredAtMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 9:
+          if (tag !== 74) {
+            break;
+          }
+
+          message.forcedNodeId = reader.string();
+          continue;
+        case 10:
+          if (tag !== 82) {
+            break;
+          }
+
+          message.notice = reader.string();
+          continue;
+        case 11:
+          if (tag !== 90) {
+            break;
+          }
+
+          message.takeover = Takeover.decode(reader, reader.uint32());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Replication>): Replication {
+    return Replication.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Replication>): Replication {
+    const message = createBaseReplication() as any;
+    message.version = object.version ?? 0;
+    message.epoch = object.epoch ?? 0;
+    message.ownerId = object.ownerId ?? "";
+    message.copies = object.copies?.map((e) => VolumeCopy.fromPartial(e)) || [];
+    message.terms = (object.terms !== undefined && object.terms !== null)
+      ? ReplicationTerms.fromPartial(object.terms)
+      : undefined;
+    message.revoked = object.revoked ?? false;
+    message.longestLeaseMs = object.longestLeaseMs ?? 0;
+    message.recoveredAtMs = object.recoveredAtMs ?? 0;
+    message.forcedNodeId = object.forcedNodeId ?? "";
+    message.notice = object.notice ?? "";
+    message.takeover = (object.takeover !== undefined && object.takeover !== null)
+      ? Takeover.fromPartial(object.takeover)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseReplicationTerms(): ReplicationTerms {
+  return { group: "", everyMs: 0, leaseMs: 0, maxLagMs: 0, sizeBytes: 0, automatic: false };
+}
+
+export const ReplicationTerms = {
+  encode(message: ReplicationTerms, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.group !== "") {
+      writer.uint32(10).string(message.group);
+    }
+    if (message.everyMs !== 0) {
+      writer.uint32(16).int64(message.everyMs);
+    }
+    if (message.leaseMs !== 0) {
+      writer.uint32(24).int64(message.leaseMs);
+    }
+    if (message.maxLagMs !== 0) {
+      writer.uint32(32).int64(message.maxLagMs);
+    }
+    if (message.sizeBytes !== 0) {
+      writer.uint32(40).int64(message.sizeBytes);
+    }
+    if (message.automatic !== false) {
+      writer.uint32(48).bool(message.automatic);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ReplicationTerms {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseReplicationTerms() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.group = reader.string();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.everyMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.leaseMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.maxLagMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 5:
+          if (tag !== 40) {
+            break;
+          }
+
+          message.sizeBytes = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 6:
+          if (tag !== 48) {
+            break;
+          }
+
+          message.automatic = reader.bool();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ReplicationTerms>): ReplicationTerms {
+    return ReplicationTerms.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ReplicationTerms>): ReplicationTerms {
+    const message = createBaseReplicationTerms() as any;
+    message.group = object.group ?? "";
+    message.everyMs = object.everyMs ?? 0;
+    message.leaseMs = object.leaseMs ?? 0;
+    message.maxLagMs = object.maxLagMs ?? 0;
+    message.sizeBytes = object.sizeBytes ?? 0;
+    message.automatic = object.automatic ?? false;
+    return message;
+  },
+};
+
+function createBaseVolumeCopy(): VolumeCopy {
+  return { nodeId: "", current: false, standbySince: 0, acknowledged: false };
+}
+
+export const VolumeCopy = {
+  encode(message: VolumeCopy, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.nodeId !== "") {
+      writer.uint32(10).string(message.nodeId);
+    }
+    if (message.current !== false) {
+      writer.uint32(16).bool(message.current);
+    }
+    if (message.standbySince !== 0) {
+      writer.uint32(24).int64(message.standbySince);
+    }
+    if (message.acknowledged !== false) {
+      writer.uint32(32).bool(message.acknowledged);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): VolumeCopy {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseVolumeCopy() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.nodeId = reader.string();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.current = reader.bool();
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.standbySince = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.acknowledged = reader.bool();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<VolumeCopy>): VolumeCopy {
+    return VolumeCopy.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<VolumeCopy>): VolumeCopy {
+    const message = createBaseVolumeCopy() as any;
+    message.nodeId = object.nodeId ?? "";
+    message.current = object.current ?? false;
+    message.standbySince = object.standbySince ?? 0;
+    message.acknowledged = object.acknowledged ?? false;
+    return message;
+  },
+};
+
+function createBaseTakeover(): Takeover {
+  return { epoch: 0, snapshot: "", lostMs: 0, mostLostMs: 0, message: "" };
+}
+
+export const Takeover = {
+  encode(message: Takeover, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.epoch !== 0) {
+      writer.uint32(8).int64(message.epoch);
+    }
+    if (message.snapshot !== "") {
+      writer.uint32(18).string(message.snapshot);
+    }
+    if (message.lostMs !== 0) {
+      writer.uint32(24).int64(message.lostMs);
+    }
+    if (message.mostLostMs !== 0) {
+      writer.uint32(32).int64(message.mostLostMs);
+    }
+    if (message.message !== "") {
+      writer.uint32(42).string(message.message);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Takeover {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseTakeover() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 8) {
+            break;
+          }
+
+          message.epoch = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.snapshot = reader.string();
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.lostMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.mostLostMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.message = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Takeover>): Takeover {
+    return Takeover.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Takeover>): Takeover {
+    const message = createBaseTakeover() as any;
+    message.epoch = object.epoch ?? 0;
+    message.snapshot = object.snapshot ?? "";
+    message.lostMs = object.lostMs ?? 0;
+    message.mostLostMs = object.mostLostMs ?? 0;
+    message.message = object.message ?? "";
     return message;
   },
 };

@@ -62,4 +62,27 @@ export interface SwarmVolume {
   readonly Operation: { readonly ID: string; readonly NodeID: string } | null
   /** Operations that have ended without a change since the last successful one. */
   readonly Failures: readonly { readonly OperationID: string; readonly Reason: string }[]
+  /** Only for the driver `replicated`. */
+  readonly Replication?: VolumeReplication
+}
+
+export interface VolumeReplication {
+  readonly Copies: readonly {
+    readonly NodeID: string
+    readonly Node: string
+    /** It is at most `max-lag` behind. */
+    readonly Current: boolean
+    /** It takes over by itself if the volume's node fails. */
+    readonly MayTakeOver: boolean
+  }[]
+  /** The node that a user has told to take over; '' if there is none. */
+  readonly ForcedNodeID: string
+  /** Null unless the volume came to its node by a failover. The figures are -1 if they are unknown. */
+  readonly LastFailover: {
+    readonly Message: string
+    /** Changes of so long may be lost if the old node has stopped. */
+    readonly LostSeconds: number
+    /** The same if it has only lost its network. */
+    readonly MostLostSeconds: number
+  } | null
 }

@@ -138,6 +138,8 @@ export const KNOWN_ROUTES: readonly `${Method} /${string}`[] = [
   'POST /backups/remove',
   'POST /backups/restore',
   'POST /backups/restore-cluster',
+  'POST /swarm/volumes/{id}/update',
+  'POST /swarm/volumes/{id}/failover',
   'GET /http',
   'POST /http/enable',
   'POST /http/disable',

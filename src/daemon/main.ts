@@ -8,12 +8,13 @@ import type { Configuration } from './config/configuration.ts'
 import { createEssaimd } from './essaimd.ts'
 import { keepSmallOnceStarted } from './process/heap-growth.ts'
 import { productVersion } from './serve-api/info.ts'
+import { LAST_CHANGES_LIMIT_MS } from '../replication/index.ts'
 import { PRODUCT_ROOT } from './paths.ts'
 import { isMachineShuttingDown, notifySystemd } from './process/systemd.ts'
 
 /**
  * Time limit for stopping. SIGTERM must end the daemon within 5 seconds. If the machine shuts down,
- * `--shutdown-timeout` is added for stopping the containers.
+ * `--shutdown-timeout` is added for stopping the containers, and some time for replicated volumes.
  */
 const STOP_DEADLINE_MS = 4_500
 
@@ -39,7 +40,8 @@ async function main(): Promise<void> {
     if (stopping) return
     stopping = true
     const withMachine = await isMachineShuttingDown()
-    const deadlineMs = STOP_DEADLINE_MS + (withMachine ? configuration.shutdownTimeoutSeconds * 1000 : 0)
+    const shutdownMs = configuration.shutdownTimeoutSeconds * 1000 + LAST_CHANGES_LIMIT_MS
+    const deadlineMs = STOP_DEADLINE_MS + (withMachine ? shutdownMs : 0)
     logger.info(
       { signal },
       withMachine ? 'the machine is shutting down; stopping containers' : 'stopping; containers keep running',

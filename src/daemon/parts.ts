@@ -18,6 +18,7 @@ import * as cluster from './wiring/cluster.ts'
 import * as local from './wiring/engine.ts'
 import type { MachineFacts } from './wiring/machine.ts'
 import { createVolumeComponents, createVolumeMoves } from './wiring/volumes.ts'
+import { createReplicator, replicationFeature, restartAnnouncement } from './wiring/replication.ts'
 
 export function createParts(basics: Basics, machine: MachineFacts): { stages: Stages; bus: EventBus } {
   const { clock, configuration } = basics
@@ -51,6 +52,7 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
     plane,
     devices,
     attachments,
+    beforeStart: (containerId) => replicator.beforeStart(containerId),
     onAction: (action, seconds) => metrics.recordAction(action, seconds),
   })
   const builder = createBuilder({ dataRoot, clock, engine, images: steps, library: images, snapshots })
@@ -65,6 +67,7 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
   })
   const control = cluster.createControl(basics, { swarm })
   const peers = cluster.createPeers(basics, { node, control })
+  const replicator = createReplicator(basics, { node, swarm, peers, bus, volumes, plane, engine })
   const agent = cluster.createAgent(basics, {
     images,
     engine,
@@ -73,7 +76,18 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
     swarm,
     peers,
     describeNode: () =>
-      cluster.describeThisNode(basics, { machine, plane, plugins, volumes, devices, disk, proxy, swarm, peers }),
+      cluster.describeThisNode(basics, {
+        machine,
+        plane,
+        plugins,
+        volumes,
+        replicator,
+        devices,
+        disk,
+        proxy,
+        swarm,
+        peers,
+      }),
     features: () => features.flatMap((part) => part.workerFeature ?? []),
     volumes: createVolumeComponents({
       node,
@@ -86,7 +100,7 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
   const clusterEvents = cluster.createClusterEvents(basics, { bus, control, swarm, globalNetworks })
   const metrics = cluster.createMetrics(basics, { machine, bus, engine, swarm })
   const timeline = cluster.createTimeline(basics, { swarm, peers })
-  const backups = createBackupPart(basics, { control, peers, swarm, engine, images, volumes })
+  const backups = createBackupPart(basics, { control, peers, swarm, engine, images, volumes, snapshot: (names) => replicator.snapshot(names) })
 
   /** Nothing above needs these. A new feature of the node adds one line. */
   const features: readonly NodePart[] = [
@@ -97,6 +111,7 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
     timeline,
     backups,
     cluster.createNodeRoutes(basics, { machine, node, peers, images, engine, proxy }),
+    replicationFeature(replicator),
     createVolumeMoves(basics, { peers, volumes, disk }),
     { warnings: () => agent.worker?.networkProblems() ?? [] },
     { workerFeature: taskLogs },
@@ -132,7 +147,7 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
     [local.forwardEvents({ bus, engine, images, volumes, describe })],
     [{ start: () => remapping?.start() }, { start: () => plugins.managed.start() }],
     [plane, images, volumes, { stop: () => peers.stop() }],
-    [{ stop: (options) => plugins.stop(options) }],
+    [{ stop: (options) => plugins.stop(options) }, replicator],
     [local.enginePart(basics, { engine })],
     [{ start: () => plugins.follow() }, { stop: (options) => proxy.stop(options) }],
     [
@@ -142,6 +157,7 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
       ...features,
       api,
     ],
+    [restartAnnouncement(replicator)],
   ]
   return { stages, bus }
 }

@@ -55,6 +55,8 @@ export interface EngineOptions {
   readonly volumes: VolumeService
   readonly plane: NetworkPlane
   readonly devices: DeviceCatalog
+  /** Called when a container has its network and its volumes, before its program runs. A rejection fails the start. */
+  beforeStart?(containerId: string): Promise<void>
   /** If absent, the node is never in a cluster. */
   readonly clusterNetworks?: ClusterNetworks
   /** Set by `--userns-remap`. If absent, root in a container is root on the host. */

@@ -37,6 +37,7 @@ import {
 } from './membership/index.ts'
 import { createOrchestration } from './orchestrator/index.ts'
 import type { RaftEvents, RaftNode, StateMachine } from './raft/contract.ts'
+import { createReplicationHandlers, leasesService, ReplicationLoop } from './replication/index.ts'
 import {
   LeaderProxy,
   mount,
@@ -123,6 +124,7 @@ class ComposedManager implements Manager {
   readonly #options: ManagerOptions
   readonly #loops: LeaderLoops
   readonly #logBroker: LogBroker
+  readonly #replication: ReplicationLoop
   readonly #tagQueries: TagQueries
   readonly #ipamQueries: IpamQueries
   /** Cleared after the first demotion. Managers that join the recovered cluster later must keep their role. */
@@ -161,16 +163,18 @@ class ComposedManager implements Manager {
     )
     this.#tagQueries = new TagQueries(clock)
     this.#ipamQueries = new IpamQueries(clock)
+    const recoveredAtMs = options.recoveredAtMs ?? 0
+    this.#replication = new ReplicationLoop({ store, raft: this.raft, clock, random, logger, recoveredAtMs })
     this.#loops = new LeaderLoops({ clock, logger }, this.#leaderLoops())
     const control = mount(ControlService, {
       ...createControlHandlers({ store, systemClock: clock, clock: store.clock, random, logBroker: this.#logBroker }),
       ...this.#tagQueries.handlers,
       ...this.#ipamQueries.handlers,
+      ...createReplicationHandlers({ store, random, loop: this.#replication, recoveredAtMs }),
       ...createClusterHandlers({ store, random, clock, credentials }),
       ...createNodeHandlers({ store, clock: store.clock, raft: this.raft }),
     })
     this.control = linearizable(control, (signal) => this.raft.readIndex(signal))
-    const recoveredAtMs = options.recoveredAtMs ?? 0
     const ca = createCaHandlers({
       store,
       clock,
@@ -188,6 +192,7 @@ class ComposedManager implements Manager {
       attachmentsService({ store, clock: store.clock, random }),
       mount(WebhooksService, createWebhookHandlers({ store, clock })),
       mount(VolumesService, createReportHandlers({ store, clock: store.clock, random })),
+      leasesService(this.#replication),
       ...dispatcherServices(this.dispatcher),
       logRelayService(this.#logBroker),
     ]
@@ -285,6 +290,7 @@ class ComposedManager implements Manager {
       createScheduler({ store, clock: store.clock, random, logger }),
       new VolumeLoop({ store, clock: store.clock, random, logger }),
       createAcmeLoop({ store, clock, logger, programmed: this.dispatcher.programmed }),
+      this.#replication,
       new Autoscaler({ store, clock, logger, usage: this.dispatcher.usage }),
       new ScheduleLoop({ store, clock, logger }),
       new ImageUpdater({ store, clock, logger, registry: this.#tagQueries }),

@@ -5,6 +5,7 @@
  * the feature and what to do. Run the checks as root; a daemon may be running. `essaim system check` shows the
  * findings. The quick start and the installer refuse a machine that is unfit.
  */
+import { BTRFS } from './btrfs.ts'
 import type { Check, Finding, Machine } from './contract.ts'
 import { CONTROL_GROUPS, KERNEL } from './kernel.ts'
 import { FIREWALL } from './firewall.ts'
@@ -15,7 +16,7 @@ import { PROGRAMS } from './programs.ts'
 export type { Finding, Verdict } from './contract.ts'
 export { thisMachine } from './this-machine.ts'
 
-export const CHECKS: readonly Check[] = [...KERNEL, CONTROL_GROUPS, ...PROGRAMS, ...PORTS, FIREWALL, ...LIMITS]
+export const CHECKS: readonly Check[] = [...KERNEL, CONTROL_GROUPS, ...PROGRAMS, BTRFS, ...PORTS, FIREWALL, ...LIMITS]
 
 /** Returns the findings of all checks, in their order. A check that throws an error is reported as a finding. */
 export function examine(machine: Machine, checks = CHECKS): Promise<readonly Finding[]> {

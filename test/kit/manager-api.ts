@@ -20,6 +20,7 @@ import { TagQueries } from '../../src/manager/automation/index.ts'
 import { systemRandom } from '../../src/base/ids.ts'
 import { silentLogger } from '../../src/base/logger.ts'
 import { createClusterHandlers, createNodeHandlers } from '../../src/manager/membership/index.ts'
+import { createReplicationHandlers, ReplicationLoop } from '../../src/manager/replication/index.ts'
 import { LeaderProxy, LocalServer, fromServiceError, mount, openLocalChannel } from '../../src/manager/rpc/index.ts'
 import { makeNode } from '../unit/manager/scheduler/builders.ts'
 import { startCluster, type TestCluster } from '../unit/manager/control/cluster.ts'
@@ -56,7 +57,9 @@ export class ManagerApi implements AsyncDisposable {
     const { store } = cluster
     // Nothing here changes the managers.
     const raft = { status: () => ({ members: [] }) } as never
+    const parts = { store, raft, clock: systemClock(), random: systemRandom, logger: silentLogger, recoveredAtMs: 0 }
     const handlers = {
+      ...createReplicationHandlers({ ...parts, loop: new ReplicationLoop(parts) }),
       ...cluster.control,
       ...createClusterHandlers({ store, clock: systemClock(), random: systemRandom }),
       ...createNodeHandlers({ store, clock: systemClock(), raft }),

@@ -4,14 +4,16 @@
  * - `--minutes M` is the simulated time for each seed (default 10).
  * - `--part raft` runs only Raft, under the hardest faults. `--part cluster` runs managers with their loops and agents.
  * `--part roles` runs nodes that change their roles, and ignores `--minutes`. `--part volumes` runs services with
- * volumes that move. The default is all parts.
- * - `--plant NAME` plants a bug (plants.ts, volume-plants.ts, ../kit/old-bugs.ts), and stops at the first seed that finds it.
+ * volumes that move, and `--part replication` the protocol of replicated volumes. The default is all parts.
+ * - `--plant NAME` plants a bug (plants.ts, volume-plants.ts, replication-plants.ts, ../kit/old-bugs.ts), and stops at
+ * the first seed that finds it.
  */
 import { parseArgs } from 'node:util'
 import { importEdited } from '../kit/edited-source.ts'
 import { OLD_BUGS } from '../kit/old-bugs.ts'
 import type { Plant } from './plants.ts'
 import type { RunResult } from './raft-run.ts'
+import { REPLICATION_PLANTS } from './replication-plants.ts'
 import { useCollectableSignals } from './signals.ts'
 import { VOLUME_PLANTS } from './volume-plants.ts'
 import { startWatchdog } from './watchdog.ts'
@@ -33,6 +35,10 @@ const NO_FAULTS = new Set([
   'looks',
   'setsTaken',
   'backupTaken',
+  'takeovers',
+  'moves',
+  'pauses',
+  'copiesReplaced',
 ])
 
 const { values } = parseArgs({
@@ -49,7 +55,8 @@ const { values } = parseArgs({
 useCollectableSignals()
 // An old bug changes the source, so nothing of the product may be imported before this.
 const volumePlant = VOLUME_PLANTS[values.plant ?? '']
-const oldBug = OLD_BUGS[values.plant ?? ''] ?? volumePlant
+const replicationPlant = REPLICATION_PLANTS[values.plant ?? '']
+const oldBug = OLD_BUGS[values.plant ?? ''] ?? volumePlant ?? replicationPlant
 if (oldBug) importEdited(oldBug)
 const { CLUSTER_PLANTS, plantNamed } = await import('./plants.ts')
 const PARTS: Readonly<Record<string, (seed: number, minutes: number, plant?: Plant) => Promise<RunResult>>> = {
@@ -57,6 +64,7 @@ const PARTS: Readonly<Record<string, (seed: number, minutes: number, plant?: Pla
   cluster: (await import('./cluster-run.ts')).runClusterSeed,
   roles: (await import('./roles-run.ts')).runRolesSeed,
   volumes: (await import('./volume-run.ts')).runVolumesSeed,
+  replication: (await import('./replication-run.ts')).runReplicationSeed,
 }
 
 const minutes = Number(values.minutes)
@@ -68,7 +76,7 @@ const planted =
   plant === undefined
     ? Object.keys(PARTS)
     : [(CLUSTER_PLANTS as readonly string[]).includes(plant) ? 'cluster' : 'raft']
-const chosen = values.part ?? (volumePlant && 'volumes') ?? (oldBug && 'roles')
+const chosen = values.part ?? (volumePlant && 'volumes') ?? (replicationPlant && 'replication') ?? (oldBug && 'roles')
 const parts = chosen === undefined ? planted : [chosen]
 /** Several hundred times the duration of a run. */
 const begins = startWatchdog(300_000)

@@ -1,9 +1,10 @@
 /** The routes `/swarm/volumes`, which Docker does not have: the volumes of all nodes. Only managers serve them. */
 import type { VolumeDetails } from '../../../proto/gen/control.ts'
 import { Volume } from '../../../proto/gen/objects.ts'
-import type { SwarmVolume } from '../../api-types/volumes.ts'
+import type { SwarmVolume, VolumeReplication } from '../../api-types/volumes.ts'
 import { sleep, type Clock } from '../../base/clock.ts'
 import { deadlineExceeded, hasCode, invalidArgument } from '../../base/errors.ts'
+import { createShape, isText, mapOf } from '../../base/json-shape.ts'
 import type { ControlClient } from '../control-client.ts'
 import { timeToJson } from '../convert/json.ts'
 import type { ApiRoute, RouteContext } from '../route.ts'
@@ -40,6 +41,8 @@ export function swarmVolumeRoutes(deps: SwarmVolumeRouteDeps): readonly ApiRoute
       role: 'admin',
       handle: (ctx) => move(ctx, control, true),
     },
+    { method: 'POST', path: '/swarm/volumes/{id}/update', role: 'admin', handle: (ctx) => update(ctx, control) },
+    { method: 'POST', path: '/swarm/volumes/{id}/failover', role: 'admin', handle: (ctx) => failOver(ctx, control) },
   ]
 }
 
@@ -83,6 +86,43 @@ async function move(ctx: RouteContext, control: ControlClient, cancel: boolean):
   ctx.json(200, toJson(await control.moveVolume({ reference: referenceOf(ctx), node, cancel }, ctx.signal)))
 }
 
+async function update(ctx: RouteContext, control: ControlClient): Promise<void> {
+  const body = (await ctx.body()) as { Driver?: string | null; Options?: Record<string, string> | null }
+  if (!createShape({ Driver: isText, Options: mapOf(isText) })(body))
+    throw invalidArgument('bad-parameter', 'the body must be an object with the text Driver, or a map of texts Options')
+  const request = { volume: referenceOf(ctx), driver: body.Driver ?? '', options: body.Options ?? {} }
+  ctx.json(200, toJson(await control.updateVolume(request, ctx.signal)))
+}
+
+async function failOver(ctx: RouteContext, control: ControlClient): Promise<void> {
+  const node = ctx.query.text('node') ?? ''
+  if (node === '') throw invalidArgument('bad-parameter', 'the parameter node must name a node of the swarm')
+  ctx.json(200, toJson(await control.forceTakeover({ volume: referenceOf(ctx), node }, ctx.signal)))
+}
+
+function replicationToJson({ replication, epoch }: Volume, hostnames: VolumeDetails['hostnames']): VolumeReplication {
+  const toSeconds = (ms: number): number => (ms < 0 ? -1 : Math.ceil(ms / 1_000))
+  // The record follows the commit of an operation a moment later.
+  const { copies = [], forcedNodeId = '' } = replication?.epoch === epoch ? replication : {}
+  const takeover = replication?.takeover?.epoch === epoch ? replication.takeover : undefined
+  return {
+    Copies: copies.map(({ nodeId, current, acknowledged }) => ({
+      NodeID: nodeId,
+      Node: hostnames[nodeId] ?? '',
+      Current: current,
+      MayTakeOver: acknowledged,
+    })),
+    ForcedNodeID: forcedNodeId,
+    LastFailover: takeover
+      ? {
+          Message: takeover.message,
+          LostSeconds: toSeconds(takeover.lostMs),
+          MostLostSeconds: toSeconds(takeover.mostLostMs),
+        }
+      : null,
+  }
+}
+
 function toJson({ volume = Volume.create(), ...details }: VolumeDetails): SwarmVolume {
   const { operation } = volume
   return {
@@ -103,5 +143,6 @@ function toJson({ volume = Volume.create(), ...details }: VolumeDetails): SwarmV
     Unmovable: volume.unmovable,
     Operation: operation ? { ID: operation.id, NodeID: operation.nodeId } : null,
     Failures: volume.failures.map(({ operationId, reason }) => ({ OperationID: operationId, Reason: reason })),
+    ...(volume.driver?.name === 'replicated' && { Replication: replicationToJson(volume, details.hostnames) }),
   }
 }

@@ -22,6 +22,7 @@ import {
 } from '../swarm-volumes.ts'
 import { parseFilters, parsePairs } from '../values.ts'
 import { LIST_OPTIONS } from './node.ts'
+import { failover, update } from './volume-replication.ts'
 
 interface VolumeObject {
   readonly Name: string
@@ -259,6 +260,10 @@ const move: CommandSpec = {
   },
 }
 
-const volume: GroupSpec = { name: 'volume', help: 'Manage volumes', commands: [create, inspect, ls, move, prune, rm] }
+const volume: GroupSpec = {
+  name: 'volume',
+  help: 'Manage volumes',
+  commands: [create, failover, inspect, ls, move, prune, rm, update],
+}
 
 export default [volume]

@@ -65,6 +65,8 @@ export interface Configuration {
   readonly hostGatewayAddresses: readonly string[]
   readonly genericResources: readonly GenericResource[]
   readonly cdiFolders: readonly string[]
+  /** Folder on btrfs for replicated volumes. '' lets essaimd create a pool. */
+  readonly volumePool: string
   readonly defaultAdvertiseAddress: string
   /** Port on which other nodes fetch images, and managers reach the containers of tasks. */
   readonly nodePort: number
@@ -260,6 +262,7 @@ export function toConfiguration(settings: Settings): Configuration {
     cdiFolders: list('feature').includes('cdi=false')
       ? []
       : cdiFolders(settings.has('cdi-spec-dir') ? list('cdi-spec-dir') : undefined),
+    volumePool: text('volume-pool') && checkedFolder('volume-pool', text('volume-pool')),
     defaultAdvertiseAddress: text('swarm-default-advertise-addr'),
     nodePort: checkedRange('node-port', number('node-port', DEFAULT_NODE_PORT), 1, 65_535),
     electionTimeoutMs: checkedRange('raft-election-timeout', number('raft-election-timeout', 600), 300, 10_000),

@@ -439,6 +439,13 @@ export const FLAGS: readonly DaemonFlag[] = [
     disposition: implemented,
   },
   {
+    name: 'volume-pool',
+    kind: 'text',
+    value: 'folder',
+    help: 'Folder on btrfs for replicated volumes (default: a file in the data root, on a loop device)',
+    disposition: implemented,
+  },
+  {
     name: 'node-generic-resource',
     kind: 'list',
     key: 'node-generic-resources',

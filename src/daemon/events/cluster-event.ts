@@ -1,6 +1,6 @@
 /** Converts a change of the cluster's store to an event, as dockerd's managers report it. Pure. */
 import type { WatchEvent } from '../../../proto/gen/control.ts'
-import type { Node, Service, StoreAction } from '../../../proto/gen/objects.ts'
+import type { Node, Service, StoreAction, Volume } from '../../../proto/gen/objects.ts'
 import { StoreActionKind } from '../../../proto/gen/objects.ts'
 import { apiNode } from '../../api/convert/nodes.ts'
 import { serviceToJson } from '../../api/convert/services.ts'
@@ -8,15 +8,15 @@ import { serviceToJson } from '../../api/convert/services.ts'
 type Attributes = Readonly<Record<string, string>>
 
 /** The kinds of objects whose changes are events. */
-export const EVENT_KINDS = ['node', 'service', 'network', 'secret', 'config'] as const
-type Target = Extract<StoreAction['target'], { $case: ClusterEvent['type'] }>
+export const EVENT_KINDS = ['node', 'service', 'network', 'secret', 'config', 'volume'] as const
+type Target = Extract<StoreAction['target'], { $case: Exclude<ClusterEvent['type'], 'volume'> }>
 
 const targetOf = (action: StoreAction | undefined): Target | undefined =>
   EVENT_KINDS.some((kind) => kind === action?.target?.$case) ? (action?.target as Target) : undefined
 
 export interface ClusterEvent {
   readonly type: (typeof EVENT_KINDS)[number]
-  readonly action: 'create' | 'update' | 'remove'
+  readonly action: 'create' | 'update' | 'remove' | 'failover'
   readonly id: string
   readonly attributes: Attributes
 }
@@ -32,6 +32,10 @@ const ACTIONS: Readonly<Record<number, ClusterEvent['action']>> = {
  * a heartbeat.
  */
 export function toClusterEvent({ action, previous }: WatchEvent): ClusterEvent | undefined {
+  if (action?.target?.$case === 'volume')
+    return previous?.target?.$case === 'volume'
+      ? toFailoverEvent(previous.target.value, action.target.value)
+      : undefined
   const now = targetOf(action)
   const before = targetOf(previous)
   const verb = ACTIONS[action?.kind ?? StoreActionKind.UNKNOWN]
@@ -41,6 +45,19 @@ export function toClusterEvent({ action, previous }: WatchEvent): ClusterEvent |
   const changes = verb === 'update' ? changesOf(before, target) : {}
   if (changes === undefined) return undefined
   return { type: target.$case, action: verb, id: target.value.id, attributes: { name: nameOf(target), ...changes } }
+}
+
+/** Nodes publish the other events of volumes themselves. */
+function toFailoverEvent(before: Volume, { name, epoch, hostname, replication }: Volume): ClusterEvent | undefined {
+  const takeover = replication?.takeover
+  if (epoch === before.epoch || takeover?.epoch !== epoch) return undefined
+  const lost = takeover.lostMs < 0 ? {} : { 'lost.seconds': String(Math.ceil(takeover.lostMs / 1_000)) }
+  return {
+    type: 'volume',
+    action: 'failover',
+    id: name,
+    attributes: { name, node: hostname, message: takeover.message, ...lost },
+  }
 }
 
 function nameOf(target: Target): string {

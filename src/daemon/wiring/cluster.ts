@@ -17,6 +17,7 @@ import { fromServiceError } from '../../manager/rpc/index.ts'
 import type { NetworkPlane } from '../../overlay/index.ts'
 import { PeerLayer } from '../../peer/index.ts'
 import { answerIpamQuery } from '../../plugins/index.ts'
+import { REPLICATED, type Replicator } from '../../replication/index.ts'
 import type { DeviceCatalog } from '../../runtime/cdi/index.ts'
 import { detachMount } from '../../runtime/container/index.ts'
 import { LOG_DRIVERS } from '../../runtime/log/index.ts'
@@ -221,6 +222,7 @@ interface DescriptionNeeds {
   readonly plane: NetworkPlane
   readonly plugins: NodePlugins
   readonly volumes: Volumes
+  readonly replicator: Replicator
   readonly devices: DeviceCatalog
   readonly disk: DiskWatch
   readonly proxy: HttpProxy
@@ -252,6 +254,7 @@ export function describeThisNode({ configuration }: Basics, needs: DescriptionNe
         { type: 'Network', name: 'overlay' },
         { type: 'Network', name: 'bridge' },
         { type: 'Volume', name: 'local' },
+        ...(needs.replicator.isAvailable ? [{ type: 'Volume', name: REPLICATED }] : []),
         ...plugins.described(),
         ...LOG_DRIVERS.map((name) => ({ type: 'Log', name })),
       ],

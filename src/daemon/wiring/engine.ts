@@ -93,6 +93,7 @@ interface EngineNeeds extends Pick<ImageStores, 'images' | 'snapshots'> {
   readonly plane: NetworkPlane
   readonly devices: DeviceCatalog
   readonly attachments: NetworkAttachments
+  readonly beforeStart: NonNullable<EngineOptions['beforeStart']>
   readonly onAction: NonNullable<EngineOptions['onAction']>
 }
 

@@ -153,6 +153,7 @@ export class Lifecycle {
       ...memoryMounts(join(bundle, 'memory'), container.memoryFiles, remapping),
     ]
     const sandbox = await network
+    await options.beforeStart?.(container.id)
     const prepared = this.#prepared(container, rootfs.merged, sandbox, mounts)
     const spec = await this.#spec(container, prepared)
     await refuseSharedMountPoints(this.#context, container, runtime, spec)

@@ -36,7 +36,7 @@ type ClusterHandlers = 'getCluster' | 'updateCluster' | 'listNodes' | 'getNode' 
 /** The handlers of `ControlService` that this folder implements. */
 export type ControlHandlers = Omit<
   Handlers<typeof ControlService>,
-  ClusterHandlers | keyof TagQueries['handlers'] | keyof IpamQueries['handlers']
+  ClusterHandlers | 'updateVolume' | 'forceTakeover' | keyof TagQueries['handlers'] | keyof IpamQueries['handlers']
 >
 
 export function createControlHandlers(

@@ -9,7 +9,7 @@ import { redactAction } from './redact.ts'
 import { find, findTask } from './references.ts'
 
 /** The kinds that can be watched. ACME accounts and certificates are left out, because they contain keys. */
-const KINDS: readonly ObjectKind[] = ['cluster', 'node', 'service', 'task', 'network', 'secret', 'config']
+const KINDS: readonly ObjectKind[] = ['cluster', 'node', 'service', 'task', 'network', 'secret', 'config', 'volume']
 const ACTION_KINDS = {
   create: StoreActionKind.CREATE,
   update: StoreActionKind.UPDATE,

@@ -14,6 +14,7 @@ import { newClusterObjectId } from '../../base/ids.ts'
 import type { CallContext } from '../rpc/contract.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
 import { summarizeBackups } from '../volume-backups/index.ts'
+import { hostnameOf } from '../volumes/binding.ts'
 import { abortOperation, findVolume, tasksUsing } from '../volumes/index.ts'
 import { servicesUsing, slotsClaiming } from '../volumes/mounts.ts'
 import { groupOf, isSettled, needsMove, startMove, whyFixed, whyNotTo } from '../volumes/moves.ts'
@@ -82,7 +83,7 @@ function listVolumes(view: ReadView, filters: ListFilters): readonly VolumeDetai
     .filter(({ inUse }) => dangling.length === 0 || dangling.includes(!inUse))
 }
 
-function toDetails(view: ReadView, volume: Volume): VolumeDetails {
+export function toDetails(view: ReadView, volume: Volume): VolumeDetails {
   const users = servicesUsing(view, volume).flatMap(({ spec }) => {
     const name = spec?.annotations?.name ?? ''
     return slotsClaiming(volume, name).map((slot) => (slot === 0 ? name : `${name}.${slot}`))
@@ -94,6 +95,9 @@ function toDetails(view: ReadView, volume: Volume): VolumeDetails {
     inUse: users.length > 0 || volume.hasContainers || volume.operation !== undefined,
     backup: '',
     mustMove: needsMove(view, volume),
+    hostnames: Object.fromEntries(
+      volume.replication?.copies.map(({ nodeId }) => [nodeId, hostnameOf(view, nodeId)]) ?? [],
+    ),
   }
 }
 

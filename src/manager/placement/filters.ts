@@ -5,6 +5,7 @@
 import type { Node, TaskSpec } from '../../../proto/gen/objects.ts'
 import { requestText, selectDevices } from '../../base/device-requests.ts'
 import { hasPlugin } from '../../base/plugin-names.ts'
+import { REPLICATED } from '../../replication/protocol/index.ts'
 import { cidrTextsOverlap } from '../../overlay/ipam/index.ts'
 import { matchesConstraint } from '../constraint/index.ts'
 import { availableOf, demandOn, devicesAmong, NO_FREE_RESOURCES, type FreeResources } from './generic-resources.ts'
@@ -131,7 +132,10 @@ const devices: Filter = (requirement) => {
  * all is accepted, as in swarm.
  */
 const plugins: Filter = ({ volumeDrivers, networkIds, logDriver }, cluster) => {
-  const explain = (driver: string) => (nodes: number) => `missing plugin ${onNodes(nodes)}: ${driver}`
+  const explain = (driver: string) => (nodes: number) =>
+    driver === REPLICATED
+      ? `no btrfs for replicated volumes ${onNodes(nodes)}: see "essaim system check" there`
+      : `missing plugin ${onNodes(nodes)}: ${driver}`
   const needs =
     (type: 'Volume' | 'Network') =>
     (driver: string): NodeCheck => ({

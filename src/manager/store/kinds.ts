@@ -34,7 +34,7 @@ function nodeNames(node: ObjectKinds['node']): readonly string[] {
 
 /** Keys for `byName`. They cannot be names of volumes, which start with a letter or digit. */
 export const volumeKeys = {
-  /** Finds the volumes that a node owns, works on, or has former data of. */
+  /** Finds the volumes that a node owns, works on, or has former data or a copy of. */
   node: (nodeId: string): string => `@${nodeId}`,
   /** Finds the volumes that slots of the service claim. */
   service: (serviceName: string): string => `#${serviceName}`,
@@ -42,8 +42,9 @@ export const volumeKeys = {
 }
 
 /** Returns the nodes that receive the volume as an assignment. */
-export function concernedNodes({ nodeId, operation, former }: ObjectKinds['volume']): readonly string[] {
-  return [...new Set([nodeId, operation?.nodeId ?? nodeId, ...former.map((data) => data.nodeId)])]
+export function concernedNodes({ nodeId, operation, former, replication }: ObjectKinds['volume']): readonly string[] {
+  const others = [...former, ...(replication?.copies ?? [])].map((data) => data.nodeId)
+  return [...new Set([nodeId, operation?.nodeId ?? nodeId, ...others])]
 }
 
 function volumeNames(volume: ObjectKinds['volume']): readonly string[] {

@@ -1,5 +1,6 @@
 /** What the leader knows about the drivers whose volumes it keeps track of. Volumes of plugins are not among them. */
 import type { Driver, Volume } from '../../../proto/gen/objects.ts'
+import { REPLICATED } from '../../replication/protocol/index.ts'
 
 export interface DriverTraits {
   /** Returns false if the data of a volume with these options may be outside the node, as with NFS. */
@@ -14,8 +15,23 @@ export interface DriverTraits {
   hasCopy?(volume: Volume): boolean
 }
 
+const findCurrentCopies = ({ replication }: Volume): readonly string[] =>
+  replication?.copies.filter(({ current }) => current).map(({ nodeId }) => nodeId) ?? []
+
+const REPLICATED_TRAITS: DriverTraits = {
+  tracks: () => true,
+  oneForCluster: true,
+  preferredNodes: findCurrentCopies,
+  hasCopy: (volume) => findCurrentCopies(volume).length > 0,
+  notice({ replication, epoch }) {
+    const failover = replication?.takeover?.epoch === epoch ? replication.takeover.message : ''
+    return [failover, replication?.epoch === epoch ? replication.notice : ''].filter((text) => text !== '').join('; ')
+  },
+}
+
 const DRIVERS = new Map<string, DriverTraits>([
   ['local', { tracks: (options) => Object.keys(options).length === 0, oneForCluster: false }],
+  [REPLICATED, REPLICATED_TRAITS],
 ])
 
 /** Returns undefined if the cluster does not keep track of volumes with this driver and these options. */

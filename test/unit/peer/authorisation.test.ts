@@ -23,11 +23,12 @@ describe('the authorisation table', () => {
     assert.deepEqual([...open].sort(), ['/essaim.v1.CA/GetRootCACertificate', '/essaim.v1.CA/IssueCertificate'])
   })
 
-  test('the authorisation table lets a worker call the dispatcher and the CA, attach containers and report volumes of its own, and nothing else', () => {
+  test('the authorisation table lets a worker call the dispatcher and the CA, attach containers, report volumes and renew leases of its own, and nothing else', () => {
     const open = ruledPaths().filter((each) => refusal(each, CALLERS.worker) === undefined)
     assert.deepEqual([...new Set(open.map((each) => each.split('/')[1]))].sort(), [
       'essaim.v1.CA',
       'essaim.v1.Dispatcher',
+      'essaim.v1.Leases',
       'essaim.v1.NetworkAttachments',
       'essaim.v1.Volumes',
       'essaim.v1.Webhooks',

@@ -16,6 +16,7 @@ import { parseConstraint } from '../../constraint/index.ts'
 import { strategyNames } from '../../scheduler/index.ts'
 import { badField } from '../refusals.ts'
 import { validateAnnotations } from './annotations.ts'
+import { validateReplicatedMounts } from './replicated-mounts.ts'
 
 /** @throws invalid-argument `bad-spec` (fact `field`), `bad-constraint`, `unknown-constraint-key` */
 export function validateServiceSpec(
@@ -34,6 +35,7 @@ export function validateServiceSpec(
   validateFields(isJob(spec) ? { ...spec, rollback: undefined } : spec)
   if (task.resources !== undefined) validateMemory(task.resources)
   if (task.placement !== undefined) validatePlacement(task.placement)
+  validateReplicatedMounts(spec)
   if (spec.rebalance && mode.mode.$case !== 'replicated')
     throw badField('Rebalance', 'rebalance can only be used with replicated services')
   if (endpoint?.mode === ResolutionMode.DNSRR && endpoint.ports.some((port) => port.mode === PublishMode.INGRESS))

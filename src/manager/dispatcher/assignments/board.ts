@@ -17,11 +17,8 @@ import {
   isDown,
   meshPorts,
   networksOfService,
-  removedVolume,
   toPeer,
   samePeer,
-  upsert,
-  volumeKey,
 } from './items.ts'
 import { NetworkChannel } from './network-channel.ts'
 import { NodeFeed, type FeedContext } from './node-feed.ts'
@@ -85,8 +82,7 @@ export class AssignmentBoard {
     this.#feeds.set(nodeId, feed)
     for (const managerId of this.#managers) feed.acquirePeer(managerId)
     this.#store.view((view) => {
-      for (const volume of view.byName('volume', volumeKeys.node(nodeId)))
-        feed.put(volumeKey(volume.id), upsert({ $case: 'volume', value: volume }))
+      for (const volume of view.byName('volume', volumeKeys.node(nodeId))) feed.setVolume(volume.id, volume)
       for (const task of view.tasks({ nodeId })) feed.setTask(task.id, task)
     })
     if (this.#ingressWanted && this.#ingressId !== undefined) feed.setIngress(this.#ingressId, true)
@@ -203,9 +199,8 @@ export class AssignmentBoard {
   #setVolume(volume: Volume, previous: Volume | undefined, gone: boolean): void {
     const nodeIds = gone ? [] : concernedNodes(volume)
     for (const nodeId of concernedNodes(previous ?? volume))
-      if (!nodeIds.includes(nodeId)) this.#feeds.get(nodeId)?.put(volumeKey(volume.id), removedVolume(volume.id))
-    for (const nodeId of nodeIds)
-      this.#feeds.get(nodeId)?.put(volumeKey(volume.id), upsert({ $case: 'volume', value: volume }))
+      if (!nodeIds.includes(nodeId)) this.#feeds.get(nodeId)?.setVolume(volume.id, undefined)
+    for (const nodeId of nodeIds) this.#feeds.get(nodeId)?.setVolume(volume.id, volume)
   }
 
   #setService(service: Service, previous: Service | undefined, gone: boolean): void {

@@ -5,7 +5,7 @@
  * assignments.
  */
 import type { AssignmentChange, NodePeer } from '../../../../proto/gen/dispatcher.ts'
-import type { Task } from '../../../../proto/gen/objects.ts'
+import type { Task, Volume } from '../../../../proto/gen/objects.ts'
 import type { ReadView } from '../../store/contract.ts'
 import {
   concernsAgent,
@@ -25,6 +25,8 @@ import {
   taskKey,
   upsert,
   usesOf,
+  removedVolume,
+  volumeKey,
   type TaskUses,
 } from './items.ts'
 import type { NetworkChannel } from './network-channel.ts'
@@ -50,6 +52,8 @@ export class NodeFeed {
   readonly #counts = new Map<string, number>()
   readonly #channels = new Map<string, NetworkChannel>()
   readonly #peers = new Map<string, number>()
+  /** By volume id, the nodes that have the volume or a copy. */
+  readonly #volumePeers = new Map<string, readonly string[]>()
   #allPeers = false
 
   constructor(nodeId: string, context: FeedContext) {
@@ -61,6 +65,20 @@ export class NodeFeed {
   put(key: string, change: AssignmentChange): void {
     this.pending.set(key, change)
     this.#context.markDirty(this)
+  }
+
+  /**
+   * Sets a volume, or removes it if it is undefined. The nodes of a replicated volume become peers, because they renew
+   * its lease with each other while no manager answers.
+   */
+  setVolume(volumeId: string, volume: Volume | undefined): void {
+    this.put(volumeKey(volumeId), volume ? upsert({ $case: 'volume', value: volume }) : removedVolume(volumeId))
+    const copies = volume?.replication?.copies.map(({ nodeId }) => nodeId) ?? []
+    const peers = volume && copies.length > 0 ? [volume.nodeId, ...copies] : []
+    for (const nodeId of peers) this.acquirePeer(nodeId)
+    for (const nodeId of this.#volumePeers.get(volumeId) ?? []) this.releasePeer(nodeId)
+    if (peers.length > 0) this.#volumePeers.set(volumeId, peers)
+    else this.#volumePeers.delete(volumeId)
   }
 
   /** Sets a task, or removes it if it is undefined or on another node. */

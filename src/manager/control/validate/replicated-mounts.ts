@@ -1,0 +1,26 @@
+/** Validates the mounts of a service that name the driver `replicated`. */
+import { MountType, type ServiceSpec } from '../../../../proto/gen/objects.ts'
+import { messageOf } from '../../../base/errors.ts'
+import { parseOptions, REPLICATED } from '../../../replication/protocol/index.ts'
+import { badField } from '../refusals.ts'
+
+const FIELD = 'TaskTemplate.ContainerSpec.Mounts'
+
+/** @throws invalid-argument `bad-spec` */
+export function validateReplicatedMounts({ task, mode }: ServiceSpec): void {
+  if (task?.runtime?.$case !== 'container') return
+  for (const { type, source, volume } of task.runtime.value.mounts) {
+    if (type !== MountType.VOLUME || volume?.driverName !== REPLICATED) continue
+    if (source === '') throw badField(FIELD, 'a replicated volume needs a name')
+    if (mode?.mode?.$case === 'global' || mode?.mode?.$case === 'globalJob')
+      throw badField(
+        FIELD,
+        `a global service cannot use the replicated volume ${source}, which is on one node at a time`,
+      )
+    try {
+      parseOptions(volume.driverOptions)
+    } catch (error) {
+      throw badField(FIELD, `volume ${source}: ${messageOf(error)}`)
+    }
+  }
+}

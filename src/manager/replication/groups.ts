@@ -1,0 +1,142 @@
+/** Finds the groups of replicated volumes in the store. */
+import { NodeAvailability, TaskState, type Node, type Task, type Volume } from '../../../proto/gen/objects.ts'
+import { hasPlugin } from '../../base/plugin-names.ts'
+import * as protocol from '../../replication/protocol/index.ts'
+import { belongsOn } from '../placement/index.ts'
+import { volumeKeys, type ReadView } from '../store/index.ts'
+
+/** Copies are spread over the values of this label of nodes. */
+const ZONE_LABEL = 'zone'
+/** A node on which an operation has failed is not asked to take over for so long. */
+const FAILURE_MEMORY_MS = 10_000
+
+export function isReplicated(volume: Volume | undefined): boolean {
+  return volume?.driver?.name === protocol.REPLICATED && !volume.removing
+}
+
+export function hasBtrfs(node: Node): boolean {
+  return hasPlugin(node.description?.engine?.plugins, 'Volume', protocol.REPLICATED)
+}
+
+/** Returns the ids of the volumes of each group that the node owns. */
+export function findGroups(view: ReadView, ownerId: string): readonly (readonly string[])[] {
+  const owned = view
+    .byName('volume', volumeKeys.node(ownerId))
+    .filter((each) => each.nodeId === ownerId && isReplicated(each))
+  const groups = new Map(owned.map(({ id }) => [id, [id]]))
+  for (const volume of owned) {
+    const tasks = findUsers(view, volume)
+    // Without a service, as after `stack rm`, the volumes stay together.
+    const partners = tasks.length > 0 ? tasks.flatMap(({ volumeIds }) => volumeIds) : [volume.replication?.terms?.group]
+    for (const partner of partners) {
+      const [own = [], other] = [groups.get(volume.id), groups.get(partner ?? '')]
+      if (other === undefined || other === own) continue
+      own.push(...other)
+      for (const id of other) groups.set(id, own)
+    }
+  }
+  return [...new Set(groups.values())].map((ids) => ids.sort())
+}
+
+/** Returns the tasks that use the volume. For a slot without a running task, that is the last one that it had. */
+function findUsers(view: ReadView, { id, claims }: Volume): readonly Task[] {
+  const services = claims.flatMap(({ serviceName }) => view.byName('service', serviceName))
+  return services.flatMap(({ id: serviceId }) => {
+    const assigned = [...view.tasks({ serviceId })].filter(({ volumeIds }) => volumeIds.length > 0)
+    return [...Map.groupBy(assigned, ({ slot }) => slot).values()]
+      .flatMap((tasks) => {
+        const live = tasks.filter(({ desiredState }) => desiredState <= TaskState.COMPLETE)
+        const byAge = (left: Task, right: Task): number =>
+          (left.meta?.createdAtMs ?? 0) - (right.meta?.createdAtMs ?? 0)
+        return live.length > 0 ? live : tasks.sort(byAge).slice(-1)
+      })
+      .filter(({ volumeIds }) => volumeIds.includes(id))
+  })
+}
+
+export function describeNodes(
+  view: ReadView,
+  downForMs: (nodeId: string) => number | undefined,
+): ReadonlyMap<string, protocol.NodeSummary> {
+  const describe = ({ id, spec, description }: Node): protocol.NodeSummary => ({
+    hostname: description?.hostname ?? id,
+    zone: spec?.annotations?.labels[ZONE_LABEL] ?? description?.engine?.labels[ZONE_LABEL] ?? '',
+    downForMs: downForMs(id),
+    get load() {
+      return view.byName('volume', volumeKeys.node(id)).filter(isReplicated).length
+    },
+  })
+  return new Map([...view.list('node')].map((node) => [node.id, describe(node)]))
+}
+
+/** What is the same for all groups. */
+export interface Surroundings {
+  readonly nodes: protocol.Group['nodes']
+  /** Ids of the managers that vote. */
+  readonly voters: readonly string[]
+  /** The store's time. */
+  readonly wallMs: number
+}
+
+/** Returns undefined if the volumes no longer form a group. */
+export function toGroup(
+  view: ReadView,
+  volumeIds: readonly string[],
+  { nodes, voters, wallMs }: Surroundings,
+): protocol.Group | undefined {
+  const volumes = volumeIds.flatMap((id) => view.get('volume', id) ?? []).filter(isReplicated)
+  const ownerId = volumes[0]?.nodeId
+  if (ownerId === undefined || volumes.filter(({ nodeId }) => nodeId === ownerId).length < volumeIds.length)
+    return undefined
+  const options = volumes.map(readOptions)
+  const tasks = volumes.flatMap((volume) => findUsers(view, volume))
+  const operation = volumes.find((volume) => volume.operation)?.operation
+  return {
+    volumes: volumes.map(({ id, epoch, replication: record }, index) => ({
+      id,
+      epoch,
+      record,
+      sizeBytes: options[index]?.sizeBytes ?? 0,
+    })),
+    ownerId,
+    options: options.reduce(protocol.mergeOptions),
+    nodes,
+    suits(nodeId) {
+      const node = view.get('node', nodeId)
+      if (node === undefined || !hasBtrfs(node) || node.spec?.availability === NodeAvailability.DRAIN) return false
+      return tasks.every(({ serviceId }) => belongsOn(view.get('service', serviceId)?.spec?.task, node))
+    },
+    isRemoved: (nodeId) => Object.hasOwn(view.cluster()?.blacklistedCertificates ?? {}, nodeId),
+    hasFailed: (nodeId) =>
+      volumes.some(({ failures }) =>
+        failures.some((each) => each.nodeId === nodeId && !each.cancelled && wallMs - each.atMs < FAILURE_MEMORY_MS),
+      ),
+    obstacle: findObstacle(view, volumeIds, tasks) || (isIndispensable(ownerId, voters) ? NO_MAJORITY : ''),
+    operation:
+      operation?.kind?.$case === 'takeover' || operation?.kind?.$case === 'move'
+        ? { nodeId: operation.nodeId, isTakeover: operation.kind.$case === 'takeover' }
+        : undefined,
+  }
+}
+
+const NO_MAJORITY = 'the managers have no majority without its node'
+
+/** No takeover could be stored while such an owner is lost. So it needs no lease. */
+function isIndispensable(ownerId: string, voters: readonly string[]): boolean {
+  return voters.includes(ownerId) && voters.length - 1 <= voters.length / 2
+}
+
+function findObstacle(view: ReadView, volumeIds: readonly string[], tasks: readonly Task[]): string {
+  const others = tasks.flatMap((task) => task.volumeIds).filter((id) => !volumeIds.includes(id))
+  const [other] = others.flatMap((id) => view.get('volume', id) ?? [])
+  return other === undefined ? '' : `its task also uses the volume ${other.name}, which is not replicated`
+}
+
+/** A node reports the options of the volumes that users create there, so they may be invalid. */
+function readOptions({ driver }: Volume): protocol.ReplicationOptions {
+  try {
+    return protocol.parseOptions(driver?.options ?? {})
+  } catch {
+    return protocol.parseOptions({ copies: '1' })
+  }
+}

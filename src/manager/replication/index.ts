@@ -1,0 +1,6 @@
+/**
+ * The leader's side of the driver `replicated`. It reads the store for the decisions in `src/replication/protocol`, and
+ * writes their results. See docs/design/replication.md.
+ */
+export { createReplicationHandlers, leasesService } from './handlers.ts'
+export { ReplicationLoop } from './loop.ts'

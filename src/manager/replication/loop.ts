@@ -1,0 +1,217 @@
+/** Grants the leases of replicated volumes, places their copies, and starts takeovers. */
+import { NodeState, Replication, type Volume } from '../../../proto/gen/objects.ts'
+import type { Renewal, RenewRequest, RenewResponse } from '../../../proto/gen/replication.ts'
+import type { Clock } from '../../base/clock.ts'
+import { unavailable } from '../../base/errors.ts'
+import { newClusterObjectId } from '../../base/ids.ts'
+import type { Logger } from '../../base/logger.ts'
+import type { Random } from '../../base/random.ts'
+import { Arbiter, type Group, type Review, type Sighting } from '../../replication/protocol/index.ts'
+import type { RaftNode } from '../raft/contract.ts'
+import { RoundLoop, type Cleanup } from '../round-loop.ts'
+import { volumeKeys, type Commit, type ReadView, type Store, type WriteView } from '../store/index.ts'
+import { abortOperation, startOperation } from '../volumes/operations.ts'
+import { describeNodes, findGroups, isReplicated, toGroup, type Surroundings } from './groups.ts'
+
+/** While an owner is silent, its volumes are reviewed at this interval. Otherwise its renewals cause the reviews. */
+const SILENT_ROUND_MS = 500
+
+export interface ReplicationLoopComponents {
+  readonly store: Store
+  readonly raft: Pick<RaftNode, 'status' | 'readIndex'>
+  /** The machine's clock. The store's clock may stand still or jump, which leases must not. */
+  readonly clock: Clock
+  readonly random: Random
+  readonly logger: Logger
+  /** See `RaftSettings`. */
+  readonly recoveredAtMs: number
+}
+
+export class ReplicationLoop extends RoundLoop {
+  readonly #components: ReplicationLoopComponents
+  /** Undefined while this manager is not the leader. */
+  #reign: { readonly term: number; readonly arbiter: Arbiter } | undefined
+  /** When this leader saw each node go down. */
+  readonly #downSinceMs = new Map<string, number>()
+  /** The volumes that are replicated, or have the record of one that was. */
+  readonly #volumeIds = new Set<string>()
+
+  constructor(components: ReplicationLoopComponents) {
+    super(components, { name: 'replication' })
+    this.#components = components
+  }
+
+  protected override follow(): readonly Cleanup[] {
+    const { store, raft, clock, recoveredAtMs } = this.#components
+    this.#reign = { term: raft.status().term, arbiter: new Arbiter(clock.monotonicMs(), recoveredAtMs) }
+    this.#downSinceMs.clear()
+    this.#volumeIds.clear()
+    store.view((view) => {
+      for (const { id } of view.list('node')) this.#noteNode(view, id)
+      for (const { id } of view.list('volume')) this.#noteVolume(view, id)
+    })
+    return [store.onCommit((commit) => this.#noteCommit(commit)), () => (this.#reign = undefined)]
+  }
+
+  #noteCommit({ changes }: Commit): void {
+    this.#components.store.view((view) => {
+      for (const { kind, object } of changes) {
+        if (kind === 'node') this.#noteNode(view, object.id)
+        if (kind === 'volume') this.#noteVolume(view, object.id)
+        if (this.#volumeIds.has(object.id) || (kind === 'node' && this.#volumeIds.size > 0)) this.wake()
+      }
+    })
+  }
+
+  #noteNode(view: ReadView, nodeId: string): void {
+    if (view.get('node', nodeId)?.status?.state !== NodeState.DOWN) this.#downSinceMs.delete(nodeId)
+    else if (!this.#downSinceMs.has(nodeId)) this.#downSinceMs.set(nodeId, this.#components.clock.monotonicMs())
+  }
+
+  #noteVolume(view: ReadView, volumeId: string): void {
+    const volume = view.get('volume', volumeId)
+    if (volume?.replication?.ownerId || isReplicated(volume)) this.#volumeIds.add(volumeId)
+    else if (this.#volumeIds.delete(volumeId)) this.#reign?.arbiter.forget(volumeId)
+  }
+
+  protected override async round(signal: AbortSignal): Promise<void> {
+    const { store } = this.#components
+    const volumes = store.view((view) => [...this.#volumeIds].flatMap((id) => view.get('volume', id) ?? []))
+    const retired = volumes.filter((volume) => !isReplicated(volume))
+    await Promise.all([
+      this.#review(volumes, signal),
+      ...retired.map(({ id }) => store.update((view) => retireRecord(view, id), signal)),
+    ])
+  }
+
+  /** Handles `Leases.Renew`. The order of the steps is what `Arbiter` demands. */
+  async renew(nodeId: string, request: RenewRequest, signal: AbortSignal): Promise<RenewResponse> {
+    const { store, raft, clock, recoveredAtMs } = this.#components
+    const reign = this.#need()
+    const findVolumes = (): readonly Volume[] =>
+      store.view((view) => view.byName('volume', volumeKeys.node(nodeId))).filter(isReplicated)
+    const find = (id: string): Volume | undefined => store.view((view) => view.get('volume', id))
+    const hearing = reign.arbiter.hear(nodeId, request, (id) => findRecord(find(id)), clock.monotonicMs())
+    await this.#review(findVolumes(), signal)
+    await raft.readIndex(signal)
+    // `readIndex` also succeeds on a follower. The new leader would know nothing of this lease.
+    const { role, term } = raft.status()
+    if (role !== 'leader' || term !== reign.term) throw notLeader()
+    const renewals = findVolumes().flatMap((volume): Renewal[] => {
+      const record = findRecord(volume)
+      if (record === undefined || !takesPart(record, nodeId)) return []
+      const leaseMs = reign.arbiter.grant(hearing, volume.id, record)
+      return [{ volumeId: volume.id, record, leaseMs, name: volume.name, dataId: volume.secretHash }]
+    })
+    const isDropped = (volume: Volume | undefined): boolean => {
+      const record = findRecord(volume)
+      if (volume === undefined || record === undefined) return volume !== undefined && !isReplicated(volume)
+      return record.recoveredAtMs === recoveredAtMs && !takesPart(record, nodeId)
+    }
+    const dropped = request.held.filter((id) => isDropped(find(id)))
+    return { renewals, dropped, unknown: request.held.filter((id) => find(id) === undefined), recoveredAtMs }
+  }
+
+  /** Returns the group of a replicated volume, with what this leader has heard about it. */
+  inspect(
+    view: ReadView,
+    volume: Volume,
+  ): { readonly group: Group; readonly sightings: readonly Sighting[] } | undefined {
+    const volumeIds = findGroups(view, volume.nodeId).find((ids) => ids.includes(volume.id)) ?? []
+    const group = toGroup(view, volumeIds, this.#survey(view))
+    return group && { group, sightings: this.#need().arbiter.sight(group, this.#components.clock.monotonicMs()) }
+  }
+
+  #need(): { readonly term: number; readonly arbiter: Arbiter } {
+    if (this.#reign === undefined) throw notLeader()
+    return this.#reign
+  }
+
+  #survey(view: ReadView): Surroundings {
+    const { clock, raft, store } = this.#components
+    const nowMs = clock.monotonicMs()
+    const nodes = describeNodes(view, (nodeId) => {
+      const sinceMs = this.#downSinceMs.get(nodeId)
+      return sinceMs === undefined ? undefined : nowMs - sinceMs
+    })
+    const voters = raft.status().members.flatMap(({ voter, nodeId }) => (voter ? [nodeId] : []))
+    return { nodes, voters, wallMs: store.clock.wallMs() }
+  }
+
+  /** Reviews all groups of these volumes' owners. Only those that change get a transaction. */
+  async #review(volumes: readonly Volume[], signal: AbortSignal): Promise<void> {
+    if (volumes.length === 0) return
+    const { store, clock } = this.#components
+    const { arbiter } = this.#need()
+    const changing = store.view((view) => {
+      const around = this.#survey(view)
+      const groups = [...new Set(volumes.map(({ nodeId }) => nodeId))].flatMap((ownerId) => findGroups(view, ownerId))
+      return groups.filter((volumeIds) => {
+        const group = toGroup(view, volumeIds, around)
+        if (group === undefined) return false
+        const { records, start, dueInMs } = arbiter.review(group, clock.monotonicMs())
+        this.wakeWithin(Math.max(dueInMs, SILENT_ROUND_MS))
+        return records.size > 0 || start !== undefined
+      })
+    })
+    const write = (view: WriteView, volumeIds: readonly string[]): void => {
+      const group = toGroup(view, volumeIds, this.#survey(view))
+      if (group !== undefined && this.#reign?.arbiter === arbiter)
+        this.#apply(view, group, arbiter.review(group, clock.monotonicMs()))
+    }
+    await Promise.all(changing.map((volumeIds) => store.update((view) => write(view, volumeIds), signal)))
+  }
+
+  #apply(view: WriteView, group: Group, { records, start }: Review): void {
+    const { store, random, logger } = this.#components
+    const read = (): readonly Volume[] => group.volumes.flatMap(({ id }) => view.get('volume', id) ?? [])
+    const nowMs = store.clock.wallMs()
+    if (start !== undefined && (group.hasFailed(start.nodeId) || !read().every(mayStartTakeover))) return
+    for (const volume of read()) {
+      const replication = records.get(volume.id)
+      if (replication !== undefined) view.update('volume', { ...volume, replication })
+    }
+    if (start === undefined) return
+    for (const operationId of new Set(read().flatMap(({ operation }) => operation?.id ?? [])))
+      abortOperation(view, operationId, 'the node of the volume is lost', nowMs)
+    const id = newClusterObjectId(random)
+    const time = new Date(nowMs).toISOString().slice(0, 19).replace(/[-:]/g, '').replace('T', '-')
+    for (const [index, volume] of read().entries()) {
+      const value = start.takeovers[index]
+      if (value === undefined) continue
+      const keepAs = (): string => (value.mostLostMs === 0 ? '' : `${volume.name.slice(0, 200)}.lost-${time}`)
+      startOperation(view, [volume], {
+        id,
+        nodeId: start.nodeId,
+        kind: { $case: 'takeover', value },
+        fenced: true,
+        keepAs,
+      })
+      logger.warn({ volume: volume.name, outcome: value.message }, 'a copy takes over a volume')
+    }
+  }
+}
+
+const notLeader = (): Error => unavailable('not-leader', 'this manager is no longer the leader')
+
+/** Returns undefined from the commit of an operation until the record has followed it. */
+function findRecord(volume: Volume | undefined): Replication | undefined {
+  const record = isReplicated(volume) ? volume?.replication : undefined
+  return record?.epoch === volume?.epoch && record?.ownerId === volume?.nodeId ? record : undefined
+}
+
+function takesPart({ ownerId, copies }: Replication, nodeId: string): boolean {
+  return ownerId === nodeId || copies.some((copy) => copy.nodeId === nodeId)
+}
+
+/** A takeover replaces a move and a conversion, which need the owner. A restore does not need it, and goes on. */
+function mayStartTakeover({ operation }: Volume): boolean {
+  return operation === undefined || operation.kind?.$case === 'move' || operation.kind?.$case === 'convert'
+}
+
+/** Only the version is kept. Nodes would ignore a record that starts again at 1. */
+function retireRecord(view: WriteView, volumeId: string): void {
+  const volume = view.get('volume', volumeId)
+  if (!volume?.replication?.ownerId || isReplicated(volume)) return
+  view.update('volume', { ...volume, replication: Replication.fromPartial({ version: volume.replication.version }) })
+}

@@ -1,0 +1,61 @@
+/** Watches replicated volumes of a test cluster, and takes their machines away. */
+import { mkdirSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import type { SwarmVolume } from '../../src/api-types/volumes.ts'
+import { eventually, type TestCluster, type TestHost } from './cluster.ts'
+import { volumesNamed } from './volumes.ts'
+
+/** Returns the fields of `--mount` for a replicated volume with these options, such as `every=1s`. */
+export const replicated = (...options: readonly string[]): string =>
+  ['volume-driver=replicated', ...options.map((option) => `volume-opt=${option}`)].join(',')
+
+/** Waits until the only volume of that name meets a condition. The error shows the volume. */
+export function volumeWhere(
+  manager: TestHost,
+  name: string,
+  holds: (volume: SwarmVolume) => boolean,
+  timeoutMs?: number,
+): Promise<SwarmVolume> {
+  const attempt = async (): Promise<SwarmVolume> => {
+    const [volume, ...others] = await volumesNamed(manager, name)
+    if (volume === undefined || others.length > 0 || !holds(volume))
+      throw new Error(JSON.stringify([volume, ...others]))
+    return volume
+  }
+  return eventually(`volume ${name} to meet ${String(holds)}`, attempt, timeoutMs)
+}
+
+/** Waits until a copy could take over. */
+export function protectedVolume(manager: TestHost, name: string, timeoutMs?: number): Promise<SwarmVolume> {
+  const isProtected = ({ Operation, Replication, Status }: SwarmVolume): boolean =>
+    Operation === null &&
+    Replication?.Copies.some(({ MayTakeOver }) => MayTakeOver) === true &&
+    !/\d of \d/.test(Status)
+  return volumeWhere(manager, name, isProtected, timeoutMs)
+}
+
+/** Makes the hosts' next daemons ask a fake `systemctl`, which `shutDown` controls. */
+export function prepareShutdowns(hosts: readonly TestHost[]): void {
+  for (const host of hosts) {
+    const programs = join(host.host.stateDir, 'programs')
+    mkdirSync(programs, { recursive: true })
+    writeFileSync(join(programs, 'systemctl'), '#!/bin/sh\necho stopping\nexit 1\n', { mode: 0o755 })
+    host.environment = { ...host.environment, PATH: `${programs}:${process.env['PATH'] ?? ''}` }
+  }
+}
+
+/** Shuts a host down as systemd does. Its daemon must have started after `prepareShutdowns`. */
+export async function shutDown(host: TestHost): Promise<void> {
+  await host.host.run(['mkdir', '-p', '/run/systemd/system'])
+  await host.killDaemon('SIGTERM')
+  await host.host.kill()
+}
+
+/** Adds the ends of the daemons' logs to the error of a test. */
+export function withLogs(cluster: () => TestCluster, body: () => Promise<void>): () => Promise<void> {
+  return () =>
+    body().catch((error: unknown) => {
+      for (const host of cluster().hosts) console.error(`--- ${host.name}\n${host.log().slice(-4_000)}`)
+      throw error
+    })
+}
