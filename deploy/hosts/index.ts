@@ -335,11 +335,23 @@ async function killCgroup(cgroup: string): Promise<void> {
         // The process has already ended.
       }
     }
+    thaw(cgroup)
     return pids.length === 0
   })
   await until(`the cgroups of containers of ${cgroup} to be removed`, () =>
     [...elsewhere].flatMap(foldersBelow).every(removeFolder),
   )
+}
+
+/** In cgroup version 1, SIGKILL ends a frozen process only when it is thawed. */
+function thaw(cgroup: string): void {
+  for (const folder of foldersBelow(`${CGROUP_ROOT}/freezer${cgroup}`)) {
+    try {
+      writeFileSync(join(folder, 'freezer.state'), 'THAWED')
+    } catch {
+      // The cgroup has been removed.
+    }
+  }
 }
 
 /** Removes what an earlier network with this name has left: processes, the bridge, and cgroups. */

@@ -100,7 +100,15 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
   const clusterEvents = cluster.createClusterEvents(basics, { bus, control, swarm, globalNetworks })
   const metrics = cluster.createMetrics(basics, { machine, bus, engine, swarm })
   const timeline = cluster.createTimeline(basics, { swarm, peers })
-  const backups = createBackupPart(basics, { control, peers, swarm, engine, images, volumes, snapshot: (names) => replicator.snapshot(names) })
+  const backups = createBackupPart(basics, {
+    control,
+    peers,
+    swarm,
+    engine,
+    images,
+    volumes,
+    snapshot: (names) => replicator.snapshot(names),
+  })
 
   /** Nothing above needs these. A new feature of the node adds one line. */
   const features: readonly NodePart[] = [

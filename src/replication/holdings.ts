@@ -58,7 +58,11 @@ export class Holdings {
   }
 
   #add(fields: Pick<HeldVolume, 'id' | 'name' | 'dataId'>, stored: StoredMember): HeldVolume {
-    const member = new VolumeMember({ nodeId: this.nodeId, run: this.#run }, stored, this.#components.clock.monotonicMs())
+    const member = new VolumeMember(
+      { nodeId: this.nodeId, run: this.#run },
+      stored,
+      this.#components.clock.monotonicMs(),
+    )
     const holding = { ...fields, member, isConfirmed: false, problem: '' }
     this.#byId.set(holding.id, holding)
     return holding
