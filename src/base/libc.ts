@@ -17,15 +17,17 @@ type Numbers<Count extends number, List extends number[] = []> = List['length'] 
 
 const library = koffi.load(null)
 
+type Call<Arguments extends readonly unknown[], Result = number> = (...values: Arguments) => Result
+
 /** koffi does not know `ssize_t`, so such results are declared as `intptr_t`. */
-function declare<Arguments extends readonly unknown[]>(prototype: string): (...values: Arguments) => number {
-  let call: ((...values: Arguments) => number) | undefined
-  return (...values) => (call ??= library.func(prototype))(...values)
+function declare<Arguments extends readonly unknown[]>(prototype: string): Call<Arguments> {
+  let call: Call<Arguments> | undefined
+  return (...values) => (call ??= library.func(prototype) as Call<Arguments>)(...values)
 }
 
 /** Declares a function that runs on libuv's pool. Its `errno` is lost with the other thread. */
-function onPool<Arguments extends readonly unknown[]>(prototype: string): (...values: Arguments) => Promise<number> {
-  let call: ((...values: Arguments) => Promise<number>) | undefined
+function onPool<Arguments extends readonly unknown[]>(prototype: string): Call<Arguments, Promise<number>> {
+  let call: Call<Arguments, Promise<number>> | undefined
   return (...values) => (call ??= promisify(library.func(prototype).async) as NonNullable<typeof call>)(...values)
 }
 

@@ -540,6 +540,8 @@ describe('a transport over TLS accepts only managers of its cluster', () => {
         ...common,
         self: memberAt(2),
         credentials: await other.issue(certifiedAs, role, organization),
+        // An attacker does not check whom it calls.
+        policy: { clusterId: 'cluster-a' },
         logger: failure.logger,
       })
       const a = new Endpoint(memberAt(1), good)
