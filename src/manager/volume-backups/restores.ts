@@ -6,7 +6,7 @@ import { belongsOn, takesTasks } from '../placement/index.ts'
 import { containerOf } from '../service-state.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
 import { GLOBAL_SLOT } from '../volumes/mounts.ts'
-import { newVolume, startOperation } from '../volumes/operations.ts'
+import { abortOperation, newVolume, startOperation } from '../volumes/operations.ts'
 import { findDumper, groupVolumes, nameOf, repositoryOf, usersOf } from './coverage.ts'
 import { storedRepository } from './overview.ts'
 import { BACKUP } from './policy.ts'
@@ -30,7 +30,9 @@ export function startRestore(
   request: StartRestoreRequest,
   { node: named, newId, nowMs }: { readonly node: Node | undefined; newId(): string; readonly nowMs: number },
 ): StartedRestore {
-  const choices = [...new Set(request.repositories)].map((repository) => choose(view, repository, request))
+  const repositories = [...new Set(request.repositories)]
+  if (request.asName === '') for (const repository of repositories) endHopeless(view, repository, nowMs)
+  const choices = repositories.map((repository) => choose(view, repository, request))
   if (request.asName !== '') checkNewName(view, request.asName, choices.length)
   const node = named ?? chooseNode(view, choices)
   const obstacle = isReady(node) ? obstacleOn(view, node, choices) : 'it is not ready'
@@ -63,6 +65,18 @@ export function startRestore(
     return { volumeId: id, name, timeMs: backup.timeMs, keptAs: fenced ? '' : name + suffix }
   })
   return { operationId, hostname: hostnameOf(node), volumes }
+}
+
+/**
+ * Ends an operation that waits for a lost node. A restored cluster has such operations, until it has marked the old nodes
+ * as down.
+ */
+function endHopeless(view: WriteView, repository: string, nowMs: number): void {
+  const { operation, nodeId = '' } = view.get('volume', storedRepository(view, repository).volume?.id ?? '') ?? {}
+  if (operation === undefined) return
+  const needed = operation.fenced ? [operation.nodeId] : [operation.nodeId, nodeId]
+  if (!needed.every((id) => isReady(view.get('node', id))))
+    abortOperation(view, operation.id, 'a backup is restored instead', nowMs, true)
 }
 
 function choose(view: ReadView, repository: string, { atMs, asName }: StartRestoreRequest): Choice {
