@@ -120,7 +120,15 @@ test('a firewall that begins to block VXLAN is reported, and the warning ends wi
 
 test('with a round trip of 110 ms, a worker stays up during outages of 2 s', async (t) => {
   t.after(await addDelay(cluster.network, far, 110))
-  await eventually('the round trip to be measured', async () => /"roundTripMs":1\d\d/.test(far.log()))
+  // An estimate is kept while it is within a factor of 1.5.
+  const estimateMs = (): number =>
+    Number(
+      far
+        .log()
+        .match(/(?<="roundTripMs":)\d+/g)
+        ?.at(-1),
+    )
+  await eventually('the round trip to be measured', async () => estimateMs() > 70)
   const id = await taskOn(far, 'web')
   for (let outage = 0; outage < 2; outage += 1) {
     await far.host.setLink(false)

@@ -3,7 +3,8 @@
  * its tasks to managers. A ticket is a manager's signed permission for one node to read one image
  * (manager/ca/tickets.ts).
  */
-import { createServer, type IncomingMessage, type Server } from 'node:http'
+import assert from 'node:assert/strict'
+import { createServer, IncomingMessage, type Server } from 'node:http'
 import type { Socket } from 'node:net'
 import type { Dispatcher } from 'undici'
 import type { ApiServer } from '../../api/server.ts'
@@ -77,7 +78,8 @@ async function permit(
   ticket: string,
   request: PeerRequest,
 ): Promise<Permit> {
-  const { nodeId } = await peers.admit((request as IncomingMessage).socket, `GET ${PEER_PATH}{digest}`)
+  assert(request instanceof IncomingMessage)
+  const { nodeId } = await peers.admit(request.socket, `GET ${PEER_PATH}{digest}`)
   const own = identity()
   if (own === undefined) throw unavailable('no-swarm', 'this node is not part of a swarm')
   const targetDigest = checkTicket(ticket, {

@@ -11,6 +11,7 @@ import { conflict } from '../../../src/base/errors.ts'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { NODE_CALLS } from '../../../src/peer/authorisation.ts'
 import type { CallName, PeerLayer } from '../../../src/peer/index.ts'
+import { roundTripMs } from '../../../src/peer/tcp.ts'
 import { toSecureOptions } from '../../../src/peer/tls.ts'
 import { TestPeers } from '../../kit/peers.ts'
 
@@ -234,4 +235,22 @@ test('a node that cannot be dialled stays reachable after one manager stops', as
   await m1.stop()
   await whenReachable(w2, 'w1')
   assert.equal(await w2.call('w1', ANY, {}), 'here')
+})
+
+test("the kernel's round trip can be read from a TLS connection, and is 0 after it has closed", async (t) => {
+  const socket = await (await start(t)).m1.connectHttp('w1')
+  assert.ok(roundTripMs(socket) > 0)
+  assert.equal(roundTripMs(socket.destroy()), 0)
+})
+
+test('a worker can have only 64 connections through one manager', async (t) => {
+  const { cluster, m1, m2, w1, w2 } = await start(t)
+  await m2.stop()
+  await cluster.change('w1', { peerAddress: '127.0.0.1:1' })
+  await whenReachable(m1, 'w1')
+  w1.onStream(ANY, (_request, { accept }) => closed(accept()))
+  const streams: Socket[] = []
+  t.after(() => streams.forEach((socket) => socket.destroy()))
+  while (streams.length < 64) streams.push(await w2.stream('w1', ANY, {}))
+  await assert.rejects(w2.stream('m1', 'relay.connect', 'w1'), { code: 'relay-busy' })
 })

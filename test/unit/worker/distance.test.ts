@@ -6,18 +6,21 @@ import { distanceAllowanceMs, heartbeatTimings } from '../../../src/manager/disp
 import { electionTicks } from '../../../src/manager/raft/driver/options.ts'
 import { RoundTrip } from '../../../src/worker/agent/round-trip.ts'
 
+const repeat = (count: number, ms: number): number[] => Array<number>(count).fill(ms)
+
 function estimate(...samples: readonly number[]): number {
   const roundTrip = new RoundTrip()
   for (const sample of samples) roundTrip.add(sample)
   return roundTrip.ms
 }
 
-test('the round trip of a busy machine in a LAN counts as 0', () => assert.equal(estimate(900, 300, 1, 400, 700), 0))
+test('the round trip of a busy machine in a LAN counts as 0', () =>
+  assert.equal(estimate(...repeat(15, 300), 1, ...repeat(15, 700)), 0))
 
 test('the estimate of a round trip ignores jitter, and follows a lasting change', () => {
-  assert.equal(estimate(450, 112, 110, 125, 100), 110)
-  assert.equal(estimate(1, 1, 1, ...Array<number>(20).fill(110)), 110)
-  assert.equal(estimate(110, 110, 110, 1), 0)
+  assert.equal(estimate(450, ...repeat(9, 110), 125, 100), 110)
+  assert.equal(estimate(1, 1, 1, ...repeat(20, 110)), 110)
+  assert.equal(estimate(...repeat(20, 110), 1), 0)
 })
 
 test('a silent node is down after 3 s in a LAN, later if it is distant, and at most 12 s later', () => {
