@@ -10,6 +10,8 @@ import { Database, rowsAfterGaps, type DatabaseEngine } from '../kit/databases.t
 
 const ROUNDS = Number(process.env['ROUNDS'] ?? 2)
 const ENGINES = (process.env['ENGINES'] ?? 'postgres,mariadb').split(',') as DatabaseEngine[]
+/** For example `volume-driver=replicated`. */
+const MOUNT = process.env['MOUNT'] ?? 'volume-driver=local'
 const target = mkdtempSync(join(tmpdir(), 'backup-databases-'))
 let cluster: TestCluster
 let m1: TestHost
@@ -29,7 +31,7 @@ const onWorker = ['--constraint', 'node.role==worker']
 
 for (const engine of ENGINES)
   test(`${ROUNDS} backups of ${engine} under write load each restore all earlier rows, without gaps`, async (t) => {
-    const database = await Database.create(cluster, m1, { engine, name: engine, flags: onWorker })
+    const database = await Database.create(cluster, m1, { engine, name: engine, mount: MOUNT, flags: onWorker })
     await database.startWriter()
     const { container } = await database.task()
     const rounds = []

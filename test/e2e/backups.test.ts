@@ -78,7 +78,7 @@ test('docker info warns of volumes without backups, and bad settings enable noth
 test('enabling backups prints the recovery key once, and warns of what is not safe', async () => {
   // No scheduled backup must come between those of the tests.
   key = /ESSAIM-1\S+/.exec(await shell(m1, `essaim backup enable --to ${target} --schedule '@every 24h'`))![0]
-  assert.doesNotMatch(await shell(m1, 'essaim backup enable --keep last=5'), /ESSAIM-1/)
+  assert.doesNotMatch(await shell(m1, 'essaim backup enable --keep last=50'), /ESSAIM-1/)
   assert.equal(await shell(m1, 'essaim backup key'), key)
   assert.match(await warnings(), /service db: no backup covers the host folder .*\n.*the backup target is on node m1/)
   await m1.docker('service', 'update', '--detach', '--label-add', 'essaim.backup.exclude=/host', 'db')
@@ -100,6 +100,7 @@ test('a backup has both volumes of a busy task at the same moment, and can be re
     Number(await inVolume('db-copy', 'cat /v/count')) - Number(readFileSync(`${folder}/restored/volume/count`, 'utf8'))
   assert.ok(ahead === 0 || ahead === 1, `the first volume is ${ahead} ahead of the second`)
   assert.match(await failure(m1, page('Get single files back')), /a volume named db-copy exists/)
+  assert.match(await shell(m1, 'essaim backup restore --as far-copy --node m1 db-log'), /far-copy on m1: restored/)
   assert.match(await shell(m1, 'essaim volume ls'), /db-data .* ago/)
 })
 
@@ -172,7 +173,6 @@ test('a dump that fails is no backup of any volume of its task, also if its node
 })
 
 test('backups follow the schedule of their service, and those beyond its retention are deleted', async () => {
-  await shell(m1, page('Change the schedule, or exclude data'))
   const { Backups: earlier, Repository } = await backupsOf(m1, 'db-data')
   await shell(
     m1,
@@ -192,15 +192,15 @@ test('a verification finds a changed byte at the target, and docker info reports
     await shell(m1, ...[0, 1, 2].map((index) => page('Check the backups', index))),
     /db-data on w1: verified/,
   )
-  const [pack = ''] = globSync(`${target}/${(await backupsOf(m1, 'db-log')).Repository}/data/*/*`)
-  writeFileSync(pack, readFileSync(pack).fill(0, 20, 24))
+  for (const pack of globSync(`${target}/${(await backupsOf(m1, 'db-log')).Repository}/data/*/*`))
+    writeFileSync(pack, readFileSync(pack).fill(0, 20, 24))
   assert.match(await failure(m1, 'essaim backup verify db-log'), /db-log on w1: failed: .*repository contains errors/)
   await shell(m1, 'essaim backup enable')
   assert.match(await warnings(), /the backups of volume db-log on w1 are damaged/)
 })
 
 test('removing the backups of a volume deletes their data', async () => {
-  await m1.docker('service', 'rm', 'db')
+  await shell(m1, page('Change the schedule, or exclude data'), 'docker service rm db')
   const { Repository, State } = await backupsOf(m1, 'db-data')
   assert.equal(State, 'unused')
   await shell(m1, 'essaim backup rm --force db-data')

@@ -17,10 +17,14 @@ import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
 import { duplexPair } from 'node:stream'
 import { after, before, test } from 'node:test'
+import type { ControlClient } from '../../src/api/control-client.ts'
 import { Gateway, type GatewayAccess } from '../../src/backup/gateway.ts'
 import { derivePassword } from '../../src/backup/keys.ts'
 import { Permits } from '../../src/backup/permits.ts'
+import { RestoreServer } from '../../src/backup/restores.ts'
 import type { TargetSession } from '../../src/backup/session.ts'
+import { Workspace } from '../../src/backup/workspace.ts'
+import { systemClock } from '../../src/base/clock.ts'
 import { openSession, RECOVERY_KEY, saveFolder } from '../kit/backup-targets.ts'
 
 const root = mkdtempSync(join(tmpdir(), 'backup-escape-'))
@@ -140,6 +144,21 @@ test('a permit for a backup works for one node, and only during its job', async 
     permits.serve(permits.grant(session, 'volume-own', 'owner').permit.token, 'owner', accept),
     /accepted/,
   )
+})
+
+test("only the working node of a restore gets a repository's password or data", async () => {
+  const operation = { nodeId: 'working', kind: { $case: 'restore', value: { repository: 'volume-own' } } }
+  const control = {
+    getRestore: async () => ({ volume: { nodeId: 'owner', operation } }),
+    getBackups: async () => ({ settings: { recoveryKey: RECOVERY_KEY } }),
+  } as unknown as ControlClient
+  const server = new RestoreServer({ control, clock: systemClock(), workspace: new Workspace(root), nodeId: () => 'm' })
+  const from = (nodeId: string) =>
+    ({ caller: { nodeId, role: 'worker' }, signal: new AbortController().signal, accept: () => assert.fail() }) as const
+  await assert.rejects(server.describe({ volumeId: 'own' }, from('other')), { code: 'no-permit' })
+  await assert.rejects(server.serve({ volumeId: 'own' }, from('other')), { code: 'no-permit' })
+  const password = derivePassword(RECOVERY_KEY, 'volume-own')
+  assert.deepEqual(await server.describe({ volumeId: 'own' }, from('working')), { password, nodeId: 'm', reader: undefined })
 })
 
 /** Runs restic as a worker that has changed its essaimd could. */

@@ -5,6 +5,7 @@ import { backupRoutes } from '../../api/routes/backups.ts'
 import type { BackupComponents, Backups } from '../../backup/index.ts'
 import { Workspace } from '../../backup/workspace.ts'
 import type { Timer } from '../../base/clock.ts'
+import { unavailable } from '../../base/errors.ts'
 import { ReconcileLoop } from '../../base/reconcile-loop.ts'
 import type { VolumeOperator } from '../../worker/volumes/contract.ts'
 import type { Basics, NodePart } from '../node-part.ts'
@@ -53,7 +54,12 @@ export function createBackupPart(basics: Basics, needs: BackupNeeds): NodePart {
     const untilDueMs = (await load()).coordinator.advance(overview)
     timer = clock.after(Math.min(untilDueMs, ACTIVE_PERIOD_MS), () => loop.kick())
   }
-  for (const name of CALLS) peers.onCall(name, async (request, context) => (await load()).calls[name](request, context))
+  // A job must let its containers continue before the daemon ends.
+  const stopping = new AbortController()
+  for (const name of CALLS)
+    peers.onCall(name, async (request, { caller, signal }) =>
+      (await load()).calls[name](request, { caller, signal: AbortSignal.any([signal, stopping.signal]) }),
+    )
   for (const name of STREAMS)
     peers.onStream(name, async (request, context) => (await load()).streams[name](request, context))
   const restorer = {
@@ -67,6 +73,7 @@ export function createBackupPart(basics: Basics, needs: BackupNeeds): NodePart {
       loop.kick()
     },
     async stop() {
+      stopping.abort(unavailable('daemon-stopping', 'essaimd is stopping'))
       await loop.stop()
       timer?.clear()
       await (await loaded)?.coordinator.resign()
