@@ -31,7 +31,7 @@ const ALLOWED = {
     'runtime',
     'service-spec',
   ],
-  backup: ['api', 'api-types', 'engine', 'runtime', 'service-spec', 'worker'],
+  backup: ['api', 'api-types', 'engine', 'peer', 'runtime', 'service-spec', 'worker'],
   replication: ['overlay/contract.ts', 'peer', 'runtime', 'worker/volumes'],
   syntax: [],
   compose: ['api-types', 'syntax'],

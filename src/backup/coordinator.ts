@@ -136,8 +136,9 @@ export class Coordinator {
     const isStillDue = items.some((item) => (plan.kind === 'prune' ? item.prune : isDue(item, overview)))
     if (onlyIfDue && !isStillDue) return {}
     const targetUrl = overview.settings?.target?.url ?? ''
-    const record = async (results: readonly BackupResult[]): Promise<void> =>
-      void (await control.recordBackups({ targetUrl, results }, cancelled))
+    const record = async (results: readonly BackupResult[]): Promise<void> => {
+      await control.recordBackups({ targetUrl, results }, cancelled)
+    }
     const timeout = new AbortController()
     const timer = clock.after(JOB_TIMEOUT_MS, () =>
       timeout.abort(deadlineExceeded('backup-timeout', 'it took more than a day')),

@@ -66,9 +66,9 @@ export class Gateway implements AsyncDisposable {
     session.on('stream', (stream, headers) => {
       stream.on('error', () => undefined)
       // A request that the client has cancelled still waits for the target, but no longer counts for HTTP/2.
-      if (active >= 2 * REQUESTS_AT_ONCE) return void session.destroy()
       active += 1
-      void this.#answer(stream, headers).finally(() => (active -= 1))
+      if (active > 2 * REQUESTS_AT_ONCE) session.destroy()
+      else void this.#answer(stream, headers).finally(() => (active -= 1))
     })
     return new Promise((resolve) => session.once('close', resolve))
   }

@@ -171,7 +171,8 @@ async function saveImage(job: BackupJob, reference: string): Promise<void> {
       const request = { reference, permit: granted.permit }
       const sizeBytes = Number(await peers.call(nodeId, 'backup.save-image', request, { signal, timeoutMs: Infinity }))
       const snapshotId = await commit(granted.gateway)
-      return await job.record([saved(IMAGES, { image: reference, timeMs: job.overview.nowMs, sizeBytes, snapshotId })])
+      await job.record([saved(IMAGES, { image: reference, timeMs: job.overview.nowMs, sizeBytes, snapshotId })])
+      return
     } catch (error) {
       if (!hasCode(error, 'no-such-image') && !hasCode(error, 'node-unreachable'))
         throw granted.gateway.failure ?? error

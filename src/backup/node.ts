@@ -89,7 +89,10 @@ export async function restoreVolume(components: BackupNodeComponents, job: Volum
     return socket.pause().on('data', () => job.progress(socket.bytesRead))
   }
   const restic = new Restic({ password, connect }, workspace, signal)
-  if (!backup.dump) return await restic.restoreFolder(backup.snapshotId, staged.path)
+  if (!backup.dump) {
+    await restic.restoreFolder(backup.snapshotId, staged.path)
+    return
+  }
   if (reader === undefined)
     throw failedPrecondition('no-restore-command', 'the service has no restore command any more')
   await restoreDump(

@@ -15,7 +15,7 @@ import { instantMs } from '../../base/units.ts'
 import type { ControlClient } from '../control-client.ts'
 import { findSubject, toBackupStatus } from '../convert/backups.ts'
 import { readBody } from '../fields/index.ts'
-import type { ApiRoute, RouteContext } from '../route.ts'
+import type { ApiRoute, JsonStream, RouteContext } from '../route.ts'
 
 type Command = 'save' | 'verify' | 'remove'
 
@@ -131,7 +131,7 @@ async function recover(ctx: RouteContext, deps: BackupRouteDeps): Promise<void> 
   const body: ClusterRestoreRequest = await readBody(ctx, 'POST /backups/restore-cluster')
   const messages = (await deps.commands()).recover({ ...body, atMs: parseTime(body.At, deps.nowMs()) }, ctx.signal)
   // The status is sent with the first message, so that an earlier error can still set it.
-  let stream
+  let stream: JsonStream | undefined
   for await (const message of messages) await (stream ??= ctx.jsonStream()).write(message)
   ;(stream ?? ctx.jsonStream()).end()
 }

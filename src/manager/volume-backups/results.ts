@@ -15,10 +15,10 @@ export function applyResult(view: WriteView, { repository: id, outcome }: Backup
   const stored = storedRepository(view, id)
   const before = volume ? { ...stored, volume: toDescription(volume) } : stored
   const after = withOutcome(before, outcome, nowMs)
-  if (outcome.$case !== 'saved' || id === IMAGE_REPOSITORY) return writeRepository(view, after)
+  const isNew = outcome.$case === 'saved' && id !== IMAGE_REPOSITORY
   const rule = retentionOf(settingsOf(view), volume ? wantingBackups(usersOf(view, volume)) : [])
-  writeRepository(view, keepOnly(after, selectKept(after.backups, rule)))
-  if (id === STATE_REPOSITORY) writeRepository(view, withNeededImages(view, nowMs))
+  writeRepository(view, isNew ? keepOnly(after, selectKept(after.backups, rule)) : after)
+  if (isNew && id === STATE_REPOSITORY) writeRepository(view, withNeededImages(view, nowMs))
 }
 
 function toDescription({ id, name, labels, driver, hostname, claims }: Volume): Volume {
