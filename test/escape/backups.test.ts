@@ -158,7 +158,11 @@ test("only the working node of a restore gets a repository's password or data", 
   await assert.rejects(server.describe({ volumeId: 'own' }, from('other')), { code: 'no-permit' })
   await assert.rejects(server.serve({ volumeId: 'own' }, from('other')), { code: 'no-permit' })
   const password = derivePassword(RECOVERY_KEY, 'volume-own')
-  assert.deepEqual(await server.describe({ volumeId: 'own' }, from('working')), { password, nodeId: 'm', reader: undefined })
+  assert.deepEqual(await server.describe({ volumeId: 'own' }, from('working')), {
+    password,
+    nodeId: 'm',
+    reader: undefined,
+  })
 })
 
 /** Runs restic as a worker that has changed its essaimd could. */

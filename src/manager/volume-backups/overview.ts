@@ -9,7 +9,7 @@ import {
   type Volume,
 } from '../../../proto/gen/objects.ts'
 import type { Times } from '../automation/index.ts'
-import { countRestores } from '../backup/index.ts'
+import { countRestores } from '../state-backup/index.ts'
 import { containerOf } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import {

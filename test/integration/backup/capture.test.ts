@@ -55,7 +55,10 @@ test('a capture has a last change that keeps the size and the modification time 
 
 const MOUNT: VolumeEvent = { action: 'mount', id: 'v', attributes: { container: 'another' } }
 const FAILURES: Readonly<Record<string, readonly [Scene, RegExp]>> = {
-  'the copy does not fit': [{ content: Buffer.alloc(5e6, 1) }, /a copy of v needs \d MB, but the disk can spare only 4 MB/],
+  'the copy does not fit': [
+    { content: Buffer.alloc(5e6, 1) },
+    /a copy of v needs \d MB, but the disk can spare only 4 MB/,
+  ],
   'the pause would be too long': [{ maxPauseMs: 1 }, /pause the service for more than 1ms/],
   'a container starts that is not frozen': [{ meanwhile: (_, emit) => emit(MOUNT) }, /a new container began/],
   'the node has only an old copy of the volume': [{ dataId: 'newer' }, /was moved, replaced or removed/],
