@@ -59,8 +59,8 @@ export async function startBackends(folder: string): Promise<AsyncDisposable> {
     [BACKEND_PORTS.node, readWithNode],
     [BACKEND_PORTS.undecoded, readUndecoded],
   ] as const) {
-    const server = createServer(({ url = '', headers }, response) =>
-      response.end(read(url, headers.host ?? '').join(SEPARATOR)),
+    const server = createServer(({ url = '', headers: { host = '' } }, response) =>
+      response.writeHead(URL.canParse(url, `http://${host}`) ? 200 : 400).end(read(url, host).join(SEPARATOR)),
     )
     await once(stack.use(server).listen(port), 'listening')
   }
