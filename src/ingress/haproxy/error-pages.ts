@@ -31,12 +31,24 @@ export function pageAction({ statuses, service, path, rewrites }: ErrorPage, var
   return `lua.error_page ${fingerprint(service)} ${word(path)} ${lists.join(' ')} ${variable}`
 }
 
-export function errorPage(middleware: ErrorPage, variable: string): Record<'request' | 'response', readonly string[]> {
+/** Returns the headers in which a login tells the application who the user is, in lower case. */
+function identityHeaders(middleware: Middleware): readonly string[] {
+  if (middleware.kind === 'forwardAuth') return middleware.responseHeaders
+  return middleware.kind === 'basicAuth' ? [middleware.userHeader.toLowerCase()] : []
+}
+
+export function errorPage(
+  middleware: ErrorPage,
+  variable: string,
+  later: readonly Middleware[],
+): Record<'request' | 'response', readonly string[]> {
   const page = pageAction(middleware, variable)
   return {
     // The request is gone when the response arrives.
     request: [
       `http-request set-var(${variable}) req.hdrs`,
+      // The page may come from the application, which trusts these headers. No login has replaced the visitor's yet.
+      `http-request set-var-fmt(${variable}_hidden) ,${[...new Set(later.flatMap(identityHeaders))].join()}`,
       `http-request set-var-fmt(${variable}_url) %[req.hdr(x-forwarded-proto)]://%[req.fhdr(host)]%[pathq]`,
     ],
     response: [

@@ -40,6 +40,8 @@ const PID_FILE = /^(.+)\.(?:interim-)?pid$/
 const REPLACED_LIMIT = 16
 /** A start with a thousand certificates takes some seconds. */
 const START_TIMEOUT_MS = 60_000
+/** After a failed start, the earlier process has this long to show that it was only slow. */
+const SILENCE_LIMIT_MS = 5_000
 /** A killed process keeps its ports until its last thread has ended. After this time, the launcher goes on anyway. */
 const END_TIMEOUT_MS = 10_000
 const END_POLL_MS = 5
@@ -93,7 +95,9 @@ export class Launcher {
     const process = this.#accepting(this.#running())
     if (process === undefined) return
     const api = new RuntimeApi(this.path(`${process.name}.sock`), this.#clock, () => undefined)
+    const late = this.#clock.after(SILENCE_LIMIT_MS, () => api.close())
     await api.ask('show info').catch(() => this.#kill([process]))
+    late.clear()
     api.close()
   }
 

@@ -89,7 +89,7 @@ export function rulesOf(middleware: Middleware, position: number, all: readonly 
     case 'compress':
       return compress(middleware)
     case 'errorPage':
-      return errorPage(middleware, variable)
+      return errorPage(middleware, variable, all.slice(position))
   }
 }
 

@@ -206,10 +206,11 @@ local function find_range(list, status)
 end
 
 -- Returns the visitor's headers, without those that would ask for a part of the page or announce a body.
-local function page_headers(text)
+-- PHP would take Remote_User for Remote-User, so names with other characters are left out too.
+local function page_headers(text, hidden)
   local headers = {}
   for name, value in text:gmatch("([^:\r\n]+): ([^\r]*)") do
-    if not (HOP_HEADERS[name] or name:find("^if%-") or name == "range" or name == "expect" or name == "x-forwarded-for") then
+    if not (HOP_HEADERS[name] or name:find("^if%-") or name:find("[^%w-]") or hidden[name] or name == "range" or name == "expect" or name == "x-forwarded-for") then
       headers[name] = headers[name] or {}
       table.insert(headers[name], value)
     end
@@ -227,7 +228,8 @@ core.register_action("error_page", { "http-req", "http-res" }, function(txn, rou
   if not find_range(statuses, original) then return end
   local status = tonumber(find_range(rewrites, original) or original)
   local values = { status = status, originalStatus = original, url = escape_query(txn:get_var(variable .. "_url")) }
-  local page = fetch(route, (path:gsub("{(%a+)}", values)), page_headers(txn:get_var(variable)), 5)
+  local headers = page_headers(txn:get_var(variable), set_of(txn:get_var(variable .. "_hidden")))
+  local page = fetch(route, (path:gsub("{(%a+)}", values)), headers, 5)
   -- A login form may come with 403, and an error page with its own status.
   if not (page and page.body) or (page.status == 404 or page.status >= 500) and page.status ~= status then return end
   if status == 401 and txn:get_var("txn.challenge") then page.headers["www-authenticate"] = { txn:get_var("txn.challenge") } end

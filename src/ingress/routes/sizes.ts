@@ -59,9 +59,13 @@ export class MiddlewareBudget {
 
   /** Counts the error pages of a router again. Their rule is repeated for each status and each later middleware. */
   spendOnPages(middlewares: readonly Middleware[]): void {
-    for (const [at, each] of middlewares.entries())
-      if (each.kind === 'errorPage')
-        this.#take((each.statuses.length + middlewares.length - at) * (ENTRY_BYTES + JSON.stringify(each).length))
+    for (const [at, each] of middlewares.entries()) {
+      if (each.kind !== 'errorPage') continue
+      this.#take((each.statuses.length + middlewares.length - at) * (ENTRY_BYTES + JSON.stringify(each).length))
+      // Each page also lists the headers of later logins.
+      for (const later of middlewares.slice(at))
+        if (later.kind === 'forwardAuth') this.#take(ENTRY_BYTES * later.responseHeaders.length)
+    }
   }
 
   /** Counts a file of `name:hash` lines. */

@@ -181,8 +181,8 @@ test('a process that hangs is replaced', async () => {
   await node.serve([routed('app')])
   const { pid } = node
   process.kill(pid, 'SIGSTOP')
-  await node.serve([routed('app'), needsProcess(1)])
-  assert.deepEqual([identify(pid), await statusOf('http://app.test/')], [undefined, 200])
+  await eventually('a new process', async () => node.pid !== pid && received('http://app.test/'))
+  assert.equal(identify(pid), undefined)
 })
 
 test('a client that never finishes its headers is disconnected', async () => {

@@ -187,6 +187,20 @@ test('a visitor behind a trusted proxy cannot choose what the login service sees
   assert.deepEqual(await ask('true'), [...Object.values(claims), 'https', '/a/b?%61'])
 })
 
+test('a visitor whom a login refuses cannot name a user to the service of the error page', async () => {
+  const labels = {
+    'routers.app.middlewares': 'page,login',
+    'middlewares.page.errors.status': '401',
+    'middlewares.page.errors.service': 'app',
+    'middlewares.login.forwardauth.address': 'http://app:8000/status/401',
+    'middlewares.login.forwardauth.authresponseheaders': 'Remote-User',
+  }
+  await node.serve([routed('app', labels)])
+  const { body } = await sendRaw('GET /', 'Host: app.test\r\nRemote-User: root\r\nRemote_User: root\r\nAccept: mine')
+  assert.match(body, /"url":"\/".*"accept":"mine"/)
+  assert.doesNotMatch(body, /root/)
+})
+
 test('a POST that the task reads and does not answer gets 502, so that the client does not send it again', async () => {
   await using task = createServer((request, response) =>
     request.resume().on('end', () => (request.method === 'GET' ? response.end() : request.socket.destroy())),
