@@ -9,7 +9,8 @@ const ALLOWED = {
   history: ['peer'],
   'api-types': [],
   'service-spec': ['api-types'],
-  manager: ['peer', 'overlay/ipam', 'ingress/routes', 'replication/protocol', 'service-spec', 'syntax'],
+  access: ['api-types', 'ingress/routes', 'service-spec', 'syntax'],
+  manager: ['access', 'peer', 'overlay/ipam', 'ingress/routes', 'replication/protocol', 'service-spec', 'syntax'],
   overlay: [],
   ingress: ['api-types', 'engine/contract.ts'],
   runtime: ['api-types'],
@@ -18,6 +19,7 @@ const ALLOWED = {
   build: ['engine', 'api-types', 'runtime'],
   plugins: ['engine', 'api-types', 'overlay/contract.ts', 'overlay/ipam', 'runtime'],
   api: [
+    'access',
     'history',
     'peer',
     'plugins',
@@ -68,7 +70,7 @@ const OVERLAY_ALLOWED = {
 
 /** Code without clock, randomness or I/O. */
 const PURE = [
-  'src/{compose,syntax}/*.ts',
+  'src/{access,compose,syntax}/*.ts',
   'src/ingress/routes/**/*.ts',
   'src/manager/{constraint,placement}/*.ts',
   'src/manager/raft/core/**/*.ts',

@@ -1,6 +1,10 @@
 /** Engine API: `GET /events`. */
 
+/** Key of the stack that owns the object of a cluster event. JSON omits it. */
+export const EVENT_STACK = Symbol('stack')
+
 export interface EngineEvent {
+  readonly [EVENT_STACK]?: string
   readonly Type:
     | 'container'
     | 'image'

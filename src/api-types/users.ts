@@ -1,5 +1,84 @@
-/** JSON of the routes for users, which Docker does not have. */
+/** JSON of the routes for users and the audit log, which Docker does not have. */
 
 /** Each role may do all that the roles before it may. */
 export const ROLES = ['viewer', 'deployer', 'admin'] as const
 export type UserRole = (typeof ROLES)[number]
+
+/** In the stacks of a viewer, this stands for all stacks and for objects without a stack. */
+export const ALL_STACKS = '*'
+
+/** What an admin can grant, with the flag of `essaim user` for it. */
+export const GRANTS = {
+  Stacks: { flag: 'stack', help: 'Stack that the user may see or deploy' },
+  Domains: { flag: 'domain', help: 'Host name for routes, or *.example.org for all unused names below it' },
+  Ports: { flag: 'port', help: 'Port or range that may be published, such as 8080 or 9000-9010' },
+  Networks: { flag: 'network', help: 'Network of others that services may join' },
+  Secrets: { flag: 'secret', help: 'Secret of others that services may use' },
+  Configs: { flag: 'config', help: 'Config of others that services may use' },
+  Volumes: { flag: 'volume', help: 'Volume of others that services may mount' },
+  Middlewares: { flag: 'middleware', help: 'HTTP middleware of others that routes may use' },
+  HostFolders: { flag: 'host-folder', help: 'Folder of the nodes that services may mount, as PATH or PATH:ro' },
+  Registries: { flag: 'registry', help: 'Registry that may be used in addition to the large public ones' },
+  Images: { flag: 'image', help: "Image on the managers that may be used without a registry's permission" },
+} as const
+export type GrantName = keyof typeof GRANTS
+export const GRANT_NAMES = Object.keys(GRANTS) as readonly GrantName[]
+
+/** Limits for all stacks of a deployer together. 0 means the default, which is no limit for memory and CPU. */
+export interface UserLimits {
+  readonly MemoryBytes: number
+  readonly NanoCPUs: number
+  readonly Tasks: number
+  /** For `docker load`, on each manager. */
+  readonly ImageBytes: number
+}
+
+export interface UserSpecJson {
+  readonly Name?: string
+  readonly Role?: string
+  readonly Grants?: Partial<Readonly<Record<GrantName, readonly string[]>>>
+  readonly Limits?: Partial<UserLimits>
+}
+
+export interface UserJson {
+  readonly ID: string
+  readonly Version: { readonly Index: number }
+  readonly Spec: Required<UserSpecJson>
+  readonly Certificates: readonly { readonly Fingerprint: string; readonly Expires: string }[]
+}
+
+export interface UserCertificateRequest {
+  /** An ECDSA P-256 key as PEM. */
+  readonly PublicKey?: string
+  readonly ValidSeconds?: number
+  readonly KeepOld?: boolean
+}
+
+export interface UserCertificateReply {
+  readonly Certificate: string
+  readonly CA: string
+  readonly Expires: string
+  /** `host:port` at which the client reaches the API. */
+  readonly Address: string
+}
+
+export interface ApiStatus {
+  readonly Enabled: boolean
+  readonly Port: number
+  readonly Names: readonly string[]
+  /** Why this manager does not serve the API although it is enabled, or ''. */
+  readonly Problem: string
+}
+
+export interface AuditEntry {
+  readonly Time: string
+  readonly User: string
+  readonly Address: string
+  /** Hostname of the manager that got the request. */
+  readonly Node: string
+  /** Such as `service update`, `container exec` or `login`. */
+  readonly Action: string
+  readonly Object: string
+  readonly Result: 'ok' | 'refused' | 'failed'
+  readonly Detail: string
+}

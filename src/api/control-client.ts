@@ -8,6 +8,7 @@ import { Metadata, type Client, type ServiceError } from '@grpc/grpc-js'
 import { ControlService } from '../../proto/gen/control.ts'
 import type { Clock } from '../base/clock.ts'
 import { EssaimError, type ErrorClass } from '../base/errors.ts'
+import { FORWARDED_CALLER_KEY } from '../peer/authorisation.ts'
 
 type Definition = typeof ControlService
 type Name = keyof Definition
@@ -30,6 +31,8 @@ export interface ControlClientComponents {
   /** Converts a gRPC error to the error that the manager threw (`fromServiceError` in the manager's rpc folder). */
   errorOf(error: unknown): EssaimError
   readonly clock: Clock
+  /** Makes all calls on behalf of this viewer or deployer. `images` may grow between calls. */
+  readonly user?: { readonly userId: string; readonly images: readonly string[] }
 }
 
 export interface ControlClientOptions {
@@ -66,6 +69,12 @@ function channelOf({ channel }: ControlClientComponents): Client {
   return client
 }
 
+function metadataFor({ user }: ControlClientComponents): Metadata {
+  const metadata = new Metadata()
+  if (user !== undefined) metadata.set(FORWARDED_CALLER_KEY, JSON.stringify({ kind: 'user', ...user }))
+  return metadata
+}
+
 async function unary(
   components: ControlClientComponents,
   options: ControlClientOptions,
@@ -82,7 +91,7 @@ async function unary(
       method.requestSerialize as (value: unknown) => Buffer,
       method.responseDeserialize,
       request,
-      new Metadata(),
+      metadataFor(components),
       { deadline: components.clock.wallMs() + options.timeoutMs },
       (error: ServiceError | null, reply: unknown) => {
         signal?.removeEventListener('abort', onAbort)
@@ -107,7 +116,7 @@ async function* streamed(
     method.requestSerialize as (value: unknown) => Buffer,
     method.responseDeserialize,
     request,
-    new Metadata(),
+    metadataFor(components),
     {},
   )
   const onAbort = (): void => call.cancel()
@@ -144,7 +153,7 @@ const NAMED: Readonly<Partial<Record<ErrorClass, readonly [name: string, status:
   'out-of-range': ['OutOfRange', 400],
 }
 /** These errors get no prefix `rpc error:`, because dockerd reports them itself, without a gRPC call. */
-const PLAIN_CODES = ['no-leader', 'not-a-manager']
+const PLAIN_CODES = ['no-leader', 'not-a-manager', 'not-granted']
 const AMBIGUOUS = /-ambiguous$/
 /** The messages of grpc-js when the other side ends during a call. */
 const CONNECTION_ENDED = /^(Connection dropped|Received RST_STREAM with code 0|read ECONNRESET)/

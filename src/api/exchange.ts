@@ -2,6 +2,7 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 import { Duplex, Readable, type Writable } from 'node:stream'
+import type { StoredUser } from '../../proto/gen/objects.ts'
 import type { Clock, Timer } from '../base/clock.ts'
 import { deadlineExceeded, EssaimError, invalidArgument, resourceExhausted, unavailable } from '../base/errors.ts'
 import { countMoved, drained } from '../base/streams.ts'
@@ -48,6 +49,9 @@ export class Exchange implements RouteContext {
   readonly headers: IncomingMessage['headers']
   readonly version: ApiVersion
   readonly signal: AbortSignal
+  user: StoredUser | undefined
+  /** The JSON that `body` has returned. */
+  received: unknown
   /**
    * Checks a response before it is sent. If it rejects, the client gets its error instead. A streamed response starts
    * without waiting for the check, and is cut off if the check rejects. So is a hijacked connection or a WebSocket.
@@ -98,7 +102,7 @@ export class Exchange implements RouteContext {
   }
 
   async body(): Promise<unknown> {
-    return parseJsonBody(await this.text(), this.headers['content-type'])
+    return (this.received = parseJsonBody(await this.text(), this.headers['content-type']))
   }
 
   /**

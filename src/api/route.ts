@@ -8,6 +8,7 @@
  */
 import type { Duplex, Readable, Writable } from 'node:stream'
 import type { IncomingHttpHeaders } from 'node:http'
+import type { StoredUser } from '../../proto/gen/objects.ts'
 import type { UserRole } from '../api-types/users.ts'
 import { invalidArgument } from '../base/errors.ts'
 
@@ -29,6 +30,8 @@ export interface RouteContext {
   readonly headers: IncomingHttpHeaders
   /** The version in the path, or the newest one. `ctx.version < 44` means "before API 1.44". */
   readonly version: ApiVersion
+  /** Undefined on the sockets of `--host`, whose clients are admins. See `src/access`. */
+  readonly user: StoredUser | undefined
   /** Aborts when the client closes the connection. */
   readonly signal: AbortSignal
 
@@ -77,7 +80,7 @@ export interface ApiRoute {
   readonly method: Method
   /** For example `/containers/{id}/json` or `/images/{name...}/json`. */
   readonly path: string
-  /** The lowest role that may call the route. If in doubt, use `admin`. */
+  /** The lowest role that may call the route. If in doubt, use `admin`. Other roles need more: see HACKING.md. */
   readonly role: UserRole
   /** Whether `{id}` can also be the name of a link, which has a slash: `web/db`. */
   readonly takesLinkNames?: boolean

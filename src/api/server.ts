@@ -57,7 +57,26 @@ export interface ApiServerComponents {
   readonly logger: Logger
   readonly clock?: Clock
   readonly authorization?: Authorization
+  readonly observe?: RequestObserver
 }
+
+export interface ApiRequest {
+  readonly message: IncomingMessage
+  readonly exchange: Exchange
+  /** Undefined if no route has the request's method and path. */
+  readonly route: ApiRoute | undefined
+}
+
+export interface RequestOutcome {
+  readonly status: number
+  /** What the route has thrown, if anything. */
+  readonly error: unknown
+}
+
+/** Called at the start of each request. The server then calls `admitted` before the route runs, and `ended` always. */
+export type RequestObserver = (
+  request: ApiRequest,
+) => { admitted(): Promise<void>; ended(outcome: RequestOutcome): void } | undefined
 
 export interface ApiServerOptions {
   /** The product's version, for the header `Server`. */
@@ -84,13 +103,15 @@ export interface ServerShare {
    * @throws permission-denied for a client without permission
    */
   admit(request: IncomingMessage, route: string): unknown
+  /** Identifies the user before anything else, and returns the route that serves it. Undefined means "not found". */
+  enter?(request: ApiRequest): Promise<ApiRoute | undefined>
 }
 
 export function createApiServer(components: ApiServerComponents, options: ApiServerOptions): ApiServer {
-  const { logger, clock = systemClock() } = components
+  const { logger, clock = systemClock(), authorization, observe } = components
   const limits = { ...API_LIMITS, ...options.limits }
   const connections = new ConnectionLimit(limits.connections, clock, logger)
-  const serving = { ...options, limits, connections, clock, logger, authorization: components.authorization }
+  const serving = { ...options, limits, connections, clock, logger, authorization, observe }
   const router = createRouter([...components.routes, ...unservedRoutes(components.routes)])
   const answer = (request: IncomingMessage, response: ServerResponse, share?: ServerShare, socket?: Socket): void => {
     handle(router, request, response, { ...serving, socket, share }).catch((error: unknown) => {
@@ -168,6 +189,7 @@ interface Serving extends Pick<ApiServerOptions, 'version' | 'experimental'> {
   readonly socket: Socket | undefined
   readonly share: ServerShare | undefined
   readonly authorization: Authorization | undefined
+  readonly observe: RequestObserver | undefined
 }
 
 /**
@@ -184,7 +206,7 @@ async function handle(
   router: ApiRouter,
   request: IncomingMessage,
   response: ServerResponse,
-  { version, experimental = false, limits, connections, clock, logger, socket, share, authorization }: Serving,
+  { version, experimental = false, limits, connections, clock, logger, socket, share, authorization, observe }: Serving,
 ): Promise<void> {
   response.setHeader('Api-Version', `1.${String(NEWEST_API_VERSION)}`)
   response.setHeader('Docker-Experimental', String(experimental))
@@ -204,9 +226,12 @@ async function handle(
     limits,
     clock,
   })
+  const incoming = { message: request, exchange, route: found?.route }
+  const observer = observe?.(incoming)
   try {
+    const route = share?.enter ? await share.enter(incoming) : found?.route
     if ('refusal' in versioned) throw invalidArgument('api-version', versioned.refusal)
-    if (found === undefined) throw notFound('page-not-found', 'page not found')
+    if (found === undefined || route === undefined) throw notFound('page-not-found', 'page not found')
     if (share) await share.admit(request, `${found.route.method} ${found.route.path}`)
     const since = found.route.since ?? 0
     if (exchange.version < since) {
@@ -223,7 +248,9 @@ async function handle(
     }
     if (socket !== undefined) await exchange.text()
     if (authorization?.names().length) await authorize(authorization, request, exchange, found.route.path)
-    await found.route.handle(exchange)
+    if (observer) await observer.admitted()
+    await route.handle(exchange)
+    observer?.ended({ status: response.statusCode, error: undefined })
   } catch (error) {
     const { status, message } = replyOfError(error)
     const facts = { method: exchange.method, path: exchange.path, status, message }
@@ -231,6 +258,7 @@ async function handle(
     if (exchange.signal.aborted || response.destroyed) logger.debug(facts, 'client disconnected')
     else if (isInternalFailure(error, status)) logger.error({ ...facts, error }, 'request failed')
     else logger.debug(facts, 'request refused')
+    observer?.ended({ status, error })
     exchange.fail(error)
   }
 }
@@ -261,7 +289,7 @@ export function unservedRoutes(served: readonly ApiRoute[]): readonly ApiRoute[]
  * computes that property from the route's `takesOver`.
  */
 function requestClass(router: ApiRouter): typeof IncomingMessage {
-  return class ApiRequest extends IncomingMessage {
+  return class RoutedMessage extends IncomingMessage {
     #takenOver: boolean | undefined
 
     get upgrade(): boolean {

@@ -60,6 +60,9 @@ export const NODE_PATHS_LEVEL = 6
 /** Needed for `Cluster.backup`, which an earlier build drops, and for `BackupRepository` objects. */
 export const BACKUPS_LEVEL = 6
 
+/** Needed for users. An earlier leader would serve a user's call as an admin's, and an earlier node would not confine it. */
+export const USERS_LEVEL = 6
+
 /**
  * Checks that the cluster supports a feature. Code that sends a request to the leader may have to call this too: a
  * leader with an earlier build does not know the feature, and would drop it instead of refusing it.

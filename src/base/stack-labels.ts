@@ -7,3 +7,11 @@ const COMPOSE_LABEL = 'com.docker.compose.project'
 export function stackOf(labels: Readonly<Record<string, string>> | undefined): string {
   return labels?.[STACK_LABEL] ?? labels?.[COMPOSE_LABEL] ?? ''
 }
+
+/** Names the stack of an object that a deployer has created outside a stack file. `stack rm` leaves such objects alone. */
+export const OWNER_LABEL = 'essaim.owner'
+
+/** Returns the stack that owns an object, or ''. The leader checks these labels whenever a deployer writes them. */
+export function ownerOf(labels: Readonly<Record<string, string>> | undefined): string {
+  return labels?.[STACK_LABEL] ?? labels?.[OWNER_LABEL] ?? ''
+}

@@ -12,6 +12,7 @@ const swarm: Loader = async () => (await import('./commands/swarm.ts')).default
 const node: Loader = async () => (await import('./commands/node.ts')).default
 const http: Loader = async () => (await import('./commands/http.ts')).default
 const backup: Loader = async () => (await import('./commands/backup.ts')).default
+const user: Loader = async () => (await import('./commands/user.ts')).default
 const image: Loader = async () => (await import('./commands/image.ts')).default
 const network: Loader = async () => (await import('./commands/network.ts')).default
 const secret: Loader = async () => (await import('./commands/secret.ts')).default
@@ -31,7 +32,7 @@ const each = (names: readonly string[], loader: Loader): readonly (readonly [str
   names.map((name) => [name, loader] as const)
 
 const MANAGEMENT = ['builder', 'container', 'context', 'image', 'network', 'plugin', 'system', 'volume'] as const
-const SWARM = ['backup', 'config', 'http', 'node', 'secret', 'service', 'stack', 'swarm'] as const
+const SWARM = ['api', 'audit', 'backup', 'config', 'http', 'node', 'secret', 'service', 'stack', 'swarm', 'user', 'whoami'] as const
 const CONTAINER = [
   'attach',
   'commit',
@@ -94,6 +95,7 @@ export const GROUPS: ReadonlyMap<string, Loader> = new Map<string, Loader>([
   ...each(['container', ...CONTAINER], container),
   ...each(['image', 'history', 'images', 'import', 'load', 'pull', 'push', 'rmi', 'save', 'tag'], image),
   ...each(['system', 'events', 'info', 'version'], system),
+  ...each(['api', 'audit', 'user', 'whoami'], user),
   ...each(['login', 'logout', 'search'], login),
 ])
 

@@ -23,7 +23,7 @@ export interface NodePart {
   /** Continues with what an earlier process has left. A rejection ends the daemon. */
   start?(): Promise<void> | void
   stop?(options: DaemonStop): Promise<void> | void
-  /** Routes that the part adds to the Engine API. */
+  /** Routes that the part adds to the Engine API. One that is open to other roles than admin must check `ctx.user`. */
   readonly routes?: readonly ApiRoute[]
   /** Returns sentences for the warnings of `docker info`. */
   warnings?(): readonly string[] | Promise<readonly string[]>

@@ -149,6 +149,7 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
     control,
     peers,
     metrics,
+    timeline,
   })
 
   const stages: Stages = [

@@ -13,8 +13,9 @@ import {
   wantsRoutes,
   type Labels,
 } from '../ingress/routes/index.ts'
+import { CONFINED_LABEL } from '../ingress/routes/index.ts'
 import type { ReadView } from './store/contract.ts'
-import { STACK_LABEL } from '../base/stack-labels.ts'
+import { ownerOf, STACK_LABEL } from '../base/stack-labels.ts'
 
 const labelsOf = (service: Service): Labels => service.spec?.annotations?.labels ?? {}
 
@@ -143,7 +144,9 @@ function secretFor(path: string, service: Service, view: ReadView): Secret | und
   const mounted = runtime?.$case === 'container' ? runtime.value.secrets : []
   const own = mounted.find(({ file }) => file?.name === name || file?.name === path)
   if (own !== undefined) return view.get('secret', own.objectId)
-  return view.byName('secret', `${stackOf(service)}_${name}`)[0] ?? view.byName('secret', name)[0]
+  const found = view.byName('secret', `${stackOf(service)}_${name}`)[0] ?? view.byName('secret', name)[0]
+  const isForeign = ownerOf(found?.spec?.annotations?.labels) !== stackOf(service)
+  return isForeign && CONFINED_LABEL in labelsOf(service) ? undefined : found
 }
 
 /**

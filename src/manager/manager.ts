@@ -24,7 +24,7 @@ import {
 } from './dispatcher/index.ts'
 import { createAllocator, IpamQueries } from './allocator/index.ts'
 import { Autoscaler, ImageUpdater, ScheduleLoop, TagQueries } from './automation/index.ts'
-import { attachmentsService, createControlHandlers, createWebhookHandlers } from './control/index.ts'
+import { attachmentsService, createControlHandlers, createWebhookHandlers, withUsers } from './control/index.ts'
 import { linearizable } from './control/linearizable.ts'
 import { LeaderLoops, createLeadership } from './leadership.ts'
 import { createLogBroker, logRelayService, type LogBroker } from './logs/index.ts'
@@ -166,14 +166,16 @@ class ComposedManager implements Manager {
     const recoveredAtMs = options.recoveredAtMs ?? 0
     this.#replication = new ReplicationLoop({ store, raft: this.raft, clock, random, logger, recoveredAtMs })
     this.#loops = new LeaderLoops({ clock, logger }, this.#leaderLoops())
-    const control = mount(ControlService, {
-      ...createControlHandlers({ store, systemClock: clock, clock: store.clock, random, logBroker: this.#logBroker }),
-      ...this.#tagQueries.handlers,
-      ...this.#ipamQueries.handlers,
-      ...createReplicationHandlers({ store, random, loop: this.#replication, recoveredAtMs }),
-      ...createClusterHandlers({ store, random, clock, credentials }),
-      ...createNodeHandlers({ store, clock: store.clock, raft: this.raft }),
-    })
+    const control = withUsers(store, (store) =>
+      mount(ControlService, {
+        ...createControlHandlers({ store, systemClock: clock, clock: store.clock, random, logBroker: this.#logBroker }),
+        ...this.#tagQueries.handlers,
+        ...this.#ipamQueries.handlers,
+        ...createReplicationHandlers({ store, random, loop: this.#replication, recoveredAtMs }),
+        ...createClusterHandlers({ store, random, clock, credentials }),
+        ...createNodeHandlers({ store, clock: store.clock, raft: this.raft }),
+      }),
+    )
     this.control = linearizable(control, (signal) => this.raft.readIndex(signal))
     const ca = createCaHandlers({
       store,

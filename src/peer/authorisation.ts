@@ -5,7 +5,11 @@
  */
 import { permissionDenied, unauthenticated, type EssaimError } from '../base/errors.ts'
 
-export type CallerKind = 'local' | 'manager' | 'worker' | 'anonymous'
+/** The gRPC metadata in which a manager, or essaimd on the local socket, names the client that it calls for. */
+export const FORWARDED_CALLER_KEY = 'essaim-forwarded-caller'
+
+/** `user` is a viewer or deployer. Admins call as `local`. */
+export type CallerKind = 'user' | 'local' | 'manager' | 'worker' | 'anonymous'
 
 export interface Rule {
   readonly callers: readonly CallerKind[]
@@ -29,48 +33,50 @@ const BETWEEN_MANAGERS: MethodRule = { callers: ['manager'], reads: false, serve
 const LOCAL: MethodRule = { callers: ['local'], reads: false, servedBy: 'any' }
 
 const reading = (rule: MethodRule): MethodRule => ({ ...rule, reads: true })
+/** Only for `Control`, whose handlers then get the user's view of the store (src/manager/control/as-user.ts). */
+const forUsers = (rule: MethodRule): MethodRule => ({ ...rule, callers: [...rule.callers, 'user'] })
 
 /** The gRPC methods of a manager, on the control port and on its local socket. */
 const SERVICES: Readonly<Record<string, Readonly<Record<string, MethodRule>>>> = {
   'essaim.v1.Control': {
     GetCluster: reading(CONTROL),
     UpdateCluster: CONTROL,
-    ListNodes: reading(CONTROL),
-    GetNode: reading(CONTROL),
+    ListNodes: forUsers(reading(CONTROL)),
+    GetNode: forUsers(reading(CONTROL)),
     UpdateNode: CONTROL,
     RemoveNode: CONTROL,
-    CreateService: CONTROL,
-    ListServices: reading(CONTROL),
-    GetService: reading(CONTROL),
-    UpdateService: CONTROL,
-    RemoveService: CONTROL,
-    GetRegistryLogin: CONTROL,
-    IssueWebhook: CONTROL,
+    CreateService: forUsers(CONTROL),
+    ListServices: forUsers(reading(CONTROL)),
+    GetService: forUsers(reading(CONTROL)),
+    UpdateService: forUsers(CONTROL),
+    RemoveService: forUsers(CONTROL),
+    GetRegistryLogin: forUsers(CONTROL),
+    IssueWebhook: forUsers(CONTROL),
     WatchTagQueries: LOCAL,
     AnswerTagQuery: LOCAL,
-    ListTasks: reading(CONTROL),
-    GetTask: reading(CONTROL),
-    CreateNetwork: CONTROL,
-    ListNetworks: reading(CONTROL),
-    GetNetwork: reading(CONTROL),
+    ListTasks: forUsers(reading(CONTROL)),
+    GetTask: forUsers(reading(CONTROL)),
+    CreateNetwork: forUsers(CONTROL),
+    ListNetworks: forUsers(reading(CONTROL)),
+    GetNetwork: forUsers(reading(CONTROL)),
     GetNetworkUsage: reading(CONTROL),
-    RemoveNetwork: CONTROL,
+    RemoveNetwork: forUsers(CONTROL),
     ReportNetworkDriver: CONTROL,
     WatchIpamQueries: LOCAL,
     AnswerIpamQuery: LOCAL,
-    CreateSecret: CONTROL,
-    ListSecrets: reading(CONTROL),
-    GetSecret: reading(CONTROL),
-    UpdateSecret: CONTROL,
-    RemoveSecret: CONTROL,
-    CreateConfig: CONTROL,
-    ListConfigs: reading(CONTROL),
-    GetConfig: reading(CONTROL),
-    UpdateConfig: CONTROL,
-    RemoveConfig: CONTROL,
-    ListVolumes: reading(CONTROL),
-    GetVolume: reading(CONTROL),
-    RemoveVolume: CONTROL,
+    CreateSecret: forUsers(CONTROL),
+    ListSecrets: forUsers(reading(CONTROL)),
+    GetSecret: forUsers(reading(CONTROL)),
+    UpdateSecret: forUsers(CONTROL),
+    RemoveSecret: forUsers(CONTROL),
+    CreateConfig: forUsers(CONTROL),
+    ListConfigs: forUsers(reading(CONTROL)),
+    GetConfig: forUsers(reading(CONTROL)),
+    UpdateConfig: forUsers(CONTROL),
+    RemoveConfig: forUsers(CONTROL),
+    ListVolumes: forUsers(reading(CONTROL)),
+    GetVolume: forUsers(reading(CONTROL)),
+    RemoveVolume: forUsers(CONTROL),
     MoveVolume: CONTROL,
     UpdateVolume: CONTROL,
     ForceTakeover: CONTROL,
@@ -87,8 +93,14 @@ const SERVICES: Readonly<Record<string, Readonly<Record<string, MethodRule>>>> =
     StartRestore: CONTROL,
     GetRestore: reading(CONTROL),
     GetRecoveryPlan: reading(CONTROL),
+    GetAccess: reading(CONTROL),
+    UpdateApi: CONTROL,
+    PutUser: CONTROL,
+    RemoveUser: CONTROL,
+    IssueApiCertificate: CONTROL,
+    FindContainer: forUsers(reading(CONTROL)),
     Watch: reading(CONTROL_STREAM),
-    Logs: reading(CONTROL_STREAM),
+    Logs: forUsers(reading(CONTROL_STREAM)),
   },
   'essaim.v1.NetworkAttachments': { Attach: AGENT_WRITE, Detach: AGENT_WRITE },
   'essaim.v1.Volumes': { Report: AGENT_WRITE },
@@ -200,7 +212,7 @@ export function onlyReads(call: string): boolean {
 
 /** The part of a verified caller that decides its rights. A node has the role from `currentRole`. */
 export type Principal =
-  { readonly kind: 'local' | 'anonymous' } | { readonly kind: 'node'; readonly role: 'worker' | 'manager' }
+  { readonly kind: 'user' | 'local' | 'anonymous' } | { readonly kind: 'node'; readonly role: 'worker' | 'manager' }
 
 export function toKind(caller: Principal): CallerKind {
   return caller.kind === 'node' ? caller.role : caller.kind

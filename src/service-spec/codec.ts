@@ -26,6 +26,8 @@ export interface RowRules<V> extends Pick<Field, 'since' | 'own' | 'refused' | '
    * see only this text, so it must name the field.
    */
   readonly validate?: (value: V) => string | false
+  /** The values that a deployer may set. Without this column, only admins may set the field. See `safeRow`. */
+  readonly deployer?: (value: V) => boolean
   /** Returns what the value sets in the request for the task's container. See `config` and `host`. */
   readonly apply?: (value: V, expand: Expand) => ContainerCreateRequest
 }
@@ -71,6 +73,13 @@ export function row<K extends string | undefined, V>(
 ): RowOf<K, V> {
   return { name, stored, codec, effect, rules }
 }
+
+/**
+ * Describes a field that deployers may set too. No value may reach the host or another stack, or else `src/access` must
+ * check it. The fields inside an object decide for themselves.
+ */
+export const safeRow: typeof row = (name, stored, codec, effect, rules) =>
+  row(name, stored, codec, effect, { deployer: () => true, ...rules })
 
 /** Returns an `apply` that copies the value to a field of the container's `Config`. */
 export function config<K extends keyof ContainerConfig>(name: K) {
@@ -226,7 +235,7 @@ export function group<M extends object>(
     const json = codec.write(object)
     return isEmpty(json) ? undefined : json
   }
-  return row(name, undefined, { ...codec, write }, effect, rules)
+  return safeRow(name, undefined, { ...codec, write }, effect, rules)
 }
 
 /** Returns the row of a field that requests must not set. */

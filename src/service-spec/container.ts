@@ -16,6 +16,7 @@ import {
   refused,
   reshaped,
   row,
+  safeRow,
   table,
   text,
   texts,
@@ -26,25 +27,25 @@ import { containerMount, IMAGE_REFERENCE, MOUNT, mountsProblem } from './mounts.
 const BAD_SPEC = 'bad-container-spec'
 
 const FILE = table(stored.FileReference_FileTarget.create(), [
-  row('Name', 'name', always(text), 'name of the file'),
-  row('UID', 'uid', always(text), 'owner'),
-  row('GID', 'gid', always(text), 'group'),
-  row('Mode', 'mode', always(integer), 'permissions'),
+  safeRow('Name', 'name', always(text), 'name of the file'),
+  safeRow('UID', 'uid', always(text), 'owner'),
+  safeRow('GID', 'gid', always(text), 'group'),
+  safeRow('Mode', 'mode', always(integer), 'permissions'),
 ])
 
 const SECRET = table(stored.FileReference.create(), [
-  row('File', 'file', FILE, 'the file in the container'),
-  row('SecretID', 'objectId', always(text), 'id of the secret'),
-  row('SecretName', 'objectName', always(text), 'name of the same secret'),
+  safeRow('File', 'file', FILE, 'the file in the container'),
+  safeRow('SecretID', 'objectId', always(text), 'id of the secret'),
+  safeRow('SecretName', 'objectName', always(text), 'name of the same secret'),
 ])
 
 /** In JSON, a config has either `File` or `Runtime`. `Runtime` is not stored: a reference without a file implies it. */
 const CONFIG = reshaped(
   table<stored.FileReference & { runtime?: object }>(stored.FileReference.create(), [
-    row('File', 'file', FILE, 'the file in the container'),
-    row('Runtime', 'runtime', table<object>({}, []), 'used by the runtime, not mounted', { since: 40 }),
-    row('ConfigID', 'objectId', always(text), 'id of the config'),
-    row('ConfigName', 'objectName', always(text), 'name of the same config'),
+    safeRow('File', 'file', FILE, 'the file in the container'),
+    safeRow('Runtime', 'runtime', table<object>({}, []), 'used by the runtime, not mounted', { since: 40 }),
+    safeRow('ConfigID', 'objectId', always(text), 'id of the config'),
+    safeRow('ConfigName', 'objectName', always(text), 'name of the same config'),
   ]),
   ({ runtime, ...reference }, path): stored.FileReference => {
     if (!reference.file && !runtime)
@@ -97,12 +98,12 @@ const PRIVILEGE_FIELDS = table(stored.Privileges.create(), [
     'Seccomp',
     'system call filter',
     [
-      row(
+      safeRow(
         'Mode',
         'seccompMode',
         modeOf('seccomp', ['default', 'unconfined', 'custom']),
         'default, unconfined or custom',
-        { example: 'unconfined' },
+        { example: 'unconfined', deployer: (mode) => mode === 'default' },
       ),
       row('Profile', 'seccompProfile', BASE64, 'the custom filter, in base64', { example: btoa('{}') }),
     ],
@@ -112,13 +113,14 @@ const PRIVILEGE_FIELDS = table(stored.Privileges.create(), [
     'AppArmor',
     'AppArmor profile',
     [
-      row('Mode', 'apparmorMode', modeOf('AppArmor', ['default', 'disabled']), 'default or disabled', {
+      safeRow('Mode', 'apparmorMode', modeOf('AppArmor', ['default', 'disabled']), 'default or disabled', {
         example: 'disabled',
+        deployer: (mode) => mode === 'default',
       }),
     ],
     { since: 44 },
   ),
-  row('NoNewPrivileges', 'noNewPrivileges', flag, 'processes cannot gain privileges', { since: 44 }),
+  safeRow('NoNewPrivileges', 'noNewPrivileges', flag, 'processes cannot gain privileges', { since: 44 }),
 ])
 
 const PRIVILEGES: Codec<stored.Privileges> = {
@@ -151,32 +153,37 @@ function securityOptions(privileges: stored.Privileges): readonly string[] {
 const healthPeriod = (name: string) => (periodNs: number) =>
   periodNs !== 0 && periodNs < 1_000_000 && `ContainerSpec: ${name} in HealthConfig cannot be less than 1ms`
 
+/** Each check starts a process, at the cost of essaimd. */
+const isCalm = (periodNs: number): boolean => periodNs >= 500_000_000
+
 const HEALTH_CHECK = table(stored.HealthCheck.create(), [
-  row('Test', 'test', texts, 'command'),
-  row('Interval', 'intervalNs', integer, 'time between checks, ns', { validate: healthPeriod('Interval') }),
-  row('Timeout', 'timeoutNs', integer, 'time limit of a check, ns', { validate: healthPeriod('Timeout') }),
-  row('StartPeriod', 'startPeriodNs', integer, 'time after the start in which failures do not count, ns', {
+  safeRow('Test', 'test', texts, 'command'),
+  safeRow('Interval', 'intervalNs', integer, 'time between checks, ns', { validate: healthPeriod('Interval'), deployer: isCalm }),
+  safeRow('Timeout', 'timeoutNs', integer, 'time limit of a check, ns', { validate: healthPeriod('Timeout') }),
+  safeRow('StartPeriod', 'startPeriodNs', integer, 'time after the start in which failures do not count, ns', {
     validate: healthPeriod('StartPeriod'),
   }),
-  row('StartInterval', 'startIntervalNs', integer, 'time between checks in the start period, ns', {
+  safeRow('StartInterval', 'startIntervalNs', integer, 'time between checks in the start period, ns', {
     since: 44,
     validate: healthPeriod('StartInterval'),
+    deployer: isCalm,
   }),
-  row('Retries', 'retries', integer, 'failures in a row that make the container unhealthy', {
+  safeRow('Retries', 'retries', integer, 'failures in a row that make the container unhealthy', {
     validate: notNegative('ContainerSpec: Retries in HealthConfig cannot be negative'),
   }),
 ])
 
 const DNS = table(stored.DnsConfig.create(), [
   row('Nameservers', 'nameservers', texts, 'DNS servers', { apply: host('Dns') }),
-  row('Search', 'search', texts, 'search domains', { apply: host('DnsSearch') }),
-  row('Options', 'options', texts, 'resolver options', { apply: host('DnsOptions') }),
+  safeRow('Search', 'search', texts, 'search domains', { apply: host('DnsSearch') }),
+  safeRow('Options', 'options', texts, 'resolver options', { apply: host('DnsOptions') }),
 ])
 
 const ULIMIT = table(stored.Ulimit.create(), [
-  row('Name', 'name', always(text), 'name of the limit'),
-  row('Hard', 'hard', always(integer), 'hard limit'),
-  row('Soft', 'soft', always(integer), 'soft limit'),
+  safeRow('Name', 'name', always(text), 'name of the limit', {
+ deployer: (name) => ['nofile', 'nproc', 'stack'].includes(name) }),
+  safeRow('Hard', 'hard', always(integer), 'hard limit'),
+  safeRow('Soft', 'soft', always(integer), 'soft limit'),
 ])
 
 function ulimitsProblem(limits: readonly stored.Ulimit[]): string | false {
@@ -211,77 +218,88 @@ function extraHosts(line: string): readonly string[] {
   return names.map((name) => `${name}:${address}`)
 }
 
+/** These affect only the container's own network. Source: Kubernetes' list of safe sysctls, and `somaxconn`. */
+const SAFE_SYSCTL =
+  /^net\.(core\.somaxconn|ipv4\.(ip_(local_(port_range|reserved_ports)|unprivileged_port_start)|ping_group_range|tcp_(syncookies|fin_timeout|keepalive_(time|intvl|probes))))$/
+/** Containers have these anyway. Careful users drop all, and add back those that they need. */
+const DEFAULT_CAPABILITY =
+  /^(CAP_)?(CHOWN|DAC_OVERRIDE|FSETID|FOWNER|MKNOD|NET_RAW|SETGID|SETUID|SETFCAP|SETPCAP|NET_BIND_SERVICE|SYS_CHROOT|KILL|AUDIT_WRITE)$/i
+
 /**
  * `registryAuth` has no row: it comes from a header, and responses never show it. Secrets and configs have no `apply`:
  * the worker passes their content to the engine separately.
  */
 export const CONTAINER = table(stored.ContainerSpec.create(), [
-  row('Image', 'image', text, 'image; pinned to a digest if the registry can be reached', {
+  safeRow('Image', 'image', text, 'image; pinned to a digest if the registry can be reached', {
     validate: imageProblem,
     apply: config('Image'),
   }),
-  row('Labels', 'labels', labels, 'labels of the container', { apply: config('Labels') }),
-  row('Command', 'command', texts, "replaces the image's entrypoint", { apply: config('Entrypoint') }),
-  row('Args', 'args', texts, "replaces the image's command", { apply: config('Cmd') }),
-  row('Hostname', 'hostname', text, 'host name; may be a template', {
+  safeRow('Labels', 'labels', labels, 'labels of the container', { apply: config('Labels') }),
+  safeRow('Command', 'command', texts, "replaces the image's entrypoint", { apply: config('Entrypoint') }),
+  safeRow('Args', 'args', texts, "replaces the image's command", { apply: config('Cmd') }),
+  safeRow('Hostname', 'hostname', text, 'host name; may be a template', {
     apply: (name, expand) => ({ Hostname: expand(name) }),
   }),
-  row('Env', 'env', texts, 'environment variables; may be templates', {
+  safeRow('Env', 'env', texts, 'environment variables; may be templates', {
     apply: (lines, expand) => ({ Env: lines.map(expand) }),
   }),
-  row('Dir', 'dir', text, 'working directory', { apply: config('WorkingDir') }),
-  row('User', 'user', text, 'user', { apply: config('User') }),
-  row('Groups', 'groups', texts, 'additional groups', { apply: host('GroupAdd') }),
-  row('StopSignal', 'stopSignal', text, 'signal that stops the container', { apply: config('StopSignal') }),
-  row('TTY', 'tty', flag, 'allocates a terminal', { apply: config('Tty') }),
-  row('OpenStdin', 'openStdin', flag, 'keeps standard input open', { apply: config('OpenStdin') }),
-  row('ReadOnly', 'readOnly', flag, 'makes the root file system read-only', { apply: host('ReadonlyRootfs') }),
-  row('Mounts', 'mounts', listOf(MOUNT), 'mounts', {
+  safeRow('Dir', 'dir', text, 'working directory', { apply: config('WorkingDir') }),
+  safeRow('User', 'user', text, 'user', { apply: config('User') }),
+  safeRow('Groups', 'groups', texts, 'additional groups', { apply: host('GroupAdd') }),
+  safeRow('StopSignal', 'stopSignal', text, 'signal that stops the container', { apply: config('StopSignal') }),
+  safeRow('TTY', 'tty', flag, 'allocates a terminal', { apply: config('Tty') }),
+  safeRow('OpenStdin', 'openStdin', flag, 'keeps standard input open', { apply: config('OpenStdin') }),
+  safeRow('ReadOnly', 'readOnly', flag, 'makes the root file system read-only', { apply: host('ReadonlyRootfs') }),
+  safeRow('Mounts', 'mounts', listOf(MOUNT), 'mounts', {
     validate: mountsProblem,
     apply: (mounts, expand) => ({ HostConfig: { Mounts: mounts.map((mount) => containerMount(mount, expand)) } }),
   }),
-  row('Hosts', 'hosts', texts, 'lines of /etc/hosts', {
+  safeRow('Hosts', 'hosts', texts, 'lines of /etc/hosts', {
     example: ['10.0.0.1 db'],
     apply: (lines) => ({ HostConfig: { ExtraHosts: lines.flatMap(extraHosts) } }),
   }),
-  row('Secrets', 'secrets', listOf(SECRET), 'secrets as files', { validate: (all) => filesProblem('secret', all) }),
-  row('Configs', 'configs', listOf(CONFIG), 'configs as files', { validate: (all) => filesProblem('config', all) }),
-  row('Isolation', 'isolation', ISOLATION, 'must be default; other values are for Windows', {
+  safeRow('Secrets', 'secrets', listOf(SECRET), 'secrets as files', { validate: (all) => filesProblem('secret', all) }),
+  safeRow('Configs', 'configs', listOf(CONFIG), 'configs as files', { validate: (all) => filesProblem('config', all) }),
+  safeRow('Isolation', 'isolation', ISOLATION, 'must be default; other values are for Windows', {
     example: 'default',
     validate: (name) => !['', 'default'].includes(name) && `invalid isolation '${name}': only Windows has it`,
     apply: host('Isolation'),
   }),
-  row('Sysctls', 'sysctls', labels, 'kernel parameters', { since: 40, apply: host('Sysctls') }),
-  row('CapabilityAdd', 'capabilityAdd', texts, 'capabilities added to the default set', {
+  safeRow('Sysctls', 'sysctls', labels, 'kernel parameters', { since: 40, apply: host('Sysctls'), deployer: (sysctls) => Object.keys(sysctls).every((name) => SAFE_SYSCTL.test(name)) }),
+  safeRow('CapabilityAdd', 'capabilityAdd', texts, 'capabilities added to the default set', {
     since: 41,
     apply: host('CapAdd'),
+    deployer: (names) => names.every((name) => DEFAULT_CAPABILITY.test(name)),
   }),
-  row('CapabilityDrop', 'capabilityDrop', texts, 'capabilities removed from the default set', {
+  safeRow('CapabilityDrop', 'capabilityDrop', texts, 'capabilities removed from the default set', {
     since: 41,
     apply: host('CapDrop'),
   }),
-  row('Ulimits', 'ulimits', listOf(ULIMIT), 'resource limits of processes', {
+  safeRow('Ulimits', 'ulimits', listOf(ULIMIT), 'resource limits of processes', {
     since: 41,
     validate: ulimitsProblem,
     apply: (limits) => ({ HostConfig: { Ulimits: limits.map(ULIMIT.write) as Ulimit[] } }),
   }),
-  row('OomScoreAdj', 'oomScoreAdj', integer, 'preference of the OOM killer', {
+  safeRow('OomScoreAdj', 'oomScoreAdj', integer, 'preference of the OOM killer', {
     since: 46,
     validate: (score) => Math.abs(score) > 1000 && `Invalid value ${score}, range for oom score adj is [-1000, 1000]`,
     apply: host('OomScoreAdj'),
+    deployer: (score) => score > 0,
   }),
-  row('Privileges', 'privileges', PRIVILEGES, 'security settings', {
+  safeRow('Privileges', 'privileges', PRIVILEGES, 'security settings', {
     apply: (privileges) => ({ HostConfig: { SecurityOpt: securityOptions(privileges) } }),
   }),
-  row('StopGracePeriod', 'stopGracePeriodNs', always(integer), 'time between the stop signal and SIGKILL, ns', {
+  safeRow('StopGracePeriod', 'stopGracePeriodNs', always(integer), 'time between the stop signal and SIGKILL, ns', {
     validate: notNegative('ContainerSpec: StopGracePeriod cannot be negative'),
+    // A task that does not stop keeps its node from being drained.
+    deployer: (periodNs) => periodNs <= 3_600e9,
     apply: (periodNs) => ({ StopTimeout: Math.ceil(periodNs / 1e9) }),
   }),
-  row('Healthcheck', 'healthCheck', HEALTH_CHECK, 'health check', {
+  safeRow('Healthcheck', 'healthCheck', HEALTH_CHECK, 'health check', {
     apply: (check) => ({ Healthcheck: HEALTH_CHECK.write(check) as HealthConfig }),
   }),
-  row('DNSConfig', 'dns', DNS, 'content of /etc/resolv.conf'),
-  row('Init', 'init', always(flag), 'runs an init process that reaps children and forwards signals', {
+  safeRow('DNSConfig', 'dns', DNS, 'content of /etc/resolv.conf'),
+  safeRow('Init', 'init', always(flag), 'runs an init process that reaps children and forwards signals', {
     apply: host('Init'),
   }),
   row('Privileged', 'privileged', flag, 'grants all capabilities and devices (Essaim)', {
@@ -292,7 +310,7 @@ export const CONTAINER = table(stored.ContainerSpec.create(), [
     own: true,
     apply: (devices) => ({ HostConfig: { Devices: devices.map(DEVICE.write) as DeviceMapping[] } }),
   }),
-  row('ShmSize', 'shmSizeBytes', integer, 'size of /dev/shm (Essaim)', { own: true, apply: host('ShmSize') }),
+  safeRow('ShmSize', 'shmSizeBytes', integer, 'size of /dev/shm (Essaim)', { own: true, apply: host('ShmSize') }),
   row('PidMode', 'pidMode', text, 'PID namespace (Essaim)', { own: true, apply: host('PidMode') }),
   row('IpcMode', 'ipcMode', text, 'IPC namespace (Essaim)', { own: true, apply: host('IpcMode') }),
   row('SecurityOpt', 'securityOptions', texts, 'the same as --security-opt (Essaim)', {

@@ -9,6 +9,7 @@
  *
  * The first three arguments are the name in JSON, the name in the stored spec, and the type. The API uses them to
  * convert between the two forms. The manager runs `validate` and checks `level`. The worker runs `apply`.
+ * Only admins may set the field, unless its row is a `safeRow`.
  * docs/reference/engine-api.md and the tests are made from the same rows. The compiler checks each row against the stored type
  * and the container's request. `RowRules` in `codec.ts` lists the other columns.
  */
@@ -16,7 +17,7 @@ import type { ServiceSpec, TaskSpec } from '../../proto/gen/objects.ts'
 import { requireLevel } from '../base/feature-level.ts'
 import type { ContainerCreateRequest } from '../api-types/containers.ts'
 import { isEmpty } from '../api-types/field.ts'
-import { fieldError, type Expand } from './codec.ts'
+import { fieldError, type Expand, type RowValue } from './codec.ts'
 import { SERVICE } from './service.ts'
 import { TASK } from './task.ts'
 
@@ -32,6 +33,14 @@ export function validateFields(spec: ServiceSpec): void {
 export function requireFieldLevels(spec: ServiceSpec, inForce: number): void {
   for (const { path, value, level } of SERVICE.entries(spec, ''))
     if (level !== undefined && !isEmpty(value)) requireLevel(inForce, level, `services may set ${path}`)
+}
+
+/** Returns the path of the first field with a value that only admins may set. */
+export function findAdminField(spec: ServiceSpec): string | undefined {
+  // The row of a refused field stores nothing, and gets the whole object around it as its value.
+  const isSet = ({ value, refused }: RowValue): boolean =>
+    refused === undefined && !isEmpty(value) && !(value instanceof Uint8Array && value.length === 0)
+  return SERVICE.entries(spec, '').find((entry) => isSet(entry) && entry.deployer?.(entry.value) !== true)?.path
 }
 
 /** Returns what the fields of a task's spec set in the request for its container. */

@@ -13,7 +13,7 @@ import {
   lists,
   refused,
   reshaped,
-  row,
+  safeRow,
   table,
   text,
   zeroAsOmitted,
@@ -39,20 +39,20 @@ const PROPAGATION = checked(
 )
 
 const BIND_OPTIONS = table(stored.Mount_BindOptions.create(), [
-  row('Propagation', 'propagation', PROPAGATION, '[r]private, [r]shared or [r]slave', { example: 'rslave' }),
-  row('NonRecursive', 'nonRecursive', flag, 'leaves out the mounts below the source', { since: 40 }),
-  row('CreateMountpoint', 'createMountpoint', flag, 'creates a missing source', { since: 42 }),
-  row('ReadOnlyNonRecursive', 'readOnlyNonRecursive', flag, 'mounts below the source stay writable', { since: 44 }),
-  row('ReadOnlyForceRecursive', 'readOnlyForceRecursive', flag, 'fails if a mount below stays writable', { since: 44 }),
+  safeRow('Propagation', 'propagation', PROPAGATION, '[r]private, [r]shared or [r]slave', { example: 'rslave', deployer: (name) => name.endsWith('private') }),
+  safeRow('NonRecursive', 'nonRecursive', flag, 'leaves out the mounts below the source', { since: 40 }),
+  safeRow('CreateMountpoint', 'createMountpoint', flag, 'creates a missing source', { since: 42 }),
+  safeRow('ReadOnlyNonRecursive', 'readOnlyNonRecursive', flag, 'mounts below the source stay writable', { since: 44 }),
+  safeRow('ReadOnlyForceRecursive', 'readOnlyForceRecursive', flag, 'fails if a mount below stays writable', { since: 44 }),
 ])
 
 const VOLUME_OPTIONS = table(stored.Mount_VolumeOptions.create(), [
-  row('NoCopy', 'noCopy', flag, "does not copy the image's files into the volume"),
-  row('Labels', 'labels', labels, 'labels of a new volume'),
-  row('Subpath', 'subpath', text, 'path in the volume to mount', { since: 45 }),
+  safeRow('NoCopy', 'noCopy', flag, "does not copy the image's files into the volume"),
+  safeRow('Labels', 'labels', labels, 'labels of a new volume'),
+  safeRow('Subpath', 'subpath', text, 'path in the volume to mount', { since: 45 }),
   group<stored.Mount_VolumeOptions>('DriverConfig', 'driver of a new volume', [
-    row('Name', 'driverName', text, 'name of the driver'),
-    row('Options', 'driverOptions', labels, 'options of the driver'),
+    safeRow('Name', 'driverName', text, 'name of the driver'),
+    safeRow('Options', 'driverOptions', labels, 'options of the driver'),
   ]),
 ])
 
@@ -64,30 +64,30 @@ const MOUNT_OPTIONS = reshaped(
 )
 
 const TMPFS_OPTIONS = table(stored.Mount_TmpfsOptions.create(), [
-  row('SizeBytes', 'sizeBytes', integer, 'size limit'),
-  row('Mode', 'mode', integer, 'permissions'),
-  row('Options', 'options', MOUNT_OPTIONS, 'mount options', { since: 46, example: [['size', '1m'], ['noexec']] }),
+  safeRow('SizeBytes', 'sizeBytes', integer, 'size limit'),
+  safeRow('Mode', 'mode', integer, 'permissions'),
+  safeRow('Options', 'options', MOUNT_OPTIONS, 'mount options', { since: 46, example: [['size', '1m'], ['noexec']], deployer: (options) => options.every((option) => /^((no)?exec|(size|mode|uid|gid)=\w+)$/.test(option)) }),
 ])
 
 export const MOUNT = table(stored.Mount.create({ type: stored.MountType.BIND }), [
-  row('Type', 'type', MOUNT_TYPE, 'bind, volume, tmpfs or image', { example: 'volume' }),
-  row('Source', 'source', text, 'host path, volume or image; may be a template'),
-  row('Target', 'target', text, 'path in the container; may be a template'),
-  row('ReadOnly', 'readOnly', flag, 'mounts read-only'),
-  row('Consistency', 'consistency', text, 'stored; has no effect on Linux'),
-  row('BindOptions', 'bind', BIND_OPTIONS, 'options of a bind mount'),
-  row('VolumeOptions', 'volume', VOLUME_OPTIONS, 'options of a volume mount'),
+  safeRow('Type', 'type', MOUNT_TYPE, 'bind, volume, tmpfs or image', { example: 'volume' }),
+  safeRow('Source', 'source', text, 'host path, volume or image; may be a template'),
+  safeRow('Target', 'target', text, 'path in the container; may be a template'),
+  safeRow('ReadOnly', 'readOnly', flag, 'mounts read-only'),
+  safeRow('Consistency', 'consistency', text, 'stored; has no effect on Linux'),
+  safeRow('BindOptions', 'bind', BIND_OPTIONS, 'options of a bind mount'),
+  safeRow('VolumeOptions', 'volume', VOLUME_OPTIONS, 'options of a volume mount'),
   group<stored.Mount>(
     'ImageOptions',
     'options of an image mount',
     [
-      row('Subpath', 'imageSubpath', zeroAsOmitted(text), 'path in the image to mount', {
+      safeRow('Subpath', 'imageSubpath', zeroAsOmitted(text), 'path in the image to mount', {
         level: DEVICES_AND_IMAGE_MOUNTS_LEVEL,
       }),
     ],
     { since: 48 },
   ),
-  row('TmpfsOptions', 'tmpfs', TMPFS_OPTIONS, 'options of a tmpfs mount'),
+  safeRow('TmpfsOptions', 'tmpfs', TMPFS_OPTIONS, 'options of a tmpfs mount'),
   refused('ClusterOptions', 'object', 'cluster volumes are not supported: there are no CSI plugins'),
 ])
 

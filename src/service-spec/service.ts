@@ -13,7 +13,7 @@ import {
   listOf,
   notNegative,
   reshaped,
-  row,
+  safeRow,
   table,
   text,
   zeroAsOmitted,
@@ -23,7 +23,7 @@ import { NETWORK, TASK } from './task.ts'
 import { PORT_ADDRESS_LEVEL } from '../base/feature-level.ts'
 
 const REPLICATED = table({ replicas: 1 }, [
-  row('Replicas', 'replicas', always(integer), 'number of tasks; default 1', {
+  safeRow('Replicas', 'replicas', always(integer), 'number of tasks; default 1', {
     validate: notNegative('Number of replicas must be non-negative'),
   }),
 ])
@@ -34,10 +34,10 @@ interface Job {
 }
 
 const JOB = table<Job>({ maxConcurrent: 1 }, [
-  row('MaxConcurrent', 'maxConcurrent', always(integer), 'tasks that run at once; default 1', {
+  safeRow('MaxConcurrent', 'maxConcurrent', always(integer), 'tasks that run at once; default 1', {
     validate: notNegative('Maximum concurrent jobs must not be negative'),
   }),
-  row('TotalCompletions', 'totalCompletions', always(integer), 'tasks in total; default MaxConcurrent', {
+  safeRow('TotalCompletions', 'totalCompletions', always(integer), 'tasks in total; default MaxConcurrent', {
     validate: notNegative('Total completed jobs must not be negative'),
   }),
 ])
@@ -51,10 +51,10 @@ interface Modes {
 
 const MODE = reshaped(
   table<Modes>({}, [
-    row('Replicated', 'replicated', REPLICATED, 'a number of tasks'),
-    row('Global', 'global', table<object>({}, []), 'a task on every node'),
-    row('ReplicatedJob', 'replicatedJob', JOB, 'a number of tasks that run to completion', { since: 41 }),
-    row('GlobalJob', 'globalJob', table<object>({}, []), 'a task on every node that runs to completion', { since: 41 }),
+    safeRow('Replicated', 'replicated', REPLICATED, 'a number of tasks'),
+    safeRow('Global', 'global', table<object>({}, []), 'a task on every node'),
+    safeRow('ReplicatedJob', 'replicatedJob', JOB, 'a number of tasks that run to completion', { since: 41 }),
+    safeRow('GlobalJob', 'globalJob', table<object>({}, []), 'a task on every node that runs to completion', { since: 41 }),
   ]),
   oneMode,
   ({ mode }) => (mode ? { [mode.$case]: mode.value } : {}),
@@ -82,21 +82,21 @@ const ORDER = choice(
 )
 
 const UPDATE = table(stored.UpdateConfig.create(), [
-  row('Parallelism', 'parallelism', always(integer), 'tasks replaced at once; 0: all', {
+  safeRow('Parallelism', 'parallelism', always(integer), 'tasks replaced at once; 0: all', {
     validate: notNegative('TaskSpec: update-parallelism cannot be negative'),
   }),
-  row('Delay', 'delayNs', integer, 'pause after each replacement, ns', {
+  safeRow('Delay', 'delayNs', integer, 'pause after each replacement, ns', {
     validate: notNegative('TaskSpec: update-delay cannot be negative'),
   }),
-  row('FailureAction', 'failureAction', FAILURE_ACTION, 'pause, continue or rollback', { example: 'continue' }),
-  row('Monitor', 'monitorNs', zeroAsOmitted(integer), 'how long a new task is watched for failure, ns', {
+  safeRow('FailureAction', 'failureAction', FAILURE_ACTION, 'pause, continue or rollback', { example: 'continue' }),
+  safeRow('Monitor', 'monitorNs', zeroAsOmitted(integer), 'how long a new task is watched for failure, ns', {
     validate: notNegative('TaskSpec: update-monitor cannot be negative'),
   }),
-  row('MaxFailureRatio', 'maxFailureRatio', always(decimal), 'share of tasks that may fail', {
+  safeRow('MaxFailureRatio', 'maxFailureRatio', always(decimal), 'share of tasks that may fail', {
     validate: (ratio) =>
       !(ratio >= 0 && ratio <= 1) && 'TaskSpec: update-maxfailureratio cannot be less than 0 or bigger than 1',
   }),
-  row('Order', 'order', ORDER, 'stop-first or start-first', { example: 'start-first' }),
+  safeRow('Order', 'order', ORDER, 'stop-first or start-first', { example: 'start-first' }),
 ])
 
 function endpointChoice<V>(what: string, names: Readonly<Record<string, V>>): Codec<V> {
@@ -115,12 +115,12 @@ const PORT_NUMBER = checked(integer, 'bad-endpoint', (port) => (port < 0 || port
 const OCTET = String.raw`(25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)`
 const IPV4_OR_SUBNET = new RegExp(String.raw`^${OCTET}(\.${OCTET}){3}(/(3[0-2]|[12]\d|[1-9]))?$`)
 const PORT = table(stored.PortConfig.create(), [
-  row('Name', 'name', text, 'name of the port'),
-  row('Protocol', 'protocol', PROTOCOL, 'tcp, udp or sctp', { example: 'udp' }),
-  row('TargetPort', 'targetPort', PORT_NUMBER, 'port in the container'),
-  row('PublishedPort', 'publishedPort', PORT_NUMBER, 'port on the nodes; 0: any free port'),
-  row('PublishMode', 'mode', PUBLISH_MODE, "ingress: on every node; host: on the task's node", { example: 'host' }),
-  row(
+  safeRow('Name', 'name', text, 'name of the port'),
+  safeRow('Protocol', 'protocol', PROTOCOL, 'tcp, udp or sctp', { example: 'udp' }),
+  safeRow('TargetPort', 'targetPort', PORT_NUMBER, 'port in the container'),
+  safeRow('PublishedPort', 'publishedPort', PORT_NUMBER, 'port on the nodes; 0: any free port'),
+  safeRow('PublishMode', 'mode', PUBLISH_MODE, "ingress: on every node; host: on the task's node", { example: 'host' }),
+  safeRow(
     'HostIP',
     'hostAddress',
     zeroAsOmitted(text),
@@ -150,21 +150,21 @@ function portsProblem(ports: readonly stored.PortConfig[]): string | false {
 }
 
 const ENDPOINT = table(stored.EndpointSpec.create(), [
-  row('Mode', 'mode', RESOLUTION_MODE, 'vip or dnsrr', { example: 'dnsrr' }),
-  row('Ports', 'ports', listOf(PORT), 'published ports', { validate: portsProblem }),
+  safeRow('Mode', 'mode', RESOLUTION_MODE, 'vip or dnsrr', { example: 'dnsrr' }),
+  safeRow('Ports', 'ports', listOf(PORT), 'published ports', { validate: portsProblem }),
 ])
 
 export const SERVICE = reshaped(
   table({ ...stored.ServiceSpec.create({ mode: oneMode({}) }), ...stored.Annotations.create() }, [
-    row('Name', 'name', always(text), 'name of the service; generated when empty'),
-    row('Labels', 'labels', always(labels), 'labels of the service'),
-    row('TaskTemplate', 'task', TASK, 'what each task runs'),
-    row('Mode', 'mode', MODE, 'how many tasks run'),
-    row('UpdateConfig', 'update', UPDATE, 'how an update replaces tasks'),
-    row('RollbackConfig', 'rollback', UPDATE, 'how a rollback replaces tasks'),
-    row('Networks', 'networks', listOf(NETWORK), 'used if TaskTemplate.Networks is empty; never shown'),
-    row('EndpointSpec', 'endpoint', ENDPOINT, 'how clients reach the service'),
-    row('Rebalance', 'rebalance', flag, 'moves tasks when a node joins or returns (Essaim)', { own: true }),
+    safeRow('Name', 'name', always(text), 'name of the service; generated when empty'),
+    safeRow('Labels', 'labels', always(labels), 'labels of the service'),
+    safeRow('TaskTemplate', 'task', TASK, 'what each task runs'),
+    safeRow('Mode', 'mode', MODE, 'how many tasks run'),
+    safeRow('UpdateConfig', 'update', UPDATE, 'how an update replaces tasks'),
+    safeRow('RollbackConfig', 'rollback', UPDATE, 'how a rollback replaces tasks'),
+    safeRow('Networks', 'networks', listOf(NETWORK), 'used if TaskTemplate.Networks is empty; never shown'),
+    safeRow('EndpointSpec', 'endpoint', ENDPOINT, 'how clients reach the service'),
+    safeRow('Rebalance', 'rebalance', flag, 'moves tasks when a node joins or returns (Essaim)', { own: true }),
   ]),
   ({ name, labels, ...spec }): stored.ServiceSpec => ({ ...spec, annotations: { name, labels } }),
   (spec) => ({ ...spec, name: '', labels: {}, ...spec.annotations, networks: [] }),

@@ -17,6 +17,7 @@ import {
   refused,
   reshaped,
   row,
+  safeRow,
   table,
   text,
   texts,
@@ -31,9 +32,9 @@ const memoryProblem = (bytes: number): string | false =>
   bytes !== 0 && bytes < 4 * 1024 * 1024 && `invalid memory value ${bytes}: Must be at least 4MiB`
 
 const LIMITS = table(stored.Limits.create(), [
-  row('NanoCPUs', 'nanoCpus', integer, 'CPU limit, 10⁻⁹ cores', { validate: cpuProblem, apply: host('NanoCpus') }),
-  row('MemoryBytes', 'memoryBytes', integer, 'memory limit', { validate: memoryProblem, apply: host('Memory') }),
-  row('Pids', 'pids', integer, 'limit of processes', { since: 41, apply: host('PidsLimit') }),
+  safeRow('NanoCPUs', 'nanoCpus', integer, 'CPU limit, 10⁻⁹ cores', { validate: cpuProblem, apply: host('NanoCpus') }),
+  safeRow('MemoryBytes', 'memoryBytes', integer, 'memory limit', { validate: memoryProblem, apply: host('Memory') }),
+  safeRow('Pids', 'pids', integer, 'limit of processes', { since: 41, apply: host('PidsLimit') }),
 ])
 
 const COUNTED_RESOURCE = table<stored.GenericResource>({ kind: '', discrete: 0 }, [
@@ -79,8 +80,8 @@ const RESERVATIONS = reshaped(
   table<stored.Resources & Pick<stored.ResourceRequirements, 'devices'>>(
     { ...stored.Resources.create(), devices: [] },
     [
-      row('NanoCPUs', 'nanoCpus', integer, 'reserved CPU, 10⁻⁹ cores', { validate: cpuProblem }),
-      row('MemoryBytes', 'memoryBytes', integer, 'reserved memory', {
+      safeRow('NanoCPUs', 'nanoCpus', integer, 'reserved CPU, 10⁻⁹ cores', { validate: cpuProblem }),
+      safeRow('MemoryBytes', 'memoryBytes', integer, 'reserved memory', {
         validate: memoryProblem,
         apply: host('MemoryReservation'),
       }),
@@ -99,13 +100,13 @@ const RESERVATIONS = reshaped(
 )
 
 const RESOURCES = table(stored.ResourceRequirements.create(), [
-  row('Limits', 'limits', LIMITS, 'what a task may use'),
-  row('Reservations', undefined, RESERVATIONS, 'what a node must have free'),
+  safeRow('Limits', 'limits', LIMITS, 'what a task may use'),
+  safeRow('Reservations', undefined, RESERVATIONS, 'what a node must have free'),
   row('SwapBytes', 'swapBytes', always(integer), 'swap in addition to memory; -1: unlimited', {
     since: 52,
     validate: (bytes) => bytes < -1 && `invalid swap value ${bytes}: a number of bytes, or -1 for no limit`,
   }),
-  row('MemorySwappiness', 'memorySwappiness', always(integer), '0 to 100', {
+  safeRow('MemorySwappiness', 'memorySwappiness', always(integer), '0 to 100', {
     since: 52,
     validate: (value) =>
       (value < -1 || value > 100) && `invalid memory swappiness ${value}: 0 to 100, or -1 for the default`,
@@ -126,27 +127,27 @@ const CONDITION = choice(
 )
 
 const RESTART_POLICY = table(stored.RestartPolicy.create({ condition: ANY }), [
-  row('Condition', 'condition', CONDITION, 'any, on-failure or none', { example: 'on-failure' }),
-  row('Delay', 'delayNs', always(integer), 'pause before a restart, ns', {
+  safeRow('Condition', 'condition', CONDITION, 'any, on-failure or none', { example: 'on-failure' }),
+  safeRow('Delay', 'delayNs', always(integer), 'pause before a restart, ns', {
     validate: notNegative('TaskSpec: restart-delay cannot be negative'),
   }),
-  row('MaxAttempts', 'maxAttempts', always(integer), 'limit of restarts per slot; 0: unlimited', {
+  safeRow('MaxAttempts', 'maxAttempts', always(integer), 'limit of restarts per slot; 0: unlimited', {
     validate: notNegative('TaskSpec: restart-max-attempts cannot be negative'),
   }),
-  row('Window', 'windowNs', always(integer), 'older restarts do not count for the limit, ns', {
+  safeRow('Window', 'windowNs', always(integer), 'older restarts do not count for the limit, ns', {
     validate: notNegative('TaskSpec: restart-window cannot be negative'),
   }),
 ])
 
 const SPREAD = table(stored.Placement_Preference.create(), [
-  row('SpreadDescriptor', 'spreadDescriptor', always(text), 'key of the label'),
+  safeRow('SpreadDescriptor', 'spreadDescriptor', always(text), 'key of the label'),
 ])
 
 /** Preferences of other kinds than `Spread` are ignored. */
 const PREFERENCES = reshaped(
   listOf(
     table<{ spread?: stored.Placement_Preference }>({}, [
-      row('Spread', 'spread', SPREAD, 'spreads tasks over the values of a label'),
+      safeRow('Spread', 'spread', SPREAD, 'spreads tasks over the values of a label'),
     ]),
   ),
   (preferences): stored.Placement['preferences'] => preferences.flatMap(({ spread }) => spread ?? []),
@@ -159,29 +160,30 @@ function preferencesProblem(preferences: stored.Placement['preferences']): strin
 }
 
 const PLATFORM = table(stored.Platform.create(), [
-  row('Architecture', 'architecture', text, 'architecture'),
-  row('OS', 'os', text, 'operating system'),
+  safeRow('Architecture', 'architecture', text, 'architecture'),
+  safeRow('OS', 'os', text, 'operating system'),
 ])
 
 const PLACEMENT = table(stored.Placement.create(), [
-  row('Constraints', 'constraints', texts, 'conditions that a node must meet'),
-  row('Preferences', 'preferences', PREFERENCES, 'how tasks are distributed', { validate: preferencesProblem }),
-  row('MaxReplicas', 'maxReplicasPerNode', integer, 'limit of tasks per node', {
+  safeRow('Constraints', 'constraints', texts, 'conditions that a node must meet'),
+  safeRow('Preferences', 'preferences', PREFERENCES, 'how tasks are distributed', { validate: preferencesProblem }),
+  safeRow('MaxReplicas', 'maxReplicasPerNode', integer, 'limit of tasks per node', {
     since: 40,
     validate: notNegative('max replicas per node cannot be negative'),
   }),
-  row('Platforms', 'platforms', listOf(PLATFORM), 'platforms of the image'),
-  row('Strategy', 'strategy', text, 'binpack, spread or pack (Essaim)', { own: true }),
+  safeRow('Platforms', 'platforms', listOf(PLATFORM), 'platforms of the image'),
+  safeRow('Strategy', 'strategy', text, 'binpack, spread or pack (Essaim)', { own: true }),
 ])
 
 const LOG_DRIVER = table(stored.Driver.create(), [
-  row('Name', 'name', text, 'name of the driver'),
-  row('Options', 'options', labels, 'options of the driver'),
+  safeRow('Name', 'name', text, 'name of the driver', { deployer: (name) => ['json-file', 'local', 'none'].includes(name) }),
+  safeRow('Options', 'options', labels, 'options of the driver', {
+ deployer: (options) => Object.keys(options).every((name) => ['max-size', 'max-file', 'compress'].includes(name)) }),
 ])
 
 export const NETWORK = table(stored.NetworkAttachmentConfig.create(), [
-  row('Target', 'target', text, 'name or id of the network'),
-  row('Aliases', 'aliases', texts, 'additional names of the service on the network'),
+  safeRow('Target', 'target', text, 'name or id of the network'),
+  safeRow('Aliases', 'aliases', texts, 'additional names of the service on the network'),
   row('DriverOpts', 'driverOptions', labels, 'options of the attachment'),
 ])
 
@@ -199,16 +201,16 @@ const RUNTIME_NAME = reshaped(
 )
 
 export const TASK = table(stored.TaskSpec.create(), [
-  row('ContainerSpec', 'runtime', CONTAINER_RUNTIME, 'the container'),
+  safeRow('ContainerSpec', 'runtime', CONTAINER_RUNTIME, 'the container'),
   refused('PluginSpec', 'object', 'plugins as services are not supported'),
   refused('NetworkAttachmentSpec', 'object', 'invalid task spec: spec type "attachment" not supported'),
-  row('Resources', 'resources', RESOURCES, 'limits and reservations', { apply: memorySwap }),
-  row('RestartPolicy', 'restart', RESTART_POLICY, 'when a task that ended is replaced'),
-  row('Placement', 'placement', PLACEMENT, 'which nodes run the tasks'),
-  row('LogDriver', 'logDriver', LOG_DRIVER, 'where the output goes'),
-  row('Networks', 'networks', listOf(NETWORK), 'networks of the tasks'),
-  row('ForceUpdate', 'forceUpdate', always(integer), 'a new value replaces the tasks'),
-  row('Runtime', undefined, RUNTIME_NAME, 'must be container', { example: 'container' }),
+  safeRow('Resources', 'resources', RESOURCES, 'limits and reservations', { apply: memorySwap }),
+  safeRow('RestartPolicy', 'restart', RESTART_POLICY, 'when a task that ended is replaced'),
+  safeRow('Placement', 'placement', PLACEMENT, 'which nodes run the tasks'),
+  safeRow('LogDriver', 'logDriver', LOG_DRIVER, 'where the output goes'),
+  safeRow('Networks', 'networks', listOf(NETWORK), 'networks of the tasks'),
+  safeRow('ForceUpdate', 'forceUpdate', always(integer), 'a new value replaces the tasks'),
+  safeRow('Runtime', undefined, RUNTIME_NAME, 'must be container', { example: 'container' }),
 ])
 
 export function taskSpecToJson(spec: stored.TaskSpec | undefined): TaskSpecJson {

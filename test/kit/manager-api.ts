@@ -10,6 +10,7 @@ import { configRoutes } from '../../src/api/routes/configs.ts'
 import { networkRoutes } from '../../src/api/routes/networks.ts'
 import { nodeRoutes } from '../../src/api/routes/nodes.ts'
 import { secretRoutes } from '../../src/api/routes/secrets.ts'
+import { pinImages, type ImageLookup } from '../../src/api/routes/image-pinning.ts'
 import { serviceRoutes } from '../../src/api/routes/services.ts'
 import { taskRoutes } from '../../src/api/routes/tasks.ts'
 import type { ApiRoute } from '../../src/api/route.ts'
@@ -117,13 +118,8 @@ export class ManagerApi implements AsyncDisposable {
       },
       distribution,
       ...serviceRoutes({
-        pinsImages: true,
         control,
-        resolveImage: async (image) =>
-          image.startsWith('known')
-            ? { pinned: { reference: `${image}@${DIGEST}`, platforms: [{ architecture: 'amd64', os: 'linux' }] } }
-            : {},
-        hasPulled: () => false,
+        pinImages: (ctx, spec, current) => pinImages(ctx, { control, resolveImage, hasPulled: () => false }, spec, current),
         localNetworkName: (reference) => (reference === 'mybridge' ? 'mybridge' : undefined),
         generateName: () => `bold_bee${(names += 1)}`,
       }),
@@ -152,4 +148,9 @@ const distribution: ApiRoute = {
     if (ctx.params['name']?.startsWith('known') !== true) ctx.json(404, { message: 'no such image' })
     else ctx.json(200, { Descriptor: { digest: DIGEST }, Platforms: [{ architecture: 'amd64', os: 'linux' }] })
   },
+}
+
+async function resolveImage(image: string): Promise<ImageLookup> {
+  const platforms = [{ architecture: 'amd64', os: 'linux' }]
+  return image.startsWith('known') ? { pinned: { reference: `${image}@${DIGEST}`, platforms } } : {}
 }

@@ -26,6 +26,7 @@ import {
   SWARM_SPEC_FIELDS,
   SWARM_UNLOCK_FIELDS,
 } from './swarm.ts'
+import { API_ENABLE_FIELDS, USER_CERTIFICATE_FIELDS, USER_FIELDS } from './users.ts'
 
 export interface RequestTable {
   readonly fields: readonly Field[]
@@ -38,6 +39,7 @@ const SERVICES = 'test/unit/api/convert/fields.test.ts: a specification that is 
 const SWARM = 'test/unit/api/request-fields.test.ts: a spec of the cluster'
 const INIT = 'test/unit/api/request-fields.test.ts: an init'
 const JOIN = 'test/unit/api/request-fields.test.ts: a join'
+const USERS = 'test/e2e/users.test.ts'
 const PAYLOAD = 'test/unit/api/request-fields.test.ts: a secret and a config'
 
 const VOLUME_CREATE_FIELDS: readonly Field[] = fieldsUnder('', [
@@ -150,6 +152,10 @@ export const REQUESTS = {
   'POST /backups/restore-cluster': { fields: CLUSTER_RESTORE_FIELDS, test: 'test/e2e/backup-recovery.test.ts' },
   'POST /http/enable': { fields: HTTP_ENABLE_FIELDS, test: 'test/e2e/http.test.ts: settings' },
   'POST /http/import': { fields: HTTP_IMPORT_FIELDS, test: 'test/e2e/http.test.ts: moving from Traefik' },
+  'POST /api/enable': { fields: API_ENABLE_FIELDS, test: USERS },
+  'POST /users/create': { fields: USER_FIELDS, test: USERS },
+  'POST /users/{id}/update': { fields: USER_FIELDS, test: USERS },
+  'POST /users/{id}/certificate': { fields: USER_CERTIFICATE_FIELDS, test: USERS },
 } as const satisfies Readonly<Record<string, RequestTable>>
 
 export type RequestName = keyof typeof REQUESTS

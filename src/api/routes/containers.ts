@@ -38,7 +38,7 @@ export function containerRoutes(engine: ContainerEngine, options: ContainerRoute
     {
       method: 'GET',
       path: '/containers/{id}/top',
-      role: 'deployer',
+      role: 'admin',
       handle: async (ctx) => ctx.json(200, await engine.top(id(ctx), ctx.query.text('ps_args') ?? '-ef')),
     },
     { method: 'GET', path: '/containers/{id}/logs', role: 'viewer', long: follows, handle: (ctx) => logs(ctx, engine) },

@@ -93,7 +93,7 @@ async function fetchLogin(ctx: RouteContext, { control }: PinningDeps, image: st
   }
 }
 
-function withImage(spec: ServiceSpec, { reference, platforms }: PinnedImage): ServiceSpec {
+export function withImage(spec: ServiceSpec, { reference, platforms }: PinnedImage): ServiceSpec {
   if (spec.task?.runtime?.$case !== 'container') return spec
   const placement = spec.task.placement ?? Placement.create()
   const task = {

@@ -5,15 +5,17 @@ import { endpointOptions } from '../../overlay/plan/endpoint-options.ts'
 import { planLog } from '../../runtime/log/index.ts'
 import { ALL_CAPABILITIES, planCapabilities } from '../../runtime/spec/index.ts'
 import { WEBHOOK_PATH, type ServiceCreateResponse, type ServiceUpdateResponse } from '../../api-types/swarm.ts'
+import type { ControlClient } from '../control-client.ts'
 import { serviceSpecFromJson, serviceToJson, withDefaults } from '../convert/services.ts'
 import { checkFilterKeys, follows, type ApiRoute, type RouteContext } from '../route.ts'
 import { writeClusterLogs } from './cluster-logs.ts'
 import { listRequest, requiredBody, parseVersion } from './cluster-requests.ts'
-import { pinImages, type PinnedSpec, type PinningDeps } from './image-pinning.ts'
+import type { PinnedSpec } from './image-pinning.ts'
 
-export interface ServiceRouteDeps extends PinningDeps {
-  /** False leaves the names of images as the client sent them. */
-  readonly pinsImages: boolean
+export interface ServiceRouteDeps {
+  readonly control: ControlClient
+  /** Adds digests to the images of a spec. @param current the current spec, for an update */
+  pinImages(ctx: RouteContext, sent: ServiceSpec, current: ServiceSpec | undefined): Promise<PinnedSpec>
   /** Returns the name of a network that only exists on this node, by its name or id. */
   localNetworkName(reference: string): string | undefined
   /** Returns a name such as `adjective_name`, for services without one. */
@@ -129,7 +131,7 @@ async function readSpec(ctx: RouteContext, deps: ServiceRouteDeps, current?: Ser
     ...(current && { current }),
   })
   if (sent.task !== undefined) checkTaskSettings(sent.task)
-  return deps.pinsImages ? pinImages(ctx, deps, sent, current) : { spec: sent, warnings: [] }
+  return deps.pinImages(ctx, sent, current)
 }
 
 /**

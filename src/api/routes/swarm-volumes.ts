@@ -8,6 +8,7 @@ import { createShape, isText, mapOf } from '../../base/json-shape.ts'
 import type { ControlClient } from '../control-client.ts'
 import { timeToJson } from '../convert/json.ts'
 import type { ApiRoute, RouteContext } from '../route.ts'
+import { listRequest } from './cluster-requests.ts'
 
 const REMOVAL_POLL_MS = 50
 const REMOVAL_TIMEOUT_MS = 30_000
@@ -20,15 +21,15 @@ export interface SwarmVolumeRouteDeps {
 export function swarmVolumeRoutes(deps: SwarmVolumeRouteDeps): readonly ApiRoute[] {
   const { control } = deps
   return [
-    { method: 'GET', path: '/swarm/volumes', role: 'admin', handle: (ctx) => list(ctx, control) },
+    { method: 'GET', path: '/swarm/volumes', role: 'viewer', handle: (ctx) => list(ctx, control) },
     {
       method: 'GET',
       path: '/swarm/volumes/{id}',
-      role: 'admin',
+      role: 'viewer',
       handle: async (ctx) =>
         ctx.json(200, toJson(await control.getVolume({ reference: referenceOf(ctx) }, ctx.signal))),
     },
-    { method: 'DELETE', path: '/swarm/volumes/{id}', role: 'admin', handle: (ctx) => remove(ctx, deps) },
+    { method: 'DELETE', path: '/swarm/volumes/{id}', role: 'deployer', handle: (ctx) => remove(ctx, deps) },
     {
       method: 'POST',
       path: '/swarm/volumes/{id}/move',
@@ -46,7 +47,27 @@ export function swarmVolumeRoutes(deps: SwarmVolumeRouteDeps): readonly ApiRoute
   ]
 }
 
-const referenceOf = (ctx: RouteContext): string => ctx.params['id'] ?? ''
+/** Returns Docker's routes `/volumes` for users, who have the volumes of their stacks instead of those of one node. */
+export function swarmVolumesAsLocal(deps: SwarmVolumeRouteDeps): readonly ApiRoute[] {
+  const toLocal = (details: VolumeDetails): object => {
+    const { Name, Driver, Options, Labels, CreatedAt, Node } = toJson(details)
+    return { Name, Driver, Options, Labels, CreatedAt, Mountpoint: '', Scope: 'global', Status: { Node } }
+  }
+  const listLocal = async (ctx: RouteContext): Promise<void> => {
+    const { volumes } = await deps.control.listVolumes(listRequest(ctx.query.filters()), ctx.signal)
+    ctx.json(200, { Volumes: volumes.map(toLocal), Warnings: null })
+  }
+  const inspect = async (ctx: RouteContext): Promise<void> =>
+    ctx.json(200, toLocal(await deps.control.getVolume({ reference: referenceOf(ctx) }, ctx.signal)))
+  const [all, one] = [{ path: '/volumes', role: 'viewer' }, { path: '/volumes/{name...}', role: 'viewer' }] as const
+  return [
+    { ...all, method: 'GET', handle: listLocal },
+    { ...one, method: 'GET', handle: inspect },
+    { ...one, method: 'DELETE', role: 'deployer', handle: (ctx) => remove(ctx, deps) },
+  ]
+}
+
+const referenceOf = (ctx: RouteContext): string => ctx.params['id'] ?? ctx.params['name'] ?? ''
 
 async function list(ctx: RouteContext, control: ControlClient): Promise<void> {
   const filters = Object.fromEntries([...ctx.query.filters()].map(([key, values]) => [key, { values }]))

@@ -4,6 +4,7 @@ import type { Node, Service, StoreAction, Volume } from '../../../proto/gen/obje
 import { StoreActionKind } from '../../../proto/gen/objects.ts'
 import { apiNode } from '../../api/convert/nodes.ts'
 import { serviceToJson } from '../../api/convert/services.ts'
+import { ownerOf } from '../../base/stack-labels.ts'
 
 type Attributes = Readonly<Record<string, string>>
 
@@ -19,6 +20,8 @@ export interface ClusterEvent {
   readonly action: 'create' | 'update' | 'remove' | 'failover'
   readonly id: string
   readonly attributes: Attributes
+  /** The stack that owns the object, if any. */
+  readonly stack?: string
 }
 
 const ACTIONS: Readonly<Record<number, ClusterEvent['action']>> = {
@@ -44,7 +47,9 @@ export function toClusterEvent({ action, previous }: WatchEvent): ClusterEvent |
   if (verb === undefined || target === undefined) return undefined
   const changes = verb === 'update' ? changesOf(before, target) : {}
   if (changes === undefined) return undefined
-  return { type: target.$case, action: verb, id: target.value.id, attributes: { name: nameOf(target), ...changes } }
+  const stack = ownerOf(target.value.spec?.annotations?.labels)
+  const attributes = { name: nameOf(target), ...changes }
+  return { type: target.$case, action: verb, id: target.value.id, attributes, ...(stack !== '' && { stack }) }
 }
 
 /** Nodes publish the other events of volumes themselves. */

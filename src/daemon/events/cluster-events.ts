@@ -75,7 +75,7 @@ export class ClusterEvents {
         this.#components.onChange?.(event)
         const published = toClusterEvent(event)
         if (published !== undefined)
-          bus.emit(published.type, published.action, published.id, published.attributes, 'swarm')
+          bus.emit(published.type, published.action, published.id, published.attributes, 'swarm', published.stack)
       }
     } finally {
       this.#active = Promise.withResolvers()

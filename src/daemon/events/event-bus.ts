@@ -1,6 +1,6 @@
 /** Combines the events of all parts into one stream, which `GET /events` reads. */
 import type { Clock } from '../../base/clock.ts'
-import type { EngineEvent } from '../../api-types/events.ts'
+import { EVENT_STACK, type EngineEvent } from '../../api-types/events.ts'
 
 export type EventListener = (event: EngineEvent) => void
 
@@ -14,6 +14,7 @@ export interface EventBus {
     id: string,
     attributes?: Readonly<Record<string, string>>,
     scope?: 'local' | 'swarm',
+    stack?: string,
   ): void
   subscribe(listener: EventListener): () => void
   /** The last `historyLimit` events, oldest first. */
@@ -35,9 +36,10 @@ export function createEventBus(clock: Clock, historyLimit: number): EventBus {
   }
   return {
     publish,
-    emit(type, action, id, attributes = {}, scope = 'local') {
+    emit(type, action, id, attributes = {}, scope = 'local', stack) {
       const nowMs = clock.wallMs()
       publish({
+        ...(stack !== undefined && { [EVENT_STACK]: stack }),
         Type: type,
         Action: action,
         Actor: { ID: id, Attributes: attributes },

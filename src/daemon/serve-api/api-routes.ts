@@ -8,6 +8,7 @@ import { containerRoutes } from '../../api/routes/containers.ts'
 import { execRoutes } from '../../api/routes/exec.ts'
 import { withForwarding, type RemoteContainers } from '../../api/routes/remote-containers.ts'
 import { httpRoutes } from '../../api/routes/http.ts'
+import { pinImages } from '../../api/routes/image-pinning.ts'
 import { distributionRoutes, imageRoutes, type CommitSource } from '../../api/routes/images.ts'
 import { networkRoutes } from '../../api/routes/networks.ts'
 import { nodeRoutes } from '../../api/routes/nodes.ts'
@@ -137,10 +138,11 @@ function clusterRoutes(parts: RouteParts, control: ControlClient, resolver: Imag
     ...nodeRoutes({ control }),
     ...serviceRoutes({
       control,
-      // As in dockerd, this variable turns off the resolution of tags to digests.
-      pinsImages: process.env['DOCKER_SERVICE_PREFER_OFFLINE_IMAGE'] !== '1',
-      resolveImage: (image, registryAuth, signal) => resolver.resolve(image, registryAuth, signal),
-      hasPulled: (image) => resolver.hasPulled(image),
+      pinImages: async (ctx, spec, current) =>
+        // As in dockerd, this variable turns off the resolution of tags to digests.
+        process.env['DOCKER_SERVICE_PREFER_OFFLINE_IMAGE'] === '1'
+          ? { spec, warnings: [] }
+          : pinImages(ctx, { control, resolveImage: resolver.resolve, hasPulled: resolver.hasPulled }, spec, current),
       localNetworkName: (reference) => localNetwork(plane, reference),
       generateName: () => madeUpName(systemRandom, 0),
     }),
@@ -152,7 +154,7 @@ function clusterRoutes(parts: RouteParts, control: ControlClient, resolver: Imag
   ]
 }
 
-function otherNodes({ peers }: RouteParts): OtherManagers {
+export function otherNodes({ peers }: RouteParts): OtherManagers {
   return { peers, remoteEngine: (nodeId) => remoteEngine(peers, nodeId) }
 }
 
@@ -180,7 +182,7 @@ function localNetwork(plane: NetworkPlane, reference: string): string | undefine
   return network?.scope === 'local' ? network.name : undefined
 }
 
-function systemDeps(parts: RouteParts): SystemDeps {
+export function systemDeps(parts: RouteParts): SystemDeps {
   const { configuration, hostInfo, version, runtimes, id, clock, bus, images, engine, plane, swarm, agent } = parts
   const build = readBuildFacts(join(PRODUCT_ROOT, 'dist/build.json'))
   const tools = toolVersions({

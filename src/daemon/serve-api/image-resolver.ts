@@ -24,6 +24,8 @@ export interface ImageResolver {
     options: { readonly auth: AuthConfig; readonly signal: AbortSignal },
   ): Promise<DistributionInspect>
   resolve(image: string, registryAuth: string, signal: AbortSignal): Promise<ImageLookup>
+  /** Finds an image on this node or another manager, without asking a registry. */
+  onManagers(name: string, signal: AbortSignal): Promise<DistributionInspect | undefined>
   /** Returns whether this node has an image of this name from its registry. */
   hasPulled(image: string): boolean
 }
@@ -90,6 +92,11 @@ export function createImageResolver(images: RegistryImages, managers: OtherManag
         ...(found && { pinned: { reference: `${image}@${found.Descriptor.digest}`, platforms } }),
         ...(isRefusal(error) && (found === undefined || found.Pulled) && { refusal: messageOf(error) }),
       }
+    },
+    async onManagers(name, signal) {
+      const local = localImage(images, name)
+      const found = local ? toCopy(local, name) : await ofOtherManagers(managers, name, signal)
+      return found && { Descriptor: found.Descriptor, Platforms: found.Platforms }
     },
     hasPulled(image) {
       const local = localImage(images, image)

@@ -199,7 +199,7 @@ function listen(server: Server, options: ListenPlan['listen'], host: string): Pr
 }
 
 /** Answers clients that use plain HTTP on a TLS port, with the message of Go's server, which dockerd uses. */
-function answerPlainHttp(server: Server): Server {
+export function answerPlainHttp<S extends Server>(server: S): S {
   const sockets = new Map<string, Socket>()
   const clientOf = ({ remoteAddress, remotePort }: Socket): string => `${remoteAddress ?? ''} ${String(remotePort)}`
   server.on('connection', (socket: Socket) => {

@@ -1,9 +1,12 @@
 /** Serves the Engine API on the sockets that the configuration names. */
 import type { ControlClient } from '../../api/control-client.ts'
-import { createApiServer } from '../../api/server.ts'
+import type { ApiRoute } from '../../api/route.ts'
+import { API_LIMITS, createApiServer, type ApiServer } from '../../api/server.ts'
+import type { Timeline } from '../../history/index.ts'
 import type { MetricsServer } from '../metrics/server.ts'
 import type { Basics, NodePart } from '../node-part.ts'
 import { taskContainers } from '../node/task-containers.ts'
+import { createUsers } from '../users/index.ts'
 import type { MachineFacts } from '../wiring/machine.ts'
 import { createRoutes, type RouteParts } from './api-routes.ts'
 import { openListeners, type ApiListeners } from './listeners.ts'
@@ -17,38 +20,46 @@ interface ApiNeeds extends Omit<
   readonly features: readonly NodePart[]
   readonly control: ControlClient
   readonly metrics: MetricsServer
+  readonly timeline: Timeline
 }
 
-export function createApi(basics: Basics, { machine, features, control, metrics, ...parts }: ApiNeeds): NodePart {
-  const { configuration, clock, logger } = basics
-  const { swarm, plugins } = parts
-  const routes = createRoutes({
-    ...parts,
+export function createApi(basics: Basics, needs: ApiNeeds): NodePart {
+  const { configuration, logger } = basics
+  const { machine, features, control, timeline, plugins } = needs
+  const parts = toRouteParts(basics, needs, async () => (await Promise.all([...features, users].map(async (part) => part.warnings?.() ?? []))).flat())
+  const createServer = (connections = API_LIMITS.connections): ApiServer =>
+    createApiServer(
+      { routes, authorization: plugins.authorization, observe: users.observe, logger: logger.child({ part: 'api' }) },
+      { version: machine.version.product, experimental: configuration.experimental, limits: { connections } },
+    )
+  const filtersItself = (route: ApiRoute): boolean => ofFeatures.includes(route)
+  const users = createUsers(basics, { parts, control, timeline, createServer, filtersItself })
+  const ofFeatures = [...features, users].flatMap((part) => part.routes ?? [])
+  const routes = [...ofFeatures, ...createRoutes(parts)]
+  let listeners: ApiListeners | undefined
+  return {
+    async start() {
+      listeners = await openListeners(configuration, createServer(), logger)
+      await users.start?.()
+    },
+    stop: async (options) => void (await Promise.all([listeners?.close(), users.stop?.(options)])),
+  }
+}
+
+function toRouteParts(basics: Basics, needs: ApiNeeds, warnings: RouteParts['warnings']): RouteParts {
+  const { machine, control, metrics, peers, swarm } = needs
+  return {
+    ...needs,
     ...machine,
-    clock,
+    clock: basics.clock,
     configuration: () => basics.configuration,
     remote: taskContainers({
       control,
-      peers: parts.peers,
+      peers,
       identity: () => swarm.identity(),
       isManager: () => swarm.status().manager,
     }),
     recordAction: (action, seconds) => metrics.recordAction(action, seconds),
-    warnings: async () => (await Promise.all(features.map(async (part) => part.warnings?.() ?? []))).flat(),
-  })
-  const server = createApiServer(
-    {
-      routes: [...features.flatMap((part) => part.routes ?? []), ...routes],
-      authorization: plugins.authorization,
-      logger: logger.child({ part: 'api' }),
-    },
-    { version: machine.version.product, experimental: configuration.experimental },
-  )
-  let listeners: ApiListeners | undefined
-  return {
-    async start() {
-      listeners = await openListeners(configuration, server, logger)
-    },
-    stop: () => listeners?.close(),
+    warnings,
   }
 }

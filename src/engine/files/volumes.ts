@@ -2,7 +2,8 @@
 import { chmodSync, chownSync, mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Clock } from '../../base/clock.ts'
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument, permissionDenied } from '../../base/errors.ts'
+import { OWNER_LABEL, ownerOf } from '../../base/stack-labels.ts'
 import { detachMount, mountFilesystem } from '../../runtime/container/index.ts'
 import { mayHang, runFileJob, type BindSource } from '../../runtime/file-jobs/index.ts'
 import type { SnapshotService } from '../../runtime/layers/contract.ts'
@@ -66,7 +67,17 @@ async function adoptVolume(volumes: VolumeService, containerId: string, requeste
     ...(labels ? { Labels: labels } : {}),
   }
   const volume = await volumes.create(request, containerId)
+  if (isOfAnotherOwner(volume.Labels ?? {}, labels ?? {})) {
+    volumes.unrefer(volume.Name, containerId)
+    throw permissionDenied('foreign-volume', `volume ${volume.Name} exists and does not belong to ${ownerOf(labels)}`)
+  }
   return { ...record, name: volume.Name, driver: volume.Driver, source: volume.Mountpoint }
+}
+
+/** A deployer's stack must not find another's volume under a name that it expects to be its own, nor the reverse. */
+function isOfAnotherOwner(stored: Readonly<Record<string, string>>, wanted: Readonly<Record<string, string>>): boolean {
+  const isOfDeployer = OWNER_LABEL in stored || OWNER_LABEL in wanted
+  return isOfDeployer && ownerOf(wanted) !== '' && ownerOf(wanted) !== ownerOf(stored)
 }
 
 function kindOf(path: string, clock: Clock): Promise<BindSource['kind']> {

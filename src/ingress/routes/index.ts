@@ -16,4 +16,4 @@ export { isGuard, isLimit, parseUser, type Headers, type LimitKey, type Middlewa
 export { escapePattern } from './pattern.ts'
 export { hostsOf, isExactHost, isPlainTerm, KEPT_ESCAPES, parseRule, type Condition, type Term } from './rule.ts'
 export type { Scheme, TraefikSettings } from './settings.ts'
-export { settingsOf, sourcesOfServices } from './sources.ts'
+export { CONFINED_LABEL, settingsOf, sourcesOfServices } from './sources.ts'

@@ -22,6 +22,8 @@ export interface RouteSource extends StackMember {
   readonly userFiles: Readonly<Record<string, string>>
   /** Whether requests wait for a task while there is none. */
   readonly scalesToZero: boolean
+  /** Set for the service of a deployer: see `CONFINED_LABEL`. */
+  readonly sharedMiddlewares?: readonly string[] | undefined
 }
 
 export interface Route {
@@ -75,7 +77,12 @@ const routeId = (source: RouteSource, name: string): string =>
  * Returns whether `user` may refer to what `other` declares. A service must behave the same on all nodes, so it may not
  * refer to a container, which only one node knows. The imported configuration may, because it also serves containers.
  */
-const mayUse = (user: RouteSource, other: RouteSource): boolean => other.kind !== 'container' || user.kind !== 'service'
+function mayUse(user: RouteSource, other: RouteSource): boolean {
+  if (isConfined(user) || isConfined(other)) return isSameStack(user, other)
+  return other.kind !== 'container' || user.kind !== 'service'
+}
+
+const isConfined = (source: RouteSource): boolean => source.sharedMiddlewares !== undefined
 
 /** All balancers or all middlewares, by name. */
 class Namespace<T extends object> {
@@ -104,6 +111,8 @@ class Namespace<T extends object> {
     const [owner, ...others] = owners
     const value = owner && this.#declared(owner).get(name)
     if (owner === undefined || value === undefined) {
+      if (isConfined(from))
+        throw badLabel(`its stack has no ${this.#what} ${reference}; an admin can grant middlewares of others`)
       const advice = /@(docker|swarm)$/i.test(reference)
         ? ''
         : `; if it is in Traefik's files, read them with "essaim http import"`
@@ -129,7 +138,10 @@ class Namespace<T extends object> {
     // The labels of Traefik's own service were imported under this name. No other service may replace them.
     const traefiks = place(`${name}@docker`, ({ kind }) => kind === 'file')
     const stack = place(name, (owner) => isSameStack(from, owner))
-    const others = place(name, (owner) => owner.kind !== 'file' && mayUse(from, owner))
+    const isGranted = this.#what === 'middleware' && from.sharedMiddlewares?.includes(name) === true
+    if (isConfined(from) && !isGranted) return stack
+    const outsider = { ...from, sharedMiddlewares: undefined }
+    const others = place(name, (owner) => owner.kind !== 'file' && mayUse(outsider, owner))
     const places = provider === 'file' ? [file, own, traefiks, stack, others] : [traefiks, stack, others, file]
     return places.find(({ owners }) => owners.length > 0) ?? file
   }

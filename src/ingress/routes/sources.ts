@@ -9,6 +9,12 @@ import { readSettings, type TraefikSettings } from './settings.ts'
 /** Id and name of the service that holds the imported configuration. No real service can have them. */
 export const IMPORTED_ID = '@file'
 
+/**
+ * The leader puts this label on the services of deployers. Such a service refers only to the middlewares, balancers and
+ * login services of its stack, and no other stack refers to its own. The value lists the middlewares that it was granted.
+ */
+export const CONFINED_LABEL = 'essaim.http.confined'
+
 /** The results are cached, because a node links all routes after every change. */
 const knownSettings = new WeakMap<HttpService['labels'], TraefikSettings>()
 const knownSources = new WeakMap<HttpService, { readonly settings: TraefikSettings; readonly source: RouteSource }>()
@@ -35,10 +41,11 @@ export function sourcesOfServices(services: readonly HttpService[]): readonly Ro
 }
 
 function toSource(service: HttpService, settings: TraefikSettings): RouteSource {
-  const { id, name, labels, ports, userFiles, scalesToZero } = service
+  const { id, name, ports, userFiles, scalesToZero } = service
+  const { [CONFINED_LABEL]: shared, ...labels } = service.labels
   // A leader below feature level 6 does not tell the stack.
   const stack = service.stack ?? name.slice(0, Math.max(name.indexOf('_'), 0))
-  const facts = { ...toServiceMember(name, stack), id, userFiles, scalesToZero }
+  const facts = { ...toServiceMember(name, stack), id, userFiles, scalesToZero, sharedMiddlewares: shared?.split(',') }
   if (id !== IMPORTED_ID) return { ...facts, declarations: parseRoutes(name, labels, ports, settings) }
   // The warnings belong to the list of imported items. The status would repeat them for ever.
   const declarations = { ...readImported(LabelTree.of(labels, 'option'), settings), warnings: [] }

@@ -4,6 +4,7 @@
  */
 import 'reflect-metadata'
 import { createPrivateKey, webcrypto, X509Certificate } from 'node:crypto'
+import { isIP } from 'node:net'
 import * as x509 from '@peculiar/x509'
 import { EssaimError, invalidArgument, messageOf } from '../../base/errors.ts'
 import type { Random } from '../../base/random.ts'
@@ -41,11 +42,11 @@ export interface Signer {
   sign(csrPem: string, subject: LeafSubject, lifeMs: number): Promise<string>
 }
 
-export async function createRoot(components: { readonly random: Random }, nowMs: number): Promise<RootMaterial> {
+export async function createRoot(components: { readonly random: Random }, nowMs: number, name = 'swarm-ca'): Promise<RootMaterial> {
   const keys = await webcrypto.subtle.generateKey(EC_P256, true, ['sign', 'verify'])
   const certificate = await x509.X509CertificateGenerator.createSelfSigned({
     serialNumber: serialNumber(components.random),
-    name: 'CN=swarm-ca',
+    name: `CN=${name}`,
     notBefore: ROOT_BEGINNING,
     notAfter: new Date(nowMs + ROOT_LIFE_MS),
     keys,
@@ -89,6 +90,41 @@ export async function rootSigner(
       return pem(certificate)
     },
   }
+}
+
+export interface ApiLeaf {
+  /** In DER. */
+  readonly publicKey: Uint8Array
+  readonly commonName: string
+  /** Host names and addresses of a server. Without any, the certificate is only valid for a client. */
+  readonly serverNames: readonly string[]
+  readonly notAfterMs: number
+}
+
+/** Signs a certificate of the Engine API, for a user or a manager. `root` must not be the root of the nodes. */
+export async function signApiLeaf(random: Random, root: RootMaterial, leaf: ApiLeaf): Promise<string> {
+  const issuer = new x509.X509Certificate(root.certificatePem)
+  const { key: signingKey, algorithm: signingAlgorithm } = await importSigningKey(root.keyPem)
+  const names = leaf.serverNames.map((value) => ({ type: isIP(value) === 0 ? 'dns' : 'ip', value }) as const)
+  const { serverAuth, clientAuth } = x509.ExtendedKeyUsage
+  const certificate = await x509.X509CertificateGenerator.create({
+    serialNumber: serialNumber(random),
+    issuer: issuer.subjectName,
+    subject: [{ CN: [leaf.commonName] }],
+    notBefore: ROOT_BEGINNING,
+    notAfter: new Date(Math.min(leaf.notAfterMs, issuer.notAfter.getTime())),
+    publicKey: new x509.PublicKey(new Uint8Array(leaf.publicKey)),
+    signingKey,
+    signingAlgorithm,
+    extensions: [
+      new x509.BasicConstraintsExtension(false, undefined, true),
+      new x509.KeyUsagesExtension(x509.KeyUsageFlags.digitalSignature, true),
+      new x509.ExtendedKeyUsageExtension([names.length > 0 ? serverAuth : clientAuth]),
+      await authorityKeyIdentifier(issuer),
+      ...(names.length > 0 ? [new x509.SubjectAlternativeNameExtension(names)] : []),
+    ],
+  })
+  return pem(certificate)
 }
 
 /**

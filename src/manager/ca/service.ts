@@ -93,7 +93,7 @@ class Issuer {
 
   async issue(cluster: Cluster, request: IssueCertificateRequest, call: CallContext): Promise<IssuedCertificate> {
     const { store, logger } = this.#components
-    const address = call.caller.kind === 'local' ? '' : call.caller.address
+    const address = 'address' in call.caller ? call.caller.address : ''
     try {
       const issuance = decideIssuance(cluster, request.token, call.caller, (id) =>
         store.view((view) => view.get('node', id)),

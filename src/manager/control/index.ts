@@ -24,9 +24,11 @@ import { serviceHandlers } from './services.ts'
 import { streamHandlers } from './streams.ts'
 import { taskHandlers } from './tasks.ts'
 import { volumeHandlers } from './volumes.ts'
+import { userHandlers } from './users.ts'
 import { webhookHandlers } from './webhooks.ts'
 
 export { attachmentsService, createAttachmentHandlers } from './attachments.ts'
+export { withUsers } from './as-user.ts'
 export { createWebhookHandlers } from './webhooks.ts'
 export type { ControlParts } from './parts.ts'
 export { taskName } from './tasks.ts'
@@ -53,6 +55,7 @@ export function createControlHandlers(
     ...volumeHandlers(parts),
     ...httpHandlers(parts),
     ...backupHandlers({ ...parts, findNode: (view, reference) => find(view, 'node', reference) }),
+    ...userHandlers(parts),
     ...streamHandlers(parts),
   }
 }

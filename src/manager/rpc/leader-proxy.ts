@@ -6,16 +6,14 @@
  * is repeated only if it just reads, so that no change is made twice.
  */
 import { Metadata, type Client } from '@grpc/grpc-js'
-import { unavailable, type EssaimError } from '../../base/errors.ts'
+import { unauthenticated, unavailable, type EssaimError } from '../../base/errors.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
 import { callUnary, openManagerChannel } from './client.ts'
 import type { CallContext, Caller, ServiceDefinitionOf } from './contract.ts'
-import { onlyReads } from '../../peer/authorisation.ts'
+import { FORWARDED_CALLER_KEY, onlyReads } from '../../peer/authorisation.ts'
 import type { CredentialSource } from '../../peer/credentials.ts'
 import { FORWARD_TIMEOUT_MS, LEADER_WAIT_MS } from './limits.ts'
 import { fromServiceError } from './status.ts'
-
-const FORWARDED_CALLER_KEY = 'essaim-forwarded-caller'
 
 /** The current leader as this manager knows it; undefined if unknown. */
 export type LeaderView =
@@ -208,12 +206,16 @@ export function forwardedCaller(metadata: Metadata): Caller | undefined {
   const text = metadata.get(FORWARDED_CALLER_KEY)[0]
   if (typeof text !== 'string') return undefined
   const parsed: unknown = JSON.parse(text)
-  return isCaller(parsed) ? parsed : undefined
+  if (isCaller(parsed)) return parsed
+  // Otherwise the call would have the rights of the manager that has forwarded it.
+  throw unauthenticated('caller-unknown', 'the call was forwarded for an unknown kind of client')
 }
 
 function isCaller(value: unknown): value is Caller {
   if (typeof value !== 'object' || value === null || !('kind' in value)) return false
   if (value.kind === 'local') return true
+  if (value.kind === 'user')
+    return 'userId' in value && typeof value.userId === 'string' && 'images' in value && Array.isArray(value.images)
   const hasAddress = 'address' in value && typeof value.address === 'string'
   if (value.kind === 'anonymous') return hasAddress
   return (

@@ -210,7 +210,7 @@ export class LocalServer {
       logger: this.#logger,
       // No client is refused here, because only root can open the socket.
       mayWarn: () => true,
-      identify: () => ({ caller: { kind: 'local' } }),
+      identify: ({ metadata }) => ({ caller: forwardedCaller(metadata) ?? { kind: 'local' } }),
       admitAnonymous: () => false,
       ...(leaderProxy ? { onLeader: leaderProxy.serve.bind(leaderProxy) } : {}),
     }

@@ -16,6 +16,7 @@ import type {
   Secret,
   Service,
   StoreAction,
+  StoredUser,
   Task,
   TaskState,
   Volume,
@@ -31,6 +32,7 @@ export interface ObjectKinds {
   readonly config: Config
   readonly volume: Volume
   readonly backupRepository: BackupRepository
+  readonly user: StoredUser
   readonly acmeAccount: AcmeAccount
   readonly acmeCertificate: AcmeCertificate
 }

@@ -66,6 +66,7 @@ export const KINDS: { readonly [K in ObjectKind]: Kind<K> } = {
   config: { kind: 'config', noun: 'config', names: specName, uniqueName: true },
   volume: { kind: 'volume', noun: 'volume', names: volumeNames, uniqueName: false },
   backupRepository: { kind: 'backupRepository', noun: 'backup repository', names: () => [], uniqueName: false },
+  user: { kind: 'user', noun: 'user', names: specName, uniqueName: true },
   acmeAccount: { kind: 'acmeAccount', noun: 'ACME account', names: () => [], uniqueName: false },
   acmeCertificate: { kind: 'acmeCertificate', noun: 'certificate', names: () => [], uniqueName: false },
   service: { kind: 'service', noun: 'service', names: specName, uniqueName: true },

@@ -4,6 +4,7 @@
  */
 import type { Readable } from 'node:stream'
 import { posix } from 'node:path'
+import type { Allowance } from '../../base/allowance.ts'
 import { invalidArgument } from '../../base/errors.ts'
 import { decompress, detectCompression, LONGEST_MAGIC } from '../layers/compression.ts'
 import type { LayerStore, PreparedLayer } from '../layers/layer-store.ts'
@@ -53,12 +54,15 @@ export async function readImageArchive(options: {
   readonly layers: LayerStore
   readonly lease: Lease
   readonly signal?: AbortSignal | undefined
+  /** Limits the uncompressed archive. With it, a file is also read if this node has a blob of its name. */
+  readonly quota?: Allowance | undefined
 }): Promise<ImageArchive> {
   const { stream } = await decompress(options.archive)
-  const reader = new ArchiveReader(options.content, options.layers, options.lease)
+  const reader = new ArchiveReader(options.content, options.layers, options.lease, options.quota === undefined)
   try {
     for await (const chunk of stream as AsyncIterable<Buffer>) {
       options.signal?.throwIfAborted()
+      options.quota?.spend(chunk.length)
       await reader.feed(chunk)
     }
     reader.finish()
@@ -85,6 +89,7 @@ class ArchiveReader implements ImageArchive {
   readonly #content: ContentStore
   readonly #layers: LayerStore
   readonly #lease: Lease
+  readonly #isTrusted: boolean
   readonly #prepared = new Map<string, PreparedLayer>()
   readonly #parser = new TarParser(MOST_FILES)
   readonly #documents = new Map<string, Buffer>()
@@ -93,7 +98,8 @@ class ArchiveReader implements ImageArchive {
   #sink: Sink = { kind: 'skip' }
   #characters = 0
 
-  constructor(content: ContentStore, layers: LayerStore, lease: Lease) {
+  constructor(content: ContentStore, layers: LayerStore, lease: Lease, isTrusted: boolean) {
+    this.#isTrusted = isTrusted
     this.#layers = layers
     this.#content = content
     this.#lease = lease
@@ -160,7 +166,7 @@ class ArchiveReader implements ImageArchive {
     if (expected !== undefined) {
       this.#lease.blob(expected)
       const present = this.#content.size(expected)
-      if (present !== undefined) {
+      if (present !== undefined && this.#isTrusted) {
         this.#files.set(path, { digest: expected, size: present })
         return { kind: 'skip' }
       }

@@ -25,6 +25,7 @@ import type {
   OciDescriptor,
   ProgressMessage,
 } from '../../api-types/images.ts'
+import type { Allowance } from '../../base/allowance.ts'
 import type { BlobSource } from '../registry/peer-contract.ts'
 import type { LoopbackAccess } from '../registry/destinations.ts'
 
@@ -102,6 +103,17 @@ export interface EnsureOptions extends PullOptions {
   readonly peers?: () => readonly BlobSource[]
 }
 
+/** For the archive of a user who must not reach other images of this node. The archive must contain every layer. */
+export interface LoadConfinement {
+  /** Returns the bytes that the user has left. They limit the archive, and also its unpacked layers. */
+  createQuota(): Allowance
+  /** Returns the names under which an image is stored, instead of those in the archive. */
+  rename(names: readonly string[], imageId: string): readonly string[]
+}
+
+/** Each name counts this much against a quota, which so limits the number of empty images too. */
+export const QUOTA_BYTES_PER_NAME = 1 << 20
+
 export interface ImportOptions extends Transfer {
   /** Tag of the new image. */
   readonly reference?: string
@@ -163,7 +175,7 @@ export interface ImageService {
    */
   load(
     archive: Readable,
-    options: Transfer & { readonly platforms?: readonly string[]; readonly quiet?: boolean },
+    options: Transfer & { readonly platforms?: readonly string[]; readonly quiet?: boolean; readonly confinement?: LoadConfinement },
   ): Promise<readonly string[]>
   /**
    * Creates an image from a root file system (`docker import`).

@@ -35,6 +35,7 @@ import type {
   ImageUser,
   ImportOptions,
   ImageListOptions,
+  LoadConfinement,
   ProgressSink,
   PullOptions,
   PushOptions,
@@ -147,11 +148,13 @@ export class Images implements ImageService {
       readonly signal?: AbortSignal
       readonly platforms?: readonly string[]
       readonly quiet?: boolean
+      readonly confinement?: LoadConfinement
     },
   ): Promise<readonly string[]> {
     const progress = options.progress ?? ignoreProgress
     const loaded = await loadImages(this.#store, {
       archive,
+      confinement: options.confinement,
       progress: options.quiet === true ? ignoreProgress : progress,
       hostPlatform: this.#hostPlatform,
       platforms: (options.platforms ?? []).map((text) => parsePlatform(text, this.#hostPlatform)),

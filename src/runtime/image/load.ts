@@ -4,9 +4,10 @@ import type { OciDescriptor, OciPlatform } from '../../api-types/images.ts'
 import { Allowance } from '../../base/allowance.ts'
 import { invalidArgument, notFound } from '../../base/errors.ts'
 import { computeChain, computeChains } from '../layers/chain.ts'
+import { decompress } from '../layers/compression.ts'
 import { readImageArchive, type ArchivedFile, type ImageArchive } from './archive-reader.ts'
 import { withAttestations } from './attestations.ts'
-import type { ProgressSink } from './contract.ts'
+import { QUOTA_BYTES_PER_NAME, type LoadConfinement, type ProgressSink } from './contract.ts'
 import { estimateMemory } from './document-shape.ts'
 import { configDescriptor, type ImageStore, type Lease } from './image-store.ts'
 import { checkLayerBlob, describeLayers } from './layer-blobs.ts'
@@ -31,6 +32,7 @@ export interface LoadOptions {
   /** The platforms that the user requested. Without any, the machine's own is preferred and any other is accepted. */
   readonly platforms: readonly OciPlatform[]
   readonly signal: AbortSignal | undefined
+  readonly confinement?: LoadConfinement | undefined
 }
 
 /** Which platform to take from an archive. */
@@ -75,8 +77,10 @@ export async function loadImages(store: ImageStore, options: LoadOptions): Promi
       layers: store.layers,
       lease,
       signal: options.signal,
+      quota: options.confinement?.createQuota(),
     })
-    const candidates = await selectCandidates(store, archive, options)
+    const found = await selectCandidates(store, archive, options)
+    const candidates = options.confinement ? await confine(store, found, options.confinement) : found
     const loaded: LoadedImage[] = []
     for (const candidate of candidates) loaded.push(await loadOne(store, archive, candidate, lease, options))
     return loaded
@@ -94,7 +98,7 @@ export async function loadImages(store: ImageStore, options: LoadOptions): Promi
 async function selectCandidates(
   store: ImageStore,
   archive: ImageArchive,
-  { hostPlatform: machine, platforms }: LoadOptions,
+  { hostPlatform: machine, platforms, confinement }: LoadOptions,
 ): Promise<readonly Candidate[]> {
   const rank = (platform: OciPlatform): number => platformFit(machine, platform) ?? -1
   const memory = new Allowance(MAX_DOCUMENT_BYTES, () =>
@@ -102,7 +106,8 @@ async function selectCandidates(
   )
   const candidates: Candidate[] = []
   for (const platform of platforms.length === 0 ? [undefined] : platforms.toSorted((a, b) => rank(a) - rank(b))) {
-    const layout = await readLayout(store, archive, { hostPlatform: machine, platform, memory })
+    // A layout refers to blobs by their digests, also to those that only this node has. `manifest.json` names files.
+    const layout = confinement ? [] : await readLayout(store, archive, { hostPlatform: machine, platform, memory })
     const docker = await readDockerManifest(store, archive, layout, { hostPlatform: machine, platform, memory })
     // Docker lists only one platform of an index in `manifest.json`.
     const found = docker !== undefined && docker.length > 0 ? docker : layout
@@ -110,6 +115,26 @@ async function selectCandidates(
     candidates.push(...found)
   }
   return candidates
+}
+
+/** Gives the images their names, and measures their layers before any of them fills the disk. */
+async function confine(
+  store: ImageStore,
+  candidates: readonly Candidate[],
+  { createQuota, rename }: LoadConfinement,
+): Promise<readonly Candidate[]> {
+  const quota = createQuota()
+  for (const { layers, names } of candidates) {
+    quota.spend(QUOTA_BYTES_PER_NAME * (1 + names.length))
+    for (const { digest } of layers) {
+      const { stream } = await decompress(store.content.openMetered(digest, () => undefined))
+      for await (const chunk of stream as AsyncIterable<Buffer>) quota.spend(chunk.length)
+    }
+  }
+  return candidates.map((candidate) => ({
+    ...candidate,
+    names: rename(candidate.names.map(familiarString), candidate.config.digest).map(parseReference),
+  }))
 }
 
 async function loadOne(

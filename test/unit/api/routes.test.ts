@@ -27,7 +27,7 @@ test('exactly the routes that stream, hijack or read archives are marked as long
   const marked = [...readdirSync(FOLDER)].flatMap((file) =>
     [
       ...readFileSync(new URL(file, FOLDER), 'utf8').matchAll(
-        /method: '([A-Z]+)',\s*path: '([^']+)',\s*(?:since: \w+,)?\s*long:/g,
+        /method: '([A-Z]+)',\s*path: '([^']+)',\s*role: '\w+',\s*(?:since: \w+,)?\s*long:/g,
       ),
     ].map(([, method, path]) => `${method} ${path}`),
   )

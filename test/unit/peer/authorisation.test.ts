@@ -5,6 +5,7 @@ import type { Caller } from '../../../src/manager/rpc/contract.ts'
 import { managerServices } from '../../kit/rpc-services.ts'
 
 const CALLERS: Readonly<Record<CallerKind, Caller>> = {
+  user: { kind: 'user', userId: 'u', images: [] },
   local: { kind: 'local' },
   manager: { kind: 'node', nodeId: 'm', role: 'manager', address: '10.0.0.1:1' },
   worker: { kind: 'node', nodeId: 'w', role: 'worker', address: '10.0.0.2:1' },
@@ -33,6 +34,13 @@ describe('the authorisation table', () => {
       'essaim.v1.Volumes',
       'essaim.v1.Webhooks',
     ])
+  })
+
+  test('the authorisation table lets viewers and deployers call only methods of Control, and none that returns the cluster', () => {
+    const open = ruledPaths().filter((each) => refusal(each, CALLERS.user) === undefined)
+    const allowed = /^\/essaim\.v1\.Control\/(Logs|FindContainer|IssueWebhook|GetRegistryLogin|(List|Get)Nodes?|(List|Get|Create|Update|Remove)(Service|Task|Network|Secret|Config|Volume)s?)$/
+    assert.ok(open.length > 20)
+    assert.deepEqual(open.filter((each) => !allowed.test(each)), [])
   })
 
   test("the authorisation table keeps the local socket's calls off the network", () => {

@@ -1,0 +1,109 @@
+/** Judges each object that a deployer's call writes. */
+import { NetworkSpec, type Network, type Service, type ServiceSpec, type Volume } from '../../proto/gen/objects.ts'
+import { ownerOf } from '../base/stack-labels.ts'
+import { judgeCount, judgeResources } from './limits.ts'
+import { judgeLabels, judgeName } from './names.ts'
+import { judgeRoutes } from './routes.ts'
+import { containerIn, imagesIn, judgeFields, judgeNamesOnNetworks, judgeTaskSpec } from './tasks.ts'
+import { grantsOf, mayDeploy, nameOf, refusal, stackOwning, type Annotated, type Deployer } from './users.ts'
+
+/** `before` is absent for a creation, and `after` for a removal. */
+export interface StoreWrite {
+  readonly kind: string
+  readonly before: object | undefined
+  readonly after: object | undefined
+}
+
+/** @throws permission-denied `not-granted` */
+export function judgeChange(deployer: Deployer, { kind, before, after }: StoreWrite): void {
+  const { user } = deployer
+  if (kind === 'volume') return judgeVolume(deployer, before as Volume | undefined, after as Volume | undefined)
+  if (kind !== 'service' && kind !== 'network' && kind !== 'secret' && kind !== 'config')
+    throw refusal(user, '', `change an object of the kind ${kind}`)
+  const object = (before ?? after) as Annotated
+  const stack = stackOwning(object)
+  if (stack === '') throw refusal(user, '', `change the ${kind} ${nameOf(object)}, which belongs to no stack`)
+  if (!mayDeploy(user, stack)) throw refusal(user, 'Labels', `change the stack ${stack}`, ['Stacks', stack])
+  if (after === undefined) return
+  if (stackOwning(after) !== stack) throw refusal(user, 'Labels', `take the ${kind} out of the stack ${stack}`)
+  if (before === undefined) {
+    judgeName(deployer, stack, 'Name', nameOf(after))
+    judgeCount(deployer, kind)
+  }
+  if (kind === 'service') return judgeService(deployer, stack, before as Service | undefined, after as Service)
+  judgeLabels(deployer, stack, 'Labels', (after as Annotated).spec?.annotations?.labels ?? {})
+  if (kind === 'network') judgeNetwork(deployer, after as Network)
+}
+
+/** A deployer can only remove volumes. Its services create them. */
+function judgeVolume({ user }: Deployer, before: Volume | undefined, after: Volume | undefined): void {
+  // Forgetting the volume of a lost node would let tasks start without their data.
+  const isRemoval = after ? isSame(after, { ...before, removing: true }) : before?.secretHash === ''
+  if (before === undefined || !isRemoval || !mayDeploy(user, ownerOf(before.labels)))
+    throw refusal(user, '', `change the volume ${(before ?? after)?.name ?? ''} in this way`)
+}
+
+const NETWORK_OPTIONS = ['encrypted', 'com.docker.network.driver.mtu']
+
+/** Allows a plain overlay with a subnet from the cluster's pool. A chosen one could hide a part of the LAN. */
+function judgeNetwork({ user }: Deployer, { spec = NetworkSpec.create() }: Network): void {
+  const { annotations: _, internal: _i, attachable: _a, ipv6: _v, driver, ipam, ...others } = spec
+  const asked = {
+    ...others,
+    driver: (driver?.name || 'overlay') !== 'overlay',
+    options: Object.keys(driver?.options ?? {}).some((key) => !NETWORK_OPTIONS.includes(key)),
+    IPAM:
+      (ipam?.driver?.name || 'default') !== 'default' ||
+      Object.keys(ipam?.driver?.options ?? {}).length + (ipam?.configs.length ?? 0) > 0,
+  }
+  const [key] = Object.entries(asked).find(([, value]) => Boolean(value)) ?? []
+  if (key === undefined) return
+  const field = key.charAt(0).toUpperCase() + key.slice(1)
+  throw refusal(user, field, 'create this network', { advice: 'use the driver overlay, without a subnet' })
+}
+
+/** The labels of docs/guides that act only on the service itself. */
+const SERVICE_LABELS = /^essaim\.((scale|schedule|update)(\..*)?|http\.(access-log|confined)|volume\.move)$/
+
+function judgeService(deployer: Deployer, stack: string, before: Service | undefined, after: Service): void {
+  const { spec } = after
+  if (spec?.task === undefined) throw refusal(deployer.user, 'TaskTemplate', 'store a service without tasks')
+  judgeResources(deployer, before, after)
+  // This leaves the code, the data and the privileges as they are, even if an admin has chosen them.
+  if (before !== undefined && isScaling(before.spec, spec)) return
+  judgeFields(deployer, spec)
+  judgeLabels(deployer, stack, 'Labels', spec.annotations?.labels ?? {}, SERVICE_LABELS)
+  judgeTaskSpec(deployer, spec.task, spec.annotations)
+  judgeNamesOnNetworks(deployer, stack, spec.task, nameOf(after))
+  judgePorts(deployer, spec)
+  judgeRoutes(deployer, stack, after)
+  const known = [...deployer.images, ...imagesIn(before?.spec?.task), ...imagesIn(before?.previousSpec?.task)]
+  const unproven = imagesIn(spec.task).find((image) => !known.includes(image))
+  if (unproven !== undefined) throw refusal(deployer.user, 'TaskTemplate.ContainerSpec.Image', `use ${unproven}`)
+}
+
+/** Returns whether the specs differ only in the number of replicas, or in the registry's login. */
+export function isScaling(before: ServiceSpec | undefined, after: ServiceSpec): boolean {
+  const rest = ({ mode: _, task, ...spec }: ServiceSpec): object => ({
+    ...spec,
+    task: { ...task, runtime: { ...containerIn(task), registryAuth: '' } },
+  })
+  const isReplicated = [before, after].every((spec) => spec?.mode?.mode?.$case === 'replicated')
+  return before !== undefined && isReplicated && isSame(rest(before), rest(after))
+}
+
+const isSame = (a: object, b: object): boolean => JSON.stringify(a, sortKeys) === JSON.stringify(b, sortKeys)
+
+const sortKeys = (_key: string, value: unknown): unknown =>
+  typeof value === 'object' && value !== null && !Array.isArray(value)
+    ? Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1)))
+    : value
+
+function judgePorts({ user }: Deployer, { endpoint }: ServiceSpec): void {
+  const ranges = grantsOf(user, 'Ports').map((range) => range.split('-').map(Number))
+  for (const { publishedPort: port } of endpoint?.ports ?? []) {
+    if (ranges.some(([first = 0, last = first]) => port >= first && port <= last)) continue
+    if (port !== 0) throw refusal(user, 'EndpointSpec.Ports', `publish the port ${port}`, ['Ports', String(port)])
+    throw refusal(user, 'EndpointSpec.Ports', 'publish a random port', { advice: 'name a port that it was granted' })
+  }
+}

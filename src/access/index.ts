@@ -1,0 +1,20 @@
+/**
+ * Decides what viewers and deployers may do. Pure. Admins never get here.
+ *
+ * 1. `hasRole` decides by the route (`ApiRoute.role`).
+ * 2. `toVisible` decides what the user sees of each object. The manager's handlers get no other view of the store, so
+ *    lists, names, ids and logs all follow from it (`visible.ts`).
+ * 3. `judgeChange` decides about each object that a call writes, in the transaction that writes it. It sees the object
+ *    as it would be stored, so it does not matter which route, API version or rollback has produced it (`changes.ts`).
+ * 4. `judgeShell` decides about `exec` and `cp`, by the spec of the task.
+ *
+ * Everything that is not allowed here is refused: kinds of objects, fields of a service (see `safeRow` in
+ * `src/service-spec`), and labels that the cluster acts on. docs/design/access.md explains the rules.
+ */
+export { judgeChange, type StoreWrite } from './changes.ts'
+export { claimObject, claimService } from './claims.ts'
+export { isSharedImage, judgeRegistry, loadedName, loadedPrefix } from './images.ts'
+export { imagesIn, judgeShell } from './tasks.ts'
+export { hasRole, limitsOf, maySee, nameOf, refusal, roleOf, validateUserSpec } from './users.ts'
+export type { ClusterFacts, Deployer } from './users.ts'
+export { harmlessLabels, toVisible, toVisibleEvent } from './visible.ts'

@@ -1,0 +1,56 @@
+/** Keeps a deployer from using up the cluster. */
+import type { Service } from '../../proto/gen/objects.ts'
+import { limitsOf, mayDeploy, refusal, stackOwning, type Deployer } from './users.ts'
+
+/** For all stacks of a user. Secrets and configs are in the memory of every manager, with up to 1 MB each. */
+const MAX_OBJECTS = { service: 100, network: 30, secret: 100, config: 100 }
+/** Every task carries its spec to a node. */
+const MAX_SPEC_CHARACTERS = 128 * 1024
+/** The completed tasks of a job stay in the store. */
+const MAX_COMPLETIONS_PER_TASK = 10
+
+export function judgeCount({ user, facts }: Deployer, kind: keyof typeof MAX_OBJECTS): void {
+  const count = [...facts.list(kind)].filter((object) => mayDeploy(user, stackOwning(object))).length
+  if (count >= MAX_OBJECTS[kind])
+    throw refusal(user, '', `have more than ${MAX_OBJECTS[kind]} ${kind}s`, { advice: 'remove those that are unused' })
+}
+
+/** Returns how many tasks the service can have at once, also after its labels have scaled it. */
+function countTasks({ spec }: Service, nodes: number): number {
+  const mode = spec?.mode?.mode
+  const byLabels = Object.entries(spec?.annotations?.labels ?? {})
+    .filter(([key]) => /^(essaim\.scale\.m(in|ax)|swarm\.cronjob\.replicas)$/i.test(key))
+    .map(([, value]) => Number(value) || 0)
+  if (mode?.$case === 'replicated') return Math.max(mode.value.replicas, ...byLabels)
+  if (mode?.$case !== 'replicatedJob') return nodes
+  const { maxConcurrent, totalCompletions } = mode.value
+  return Math.max(maxConcurrent || totalCompletions, totalCompletions / MAX_COMPLETIONS_PER_TASK, ...byLabels)
+}
+
+const RESOURCES = [
+  { key: 'tasks', field: 'Mode', noun: 'tasks', option: '--limit-tasks' },
+  { key: 'memoryBytes', field: 'TaskTemplate.Resources.Limits.MemoryBytes', noun: 'memory', option: '--limit-memory' },
+  { key: 'nanoCpus', field: 'TaskTemplate.Resources.Limits.NanoCPUs', noun: 'CPU', option: '--limit-cpu' },
+] as const
+
+/** A change that uses no more than before is always allowed, so that a user can get below a lowered limit. */
+export function judgeResources({ user, facts }: Deployer, before: Service | undefined, after: Service): void {
+  if (JSON.stringify(after.spec).length > MAX_SPEC_CHARACTERS)
+    throw refusal(user, '', 'store a service of more than 128 KiB', { advice: 'put large values into configs' })
+  const nodes = [...facts.list('node')].length
+  const others = [...facts.list('service')].filter((each) => each.id !== after.id && mayDeploy(user, stackOwning(each)))
+  for (const { key, field, noun, option } of RESOURCES) {
+    const usedBy = (service: Service | undefined, ifUnlimited: number): number => {
+      const { limits, reservations } = service?.spec?.task?.resources ?? {}
+      const each = key === 'tasks' ? 1 : Math.max(limits?.[key] || ifUnlimited, reservations?.[key] ?? 0)
+      return service === undefined ? 0 : each * countTasks(service, nodes) || 0
+    }
+    const [limit, wanted] = [limitsOf(user)[key], usedBy(after, Infinity)]
+    if (wanted === Infinity && limit < Infinity)
+      throw refusal(user, field, `run a service without a limit of ${noun}`, { advice: 'set deploy.resources.limits' })
+    const total = others.reduce((sum, service) => sum + usedBy(service, 0), wanted)
+    if (total <= limit || wanted <= usedBy(before, 0)) continue
+    const needed = key === 'memoryBytes' ? `${Math.ceil(total / 2 ** 20)}M` : key === 'tasks' ? total : total / 1e9
+    throw refusal(user, field, `exceed its limit of ${noun}`, { option: `${option} ${needed}` })
+  }
+}

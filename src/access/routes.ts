@@ -1,0 +1,58 @@
+/** Judges which requests the routing labels of a service take. `CONFINED_LABEL` limits what they refer to. */
+import type { Service } from '../../proto/gen/objects.ts'
+import { CONFINED_LABEL, importedService, isExactHost, parseRoutes } from '../ingress/routes/index.ts'
+import { settingsOf, sourcesOfServices, wantsRoutes, type Router, type Term } from '../ingress/routes/index.ts'
+import { grantsOf, mayDeploy, nameOf, refusal, stackOwning, type Deployer } from './users.ts'
+
+const labelsOf = (service: Service) => service.spec?.annotations?.labels ?? {}
+
+/** Returns the host, or the wildcard, to which a term is limited. */
+const hostOf = (term: Term): string | undefined =>
+  term.find(isExactHost)?.value ?? term.find(({ wildcard, negated }) => wildcard !== undefined && !negated)?.wildcard
+
+const covers = (wildcard: string, host: string): boolean => wildcard.startsWith('*.') && host.endsWith(wildcard.slice(1))
+
+export function judgeRoutes(deployer: Deployer, stack: string, service: Service): void {
+  const { user, facts } = deployer
+  const labels = labelsOf(service)
+  const shared = labels[CONFINED_LABEL]?.split(',').filter((name) => name !== '')
+  const foreign = shared?.find((name) => !grantsOf(user, 'Middlewares').includes(name))
+  if (foreign !== undefined) throw refusal(user, 'Labels', `use the middleware ${foreign}`, ['Middlewares', foreign])
+  if (!wantsRoutes(labels)) return
+  if (shared === undefined)
+    throw refusal(user, 'Labels', 'restore routes that an admin has written', { advice: `deploy ${stack} again` })
+  const imported = importedService(facts.cluster()?.http?.imported ?? {})
+  // The imported settings can hide routers, and they may be removed later.
+  const readings = [undefined, settingsOf([imported])].map((each) => parseRoutes(nameOf(service), labels, [1], each))
+  let taken: readonly string[] | undefined
+  const hostsOfOthers = (): readonly string[] => (taken ??= listHostsOfOthers(deployer, imported))
+  for (const router of readings.flatMap(({ routers, unreadable }) => [...routers, ...unreadable]))
+    judgeRouter(deployer, router, hostsOfOthers)
+}
+
+function judgeRouter({ user }: Deployer, router: Router, hostsOfOthers: () => readonly string[]): void {
+  const field = `Labels: router ${router.name}`
+  if (router.terms.length === 0) throw refusal(user, field, 'use an invalid rule', { advice: router.problem })
+  const domains = grantsOf(user, 'Domains')
+  for (const host of [...router.terms.map(hostOf), ...router.certificates.flat()]) {
+    if (host === undefined)
+      throw refusal(user, field, 'take requests for any host', { advice: 'start each part of the rule with Host(…)' })
+    const refused = (action: string): Error => refusal(user, field, action, ['Domains', host])
+    if (!host.startsWith('*.') && domains.includes(host)) continue
+    if (!domains.some((domain) => covers(domain, host))) throw refused(`use the domain ${host}`)
+    if (hostsOfOthers().some((other) => other === host || covers(host, other) || covers(other, host)))
+      throw refused(`use the domain ${host}, which another stack serves`)
+  }
+}
+
+function listHostsOfOthers({ user, facts }: Deployer, imported: ReturnType<typeof importedService>): readonly string[] {
+  const services = [...facts.list('service')].filter((service) => !mayDeploy(user, stackOwning(service)))
+  const declared = [
+    ...sourcesOfServices([imported]).map(({ declarations }) => declarations),
+    ...services.map((service) => parseRoutes(nameOf(service), labelsOf(service), [1])),
+  ]
+  return [
+    ...declared.flatMap(({ routers }) => routers.flatMap(({ terms }) => terms.flatMap((term) => hostOf(term) ?? []))),
+    ...[...facts.list('node')].flatMap(({ description }) => description?.httpDomains ?? []),
+  ]
+}

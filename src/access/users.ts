@@ -1,0 +1,137 @@
+/** Roles, grants and limits of a user, and the errors that name them. */
+import type { Annotations, Config, Network, Node, Secret, Service, Volume } from '../../proto/gen/objects.ts'
+import { UserSpec, type Cluster, type StoredUser } from '../../proto/gen/objects.ts'
+import { ALL_STACKS, GRANT_NAMES, GRANTS, ROLES, type GrantName, type UserRole } from '../api-types/users.ts'
+import { invalidArgument, permissionDenied, type EssaimError } from '../base/errors.ts'
+import { ownerOf } from '../base/stack-labels.ts'
+
+interface Kinds {
+  readonly node: Node
+  readonly service: Service
+  readonly network: Network
+  readonly secret: Secret
+  readonly config: Config
+  readonly volume: Volume
+  readonly user: StoredUser
+}
+
+/** The whole store, not only what the user sees. */
+export interface ClusterFacts {
+  get<K extends keyof Kinds>(kind: K, id: string): Kinds[K] | undefined
+  list<K extends keyof Kinds>(kind: K): Iterable<Kinds[K]>
+  cluster(): Cluster | undefined
+}
+
+/** What the rules for one call know. */
+export interface Deployer {
+  readonly user: StoredUser
+  readonly facts: ClusterFacts
+  /** The images in this call for which essaimd has seen proof that the user may use them. */
+  readonly images: readonly string[]
+}
+
+export interface Annotated {
+  readonly spec?: { readonly annotations?: Annotations | undefined } | undefined
+}
+
+export const nameOf = ({ spec }: Annotated): string => spec?.annotations?.name ?? ''
+export const stackOwning = ({ spec }: Annotated): string => ownerOf(spec?.annotations?.labels)
+export const roleOf = (user: StoredUser): string => user.spec?.role ?? ''
+
+/** An unknown role has no rights. */
+export function hasRole(user: StoredUser, needed: UserRole): boolean {
+  return ROLES.indexOf(roleOf(user) as UserRole) >= ROLES.indexOf(needed)
+}
+
+export function grantsOf(user: StoredUser, grant: GrantName): readonly string[] {
+  return user.spec?.grants[grant]?.values ?? []
+}
+
+export function mayDeploy(user: StoredUser, stack: string): boolean {
+  return hasRole(user, 'deployer') && grantsOf(user, 'Stacks').includes(stack)
+}
+
+/** @param user undefined for the local socket */
+export function maySee(user: StoredUser | undefined, stack: string): boolean {
+  if (user === undefined || hasRole(user, 'admin')) return true
+  const stacks = grantsOf(user, 'Stacks')
+  return hasRole(user, 'viewer') && (stacks.includes(stack) || stacks.includes(ALL_STACKS))
+}
+
+/** Returns whether a deployer's services may use an object: one of its stacks owns it, or it is granted. */
+export function mayUse(user: StoredUser, grant: GrantName, object: Annotated): boolean {
+  return mayDeploy(user, stackOwning(object)) || grantsOf(user, grant).includes(nameOf(object))
+}
+
+const DEFAULT_TASKS = 100
+const DEFAULT_IMAGE_BYTES = 10 * 2 ** 30
+
+export function limitsOf({ spec = UserSpec.create() }: StoredUser) {
+  return {
+    memoryBytes: spec.memoryBytes || Infinity,
+    nanoCpus: spec.nanoCpus || Infinity,
+    tasks: spec.tasks || DEFAULT_TASKS,
+    imageBytes: spec.imageBytes || DEFAULT_IMAGE_BYTES,
+  }
+}
+
+/** The option of `essaim user update` that would allow an action, or what else the user can do. */
+type Remedy = readonly [grant: GrantName, value: string] | { readonly option: string } | { readonly advice: string }
+
+/**
+ * Returns the error `not-granted`. Its message goes to the audit log, so `action` must not contain a secret.
+ *
+ * @param action continues "user ci may not"
+ */
+export function refusal(user: StoredUser, field: string, action: string, remedy?: Remedy): EssaimError {
+  const allow = (option: string): string => `an admin can allow it with "essaim user update ${nameOf(user)} ${option}"`
+  const advice =
+    remedy === undefined
+      ? 'only an admin may'
+      : 'advice' in remedy
+        ? remedy.advice
+        : allow('option' in remedy ? remedy.option : `--${GRANTS[remedy[0]].flag}-add ${remedy[1]}`)
+  const message = `user ${nameOf(user)} may not ${action}${field === '' ? '' : ` (${field})`}; ${advice}`
+  return permissionDenied('not-granted', message, { facts: { field } })
+}
+
+const NAME = [/^[a-zA-Z\d][\w.-]*$/, 'names'] as const
+const GRANT_FORMS: Readonly<Record<GrantName, readonly [RegExp, string]>> = {
+  Stacks: [/^(\*|[a-zA-Z\d][\w-]*)$/, 'names of stacks'],
+  Domains: [/^(\*\.)?[a-z\d][a-z\d.-]*$/, 'host names in lower case, such as shop.example.org or *.example.org'],
+  Ports: [/^[1-9]\d{0,4}(-[1-9]\d{0,4})?$/, 'ports or ranges, such as 8080 or 9000-9010'],
+  Networks: NAME,
+  Secrets: NAME,
+  Configs: NAME,
+  Volumes: NAME,
+  Middlewares: [/^[a-z\d][a-z\d_-]*$/, 'names in lower case, without a provider such as @file'],
+  HostFolders: [/^(\/(?!\.\.?(\/|:|$))[^/:{}\0]+)+(:ro)?$/, 'absolute paths below /, such as /srv/shop or /srv/shop:ro'],
+  Registries: [/^[a-z\d][a-z\d.-]*(:\d+)?$/, 'host names, such as registry.example.org:5000'],
+  Images: [/^[a-z\d][\w.-]*(:\d+(?=\/))?(\/[\w.-]+)*$/, 'names of images without a tag, such as postgres'],
+}
+/** The audit log uses these names for callers that are no users. */
+const RESERVED_NAMES = ['local', 'unknown']
+const MAX_GRANT_VALUES = 200
+const MAX_GRANT_LENGTH = 255
+
+/** @throws invalid-argument `bad-user` */
+export function validateUserSpec(spec: UserSpec | undefined): asserts spec is UserSpec {
+  const bad = (field: string, message: string): Error =>
+    invalidArgument('bad-user', `${field} ${message}`, { facts: { field } })
+  const name = nameOf({ spec })
+  if (spec === undefined || !/^[a-z][a-z\d-]{0,31}$/.test(name) || RESERVED_NAMES.includes(name))
+    throw bad('Name', `must be up to 32 of a-z, 0-9 and "-", start with a letter, and not be local or unknown`)
+  if (!ROLES.includes(spec.role as UserRole)) throw bad('Role', `must be one of ${ROLES.join(', ')}`)
+  for (const grant of GRANT_NAMES) {
+    const [values, [form, allowed]] = [spec.grants[grant]?.values ?? [], GRANT_FORMS[grant]]
+    if (values.length > MAX_GRANT_VALUES) throw bad(`Grants.${grant}`, `may have ${MAX_GRANT_VALUES} values`)
+    const wrong = values.find((value) => value.length > MAX_GRANT_LENGTH || !form.test(value))
+    if (wrong !== undefined) throw bad(`Grants.${grant}`, `must be ${allowed}, not "${wrong}"`)
+    if (values.length > 0 && spec.role !== 'deployer' && (spec.role === 'admin' || grant !== 'Stacks'))
+      throw bad(`Grants.${grant}`, `would have no effect for the role ${spec.role}; remove them`)
+  }
+  if (spec.role === 'deployer' && spec.grants['Stacks']?.values.includes(ALL_STACKS))
+    throw bad('Grants.Stacks', 'of a deployer must name each stack')
+  if ([spec.memoryBytes, spec.nanoCpus, spec.tasks, spec.imageBytes].some((limit) => limit < 0))
+    throw bad('Limits', 'must not be negative')
+}

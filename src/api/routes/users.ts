@@ -1,0 +1,159 @@
+/** The routes `/api`, `/users`, `/whoami` and `/audit`, which Docker does not have. */
+import { isIPv6 } from 'node:net'
+import { ApiSettings, UserSpec, type StoredUser } from '../../../proto/gen/objects.ts'
+import { nameOf } from '../../access/index.ts'
+import { GRANT_NAMES, type ApiStatus, type AuditEntry, type UserJson, type UserSpecJson } from '../../api-types/users.ts'
+import type { UserCertificateReply, UserCertificateRequest } from '../../api-types/users.ts'
+import { invalidArgument, notFound } from '../../base/errors.ts'
+import { MAX_QUERY_RECORDS } from '../../history/contract.ts'
+import type { Timeline } from '../../history/index.ts'
+import type { ControlClient } from '../control-client.ts'
+import { readBody } from '../fields/index.ts'
+import type { ApiRoute, RouteContext } from '../route.ts'
+import { parseVersion } from './cluster-requests.ts'
+import { parseInstant } from './system.ts'
+
+export interface UserRouteDeps {
+  readonly control: ControlClient
+  readonly timeline: Pick<Timeline, 'query'>
+  /** Resolves when this manager has applied the last change. Returns why it does not serve users, or ''. */
+  settle(): Promise<string>
+  /** Returns this node's advertised address. */
+  address(): string
+  now(): number
+}
+
+const DEFAULT_VALID_SECONDS = 365 * 24 * 3_600
+const DEFAULT_AUDIT_ENTRIES = 100
+
+export function userRoutes(deps: UserRouteDeps): readonly ApiRoute[] {
+  const admin = (method: ApiRoute['method'], path: string, answer: Answer, status = 200): ApiRoute => ({
+    method,
+    path,
+    role: 'admin',
+    handle: async (ctx) => ctx.json(status, await answer(ctx, deps)),
+  })
+  return [
+    admin('GET', '/api', status),
+    admin('POST', '/api/enable', enable),
+    admin('POST', '/api/disable', disable),
+    admin('GET', '/users', async (ctx) => (await read(ctx, deps)).users.map(userToJson)),
+    admin('POST', '/users/create', put, 201),
+    admin('GET', '/users/{id}', inspect),
+    admin('POST', '/users/{id}/update', put),
+    admin('POST', '/users/{id}/certificate', certify),
+    admin('DELETE', '/users/{id}', remove),
+    admin('GET', '/audit', audit),
+    { method: 'GET', path: '/whoami', role: 'viewer', handle: async (ctx) => ctx.json(200, userToJson(ctx.user ?? LOCAL)) },
+  ]
+}
+
+type Answer = (ctx: RouteContext, deps: UserRouteDeps) => Promise<unknown>
+
+const LOCAL: StoredUser = {
+  id: '',
+  meta: undefined,
+  spec: UserSpec.create({ annotations: { name: 'local' }, role: 'admin' }),
+  certificates: [],
+}
+
+async function read(ctx: RouteContext, { control }: UserRouteDeps) {
+  const { settings = ApiSettings.create(), users } = await control.getAccess({ knownRevision: -1 }, ctx.signal)
+  return { settings, users }
+}
+
+async function status(ctx: RouteContext, deps: UserRouteDeps): Promise<ApiStatus> {
+  const { enabled, port, names } = (await read(ctx, deps)).settings
+  return { Enabled: enabled, Port: port, Names: names, Problem: await deps.settle() }
+}
+
+async function enable(ctx: RouteContext, deps: UserRouteDeps): Promise<ApiStatus> {
+  const { Port, Names }: Partial<ApiStatus> = await readBody(ctx, 'POST /api/enable')
+  await deps.control.updateApi({ enabled: true, port: Port, names: Names && { names: Names } }, ctx.signal)
+  return await status(ctx, deps)
+}
+
+async function disable(ctx: RouteContext, deps: UserRouteDeps): Promise<ApiStatus> {
+  await deps.control.updateApi({ enabled: false, names: undefined }, ctx.signal)
+  return await status(ctx, deps)
+}
+
+async function inspect(ctx: RouteContext, deps: UserRouteDeps): Promise<UserJson> {
+  const reference = ctx.params['id'] ?? ''
+  const user = (await read(ctx, deps)).users.find((each) => nameOf(each) === reference || each.id === reference)
+  if (user === undefined) throw notFound('user-not-found', `user ${reference} not found`)
+  return userToJson(user)
+}
+
+async function put(ctx: RouteContext, { control, settle }: UserRouteDeps): Promise<UserJson> {
+  const reference = ctx.params['id'] ?? ''
+  const { Name, Role, Grants = {}, Limits = {} }: UserSpecJson = await readBody(ctx, 'POST /users/create')
+  const grants = GRANT_NAMES.flatMap((name) => (Grants[name]?.length ? [[name, { values: Grants[name] }] as const] : []))
+  const spec = UserSpec.create({
+    annotations: { name: Name ?? '' },
+    role: Role ?? '',
+    grants: Object.fromEntries(grants),
+    memoryBytes: Limits.MemoryBytes ?? 0,
+    nanoCpus: Limits.NanoCPUs ?? 0,
+    tasks: Limits.Tasks ?? 0,
+    imageBytes: Limits.ImageBytes ?? 0,
+  })
+  const version = reference === '' ? 0 : parseVersion(ctx, 'user')
+  const user = await control.putUser({ reference, version, spec }, ctx.signal)
+  await settle()
+  return userToJson(user)
+}
+
+async function certify(ctx: RouteContext, deps: UserRouteDeps): Promise<UserCertificateReply> {
+  const body: UserCertificateRequest = await readBody(ctx, 'POST /users/{id}/certificate')
+  const { settings } = await read(ctx, deps)
+  const request = {
+    user: ctx.params['id'] ?? '',
+    publicKeyPem: body.PublicKey ?? '',
+    validMs: (body.ValidSeconds ?? DEFAULT_VALID_SECONDS) * 1_000,
+    keepOld: body.KeepOld ?? false,
+    serverNames: [],
+  }
+  const { certificatePem, caPem, notAfterMs } = await deps.control.issueApiCertificate(request, ctx.signal)
+  await deps.settle()
+  const host = settings.names[0] ?? deps.address()
+  const Address = `${isIPv6(host) ? `[${host}]` : host}:${settings.port}`
+  return { Certificate: certificatePem, CA: caPem, Expires: new Date(notAfterMs).toISOString(), Address }
+}
+
+async function remove(ctx: RouteContext, { control, settle }: UserRouteDeps): Promise<object> {
+  await control.removeUser({ reference: ctx.params['id'] ?? '', force: false }, ctx.signal)
+  await settle()
+  return {}
+}
+
+async function audit({ query }: RouteContext, { timeline, now }: UserRouteDeps): Promise<readonly AuditEntry[]> {
+  const limit = query.integer('tail') ?? DEFAULT_AUDIT_ENTRIES
+  if (limit < 1 || limit > MAX_QUERY_RECORDS)
+    throw invalidArgument('bad-parameter', `parameter "tail" must be from 1 to ${MAX_QUERY_RECORDS}`)
+  const [sinceMs, untilMs] = ['since', 'until'].map((name) => {
+    const instantNs = parseInstant(name, query.text(name), now())
+    return instantNs && instantNs / 1e6
+  })
+  const users = query.has('user') ? query.all('user') : undefined
+  const records = await timeline.query({ kinds: ['audit'], users, sinceMs, untilMs, limit })
+  return records.map(({ atMs, user, data }) => ({ ...(data as AuditEntry), Time: new Date(atMs).toISOString(), User: user }))
+}
+
+function userToJson(user: StoredUser): UserJson {
+  const { role, grants, memoryBytes, nanoCpus, tasks, imageBytes } = user.spec ?? UserSpec.create()
+  return {
+    ID: user.id,
+    Version: { Index: user.meta?.version ?? 0 },
+    Spec: {
+      Name: nameOf(user),
+      Role: role,
+      Grants: Object.fromEntries(Object.entries(grants).map(([name, { values }]) => [name, values])),
+      Limits: { MemoryBytes: memoryBytes, NanoCPUs: nanoCpus, Tasks: tasks, ImageBytes: imageBytes },
+    },
+    Certificates: user.certificates.map(({ fingerprint, notAfterMs }) => ({
+      Fingerprint: fingerprint,
+      Expires: new Date(notAfterMs).toISOString(),
+    })),
+  }
+}

@@ -1,0 +1,295 @@
+/** The commands `essaim api`, `user`, `whoami` and `audit`, which docker does not have. */
+import { generateKeyPairSync } from 'node:crypto'
+import { accessSync, constants } from 'node:fs'
+import { dirname } from 'node:path'
+import { Readable } from 'node:stream'
+import { ALL_STACKS, GRANT_NAMES, GRANTS, ROLES, type ApiStatus, type AuditEntry } from '../../api-types/users.ts'
+import type { UserCertificateReply, UserJson, UserLimits } from '../../api-types/users.ts'
+import { failedPrecondition, invalidArgument, systemErrorCode } from '../../base/errors.ts'
+import { durationNs, instantMs, sizeBytes } from '../../base/units.ts'
+import type { Cli, CommandSpec, GroupSpec, OptionSpec, OptionValues } from '../command.ts'
+import { packContext } from '../context/archive.ts'
+import { forEach } from '../each.ts'
+import { inspectObjects } from '../inspect.ts'
+import { writeOutput } from '../output-file.ts'
+import { renderListing, type Fields } from '../output/listing.ts'
+
+const FORMAT = {
+  flags: '--format <string>',
+  help: "Format output using a custom template ('table', 'table TEMPLATE', 'json', 'TEMPLATE')",
+}
+
+const badOption = (flag: string, value: unknown, allowed: string): Error =>
+  invalidArgument('bad-option', `invalid argument "${String(value)}" for "${flag}": use ${allowed}`)
+
+/** Returns undefined if the flag was not given. */
+function parseOption(options: OptionValues, flag: string, allowed: string, parse: (text: string) => number | undefined) {
+  const text = options[camel(flag)]
+  if (text === undefined) return undefined
+  const value = parse(String(text))
+  if (value === undefined || !Number.isFinite(value) || value < 0) throw badOption(`--${flag}`, text, allowed)
+  return Math.round(value)
+}
+
+const camel = (flag: string): string => flag.replaceAll(/-(.)/g, (_all, letter: string) => letter.toUpperCase())
+const listOf = (options: OptionValues, flag: string) => options[camel(flag)] as readonly string[] | undefined
+const userPath = (name = ''): string => `/users/${encodeURIComponent(name)}`
+
+function printStatus(cli: Cli, { Enabled, Port, Names, Problem }: ApiStatus): number {
+  if (!Enabled) cli.stdout.write('API for users: disabled\n')
+  else cli.stdout.write(`API for users: enabled\nPort: ${Port}\n${Names.length > 0 ? `Names: ${Names.join(', ')}\n` : ''}`)
+  if (Problem !== '') throw failedPrecondition('api-not-served', `this manager does not serve users: ${Problem}`)
+  return 0
+}
+
+const api: GroupSpec = {
+  name: 'api',
+  help: 'Manage the API for users',
+  commands: [
+    {
+      name: 'disable',
+      help: 'Close the API for users; the users are kept',
+      run: async (cli) => printStatus(cli, await cli.client().json('POST', '/api/disable')),
+    },
+    {
+      name: 'enable',
+      help: 'Serve the API with TLS on every manager, or change its settings',
+      options: [
+        { flags: '--name <list>', list: true, help: 'Host name or address by which users reach the managers ("" for none)' },
+        { flags: '--port <port>', help: 'TCP port (default 2376)' },
+      ],
+      async run(cli, _args, options) {
+        const Port = parseOption(options, 'port', 'a port from 1 to 65535', Number)
+        const body = { Port, Names: listOf(options, 'name')?.filter((name) => name !== '') }
+        return printStatus(cli, await cli.client().json('POST', '/api/enable', { body }))
+      },
+    },
+    {
+      name: 'status',
+      help: 'Show the settings of the API for users',
+      run: async (cli) => printStatus(cli, await cli.client().json('GET', '/api')),
+    },
+  ],
+}
+
+const SPEC_OPTIONS: readonly OptionSpec[] = [
+  { flags: '--role <string>', choices: ROLES, help: `Role (${ROLES.join(', ')})` },
+  { flags: '--limit-cpu <decimal>', help: 'Sum of the CPU limits of all tasks (0: no limit)' },
+  { flags: '--limit-images <bytes>', help: 'Size of the images that the user may load (default 10G)' },
+  { flags: '--limit-memory <bytes>', help: 'Sum of the memory limits of all tasks (0: no limit)' },
+  { flags: '--limit-tasks <uint>', help: 'Number of tasks (default 100)' },
+]
+
+function parseLimits(options: OptionValues, old: Partial<UserLimits> = {}): object {
+  const size = (flag: string) => parseOption(options, flag, 'a size such as 4G', sizeBytes)
+  return {
+    MemoryBytes: size('limit-memory') ?? old.MemoryBytes,
+    ImageBytes: size('limit-images') ?? old.ImageBytes,
+    NanoCPUs: parseOption(options, 'limit-cpu', 'a number of cores', (text) => Number(text) * 1e9) ?? old.NanoCPUs,
+    Tasks: parseOption(options, 'limit-tasks', 'a number', Number) ?? old.Tasks,
+  }
+}
+
+const CONTEXT_OPTIONS: readonly OptionSpec[] = [
+  { flags: '--expires <duration>', help: 'Life of the certificate (default 365d)' },
+  { flags: '-o, --output <file>', help: 'File for "docker context import" (default NAME.dockercontext; "-" for STDOUT)' },
+]
+
+/** Checks the options, and returns a function that issues the certificate. The private key never leaves this machine. */
+function planContext(cli: Cli, name: string, options: OptionValues): () => Promise<void> {
+  const ValidSeconds = parseOption(options, 'expires', 'a duration such as 12h or 90d', (text) => {
+    const days = /^(\d+)d$/.exec(text)?.[1]
+    return days === undefined ? (durationNs(text) ?? NaN) / 1e9 : Number(days) * 86_400
+  })
+  const file = String(options['output'] ?? `${name}.dockercontext`)
+  try {
+    if (file !== '-') accessSync(dirname(file), constants.W_OK)
+  } catch (error) {
+    throw failedPrecondition('output', `cannot write ${file}: ${systemErrorCode(error) ?? 'error'}`)
+  }
+  return async () => {
+    const { publicKey, privateKey } = generateKeyPairSync('ec', {
+      namedCurve: 'P-256',
+      publicKeyEncoding: { type: 'spki', format: 'pem' },
+      privateKeyEncoding: { type: 'pkcs8', format: 'pem' },
+    })
+    const body = { PublicKey: publicKey, ValidSeconds, KeepOld: options['keepOld'] }
+    const reply = await cli.client().json<UserCertificateReply>('POST', `${userPath(name)}/certificate`, { body })
+    const Endpoints = { docker: { Host: `tcp://${reply.Address}`, SkipTLSVerify: false } }
+    const archive = packContext(
+      { Name: name, Metadata: { Description: `Essaim, as user ${name}` }, Endpoints },
+      { 'ca.pem': Buffer.from(reply.CA), 'cert.pem': Buffer.from(reply.Certificate), 'key.pem': Buffer.from(privateKey) },
+    )
+    if (file === '-') return void cli.stdout.write(archive)
+    await writeOutput(Readable.from([archive]), file)
+    cli.stdout.write(
+      `Wrote ${file}, the key of user ${name} for ${reply.Address} until ${reply.Expires.slice(0, 10)}. Keep it secret.\n` +
+        `On the user's machine, run: docker context import NAME ${file}\n`,
+    )
+  }
+}
+
+const add: CommandSpec = {
+  name: 'add',
+  aliases: ['create'],
+  arguments: '<name>',
+  help: 'Create a user, and write a docker context with its key',
+  options: [
+    ...SPEC_OPTIONS,
+    ...CONTEXT_OPTIONS,
+    ...Object.values(GRANTS).map(({ flag, help }) => ({ flags: `--${flag} <list>`, list: true, help })),
+  ],
+  async run(cli, [Name = ''], options) {
+    const Role = options['role']
+    if (Role === undefined) throw invalidArgument('bad-option', `"--role" is required: use ${ROLES.join(', ')}`)
+    const Grants = Object.fromEntries(GRANT_NAMES.map((name) => [name, listOf(options, GRANTS[name].flag)]))
+    if (Role === 'viewer') Grants['Stacks'] ??= [ALL_STACKS]
+    const writeContext = planContext(cli, Name, options)
+    await cli.client().json('POST', '/users/create', { body: { Name, Role, Grants, Limits: parseLimits(options) } })
+    await writeContext().catch(async (error: unknown) => {
+      // Nobody has this user's key.
+      await cli.client().json('DELETE', userPath(Name))
+      throw error
+    })
+    return 0
+  },
+}
+
+const update: CommandSpec = {
+  name: 'update',
+  arguments: '<name>',
+  help: 'Change the role, grants or limits of a user',
+  needsFlags: true,
+  options: [
+    ...SPEC_OPTIONS,
+    ...Object.values(GRANTS).flatMap(({ flag, help }) => [
+      { flags: `--${flag}-add <list>`, list: true, help },
+      { flags: `--${flag}-rm <list>`, list: true, help: `Take back a grant of --${flag}` },
+    ]),
+  ],
+  async run(cli, [name], options) {
+    const { Spec, Version } = await cli.client().json<UserJson>('GET', userPath(name))
+    const changed = GRANT_NAMES.map((grant) => {
+      const [{ flag }, old = []] = [GRANTS[grant], Spec.Grants[grant]]
+      const [added = [], removed = []] = [listOf(options, `${flag}-add`), listOf(options, `${flag}-rm`)]
+      const unknown = removed.find((value) => !old.includes(value))
+      if (unknown !== undefined) throw badOption(`--${flag}-rm`, unknown, `one that the user has: ${old.join(', ')}`)
+      return [grant, [...new Set([...old.filter((value) => !removed.includes(value)), ...added])]] as const
+    })
+    const [Grants, Limits] = [Object.fromEntries(changed), parseLimits(options, Spec.Limits)]
+    const body = { Name: Spec.Name, Role: options['role'] ?? Spec.Role, Grants, Limits }
+    await cli.client().json('POST', `${userPath(name)}/update`, { body, query: { version: Version.Index } })
+    cli.stdout.write(`${Spec.Name}\n`)
+    return 0
+  },
+}
+
+const renew: CommandSpec = {
+  name: 'renew',
+  arguments: '<name>',
+  help: 'Replace the key of a user, and write a new docker context',
+  options: [...CONTEXT_OPTIONS, { flags: '--keep-old', help: 'Let the earlier keys work until they expire' }],
+  run: (cli, [name = ''], options) => planContext(cli, name, options)().then(() => 0),
+}
+
+const expiryOf = ({ Certificates }: UserJson): string =>
+  Certificates.map(({ Expires }) => Expires.slice(0, 10)).sort().at(-1) ?? '-'
+
+const USER_FIELDS: Fields<UserJson> = {
+  ID: ['ID', ({ ID }) => ID],
+  Name: ['NAME', ({ Spec }) => Spec.Name],
+  Role: ['ROLE', ({ Spec }) => Spec.Role],
+  Stacks: ['STACKS', ({ Spec }) => (Spec.Role === 'admin' ? ALL_STACKS : (Spec.Grants.Stacks ?? []).join())],
+  Expires: ['EXPIRES', expiryOf],
+}
+
+const list: CommandSpec = {
+  name: 'ls',
+  aliases: ['list'],
+  help: 'List users',
+  options: [FORMAT, { flags: '-q, --quiet', help: 'Only display names' }],
+  async run(cli, _args, options) {
+    const users = await cli.client().json<UserJson[]>('GET', '/users')
+    const listing = renderListing(
+      users.sort((a, b) => (a.Spec.Name < b.Spec.Name ? -1 : 1)),
+      {
+        fields: USER_FIELDS,
+        columns: '{{.Name}}\t{{.Role}}\t{{.Stacks}}\t{{.Expires}}',
+        format: options['format'] as string | undefined,
+        quiet: options['quiet'] === true ? ({ Spec }) => Spec.Name : undefined,
+      },
+    )
+    cli.stdout.write(listing)
+    return 0
+  },
+}
+
+const inspect: CommandSpec = {
+  name: 'inspect',
+  arguments: '<name...>',
+  help: 'Display the grants, limits and certificates of users',
+  options: [{ flags: '-f, --format <string>', help: "Format output using a custom template ('json', 'TEMPLATE')" }],
+  run: (cli, names, options) => inspectObjects(cli, names, { get: (name) => cli.client().json('GET', userPath(name)), format: options['format'] as string | undefined }),
+}
+
+const remove: CommandSpec = {
+  name: 'rm',
+  aliases: ['remove'],
+  arguments: '<name...>',
+  help: 'Remove users; their services keep running',
+  run: (cli, names) => forEach(cli, names, async (name) => {
+ await cli.client().json('DELETE', userPath(name))
+ cli.stdout.write(`${name}\n`)
+ }),
+}
+
+const whoami: CommandSpec = {
+  name: 'whoami',
+  help: 'Show your user, role and grants',
+  async run(cli) {
+    const user = await cli.client().json<UserJson>('GET', '/whoami')
+    const { Name, Role, Grants, Limits } = user.Spec
+    const lines = [
+      `User: ${Name}`,
+      `Role: ${Role}`,
+      ...GRANT_NAMES.flatMap((grant) => (Grants[grant] ? `${grant}: ${Grants[grant].join(', ')}` : [])),
+      ...Object.entries(Limits).flatMap(([name, limit]) => (limit ? `Limit of ${name}: ${limit}` : [])),
+      ...(user.Certificates.length > 0 ? [`Expires: ${expiryOf(user)}`] : []),
+    ]
+    cli.stdout.write(`${lines.join('\n')}\n`)
+    return 0
+  },
+}
+
+const AUDIT_COLUMNS = ['Time', 'User', 'Address', 'Node', 'Action', 'Object', 'Result', 'Detail'] as const
+const AUDIT_FIELDS: Fields<AuditEntry> = Object.fromEntries(
+  AUDIT_COLUMNS.map((name) => [name, [name.toUpperCase(), (entry: AuditEntry) => entry[name]]]),
+)
+
+const audit: CommandSpec = {
+  name: 'audit',
+  help: 'Show who changed what, with logins, shells and refusals',
+  options: [
+    FORMAT,
+    { flags: '--since <string>', help: 'Show entries since a time (2026-01-02T13:23:37Z) or an age (24h)' },
+    { flags: '-n, --tail <int>', help: 'Number of entries to show from the end (default 100)' },
+    { flags: '--until <string>', help: 'Show entries before a time or an age' },
+    { flags: '--user <list>', list: true, help: 'Show only the entries of this user' },
+  ],
+  async run(cli, _args, options) {
+    const [since, until] = ['since', 'until'].map((flag) => {
+      const ms = parseOption(options, flag, 'a time or an age such as 24h', (text) => instantMs(text, cli.now()))
+      return ms && ms / 1_000
+    })
+    const query = { since, until, tail: options['tail'] as string | undefined, user: listOf(options, 'user') }
+    const entries = await cli.client().json<AuditEntry[]>('GET', '/audit', { query })
+    const columns = AUDIT_COLUMNS.flatMap((name) => (name === 'Node' ? [] : `{{.${name}}}`)).join('\t')
+    const format = options['format'] as string | undefined
+    cli.stdout.write(renderListing(entries, { fields: AUDIT_FIELDS, columns, format }))
+    return 0
+  },
+}
+
+const user: GroupSpec = { name: 'user', help: 'Manage users', commands: [add, inspect, list, renew, remove, update] }
+
+export default [api, user, whoami, audit]

@@ -1,0 +1,128 @@
+/**
+ * Writes the audit log: every change, shell, login and refusal on this manager, once the API has been enabled.
+ *
+ * It takes only names from a request, and from an error only its code or the text of a refusal. So it has no secrets.
+ */
+import { hostname } from 'node:os'
+import { nameOf } from '../../access/index.ts'
+import type { AuditEntry } from '../../api-types/users.ts'
+import type { ControlClient } from '../../api/control-client.ts'
+import type { ApiRequest, RequestObserver, RequestOutcome } from '../../api/server.ts'
+import type { Clock } from '../../base/clock.ts'
+import { EssaimError } from '../../base/errors.ts'
+import { RateLimit } from '../../base/rate-limit.ts'
+import type { Timeline } from '../../history/index.ts'
+
+interface AuditNeeds {
+  readonly clock: Clock
+  readonly control: ControlClient
+  readonly timeline: Timeline
+  isEnabled(): boolean
+}
+
+const KEEP_MS = 365 * 24 * 3_600_000
+const MAX_TEXT_LENGTH = 400
+const LOOKUP_TIMEOUT_MS = 1_000
+/** Reads that give away keys or files. */
+const SENSITIVE = /^GET \/(swarm(\/unlockkey)?|containers\/\{id\}\/(archive|export|attach\/ws)|images\/(.*\/)?get)$/
+/** These only belong to a request that has its own entry. */
+const UNINTERESTING = /^POST .*\/(resize|wait)$|^POST \/exec\//
+const REFUSALS = /^(not-granted|user-removed|users-unconfirmed|certificate-(required|unknown|expired))$/
+const VERBS: Readonly<Record<string, string>> = { GET: 'read', HEAD: 'read', PUT: 'write', DELETE: 'remove' }
+
+export class AuditLog {
+  readonly #needs: AuditNeeds
+  /** Clients open a connection for each command. A user at one address counts as one login per hour. */
+  readonly #logins: RateLimit
+  /** Port scanners must not keep the disks busy. */
+  readonly #strangers: RateLimit
+
+  constructor(needs: AuditNeeds) {
+    this.#needs = needs
+    this.#logins = new RateLimit(needs, { perSecond: 1 / 3_600, burst: 1, maxKeys: 10_000 })
+    this.#strangers = new RateLimit(needs, { perSecond: 1 / 10, burst: 20, maxKeys: 10_000 })
+  }
+
+  noteLogin(request: ApiRequest): void {
+    if (this.#logins.take(`${request.exchange.user?.id ?? ''} ${addressOf(request)}`))
+      this.#add(request, addressOf(request), { Action: 'login', Object: '', Result: 'ok', Detail: '' })
+  }
+
+  /** See `RequestObserver`. */
+  observe(request: ApiRequest): ReturnType<RequestObserver> {
+    if (!this.#needs.isEnabled()) return undefined
+    const { exchange, route } = request
+    const key = `${exchange.method} ${route?.path ?? ''}`
+    const isChange = route !== undefined && !['GET', 'HEAD'].includes(route.method) && !UNINTERESTING.test(key)
+    // A closed socket has no address.
+    const address = addressOf(request)
+    let name = exchange.params['id'] ?? exchange.params['name'] ?? ''
+    return {
+      // Clients name objects by their ids, which mean nothing after a removal.
+      admitted: async () => void (name = isChange ? await this.#lookUp(key, name) : name),
+      ended: (outcome) => {
+        const isRefused = outcome.error instanceof EssaimError && REFUSALS.test(outcome.error.code)
+        if (!isRefused && !isChange && !SENSITIVE.test(key)) return
+        if (isRefused && exchange.user === undefined && !this.#strangers.take(address)) return
+        const sent = sentNames(request)
+        const Result = isRefused ? 'refused' : outcome.error === undefined && outcome.status < 400 ? 'ok' : 'failed'
+        const Detail = Result === 'ok' ? sent.detail : formatFailure(outcome, isRefused)
+        this.#add(request, address, { Action: formatAction(key), Object: name || sent.name, Result, Detail }, isRefused)
+      },
+    }
+  }
+
+  async #lookUp(key: string, reference: string): Promise<string> {
+    const { control } = this.#needs
+    const get = new Map<string, ControlClient['getService' | 'getNetwork' | 'getSecret' | 'getConfig']>([
+      ['services', control.getService],
+      ['networks', control.getNetwork],
+      ['secrets', control.getSecret],
+      ['configs', control.getConfig],
+    ]).get(key.split('/')[1] ?? '')
+    if (get === undefined || !/^[a-z\d]{25}$/.test(reference)) return reference
+    return get({ reference }, AbortSignal.timeout(LOOKUP_TIMEOUT_MS)).then(nameOf, () => reference)
+  }
+
+  #add({ exchange }: ApiRequest, Address: string, facts: Facts, isRefused = false): void {
+    const user = exchange.user ? nameOf(exchange.user) : isRefused ? 'unknown' : 'local'
+    const data = { ...facts, Object: clean(facts.Object), Detail: clean(facts.Detail), Address, Node: hostname() }
+    const subject = `${facts.Action.split(' ')[0] ?? ''}/${data.Object}`
+    this.#needs.timeline.add({ kind: 'audit', subject, user, data, keepMs: KEEP_MS })
+  }
+}
+
+type Facts = Pick<AuditEntry, 'Action' | 'Object' | 'Result' | 'Detail'>
+
+const addressOf = ({ message }: ApiRequest): string => message.socket.remoteAddress?.replace(/^::ffff:/, '') ?? ''
+
+/** The text is the client's, and is shown on an admin's terminal. */
+const clean = (text: string): string => text.slice(0, MAX_TEXT_LENGTH).replaceAll(/[\p{C}\p{Zl}\p{Zp}]/gu, '?')
+
+/** `POST /services/{id}/update` is `service update`, and `DELETE /secrets/{id}` is `secret remove`. */
+function formatAction(key: string): string {
+  const [method = '', path = ''] = key.split(' ')
+  const [noun = 'request', ...words] = path.split('/').filter((word) => /^(?!json$)\w/.test(word))
+  return [noun.replace(/s$/, ''), ...words, ...(VERBS[method] ? [VERBS[method]] : [])].join(' ')
+}
+
+/** Other messages may repeat a value of the request. */
+function formatFailure({ status, error }: RequestOutcome, isRefused: boolean): string {
+  if (!(error instanceof EssaimError)) return `status ${status}`
+  return isRefused ? error.message : error.code
+}
+
+/** Returns the object's name in the body or query, and its image, role or program. Arguments may contain passwords. */
+function sentNames({ exchange }: ApiRequest): { readonly name: string; readonly detail: string } {
+  const body = exchange.received
+  const text = (...path: readonly string[]): string => {
+    const value = path.reduce<unknown>((from, key) => (from as Record<string, unknown> | null)?.[key] ?? null, body)
+    return typeof value === 'string' ? value : ''
+  }
+  const image = text('TaskTemplate', 'ContainerSpec', 'Image') || text('Image')
+  const isRollback = exchange.query.text('rollback') === 'previous'
+  return {
+    name: text('Name') || (exchange.query.text('name') ?? ''),
+    detail: isRollback ? 'rollback' : image || text('Role') || (/^[\w./-]{2,}$/.exec(text('Cmd', '0'))?.[0] ?? ''),
+  }
+}

@@ -1,0 +1,132 @@
+/**
+ * This manager's copy of the users, so that checking a request needs no call.
+ *
+ * A change of the store is announced by a watch. But a manager that is cut off hears nothing. So the copy counts as
+ * current only for a second after the leader has confirmed it.
+ */
+import type { ApiSettings, StoredUser } from '../../../proto/gen/objects.ts'
+import type { ControlClient } from '../../api/control-client.ts'
+import type { Clock } from '../../base/clock.ts'
+import { messageOf } from '../../base/errors.ts'
+import { untilAborted } from '../../base/lifecycle.ts'
+import type { Logger } from '../../base/logger.ts'
+import { ReconcileLoop } from '../../base/reconcile-loop.ts'
+
+export interface DirectoryNeeds {
+  readonly clock: Clock
+  readonly logger: Logger
+  readonly control: Pick<ControlClient, 'watch' | 'getAccess'>
+  isManager(): boolean
+  onChange(): void
+}
+
+export interface Login {
+  readonly user: StoredUser
+  readonly notAfterMs: number
+}
+
+const CURRENT_MS = 1_000
+/** Long enough for an election. */
+const CONFIRM_TIMEOUT_MS = 5_000
+const RETRY_MS = 1_000
+
+export class UserDirectory {
+  /** Undefined if the API was never enabled, or this node is no manager. */
+  settings: ApiSettings | undefined
+  readonly #needs: DirectoryNeeds
+  readonly #watching: ReconcileLoop
+  #logins: ReadonlyMap<string, Login> = new Map()
+  #confirmedMs = -Infinity
+  #hasFailed = false
+  #running: Promise<void> = Promise.resolve()
+  #queued: Promise<void> | undefined
+
+  constructor(needs: DirectoryNeeds) {
+    this.#needs = needs
+    this.#watching = new ReconcileLoop(needs, {
+      failed: 'cannot follow the users',
+      periodMs: RETRY_MS,
+      // The stream ends whenever the manager stops, so this is no warning.
+      round: (signal) =>
+        this.#watch(signal).catch((error: unknown) => needs.logger.debug({ reason: messageOf(error) }, 'watch ended')),
+    })
+  }
+
+  start(): void {
+    this.#watching.kick()
+  }
+
+  stop(): Promise<void> {
+    return this.#watching.stop()
+  }
+
+  find(fingerprint: string): Login | undefined {
+    return this.settings?.enabled === true ? this.#logins.get(fingerprint) : undefined
+  }
+
+  /** Time since the leader has confirmed the copy. */
+  get ageMs(): number {
+    return this.#needs.clock.monotonicMs() - this.#confirmedMs
+  }
+
+  /**
+   * Resolves to whether the copy is current, and asks the leader if necessary.
+   *
+   * @param waits false for a caller that can do with an old copy if the last attempt has failed
+   */
+  async isCurrent(waits: boolean): Promise<boolean> {
+    const { ageMs } = this
+    // Asking early spares a busy client the wait.
+    const confirmed = ageMs > CURRENT_MS / 2 ? this.confirm() : undefined
+    if (ageMs <= CURRENT_MS) return true
+    if (waits || !this.#hasFailed) await confirmed
+    return !this.#hasFailed
+  }
+
+  /** Asks the leader, in a call that starts after this one. Concurrent callers share it. Never rejects. */
+  confirm(): Promise<void> {
+    return (this.#queued ??= this.#running.then(() => {
+      this.#queued = undefined
+      return (this.#running = this.#fetch())
+    }))
+  }
+
+  async #fetch(): Promise<void> {
+    const { clock, logger, control } = this.#needs
+    const [startedMs, knownRevision] = [clock.monotonicMs(), this.settings?.revision ?? 0]
+    try {
+      const { settings, users } = await control.getAccess({ knownRevision }, AbortSignal.timeout(CONFIRM_TIMEOUT_MS))
+      if (settings?.revision !== knownRevision) this.#replace(settings?.revision ? settings : undefined, users)
+      this.#confirmedMs = startedMs
+      this.#hasFailed = false
+    } catch (error) {
+      this.#hasFailed = true
+      logger.debug({ reason: messageOf(error) }, 'the leader does not confirm the users')
+    }
+  }
+
+  #replace(settings: ApiSettings | undefined, users: readonly StoredUser[]): void {
+    this.settings = settings
+    this.#logins = new Map(
+      users.flatMap((user) => user.certificates.map(({ fingerprint, notAfterMs }) => [fingerprint, { user, notAfterMs }])),
+    )
+    this.#needs.onChange()
+  }
+
+  async #watch(signal: AbortSignal): Promise<void> {
+    if (!this.#needs.isManager()) {
+      if (this.settings !== undefined) this.#replace(undefined, [])
+      return
+    }
+    for await (const { established, action } of this.#needs.control.watch(WATCH, signal)) {
+      const revision = action?.target?.$case === 'cluster' ? action.target.value.api?.revision : undefined
+      if (!established && revision === this.settings?.revision) continue
+      // The store may have been restored from a backup, in which the same revision meant other users.
+      if (established && this.settings !== undefined) this.settings = { ...this.settings, revision: -1 }
+      await untilAborted(this.confirm(), signal)
+      if (this.#hasFailed) return
+    }
+  }
+}
+
+const WATCH = { kinds: ['cluster'], afterStoreIndex: 0 }

@@ -1,0 +1,128 @@
+/** Identifies the user of each request, checks the route's role, and ends requests whose user has lost its rights. */
+import type { IncomingMessage } from 'node:http'
+import type { TLSSocket } from 'node:tls'
+import { isDeepStrictEqual } from 'node:util'
+import type { StoredUser } from '../../../proto/gen/objects.ts'
+import { hasRole, nameOf, refusal, roleOf } from '../../access/index.ts'
+import type { ApiRoute } from '../../api/route.ts'
+import type { ApiRequest } from '../../api/server.ts'
+import type { Clock, Timer } from '../../base/clock.ts'
+import { resourceExhausted, unauthenticated, unavailable } from '../../base/errors.ts'
+import type { Logger } from '../../base/logger.ts'
+import type { AuditLog } from './audit.ts'
+import type { UserDirectory } from './directory.ts'
+import type { UserNeeds } from './contract.ts'
+import { ScopedRoutes } from './scoped-routes.ts'
+
+export interface GateNeeds extends UserNeeds {
+  readonly clock: Clock
+  readonly logger: Logger
+  readonly directory: UserDirectory
+  readonly audit: AuditLog
+}
+
+interface OpenRequest {
+  readonly message: IncomingMessage
+  readonly fingerprint: string
+  readonly user: StoredUser
+  readonly onlyReads: boolean
+}
+
+/** A user cannot take the connections of the others. */
+const MAX_REQUESTS_PER_USER = 200
+const CHECK_PERIOD_MS = 500
+/** Without a leader, shells and uploads end after this time. An election takes less. */
+const MAX_UNCONFIRMED_MS = 15_000
+const NO_LEADER = 'this manager cannot reach the leader, so its list of users may be old'
+
+export class Gate {
+  readonly #needs: GateNeeds
+  readonly #scoped: ScopedRoutes
+  readonly #open = new Set<OpenRequest>()
+  readonly #fingerprints = new WeakMap<object, string>()
+  #timer: Timer | undefined
+
+  constructor(needs: GateNeeds) {
+    this.#needs = needs
+    this.#scoped = new ScopedRoutes(needs)
+  }
+
+  /**
+   * Sets `ctx.user`, and returns the route that serves this user.
+   *
+   * @throws unauthenticated; permission-denied `not-granted`; unavailable `users-unconfirmed`
+   */
+  async enter(request: ApiRequest): Promise<ApiRoute | undefined> {
+    const { message, exchange, route } = request
+    const fingerprint = this.#fingerprintOf(message)
+    const onlyReads = route === undefined || (route.role === 'viewer' && ['GET', 'HEAD'].includes(route.method))
+    // A stranger must not make this manager wait for the leader.
+    this.#identify(request, fingerprint)
+    const isCurrent = await this.#needs.directory.isCurrent(!onlyReads)
+    const user = this.#identify(request, fingerprint)
+    this.#needs.audit.noteLogin(request)
+    if (!isCurrent && !onlyReads)
+      throw unavailable('users-unconfirmed', `${NO_LEADER}; it allows only reads. Use another manager`)
+    if (!isCurrent) exchange.setHeader('Warning', `110 - "${NO_LEADER}"`)
+    if (route === undefined) return undefined
+    if (!hasRole(user, route.role)) {
+      const advice = `that needs the role ${route.role}, and its role is ${roleOf(user)}`
+      throw refusal(user, '', `call ${route.method} ${route.path}`, { advice })
+    }
+    this.#track({ message, fingerprint, user, onlyReads }, exchange.signal)
+    return hasRole(user, 'admin') ? route : this.#scoped.find(user, route)
+  }
+
+  /** Closes the connections of requests that began with other rights than their user has now. */
+  endRevoked(): void {
+    const { clock, directory } = this.#needs
+    for (const { message, fingerprint, user, onlyReads } of this.#open) {
+      const login = directory.find(fingerprint)
+      const isValid = login !== undefined && login.notAfterMs > clock.wallMs() && isSameSpec(login.user, user)
+      if (isValid && (onlyReads || directory.ageMs < MAX_UNCONFIRMED_MS)) continue
+      // An admin who renews its own certificate needs the answer.
+      if (message.complete && /^(\/v[\d.]+)?\/users\//.test(message.url ?? '')) continue
+      message.socket.destroy()
+    }
+  }
+
+  /** TLS has proven that the client has the key of the certificate. */
+  #fingerprintOf({ socket }: IncomingMessage): string {
+    const known = this.#fingerprints.get(socket) ?? (socket as TLSSocket).getPeerX509Certificate()?.fingerprint256
+    this.#fingerprints.set(socket, known ?? '')
+    return known ?? ''
+  }
+
+  #identify({ exchange }: ApiRequest, fingerprint: string): StoredUser {
+    const login = this.#needs.directory.find(fingerprint)
+    exchange.user = login?.user
+    if (login !== undefined && login.notAfterMs > this.#needs.clock.wallMs()) return login.user
+    exchange.setHeader('Connection', 'close')
+    if (fingerprint === '')
+      throw unauthenticated('certificate-required', 'this port needs the certificate of a user: see "essaim user add"')
+    if (login === undefined)
+      throw unauthenticated('certificate-unknown', 'the certificate belongs to no user: it was removed or replaced')
+    const name = nameOf(login.user)
+    const advice = `an admin can replace it with "essaim user renew ${name}"`
+    throw unauthenticated('certificate-expired', `the certificate of user ${name} has expired; ${advice}`)
+  }
+
+  #track(request: OpenRequest, ended: AbortSignal): void {
+    const { clock, directory } = this.#needs
+    if (ended.aborted) return
+    if ([...this.#open].filter(({ user }) => user.id === request.user.id).length >= MAX_REQUESTS_PER_USER)
+      throw resourceExhausted('too-many-requests', `a user can have ${MAX_REQUESTS_PER_USER} open requests`, {
+        facts: { status: 429 },
+      })
+    this.#open.add(request)
+    ended.addEventListener('abort', () => this.#open.delete(request), { once: true })
+    this.#timer ??= clock.every(CHECK_PERIOD_MS, () => {
+      this.endRevoked()
+      if (this.#open.size > 0) return void directory.isCurrent(false)
+      this.#timer?.clear()
+      this.#timer = undefined
+    })
+  }
+}
+
+const isSameSpec = (a: StoredUser, b: StoredUser): boolean => a === b || isDeepStrictEqual(a.spec, b.spec)

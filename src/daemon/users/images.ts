@@ -1,0 +1,216 @@
+/**
+ * The images of deployers. A deployer may use an image if it has loaded it, if an admin has granted its name, or if its
+ * registry shows the manifest to the deployer's login. In each case, the service gets the digest that was proven.
+ */
+import { MountType, type Mount, type ServiceSpec, type StoredUser } from '../../../proto/gen/objects.ts'
+import { imagesIn, isSharedImage, judgeRegistry, limitsOf, loadedName, loadedPrefix, refusal } from '../../access/index.ts'
+import type { DistributionInspect, ImageSummary } from '../../api-types/images.ts'
+import { parseRegistryAuth } from '../../api-types/registry-auth.ts'
+import type { ControlClient } from '../../api/control-client.ts'
+import type { ApiRoute, RouteContext } from '../../api/route.ts'
+import { withImage, type PinnedImage, type PinnedSpec } from '../../api/routes/image-pinning.ts'
+import { progressTo } from '../../api/routes/images.ts'
+import { imageFor, imageSummaryFor } from '../../api/versions/images.ts'
+import { Allowance } from '../../base/allowance.ts'
+import { conflict, EssaimError, invalidArgument, messageOf, notFound } from '../../base/errors.ts'
+import { QUOTA_BYTES_PER_NAME, type ImageService } from '../../runtime/image/contract.ts'
+import { familiarName, parseReference } from '../../runtime/image/reference.ts'
+import { otherNodes, type RouteParts } from '../serve-api/api-routes.ts'
+import { createImageResolver, type ImageResolver } from '../serve-api/image-resolver.ts'
+
+export interface ImageCall {
+  readonly user: StoredUser
+  readonly control: ControlClient
+  readonly ctx: RouteContext
+  /** Gets the images that the leader may accept in this request. */
+  readonly proven: string[]
+}
+
+type OwnImage = Omit<ImageSummary, 'RepoTags'> & { readonly RepoTags: readonly string[] }
+
+const FIELD = 'TaskTemplate.ContainerSpec.Image'
+/** Every loaded image also has a name in this repository. So it counts against the quota after its tag has moved on. */
+const BY_ID = 'by-id'
+
+export class UserImages {
+  readonly #images: ImageService
+  readonly #resolver: ImageResolver
+  /** Users with a load in progress. Two at once could both use the rest of the quota. */
+  readonly #loading = new Set<string>()
+
+  constructor(parts: RouteParts) {
+    this.#images = parts.images
+    this.#resolver = createImageResolver(parts.images, otherNodes(parts))
+  }
+
+  /** Replaces each image of the spec by its proven version. @throws permission-denied `not-granted` */
+  async pin(call: ImageCall, spec: ServiceSpec, current: ServiceSpec | undefined): Promise<PinnedSpec> {
+    if (spec.task?.runtime?.$case !== 'container') return { spec, warnings: [] }
+    const [container, running] = [spec.task.runtime.value, imagesIn(current?.task)]
+    const pin = async (image: string, registryAuth: string): Promise<PinnedImage> => {
+      if (image.includes('@') && running.includes(image)) return { reference: image, platforms: [] }
+      const login = registryAuth || (await storedLogin(call, image, running[0]))
+      const pinned = await this.#prove(call.user, image, login, call.ctx.signal).catch((error: unknown) => {
+        // An admin has chosen this name without a digest, and the user only leaves it as it is.
+        if (running.includes(image)) return { reference: image, platforms: [] }
+        throw error
+      })
+      call.proven.push(pinned.reference)
+      return pinned
+    }
+    const mounts: Mount[] = []
+    for (const mount of container.mounts)
+      mounts.push(mount.type === MountType.IMAGE ? { ...mount, source: (await pin(mount.source, '')).reference } : mount)
+    const task = { ...spec.task, runtime: { $case: 'container', value: { ...container, mounts } } } as const
+    const pinned = await pin(container.image, container.registryAuth)
+    // Unchanged, so that scaling does not add a placement.
+    return { spec: pinned.reference === container.image ? { ...spec, task } : withImage({ ...spec, task }, pinned), warnings: [] }
+  }
+
+  routes(user: StoredUser, control: ControlClient): readonly ApiRoute[] {
+    const route = (method: ApiRoute['method'], path: string, answer: (ctx: RouteContext) => unknown): ApiRoute => ({
+      method,
+      path,
+      role: 'deployer',
+      handle: async (ctx) => ctx.json(200, await answer(ctx)),
+    })
+    return [
+      route('GET', '/images/json', (ctx) =>
+        this.#own(user, ctx.query.filters().get('reference')).map((image) => imageSummaryFor(ctx.version, image)),
+      ),
+      route('GET', '/images/{name...}/json', (ctx) => {
+        const { Id, RepoTags } = this.#findOwn(user, ctx)
+        return imageFor(ctx.version, { ...this.#images.inspect(Id), RepoTags, RepoDigests: [] })
+      }),
+      route('DELETE', '/images/{name...}', (ctx) => this.#remove(user, control, ctx)),
+      route('GET', '/distribution/{name...}/json', async (ctx) => {
+        const login = String(ctx.headers['x-registry-auth'] ?? '')
+        return (await this.#find(user, ctx.params['name'] ?? '', login, ctx.signal)).found
+      }),
+      { method: 'POST', path: '/images/load', role: 'deployer', handle: (ctx) => this.#load(user, control, ctx) },
+    ]
+  }
+
+  async #prove(user: StoredUser, image: string, login: string, signal: AbortSignal): Promise<PinnedImage> {
+    const { name, found } = await this.#find(user, image, login, signal)
+    const platforms = (found.Platforms ?? []).map(({ architecture, os }) => ({ architecture, os }))
+    return { reference: `${name}@${found.Descriptor.digest}`, platforms }
+  }
+
+  /** Nodes find an image by its digest alone, whatever the name. So a digest must be what the allowed name leads to. */
+  async #find(user: StoredUser, image: string, login: string, signal: AbortSignal) {
+    const reference = parseReference(image)
+    const { domain, digest, tag = digest === undefined ? 'latest' : undefined } = reference
+    const repository = familiarName(reference)
+    const fits = (found: DistributionInspect | undefined): found is DistributionInspect =>
+      found !== undefined && [undefined, found.Descriptor.digest].includes(digest)
+    const [loaded, name] = [`${loadedName(user, repository)}:${tag ?? 'latest'}`, repository + (tag ? `:${tag}` : '')]
+    const own = await this.#resolver.onManagers(loaded, signal)
+    if (fits(own)) return { name: loaded, found: own }
+    const options = { auth: parseRegistryAuth(login), signal }
+    if (isSharedImage(user, repository)) {
+      const shared = await this.#resolver.distribution(`${repository}:${tag ?? 'latest'}`, options).catch(() => undefined)
+      if (fits(shared)) return { name, found: shared }
+    } else judgeRegistry(user, FIELD, domain)
+    const found = await this.#images.distribution(image, options).catch((error: unknown) => {
+      if (!(error instanceof EssaimError)) throw error
+      const advice = `log in and add --with-registry-auth, or send it with "docker load", or ask an admin for --image-add ${repository}`
+      throw refusal(user, FIELD, `use the image ${name}, which its registry does not show (${messageOf(error)})`, { advice })
+    })
+    if (fits(found)) return { name, found }
+    throw refusal(user, FIELD, `use the image ${name}`, { advice: 'its registry answers with another digest' })
+  }
+
+  /** Returns the loaded images, with the names that the user has given them. */
+  #own(user: StoredUser, repositories: readonly string[] = []): readonly OwnImage[] {
+    const prefix = loadedPrefix(user)
+    const isWanted = (tag: string): boolean =>
+      repositories.length === 0 || repositories.some((name) => tag === name || tag.startsWith(`${name}:`))
+    return this.#images.list({ filters: new Map() }).flatMap((image) => {
+      const tags = (image.RepoTags ?? []).filter((tag) => tag.startsWith(prefix)).map((tag) => tag.slice(prefix.length))
+      const RepoTags = tags.filter((tag) => !tag.startsWith(`${BY_ID}:`))
+      return tags.some(isWanted) ? { ...image, RepoTags, RepoDigests: [], ParentId: '' } : []
+    })
+  }
+
+  #findOwn(user: StoredUser, { params }: RouteContext): OwnImage & { readonly tag: string | undefined } {
+    const name = params['name'] ?? ''
+    const isId = /^(sha256:)?[a-f\d]{12,64}$/.test(name)
+    const reference = isId ? undefined : parseReference(name)
+    const stored = reference && `${loadedName(user, familiarName(reference))}:${reference.tag ?? 'latest'}`
+    const tag = stored?.slice(loadedPrefix(user).length)
+    const image = this.#own(user).find(({ Id, RepoTags }) =>
+      tag === undefined ? Id.includes(`:${name.replace('sha256:', '')}`) : RepoTags.includes(tag),
+    )
+    if (image === undefined) throw notFound('no-such-image', `No such image: ${name}`)
+    return { ...image, tag }
+  }
+
+  async #remove(user: StoredUser, control: ControlClient, ctx: RouteContext): Promise<readonly object[]> {
+    const { tag, RepoTags } = this.#findOwn(user, ctx)
+    const tags = tag === undefined ? RepoTags : [tag]
+    for (const each of tags) await this.#images.remove(loadedPrefix(user) + each, { force: false, prune: false })
+    const deleted = await this.#collect(user, control, ctx.signal)
+    return [...tags.map((Untagged) => ({ Untagged })), ...deleted.map((Deleted) => ({ Deleted }))]
+  }
+
+  /** Removes the user's images that have lost their tags, unless a service needs them, also for a rollback. */
+  async #collect(user: StoredUser, control: ControlClient, signal: AbortSignal): Promise<readonly string[]> {
+    const { services } = await control.listServices({ filters: {} }, signal)
+    const used = services.flatMap(({ spec, previousSpec }) => [spec, previousSpec].flatMap((each) => imagesIn(each?.task)))
+    const deleted: string[] = []
+    for (const { Id } of this.#own(user).filter(({ RepoTags }) => RepoTags.length === 0)) {
+      const name = idName(user, Id)
+      if (used.some((image) => image.endsWith(`@${this.#images.resolve(name).targetDigest}`))) continue
+      await this.#images.remove(name, { force: false, prune: false }).then(
+        () => deleted.push(Id),
+        // The container of an ended task still has it. The next load tries again.
+        () => undefined,
+      )
+    }
+    return deleted
+  }
+
+  async #load(user: StoredUser, control: ControlClient, ctx: RouteContext): Promise<void> {
+    if (this.#loading.has(user.id)) throw conflict('load-in-progress', 'the user is already loading an image; try again')
+    this.#loading.add(user.id)
+    try {
+      await this.#collect(user, control, ctx.signal)
+      const { sink, end } = progressTo(ctx)
+      const prefix = loadedPrefix(user)
+      await this.#images.load(ctx.bodyStream, {
+        signal: ctx.signal,
+        quiet: true,
+        progress: ({ stream = '' }) => stream.includes(`/${BY_ID}:`) || sink({ stream: stream.replace(prefix, '') }),
+        confinement: { createQuota: () => this.#quota(user), rename: (names, id) => storedNames(user, names, id) },
+      })
+      end()
+    } finally {
+      this.#loading.delete(user.id)
+    }
+  }
+
+  #quota(user: StoredUser): Allowance {
+    const { imageBytes } = limitsOf(user)
+    const sizes = this.#own(user).map(({ Size, RepoTags }) => Size + QUOTA_BYTES_PER_NAME * (1 + RepoTags.length))
+    const action = `load more than ${Math.round(imageBytes / 2 ** 20)} MiB of images, unless it removes some with "docker rmi"`
+    return new Allowance(imageBytes - sizes.reduce((sum, size) => sum + size, 0), () =>
+      refusal(user, '', action, { option: '--limit-images SIZE' }),
+    )
+  }
+}
+
+const idName = (user: StoredUser, imageId: string): string => `${loadedPrefix(user)}${BY_ID}:${imageId.slice(-64)}`
+
+function storedNames(user: StoredUser, names: readonly string[], imageId: string): readonly string[] {
+  const stored = names.map(parseReference).map((name) => `${loadedName(user, familiarName(name))}:${name.tag ?? 'latest'}`)
+  if (stored.length === 0 || stored.some((name) => name.startsWith(`${loadedPrefix(user)}${BY_ID}:`)))
+    throw invalidArgument('bad-archive', `each image in the archive needs a name other than ${BY_ID}: save it by its name`)
+  return [...stored, idName(user, imageId)]
+}
+
+/** The login that a service has may be an admin's. It proves nothing about other repositories. */
+async function storedLogin({ control, ctx }: ImageCall, image: string, running: string | undefined): Promise<string> {
+  if (running === undefined || familiarName(parseReference(running)) !== familiarName(parseReference(image))) return ''
+  return (await control.getRegistryLogin({ reference: ctx.params['id'] ?? '', image }, ctx.signal)).registryAuth
+}

@@ -1,0 +1,54 @@
+/**
+ * Serves the Engine API to users on every manager, and writes the audit log. docs/design/access.md has the design.
+ *
+ * While the API is not enabled, only `UserDirectory` runs, and it waits for a change of the cluster's object.
+ */
+import { userRoutes } from '../../api/routes/users.ts'
+import type { RequestObserver } from '../../api/server.ts'
+import { messageOf } from '../../base/errors.ts'
+import { ReconcileLoop } from '../../base/reconcile-loop.ts'
+import type { Basics, NodePart } from '../node-part.ts'
+import { AuditLog } from './audit.ts'
+import type { UserNeeds } from './contract.ts'
+import { UserDirectory } from './directory.ts'
+import type { UserListener } from './listener.ts'
+
+export function createUsers(basics: Basics, needs: UserNeeds): NodePart & { readonly observe: RequestObserver } {
+  const { clock } = basics
+  const { parts, control, timeline } = needs
+  const logger = basics.logger.child({ part: 'users' })
+  const isManager = (): boolean => parts.swarm.status().manager
+  const directory = new UserDirectory({ clock, logger, control, isManager, onChange: () => listening.kick() })
+  const audit = new AuditLog({ clock, control, timeline, isEnabled: () => directory.settings !== undefined })
+  let listener: UserListener | undefined
+  let lastRound: Promise<void> = Promise.resolve()
+  const reconcile = (): Promise<void> => {
+    const round = async (): Promise<void> => {
+      const wanted = directory.settings?.enabled === true ? directory.settings : undefined
+      if (wanted !== undefined && listener === undefined) {
+        const { UserListener } = await import('./listener.ts')
+        listener = new UserListener({ ...needs, clock, logger, directory, audit })
+      }
+      await listener?.apply(wanted)
+    }
+    return (lastRound = lastRound.then(round, round))
+  }
+  const listening = new ReconcileLoop({ clock, logger }, { failed: 'cannot serve the API to users', round: reconcile })
+  const settle = async (): Promise<string> => {
+    await directory.confirm()
+    return reconcile().then(
+      () => '',
+      (error: unknown) => messageOf(error),
+    )
+  }
+  return {
+    routes: userRoutes({ control, timeline, settle, now: () => clock.wallMs(), address: () => parts.swarm.identity()?.advertiseAddress ?? '' }),
+    observe: (request) => audit.observe(request),
+    warnings: () => (listening.failure === '' ? [] : [`Users cannot reach this manager: ${listening.failure}`]),
+    start: () => directory.start(),
+    async stop() {
+      await Promise.all([directory.stop(), listening.stop()])
+      await listener?.apply(undefined)
+    },
+  }
+}

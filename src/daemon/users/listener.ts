@@ -1,0 +1,87 @@
+/** The TLS port for users. The server's key is never written to a disk: each start creates a new one. */
+import { generateKeyPairSync } from 'node:crypto'
+import { once } from 'node:events'
+import { createServer, type Server } from 'node:https'
+import { hostname, networkInterfaces } from 'node:os'
+import type { Duplex } from 'node:stream'
+import ipaddr from 'ipaddr.js'
+import type { ApiSettings } from '../../../proto/gen/objects.ts'
+import type { ApiServer } from '../../api/server.ts'
+import { failedPrecondition, messageOf } from '../../base/errors.ts'
+import { answerPlainHttp } from '../serve-api/listeners.ts'
+import { refuseOtherSites } from '../serve-api/web-pages.ts'
+import { Gate, type GateNeeds } from './gate.ts'
+
+const MAX_CONNECTIONS = 1_024
+const HANDSHAKE_TIMEOUT_MS = 10_000
+
+export class UserListener {
+  readonly #needs: GateNeeds
+  readonly #gate: Gate
+  readonly #api: ApiServer
+  readonly #sockets = new Set<Duplex>()
+  #open: { readonly server: Server; readonly port: number } | undefined
+  /** What the server's certificate was issued for. */
+  #certified = ''
+
+  constructor(needs: GateNeeds) {
+    this.#needs = needs
+    this.#gate = new Gate(needs)
+    this.#api = needs.createServer(MAX_CONNECTIONS)
+  }
+
+  /** Opens, changes or closes the port. Calls must not overlap. */
+  async apply(settings: ApiSettings | undefined): Promise<void> {
+    this.#gate.endRevoked()
+    if (settings?.port !== this.#open?.port) this.#close()
+    if (settings === undefined) return
+    const serverNames = this.#serverNames(settings)
+    const certified = [settings.caPem, ...serverNames].join()
+    if (this.#open !== undefined && certified === this.#certified) return
+    const tls = await this.#certify(serverNames)
+    if (this.#open === undefined) this.#open = { server: await this.#listen(settings.port, tls), port: settings.port }
+    else this.#open.server.setSecureContext(tls)
+    this.#certified = certified
+  }
+
+  #serverNames({ names }: ApiSettings): readonly string[] {
+    const advertised = this.#needs.parts.swarm.identity()?.advertiseAddress ?? ''
+    // Networks of containers come and go, and have private addresses. A rented machine's public one is what clients use.
+    const addresses = Object.values(networkInterfaces()).flatMap((list = []) => list.map(({ address }) => address))
+    const outer = addresses.filter((address) => ipaddr.parse(address).range() === 'unicast')
+    return [...new Set([...names, advertised, ...outer, hostname(), 'localhost', '127.0.0.1'])].filter(Boolean).sort()
+  }
+
+  async #certify(serverNames: readonly string[]) {
+    const { publicKey, privateKey } = generateKeyPairSync('ec', {
+      namedCurve: 'P-256',
+      publicKeyEncoding: { type: 'spki', format: 'pem' },
+      privateKeyEncoding: { type: 'pkcs8', format: 'pem' },
+    })
+    const request = { publicKeyPem: publicKey, serverNames, user: '', validMs: 0, keepOld: false }
+    const { certificatePem, caPem } = await this.#needs.control.issueApiCertificate(request)
+    return { key: privateKey, cert: certificatePem, ca: caPem, minVersion: 'TLSv1.2' } as const
+  }
+
+  async #listen(port: number, tls: object): Promise<Server> {
+    // The gate checks the certificate, because it can tell the user what is wrong with it.
+    const options = { requestCert: true, rejectUnauthorized: false, handshakeTimeout: HANDSHAKE_TIMEOUT_MS }
+    const server = answerPlainHttp(createServer({ ...this.#api.httpOptions, ...tls, ...options, keepAlive: true }))
+    this.#api.serve(server, { admit: refuseOtherSites, enter: (request) => this.#gate.enter(request) })
+    server.on('connection', (socket: Duplex) => {
+      this.#sockets.add(socket.once('close', () => this.#sockets.delete(socket)))
+    })
+    await once(server.listen(port), 'listening').catch((error: unknown) => {
+      throw failedPrecondition('listen', `cannot listen on port ${port}: ${messageOf(error)}`, { cause: error })
+    })
+    this.#needs.logger.info({ port }, 'API listens for users')
+    // Later errors, such as ENFILE when a connection is accepted, must not end essaimd.
+    return server.on('error', () => undefined)
+  }
+
+  #close(): void {
+    this.#open?.server.close()
+    this.#open = undefined
+    for (const socket of this.#sockets) socket.destroy()
+  }
+}

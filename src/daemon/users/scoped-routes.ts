@@ -1,0 +1,124 @@
+/**
+ * The routes as viewers and deployers get them. Most are those of admins, built on parts that know only what the user
+ * may see: above all a `control` whose calls name the user. A route that is not built here is refused.
+ */
+import type { StoredUser } from '../../../proto/gen/objects.ts'
+import { judgeRegistry, refusal, toVisibleEvent } from '../../access/index.ts'
+import type { SystemInfo } from '../../api-types/system.ts'
+import { createControlClient, type ControlClient } from '../../api/control-client.ts'
+import { clusterNetworks } from '../../api/convert/networks.ts'
+import type { ApiRoute } from '../../api/route.ts'
+import { configRoutes } from '../../api/routes/configs.ts'
+import { networkRoutes } from '../../api/routes/networks.ts'
+import { nodeRoutes } from '../../api/routes/nodes.ts'
+import { secretRoutes } from '../../api/routes/secrets.ts'
+import { serviceRoutes } from '../../api/routes/services.ts'
+import { swarmVolumeRoutes, swarmVolumesAsLocal } from '../../api/routes/swarm-volumes.ts'
+import { systemRoutes, type SystemDeps } from '../../api/routes/system.ts'
+import { taskRoutes } from '../../api/routes/tasks.ts'
+import { fromServiceError } from '../../manager/rpc/index.ts'
+import { systemDeps } from '../serve-api/api-routes.ts'
+import { TaskContainers } from './containers.ts'
+import type { UserNeeds } from './contract.ts'
+import { UserImages } from './images.ts'
+
+export class ScopedRoutes {
+  readonly #needs: UserNeeds
+  readonly #system: SystemDeps
+  readonly #containers: TaskContainers
+  readonly #images: UserImages
+
+  constructor(needs: UserNeeds) {
+    this.#needs = needs
+    this.#system = systemDeps(needs.parts)
+    this.#containers = new TaskContainers(needs.parts.engine)
+    this.#images = new UserImages(needs.parts)
+  }
+
+  /** Returns the user's version of a route, for one request. @throws permission-denied `not-granted` */
+  find(user: StoredUser, route: ApiRoute): ApiRoute {
+    const found = this.#needs.filtersItself(route)
+      ? route
+      : this.#create(user, route).find(({ method, path }) => method === route.method && path === route.path)
+    if (found === undefined) throw refusal(user, '', `call ${route.method} ${route.path}`)
+    return found
+  }
+
+  #create(user: StoredUser, route: ApiRoute): readonly ApiRoute[] {
+    const { swarm, clock } = this.#needs.parts
+    const images: string[] = []
+    const control = createControlClient({
+      channel: () => swarm.controlChannel(),
+      errorOf: fromServiceError,
+      clock,
+      user: { userId: user.id, images },
+    })
+    return [
+      ...systemRoutes(scopedSystem(this.#system, user)),
+      ...nodeRoutes({ control }),
+      ...serviceRoutes({
+        control,
+        pinImages: (ctx, spec, current) => this.#images.pin({ user, control, ctx, proven: images }, spec, current),
+        localNetworkName: () => undefined,
+        generateName: () => '',
+      }),
+      ...taskRoutes({ control, localNodeId: () => swarm.identity()?.nodeId }),
+      ...secretRoutes({ control }),
+      ...configRoutes({ control }),
+      ...scopedNetworkRoutes(user, control, this.#needs),
+      ...swarmVolumeRoutes({ control, clock }),
+      ...swarmVolumesAsLocal({ control, clock }),
+      ...this.#images.routes(user, control),
+      ...this.#containers.routes(user, control, route),
+    ]
+  }
+}
+
+function scopedSystem(all: SystemDeps, user: StoredUser): SystemDeps {
+  return {
+    version: all.version,
+    swarmState: all.swarmState,
+    now: all.now,
+    info: async () => scopedInfo(await all.info()),
+    diskUsage: () => Promise.reject(refusal(user, '', 'see what uses the disk')),
+    async login(auth, signal) {
+      const host = (auth.serveraddress || 'docker.io').replace(/^https:\/\//, '').replace(/\/(v[12]\/?)?$/, '')
+      judgeRegistry(user, 'serveraddress', host === 'index.docker.io' ? 'docker.io' : host)
+      return await all.login(auth, signal)
+    },
+    history: () => all.history().flatMap((event) => toVisibleEvent(user, event) ?? []),
+    subscribe: (listener) =>
+      all.subscribe((event) => {
+        const visible = toVisibleEvent(user, event)
+        if (visible !== undefined) listener(visible)
+      }),
+  }
+}
+
+/** Addresses of proxies and mirrors may contain passwords, and warnings name the objects of others. */
+function scopedInfo({ Swarm: { Cluster: _, ...Swarm }, RegistryConfig, ...info }: SystemInfo): SystemInfo {
+  const registries = { ...RegistryConfig, Mirrors: [], IndexConfigs: {} }
+  return { ...info, Swarm, RegistryConfig: registries, HttpProxy: '', HttpsProxy: '', NoProxy: '', Warnings: null }
+}
+
+/** For users, the node has no networks of its own. */
+function scopedNetworkRoutes(user: StoredUser, control: ControlClient, { parts }: UserNeeds): readonly ApiRoute[] {
+  const refuse = (): never => {
+    throw refusal(user, 'Driver', "use a node's own network", { advice: 'use the driver overlay' })
+  }
+  const cluster = { ...clusterNetworks(control), usage: async () => undefined }
+  return networkRoutes({
+    plane: {
+      networks: () => [],
+      network: () => undefined,
+      sandboxes: () => [],
+      createNetwork: refuse,
+      removeNetwork: refuse,
+    },
+    engine: { connectNetwork: refuse, disconnectNetwork: refuse },
+    cluster: () => cluster,
+    requireCluster: () => cluster,
+    now: () => parts.clock.wallMs(),
+    emit: () => undefined,
+  })
+}

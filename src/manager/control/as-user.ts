@@ -1,0 +1,136 @@
+/**
+ * Runs the handlers on behalf of a viewer or deployer. They get a store that shows only what the user may see, and that
+ * asks `src/access` before each write. So a handler needs no checks of its own.
+ */
+import type { FindContainerRequest } from '../../../proto/gen/control.ts'
+import type { ServiceSpec, StoredUser, Task } from '../../../proto/gen/objects.ts'
+import { claimObject, claimService, hasRole, judgeChange, judgeShell } from '../../access/index.ts'
+import { refusal, toVisible, type Deployer } from '../../access/index.ts'
+import { EssaimError, invalidArgument, notFound, permissionDenied } from '../../base/errors.ts'
+import type { CallContext, Caller, MountedService } from '../rpc/contract.ts'
+import type { ObjectKind, ReadView, Store, WriteView } from '../store/contract.ts'
+import { redactTask } from './redact.ts'
+import { find } from './references.ts'
+import { tasksOfContainer } from './tasks.ts'
+
+type UserCaller = Extract<Caller, { kind: 'user' }>
+
+/** @param createService returns the service on a store. It is called again for each call of a user */
+export function withUsers(store: Store, createService: (store: Store) => MountedService): MountedService {
+  const { definition, handlers } = createService(store)
+  const wrapped = Object.entries(handlers).map(([name, handler]) => {
+    const serve = (request: never, ...rest: never[]): unknown => {
+      const { caller } = rest.at(-1) as unknown as CallContext
+      if (caller.kind !== 'user') return handler(request, ...rest)
+      if (name === 'findContainer') return store.view((view) => findContainer(toDeployer(view, caller), view, request))
+      const claimed = store.view((view) => claim(toDeployer(view, caller), view, name, request))
+      return createService(scopedStore(store, caller)).handlers[name]?.(claimed as never, ...rest)
+    }
+    return [name, async (request: never, ...rest: never[]) => await serve(request, ...rest)] as const
+  })
+  return { definition, handlers: Object.fromEntries(wrapped) }
+}
+
+/** Reads the user in each transaction, so that no write follows its removal. */
+function toDeployer(view: ReadView, { userId, images }: UserCaller): Deployer {
+  const user = view.get('user', userId)
+  if (user !== undefined && view.cluster()?.api?.enabled === true) return { user, facts: view, images }
+  throw permissionDenied('user-removed', 'the user was removed, or the API was disabled')
+}
+
+function scopedStore(store: Store, caller: UserCaller): Store {
+  const refuse = (): never => {
+    throw permissionDenied('method-unknown', 'this call is not available to users')
+  }
+  return {
+    clock: store.clock,
+    view: (read) => store.view((view) => read(visibleView(view, toDeployer(view, caller).user))),
+    update: (write, signal) => store.update((view) => write(judgedView(view, toDeployer(view, caller))), signal),
+    watch: refuse,
+    onCommit: refuse,
+    waitForIndex: refuse,
+    apply: refuse,
+    snapshot: refuse,
+    restore: refuse,
+  }
+}
+
+function visibleView(view: ReadView, user: StoredUser): ReadView {
+  const only = <T extends object>(kind: ObjectKind, objects: Iterable<T | undefined>): T[] =>
+    [...objects].flatMap((object) => (object && toVisible(user, kind, object)) ?? [])
+  return {
+    index: view.index,
+    get: (kind, id) => only(kind, [view.get(kind, id)])[0],
+    list: (kind) => only(kind, view.list(kind)),
+    count: (kind) => only(kind, view.list(kind)).length,
+    countTasksIn: (state) => only('task', view.list('task')).filter(({ status }) => status?.state === state).length,
+    byName: (kind, name) => only(kind, view.byName(kind, name)),
+    byIdPrefix: (kind, prefix, limit) => only(kind, view.byIdPrefix(kind, prefix, Infinity)).slice(0, limit),
+    tasks: (query) => only('task', view.tasks(query)),
+    servicesUsing: (kind, id) => only('service', view.servicesUsing(kind, id)),
+    // Handlers read its settings. No call that users may make returns it.
+    cluster: () => view.cluster(),
+  }
+}
+
+/** Objects are found among the visible ones. Lists are complete, because handlers look for conflicts in them. */
+function judgedView(view: WriteView, deployer: Deployer): WriteView {
+  if (!hasRole(deployer.user, 'deployer')) throw refusal(deployer.user, '', 'change anything')
+  return {
+    ...visibleView(view, deployer.user),
+    list: (kind) => view.list(kind),
+    tasks: (query) => view.tasks(query),
+    servicesUsing: (kind, id) => view.servicesUsing(kind, id),
+    create(kind, after) {
+      judgeChange(deployer, { kind, before: undefined, after })
+      view.create(kind, after)
+    },
+    update(kind, after) {
+      judgeChange(deployer, { kind, before: view.get(kind, after.id) ?? {}, after })
+      view.update(kind, after)
+    },
+    remove(kind, id) {
+      judgeChange(deployer, { kind, before: view.get(kind, id) ?? {}, after: undefined })
+      view.remove(kind, id)
+    },
+  }
+}
+
+const KINDS = { Service: 'service', Network: 'network', Secret: 'secret', Config: 'config' } as const
+
+interface SpecRequest {
+  readonly reference?: string
+  readonly spec?: ServiceSpec
+}
+
+/** Returns the request with the owner in its spec. */
+function claim(deployer: Deployer, view: ReadView, method: string, request: SpecRequest): SpecRequest {
+  const noun = /^(?:create|update)(Service|Network|Secret|Config)$/.exec(method)?.[1] as keyof typeof KINDS | undefined
+  const { reference, spec } = request
+  if (noun === undefined || spec === undefined) return request
+  const visible = visibleView(view, deployer.user)
+  const findCurrent = <K extends (typeof KINDS)[typeof noun]>(kind: K) =>
+    reference === undefined ? undefined : find(visible, kind, reference)
+  if (noun !== 'Service') return { ...request, spec: claimObject(deployer, spec, findCurrent(KINDS[noun])) }
+  const findNetwork = (name: string) => {
+    try {
+      return find(visible, 'network', name)
+    } catch (error) {
+      if (error instanceof EssaimError && error.class === 'not-found') return undefined
+      throw error
+    }
+  }
+  return { ...request, spec: claimService(deployer, spec, findCurrent('service'), findNetwork) }
+}
+
+/** Of several tasks of a service or slot, chooses the lowest slot, and there the newest task. */
+function findContainer(deployer: Deployer, view: ReadView, { reference, enters }: FindContainerRequest): Task {
+  const containerOf = (task: Task): string => task.status?.container?.containerId ?? ''
+  const tasks = tasksOfContainer(visibleView(view, deployer.user), reference).filter((each) => containerOf(each) !== '')
+  const [task] = tasks.sort((a, b) => a.slot - b.slot || (b.meta?.createdAtMs ?? 0) - (a.meta?.createdAtMs ?? 0))
+  if (task === undefined) throw notFound('no-such-container', `No such container: ${reference}`)
+  if (tasks.length > 1 && tasks.every((each) => containerOf(each).startsWith(reference)))
+    throw invalidArgument('container-ambiguous', `Multiple IDs found with provided prefix: ${reference}`)
+  if (enters) judgeShell(deployer, task)
+  return redactTask(task)
+}

@@ -1,0 +1,148 @@
+/** Handlers for users, their certificates, and the settings of the API. Only admins call them. */
+import { createPublicKey, X509Certificate } from 'node:crypto'
+import { isIP } from 'node:net'
+import type { AccessRequest, AccessState, ApiCertificate, ApiCertificateRequest } from '../../../proto/gen/control.ts'
+import type { Empty, PutUserRequest, RemoveRequest, UpdateApiRequest } from '../../../proto/gen/control.ts'
+import { ApiSettings, type StoredUser, type Task } from '../../../proto/gen/objects.ts'
+import { nameOf, validateUserSpec } from '../../access/index.ts'
+import { failedPrecondition, notImplemented } from '../../base/errors.ts'
+import { requireLevel, USERS_LEVEL } from '../../base/feature-level.ts'
+import { newClusterObjectId } from '../../base/ids.ts'
+import { createRoot, signApiLeaf } from '../ca/authority.ts'
+import type { ReadView, WriteView } from '../store/contract.ts'
+import { requireSpecSeen } from '../store/spec-lock.ts'
+import type { ControlParts } from './parts.ts'
+import { badField, missing, nameTaken } from './refusals.ts'
+
+/** Docker's port for the API with TLS. */
+const DEFAULT_PORT = 2376
+/** Every manager's essaimd reads all users after each change. */
+const MAX_USERS = 1_000
+const MAX_CERTIFICATES = 10
+const MAX_VALID_MS = 10 * 365 * 24 * 3_600_000
+
+export function userHandlers(parts: ControlParts) {
+  const { store, random } = parts
+  return {
+    async getAccess({ knownRevision }: AccessRequest): Promise<AccessState> {
+      return store.view((view) => {
+        const settings = { ...(view.cluster()?.api ?? ApiSettings.create({ port: DEFAULT_PORT })), caKeyPem: '' }
+        return { settings, users: settings.revision === knownRevision ? [] : [...view.list('user')] }
+      })
+    },
+
+    updateApi: (request: UpdateApiRequest) => updateApi(parts, request),
+    issueApiCertificate: (request: ApiCertificateRequest) => issueCertificate(parts, request),
+
+    async putUser({ reference, version, spec }: PutUserRequest): Promise<StoredUser> {
+      validateUserSpec(spec)
+      const [name, id] = [nameOf({ spec }), newClusterObjectId(random)]
+      await store.update((view) => {
+        changeSettings(view)
+        if (reference === '') {
+          if (view.byName('user', name).length > 0) throw nameTaken('user', `user ${name} already exists`)
+          if (view.count('user') >= MAX_USERS) throw badField('Name', `a swarm can have ${MAX_USERS} users`)
+          return view.create('user', { id, meta: undefined, spec, certificates: [] })
+        }
+        const user = findUser(view, reference)
+        requireSpecSeen(user.meta, version)
+        if (nameOf(user) !== name) throw badField('Name', 'users cannot be renamed')
+        view.update('user', { ...user, spec })
+      })
+      return store.view((view) => findUser(view, name))
+    },
+
+    async removeUser({ reference }: RemoveRequest): Promise<Empty> {
+      await store.update((view) => {
+        view.remove('user', findUser(view, reference).id)
+        changeSettings(view)
+      })
+      return {}
+    },
+
+    findContainer: (): Promise<Task> => Promise.reject(notImplemented('only-for-users', 'see as-user.ts')),
+  }
+}
+
+/** An id prefix is not accepted: a typo must not give another user's rights to somebody. */
+function findUser(view: ReadView, reference: string): StoredUser {
+  const user = view.byName('user', reference)[0] ?? view.get('user', reference)
+  if (user === undefined) throw missing('user', reference)
+  return user
+}
+
+function requireSettings(view: ReadView): ApiSettings {
+  const api = view.cluster()?.api
+  if (api === undefined) throw failedPrecondition('api-disabled', 'users need the API: run "essaim api enable" first')
+  return api
+}
+
+/** The new revision makes every manager read the users again. */
+function changeSettings(view: WriteView, api = requireSettings(view)): void {
+  const cluster = view.cluster()
+  if (cluster !== undefined) view.update('cluster', { ...cluster, api: { ...api, revision: api.revision + 1 } })
+}
+
+async function updateApi({ store, random, clock }: ControlParts, request: UpdateApiRequest): Promise<Empty> {
+  const { enabled, port, names } = request
+  if (port !== undefined && (port < 1 || port > 65_535))
+    throw badField('Port', `Port must be from 1 to 65535, not ${port}`)
+  const invalid = names?.names.find((name) => isIP(name) === 0 && !/^[a-z\d][a-z\d.-]{0,252}$/i.test(name))
+  if (invalid !== undefined) throw badField('Names', `Names must be host names or IP addresses, not "${invalid}"`)
+  const root = await createRoot({ random }, clock.wallMs(), 'essaim-users')
+  await store.update((view) => {
+    const known = view.cluster()?.api
+    if (enabled) requireCurrentNodes(view)
+    else if (known === undefined) return
+    const api = known ?? ApiSettings.create({ port: DEFAULT_PORT, caPem: root.certificatePem, caKeyPem: root.keyPem })
+    changeSettings(view, { ...api, enabled, port: port ?? api.port, names: names?.names ?? api.names })
+  })
+  return {}
+}
+
+/** A node of an earlier build would not keep a deployer's routes and volumes apart from those of others. */
+function requireCurrentNodes(view: ReadView): void {
+  requireLevel(view.cluster()?.featureLevel ?? 0, USERS_LEVEL, 'users are available')
+  for (const { description } of view.list('node')) {
+    if (description === undefined || description.featureLevel >= USERS_LEVEL) continue
+    const message = `the node ${description.hostname} runs an earlier version of Essaim; upgrade or remove it first`
+    throw failedPrecondition('feature-level', message)
+  }
+}
+
+async function issueCertificate(parts: ControlParts, request: ApiCertificateRequest): Promise<ApiCertificate> {
+  const { store, random, systemClock = store.clock } = parts
+  const isServer = request.user === '' && request.serverNames.length > 0
+  const validMs = isServer ? MAX_VALID_MS : request.validMs
+  if (validMs < 1_000 || validMs > MAX_VALID_MS) throw badField('ValidSeconds', 'a certificate lasts from 1 s to 10 years')
+  const { caPem, caKeyPem } = store.view(requireSettings)
+  const user = isServer ? undefined : store.view((view) => findUser(view, request.user))
+  const nowMs = systemClock.wallMs()
+  const leaf = {
+    publicKey: parsePublicKey(request.publicKeyPem),
+    commonName: user === undefined ? 'essaim-api' : nameOf(user),
+    serverNames: isServer ? request.serverNames : [],
+    notAfterMs: nowMs + validMs,
+  }
+  const certificatePem = await signApiLeaf(random, { certificatePem: caPem, keyPem: caKeyPem }, leaf)
+  const issued = { fingerprint: new X509Certificate(certificatePem).fingerprint256, notAfterMs: leaf.notAfterMs }
+  if (user !== undefined)
+    await store.update((view) => {
+      const current = findUser(view, user.id)
+      const kept = request.keepOld ? current.certificates.filter(({ notAfterMs }) => notAfterMs > nowMs) : []
+      if (kept.length >= MAX_CERTIFICATES) throw badField('KeepOld', `a user can have ${MAX_CERTIFICATES} certificates`)
+      view.update('user', { ...current, certificates: [...kept, issued] })
+      changeSettings(view)
+    })
+  return { certificatePem, caPem, notAfterMs: leaf.notAfterMs }
+}
+
+function parsePublicKey(pem: string): Uint8Array {
+  try {
+    const key = createPublicKey(pem)
+    if (key.asymmetricKeyDetails?.namedCurve === 'prime256v1') return key.export({ type: 'spki', format: 'der' })
+  } catch {
+    // OpenSSL's message would not help.
+  }
+  throw badField('PublicKey', 'PublicKey must be an ECDSA P-256 key in PEM format')
+}
