@@ -51,6 +51,8 @@ missing=()
 for command in "${!packages[@]}"; do
   command -v "$command" >/dev/null || missing+=("${packages[$command]}")
 done
+# docker-py has no command.
+[ -d /usr/lib/python3/dist-packages/docker ] || missing+=(python3-docker)
 # vagrant-libvirt has no command, so check for its documentation.
 [ "${1:-}" != vagrant ] || [ -d /usr/share/doc/vagrant-libvirt ] || missing+=(vagrant-libvirt)
 [ ${#missing[@]} -eq 0 ] && exit 0

@@ -62,14 +62,21 @@ export function requireNetwork({ user }: Deployer, network: Network | undefined,
   throw refusal(user, NETWORKS, `join the network ${name}`, ['Networks', name])
 }
 
-/** On a network of others, a service may answer only to names of its stack. Otherwise it could pass for their `db`. */
+/** On a network that others use, a service may answer only to names of its stack. Otherwise it could pass for their `db`. */
 export function judgeNamesOnNetworks(deployer: Deployer, stack: string, task: TaskSpec, serviceName: string): void {
-  const hostname = containerIn(task)?.hostname ?? ''
+  const { user, facts } = deployer
+  const others = [...facts.list('service')].filter((service) => !mayDeploy(user, stackOwning(service)))
+  const [hostname, shortName] = [containerIn(task)?.hostname ?? '', serviceName.slice(stack.length + 1)]
   for (const { target, aliases } of task.networks) {
-    if (mayDeploy(deployer.user, stackOwning(deployer.facts.get('network', target) ?? {}))) continue
-    for (const alias of aliases) judgeName(deployer, stack, `${NETWORKS}[].Aliases`, alias)
+    const isOwn = mayDeploy(user, stackOwning(facts.get('network', target) ?? {}))
+    if (isOwn && !others.some(({ spec }) => spec?.task?.networks.some((each) => each.target === target))) continue
+    // The stack needs its short names on its own network. Guests find those of their own stack first.
+    const isFree = (name: string): boolean =>
+      isOwn && name === shortName && !others.some((other) => nameOf(other).toLowerCase() === name.toLowerCase())
+    for (const alias of aliases) if (!isFree(alias)) judgeName(deployer, stack, `${NETWORKS}[].Aliases`, alias)
     const field = `${CONTAINER}.Hostname`
-    if (hostname !== '') judgeName(deployer, stack, field, toPattern(deployer, field, hostname, serviceName))
+    if (hostname !== '' && !isFree(hostname))
+      judgeName(deployer, stack, field, toPattern(deployer, field, hostname, serviceName))
   }
 }
 
@@ -101,14 +108,17 @@ function judgeMount(deployer: Deployer, mount: Mount, serviceName: string): void
     throw refusal(user, MOUNTS, `mount the host folder ${source}`, ['HostFolders', source + (readOnly ? ':ro' : '')])
 }
 
-const VOLUME_LABELS = /^essaim\.volume\.move$/
+const VOLUME_LABELS = /^essaim\.(volume\.move|backup)$/
+/** By driver. Those of `local` mount anything, and `size` reserves space on several nodes. */
+const VOLUME_OPTIONS = new Map([
+ ['local', []], ['replicated', ['copies', 'every', 'failover', 'wait', 'max-lag']]])
 
 /** The node checks the owner again, because the cluster does not know all volumes (see `claims.ts`). */
 function judgeVolumeMount(deployer: Deployer, { source, volume }: Mount, serviceName: string): void {
   const { user, facts } = deployer
   const { driverName = '', driverOptions = {}, labels = {} } = volume ?? {}
-  const isLocal = ['', 'local'].includes(driverName) && Object.keys(driverOptions).length === 0
-  if (!isLocal && driverName !== 'replicated')
+  const allowed = VOLUME_OPTIONS.get(driverName || 'local')
+  if (allowed === undefined || Object.keys(driverOptions).some((option) => !allowed.includes(option)))
     throw refusal(user, `${MOUNTS}[].VolumeOptions.DriverConfig`, 'use this driver or these options for a volume')
   const isGranted = grantsOf(user, 'Volumes').includes(source)
   const pattern = source === '' || isGranted ? undefined : toPattern(deployer, MOUNTS, source, serviceName)

@@ -50,6 +50,7 @@ export class Exchange implements RouteContext {
   readonly version: ApiVersion
   readonly signal: AbortSignal
   user: StoredUser | undefined
+  maxJsonBytes = MAX_JSON_BODY_BYTES
   /** The JSON that `body` has returned. */
   received: unknown
   /**
@@ -136,10 +137,10 @@ export class Exchange implements RouteContext {
     const source = (socket ?? request).iterator({ destroyOnReturn: false }) as AsyncIterable<Buffer>
     for await (const chunk of source) {
       size += chunk.length
-      if (Math.min(size, declared) > MAX_JSON_BODY_BYTES) {
+      if (Math.min(size, declared) > this.maxJsonBytes) {
         throw resourceExhausted(
           'body-too-large',
-          `http: request body too large: at most ${String(MAX_JSON_BODY_BYTES)} bytes`,
+          `http: request body too large: at most ${String(this.maxJsonBytes)} bytes`,
           { facts: { status: 413 } },
         )
       }

@@ -88,7 +88,9 @@ export class AuditLog {
     const user = exchange.user ? nameOf(exchange.user) : isRefused ? 'unknown' : 'local'
     const data = { ...facts, Object: clean(facts.Object), Detail: clean(facts.Detail), Address, Node: hostname() }
     const subject = `${facts.Action.split(' ')[0] ?? ''}/${data.Object}`
-    this.#needs.timeline.add({ kind: 'audit', subject, user, data, keepMs: KEEP_MS })
+    // A full timeline cuts each kind by itself, so a flood of refusals does not push out the user's changes.
+    const kind = facts.Result === 'ok' ? 'audit' : 'audit-failure'
+    this.#needs.timeline.add({ kind, subject, user, data, keepMs: KEEP_MS })
   }
 }
 

@@ -68,9 +68,9 @@ export class TaskContainers {
   async #list(ctx: RouteContext, user: StoredUser, control: ControlClient): Promise<void> {
     const isDeployer = hasRole(user, 'deployer')
     const filters = ctx.query.filters()
-    // Other filters would tell whether an image, a container or a hidden label exists.
+    // Other filters would tell whether an image, a container or a hidden label exists. Names are patterns, which can be slow.
     const isHarmless = (key: string, values: readonly string[]): boolean =>
-      ['id', 'name', 'status', 'health', 'exited'].includes(key) ||
+      (['id', 'name', 'status', 'health', 'exited'].includes(key) && values.every((value) => /^[\w.^$/-]*$/.test(value))) ||
       (key === 'label' && (isDeployer || values.every((label) => label.startsWith('com.docker.'))))
     const [refused] = [...filters].find(([key, values]) => !isHarmless(key, values)) ?? []
     if (refused !== undefined) throw refusal(user, 'filters', `use this filter: ${refused}`)

@@ -9,6 +9,7 @@ import type { ApiRequest } from '../../api/server.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
 import { resourceExhausted, unauthenticated, unavailable } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
+import { RateLimit } from '../../base/rate-limit.ts'
 import type { AuditLog } from './audit.ts'
 import type { UserDirectory } from './directory.ts'
 import type { UserNeeds } from './contract.ts'
@@ -30,6 +31,10 @@ interface OpenRequest {
 
 /** A user cannot take the connections of the others. */
 const MAX_REQUESTS_PER_USER = 200
+/** The largest config fits. */
+const MAX_JSON_BYTES = 2 << 20
+/** Each change goes to the Raft log, and pushes older entries of the user out of a full audit log. */
+const CHANGES = { perSecond: 5, burst: 1_000, maxKeys: 1_000 }
 const CHECK_PERIOD_MS = 500
 /** Without a leader, shells and uploads end after this time. An election takes less. */
 const MAX_UNCONFIRMED_MS = 15_000
@@ -40,10 +45,12 @@ export class Gate {
   readonly #scoped: ScopedRoutes
   readonly #open = new Set<OpenRequest>()
   readonly #fingerprints = new WeakMap<object, string>()
+  readonly #changes: RateLimit
   #timer: Timer | undefined
 
   constructor(needs: GateNeeds) {
     this.#needs = needs
+    this.#changes = new RateLimit(needs, CHANGES)
     this.#scoped = new ScopedRoutes(needs)
   }
 
@@ -70,7 +77,10 @@ export class Gate {
       throw refusal(user, '', `call ${route.method} ${route.path}`, { advice })
     }
     this.#track({ message, fingerprint, user, onlyReads }, exchange.signal)
-    return hasRole(user, 'admin') ? route : this.#scoped.find(user, route)
+    if (hasRole(user, 'admin')) return route
+    exchange.maxJsonBytes = MAX_JSON_BYTES
+    if (route.method !== 'GET' && !this.#changes.take(user.id)) throw tooMany('too many changes; try again in a minute')
+    return this.#scoped.find(user, route)
   }
 
   /** Closes the connections of requests that began with other rights than their user has now. */
@@ -111,9 +121,7 @@ export class Gate {
     const { clock, directory } = this.#needs
     if (ended.aborted) return
     if ([...this.#open].filter(({ user }) => user.id === request.user.id).length >= MAX_REQUESTS_PER_USER)
-      throw resourceExhausted('too-many-requests', `a user can have ${MAX_REQUESTS_PER_USER} open requests`, {
-        facts: { status: 429 },
-      })
+      throw tooMany(`a user can have ${MAX_REQUESTS_PER_USER} open requests`)
     this.#open.add(request)
     ended.addEventListener('abort', () => this.#open.delete(request), { once: true })
     this.#timer ??= clock.every(CHECK_PERIOD_MS, () => {
@@ -124,5 +132,7 @@ export class Gate {
     })
   }
 }
+
+const tooMany = (message: string): Error => resourceExhausted('too-many-requests', message, { facts: { status: 429 } })
 
 const isSameSpec = (a: StoredUser, b: StoredUser): boolean => a === b || isDeepStrictEqual(a.spec, b.spec)
