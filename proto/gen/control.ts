@@ -32,6 +32,7 @@ import {
 } from "./backup.ts";
 import { LogLine, LogOptions } from "./dispatcher.ts";
 import {
+  ApiSettings,
   CertificateState,
   Cluster,
   ClusterSpec,
@@ -48,8 +49,10 @@ import {
   Service,
   ServiceSpec,
   StoreAction,
+  StoredUser,
   Task,
   TaskSpec,
+  UserSpec,
   Volume,
 } from "./objects.ts";
 import { ForceTakeoverRequest, UpdateVolumeRequest } from "./replication.ts";
@@ -401,6 +404,58 @@ export interface HttpState {
   readonly settings: HttpSettings | undefined;
   readonly warnings: readonly string[];
   readonly certificates: readonly CertificateState[];
+}
+
+export interface AccessRequest {
+  /** If this is the current revision, the reply has no users. */
+  readonly knownRevision: number;
+}
+
+export interface AccessState {
+  /** Without the key. */
+  readonly settings: ApiSettings | undefined;
+  readonly users: readonly StoredUser[];
+}
+
+/** Settings that are absent keep their value. */
+export interface UpdateApiRequest {
+  readonly enabled: boolean;
+  readonly port?: number | undefined;
+  readonly names: UpdateApiRequest_Names | undefined;
+}
+
+export interface UpdateApiRequest_Names {
+  readonly names: readonly string[];
+}
+
+export interface PutUserRequest {
+  /** Empty for a new user. */
+  readonly reference: string;
+  readonly version: number;
+  readonly spec: UserSpec | undefined;
+}
+
+/** For a user, or else for a manager's server with these names. */
+export interface ApiCertificateRequest {
+  readonly publicKeyPem: string;
+  readonly user: string;
+  readonly validMs: number;
+  /** The user's earlier certificates stay valid. */
+  readonly keepOld: boolean;
+  readonly serverNames: readonly string[];
+}
+
+export interface ApiCertificate {
+  readonly certificatePem: string;
+  readonly caPem: string;
+  readonly notAfterMs: number;
+}
+
+/** Only for users. Finds the task of a container among those that the caller may see. */
+export interface FindContainerRequest {
+  readonly reference: string;
+  /** The caller wants to run a command in it, or to copy files. */
+  readonly enters: boolean;
 }
 
 export interface WatchRequest {
@@ -3783,6 +3838,502 @@ export const HttpState = {
   },
 };
 
+function createBaseAccessRequest(): AccessRequest {
+  return { knownRevision: 0 };
+}
+
+export const AccessRequest = {
+  encode(message: AccessRequest, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.knownRevision !== 0) {
+      writer.uint32(8).int64(message.knownRevision);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): AccessRequest {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseAccessRequest() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 8) {
+            break;
+          }
+
+          message.knownRevision = safeInteger(reader.int64() as unknown as number);
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<AccessRequest>): AccessRequest {
+    return AccessRequest.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<AccessRequest>): AccessRequest {
+    const message = createBaseAccessRequest() as any;
+    message.knownRevision = object.knownRevision ?? 0;
+    return message;
+  },
+};
+
+function createBaseAccessState(): AccessState {
+  return { settings: undefined, users: [] };
+}
+
+export const AccessState = {
+  encode(message: AccessState, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.settings !== undefined) {
+      ApiSettings.encode(message.settings, writer.uint32(10).fork()).ldelim();
+    }
+    for (const v of message.users) {
+      StoredUser.encode(v!, writer.uint32(18).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): AccessState {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseAccessState() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.settings = ApiSettings.decode(reader, reader.uint32());
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.users.push(StoredUser.decode(reader, reader.uint32()));
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<AccessState>): AccessState {
+    return AccessState.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<AccessState>): AccessState {
+    const message = createBaseAccessState() as any;
+    message.settings = (object.settings !== undefined && object.settings !== null)
+      ? ApiSettings.fromPartial(object.settings)
+      : undefined;
+    message.users = object.users?.map((e) => StoredUser.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseUpdateApiRequest(): UpdateApiRequest {
+  return { enabled: false, port: undefined, names: undefined };
+}
+
+export const UpdateApiRequest = {
+  encode(message: UpdateApiRequest, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.enabled !== false) {
+      writer.uint32(8).bool(message.enabled);
+    }
+    if (message.port !== undefined) {
+      writer.uint32(16).int64(message.port);
+    }
+    if (message.names !== undefined) {
+      UpdateApiRequest_Names.encode(message.names, writer.uint32(26).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): UpdateApiRequest {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseUpdateApiRequest() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 8) {
+            break;
+          }
+
+          message.enabled = reader.bool();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.port = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.names = UpdateApiRequest_Names.decode(reader, reader.uint32());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<UpdateApiRequest>): UpdateApiRequest {
+    return UpdateApiRequest.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<UpdateApiRequest>): UpdateApiRequest {
+    const message = createBaseUpdateApiRequest() as any;
+    message.enabled = object.enabled ?? false;
+    message.port = object.port ?? undefined;
+    message.names = (object.names !== undefined && object.names !== null)
+      ? UpdateApiRequest_Names.fromPartial(object.names)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseUpdateApiRequest_Names(): UpdateApiRequest_Names {
+  return { names: [] };
+}
+
+export const UpdateApiRequest_Names = {
+  encode(message: UpdateApiRequest_Names, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.names) {
+      writer.uint32(10).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): UpdateApiRequest_Names {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseUpdateApiRequest_Names() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.names.push(reader.string());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<UpdateApiRequest_Names>): UpdateApiRequest_Names {
+    return UpdateApiRequest_Names.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<UpdateApiRequest_Names>): UpdateApiRequest_Names {
+    const message = createBaseUpdateApiRequest_Names() as any;
+    message.names = object.names?.map((e) => e) || [];
+    return message;
+  },
+};
+
+function createBasePutUserRequest(): PutUserRequest {
+  return { reference: "", version: 0, spec: undefined };
+}
+
+export const PutUserRequest = {
+  encode(message: PutUserRequest, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.reference !== "") {
+      writer.uint32(10).string(message.reference);
+    }
+    if (message.version !== 0) {
+      writer.uint32(16).int64(message.version);
+    }
+    if (message.spec !== undefined) {
+      UserSpec.encode(message.spec, writer.uint32(26).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): PutUserRequest {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBasePutUserRequest() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.reference = reader.string();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.version = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.spec = UserSpec.decode(reader, reader.uint32());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<PutUserRequest>): PutUserRequest {
+    return PutUserRequest.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<PutUserRequest>): PutUserRequest {
+    const message = createBasePutUserRequest() as any;
+    message.reference = object.reference ?? "";
+    message.version = object.version ?? 0;
+    message.spec = (object.spec !== undefined && object.spec !== null) ? UserSpec.fromPartial(object.spec) : undefined;
+    return message;
+  },
+};
+
+function createBaseApiCertificateRequest(): ApiCertificateRequest {
+  return { publicKeyPem: "", user: "", validMs: 0, keepOld: false, serverNames: [] };
+}
+
+export const ApiCertificateRequest = {
+  encode(message: ApiCertificateRequest, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.publicKeyPem !== "") {
+      writer.uint32(10).string(message.publicKeyPem);
+    }
+    if (message.user !== "") {
+      writer.uint32(18).string(message.user);
+    }
+    if (message.validMs !== 0) {
+      writer.uint32(24).int64(message.validMs);
+    }
+    if (message.keepOld !== false) {
+      writer.uint32(32).bool(message.keepOld);
+    }
+    for (const v of message.serverNames) {
+      writer.uint32(42).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ApiCertificateRequest {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseApiCertificateRequest() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.publicKeyPem = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.user = reader.string();
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.validMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.keepOld = reader.bool();
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.serverNames.push(reader.string());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ApiCertificateRequest>): ApiCertificateRequest {
+    return ApiCertificateRequest.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ApiCertificateRequest>): ApiCertificateRequest {
+    const message = createBaseApiCertificateRequest() as any;
+    message.publicKeyPem = object.publicKeyPem ?? "";
+    message.user = object.user ?? "";
+    message.validMs = object.validMs ?? 0;
+    message.keepOld = object.keepOld ?? false;
+    message.serverNames = object.serverNames?.map((e) => e) || [];
+    return message;
+  },
+};
+
+function createBaseApiCertificate(): ApiCertificate {
+  return { certificatePem: "", caPem: "", notAfterMs: 0 };
+}
+
+export const ApiCertificate = {
+  encode(message: ApiCertificate, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.certificatePem !== "") {
+      writer.uint32(10).string(message.certificatePem);
+    }
+    if (message.caPem !== "") {
+      writer.uint32(18).string(message.caPem);
+    }
+    if (message.notAfterMs !== 0) {
+      writer.uint32(24).int64(message.notAfterMs);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ApiCertificate {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseApiCertificate() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.certificatePem = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.caPem = reader.string();
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.notAfterMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ApiCertificate>): ApiCertificate {
+    return ApiCertificate.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ApiCertificate>): ApiCertificate {
+    const message = createBaseApiCertificate() as any;
+    message.certificatePem = object.certificatePem ?? "";
+    message.caPem = object.caPem ?? "";
+    message.notAfterMs = object.notAfterMs ?? 0;
+    return message;
+  },
+};
+
+function createBaseFindContainerRequest(): FindContainerRequest {
+  return { reference: "", enters: false };
+}
+
+export const FindContainerRequest = {
+  encode(message: FindContainerRequest, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.reference !== "") {
+      writer.uint32(10).string(message.reference);
+    }
+    if (message.enters !== false) {
+      writer.uint32(16).bool(message.enters);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): FindContainerRequest {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseFindContainerRequest() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.reference = reader.string();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.enters = reader.bool();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<FindContainerRequest>): FindContainerRequest {
+    return FindContainerRequest.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<FindContainerRequest>): FindContainerRequest {
+    const message = createBaseFindContainerRequest() as any;
+    message.reference = object.reference ?? "";
+    message.enters = object.enters ?? false;
+    return message;
+  },
+};
+
 function createBaseWatchRequest(): WatchRequest {
   return { kinds: [], afterStoreIndex: 0 };
 }
@@ -4701,6 +5252,60 @@ export const ControlService = {
     responseSerialize: (value: RecoveryPlan) => Buffer.from(RecoveryPlan.encode(value).finish()),
     responseDeserialize: (value: Buffer) => RecoveryPlan.decode(value),
   },
+  getAccess: {
+    path: "/essaim.v1.Control/GetAccess",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: AccessRequest) => Buffer.from(AccessRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => AccessRequest.decode(value),
+    responseSerialize: (value: AccessState) => Buffer.from(AccessState.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => AccessState.decode(value),
+  },
+  updateApi: {
+    path: "/essaim.v1.Control/UpdateApi",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: UpdateApiRequest) => Buffer.from(UpdateApiRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => UpdateApiRequest.decode(value),
+    responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => Empty.decode(value),
+  },
+  putUser: {
+    path: "/essaim.v1.Control/PutUser",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: PutUserRequest) => Buffer.from(PutUserRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => PutUserRequest.decode(value),
+    responseSerialize: (value: StoredUser) => Buffer.from(StoredUser.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => StoredUser.decode(value),
+  },
+  removeUser: {
+    path: "/essaim.v1.Control/RemoveUser",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: RemoveRequest) => Buffer.from(RemoveRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => RemoveRequest.decode(value),
+    responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => Empty.decode(value),
+  },
+  issueApiCertificate: {
+    path: "/essaim.v1.Control/IssueApiCertificate",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: ApiCertificateRequest) => Buffer.from(ApiCertificateRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => ApiCertificateRequest.decode(value),
+    responseSerialize: (value: ApiCertificate) => Buffer.from(ApiCertificate.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => ApiCertificate.decode(value),
+  },
+  findContainer: {
+    path: "/essaim.v1.Control/FindContainer",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: FindContainerRequest) => Buffer.from(FindContainerRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => FindContainerRequest.decode(value),
+    responseSerialize: (value: Task) => Buffer.from(Task.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => Task.decode(value),
+  },
   watch: {
     path: "/essaim.v1.Control/Watch",
     requestStream: false,
@@ -4783,6 +5388,12 @@ export interface ControlServer extends UntypedServiceImplementation {
   startRestore: handleUnaryCall<StartRestoreRequest, StartedRestore>;
   getRestore: handleUnaryCall<RestoreStateRequest, RestoreState>;
   getRecoveryPlan: handleUnaryCall<Empty, RecoveryPlan>;
+  getAccess: handleUnaryCall<AccessRequest, AccessState>;
+  updateApi: handleUnaryCall<UpdateApiRequest, Empty>;
+  putUser: handleUnaryCall<PutUserRequest, StoredUser>;
+  removeUser: handleUnaryCall<RemoveRequest, Empty>;
+  issueApiCertificate: handleUnaryCall<ApiCertificateRequest, ApiCertificate>;
+  findContainer: handleUnaryCall<FindContainerRequest, Task>;
   watch: handleServerStreamingCall<WatchRequest, WatchEvent>;
   logs: handleServerStreamingCall<LogsRequest, LogsReply>;
 }
@@ -5529,6 +6140,93 @@ export interface ControlClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: RecoveryPlan) => void,
+  ): ClientUnaryCall;
+  getAccess(
+    request: AccessRequest,
+    callback: (error: ServiceError | null, response: AccessState) => void,
+  ): ClientUnaryCall;
+  getAccess(
+    request: AccessRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: AccessState) => void,
+  ): ClientUnaryCall;
+  getAccess(
+    request: AccessRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: AccessState) => void,
+  ): ClientUnaryCall;
+  updateApi(
+    request: UpdateApiRequest,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  updateApi(
+    request: UpdateApiRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  updateApi(
+    request: UpdateApiRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  putUser(
+    request: PutUserRequest,
+    callback: (error: ServiceError | null, response: StoredUser) => void,
+  ): ClientUnaryCall;
+  putUser(
+    request: PutUserRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: StoredUser) => void,
+  ): ClientUnaryCall;
+  putUser(
+    request: PutUserRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: StoredUser) => void,
+  ): ClientUnaryCall;
+  removeUser(request: RemoveRequest, callback: (error: ServiceError | null, response: Empty) => void): ClientUnaryCall;
+  removeUser(
+    request: RemoveRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  removeUser(
+    request: RemoveRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  issueApiCertificate(
+    request: ApiCertificateRequest,
+    callback: (error: ServiceError | null, response: ApiCertificate) => void,
+  ): ClientUnaryCall;
+  issueApiCertificate(
+    request: ApiCertificateRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: ApiCertificate) => void,
+  ): ClientUnaryCall;
+  issueApiCertificate(
+    request: ApiCertificateRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: ApiCertificate) => void,
+  ): ClientUnaryCall;
+  findContainer(
+    request: FindContainerRequest,
+    callback: (error: ServiceError | null, response: Task) => void,
+  ): ClientUnaryCall;
+  findContainer(
+    request: FindContainerRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Task) => void,
+  ): ClientUnaryCall;
+  findContainer(
+    request: FindContainerRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Task) => void,
   ): ClientUnaryCall;
   watch(request: WatchRequest, options?: Partial<CallOptions>): ClientReadableStream<WatchEvent>;
   watch(request: WatchRequest, metadata?: Metadata, options?: Partial<CallOptions>): ClientReadableStream<WatchEvent>;

@@ -1413,6 +1413,7 @@ export interface Cluster {
   /** Workers that were managers: node id → start of validity of its last certificate as a manager (ms). */
   readonly demotedNodes: { [key: string]: number };
   readonly backup: BackupSettings | undefined;
+  readonly api?: ApiSettings | undefined;
 }
 
 export interface Cluster_BlacklistedCertificatesEntry {
@@ -1423,6 +1424,59 @@ export interface Cluster_BlacklistedCertificatesEntry {
 export interface Cluster_DemotedNodesEntry {
   readonly key: string;
   readonly value: number;
+}
+
+/** What `essaim api enable` sets. See docs/design/access.md. */
+export interface ApiSettings {
+  readonly enabled: boolean;
+  readonly port: number;
+  /** Further names and addresses for the managers' certificates. */
+  readonly names: readonly string[];
+  /** Signs the certificates of users and of the API. It has nothing to do with the nodes' root. */
+  readonly caPem: string;
+  readonly caKeyPem: string;
+  /** Counts the changes of these settings and of users. */
+  readonly revision: number;
+}
+
+export interface UserSpec {
+  readonly annotations:
+    | Annotations
+    | undefined;
+  /** "viewer", "deployer" or "admin". */
+  readonly role: string;
+  /** By the names in GRANTS (src/api-types/users.ts). */
+  readonly grants: { [key: string]: UserSpec_Grant };
+  /** Limits; 0 for the default. */
+  readonly memoryBytes: number;
+  readonly nanoCpus: number;
+  readonly tasks: number;
+  readonly imageBytes: number;
+}
+
+export interface UserSpec_GrantsEntry {
+  readonly key: string;
+  readonly value: UserSpec_Grant | undefined;
+}
+
+export interface UserSpec_Grant {
+  readonly values: readonly string[];
+}
+
+export interface StoredUser {
+  readonly id: string;
+  readonly meta: Meta | undefined;
+  readonly spec:
+    | UserSpec
+    | undefined;
+  /** Only these certificates identify the user. A signature of the CA is not enough. */
+  readonly certificates: readonly StoredUser_Certificate[];
+}
+
+export interface StoredUser_Certificate {
+  /** SHA-256, as OpenSSL shows it. */
+  readonly fingerprint: string;
+  readonly notAfterMs: number;
 }
 
 /**
@@ -1443,6 +1497,7 @@ export interface StoreAction {
     | { readonly $case: "acmeAccount"; readonly value: AcmeAccount }
     | { readonly $case: "acmeCertificate"; readonly value: AcmeCertificate }
     | { readonly $case: "backupRepository"; readonly value: BackupRepository }
+    | { readonly $case: "user"; readonly value: StoredUser }
     | undefined;
   /**
    * Bits for the omitted parts of a task (src/manager/store/sharing.ts). An update copies them from the stored task. A
@@ -12004,6 +12059,7 @@ function createBaseCluster(): Cluster {
     http: undefined,
     demotedNodes: {},
     backup: undefined,
+    api: undefined,
   };
 }
 
@@ -12050,6 +12106,9 @@ export const Cluster = {
     });
     if (message.backup !== undefined) {
       BackupSettings.encode(message.backup, writer.uint32(242).fork()).ldelim();
+    }
+    if (message.api !== undefined) {
+      ApiSettings.encode(message.api, writer.uint32(322).fork()).ldelim();
     }
     return writer;
   },
@@ -12165,6 +12224,13 @@ export const Cluster = {
 
           message.backup = BackupSettings.decode(reader, reader.uint32());
           continue;
+        case 40:
+          if (tag !== 322) {
+            break;
+          }
+
+          message.api = ApiSettings.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -12216,6 +12282,7 @@ export const Cluster = {
     message.backup = (object.backup !== undefined && object.backup !== null)
       ? BackupSettings.fromPartial(object.backup)
       : undefined;
+    message.api = (object.api !== undefined && object.api !== null) ? ApiSettings.fromPartial(object.api) : undefined;
     return message;
   },
 };
@@ -12332,6 +12399,467 @@ export const Cluster_DemotedNodesEntry = {
   },
 };
 
+function createBaseApiSettings(): ApiSettings {
+  return { enabled: false, port: 0, names: [], caPem: "", caKeyPem: "", revision: 0 };
+}
+
+export const ApiSettings = {
+  encode(message: ApiSettings, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.enabled !== false) {
+      writer.uint32(8).bool(message.enabled);
+    }
+    if (message.port !== 0) {
+      writer.uint32(16).uint32(message.port);
+    }
+    for (const v of message.names) {
+      writer.uint32(26).string(v!);
+    }
+    if (message.caPem !== "") {
+      writer.uint32(34).string(message.caPem);
+    }
+    if (message.caKeyPem !== "") {
+      writer.uint32(42).string(message.caKeyPem);
+    }
+    if (message.revision !== 0) {
+      writer.uint32(48).int64(message.revision);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ApiSettings {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseApiSettings() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 8) {
+            break;
+          }
+
+          message.enabled = reader.bool();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.port = reader.uint32();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.names.push(reader.string());
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.caPem = reader.string();
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.caKeyPem = reader.string();
+          continue;
+        case 6:
+          if (tag !== 48) {
+            break;
+          }
+
+          message.revision = safeInteger(reader.int64() as unknown as number);
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ApiSettings>): ApiSettings {
+    return ApiSettings.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ApiSettings>): ApiSettings {
+    const message = createBaseApiSettings() as any;
+    message.enabled = object.enabled ?? false;
+    message.port = object.port ?? 0;
+    message.names = object.names?.map((e) => e) || [];
+    message.caPem = object.caPem ?? "";
+    message.caKeyPem = object.caKeyPem ?? "";
+    message.revision = object.revision ?? 0;
+    return message;
+  },
+};
+
+function createBaseUserSpec(): UserSpec {
+  return { annotations: undefined, role: "", grants: {}, memoryBytes: 0, nanoCpus: 0, tasks: 0, imageBytes: 0 };
+}
+
+export const UserSpec = {
+  encode(message: UserSpec, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.annotations !== undefined) {
+      Annotations.encode(message.annotations, writer.uint32(10).fork()).ldelim();
+    }
+    if (message.role !== "") {
+      writer.uint32(18).string(message.role);
+    }
+    Object.entries(message.grants).forEach(([key, value]) => {
+      UserSpec_GrantsEntry.encode({ key: key as any, value }, writer.uint32(26).fork()).ldelim();
+    });
+    if (message.memoryBytes !== 0) {
+      writer.uint32(32).int64(message.memoryBytes);
+    }
+    if (message.nanoCpus !== 0) {
+      writer.uint32(40).int64(message.nanoCpus);
+    }
+    if (message.tasks !== 0) {
+      writer.uint32(48).int64(message.tasks);
+    }
+    if (message.imageBytes !== 0) {
+      writer.uint32(56).int64(message.imageBytes);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): UserSpec {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseUserSpec() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.annotations = Annotations.decode(reader, reader.uint32());
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.role = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          const entry3 = UserSpec_GrantsEntry.decode(reader, reader.uint32());
+          if (entry3.value !== undefined) {
+            message.grants[entry3.key] = entry3.value;
+          }
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.memoryBytes = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 5:
+          if (tag !== 40) {
+            break;
+          }
+
+          message.nanoCpus = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 6:
+          if (tag !== 48) {
+            break;
+          }
+
+          message.tasks = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 7:
+          if (tag !== 56) {
+            break;
+          }
+
+          message.imageBytes = safeInteger(reader.int64() as unknown as number);
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<UserSpec>): UserSpec {
+    return UserSpec.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<UserSpec>): UserSpec {
+    const message = createBaseUserSpec() as any;
+    message.annotations = (object.annotations !== undefined && object.annotations !== null)
+      ? Annotations.fromPartial(object.annotations)
+      : undefined;
+    message.role = object.role ?? "";
+    message.grants = Object.entries(object.grants ?? {}).reduce<{ [key: string]: UserSpec_Grant }>(
+      (acc, [key, value]) => {
+        if (value !== undefined) {
+          acc[key] = UserSpec_Grant.fromPartial(value);
+        }
+        return acc;
+      },
+      {},
+    );
+    message.memoryBytes = object.memoryBytes ?? 0;
+    message.nanoCpus = object.nanoCpus ?? 0;
+    message.tasks = object.tasks ?? 0;
+    message.imageBytes = object.imageBytes ?? 0;
+    return message;
+  },
+};
+
+function createBaseUserSpec_GrantsEntry(): UserSpec_GrantsEntry {
+  return { key: "", value: undefined };
+}
+
+export const UserSpec_GrantsEntry = {
+  encode(message: UserSpec_GrantsEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== undefined) {
+      UserSpec_Grant.encode(message.value, writer.uint32(18).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): UserSpec_GrantsEntry {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseUserSpec_GrantsEntry() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.value = UserSpec_Grant.decode(reader, reader.uint32());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<UserSpec_GrantsEntry>): UserSpec_GrantsEntry {
+    return UserSpec_GrantsEntry.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<UserSpec_GrantsEntry>): UserSpec_GrantsEntry {
+    const message = createBaseUserSpec_GrantsEntry() as any;
+    message.key = object.key ?? "";
+    message.value = (object.value !== undefined && object.value !== null)
+      ? UserSpec_Grant.fromPartial(object.value)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseUserSpec_Grant(): UserSpec_Grant {
+  return { values: [] };
+}
+
+export const UserSpec_Grant = {
+  encode(message: UserSpec_Grant, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.values) {
+      writer.uint32(10).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): UserSpec_Grant {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseUserSpec_Grant() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.values.push(reader.string());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<UserSpec_Grant>): UserSpec_Grant {
+    return UserSpec_Grant.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<UserSpec_Grant>): UserSpec_Grant {
+    const message = createBaseUserSpec_Grant() as any;
+    message.values = object.values?.map((e) => e) || [];
+    return message;
+  },
+};
+
+function createBaseStoredUser(): StoredUser {
+  return { id: "", meta: undefined, spec: undefined, certificates: [] };
+}
+
+export const StoredUser = {
+  encode(message: StoredUser, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    if (message.meta !== undefined) {
+      Meta.encode(message.meta, writer.uint32(18).fork()).ldelim();
+    }
+    if (message.spec !== undefined) {
+      UserSpec.encode(message.spec, writer.uint32(26).fork()).ldelim();
+    }
+    for (const v of message.certificates) {
+      StoredUser_Certificate.encode(v!, writer.uint32(34).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): StoredUser {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseStoredUser() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.id = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.meta = Meta.decode(reader, reader.uint32());
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.spec = UserSpec.decode(reader, reader.uint32());
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.certificates.push(StoredUser_Certificate.decode(reader, reader.uint32()));
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<StoredUser>): StoredUser {
+    return StoredUser.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<StoredUser>): StoredUser {
+    const message = createBaseStoredUser() as any;
+    message.id = object.id ?? "";
+    message.meta = (object.meta !== undefined && object.meta !== null) ? Meta.fromPartial(object.meta) : undefined;
+    message.spec = (object.spec !== undefined && object.spec !== null) ? UserSpec.fromPartial(object.spec) : undefined;
+    message.certificates = object.certificates?.map((e) => StoredUser_Certificate.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseStoredUser_Certificate(): StoredUser_Certificate {
+  return { fingerprint: "", notAfterMs: 0 };
+}
+
+export const StoredUser_Certificate = {
+  encode(message: StoredUser_Certificate, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.fingerprint !== "") {
+      writer.uint32(10).string(message.fingerprint);
+    }
+    if (message.notAfterMs !== 0) {
+      writer.uint32(16).int64(message.notAfterMs);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): StoredUser_Certificate {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseStoredUser_Certificate() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.fingerprint = reader.string();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.notAfterMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<StoredUser_Certificate>): StoredUser_Certificate {
+    return StoredUser_Certificate.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<StoredUser_Certificate>): StoredUser_Certificate {
+    const message = createBaseStoredUser_Certificate() as any;
+    message.fingerprint = object.fingerprint ?? "";
+    message.notAfterMs = object.notAfterMs ?? 0;
+    return message;
+  },
+};
+
 function createBaseStoreAction(): StoreAction {
   return { kind: 0, target: undefined, shared: 0 };
 }
@@ -12374,6 +12902,9 @@ export const StoreAction = {
         break;
       case "backupRepository":
         BackupRepository.encode(message.target.value, writer.uint32(242).fork()).ldelim();
+        break;
+      case "user":
+        StoredUser.encode(message.target.value, writer.uint32(322).fork()).ldelim();
         break;
     }
     if (message.shared !== 0) {
@@ -12473,6 +13004,13 @@ export const StoreAction = {
 
           message.target = { $case: "backupRepository", value: BackupRepository.decode(reader, reader.uint32()) };
           continue;
+        case 40:
+          if (tag !== 322) {
+            break;
+          }
+
+          message.target = { $case: "user", value: StoredUser.decode(reader, reader.uint32()) };
+          continue;
         case 9:
           if (tag !== 72) {
             break;
@@ -12531,6 +13069,9 @@ export const StoreAction = {
       object.target?.$case === "backupRepository" && object.target?.value !== undefined && object.target?.value !== null
     ) {
       message.target = { $case: "backupRepository", value: BackupRepository.fromPartial(object.target.value) };
+    }
+    if (object.target?.$case === "user" && object.target?.value !== undefined && object.target?.value !== null) {
+      message.target = { $case: "user", value: StoredUser.fromPartial(object.target.value) };
     }
     message.shared = object.shared ?? 0;
     return message;

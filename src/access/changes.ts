@@ -63,7 +63,8 @@ function judgeNetwork({ user }: Deployer, { spec = NetworkSpec.create() }: Netwo
 }
 
 /** The labels of docs/guides that act only on the service itself. */
-const SERVICE_LABELS = /^essaim\.((scale|schedule|update)(\..*)?|http\.(access-log|confined)|volume\.move|backup(\.(exclude|max-pause|dump|dump-volume|restore))?)$/
+const SERVICE_LABELS =
+  /^essaim\.((scale|schedule|update)(\..*)?|http\.(access-log|confined)|volume\.move|backup(\.(exclude|max-pause|dump|dump-volume|restore))?)$/
 /** With these, a stolen key could delete the old backups within minutes. A deployer must leave them as they are. */
 const RETENTION_LABELS = ['essaim.backup.keep', 'essaim.backup.schedule']
 
@@ -76,7 +77,9 @@ function judgeService(deployer: Deployer, stack: string, before: Service | undef
   judgeFields(deployer, spec)
   const labels = Object.entries(spec.annotations?.labels ?? {}).filter(([key]) => !RETENTION_LABELS.includes(key))
   judgeLabels(deployer, stack, 'Labels', Object.fromEntries(labels), SERVICE_LABELS)
-  const changed = RETENTION_LABELS.find((key) => spec.annotations?.labels[key] !== before?.spec?.annotations?.labels[key])
+  const changed = RETENTION_LABELS.find(
+    (key) => spec.annotations?.labels[key] !== before?.spec?.annotations?.labels[key],
+  )
   if (changed !== undefined) throw refusal(deployer.user, 'Labels', `set, change or remove the label ${changed}`)
   judgeTaskSpec(deployer, spec.task, spec.annotations)
   judgeNamesOnNetworks(deployer, stack, spec.task, nameOf(after))

@@ -25,7 +25,11 @@ function chooseStack({ user }: Deployer, sent: Annotations | undefined, current:
 }
 
 /** For networks, secrets and configs. */
-export function claimObject<S extends NonNullable<Annotated['spec']>>(deployer: Deployer, spec: S, current?: Annotated): S {
+export function claimObject<S extends NonNullable<Annotated['spec']>>(
+  deployer: Deployer,
+  spec: S,
+  current?: Annotated,
+): S {
   const { name = '', labels = {} } = spec.annotations ?? {}
   const stack = chooseStack(deployer, spec.annotations, current)
   return ownerOf(labels) === '' ? { ...spec, annotations: { name, labels: { ...labels, [OWNER_LABEL]: stack } } } : spec

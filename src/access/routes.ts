@@ -10,7 +10,8 @@ const labelsOf = (service: Service) => service.spec?.annotations?.labels ?? {}
 const hostOf = (term: Term): string | undefined =>
   term.find(isExactHost)?.value ?? term.find(({ wildcard, negated }) => wildcard !== undefined && !negated)?.wildcard
 
-const covers = (wildcard: string, host: string): boolean => wildcard.startsWith('*.') && host.endsWith(wildcard.slice(1))
+const covers = (wildcard: string, host: string): boolean =>
+  wildcard.startsWith('*.') && host.endsWith(wildcard.slice(1))
 
 export function judgeRoutes(deployer: Deployer, stack: string, service: Service): void {
   const { user, facts } = deployer

@@ -103,7 +103,8 @@ function judgeMount(deployer: Deployer, mount: Mount, serviceName: string): void
   if (type === MountType.VOLUME) return judgeVolumeMount(deployer, mount, serviceName)
   // Only the folder itself: a path below it may be a link that the user has put there.
   const folders = grantsOf(user, 'HostFolders')
-  const isGranted = !source.includes(':') && (folders.includes(source) || (readOnly && folders.includes(`${source}:ro`)))
+  const isGranted =
+    !source.includes(':') && (folders.includes(source) || (readOnly && folders.includes(`${source}:ro`)))
   if (type !== MountType.BIND || !isGranted)
     throw refusal(user, MOUNTS, `mount the host folder ${source}`, ['HostFolders', source + (readOnly ? ':ro' : '')])
 }
@@ -111,7 +112,9 @@ function judgeMount(deployer: Deployer, mount: Mount, serviceName: string): void
 const VOLUME_LABELS = /^essaim\.(volume\.move|backup)$/
 /** By driver. Those of `local` mount anything, and `size` reserves space on several nodes. */
 const VOLUME_OPTIONS = new Map([
- ['local', []], ['replicated', ['copies', 'every', 'failover', 'wait', 'max-lag']]])
+  ['local', []],
+  ['replicated', ['copies', 'every', 'failover', 'wait', 'max-lag']],
+])
 
 /** The node checks the owner again, because the cluster does not know all volumes (see `claims.ts`). */
 function judgeVolumeMount(deployer: Deployer, { source, volume }: Mount, serviceName: string): void {

@@ -16,7 +16,7 @@ interface Kinds {
 }
 
 /** The whole store, not only what the user sees. */
-export interface ClusterFacts {
+export interface WholeStore {
   get<K extends keyof Kinds>(kind: K, id: string): Kinds[K] | undefined
   list<K extends keyof Kinds>(kind: K): Iterable<Kinds[K]>
   cluster(): Cluster | undefined
@@ -25,7 +25,7 @@ export interface ClusterFacts {
 /** What the rules for one call know. */
 export interface Deployer {
   readonly user: StoredUser
-  readonly facts: ClusterFacts
+  readonly facts: WholeStore
   /** The images in this call for which essaimd has seen proof that the user may use them. */
   readonly images: readonly string[]
 }
@@ -105,7 +105,10 @@ const GRANT_FORMS: Readonly<Record<GrantName, readonly [RegExp, string]>> = {
   Configs: NAME,
   Volumes: NAME,
   Middlewares: [/^[a-z\d][a-z\d_-]*$/, 'names in lower case, without a provider such as @file'],
-  HostFolders: [/^(\/(?!\.\.?(\/|:|$))[^/:{}\0]+)+(:ro)?$/, 'absolute paths below /, such as /srv/shop or /srv/shop:ro'],
+  HostFolders: [
+    /^(\/(?!\.\.?(\/|:|$))[^/:{}\0]+)+(:ro)?$/,
+    'absolute paths below /, such as /srv/shop or /srv/shop:ro',
+  ],
   Registries: [/^[a-z\d][a-z\d.-]*(:\d+)?$/, 'host names, such as registry.example.org:5000'],
   Images: [/^[a-z\d][\w.-]*(:\d+(?=\/))?(\/[\w.-]+)*$/, 'names of images without a tag, such as postgres'],
 }

@@ -3,7 +3,14 @@ import { once } from 'node:events'
 import type { ClientRequest, IncomingMessage, RequestOptions } from 'node:http'
 import type { Socket } from 'node:net'
 import type { Duplex, Readable } from 'node:stream'
-import { EssaimError, failedPrecondition, systemErrorCode, unavailable, type ErrorClass } from '../base/errors.ts'
+import {
+  EssaimError,
+  failedPrecondition,
+  messageOf,
+  systemErrorCode,
+  unavailable,
+  type ErrorClass,
+} from '../base/errors.ts'
 import type { EngineEndpoint } from './endpoint.ts'
 import { dial, open } from './transport.ts'
 
@@ -168,6 +175,10 @@ function connectionError(error: unknown, endpoint: EngineEndpoint): Error {
     )
   if (code === 'ABORT_ERR') return error as Error
   if (error instanceof EssaimError) return error
+  if (/CERT|SSL|TLS|VERIFY/.test(code ?? ''))
+    return failedPrecondition('tls', `TLS with the engine at ${endpoint.url} fails: ${messageOf(error)}`, {
+      cause: error,
+    })
   return unavailable('no-engine', `Cannot connect to the engine at ${endpoint.url}. Is essaimd running?`, {
     cause: error,
   })

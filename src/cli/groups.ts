@@ -32,7 +32,20 @@ const each = (names: readonly string[], loader: Loader): readonly (readonly [str
   names.map((name) => [name, loader] as const)
 
 const MANAGEMENT = ['builder', 'container', 'context', 'image', 'network', 'plugin', 'system', 'volume'] as const
-const SWARM = ['api', 'audit', 'backup', 'config', 'http', 'node', 'secret', 'service', 'stack', 'swarm', 'user', 'whoami'] as const
+const SWARM = [
+  'api',
+  'audit',
+  'backup',
+  'config',
+  'http',
+  'node',
+  'secret',
+  'service',
+  'stack',
+  'swarm',
+  'user',
+  'whoami',
+] as const
 const CONTAINER = [
   'attach',
   'commit',

@@ -3,7 +3,7 @@
  * needed.
  */
 import { request as httpRequest, type ClientRequest, type RequestOptions } from 'node:http'
-import { connect, type Socket } from 'node:net'
+import { connect, isIP, type Socket } from 'node:net'
 import { Duplex } from 'node:stream'
 import { failedPrecondition, unavailable } from '../base/errors.ts'
 import type { EngineEndpoint, SshDestination, TlsFiles } from './endpoint.ts'
@@ -24,7 +24,9 @@ export async function open(endpoint: EngineEndpoint, options: RequestOptions): P
       const base = { ...options, host: endpoint.host, port: endpoint.port, agent: false as const }
       if (endpoint.tls === undefined) return httpRequest(base)
       const https = await import('node:https')
-      return https.request({ ...base, ...tlsOptions(endpoint.tls) })
+      // By default, Node compares the certificate with the header `Host`, which is not the engine's name.
+      const servername = isIP(endpoint.host) === 0 ? endpoint.host : ''
+      return https.request({ ...base, servername, ...tlsOptions(endpoint.tls) })
     }
   }
 }

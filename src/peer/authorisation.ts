@@ -50,7 +50,7 @@ const SERVICES: Readonly<Record<string, Readonly<Record<string, MethodRule>>>> =
     GetService: forUsers(reading(CONTROL)),
     UpdateService: forUsers(CONTROL),
     RemoveService: forUsers(CONTROL),
-    GetRegistryLogin: forUsers(CONTROL),
+    GetRegistryLogin: forUsers(reading(CONTROL)),
     IssueWebhook: forUsers(CONTROL),
     WatchTagQueries: LOCAL,
     AnswerTagQuery: LOCAL,

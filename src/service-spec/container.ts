@@ -93,7 +93,7 @@ const BASE64 = reshaped(
 
 const PRIVILEGE_FIELDS = table(stored.Privileges.create(), [
   refused('CredentialSpec', 'object', 'only Windows has it'),
-  row('SELinuxContext', 'selinux', SELINUX, 'SELinux label'),
+  safeRow('SELinuxContext', 'selinux', SELINUX, 'SELinux label'),
   group<stored.Privileges>(
     'Seccomp',
     'system call filter',
@@ -158,7 +158,10 @@ const isCalm = (periodNs: number): boolean => periodNs >= 500_000_000
 
 const HEALTH_CHECK = table(stored.HealthCheck.create(), [
   safeRow('Test', 'test', texts, 'command'),
-  safeRow('Interval', 'intervalNs', integer, 'time between checks, ns', { validate: healthPeriod('Interval'), deployer: isCalm }),
+  safeRow('Interval', 'intervalNs', integer, 'time between checks, ns', {
+    validate: healthPeriod('Interval'),
+    deployer: isCalm,
+  }),
   safeRow('Timeout', 'timeoutNs', integer, 'time limit of a check, ns', { validate: healthPeriod('Timeout') }),
   safeRow('StartPeriod', 'startPeriodNs', integer, 'time after the start in which failures do not count, ns', {
     validate: healthPeriod('StartPeriod'),
@@ -181,7 +184,8 @@ const DNS = table(stored.DnsConfig.create(), [
 
 const ULIMIT = table(stored.Ulimit.create(), [
   safeRow('Name', 'name', always(text), 'name of the limit', {
- deployer: (name) => ['nofile', 'nproc', 'stack'].includes(name) }),
+    deployer: (name) => ['nofile', 'nproc', 'stack'].includes(name),
+  }),
   safeRow('Hard', 'hard', always(integer), 'hard limit'),
   safeRow('Soft', 'soft', always(integer), 'soft limit'),
 ])
@@ -265,7 +269,11 @@ export const CONTAINER = table(stored.ContainerSpec.create(), [
     validate: (name) => !['', 'default'].includes(name) && `invalid isolation '${name}': only Windows has it`,
     apply: host('Isolation'),
   }),
-  safeRow('Sysctls', 'sysctls', labels, 'kernel parameters', { since: 40, apply: host('Sysctls'), deployer: (sysctls) => Object.keys(sysctls).every((name) => SAFE_SYSCTL.test(name)) }),
+  safeRow('Sysctls', 'sysctls', labels, 'kernel parameters', {
+    since: 40,
+    apply: host('Sysctls'),
+    deployer: (sysctls) => Object.keys(sysctls).every((name) => SAFE_SYSCTL.test(name)),
+  }),
   safeRow('CapabilityAdd', 'capabilityAdd', texts, 'capabilities added to the default set', {
     since: 41,
     apply: host('CapAdd'),

@@ -39,11 +39,16 @@ const PROPAGATION = checked(
 )
 
 const BIND_OPTIONS = table(stored.Mount_BindOptions.create(), [
-  safeRow('Propagation', 'propagation', PROPAGATION, '[r]private, [r]shared or [r]slave', { example: 'rslave', deployer: (name) => name.endsWith('private') }),
+  safeRow('Propagation', 'propagation', PROPAGATION, '[r]private, [r]shared or [r]slave', {
+    example: 'rslave',
+    deployer: (name) => name.endsWith('private'),
+  }),
   safeRow('NonRecursive', 'nonRecursive', flag, 'leaves out the mounts below the source', { since: 40 }),
   safeRow('CreateMountpoint', 'createMountpoint', flag, 'creates a missing source', { since: 42 }),
   safeRow('ReadOnlyNonRecursive', 'readOnlyNonRecursive', flag, 'mounts below the source stay writable', { since: 44 }),
-  safeRow('ReadOnlyForceRecursive', 'readOnlyForceRecursive', flag, 'fails if a mount below stays writable', { since: 44 }),
+  safeRow('ReadOnlyForceRecursive', 'readOnlyForceRecursive', flag, 'fails if a mount below stays writable', {
+    since: 44,
+  }),
 ])
 
 const VOLUME_OPTIONS = table(stored.Mount_VolumeOptions.create(), [
@@ -66,7 +71,11 @@ const MOUNT_OPTIONS = reshaped(
 const TMPFS_OPTIONS = table(stored.Mount_TmpfsOptions.create(), [
   safeRow('SizeBytes', 'sizeBytes', integer, 'size limit'),
   safeRow('Mode', 'mode', integer, 'permissions'),
-  safeRow('Options', 'options', MOUNT_OPTIONS, 'mount options', { since: 46, example: [['size', '1m'], ['noexec']], deployer: (options) => options.every((option) => /^((no)?exec|(size|mode|uid|gid)=\w+)$/.test(option)) }),
+  safeRow('Options', 'options', MOUNT_OPTIONS, 'mount options', {
+    since: 46,
+    example: [['size', '1m'], ['noexec']],
+    deployer: (options) => options.every((option) => /^((no)?exec|(size|mode|uid|gid)=\w+)$/.test(option)),
+  }),
 ])
 
 export const MOUNT = table(stored.Mount.create({ type: stored.MountType.BIND }), [

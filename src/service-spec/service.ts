@@ -54,7 +54,9 @@ const MODE = reshaped(
     safeRow('Replicated', 'replicated', REPLICATED, 'a number of tasks'),
     safeRow('Global', 'global', table<object>({}, []), 'a task on every node'),
     safeRow('ReplicatedJob', 'replicatedJob', JOB, 'a number of tasks that run to completion', { since: 41 }),
-    safeRow('GlobalJob', 'globalJob', table<object>({}, []), 'a task on every node that runs to completion', { since: 41 }),
+    safeRow('GlobalJob', 'globalJob', table<object>({}, []), 'a task on every node that runs to completion', {
+      since: 41,
+    }),
   ]),
   oneMode,
   ({ mode }) => (mode ? { [mode.$case]: mode.value } : {}),

@@ -176,9 +176,12 @@ const PLACEMENT = table(stored.Placement.create(), [
 ])
 
 const LOG_DRIVER = table(stored.Driver.create(), [
-  safeRow('Name', 'name', text, 'name of the driver', { deployer: (name) => ['json-file', 'local', 'none'].includes(name) }),
+  safeRow('Name', 'name', text, 'name of the driver', {
+    deployer: (name) => ['json-file', 'local', 'none'].includes(name),
+  }),
   safeRow('Options', 'options', labels, 'options of the driver', {
- deployer: (options) => Object.keys(options).every((name) => ['max-size', 'max-file', 'compress'].includes(name)) }),
+    deployer: (options) => Object.keys(options).every((name) => ['max-size', 'max-file', 'compress'].includes(name)),
+  }),
 ])
 
 export const NETWORK = table(stored.NetworkAttachmentConfig.create(), [

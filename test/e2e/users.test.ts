@@ -70,7 +70,10 @@ test("the guide's deployer deploys a stack with the stock client, reads its logs
   assert.equal(await users.run('prod', script), 'in\nshop_data')
   const refused = await users.try('prod', 'docker service update --detach --publish-add 8080:80 shop_web')
   assert.ok(readFileSync(GUIDE, 'utf8').includes(`> ${/user ci .*/.exec(refused.stderr)?.[0] ?? refused.stderr}\n`))
-  assert.match(await users.run('local', `${section('Allow more').replace('essaim --c', 'DOCKER_HOST= essaim --c')}`), /Ports: 8080/)
+  assert.match(
+    await users.run('local', `${section('Allow more').replace('essaim --c', 'DOCKER_HOST= essaim --c')}`),
+    /Ports: 8080/,
+  )
 })
 
 test('deploying an unchanged stack again as a deployer replaces no task', async () => {
@@ -115,7 +118,13 @@ print(service.attrs['Spec']['TaskTemplate']['ContainerSpec']['Env'])
 service.remove()`,
   )
   const variables = `DOCKER_HOST=tcp://${m2.address}:2376 DOCKER_TLS_VERIFY=1 DOCKER_CERT_PATH=tls/docker`
-  assert.equal(await users.run('prod', `tar -xf ci.dockercontext; ${variables} /usr/bin/python3 deploy.py`), "['BY=python']")
+  assert.equal(
+    await users.run(
+      'prod',
+      `tar -xf ci.dockercontext; unset REQUESTS_CA_BUNDLE CURL_CA_BUNDLE; ${variables} /usr/bin/python3 deploy.py`,
+    ),
+    "['BY=python']",
+  )
 })
 
 /** Written by hand. Every other route is only for admins. */
@@ -140,7 +149,11 @@ const routesIn = (table: string): readonly string[] => table.trim().split(/\s*[|
 
 test('every route answers each role, a removed user, an expired user and a stranger as the table says', async () => {
   await users.add('brief', '--role admin --expires 1s')
-  await Promise.all([users.add('gone', '--role admin'), users.add('boss', '--role admin'), users.add('eye', '--role viewer')])
+  await Promise.all([
+    users.add('gone', '--role admin'),
+    users.add('boss', '--role admin'),
+    users.add('eye', '--role viewer'),
+  ])
   await users.run('local', 'essaim user rm gone')
   const expired = users.client('brief')
   await eventually('the key to expire', async () => (await expired.call('GET /_ping')).text.includes('has expired'))
@@ -154,16 +167,19 @@ test('every route answers each role, a removed user, an expired user and a stran
   ]
   // These would disturb the test. An unsupported version stops them after the check of the role.
   const disturbing = /^POST \/(api\/disable|\w+\/prune|swarm\/(restore|snapshot))$/
-  for (const { name, client, allowed, refusal } of callers) {
+  const check = async ({ name, client, allowed, refusal }: (typeof callers)[number]): Promise<void> => {
     const admitted: string[] = []
     for (const route of KNOWN_ROUTES) {
       const call = route.replaceAll(/\{.*?\}/g, 'No-Such').replace(' ', disturbing.test(route) ? ' /v1.1' : ' ')
       const response = await client.open(call, route.startsWith('POST') ? '{' : undefined)
-      response.destroy()
+      // Only streams need a new connection afterwards.
+      if (response.headers['content-length'] === undefined) response.destroy()
+      else await finished(response.resume())
       if (response.statusCode !== refusal) admitted.push(route)
     }
     assert.deepEqual(admitted.sort(), [...allowed].sort(), name)
   }
+  await Promise.all(callers.map(check))
   assert.equal((await users.client('ci').call('POST /unheard/of')).status, 404)
 })
 
@@ -180,7 +196,10 @@ test("removing a user on one manager ends the user's streams on another", async 
   const leaver = users.client('leaver', m3)
   await eventually('m3 to know the user', async () => (await leaver.call('GET /_ping')).status === 200)
   const streams = [await leaver.open('GET /events'), await leaver.open('GET /services/shop_web/logs?stdout=1&follow=1')]
-  assert.deepEqual(streams.map(({ statusCode }) => statusCode), [200, 200])
+  assert.deepEqual(
+    streams.map(({ statusCode }) => statusCode),
+    [200, 200],
+  )
   const ended = streams.map((stream) => assert.rejects(finished(stream.resume())))
   await users.run('local', 'essaim user rm leaver')
   await Promise.all(ended)

@@ -98,7 +98,8 @@ async function refuses(attempts: readonly (readonly [change: Json, message: RegE
     for (const [change, message] of attempts) {
       const [spec, what] = [merge(PLAIN, change) as Json, JSON.stringify(change).slice(0, 300)]
       assertRefused(await mallory.call('POST /services/create', spec), message, `create ${what}`)
-      if (!('Name' in change)) assertRefused(await update('shop_base', { ...spec, Name: 'shop_base' }), message, `update ${what}`)
+      if (!('Name' in change))
+        assertRefused(await update('shop_base', { ...spec, Name: 'shop_base' }), message, `update ${what}`)
     }
   } finally {
     await mallory.ok('DELETE /services/shop_base')
@@ -109,7 +110,9 @@ async function refuses(attempts: readonly (readonly [change: Json, message: RegE
 async function start(Name: string, change: Json): Promise<{ readonly State: string; readonly Err?: string }> {
   await mallory.ok('POST /services/create', merge(PLAIN, { ...change, Name, Mode: { Replicated: { Replicas: 1 } } }))
   return await eventually(`a task of ${Name}`, async () => {
-    const tasks = (await mallory.ok(`GET /tasks?filters={"service":["${Name}"]}`)).json as { Status: { State: string } }[]
+    const tasks = (await mallory.ok(`GET /tasks?filters={"service":["${Name}"]}`)).json as {
+      Status: { State: string }
+    }[]
     return tasks.find(({ Status }) => ['running', 'rejected', 'failed'].includes(Status.State))?.Status
   })
 }
@@ -129,7 +132,9 @@ test('a deployer cannot reach the host through a service, at creation or in an u
     [mount({ Type: 'tmpfs', TmpfsOptions: { Options: [['dev']] } }), /TmpfsOptions.Options/],
     [container({ privileged: true }), /Privileged/],
     [container({ Devices: [device] }), /Devices/],
-    ...['SYS_ADMIN', 'ALL', 'cap_net_admin'].map((name) => [container({ CapabilityAdd: [name] }), /CapabilityAdd/] as const),
+    ...['SYS_ADMIN', 'ALL', 'cap_net_admin'].map(
+      (name) => [container({ CapabilityAdd: [name] }), /CapabilityAdd/] as const,
+    ),
     [container({ SecurityOpt: ['seccomp=unconfined'] }), /SecurityOpt/],
     [container({ Privileges: { Seccomp: { Mode: 'custom', Profile: btoa('{}') } } }), /Seccomp/],
     [container({ Privileges: { SELinuxContext: { Disable: true } } }), /SELinuxContext/],
@@ -142,7 +147,10 @@ test('a deployer cannot reach the host through a service, at creation or in an u
     [{ TaskTemplate: { Networks: [{ Target: 'host' }] } }, /join the network host/],
     [{ TaskTemplate: { Networks: [] }, Networks: [{ Target: 'host' }] }, /join the network host/],
     [{ TaskTemplate: { Networks: [] } }, /without a network/],
-    [{ TaskTemplate: { LogDriver: { Name: 'syslog', Options: { 'syslog-address': 'tcp://127.0.0.1:22' } } } }, /LogDriver/],
+    [
+      { TaskTemplate: { LogDriver: { Name: 'syslog', Options: { 'syslog-address': 'tcp://127.0.0.1:22' } } } },
+      /LogDriver/,
+    ],
     [{ TaskTemplate: { LogDriver: { Options: { 'syslog-address': 'tcp://127.0.0.1:22' } } } }, /LogDriver/],
   ])
 })
@@ -229,7 +237,10 @@ test('a deployer cannot use the secrets, configs, networks or volumes of another
   const File = { Name: 'x', UID: '0', GID: '0', Mode: 0o444 }
   await users.add('neighbour', '--role deployer --stack shop_eu')
   await refuses([
-    [container({ Secrets: [{ File, SecretID: bank.secret, SecretName: 'bank_password' }] }), /--secret-add bank_password/],
+    [
+      container({ Secrets: [{ File, SecretID: bank.secret, SecretName: 'bank_password' }] }),
+      /--secret-add bank_password/,
+    ],
     [container({ Configs: [{ File, ConfigID: bank.config, ConfigName: 'bank_config' }] }), /--config-add bank_config/],
     ...['bank_default', bank.network, bank.network.slice(0, 6)].map(
       (Target) => [{ TaskTemplate: { Networks: [{ Target }] } }, new RegExp(`--network-add ${Target}\\W`)] as const,
@@ -247,7 +258,11 @@ test('a deployer cannot use the secrets, configs, networks or volumes of another
       (Name) => [{ Name, Labels: { [STACK]: 'shop' } }, /use the name/] as const,
     ),
   ])
-  assertRefused(await mallory.call('POST /backups/restore', { Volume: 'bank_data', As: 'shop_copy' }), /admin/, 'backup')
+  assertRefused(
+    await mallory.call('POST /backups/restore', { Volume: 'bank_data', As: 'shop_copy' }),
+    /admin/,
+    'backup',
+  )
 })
 
 test("the prefix of a volume's name gives a deployer neither an admin's volume, nor the data of a later stack", async () => {
@@ -255,7 +270,10 @@ test("the prefix of a volume's name gives a deployer neither an admin's volume, 
   assert.match((await start('shop_thief', volume('shop_etc'))).Err ?? '', /does not belong to shop/)
   await mallory.ok('DELETE /services/shop_thief')
   assert.equal((await start('shop_trap', volume('shop_us_data'))).State, 'running')
-  const { stderr } = await users.try('local', `docker create --mount src=shop_us_data,dst=/d,volume-label=${STACK}=shop_us demo:1`)
+  const { stderr } = await users.try(
+    'local',
+    `docker create --mount src=shop_us_data,dst=/d,volume-label=${STACK}=shop_us demo:1`,
+  )
   assert.match(stderr, /does not belong to shop_us/)
 })
 
@@ -267,9 +285,19 @@ test('a setuid file in the volume of a deployer is out of reach for the users of
   assert.match(stderr, /Permission denied/)
 })
 
-test("a deployer finds no object of another stack, by name, id or the beginning of an id, and learns no secret from answers", async () => {
-  const routes = (kind: string, ...rest: readonly string[]) => (id: string) => rest.map((each) => each.replace('*', `/${kind}/${id}`))
-  const ofContainer = routes('containers', 'GET */json', 'GET */logs?stdout=1', 'GET */stats', 'POST */exec', 'GET */archive?path=/')
+test('a deployer finds no object of another stack, by name, id or the beginning of an id, and learns no secret from answers', async () => {
+  const routes =
+    (kind: string, ...rest: readonly string[]) =>
+    (id: string) =>
+      rest.map((each) => each.replace('*', `/${kind}/${id}`))
+  const ofContainer = routes(
+    'containers',
+    'GET */json',
+    'GET */logs?stdout=1',
+    'GET */stats',
+    'POST */exec',
+    'GET */archive?path=/',
+  )
   const forms = (name: string, id: string): readonly string[] => [name, id, id.slice(0, 8)]
   const changing = ['GET *', 'DELETE *', 'POST */update?version=1']
   const calls = [
@@ -283,8 +311,10 @@ test("a deployer finds no object of another stack, by name, id or the beginning 
     ...['private:1', bank.digest].flatMap(routes('images', 'GET */json', 'DELETE *')),
     'GET /tasks?filters={"service":["bank_db"]}',
   ]
-  for (const call of calls) assert.equal((await mallory.call(call, call.startsWith('POST') ? {} : undefined)).status, 404, call)
-  const lists = 'services tasks secrets configs networks volumes swarm/volumes images/json containers/json?all=1 nodes info'
+  for (const call of calls)
+    assert.equal((await mallory.call(call, call.startsWith('POST') ? {} : undefined)).status, 404, call)
+  const lists =
+    'services tasks secrets configs networks volumes swarm/volumes images/json containers/json?all=1 nodes info'
   for (const path of [...lists.split(' '), 'networks/shared?verbose=1', `events?since=1&until=${Date.now() / 1_000}`]) {
     const { text } = await mallory.ok(`GET /${path}`)
     assert.doesNotMatch(text, new RegExp(`${SECRETS.source}|bank_|private:`), path)
@@ -295,13 +325,16 @@ test("a deployer finds no object of another stack, by name, id or the beginning 
 
 test("a deployer cannot use another's exec, or a privileged one", async () => {
   const { Id } = (await host.api('POST', `/containers/${bank.container}/exec`, { Cmd: ['env'] })).body as { Id: string }
-  for (const call of [`POST /exec/${Id}/start`, `GET /exec/${Id}/json`]) assert.equal((await mallory.call(call)).status, 404)
+  for (const call of [`POST /exec/${Id}/start`, `GET /exec/${Id}/json`])
+    assert.equal((await mallory.call(call)).status, 404)
   const privileged = await mallory.call('POST /containers/shop_trap.1/exec', { Cmd: ['id'], privileged: true })
   assertRefused(privileged, /privileged command/, 'exec')
 })
 
 test('a deployer cannot take the traffic of others with rules, ports, aliases or subnets', async () => {
-  const onShared = (Aliases: readonly string[]): Json => ({ TaskTemplate: { Networks: [{ Target: 'shared', Aliases }] } })
+  const onShared = (Aliases: readonly string[]): Json => ({
+    TaskTemplate: { Networks: [{ Target: 'shared', Aliases }] },
+  })
   await refuses([
     [rule('Host(`bank.example.org`)', { 'traefik.http.routers.r.priority': '9999' }), /another stack serves/],
     [rule('Host(`BANK.example.org`) && PathPrefix(`/login`)'), /another stack serves/],
@@ -310,7 +343,13 @@ test('a deployer cannot take the traffic of others with rules, ports, aliases or
     [rule('Host(`shop.example.org`) || Path(`/login`)'), /any host/],
     [rule('!Host(`shop.example.org`)'), /any host/],
     [rule('HostRegexp(`.*`)'), /any host/],
-    [rule('Host(`shop.example.org`)', { 'traefik.http.routers.r.tls.domains[0].main': 'example.com', 'traefik.http.routers.r.tls.certresolver': 'x' }), /example.com/],
+    [
+      rule('Host(`shop.example.org`)', {
+        'traefik.http.routers.r.tls.domains[0].main': 'example.com',
+        'traefik.http.routers.r.tls.certresolver': 'x',
+      }),
+      /example.com/,
+    ],
     [{ Labels: { 'TRAEFIK.frontend.rule': 'Host:bank.example.org', 'traefik.port': '80' } }, /another stack serves/],
     [{ Labels: { 'traefik.enable': 'true' } }, /use the domain shop-/],
     [{ EndpointSpec: { Ports: [{ TargetPort: 22, PublishedPort: 2376 }] } }, /--port-add 2376/],
@@ -329,11 +368,21 @@ test('a deployer cannot take the traffic of others with rules, ports, aliases or
     { Name: 'bank_next' },
   ]
   for (const change of networks)
-    assertRefused(await mallory.call('POST /networks/create', { Name: 'shop_n', Driver: 'overlay', ...change }), /may not/, JSON.stringify(change))
+    assertRefused(
+      await mallory.call('POST /networks/create', { Name: 'shop_n', Driver: 'overlay', ...change }),
+      /may not/,
+      JSON.stringify(change),
+    )
   const certificate = { Name: 'shop_c', Data: btoa('x'), Labels: { 'essaim.certificate': '' } }
-  await admin('openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout c.pem -out c.pem -subj /CN=b -addext subjectAltName=DNS:bank.example.org')
+  await admin(
+    'openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout c.pem -out c.pem -subj /CN=b -addext subjectAltName=DNS:bank.example.org',
+  )
   const Data = readFileSync(join(users.folder, 'c.pem'), 'base64')
-  assertRefused(await mallory.call('POST /secrets/create', { ...certificate, Data }), /essaim.certificate/, 'certificate')
+  assertRefused(
+    await mallory.call('POST /secrets/create', { ...certificate, Data }),
+    /essaim.certificate/,
+    'certificate',
+  )
 })
 
 test("a deployer's routes neither use nor replace the middlewares, balancers, login services and users of others", async () => {
@@ -344,19 +393,30 @@ test("a deployer's routes neither use nor replace the middlewares, balancers, lo
     return text
   }
   const [ROUTER, MINE] = ['traefik.http.routers.r', 'traefik.http.middlewares.mine']
-  const mine = (option: string, value: string): Json => ({ [`${ROUTER}.middlewares`]: 'mine', [`${MINE}.${option}`]: value })
+  const mine = (option: string, value: string): Json => ({
+    [`${ROUTER}.middlewares`]: 'mine',
+    [`${MINE}.${option}`]: value,
+  })
   await admin(`docker service create ${RUN} --replicas 0 --name heir -l traefik.http.routers.heir.middlewares=gate \
     -l traefik.http.services.heir.loadbalancer.server.port=80 demo:1`)
   assert.match(await warningsFor({ [`${ROUTER}.service`]: 'vault@docker' }), /its stack has no service vault/)
-  assert.match(await warningsFor({ [`${ROUTER}.middlewares`]: 'gate', 'essaim.http.confined': 'gate' }), /no middleware gate/)
+  assert.match(
+    await warningsFor({ [`${ROUTER}.middlewares`]: 'gate', 'essaim.http.confined': 'gate' }),
+    /no middleware gate/,
+  )
   assert.match(await warningsFor(mine('chain.middlewares', 'gate@file')), /no middleware gate/)
   assert.match(await warningsFor(mine('basicauth.usersfile', '/run/secrets/bank_users')), /no secret has users/)
   for (const address of ['http://bank_db/', 'http://127.0.0.1:2376/', 'http://169.254.169.254/'])
     assert.match(await warningsFor(mine('forwardauth.address', address)), /serves no requests/)
   await warningsFor({ 'traefik.http.middlewares.gate.compress': 'true' })
   // The warnings above are made from what the user sees. This is what the proxy does.
-  await mallory.ok('POST /services/create', merge(PLAIN, rule('Host(`shop.example.org`)', { [`${ROUTER}.service`]: 'vault' })))
-  await eventually('the route', async () => /shop_try.*its stack has no service vault/.test(await admin('essaim http status')))
+  await mallory.ok(
+    'POST /services/create',
+    merge(PLAIN, rule('Host(`shop.example.org`)', { [`${ROUTER}.service`]: 'vault' })),
+  )
+  await eventually('the route', async () =>
+    /shop_try.*its stack has no service vault/.test(await admin('essaim http status')),
+  )
   await mallory.ok('DELETE /services/shop_try')
 })
 
@@ -373,7 +433,10 @@ test("a deployer cannot run another team's image by its tag, id or digest, or ca
 })
 
 test("a deployer gets a registry's image only with its own login, although the node has the image", async () => {
-  users.write('registry.yml', `version: 0.1\nstorage: { inmemory: {} }\nhttp: { addr: '${REGISTRY}' }\nauth:\n${htpasswd(users)}`)
+  users.write(
+    'registry.yml',
+    `version: 0.1\nstorage: { inmemory: {} }\nhttp: { addr: '${REGISTRY}' }\nauth:\n${htpasswd(users)}`,
+  )
   host.host.spawn(['docker-registry', 'serve', `${users.folder}/registry.yml`], { logFile: '/dev/null' })
   const login = `docker login -u tester -p secret ${REGISTRY}`
   await eventually('the registry', () => admin(login))
@@ -398,49 +461,89 @@ test("a deployer's archive cannot replace a tag, borrow a layer, or exceed the q
   const inspect = 'docker image inspect -f "{{.Id}} {{index .RootFS.Layers 0}}" private:1'
   const [id, diffId = ''] = (await admin(inspect)).split(' ')
   const layer = rawTar({ name: 'mine', data: 'x' })
-  assert.match((await load(imageArchive('private:1', [`sha256:${sha256(layer)}`], { layer }))).text, /Loaded image: private:1/)
+  assert.match(
+    (await load(imageArchive('private:1', [`sha256:${sha256(layer)}`], { layer }))).text,
+    /Loaded image: private:1/,
+  )
   assert.equal((await admin(inspect)).split(' ')[0], id)
   await admin('docker save -o private.tar private:1')
-  const [{ Layers: [path] }] = JSON.parse(await admin('tar -xOf private.tar manifest.json')) as [{ Layers: [string] }]
+  const [
+    {
+      Layers: [path],
+    },
+  ] = JSON.parse(await admin('tar -xOf private.tar manifest.json')) as [{ Layers: [string] }]
   for (const layers of [{ [path]: Buffer.from('x') }, { layer }])
     assert.match((await load(imageArchive('stolen:1', [diffId], layers))).text, /digest|diff id/i)
   await admin('mkdir part; tar -xf private.tar -C part; rm part/manifest.json; tar -cf part.tar -C part .')
   assert.equal((await load(readFileSync(join(users.folder, 'part.tar')))).status, 400)
   const zeros = rawTar({ name: 'zeros', data: Buffer.alloc(70 << 20) })
-  assertRefused(await load(imageArchive('bomb:1', [`sha256:${sha256(zeros)}`], { layer: gzipSync(zeros) })), /--limit-images/, 'bomb')
-  assert.equal(await users.run('mallory', 'docker images --format {{.Repository}}; docker rmi private:1 >/dev/null; docker images -q'), 'private')
+  assertRefused(
+    await load(imageArchive('bomb:1', [`sha256:${sha256(zeros)}`], { layer: gzipSync(zeros) })),
+    /--limit-images/,
+    'bomb',
+  )
+  assert.equal(
+    await users.run(
+      'mallory',
+      'docker images --format {{.Repository}}; docker rmi private:1 >/dev/null; docker images -q',
+    ),
+    'private',
+  )
   assert.equal((await admin(inspect)).split(' ')[0], id)
 })
 
 test('a deployer cannot use up the cluster with replicas, jobs, labels, objects or memory', async () => {
   const scaling = { 'essaim.scale.max': '1000', 'essaim.scale.cpu': '50%' }
-  const limits = (MemoryBytes: number): Json => ({ TaskTemplate: { Resources: { Limits: { MemoryBytes, NanoCPUs: 1e8 } } } })
+  const limits = (MemoryBytes: number): Json => ({
+    TaskTemplate: { Resources: { Limits: { MemoryBytes, NanoCPUs: 1e8 } } },
+  })
   const two = { Mode: { Replicated: { Replicas: 2 } } }
   await refuses([
     [{ Mode: { Replicated: { Replicas: 1_000_000 } } }, /--limit-tasks 100000\d/],
-    [{ Name: 'shop_job', Mode: { Replicated: null, ReplicatedJob: { MaxConcurrent: 0, TotalCompletions: 100 } } }, /--limit-tasks/],
+    [
+      { Name: 'shop_job', Mode: { Replicated: null, ReplicatedJob: { MaxConcurrent: 0, TotalCompletions: 100 } } },
+      /--limit-tasks/,
+    ],
     [{ Labels: scaling, ...limits(1e7) }, /--limit-tasks/],
-    [{ Labels: { 'swarm.cronjob.enable': 'true', 'swarm.cronjob.schedule': '* * * * *', 'swarm.cronjob.replicas': '1000' } }, /--limit-tasks/],
+    [
+      {
+        Labels: {
+          'swarm.cronjob.enable': 'true',
+          'swarm.cronjob.schedule': '* * * * *',
+          'swarm.cronjob.replicas': '1000',
+        },
+      },
+      /--limit-tasks/,
+    ],
     [container({ Env: ['x'.repeat(200_000)] }), /128 KiB/],
     [container({ Healthcheck: { Test: ['CMD', 'true'], Interval: 1e6 } }), /Interval/],
     [container({ StopGracePeriod: 1e15 }), /StopGracePeriod/],
     [{ Labels: { 'essaim.backup.keep': 'last=1' } }, /essaim.backup.keep/],
     [volume('shop_r', { DriverConfig: { Name: 'replicated', Options: { size: '1000T' } } }), /DriverConfig/],
   ])
-  await mallory.ok('POST /services/create', merge(PLAIN, volume('shop_r', { DriverConfig: { Name: 'replicated', Options: { copies: '2' } } })))
+  await mallory.ok(
+    'POST /services/create',
+    merge(PLAIN, volume('shop_r', { DriverConfig: { Name: 'replicated', Options: { copies: '2' } } })),
+  )
   await admin('docker service rm shop_try; essaim user update mallory --limit-memory 100M')
   await refuses([
     [two, /without a limit of memory/],
     [{ ...two, ...limits(60 << 20) }, /--limit-memory 120M/],
   ])
-  const create = (index: number): Promise<ApiAnswer> => mallory.call('POST /secrets/create', { Name: `shop_${index}`, Data: 'eA==' })
+  const create = (index: number): Promise<ApiAnswer> =>
+    mallory.call('POST /secrets/create', { Name: `shop_${index}`, Data: 'eA==' })
   const answers = await Promise.all(Array.from({ length: 110 }, (_, index) => create(index)))
   assert.equal(answers.filter(({ status }) => status === 201).length, 100)
 })
 
 test("a deployer cannot pose as another stack's service on its own network, once others have joined it", async () => {
-  await admin(`docker service create ${RUN} --replicas 0 --name monitor --network shop_default --network bank_default demo:1`)
-  const aliased = (Name: string, alias: string): Json => ({ Name, TaskTemplate: { Networks: [{ Target: 'shop_default', Aliases: [alias] }] } })
+  await admin(
+    `docker service create ${RUN} --replicas 0 --name monitor --network shop_default --network bank_default demo:1`,
+  )
+  const aliased = (Name: string, alias: string): Json => ({
+    Name,
+    TaskTemplate: { Networks: [{ Target: 'shop_default', Aliases: [alias] }] },
+  })
   await refuses([
     [aliased('shop_bank_db', 'bank_db'), /Aliases/],
     [aliased('shop_x', 'hooks.slack.com'), /Aliases/],
@@ -458,17 +561,30 @@ test("a node's certificate is no user, and a user's certificate is no node", asy
   const { ca, cert, key } = users.tls('mallory')
   const found = await admin(`find ${host.dataRoot} -name 'swarm-node.*'`)
   const read = (suffix: string): Buffer => readFileSync(found.split('\n').find((name) => name.endsWith(suffix)) ?? '')
-  assert.match((await users.client({ ca, cert: read('.crt'), key: read('.key') }).call('GET /info')).text, /belongs to no user/)
+  assert.match(
+    (await users.client({ ca, cert: read('.crt'), key: read('.key') }).call('GET /info')).text,
+    /belongs to no user/,
+  )
   users.write('user.pem', Buffer.concat([cert, key]))
   const call = (pem: string): Promise<string> =>
-    cluster.curl(`https://${host.address}:2378/node/http`, '--insecure', '--fail', '--http1.1', '--cert', join(users.folder, pem))
+    cluster.curl(
+      `https://${host.address}:2378/node/http`,
+      '--insecure',
+      '--fail',
+      '--http1.1',
+      '--cert',
+      join(users.folder, pem),
+    )
   users.write('node.pem', Buffer.concat([read('.crt'), read('.key')]))
   await call('node.pem')
   await assert.rejects(call('user.pem'))
 })
 
 test('the audit log has the refusals of a deployer, without control characters or secrets', async () => {
-  await mallory.call('POST /services/create', merge(PLAIN, { Name: 'x\u001b[2J\ny', ...container({ Env: ['K=bank-env'] }) }))
+  await mallory.call(
+    'POST /services/create',
+    merge(PLAIN, { Name: 'x\u001b[2J\ny', ...container({ Env: ['K=bank-env'] }) }),
+  )
   const log = await admin('essaim audit --tail 10000')
   assert.match(log, /mallory .* service create +x\?\[2J\?y +refused/)
   assert.doesNotMatch(log, SECRETS)

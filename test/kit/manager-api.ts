@@ -119,7 +119,8 @@ export class ManagerApi implements AsyncDisposable {
       distribution,
       ...serviceRoutes({
         control,
-        pinImages: (ctx, spec, current) => pinImages(ctx, { control, resolveImage, hasPulled: () => false }, spec, current),
+        pinImages: (ctx, spec, current) =>
+          pinImages(ctx, { control, resolveImage, hasPulled: () => false }, spec, current),
         localNetworkName: (reference) => (reference === 'mybridge' ? 'mybridge' : undefined),
         generateName: () => `bold_bee${(names += 1)}`,
       }),

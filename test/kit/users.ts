@@ -70,7 +70,8 @@ export class TestUsers implements Disposable {
 
   tls(user: string): TlsFiles {
     const archive = join(this.folder, `${user}.dockercontext`)
-    const read = (name: string): Buffer => execFileSync('tar', ['-xO', `tls/docker/${name}.pem`], { input: readFileSync(archive) })
+    const read = (name: string): Buffer =>
+      execFileSync('tar', ['-xO', `tls/docker/${name}.pem`], { input: readFileSync(archive) })
     return { ca: read('ca'), cert: read('cert'), key: read('key') }
   }
 
@@ -120,11 +121,14 @@ export class UserClient {
   /** Resolves when the headers have arrived. A string or buffer is sent as it is. */
   async open(route: string, body?: unknown, headers: Readonly<Record<string, string>> = {}): Promise<IncomingMessage> {
     const [method, path] = route.split(' ')
-    const data = body === undefined ? '' : typeof body === 'string' || Buffer.isBuffer(body) ? body : JSON.stringify(body)
+    const data =
+      body === undefined ? '' : typeof body === 'string' || Buffer.isBuffer(body) ? body : JSON.stringify(body)
     const all = { 'Content-Type': 'application/json', 'Content-Length': Buffer.byteLength(data), ...headers }
     const port = await this.#port
     return new Promise((resolve, reject) => {
-      request({ ...this.#tls, host: '127.0.0.1', port, method, path, headers: all }, resolve).on('error', reject).end(data)
+      request({ ...this.#tls, host: '127.0.0.1', port, method, path, headers: all }, resolve)
+        .on('error', reject)
+        .end(data)
     })
   }
 

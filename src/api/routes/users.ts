@@ -2,7 +2,13 @@
 import { isIPv6 } from 'node:net'
 import { ApiSettings, UserSpec, type StoredUser } from '../../../proto/gen/objects.ts'
 import { nameOf } from '../../access/index.ts'
-import { GRANT_NAMES, type ApiStatus, type AuditEntry, type UserJson, type UserSpecJson } from '../../api-types/users.ts'
+import {
+  GRANT_NAMES,
+  type ApiStatus,
+  type AuditEntry,
+  type UserJson,
+  type UserSpecJson,
+} from '../../api-types/users.ts'
 import type { UserCertificateReply, UserCertificateRequest } from '../../api-types/users.ts'
 import { invalidArgument, notFound } from '../../base/errors.ts'
 import { MAX_QUERY_RECORDS } from '../../history/contract.ts'
@@ -44,7 +50,12 @@ export function userRoutes(deps: UserRouteDeps): readonly ApiRoute[] {
     admin('POST', '/users/{id}/certificate', certify),
     admin('DELETE', '/users/{id}', remove),
     admin('GET', '/audit', audit),
-    { method: 'GET', path: '/whoami', role: 'viewer', handle: async (ctx) => ctx.json(200, userToJson(ctx.user ?? LOCAL)) },
+    {
+      method: 'GET',
+      path: '/whoami',
+      role: 'viewer',
+      handle: async (ctx) => ctx.json(200, userToJson(ctx.user ?? LOCAL)),
+    },
   ]
 }
 
@@ -88,7 +99,9 @@ async function inspect(ctx: RouteContext, deps: UserRouteDeps): Promise<UserJson
 async function put(ctx: RouteContext, { control, settle }: UserRouteDeps): Promise<UserJson> {
   const reference = ctx.params['id'] ?? ''
   const { Name, Role, Grants = {}, Limits = {} }: UserSpecJson = await readBody(ctx, 'POST /users/create')
-  const grants = GRANT_NAMES.flatMap((name) => (Grants[name]?.length ? [[name, { values: Grants[name] }] as const] : []))
+  const grants = GRANT_NAMES.flatMap((name) =>
+    Grants[name]?.length ? [[name, { values: Grants[name] }] as const] : [],
+  )
   const spec = UserSpec.create({
     annotations: { name: Name ?? '' },
     role: Role ?? '',
@@ -137,7 +150,11 @@ async function audit({ query }: RouteContext, { timeline, now }: UserRouteDeps):
   })
   const users = query.has('user') ? query.all('user') : undefined
   const records = await timeline.query({ kinds: ['audit', 'audit-failure'], users, sinceMs, untilMs, limit })
-  return records.map(({ atMs, user, data }) => ({ ...(data as AuditEntry), Time: new Date(atMs).toISOString(), User: user }))
+  return records.map(({ atMs, user, data }) => ({
+    ...(data as AuditEntry),
+    Time: new Date(atMs).toISOString(),
+    User: user,
+  }))
 }
 
 function userToJson(user: StoredUser): UserJson {

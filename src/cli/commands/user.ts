@@ -23,7 +23,12 @@ const badOption = (flag: string, value: unknown, allowed: string): Error =>
   invalidArgument('bad-option', `invalid argument "${String(value)}" for "${flag}": use ${allowed}`)
 
 /** Returns undefined if the flag was not given. */
-function parseOption(options: OptionValues, flag: string, allowed: string, parse: (text: string) => number | undefined) {
+function parseOption(
+  options: OptionValues,
+  flag: string,
+  allowed: string,
+  parse: (text: string) => number | undefined,
+) {
   const text = options[camel(flag)]
   if (text === undefined) return undefined
   const value = parse(String(text))
@@ -37,7 +42,8 @@ const userPath = (name = ''): string => `/users/${encodeURIComponent(name)}`
 
 function printStatus(cli: Cli, { Enabled, Port, Names, Problem }: ApiStatus): number {
   if (!Enabled) cli.stdout.write('API for users: disabled\n')
-  else cli.stdout.write(`API for users: enabled\nPort: ${Port}\n${Names.length > 0 ? `Names: ${Names.join(', ')}\n` : ''}`)
+  else
+    cli.stdout.write(`API for users: enabled\nPort: ${Port}\n${Names.length > 0 ? `Names: ${Names.join(', ')}\n` : ''}`)
   if (Problem !== '') throw failedPrecondition('api-not-served', `this manager does not serve users: ${Problem}`)
   return 0
 }
@@ -55,7 +61,11 @@ const api: GroupSpec = {
       name: 'enable',
       help: 'Serve the API with TLS on every manager, or change its settings',
       options: [
-        { flags: '--name <list>', list: true, help: 'Host name or address by which users reach the managers ("" for none)' },
+        {
+          flags: '--name <list>',
+          list: true,
+          help: 'Host name or address by which users reach the managers ("" for none)',
+        },
         { flags: '--port <port>', help: 'TCP port (default 2376)' },
       ],
       async run(cli, _args, options) {
@@ -92,7 +102,10 @@ function parseLimits(options: OptionValues, old: Partial<UserLimits> = {}): obje
 
 const CONTEXT_OPTIONS: readonly OptionSpec[] = [
   { flags: '--expires <duration>', help: 'Life of the certificate (default 365d)' },
-  { flags: '-o, --output <file>', help: 'File for "docker context import" (default NAME.dockercontext; "-" for STDOUT)' },
+  {
+    flags: '-o, --output <file>',
+    help: 'File for "docker context import" (default NAME.dockercontext; "-" for STDOUT)',
+  },
 ]
 
 /** Checks the options, and returns a function that issues the certificate. The private key never leaves this machine. */
@@ -118,7 +131,11 @@ function planContext(cli: Cli, name: string, options: OptionValues): () => Promi
     const Endpoints = { docker: { Host: `tcp://${reply.Address}`, SkipTLSVerify: false } }
     const archive = packContext(
       { Name: name, Metadata: { Description: `Essaim, as user ${name}` }, Endpoints },
-      { 'ca.pem': Buffer.from(reply.CA), 'cert.pem': Buffer.from(reply.Certificate), 'key.pem': Buffer.from(privateKey) },
+      {
+        'ca.pem': Buffer.from(reply.CA),
+        'cert.pem': Buffer.from(reply.Certificate),
+        'key.pem': Buffer.from(privateKey),
+      },
     )
     if (file === '-') return void cli.stdout.write(archive)
     await writeOutput(Readable.from([archive]), file)
@@ -193,7 +210,9 @@ const renew: CommandSpec = {
 }
 
 const expiryOf = ({ Certificates }: UserJson): string =>
-  Certificates.map(({ Expires }) => Expires.slice(0, 10)).sort().at(-1) ?? '-'
+  Certificates.map(({ Expires }) => Expires.slice(0, 10))
+    .sort()
+    .at(-1) ?? '-'
 
 const USER_FIELDS: Fields<UserJson> = {
   ID: ['ID', ({ ID }) => ID],
@@ -229,7 +248,11 @@ const inspect: CommandSpec = {
   arguments: '<name...>',
   help: 'Display the grants, limits and certificates of users',
   options: [{ flags: '-f, --format <string>', help: "Format output using a custom template ('json', 'TEMPLATE')" }],
-  run: (cli, names, options) => inspectObjects(cli, names, { get: (name) => cli.client().json('GET', userPath(name)), format: options['format'] as string | undefined }),
+  run: (cli, names, options) =>
+    inspectObjects(cli, names, {
+      get: (name) => cli.client().json('GET', userPath(name)),
+      format: options['format'] as string | undefined,
+    }),
 }
 
 const remove: CommandSpec = {
@@ -237,10 +260,11 @@ const remove: CommandSpec = {
   aliases: ['remove'],
   arguments: '<name...>',
   help: 'Remove users; their services keep running',
-  run: (cli, names) => forEach(cli, names, async (name) => {
- await cli.client().json('DELETE', userPath(name))
- cli.stdout.write(`${name}\n`)
- }),
+  run: (cli, names) =>
+    forEach(cli, names, async (name) => {
+      await cli.client().json('DELETE', userPath(name))
+      cli.stdout.write(`${name}\n`)
+    }),
 }
 
 const whoami: CommandSpec = {

@@ -26,7 +26,9 @@ interface ApiNeeds extends Omit<
 export function createApi(basics: Basics, needs: ApiNeeds): NodePart {
   const { configuration, logger } = basics
   const { machine, features, control, timeline, plugins } = needs
-  const parts = toRouteParts(basics, needs, async () => (await Promise.all([...features, users].map(async (part) => part.warnings?.() ?? []))).flat())
+  const parts = toRouteParts(basics, needs, async () =>
+    (await Promise.all([...features, users].map(async (part) => part.warnings?.() ?? []))).flat(),
+  )
   const createServer = (connections = API_LIMITS.connections): ApiServer =>
     createApiServer(
       { routes, authorization: plugins.authorization, observe: users.observe, logger: logger.child({ part: 'api' }) },

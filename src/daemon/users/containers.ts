@@ -70,7 +70,8 @@ export class TaskContainers {
     const filters = ctx.query.filters()
     // Other filters would tell whether an image, a container or a hidden label exists. Names are patterns, which can be slow.
     const isHarmless = (key: string, values: readonly string[]): boolean =>
-      (['id', 'name', 'status', 'health', 'exited'].includes(key) && values.every((value) => /^[\w.^$/-]*$/.test(value))) ||
+      (['id', 'name', 'status', 'health', 'exited'].includes(key) &&
+        values.every((value) => /^[\w.^$/-]*$/.test(value))) ||
       (key === 'label' && (isDeployer || values.every((label) => label.startsWith('com.docker.'))))
     const [refused] = [...filters].find(([key, values]) => !isHarmless(key, values)) ?? []
     if (refused !== undefined) throw refusal(user, 'filters', `use this filter: ${refused}`)

@@ -108,7 +108,9 @@ export class UserDirectory {
   #replace(settings: ApiSettings | undefined, users: readonly StoredUser[]): void {
     this.settings = settings
     this.#logins = new Map(
-      users.flatMap((user) => user.certificates.map(({ fingerprint, notAfterMs }) => [fingerprint, { user, notAfterMs }])),
+      users.flatMap((user) =>
+        user.certificates.map(({ fingerprint, notAfterMs }) => [fingerprint, { user, notAfterMs }]),
+      ),
     )
     this.#needs.onChange()
   }

@@ -3,7 +3,15 @@
  * registry shows the manifest to the deployer's login. In each case, the service gets the digest that was proven.
  */
 import { MountType, type Mount, type ServiceSpec, type StoredUser } from '../../../proto/gen/objects.ts'
-import { imagesIn, isSharedImage, judgeRegistry, limitsOf, loadedName, loadedPrefix, refusal } from '../../access/index.ts'
+import {
+  imagesIn,
+  isSharedImage,
+  judgeRegistry,
+  limitsOf,
+  loadedName,
+  loadedPrefix,
+  refusal,
+} from '../../access/index.ts'
 import type { DistributionInspect, ImageSummary } from '../../api-types/images.ts'
 import { parseRegistryAuth } from '../../api-types/registry-auth.ts'
 import type { ControlClient } from '../../api/control-client.ts'
@@ -60,11 +68,16 @@ export class UserImages {
     }
     const mounts: Mount[] = []
     for (const mount of container.mounts)
-      mounts.push(mount.type === MountType.IMAGE ? { ...mount, source: (await pin(mount.source, '')).reference } : mount)
+      mounts.push(
+        mount.type === MountType.IMAGE ? { ...mount, source: (await pin(mount.source, '')).reference } : mount,
+      )
     const task = { ...spec.task, runtime: { $case: 'container', value: { ...container, mounts } } } as const
     const pinned = await pin(container.image, container.registryAuth)
     // Unchanged, so that scaling does not add a placement.
-    return { spec: pinned.reference === container.image ? { ...spec, task } : withImage({ ...spec, task }, pinned), warnings: [] }
+    return {
+      spec: pinned.reference === container.image ? { ...spec, task } : withImage({ ...spec, task }, pinned),
+      warnings: [],
+    }
   }
 
   routes(user: StoredUser, control: ControlClient): readonly ApiRoute[] {
@@ -109,13 +122,17 @@ export class UserImages {
     if (fits(own)) return { name: loaded, found: own }
     const options = { auth: parseRegistryAuth(login), signal }
     if (isSharedImage(user, repository)) {
-      const shared = await this.#resolver.distribution(`${repository}:${tag ?? 'latest'}`, options).catch(() => undefined)
+      const shared = await this.#resolver
+        .distribution(`${repository}:${tag ?? 'latest'}`, options)
+        .catch(() => undefined)
       if (fits(shared)) return { name, found: shared }
     } else judgeRegistry(user, FIELD, domain)
     const found = await this.#images.distribution(image, options).catch((error: unknown) => {
       if (!(error instanceof EssaimError)) throw error
       const advice = `log in and add --with-registry-auth, or send it with "docker load", or ask an admin for --image-add ${repository}`
-      throw refusal(user, FIELD, `use the image ${name}, which its registry does not show (${messageOf(error)})`, { advice })
+      throw refusal(user, FIELD, `use the image ${name}, which its registry does not show (${messageOf(error)})`, {
+        advice,
+      })
     })
     if (fits(found)) return { name, found }
     throw refusal(user, FIELD, `use the image ${name}`, { advice: 'its registry answers with another digest' })
@@ -157,7 +174,9 @@ export class UserImages {
   /** Removes the user's images that have lost their tags, unless a service needs them, also for a rollback. */
   async #collect(user: StoredUser, control: ControlClient, signal: AbortSignal): Promise<readonly string[]> {
     const { services } = await control.listServices({ filters: {} }, signal)
-    const used = services.flatMap(({ spec, previousSpec }) => [spec, previousSpec].flatMap((each) => imagesIn(each?.task)))
+    const used = services.flatMap(({ spec, previousSpec }) =>
+      [spec, previousSpec].flatMap((each) => imagesIn(each?.task)),
+    )
     const deleted: string[] = []
     for (const { Id } of this.#own(user).filter(({ RepoTags }) => RepoTags.length === 0)) {
       const name = idName(user, Id)
@@ -172,7 +191,8 @@ export class UserImages {
   }
 
   async #load(user: StoredUser, control: ControlClient, ctx: RouteContext): Promise<void> {
-    if (this.#loading.has(user.id)) throw conflict('load-in-progress', 'the user is already loading an image; try again')
+    if (this.#loading.has(user.id))
+      throw conflict('load-in-progress', 'the user is already loading an image; try again')
     this.#loading.add(user.id)
     try {
       await this.#collect(user, control, ctx.signal)
@@ -203,9 +223,14 @@ export class UserImages {
 const idName = (user: StoredUser, imageId: string): string => `${loadedPrefix(user)}${BY_ID}:${imageId.slice(-64)}`
 
 function storedNames(user: StoredUser, names: readonly string[], imageId: string): readonly string[] {
-  const stored = names.map(parseReference).map((name) => `${loadedName(user, familiarName(name))}:${name.tag ?? 'latest'}`)
+  const stored = names
+    .map(parseReference)
+    .map((name) => `${loadedName(user, familiarName(name))}:${name.tag ?? 'latest'}`)
   if (stored.length === 0 || stored.some((name) => name.startsWith(`${loadedPrefix(user)}${BY_ID}:`)))
-    throw invalidArgument('bad-archive', `each image in the archive needs a name other than ${BY_ID}: save it by its name`)
+    throw invalidArgument(
+      'bad-archive',
+      `each image in the archive needs a name other than ${BY_ID}: save it by its name`,
+    )
   return [...stored, idName(user, imageId)]
 }
 

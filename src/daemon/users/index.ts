@@ -42,7 +42,13 @@ export function createUsers(basics: Basics, needs: UserNeeds): NodePart & { read
     )
   }
   return {
-    routes: userRoutes({ control, timeline, settle, now: () => clock.wallMs(), address: () => parts.swarm.identity()?.advertiseAddress ?? '' }),
+    routes: userRoutes({
+      control,
+      timeline,
+      settle,
+      now: () => clock.wallMs(),
+      address: () => parts.swarm.identity()?.advertiseAddress ?? '',
+    }),
     observe: (request) => audit.observe(request),
     warnings: () => (listening.failure === '' ? [] : [`Users cannot reach this manager: ${listening.failure}`]),
     start: () => directory.start(),

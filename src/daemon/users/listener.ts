@@ -66,7 +66,9 @@ export class UserListener {
   async #listen(port: number, tls: object): Promise<Server> {
     // The gate checks the certificate, because it can tell the user what is wrong with it.
     const options = { requestCert: true, rejectUnauthorized: false, handshakeTimeout: HANDSHAKE_TIMEOUT_MS }
-    const server = answerPlainHttp(createServer({ ...this.#api.httpOptions, ...tls, ...options, keepAlive: true }))
+    const server = answerPlainHttp(
+      createServer({ ...this.#api.httpOptions, ...tls, ...options, keepAlive: true, noDelay: true }),
+    )
     this.#api.serve(server, { admit: refuseOtherSites, enter: (request) => this.#gate.enter(request) })
     server.on('connection', (socket: Duplex) => {
       this.#sockets.add(socket.once('close', () => this.#sockets.delete(socket)))

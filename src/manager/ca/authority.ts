@@ -42,7 +42,11 @@ export interface Signer {
   sign(csrPem: string, subject: LeafSubject, lifeMs: number): Promise<string>
 }
 
-export async function createRoot(components: { readonly random: Random }, nowMs: number, name = 'swarm-ca'): Promise<RootMaterial> {
+export async function createRoot(
+  components: { readonly random: Random },
+  nowMs: number,
+  name = 'swarm-ca',
+): Promise<RootMaterial> {
   const keys = await webcrypto.subtle.generateKey(EC_P256, true, ['sign', 'verify'])
   const certificate = await x509.X509CertificateGenerator.createSelfSigned({
     serialNumber: serialNumber(components.random),

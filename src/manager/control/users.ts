@@ -114,7 +114,8 @@ async function issueCertificate(parts: ControlParts, request: ApiCertificateRequ
   const { store, random, systemClock = store.clock } = parts
   const isServer = request.user === '' && request.serverNames.length > 0
   const validMs = isServer ? MAX_VALID_MS : request.validMs
-  if (validMs < 1_000 || validMs > MAX_VALID_MS) throw badField('ValidSeconds', 'a certificate lasts from 1 s to 10 years')
+  if (validMs < 1_000 || validMs > MAX_VALID_MS)
+    throw badField('ValidSeconds', 'a certificate lasts from 1 s to 10 years')
   const { caPem, caKeyPem } = store.view(requireSettings)
   const user = isServer ? undefined : store.view((view) => findUser(view, request.user))
   const nowMs = systemClock.wallMs()

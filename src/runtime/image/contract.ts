@@ -175,7 +175,11 @@ export interface ImageService {
    */
   load(
     archive: Readable,
-    options: Transfer & { readonly platforms?: readonly string[]; readonly quiet?: boolean; readonly confinement?: LoadConfinement },
+    options: Transfer & {
+      readonly platforms?: readonly string[]
+      readonly quiet?: boolean
+      readonly confinement?: LoadConfinement
+    },
   ): Promise<readonly string[]>
   /**
    * Creates an image from a root file system (`docker import`).

@@ -1,0 +1,141 @@
+/** The rules for deployers that need no cluster. `test/escape/deployer.test.ts` attacks a real one. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { Service, StoredUser, UserSpec, Volume, type ServiceSpec } from '../../../proto/gen/objects.ts'
+import { judgeChange, toVisible, validateUserSpec, type WholeStore } from '../../../src/access/index.ts'
+import { serviceSpecFromJson } from '../../../src/api/convert/services.ts'
+import { hasCode } from '../../../src/base/errors.ts'
+import { SERVICE_FIELDS } from '../../../src/service-spec/service.ts'
+
+const STACK = 'com.docker.stack.namespace'
+
+const userSpec = (role: string, grants: Readonly<Record<string, readonly string[]>>): UserSpec =>
+  UserSpec.create({
+    annotations: { name: 'ci' },
+    role,
+    grants: Object.fromEntries(Object.entries(grants).map(([name, values]) => [name, { values }])),
+  })
+
+const user = StoredUser.create({
+  spec: userSpec('deployer', {
+    Stacks: ['shop'],
+    Networks: ['bridge'],
+    HostFolders: ['/srv/in:ro'],
+    Volumes: ['common'],
+  }),
+})
+
+function spec(container: object, more: object = {}): ServiceSpec {
+  const json = {
+    Name: 'shop_web',
+    Labels: { [STACK]: 'shop' },
+    TaskTemplate: { ContainerSpec: { Image: 'a', ...container } },
+    ...more,
+  }
+  return serviceSpecFromJson(json, { version: 55, registryAuth: '', generateName: () => '' })
+}
+
+function allows(after: ServiceSpec, before?: ServiceSpec, volumes: readonly Volume[] = []): boolean {
+  const facts = {
+    get: () => undefined,
+    list: (kind: string) => (kind === 'volume' ? volumes : []),
+    cluster: () => undefined,
+  }
+  const stored = (each: ServiceSpec): Service => ({ ...Service.create(), spec: each })
+  try {
+    judgeChange(
+      { user, facts: facts as WholeStore, images: ['a'] },
+      { kind: 'service', before: before && stored(before), after: stored(after) },
+    )
+    return true
+  } catch (error) {
+    if (hasCode(error, 'not-granted')) return false
+    throw error
+  }
+}
+
+test('exactly these fields of a service are only for admins, whatever their value', () => {
+  const closed = SERVICE_FIELDS.filter((field) => !('deployer' in field) && field.refused === undefined).map(
+    ({ path }) => path,
+  )
+  const outermost = closed.filter(
+    (path) =>
+      !closed.some((other) => path !== other && path.startsWith(other.concat(path.includes(`${other}[`) ? '[' : '.'))),
+  )
+  assert.deepEqual(outermost.map((path) => path.replace(/^TaskTemplate\.(ContainerSpec\.)?/, '')).sort(), [
+    'DNSConfig.Nameservers',
+    'Devices',
+    'IpcMode',
+    'Networks[].DriverOpts',
+    'Networks[].DriverOpts',
+    'PidMode',
+    'Privileged',
+    ...['Disable', 'Level', 'Role', 'Type', 'User'].map((name) => `Privileges.SELinuxContext.${name}`),
+    'Privileges.Seccomp.Profile',
+    'Resources.Reservations.Devices',
+    'Resources.Reservations.GenericResources',
+    'Resources.SwapBytes',
+    'SecurityOpt',
+  ])
+})
+
+test('a deployer may harden its containers', () => {
+  const Privileges = { NoNewPrivileges: true, Seccomp: { Mode: 'default' }, SELinuxContext: {} }
+  const Sysctls = { 'net.core.somaxconn': '1024' }
+  assert.ok(allows(spec({ CapabilityDrop: ['ALL'], CapabilityAdd: ['CAP_NET_BIND_SERVICE'], Privileges, Sysctls })))
+})
+
+test('a folder that is granted read-only cannot be mounted writable', () => {
+  const mounting = (Source: string, ReadOnly: boolean) =>
+    spec({ Mounts: [{ Type: 'bind', Source, Target: '/m', ReadOnly }] })
+  assert.deepEqual(
+    [mounting('/srv/in', true), mounting('/srv/in', false), mounting('/srv/in:ro', false)].map((each) => allows(each)),
+    [true, false, false],
+  )
+})
+
+test("a deployer's volume for each slot must not match an existing volume of others", () => {
+  const mounting = (Source: string) => spec({ Mounts: [{ Type: 'volume', Source, Target: '/m' }] })
+  const [own, other] = ['shop', ''].map((stack) => [Volume.create({ name: 'shop_web-2', labels: { [STACK]: stack } })])
+  assert.equal(allows(mounting('{{.Service.Name}}-{{.Task.Slot}}'), undefined, own), true)
+  assert.equal(allows(mounting('{{.Service.Name}}-{{.Task.Slot}}'), undefined, other), false)
+  assert.equal(allows(mounting('shop_{{.Task.Slot}}_data')), false)
+  assert.equal(allows(mounting('common'), undefined, [Volume.create({ name: 'common' })]), true)
+})
+
+test("a deployer cannot run an admin's privileged job again", () => {
+  const job = spec({ Privileged: true }, { Mode: { ReplicatedJob: {} } })
+  assert.equal(allows(job, job), false)
+})
+
+test("a deployer can deploy a service with an admin's rules for backups, but not remove them", () => {
+  const Labels = { [STACK]: 'shop', 'essaim.backup.keep': 'yearly=10' }
+  assert.equal(allows(spec({ Env: ['A=1'] }, { Labels }), spec({}, { Labels })), true)
+  assert.equal(allows(spec({ Env: ['A=1'] }), spec({}, { Labels })), false)
+})
+
+test('the leader accepts no new image for which essaimd has seen no proof', () => {
+  assert.equal(allows(spec({ Image: 'b' })), false)
+  assert.equal(allows(spec({ Image: 'b', Env: ['A=1'] }), spec({ Image: 'b' })), true)
+})
+
+test('unknown kinds of objects are neither visible to users nor writable', () => {
+  assert.equal(toVisible(user, 'user', user), undefined)
+  assert.equal(toVisible(user, 'constructor', user), undefined)
+  const deployer = { user, facts: {} as WholeStore, images: [] }
+  assert.throws(() => judgeChange(deployer, { kind: 'node', before: {}, after: {} }), { code: 'not-granted' })
+})
+
+test('grants that are malformed or would have no effect are refused', () => {
+  const invalid = [
+    userSpec('root', {}),
+    userSpec('deployer', { Stacks: ['*'] }),
+    userSpec('admin', { Stacks: ['shop'] }),
+    userSpec('viewer', { Ports: ['80'] }),
+    ...['/', '/srv/../etc', '/srv/', 'srv', '/srv/{{.Task.Slot}}'].map((path) =>
+      userSpec('deployer', { HostFolders: [path] }),
+    ),
+  ]
+  for (const each of invalid)
+    assert.throws(() => validateUserSpec(each), { code: 'bad-user' }, JSON.stringify(each.grants))
+})
