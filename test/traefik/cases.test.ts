@@ -83,6 +83,7 @@ both(
       ...guarded('h', PASSWORD),
       ...ruled('public', 'Host(`h.test`) && PathPrefix(`/public`)'),
       open: {},
+      ...guarded('plus', PASSWORD, 'Host(`open.test`) && PathPrefix(`/c++`)'),
       ...guarded('query', PASSWORD, 'Host(`open.test`) && Query(`action`, `admin`)'),
       ...guarded('files', PASSWORD, 'Host(`open.test`) && PathRegexp(`^/my files`)'),
       typo: {
@@ -103,6 +104,7 @@ both(
     get('open.test/?action=%61dmin', 401),
     get('open.test/?a=1&action=admin', 401),
     get('open.test/my%20files', 401),
+    get('open.test/c%2B%2B', 401, { differs: 'an escaped `+` or `:`' }),
     get('open.test/%6dy%20files', 401),
     get('open.test/a%2B?x=%7e+%2f'),
     get('open.test/a%7eb%2b', 200, { differs: 'byte for byte' }),
@@ -170,6 +172,7 @@ both(
     services: {
       ...guarded('strip', { 'stripprefix.prefixes': '/api,/v1/' }),
       ...guarded('pattern', { 'stripprefixregex.regex': '/user/[a-z]+/[0-9]+/,^/v[0-9]' }),
+      ...guarded('moved', { 'stripprefix.prefixes': '/api', 'addprefix.prefix': '/base' }),
       ...guarded('add', { 'addprefix.prefix': '/base' }),
       ...guarded('replace', { 'replacepath.path': '/fixed' }),
       ...guarded('named', {
@@ -189,6 +192,7 @@ both(
     ),
     get('pattern.test/v2admin', 200, { differs: 'strips only whole segments' }),
     get('add.test/a%20b?c'),
+    get('moved.test/api', 200, { differs: 'nothing remains of a path' }),
     get('replace.test/a?b'),
     ...['/a/x/b/c?d', '/a/z/b', '/a/y/b%20c'].map((path) => get(`named.test${path}`)),
   ],

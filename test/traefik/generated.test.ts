@@ -18,7 +18,7 @@ const call = (name: string, ...values: readonly fc.Arbitrary<string>[]): fc.Arbi
   fc.tuple(...values).map((texts) => `${name}(${texts.map((text) => `\`${text}\``).join(', ')})`)
 
 const HOSTS = ['a.test', 'b.test', 'x.a.test', 'y.x.a.test', 'c1.test']
-const SEGMENTS = ['api', 'admin', 'v1', '12', 'a b', 'é', 'x.php', 'a+b', 'a:b']
+const SEGMENTS = ['api', 'admin', 'v1', '12', 'a b', 'é', 'x.php']
 const host = one(...HOSTS)
 const path = fc.array(one(...SEGMENTS), { maxLength: 2 }).map((segments) => `/${segments.join('/')}`)
 const method = one('GET', 'POST', 'PUT', 'DELETE')
@@ -145,7 +145,7 @@ const spelled = (text: string): fc.Arbitrary<string> =>
   )
 
 const segment = fc.oneof(
-  { weight: 30, arbitrary: one(...SEGMENTS).chain(spelled) },
+  { weight: 30, arbitrary: one(...SEGMENTS, 'a+b', 'a:b').chain(spelled) },
   one('', '.', '..', 'a%2Fb', 'api;x', 'ADMIN'),
 )
 const parameter = fc.tuple(name.chain(spelled), value.chain(spelled)).map((parts) => parts.join('='))
@@ -204,11 +204,16 @@ function knownDifference({ url }: Request, traefik: Outcome, essaim: Outcome): s
   const hasTwoValues = [...searchParams.keys()].some((key) => new Set(searchParams.getAll(key)).size > 1)
   const isOdd = /\/\/|\/\.|%2F|%[3-7]|;|ADMIN/.test(url.replace(/^\w+:\/\/[^/]*/, ''))
   if (essaim.status === 400 && (isOdd || hasTwoValues)) return 'could read in another way'
-  const isStripped = ({ received }: Outcome): boolean => received?.headers['x-forwarded-prefix'] === '/api'
+  const isStripped = ({ headers, received }: Outcome): boolean =>
+    received?.headers['x-forwarded-prefix'] === '/api' || headers.location?.includes('/;x') === true
   if (url.includes('api;x') && isStripped(traefik) && traefik.received?.task === essaim.received?.task)
     return 'strips only whole segments'
   const rest = differences(respelled(traefik), respelled(essaim))
   if (rest.length === 0) return 'byte for byte'
+  const trimmed = (outcome: Outcome): Outcome =>
+    JSON.parse(JSON.stringify(respelled(outcome)).replaceAll(/\/(?=["?])/g, '')) as Outcome
+  const isRestEmpty = traefik.received?.headers['x-forwarded-prefix'] !== undefined || /\/\.(\?|$)/.test(url)
+  if (isRestEmpty && differences(trimmed(traefik), trimmed(essaim)).length === 0) return 'nothing remains of a path'
   const isAdded = (line: string): boolean => /^\.headers\.(x-c|strict-transport-security): Traefik undefined/.test(line)
   if (essaim.received === undefined && rest.every(isAdded)) return 'an answer of the proxy itself'
   const [replaced, last] = [traefik, essaim].map(({ received }) => String(received?.headers['x-replaced-path']))
