@@ -82,7 +82,7 @@ part() {
     build) "$node" scripts/build.ts ;;
     quick) mapfile -t files < <(find "${ROOT_FOLDERS[@]}" -name '*.test.ts' | sort | grep -vxFf <(slow_files)); run_apart ;;
     slow) mapfile -t files < <(slow_files); run_apart ;;
-    integration | e2e | chaos | escape | long) find_files "test/$1"; run_apart ;;
+    integration | e2e | apps | chaos | escape | long) find_files "test/$1"; run_apart ;;
     escape-runc) export ESSAIM_TEST_RUNTIME=runc; find_files test/escape; run_apart ;;
     # The other parts include these files. These pages name them.
     attacks) mapfile -t files < <(grep -ohP '\| `\K(unit|integration|e2e)/\S+\.test\.ts' docs/reference/{security,advisories}.md | sed 's|^|test/|' | sort -u); run_apart ;;

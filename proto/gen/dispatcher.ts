@@ -146,6 +146,8 @@ export interface Assignments {
   readonly changes: readonly AssignmentChange[];
   /** A complete set may take several frames; true on the last. */
   readonly last: boolean;
+  /** Set until a leader has confirmed that this manager's store is up to date. The agent starts no task meanwhile. */
+  readonly unconfirmed?: boolean | undefined;
 }
 
 export interface AssignmentChange {
@@ -1395,7 +1397,7 @@ export const CertificateNotice = {
 };
 
 function createBaseAssignments(): Assignments {
-  return { complete: false, sequence: 0, storeIndex: 0, changes: [], last: false };
+  return { complete: false, sequence: 0, storeIndex: 0, changes: [], last: false, unconfirmed: undefined };
 }
 
 export const Assignments = {
@@ -1414,6 +1416,9 @@ export const Assignments = {
     }
     if (message.last !== false) {
       writer.uint32(40).bool(message.last);
+    }
+    if (message.unconfirmed !== undefined) {
+      writer.uint32(48).bool(message.unconfirmed);
     }
     return writer;
   },
@@ -1460,6 +1465,13 @@ export const Assignments = {
 
           message.last = reader.bool();
           continue;
+        case 6:
+          if (tag !== 48) {
+            break;
+          }
+
+          message.unconfirmed = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -1479,6 +1491,7 @@ export const Assignments = {
     message.storeIndex = object.storeIndex ?? 0;
     message.changes = object.changes?.map((e) => AssignmentChange.fromPartial(e)) || [];
     message.last = object.last ?? false;
+    message.unconfirmed = object.unconfirmed ?? undefined;
     return message;
   },
 };

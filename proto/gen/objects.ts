@@ -743,6 +743,8 @@ export interface Task {
    * other container of the slot runs there.
    */
   readonly exclusive: boolean;
+  /** How many of the slot's tasks in a row have lost their node. The count starts again with one that ran for long. */
+  readonly lostNodes?: number | undefined;
 }
 
 export interface NodeSpec {
@@ -800,6 +802,8 @@ export interface NodeDescription {
   readonly networkProblems: readonly string[];
   /** Round trip to its manager; 0 in a LAN. A distant node gets more time before it counts as down. */
   readonly roundTripMs: number;
+  /** The part of the node's memory that containers may not use. */
+  readonly reservedMemoryBytes?: number | undefined;
 }
 
 export interface NodeStatus {
@@ -6371,6 +6375,7 @@ function createBaseTask(): Task {
     volumeNodeId: "",
     volumeIds: [],
     exclusive: false,
+    lostNodes: undefined,
   };
 }
 
@@ -6444,6 +6449,9 @@ export const Task = {
     }
     if (message.exclusive !== false) {
       writer.uint32(184).bool(message.exclusive);
+    }
+    if (message.lostNodes !== undefined) {
+      writer.uint32(240).uint32(message.lostNodes);
     }
     return writer;
   },
@@ -6616,6 +6624,13 @@ export const Task = {
 
           message.exclusive = reader.bool();
           continue;
+        case 30:
+          if (tag !== 240) {
+            break;
+          }
+
+          message.lostNodes = reader.uint32();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -6664,6 +6679,7 @@ export const Task = {
     message.volumeNodeId = object.volumeNodeId ?? "";
     message.volumeIds = object.volumeIds?.map((e) => e) || [];
     message.exclusive = object.exclusive ?? false;
+    message.lostNodes = object.lostNodes ?? undefined;
     return message;
   },
 };
@@ -7008,6 +7024,7 @@ function createBaseNodeDescription(): NodeDescription {
     httpDomains: [],
     networkProblems: [],
     roundTripMs: 0,
+    reservedMemoryBytes: undefined,
   };
 }
 
@@ -7057,6 +7074,9 @@ export const NodeDescription = {
     }
     if (message.roundTripMs !== 0) {
       writer.uint32(168).int64(message.roundTripMs);
+    }
+    if (message.reservedMemoryBytes !== undefined) {
+      writer.uint32(240).int64(message.reservedMemoryBytes);
     }
     return writer;
   },
@@ -7173,6 +7193,13 @@ export const NodeDescription = {
 
           message.roundTripMs = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 30:
+          if (tag !== 240) {
+            break;
+          }
+
+          message.reservedMemoryBytes = safeInteger(reader.int64() as unknown as number);
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -7208,6 +7235,7 @@ export const NodeDescription = {
     message.httpDomains = object.httpDomains?.map((e) => e) || [];
     message.networkProblems = object.networkProblems?.map((e) => e) || [];
     message.roundTripMs = object.roundTripMs ?? 0;
+    message.reservedMemoryBytes = object.reservedMemoryBytes ?? undefined;
     return message;
   },
 };

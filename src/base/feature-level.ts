@@ -63,6 +63,9 @@ export const BACKUPS_LEVEL = 6
 /** Needed for users. An earlier leader would serve a user's call as an admin's, and an earlier node would not confine it. */
 export const USERS_LEVEL = 6
 
+/** Needed for `NodeDescription.reserved_memory_bytes` and `Task.lost_nodes`, which an earlier build drops. */
+export const MEMORY_RESERVE_LEVEL = 6
+
 /**
  * Checks that the cluster supports a feature. Code that sends a request to the leader may have to call this too: a
  * leader with an earlier build does not know the feature, and would drop it instead of refusing it.

@@ -37,8 +37,13 @@ const MOUNT =
 
 export const libc = {
   // Processes.
-  posixSpawn: onPool<[pid: [number], string, actions: Bytes, null, argv: (string | null)[], env: (string | null)[]]>(
+  posixSpawn: onPool<[pid: [number], string, actions: Bytes, Bytes, argv: (string | null)[], env: (string | null)[]]>(
     'int posix_spawn(_Out_ int *pid, const char *path, void *actions, void *attributes, const char **argv, const char **env)',
+  ),
+  spawnAttributesInit: declare<[Bytes]>('int posix_spawnattr_init(void *attributes)'),
+  spawnAttributesFlags: declare<[Bytes, number]>('int posix_spawnattr_setflags(void *attributes, short flags)'),
+  spawnAttributesDefaultSignals: declare<[Bytes, Bytes]>(
+    'int posix_spawnattr_setsigdefault(void *attributes, void *set)',
   ),
   spawnActionsInit: declare<[Bytes]>('int posix_spawn_file_actions_init(void *actions)'),
   spawnActionsDestroy: declare<[Bytes]>('int posix_spawn_file_actions_destroy(void *actions)'),

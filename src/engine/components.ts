@@ -80,6 +80,8 @@ export interface EngineOptions {
   /** Cgroup namespace of containers that set none. Default: private with cgroup version 2, otherwise host. */
   readonly defaultCgroupNamespace?: 'private' | 'host'
   readonly shmBytes?: number
+  /** Memory of the machine that containers may not use; none by default. */
+  readonly reservedMemoryBytes?: number
   /** Uses `--init` for every container that does not set it. */
   readonly init?: boolean
   /** The program for `--init`. Default: the first installed one of docker-init and tini. */

@@ -77,6 +77,7 @@ import { RecordStore } from './record.ts'
 import { recover } from './lifecycle/recovery.ts'
 import { listProcesses } from './queries/top.ts'
 import { applyUpdate } from './create/update.ts'
+import { MemoryReserve } from './lifecycle/memory-reserve.ts'
 
 /**
  * Interval for checking log sizes and processes. conmon does not report the size of logs, and cannot report the end of
@@ -185,10 +186,13 @@ export class Engine implements ContainerEngine {
     await this.#context.formerFolders.start()
     await Promise.all(this.#context.runtimes.map((runtime) => runtime.prepare(this.#options.logger)))
     this.#context.leaving.start()
+    const reserve = new MemoryReserve(this.#context)
+    void reserve.apply()
     await recover(this.#context, this.#lifecycle, this.#health, this.#forwarding)
     this.#context.exits.start()
     this.#checkTimer = this.#options.clock.every(CHECK_PERIOD_MS, () => {
       this.#ends.checkAll()
+      void reserve.apply()
       this.#context.records.retry()
       void this.#rotation.run()
     })

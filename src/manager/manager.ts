@@ -153,6 +153,7 @@ class ComposedManager implements Manager {
         relay: components.relay,
         leadership: this.leadership,
         stalledMs: () => this.raft.stalledMs(),
+        readIndex: (signal) => this.raft.readIndex(signal),
         issueTicket: ticketIssuer({ credentials, clock }),
       },
       { ...options.dispatcher, nodeId: options.nodeId },

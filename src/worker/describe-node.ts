@@ -32,6 +32,8 @@ export interface NodeFactsOptions {
   readonly engineLabels: Readonly<Record<string, string>>
   /** Resources from `--node-generic-resource`. */
   readonly genericResources: readonly GenericResource[]
+  /** Memory that containers may not use. */
+  readonly reservedMemoryBytes: number
   readonly plugins: readonly EngineDescription_Plugin[]
 }
 
@@ -62,6 +64,7 @@ export async function describeNode(source: NodeFactsSource, options: NodeFactsOp
     peerAddress: source.peerAddress(),
     localSubnets: await source.localSubnets(),
     featureLevel: FEATURE_LEVEL,
+    reservedMemoryBytes: options.reservedMemoryBytes,
     tunnelKey: source.tunnelKey(),
     volumes: source.volumes().slice(0, VOLUMES_LIMIT),
     diskNearlyFull: source.diskNearlyFull(),

@@ -24,6 +24,7 @@ import { StatusKeeper } from './state/status-keeper.ts'
 import { AttachmentTasks } from './tasks/attachment.ts'
 import { TaskSet } from './tasks/task-set.ts'
 import { NodeVolumes, withGate, type VolumeComponents } from './volumes/index.ts'
+import { StartGate } from './tasks/start-gate.ts'
 
 /** What an executor needs from the worker. */
 export interface ExecutorContext {
@@ -143,6 +144,7 @@ class TaskWorker implements NodeWorker {
   readonly #tasks: TaskSet
   readonly #volumes: NodeVolumes | undefined
   readonly #features: readonly WorkerFeature[]
+  readonly #gate = new StartGate()
   readonly #attachments = new AttachmentTasks()
   #set = new AssignmentSet()
   #agent: Agent | undefined
@@ -194,6 +196,7 @@ class TaskWorker implements NodeWorker {
         logger,
         nodeId: options.nodeId,
         report: (id, status) => this.#report(id, status),
+        mayStart: (signal) => this.#gate.pass(signal),
         networkSettled: (signal) => this.#network.settled(signal),
         attachments: this.#attachments,
       },
@@ -289,7 +292,7 @@ class TaskWorker implements NodeWorker {
         managersChanged: (managers) => this.#managersChanged(managers),
         received: (frame, reply) => this.#tell((feature) => feature.received?.(frame, reply)),
         leaderChanged: (hasLeader) => this.#network.setHasLeader(hasLeader),
-        sessionEnded: () => this.#tell((feature) => feature.sessionEnded?.()),
+        sessionEnded: () => this.#sessionEnded(),
         sessionFailed: (error, lastedMs) => this.#components.sessionFailed?.(error, lastedMs),
       },
       this.#managers,
@@ -415,6 +418,12 @@ class TaskWorker implements NodeWorker {
     void this.#keep(this.#store.writeFacts({ dataPathPort: welcome.dataPathPort, clusterId: welcome.clusterId }))
   }
 
+  #sessionEnded(): void {
+    this.#sessionId = ''
+    this.#gate.close()
+    this.#tell((feature) => feature.sessionEnded?.())
+  }
+
   #managersChanged(managers: readonly ManagerAddress[]): void {
     if (managers.length === 0) return
     this.#managers = managers
@@ -433,6 +442,7 @@ class TaskWorker implements NodeWorker {
       return false
     }
     const items = this.#set.items
+    const sessionId = this.#sessionId
     this.#hasAllItems = true
     this.#dependencies.replace(items.secrets, items.configs)
     this.#tell((feature) => feature.assigned?.(taken.changes))
@@ -453,6 +463,7 @@ class TaskWorker implements NodeWorker {
     }
     if (taken.complete || taken.changes.some(({ kind }) => kind === 'volumes' || kind === 'tasks'))
       this.#volumes?.kick()
+    if (!frame.unconfirmed && sessionId === this.#sessionId) this.#gate.open()
     if (taken.complete) {
       this.#tasks.removeLeftovers().catch((error: unknown) => {
         this.#components.logger.warn({ error: messageOf(error) }, 'cannot list the leftovers of old tasks')

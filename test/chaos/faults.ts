@@ -11,6 +11,7 @@ import { ABSENT } from './ledger.ts'
 import { CONMON, DAEMON, MANAGER, readProc, signal, type Machine } from './machine.ts'
 import { swarmInfo } from './view.ts'
 import { pick, type World } from './world.ts'
+import { GREEDY_COMMAND } from '../kit/greedy.ts'
 
 export interface Strike {
   readonly world: World
@@ -74,6 +75,29 @@ const killContainers: Fault = ({ machine }) => {
     const children = readProc(pid, `task/${pid}/children`).split(' ').filter(Boolean)
     signal([pid, ...children.map(Number)], 'SIGKILL')
   }
+}
+
+/** Time in which the greedy container takes the 512 MiB of a machine. */
+const GREEDY_FILL_MS = 3_000
+
+/** A container takes all memory that containers may have. The kernel may also kill those of tasks. */
+const memoryPressure: Fault = async ({ world, machine, lastsMs }) => {
+  const create = [
+    'create',
+    '--pull',
+    'never',
+    '--network',
+    'none',
+    '--name',
+    'greedy',
+    world.pinnedImage,
+    ...GREEDY_COMMAND,
+  ]
+  // A machine has no image until it has run a task.
+  if ((await machine.tryDocker(...create)).status !== 0) return
+  await machine.docker('start', 'greedy')
+  await delay(GREEDY_FILL_MS + lastsMs)
+  await machine.docker('rm', '--force', 'greedy')
 }
 
 const HOUR_MS = 3_600_000
@@ -193,6 +217,7 @@ export const PASSING_FAULTS: Readonly<Record<string, Fault>> = {
   'empty-agent-database': powerCut(emptyFiles('worker/CURRENT')),
   'empty-container-records': restart('SIGKILL', emptyFiles('containers/*/*.json*')),
   'change-clock': changeClock,
+  'memory-pressure': memoryPressure,
   'full-disk': fullDisk(),
   'restart-on-full-disk': fullDisk(restart('SIGTERM')),
   'read-only-disk': readOnlyDisk,

@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { removeLeftovers, type Host, type HostNetwork } from '../../deploy/hosts/index.ts'
 import { TestHost } from '../kit/cluster.ts'
 import { Disk } from './disk.ts'
+import { memoryForContainers } from '../kit/greedy.ts'
 
 export const DAEMON = /dist\/essaimd\.js/
 export const MANAGER = /dist\/manager\.js/
@@ -21,7 +22,7 @@ export class Machine extends TestHost {
 
   /** @param product folder with the bin/ and dist/ to run */
   constructor(network: HostNetwork, host: Host, product: string) {
-    super(host, join(network.options.sharedRunDir, `${host.name}.sock`), [])
+    super(host, join(network.options.sharedRunDir, `${host.name}.sock`), memoryForContainers(512))
     this.#network = network
     this.product = product
     this.shiftClock(0)

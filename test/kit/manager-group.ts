@@ -64,6 +64,7 @@ export class TestManager {
         ...parts,
         leadership,
         stalledMs: () => 0,
+        readIndex: () => (this.#leader === undefined ? Promise.reject(new Error('no leader')) : Promise.resolve()),
         issueTicket: ticketIssuer({ credentials: rotating, clock }),
         relay: grpcRelay({ credentials: rotating, logger: silentLogger }, { clusterId: CLUSTER_ID }),
       },

@@ -21,6 +21,8 @@ import {
   parseAddressPool,
   parseNetworkDefaults,
 } from './network-configuration.ts'
+import { totalmem } from 'node:os'
+import { defaultMemoryReserve } from '../../runtime/container/memory.ts'
 
 export type SettingValue = string | boolean | number | readonly string[]
 export type Settings = ReadonlyMap<string, SettingValue>
@@ -90,6 +92,7 @@ export interface Configuration {
   readonly cgroupNamespace: 'host' | 'private' | undefined
   readonly ipcMode: string
   readonly shmSizeBytes: number
+  readonly reservedMemoryBytes: number
   readonly init: boolean
   readonly initPath: string
   readonly noNewPrivileges: boolean
@@ -279,6 +282,7 @@ export function toConfiguration(settings: Settings): Configuration {
     cgroupNamespace,
     ipcMode: checkedIpcMode(text('default-ipc-mode', 'private')),
     shmSizeBytes: parseBytes('default-shm-size', text('default-shm-size', '64m')),
+    reservedMemoryBytes: parseMemoryReserve(text('reserved-memory')),
     init: flag('init'),
     initPath: text('init-path'),
     noNewPrivileges: flag('no-new-privileges'),
@@ -386,6 +390,13 @@ function parseUlimit(entry: string): DefaultUlimit {
 function parseBytes(name: string, textValue: string): number {
   const bytes = sizeBytes(textValue)
   if (bytes === undefined) throw configurationError(`--${name}: "${textValue}" is not a size such as 64m`)
+  return bytes
+}
+
+function parseMemoryReserve(given: string): number {
+  if (given === '') return defaultMemoryReserve(totalmem())
+  const bytes = parseBytes('reserved-memory', given)
+  if (bytes >= totalmem()) throw configurationError(`--reserved-memory: the machine has less than ${given}`)
   return bytes
 }
 

@@ -496,6 +496,13 @@ export const FLAGS: readonly DaemonFlag[] = [
     help: 'Mirrors of Docker Hub',
     disposition: implemented,
   },
+  {
+    name: 'reserved-memory',
+    kind: 'text',
+    value: 'bytes',
+    help: 'Memory that containers may not use; 0 for none (Essaim only; default 320m + 5 % of the machine)',
+    disposition: implemented,
+  },
   { name: 'rootless', kind: 'flag', help: 'Run without root', disposition: refused('the daemon needs root') },
   {
     name: 'seccomp-profile',

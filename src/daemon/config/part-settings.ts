@@ -56,6 +56,7 @@ export function engineSettings(configuration: Configuration): Partial<EngineOpti
     logOptions: configuration.logOptions,
     ...(configuration.cgroupParent !== '' && { cgroupParent: configuration.cgroupParent }),
     shmBytes: configuration.shmSizeBytes,
+    reservedMemoryBytes: configuration.reservedMemoryBytes,
     defaultIpcMode: configuration.ipcMode,
     ...(configuration.cgroupNamespace !== undefined && { defaultCgroupNamespace: configuration.cgroupNamespace }),
     init: configuration.init,

@@ -250,6 +250,7 @@ export function describeThisNode({ configuration }: Basics, needs: DescriptionNe
         configuration.labels.map((label) => label.split(/=(.*)/s, 2) as [string, string]),
       ),
       genericResources: configuration.genericResources,
+      reservedMemoryBytes: configuration.reservedMemoryBytes,
       plugins: [
         { type: 'Network', name: 'overlay' },
         { type: 'Network', name: 'bridge' },

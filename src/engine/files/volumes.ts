@@ -19,6 +19,8 @@ import { refuseSystemFolder } from '../create/system-folders.ts'
 import { noteWritable } from './host-sources.ts'
 import { withMountedImage } from './image-mounts.ts'
 import type { VolumeParts } from './volume-parts.ts'
+import type { Rootfs } from '../../runtime/layers/contract.ts'
+import { withTmpfsMode } from './tmpfs-mode.ts'
 
 const MS_NOSUID = 2
 const MS_NODEV = 4
@@ -101,7 +103,7 @@ export function releaseVolumes(volumes: VolumeService, containerId: string, moun
 
 interface MountContext {
   /** The mounted root file system of the container. */
-  readonly rootfs: string
+  readonly rootfs: Rootfs
   readonly remapping: Remapping | undefined
   readonly parts: VolumeParts
   readonly findHostSource: (source: string, mount: MountRecord) => Promise<BindSource>
@@ -121,7 +123,7 @@ export async function mountSources(
   for (const mount of container.mounts) {
     // Temporary containers run build steps. A Dockerfile decides the destination and content of their bind mounts.
     const isUntrusted = mount.kind === 'bind' ? container.facts.temporary === true : mount.kind !== 'tmpfs'
-    if (isUntrusted) refuseSystemFolder(context.rootfs, mount.destination)
+    if (isUntrusted) refuseSystemFolder(context.rootfs.merged, mount.destination)
     const { source, isFolder } = await sourceOf(volumes, container, mount, context)
     sources.set(mount.destination, mount.subpath === undefined && mount.kind !== 'bind' ? source : mount.source)
     planned.push({
@@ -133,7 +135,7 @@ export async function mountSources(
       ...(mount.nonRecursive ? { nonRecursive: true } : {}),
       // A file has nothing mounted below it, and crun refuses the recursive option for it.
       ...(mount.readOnlyNonRecursive || !isFolder ? { readOnlyNonRecursive: true } : {}),
-      ...(mount.options ? { options: mount.options } : {}),
+      ...(mount.kind === 'tmpfs' && { options: withTmpfsMode(mount.options ?? [], context.rootfs, mount.destination) }),
     })
   }
   container.sources = sources
@@ -154,7 +156,8 @@ async function sourceOf(
   mount: MountRecord,
   context: MountContext,
 ): Promise<{ readonly source: string; readonly isFolder: boolean }> {
-  const { rootfs, remapping, parts, snapshots, clock } = context
+  const { remapping, parts, snapshots, clock } = context
+  const rootfs = context.rootfs.merged
   const { name, imageId, subpath, destination } = mount
   const place = (path: string): string => remapping?.mapped(path) ?? path
   const partOf = async (root: string, path: string): ReturnType<typeof sourceOf> => {

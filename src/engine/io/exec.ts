@@ -6,7 +6,7 @@ import { conflict, EssaimError, invalidArgument, messageOf, notFound } from '../
 import { newLocalId } from '../../base/ids.ts'
 import type { ExecCreateRequest, ExecInspect } from '../../api-types/containers.ts'
 import {
-  killQuietly,
+  killProbe,
   resizeTerminal,
   StreamHub,
   type OutputChunk,
@@ -21,7 +21,7 @@ import {
 } from '../../runtime/spec/index.ts'
 import type { OciProcess, OciSpec } from '../../runtime/oci/runtime-spec.ts'
 import type { Container } from '../container.ts'
-import { bundleFolder, shortDigest, type EngineContext } from '../context.ts'
+import { bundleFolder, cgroupOf, shortDigest, type EngineContext } from '../context.ts'
 import type { AttachedStreams } from '../contract.ts'
 import { mergeEnvironment } from '../create/create-request.ts'
 import { linkEnvironment } from '../network/links.ts'
@@ -289,7 +289,7 @@ export class ExecTable {
     }
   }
 
-  /** Runs a command to its end. Kills it if `signal` aborts, and returns its output until then. */
+  /** Runs a command to its end. Kills it with its children if `signal` aborts, and returns its output until then. */
   async probe(
     container: Container,
     command: readonly string[],
@@ -299,7 +299,8 @@ export class ExecTable {
     const id = await this.create(container, { Cmd: command, AttachStdout: true, AttachStderr: true })
     const exec = this.#get(id)
     const kill = (): void => {
-      if (exec.pid > 0 && exec.state === 'running') killQuietly(exec.pid)
+      const processes = (): readonly number[] => this.#context.cgroups.processes(cgroupOf(this.#context, container))
+      if (exec.pid > 0 && exec.state === 'running') void killProbe(exec.pid, processes, this.#context.options.clock)
     }
     signal.addEventListener('abort', kill, { once: true })
     try {

@@ -12,6 +12,7 @@ import {
   decideRestart,
   identify,
   isAlive,
+  outOfMemoryCause,
   type CreatedProcess,
   type CreateRequest,
 } from '../../runtime/container/index.ts'
@@ -57,6 +58,9 @@ const ROOT = { uid: 0, gid: 0 }
 
 /** After this time, a launch no longer counts towards the launch limit. It normally takes about 20 ms. */
 const LAUNCH_SLOT_MS = 5_000
+
+/** Longest pause between attempts to start a container. Unlike a program that crashes, a failed start does no harm. */
+const FAILED_START_DELAY_MS = 5_000
 
 export class Lifecycle {
   readonly #context: EngineContext
@@ -143,7 +147,7 @@ export class Lifecycle {
     using parts = new VolumeParts(options, container.id)
     const mounts = [
       ...(await mountSources(options.volumes, container, {
-        rootfs: rootfs.merged,
+        rootfs,
         remapping,
         parts,
         findHostSource: (source, mount) => findHostSource(this.#context, container, source, mount),
@@ -350,30 +354,17 @@ export class Lifecycle {
 
   async #ended(container: Container, exitCode: number): Promise<void> {
     if (!container.running) return
-    const { progress, facts } = container
+    const { progress } = container
     const { records, events, exits, options } = this.#context
     this.#health.end(container)
     const ranMs = Number((nowNs(this.#context) - BigInt(progress.startedNs || '0')) / 1_000_000n)
     progress.exitCode = exitCode
     progress.paused = false
     progress.finishedNs = String(nowNs(this.#context))
-    progress.oomKilled = this.#wasOutOfMemory(container)
+    this.#noteOutOfMemory(container)
     forgetProcesses(progress)
     if (progress.oomKilled) events.container(container, 'oom')
-    const decision =
-      container.removing || this.shuttingDown
-        ? ({ restart: false } as const)
-        : decideRestart({
-            policy: {
-              name: facts.hostConfig.RestartPolicy.Name,
-              maximumRetryCount: facts.hostConfig.RestartPolicy.MaximumRetryCount,
-            },
-            exitCode,
-            stoppedByUser: progress.stoppedByUser,
-            restartCount: progress.restartCount,
-            ranMs,
-            lastDelayMs: container.lastRestartDelayMs,
-          })
+    const decision = this.#decideRestart(container, ranMs)
     progress.status = decision.restart ? 'restarting' : 'exited'
     container.hub.finish()
     const removesItself = !decision.restart && container.removesItself
@@ -398,49 +389,59 @@ export class Lifecycle {
     }
   }
 
-  #wasOutOfMemory(container: Container): boolean {
-    // conmon creates the file `oom` when the memory cgroup notifies it. It can miss a kill just before the container
-    // ends, so the cgroup's `oom_kill` counter is checked too.
-    if (existsSync(join(bundleFolder(this.#context, container.id), 'oom'))) return true
-    const cgroup = cgroupOf(this.#context, container)
-    const text =
-      this.#context.cgroups.version === 2
-        ? this.#context.cgroups.read('memory', cgroup, 'memory.events')
-        : this.#context.cgroups.read('memory', cgroup, 'memory.oom_control')
-    return /^oom_kill [1-9]/m.test(text ?? '')
+  #noteOutOfMemory(container: Container): void {
+    const { progress } = container
+    const cause = outOfMemoryCause(this.#context.cgroups, cgroupOf(this.#context, container))
+    // conmon's file is only the second choice. conmon can miss a kill just before the end, and it also creates the
+    // file when the kernel kills a process of another container.
+    progress.oomKilled =
+      cause === undefined ? existsSync(join(bundleFolder(this.#context, container.id), 'oom')) : cause !== 'none'
+    if (cause === 'node' && progress.exitCode !== 0 && !progress.stoppedByUser)
+      progress.error = 'the node has no memory left for containers'
   }
 
-  #restartLater(container: Container, delayMs: number): void {
-    const { clock, logger } = this.#context.options
-    container.lastRestartDelayMs = delayMs
-    container.restartTimer = clock.after(delayMs, () => {
-      container.restartTimer = undefined
-      if (container.removing || container.progress.status !== 'restarting') return
-      container.progress.restartCount += 1
-      this.start(container).catch((error: unknown) => {
-        logger.warn({ container: container.id, reason: messageOf(error) }, 'cannot restart a container')
-        // A failed start counts as an exit: it is retried after a longer delay.
-        this.#afterFailedRestart(container)
-      })
+  /**
+   * Starts a container for its restart policy. A failed start is repeated, because what the container needs may come
+   * later: a manager, an address of the host, or another container.
+   *
+   * @param counts whether further attempts count as restarts, of which the policy may allow only a few
+   */
+  startByPolicy(container: Container, counts: boolean): void {
+    this.start(container).catch((error: unknown) => {
+      this.#context.options.logger.warn(
+        { container: container.id, reason: messageOf(error) },
+        'cannot restart a container',
+      )
+      const decision = this.#decideRestart(container, 0)
+      if (!decision.restart || container.running) return
+      container.progress.status = 'restarting'
+      this.#restartLater(container, Math.min(decision.delayMs, FAILED_START_DELAY_MS), counts)
     })
   }
 
-  #afterFailedRestart(container: Container): void {
-    const { progress, facts } = container
-    const decision = decideRestart({
-      policy: {
-        name: facts.hostConfig.RestartPolicy.Name,
-        maximumRetryCount: facts.hostConfig.RestartPolicy.MaximumRetryCount,
-      },
-      exitCode: progress.exitCode,
-      stoppedByUser: progress.stoppedByUser,
-      restartCount: progress.restartCount,
-      ranMs: 0,
+  #decideRestart(container: Container, ranMs: number): ReturnType<typeof decideRestart> {
+    if (container.removing || this.shuttingDown) return { restart: false }
+    const { exitCode, stoppedByUser, restartCount } = container.progress
+    const { Name: name, MaximumRetryCount: maximumRetryCount } = container.facts.hostConfig.RestartPolicy
+    const policy = { name, maximumRetryCount }
+    return decideRestart({
+      policy,
+      exitCode,
+      stoppedByUser,
+      restartCount,
+      ranMs,
       lastDelayMs: container.lastRestartDelayMs,
     })
-    if (!decision.restart || container.removing || container.running) return
-    progress.status = 'restarting'
-    this.#restartLater(container, decision.delayMs)
+  }
+
+  #restartLater(container: Container, delayMs: number, counts = true): void {
+    container.lastRestartDelayMs = delayMs
+    container.restartTimer = this.#context.options.clock.after(delayMs, () => {
+      container.restartTimer = undefined
+      if (container.removing || container.progress.status !== 'restarting') return
+      if (counts) container.progress.restartCount += 1
+      this.startByPolicy(container, counts)
+    })
   }
 
   /** Releases all resources of a run. The log and the container's writable layer stay. */

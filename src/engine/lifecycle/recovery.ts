@@ -39,7 +39,7 @@ export async function recover(
   }
   for (const container of containers) await restoreState(context, lifecycle, health, container)
   for (const container of context.directory.all()) forwarding.begin(container, undefined)
-  for (const container of containers) maybeStart(context, lifecycle, container)
+  for (const container of containers) maybeStart(lifecycle, container)
 }
 
 function adopt(context: EngineContext, record: ContainerRecord): Container {
@@ -183,7 +183,7 @@ async function resume(context: EngineContext, health: HealthMonitor, container: 
   health.begin(container)
 }
 
-function maybeStart(context: EngineContext, lifecycle: Lifecycle, container: Container): void {
+function maybeStart(lifecycle: Lifecycle, container: Container): void {
   const { progress, facts } = container
   if (container.removing || container.running) return
   if (facts.hostConfig.AutoRemove && progress.status === 'exited') {
@@ -194,11 +194,5 @@ function maybeStart(context: EngineContext, lifecycle: Lifecycle, container: Con
     progress.status === 'restarting' ||
     (progress.startedNs !== '' &&
       startsWithDaemon(facts.hostConfig.RestartPolicy.Name, progress.stoppedByUser, progress.exitCode))
-  if (!due || facts.task !== undefined) return
-  lifecycle.start(container).catch((error: unknown) => {
-    context.options.logger.warn(
-      { container: container.id, reason: messageOf(error) },
-      "cannot start a container at the daemon's start",
-    )
-  })
+  if (due && facts.task === undefined) lifecycle.startByPolicy(container, false)
 }

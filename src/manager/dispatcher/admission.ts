@@ -1,12 +1,15 @@
 /** Delays an agent's session until this manager's copy of the store is recent enough to serve it. */
-import type { Clock } from '../../base/clock.ts'
+import { sleep, type Clock } from '../../base/clock.ts'
 import { notFound, unavailable, type EssaimError } from '../../base/errors.ts'
 import type { ReadView, Store } from '../store/contract.ts'
+import type { DispatcherComponents } from './contract.ts'
 
 /**
  * How long a follower may need to apply the index that the agent has already seen, or the creation of the agent's node.
  */
 const CATCH_UP_MS = 2_000
+
+const CONFIRM_RETRY_MS = 250
 
 interface Components {
   readonly store: Store
@@ -24,6 +27,27 @@ export async function untilServable(
 ): Promise<void> {
   await caughtUp(components, agent.seenStoreIndex, gone)
   await nodeKnown(components, agent.nodeId, gone)
+}
+
+/**
+ * Resolves with true when a leader has confirmed that this copy of the store is up to date, or with false when `gone`
+ * aborts. A manager that has just started still has tasks in its store that the leader has replaced.
+ */
+export async function untilConfirmed(
+  { clock, readIndex }: Pick<DispatcherComponents, 'clock' | 'readIndex'>,
+  gone: AbortSignal,
+): Promise<boolean> {
+  while (!gone.aborted) {
+    if (
+      await readIndex(gone).then(
+        () => true,
+        () => false,
+      )
+    )
+      return true
+    await sleep(clock, CONFIRM_RETRY_MS, gone).catch(() => undefined)
+  }
+  return false
 }
 
 async function caughtUp(components: Components, storeIndex: number, gone: AbortSignal): Promise<void> {

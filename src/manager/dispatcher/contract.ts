@@ -40,6 +40,8 @@ export interface DispatcherComponents {
   readonly relay: RelayConnector
   /** Returns for how long this manager's copy of the store has made no progress. */
   stalledMs(): number
+  /** Resolves when this copy of the store has all changes that were committed before the call. Needs a leader. */
+  readIndex(signal: AbortSignal): Promise<unknown>
   /** Returns a ticket that allows a node to fetch an image from other nodes (`ca/tickets.ts`). */
   issueTicket(nodeId: string, digest: string): string
 }

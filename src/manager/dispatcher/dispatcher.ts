@@ -25,7 +25,7 @@ import {
 } from '../../base/errors.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
 import type { Commit, ReadView } from '../store/contract.ts'
-import { untilServable } from './admission.ts'
+import { untilConfirmed, untilServable } from './admission.ts'
 import { AssignmentBoard } from './assignments/board.ts'
 import type { Channel } from './channel.ts'
 import type {
@@ -324,7 +324,9 @@ class ManagerDispatcher implements Dispatcher {
       if (refusal) throw refusal
       await untilServable(this.#components, { nodeId: caller.nodeId, seenStoreIndex: hello.seenStoreIndex }, gone)
       if (gone.aborted) return undefined
-      return this.#open(channel, caller.nodeId, hello)
+      const session = this.#open(channel, caller.nodeId, hello)
+      void this.#confirm(session, gone)
+      return session
     } catch (error) {
       if (!gone.aborted) channel.close(error as EssaimError)
       return undefined
@@ -367,6 +369,13 @@ class ManagerDispatcher implements Dispatcher {
     this.logs.opened(nodeId, session.channel.send)
     logger.debug({ nodeId, sessionId: session.id }, 'agent session opened')
     return session
+  }
+
+  async #confirm(session: AgentSession, gone: AbortSignal): Promise<void> {
+    if (!(await untilConfirmed(this.#components, gone)) || session.closed) return
+    this.#flushTimer?.clear()
+    this.#flush()
+    session.confirm(this.#components.store.view((view) => view.index))
   }
 
   /** Returns this manager's advertised address for its own agent, which may connect from another address. */

@@ -57,6 +57,7 @@ export class AgentSession implements RelayedSession {
   /** Above 0 if the agent announced a restart that may take this long. */
   graceMs = 0
   #sequence = 0
+  #isConfirmed = false
   #unprogrammed: { readonly sequence: number; readonly storeIndex: number }[] = []
   #programmedIndex = 0
 
@@ -84,13 +85,25 @@ export class AgentSession implements RelayedSession {
 
   /** Sends the pending changes of the feed. While the agent does not read, they are merged in the feed instead. */
   flush(storeIndex: number, complete: boolean): void {
-    if (this.closed || (!complete && (!this.channel.writable || this.feed.pending.size === 0))) return
+    if (complete || (this.channel.writable && this.feed.pending.size > 0)) this.#sendPending(storeIndex, complete)
+  }
+
+  /** Tells the agent that its assignments are up to date. Call this when the feed has all changes up to the index. */
+  confirm(storeIndex: number): void {
+    // Changes may take several frames, and the agent must have all of them first.
+    if (this.feed.pending.size > 0) this.#sendPending(storeIndex, false)
+    this.#isConfirmed = true
+    this.#sendPending(storeIndex, false)
+  }
+
+  #sendPending(storeIndex: number, complete: boolean): void {
+    if (this.closed) return
     const changes: AssignmentChange[] = []
     for (const change of this.feed.pending.values()) if (!complete || !change.removed) changes.push(change)
     this.feed.pending.clear()
     for (const frame of cutFrames(changes, { complete, sequence: this.#sequence + 1, storeIndex })) {
       this.#sequence = frame.sequence
-      this.send({ $case: 'assignments', value: frame })
+      this.send({ $case: 'assignments', value: this.#isConfirmed ? frame : { ...frame, unconfirmed: true } })
     }
     this.#unprogrammed.push({ sequence: this.#sequence, storeIndex })
     if (this.#unprogrammed.length > MAX_UNPROGRAMMED) this.#unprogrammed.shift()

@@ -68,6 +68,6 @@ function slotInput({ view, service, nowMs, make }: ModeContext, key: SlotKey): S
     isDirty: (task) => isTaskDirty(service, task, node),
     standingOf: (task) => standingOf(view, task),
     refusal: (task, on, without) => refusalOn(view, task, on, without),
-    make: (desiredState, startAfterMs) => make(key, desiredState, startAfterMs),
+    make: (...start) => make(key, ...start),
   }
 }

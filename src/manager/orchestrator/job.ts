@@ -115,7 +115,7 @@ function jobSlot({ view, service, nowMs, make }: ModeContext, key: SlotKey): Slo
     isDirty: () => false,
     standingOf: (task) => standingOf(view, task),
     refusal: (task, on, without) => refusalOn(view, task, on, without),
-    make: (desiredState, startAfterMs) => make(key, desiredState, startAfterMs),
+    make: (...start) => make(key, ...start),
   }
 }
 
@@ -167,6 +167,6 @@ function jobInput({ view, service, nowMs, make }: ModeContext, key: SlotKey): Sl
     isDirty: () => false,
     standingOf: (task) => standingOf(view, task),
     refusal: (task, on, without) => refusalOn(view, task, on, without),
-    make: (desiredState, startAfterMs) => make(key, desiredState, startAfterMs),
+    make: (...start) => make(key, ...start),
   }
 }

@@ -40,3 +40,22 @@ export function restartDelayMs(task: Task): number {
   const delayNs = task.spec?.restart?.delayNs
   return delayNs === undefined ? DEFAULT_RESTART_DELAY_MS : nsToMs(delayNs)
 }
+
+/** A task that ran for less than this before its node was lost may be the cause. */
+const SUSPECT_MS = 2 * 60_000
+/** Long enough for the previous node to return, so that the managers keep their majority. */
+const FIRST_LOSS_DELAY_MS = 15_000
+const LAST_LOSS_DELAY_MS = 5 * 60_000
+
+/** Returns `Task.lost_nodes` for the replacement of a task whose node was lost. */
+export function countLostNodes(task: Task, nowMs: number): number {
+  const before = task.lostNodes ?? 0
+  // It has not run on this node, and so tells nothing about itself.
+  if (task.desiredState < TaskState.RUNNING || stateOf(task) < TaskState.READY) return Math.min(before, 1)
+  return nowMs - Math.max(createdAtMs(task), task.startAfterMs) < SUSPECT_MS ? before + 1 : 1
+}
+
+/** One lost node causes no delay. After the second in a row, the task could bring down one node after the other. */
+export function lostNodesDelayMs(lostNodes: number): number {
+  return lostNodes < 2 ? 0 : Math.min(FIRST_LOSS_DELAY_MS * 2 ** (lostNodes - 2), LAST_LOSS_DELAY_MS)
+}

@@ -288,8 +288,9 @@ class ServiceLoop extends RoundLoop {
     // The scheduler decides again. This is for a leader of an earlier version, which may follow this one.
     const volumeNodeOf = (slot: number): string =>
       (cluster?.featureLevel ?? 0) < VOLUMES_LEVEL ? bindingOf(view, { ...user, slot, nodeId: '' }).nodeId : ''
-    const make = (key: SlotKey, desiredState: Task['desiredState'], startAfterMs: number): Task =>
+    const make = (key: SlotKey, desiredState: Task['desiredState'], startAfterMs: number, lostNodes = 0): Task =>
       newTask({
+        lostNodes,
         service,
         cluster,
         slot: typeof key === 'number' ? key : 0,

@@ -28,7 +28,7 @@ export interface ModeContext {
   readonly service: Service
   readonly nowMs: number
   /** Creates a task for a slot (number) or a node (string). */
-  make(key: SlotKey, desiredState: Task['desiredState'], startAfterMs: number): Task
+  make(key: SlotKey, desiredState: Task['desiredState'], startAfterMs: number, lostNodes?: number): Task
 }
 
 export interface KeyDecision extends SlotDecision {

@@ -17,7 +17,7 @@
 import { TaskState, type Node, type Task } from '../../../proto/gen/objects.ts'
 import { belongsOn, type NodeCheck } from '../placement/index.ts'
 import type { VolumeStanding } from '../volumes/index.ts'
-import { OLD_TASK_WAIT_MS, restartDelayMs, shouldRestart } from './restart.ts'
+import { countLostNodes, lostNodesDelayMs, OLD_TASK_WAIT_MS, restartDelayMs, shouldRestart } from './restart.ts'
 import type { SlotState } from './scale.ts'
 import { stopStep, type StoreStep } from './steps.ts'
 import { isDead, isDrained, isLost, isStuck, isWanted, mayRun, newestFirst, stateOf } from './task-life.ts'
@@ -35,7 +35,7 @@ export interface SlotInput {
   /** Returns why the node refuses the task, if `without` had ended. See `refusalOn`. */
   refusal(task: Task, node: Node, without?: Task): NodeCheck | undefined
   /** Creates a task for the slot. */
-  make(desiredState: TaskState, startAfterMs: number): Task
+  make(desiredState: TaskState, startAfterMs: number, lostNodes?: number): Task
 }
 
 export interface SlotDecision {
@@ -88,9 +88,11 @@ export function decideSlot(input: SlotInput): SlotDecision {
   const followsData = !isDead(cause) && ['moving', 'evicted'].includes(input.standingOf(cause))
   if (!followsData && !shouldRestart(cause, input.tasks, input.job))
     return decideUnrestarted(input, classes, cause, stops)
-  // The delay slows down repeated failures. It does not apply if the task has an old spec or lost its node.
-  const delayMs = classes.failed.includes(cause) && !input.isDirty(cause) ? restartDelayMs(cause) : 0
-  const create = createReplacement(input, delayMs)
+  // The delays slow down repeated failures. They do not apply if the task has an old spec.
+  const isCurrent = !input.isDirty(cause)
+  const lostNodes = isCurrent && classes.lost.includes(cause) ? countLostNodes(cause, input.nowMs) : 0
+  const delayMs = isCurrent && classes.failed.includes(cause) ? restartDelayMs(cause) : lostNodesDelayMs(lostNodes)
+  const create = createReplacement(input, delayMs, lostNodes)
   return { ...UNCHANGED, steps: [...stops, create], incomingId: input.isDirty(cause) ? create.task.id : undefined }
 }
 
@@ -103,11 +105,18 @@ const UNCHANGED: SlotDecision = {
 }
 
 /** Returns the step that creates a replacement. Its desired state is READY while it must wait. */
-export function createReplacement(input: SlotInput, delayMs: number): Extract<StoreStep, { type: 'create' }> {
+export function createReplacement(
+  input: SlotInput,
+  delayMs: number,
+  lostNodes = 0,
+): Extract<StoreStep, { type: 'create' }> {
   const { tasks, nowMs, startFirst } = input
   const waits = delayMs > 0 || (!startFirst && tasks.some((task) => isInTheWay(task, input)))
   const running = input.job ? TaskState.COMPLETE : TaskState.RUNNING
-  return { type: 'create', task: input.make(waits ? TaskState.READY : running, delayMs > 0 ? nowMs + delayMs : 0) }
+  return {
+    type: 'create',
+    task: input.make(waits ? TaskState.READY : running, delayMs > 0 ? nowMs + delayMs : 0, lostNodes),
+  }
 }
 
 function classify(input: SlotInput): Classes {

@@ -1,6 +1,6 @@
 /** Creates tasks. */
 import { TaskState, type Cluster, type Service, type Task } from '../../../proto/gen/objects.ts'
-import { VOLUMES_LEVEL } from '../../base/feature-level.ts'
+import { MEMORY_RESERVE_LEVEL, VOLUMES_LEVEL } from '../../base/feature-level.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
 import type { Random } from '../../base/random.ts'
 import { isExclusive } from '../volumes/index.ts'
@@ -18,6 +18,8 @@ export interface NewTask {
   readonly desiredState: TaskState
   /** End of the restart delay; 0 without a delay. */
   readonly startAfterMs: number
+  /** See `Task.lost_nodes`. */
+  readonly lostNodes?: number
   readonly nowMs: number
   readonly random: Random
 }
@@ -68,6 +70,7 @@ export function newTask(input: NewTask): Task {
     volumeNodeId,
     volumeIds: [],
     exclusive: (cluster?.featureLevel ?? 0) >= VOLUMES_LEVEL && !mayOverlap(service) && isExclusive(spec?.task),
+    ...(input.lostNodes && (cluster?.featureLevel ?? 0) >= MEMORY_RESERVE_LEVEL ? { lostNodes: input.lostNodes } : {}),
   }
 }
 

@@ -16,4 +16,12 @@ export {
 } from './filters.ts'
 export { claim, computeFreeResources, demandOn, NO_FREE_RESOURCES, type FreeResources } from './generic-resources.ts'
 export { computeGroupKey, GroupKeys, toRequirement, type Requirement } from './requirement.ts'
-export { refusalAmong, refusalOfAll, refusalOn, takesTasks, toNetworkFacts, type NetworkFacts } from './stored.ts'
+export {
+  memoryForTasks,
+  refusalAmong,
+  refusalOfAll,
+  refusalOn,
+  takesTasks,
+  toNetworkFacts,
+  type NetworkFacts,
+} from './stored.ts'

@@ -82,14 +82,22 @@ function holdsRoom({ status, desiredState, draining }: Task): boolean {
   return state >= TaskState.ASSIGNED && state <= TaskState.RUNNING && desiredState <= TaskState.COMPLETE && !draining
 }
 
+/**
+ * Returns the bytes that new tasks may reserve on an empty node. Running tasks are measured against the whole memory,
+ * so that a larger reserve of the node stops none of them.
+ */
+export function memoryForTasks({ description }: Node): number {
+  return Math.max(0, (description?.resources?.memoryBytes ?? 0) - Math.max(0, description?.reservedMemoryBytes ?? 0))
+}
+
 function toRoom(node: Node, tasks: readonly Task[]): NodeRoom {
-  const { nanoCpus = 0, memoryBytes = 0, generic = [] } = node.description?.resources ?? {}
+  const { nanoCpus = 0, generic = [] } = node.description?.resources ?? {}
   const held = tasks.map(toRequirement)
   return {
     node,
     ready: takesTasks(node),
     freeCpu: held.reduce((free, { cpu }) => free - cpu, nanoCpus),
-    freeMemory: held.reduce((free, { memory }) => free - memory, memoryBytes),
+    freeMemory: held.reduce((free, { memory }) => free - memory, memoryForTasks(node)),
     freeGeneric: computeFreeResources(
       generic,
       tasks.map(({ assignedGenericResources }) => assignedGenericResources),

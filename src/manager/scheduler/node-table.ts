@@ -8,6 +8,7 @@ import type { GenericResource, Node } from '../../../proto/gen/objects.ts'
 import {
   computeFreeResources,
   NO_FREE_RESOURCES,
+  memoryForTasks,
   takesTasks,
   type FreeResources,
   type NodeRoom,
@@ -125,7 +126,7 @@ export class NodeTable {
     this.totalCpu -= entry.totalCpu
     this.totalMemory -= entry.totalMemory
     entry.totalCpu = resources?.nanoCpus ?? 0
-    entry.totalMemory = resources?.memoryBytes ?? 0
+    entry.totalMemory = memoryForTasks(node)
     this.totalCpu += entry.totalCpu
     this.totalMemory += entry.totalMemory
     entry.freeCpu = entry.totalCpu - reservedCpu

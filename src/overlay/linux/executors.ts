@@ -1,12 +1,11 @@
 /** Executes steps as kernel calls, with one small function for each kind of step. */
 import { closeSync, openSync, readdirSync, readFileSync, writeFileSync, writeSync } from 'node:fs'
 import { libc } from '../../base/libc.ts'
-import { networkInterfaces } from 'node:os'
 import { EssaimError, messageOf, systemErrorCode } from '../../base/errors.ts'
 import { ALIAS_PREFIX } from '../model/names.ts'
 import { TABLE } from '../model/ruleset.ts'
 import { openProbeSocket, probeClient } from './client-probe.ts'
-import { deleteFlow, destroyTcpSocket, flowsTo, IPPROTO_TCP, IPPROTO_UDP, visitFlows, type Flow } from './conntrack.ts'
+import { deleteFlow, destroyTcpSocket, flowsTo, IPPROTO_TCP, IPPROTO_UDP, type Flow } from './conntrack.ts'
 import { familyOf } from './addresses.ts'
 import { AF_INET } from './libc.ts'
 import { forwardRules, openForward } from './host-firewall.ts'
@@ -14,7 +13,7 @@ import { HOST_NAMESPACE, type Namespaces } from './namespaces.ts'
 import { enlargeNeighbourTables, trimConnectionTable } from './shared-tables.ts'
 import { openBoundSocket } from './sockets.ts'
 import type { Batch, BatchAnswer, FailureRecord, Observation, KernelStep, StepResult } from '../model/steps.ts'
-import { isMisdirected } from '../plan/udp-ports.ts'
+import { redirectFlows } from './udp-flows.ts'
 
 type StepOf<Kind extends KernelStep['do']> = Extract<KernelStep, { readonly do: Kind }>
 type Executors = { readonly [Kind in KernelStep['do']]: (namespaces: Namespaces, step: StepOf<Kind>) => unknown }
@@ -84,7 +83,7 @@ const executors: Executors = {
   'holder.drop': (spaces, step) => spaces.held.drop(step.name),
   'holder.close': (spaces) => spaces.held.close(),
   'flows.reset': (spaces, step) => resetFlows(spaces, step),
-  'flows.redirect': (spaces, step) => redirectFlows(spaces, step),
+  'flows.redirect': (spaces, step) => redirectFlows(spaces.netfilter(HOST_NAMESPACE), step.ports),
   'flows.trim': (spaces, step) => trimConnectionTable(spaces.netfilter(HOST_NAMESPACE), step.size, step.owners),
   'neighbours.enlarge': (_, step) => enlargeNeighbourTables(step.entries),
   observe: (spaces, step) => observe(spaces, step),
@@ -179,19 +178,6 @@ function resetFlows(spaces: Namespaces, step: StepOf<'flows.reset'>): void {
   }
   const mark = step.probeMark
   if (mark !== undefined && remote.length > 0) spaces.within(step.ns, () => probeClients(mark, remote))
-}
-
-function redirectFlows(spaces: Namespaces, { ports }: StepOf<'flows.redirect'>): void {
-  const netfilter = spaces.netfilter(HOST_NAMESPACE)
-  const own = new Set(Object.values(networkInterfaces()).flatMap((all = []) => all.map(({ address }) => address)))
-  const isLocal = (address: string): boolean => own.has(address) || address.startsWith('127.')
-  const byNumber = Map.groupBy(ports, ({ port }) => port)
-  const wrong: Flow[] = []
-  visitFlows(netfilter, (flow) => {
-    const candidates = flow.original.protocol === IPPROTO_UDP ? byNumber.get(flow.original.destinationPort) : undefined
-    if (candidates?.some((port) => isMisdirected(flow, port, isLocal))) wrong.push(flow)
-  })
-  for (const flow of wrong) deleteFlow(netfilter, flow)
 }
 
 function probeClients(mark: number, flows: readonly Flow[]): void {

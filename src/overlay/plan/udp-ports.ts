@@ -4,8 +4,7 @@
  * The kernel translates only the first packet of a flow, and remembers the result. A client that keeps sending from one
  * socket, as syslog and WireGuard do, would keep its first destination for ever: none, or an old container.
  */
-import { isDeepStrictEqual } from 'node:util'
-import { familyOf, type Family } from '../ipam/prefix.ts'
+import type { Family } from '../ipam/prefix.ts'
 import type { UdpPort } from '../model/steps.ts'
 import type { HostRulesInput } from '../rules/host.ts'
 
@@ -29,28 +28,9 @@ function* portsOfFamily(family: Family, { forwards, mesh }: HostRulesInput): Ite
 /** Returns the ports that were opened, changed or closed. Closed ports have no targets. */
 export function changedPorts(before: UdpPorts, after: UdpPorts): readonly UdpPort[] {
   return [
-    ...[...after].filter(([key, port]) => !isDeepStrictEqual(before.get(key), port)).map(([, port]) => port),
+    ...[...after]
+      .filter(([key, port]) => JSON.stringify(before.get(key)) !== JSON.stringify(port))
+      .map(([, port]) => port),
     ...[...before].filter(([key]) => !after.has(key)).map(([, port]) => ({ ...port, targets: [] })),
   ]
-}
-
-export interface FlowEnds {
-  readonly original: { readonly destination: string; readonly destinationPort: number }
-  readonly reply: { readonly source: string; readonly sourcePort: number }
-}
-
-/**
- * Returns whether a UDP flow goes to a port of this host, but not on to one of its targets.
- *
- * @param isLocal tells the host's addresses from those of other machines, to which containers send
- */
-export function isMisdirected(
-  { original, reply }: FlowEnds,
-  port: UdpPort,
-  isLocal: (address: string) => boolean,
-): boolean {
-  const { destination } = original
-  if (original.destinationPort !== port.port || familyOf(destination) !== port.family) return false
-  if (port.address === '' ? !isLocal(destination) : destination !== port.address) return false
-  return reply.sourcePort !== port.targetPort || !port.targets.includes(reply.source)
 }

@@ -24,4 +24,6 @@ export { OciRuntime, type CreatedProcess, type CreateRequest, type RuntimeName }
 export { wouldDropSignal, signalNumber } from './signals.ts'
 export { idleSample, sample } from './stats.ts'
 export { StreamHub, type Subscription } from './stream-hub.ts'
+export { defaultMemoryReserve, limitMemory, outOfMemoryCause } from './memory.ts'
+export { killProbe } from './probe-kill.ts'
 export { killQuietly } from './children.ts'

@@ -29,6 +29,10 @@ const F_ADD_SEALS = 1033
 const ALL_SEALS = 0xf
 /** Size of the buffer for posix_spawn_file_actions_t: 80 bytes in glibc on 64-bit machines, less in musl. */
 const FILE_ACTIONS_BYTES = 256
+/** The same for posix_spawnattr_t, which has 336 bytes, and for sigset_t. */
+const ATTRIBUTES_BYTES = 512
+const SIGNAL_SET_BYTES = 128
+const POSIX_SPAWN_SETSIGDEF = 4
 
 function checked(syscall: string, result: number): number {
   if (result < 0) throw systemError(syscall)
@@ -53,6 +57,18 @@ export function spawnProcess(request: SpawnRequest): Promise<number> {
   return spawns(() => spawn(request))
 }
 
+/** glibc makes a child ignore the signals 32 and 33, unless it is told not to. Containers would inherit that. */
+function createSpawnAttributes(): Buffer {
+  const [attributes, signals] = [Buffer.alloc(ATTRIBUTES_BYTES), Buffer.alloc(SIGNAL_SET_BYTES)]
+  signals.writeBigUInt64LE(0b11n << 31n)
+  libc.spawnAttributesInit(attributes)
+  libc.spawnAttributesFlags(attributes, POSIX_SPAWN_SETSIGDEF)
+  libc.spawnAttributesDefaultSignals(attributes, signals)
+  return attributes
+}
+
+let spawnAttributes: Buffer | undefined
+
 async function spawn(request: SpawnRequest): Promise<number> {
   const actions = Buffer.alloc(FILE_ACTIONS_BYTES)
   libc.spawnActionsInit(actions)
@@ -61,7 +77,14 @@ async function spawn(request: SpawnRequest): Promise<number> {
   const pid: [number] = [0]
   const { path, args, env } = request
   try {
-    const error = await libc.posixSpawn(pid, path, actions, null, [path, ...args, null], [...env, null])
+    const error = await libc.posixSpawn(
+      pid,
+      path,
+      actions,
+      (spawnAttributes ??= createSpawnAttributes()),
+      [path, ...args, null],
+      [...env, null],
+    )
     if (error !== 0) throw systemError('posix_spawn', path, error)
     return pid[0]
   } finally {

@@ -259,7 +259,7 @@ class ContainerController {
       // ended.
       return
     }
-    if (!state.Running) throw failedExit({ exitCode: state.ExitCode, error: state.Error })
+    if (!state.Running) throw failedExit(await this.#exitOf(id, { exitCode: state.ExitCode }))
     const ended = new AbortController()
     try {
       const outcome = await Promise.race([
@@ -268,7 +268,7 @@ class ContainerController {
       ])
       if (outcome === 'healthy') return
       if (outcome === 'unhealthy') throw failedExit(await this.#stopUnhealthy(id, signal))
-      throw failedExit({ exitCode: outcome.exitCode, error: outcome.error ?? '' })
+      throw failedExit(await this.#exitOf(id, outcome))
     } finally {
       ended.abort()
     }
@@ -286,19 +286,29 @@ class ContainerController {
         health.unhealthy(signal),
       ])
       if (result === 'unhealthy') return await this.#stopUnhealthy(container.Id, signal)
-      const { State: state } = await this.#components.engine.inspectBriefly(container.Id)
-      return { exitCode: result.exitCode, error: result.error ?? state.Error }
+      return await this.#exitOf(container.Id, result)
     } finally {
       ended.abort()
       health.close()
     }
   }
 
+  async #exitOf(id: string, end: { readonly exitCode: number; readonly error?: string }): Promise<Exit> {
+    const { State: state } = await this.#components.engine.inspectBriefly(id)
+    const exit = { exitCode: end.exitCode, error: end.error ?? state.Error }
+    const limitBytes = this.#task().spec?.resources?.limits?.memoryBytes ?? 0
+    const isKnown = state.OOMKilled && exit.exitCode !== 0 && (limitBytes > 0 || exit.error !== '')
+    return isKnown ? { ...exit, outOfMemory: { limitBytes } } : exit
+  }
+
   async #stopUnhealthy(id: string, signal: AbortSignal): Promise<Exit> {
     await this.#stop(id)
     signal.throwIfAborted()
     const { State: state } = await this.#components.engine.inspectBriefly(id)
-    return { exitCode: state.ExitCode, error: UNHEALTHY }
+    return {
+      exitCode: state.ExitCode,
+      error: state.OOMKilled ? `${UNHEALTHY}; a process was killed: out of memory` : UNHEALTHY,
+    }
   }
 
   async shutdown(): Promise<void> {

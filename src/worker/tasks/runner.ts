@@ -22,6 +22,8 @@ export interface RunnerComponents {
   readonly nodeId: string
   controller(task: () => Task): TaskController
   report(taskId: string, status: TaskStatus): void
+  /** Resolves when a task may start. See `StartGate`. */
+  mayStart(signal: AbortSignal): Promise<void>
 }
 
 /**
@@ -138,6 +140,7 @@ export class TaskRunner {
     this.#operation = operation
     let outcome: Outcome
     try {
+      if (kind === 'start') await this.#components.mayStart(operation.signal)
       if (kind === 'wait') outcome = afterExit(await this.#controller.wait(operation.signal))
       else {
         await untilAborted(

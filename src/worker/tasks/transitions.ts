@@ -26,7 +26,12 @@ export interface Exit {
   readonly exitCode: number
   /** Error message of the runtime. '' for a normal exit. */
   readonly error: string
+  /** Set if the kernel has killed a process of the task for lack of memory. `limitBytes` is 0 without a limit. */
+  readonly outOfMemory?: { readonly limitBytes: number }
 }
+
+/** Exit code after SIGKILL. */
+const KILLED = 137
 
 const IDLE: TaskStep = { kind: 'idle' }
 
@@ -59,7 +64,13 @@ export function afterExit(exit: Exit): Outcome {
 /** Returns the message with which `service ps` shows how a task ended. */
 export function exitText(exit: Exit): string {
   if (exit.exitCode === 0 && exit.error !== '') return `task: ${exit.error}`
-  return `task: non-zero exit (${exit.exitCode})${exit.error === '' ? '' : `: ${exit.error}`}`
+  const status = `task: non-zero exit (${exit.exitCode})`
+  if (exit.outOfMemory === undefined) return exit.error === '' ? status : `${status}: ${exit.error}`
+  const reason = exit.error || `limit ${Math.round(exit.outOfMemory.limitBytes / 2 ** 20)} MiB`
+  // `service ps` shows only the first 30 characters.
+  return exit.exitCode === KILLED
+    ? `killed: out of memory (${reason})`
+    : `${status}: a process was killed: out of memory (${reason})`
 }
 
 /**

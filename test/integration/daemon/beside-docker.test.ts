@@ -108,3 +108,18 @@ test('published ports and outgoing traffic work although dockerd sets a drop pol
   await startDocker()
   await answers()
 })
+
+test("with --filter-published-ports, a published port is closed until the host's firewall allows it", async () => {
+  await daemon.end('SIGTERM')
+  await daemon.start({ flags: ['--filter-published-ports'] })
+  const answer = (): string => outside.run('sh', '-c', 'busybox nc -w 1 198.51.100.1 8080 2>&1 || true')
+  assert.match(answer(), /timed out/)
+  machine.run('iptables', '-I', 'FORWARD', '-p', 'tcp', '--dport', '80', '-j', 'ACCEPT')
+  await eventually('the port to answer', async () => answer() === 'inside')
+  const id = (await daemon.call('GET', '/containers/json')).json<{ Id: string }[]>()[0]?.Id ?? ''
+  await daemon.call('POST', `/containers/${id}/restart?t=0`)
+  await eventually(
+    'an outgoing connection',
+    async () => (await daemon.call('GET', `/containers/${id}/logs?stdout=1`)).text === 'outside\r\noutside\r\n',
+  )
+})

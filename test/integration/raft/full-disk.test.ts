@@ -15,6 +15,7 @@ import {
   type RaftStatus,
 } from '../../../src/manager/raft/index.ts'
 import { ListMachine } from '../../sim/cluster.ts'
+import { eventually } from '../../kit/cluster.ts'
 
 interface Running {
   readonly node: RaftNode
@@ -79,11 +80,11 @@ function until(node: RaftNode, holds: (status: RaftStatus) => boolean): Promise<
   })
 }
 
-const ballast = (): string => path.join(folder, 'node1', 'ballast')
+const ballast = (name = 'ballast'): string => path.join(folder, 'node1', name)
 
 /** Fills the disk completely. */
-function fillDisk(): void {
-  const file = fs.openSync(ballast(), 'w')
+function fillDisk(name?: string): void {
+  const file = fs.openSync(ballast(name), 'w')
   try {
     for (let mib = 0; mib < DISK_MIB; mib += 1) fs.writeSync(file, Buffer.alloc(1 << 20))
     assert.fail('the disk is larger than it was made')
@@ -136,4 +137,24 @@ test('the only manager serves reads while its disk is full, refuses writes, and 
   await until(one.node, (status) => !status.diskFull)
   await one.node.propose(text('taken'))
   assert.equal(one.machine.values.at(-1), 'taken')
+})
+
+test('the only manager takes writes after restarts on a full disk, so that users can remove what fills it', async () => {
+  let one = await start(1, { mode: 'bootstrap' })
+  for (let boot = 1; boot <= 2; boot += 1) {
+    await until(one.node, (status) => status.leaderReady)
+    await eventually(
+      'a prepared segment',
+      async () =>
+        fs
+          .readdirSync(path.join(folder, 'node1'), { recursive: true })
+          .filter((name) => name.toString().endsWith('.seg')).length > boot,
+    )
+    fillDisk(`ballast-${boot}`)
+    await one.node.stop()
+    one = await start(1, { mode: 'restart' })
+    await until(one.node, (status) => status.leaderReady)
+    // More than the first segment holds.
+    for (let count = 0; count < 24; count += 1) await one.node.propose(new Uint8Array(64 << 10).fill(97))
+  }
 })

@@ -10,6 +10,8 @@ import { AgentStore } from '../../../src/worker/state/agent-store.ts'
 import { dispatcherClient } from '../../../src/worker/agent/connection.ts'
 import { ManagerGroup } from '../../kit/manager-group.ts'
 import { TestAgent } from '../../kit/test-agent.ts'
+import { eventually } from '../../kit/cluster.ts'
+import { settle } from '../../kit/manual-clock.ts'
 
 const LIMIT = { timeout: 20_000 }
 
@@ -287,4 +289,18 @@ test('a node that leaves ends its tasks and forgets everything', LIMIT, async ()
   assert.equal((await store.open('w1')).items.tasks.size, 0)
   await store.close()
   await agent[Symbol.asyncDispose]()
+})
+
+test('a task starts only after a leader has confirmed the assignments of its node', LIMIT, async () => {
+  await using group = await ManagerGroup.start(1)
+  await group.addNode('w1')
+  await group.addTask({ id: 'wanted', nodeId: 'w1' })
+  group.lead(undefined)
+  await using agent = await TestAgent.start(group, 'w1')
+  await eventually('the task to be prepared', async () => agent.executor.containers.length === 1)
+  // A task that is prepared would start within the same turn of the event loop.
+  await settle()
+  assert.ok(!agent.executor.isRunning('wanted'))
+  group.lead(group.manager(1))
+  await group.task('wanted', (task) => task?.status?.state === TaskState.RUNNING)
 })

@@ -73,6 +73,19 @@ for (const [sentence, judgement, expected] of [
     judgeDocker('7', '3: docker0: <BROADCAST> mtu 1500 link/ether 02:42:00:00:00:01\\    alias essaim 0123abcd bridge'),
     'limited',
   ],
+  [
+    'ufw that published ports bypass is limited',
+    judgeFirewall('', '-A ufw-before-input -j ufw-user-input\n'),
+    'limited',
+  ],
+  [
+    'ufw that decides about published ports is fit',
+    judgeFirewall(
+      '',
+      '-A ufw-before-input -j ufw-user-input\n-A ESSAIM-FORWARD -o docker0 -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT\n',
+    ),
+    'fit',
+  ],
   ['a firewall that accepts is fit', judgeFirewall('', '-P INPUT ACCEPT\n-P FORWARD ACCEPT\n'), 'fit'],
   ['a firewall that drops what comes in is limited', judgeFirewall(inputOf('drop', []), ''), 'limited'],
   [

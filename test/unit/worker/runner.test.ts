@@ -26,6 +26,7 @@ function setUp(
       clock,
       logger: silentLogger,
       nodeId: 'w1',
+      mayStart: () => Promise.resolve(),
       report: (id, status) => void reported.push({ id, status }),
       attachments: new AttachmentTasks(),
       networkSettled: () => Promise.resolve(),
@@ -138,6 +139,7 @@ test('unassigned containers are removed once, after the first complete set', asy
   const other = new TaskSet(
     {
       clock: new ManualClock(),
+      mayStart: () => Promise.resolve(),
       logger: silentLogger,
       nodeId: 'w1',
       report: () => undefined,

@@ -1,7 +1,7 @@
 /** The changes that the leader's dispatcher writes to the store: task statuses and node states. */
 import type { TaskStatusUpdate } from '../../../../proto/gen/dispatcher.ts'
 import { NodeDescription, type NodeState, type TaskStatus } from '../../../../proto/gen/objects.ts'
-import { LOCAL_VOLUMES_LEVEL, NODE_PATHS_LEVEL } from '../../../base/feature-level.ts'
+import { LOCAL_VOLUMES_LEVEL, MEMORY_RESERVE_LEVEL, NODE_PATHS_LEVEL } from '../../../base/feature-level.ts'
 import type { WriteView } from '../../store/contract.ts'
 
 export interface NodeWrite {
@@ -67,6 +67,7 @@ function readableByAll(view: WriteView, description: NodeDescription | undefined
       ...description,
       ...(level < LOCAL_VOLUMES_LEVEL && { volumes: [], diskNearlyFull: false }),
       ...(level < NODE_PATHS_LEVEL && { networkProblems: [], roundTripMs: 0 }),
+      ...(level < MEMORY_RESERVE_LEVEL && { reservedMemoryBytes: undefined }),
     }
   )
 }

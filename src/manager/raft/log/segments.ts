@@ -12,6 +12,9 @@ import { HEADER_BYTES, RecordCipher, encodeHeader, keyIdOf } from './records.ts'
 /** Time until the next attempt to create a segment when the disk is full. */
 const RETRY_MS = 1000
 
+/** A disk without room for a whole segment gets a half, a quarter or an eighth. */
+const SMALLEST_FRACTION = 8
+
 export interface Segment {
   readonly sequence: number
   readonly name: string
@@ -33,6 +36,8 @@ export interface SegmentSupplyOptions {
   /** Called when a segment cannot be created for another reason than a full disk. */
   onFailure(error: unknown): void
 }
+
+const isNoSpace = (error: unknown): boolean => ['ENOSPC', 'EDQUOT'].includes(systemErrorCode(error) ?? '')
 
 /** Creates a segment file. It gets its final name only when its header is durable. */
 export async function createSegment(
@@ -89,7 +94,7 @@ export class SegmentSupply {
 
   async #make(): Promise<void> {
     try {
-      const segment = await createSegment(this.#options, this.#key, this.#next, this.#options.segmentBytes)
+      const segment = await this.#createLargest()
       this.#making = false
       this.#next += 1
       this.#setFull(false)
@@ -97,13 +102,28 @@ export class SegmentSupply {
     } catch (error) {
       this.#making = false
       if (this.#stopped) return
-      const code = systemErrorCode(error)
-      if (code !== 'ENOSPC' && code !== 'EDQUOT') {
+      if (!isNoSpace(error)) {
         this.#options.onFailure(error)
         return
       }
       this.#setFull(true)
       this.#retry = this.#options.clock.after(RETRY_MS, () => this.prepare())
+    }
+  }
+
+  /** After a restart on a full disk, the only free space is that of the unused segment, and a part of it is gone. */
+  async #createLargest(): Promise<Segment> {
+    for (let fraction = 1; ; fraction *= 2) {
+      try {
+        return await createSegment(
+          this.#options,
+          this.#key,
+          this.#next,
+          Math.ceil(this.#options.segmentBytes / fraction),
+        )
+      } catch (error) {
+        if (!isNoSpace(error) || fraction === SMALLEST_FRACTION || this.#stopped) throw error
+      }
     }
   }
 

@@ -18,6 +18,8 @@ const MAX_GROUP_BYTES = 1 << 20
  * The first segment after a start is small, so that the start is fast. The full-sized next one is created meanwhile.
  */
 const FIRST_SEGMENT_BYTES = 1 << 20
+/** Room that a full log keeps for the writes in progress, and for the votes that follow its loss of leadership. */
+const LAST_BYTES = 256 << 10
 export const DEFAULT_SEGMENT_BYTES = 16 << 20
 
 export interface LogWrite {
@@ -39,7 +41,7 @@ export interface LogStoreOptions {
   readonly random: Random
   readonly clock: Clock
   readonly segmentBytes: number
-  /** Called when the disk has no room for another segment, and when it has room again. Queued writes wait. */
+  /** Called when the log is about to run out of room, and when it has room again. Writes that do not fit wait. */
   onFull(full: boolean): void
   /**
    * Called when a write or sync failed. Nothing more is written, and the process must end: a failed fsync cannot be
@@ -66,6 +68,10 @@ export class LogStore {
   #running = false
   #failed = false
   #stopped = false
+  /** Whether the disk has no room for the next segment. */
+  #lacksNext = false
+  #waitsForNext = false
+  #isFull = false
   #idle: (() => void)[] = []
   /** End of the previous segment, to be recorded in the next group. */
   #previousEnd: number | undefined
@@ -82,7 +88,10 @@ export class LogStore {
         random: options.random,
         clock: options.clock,
         segmentBytes: options.segmentBytes,
-        onFull: (full) => options.onFull(full),
+        onFull: (full) => {
+          this.#lacksNext = full
+          this.#noteRoom()
+        },
         onFailure: (error) => this.#fail(error),
       },
       options.keys.current,
@@ -140,9 +149,26 @@ export class LogStore {
         break
       }
       for (const item of batch) item.done()
+      this.#noteRoom()
     }
     this.#running = false
     for (const idle of this.#idle.splice(0)) idle()
+  }
+
+  /** A full disk stops the log only when its segment is nearly used up. Until then, users can remove what fills it. */
+  #noteRoom(): void {
+    const { capacity, offset } = this.#active
+    const isFull = this.#lacksNext && (this.#waitsForNext || capacity - offset < Math.min(LAST_BYTES, capacity / 2))
+    if (isFull === this.#isFull) return
+    this.#isFull = isFull
+    this.#options.onFull(isFull)
+  }
+
+  /** Runs an action that takes the next segment. */
+  async #withNext<T>(take: () => Promise<T>): Promise<T> {
+    this.#waitsForNext = true
+    this.#noteRoom()
+    return take().finally(() => (this.#waitsForNext = false))
   }
 
   #fail(error: unknown): void {
@@ -160,7 +186,7 @@ export class LogStore {
   async #writeBatch(batch: readonly Queued[]): Promise<void> {
     const key = batch[0]?.newKey
     if (key !== undefined) {
-      await this.#supply.changeKey(key)
+      await this.#withNext(() => this.#supply.changeKey(key))
       await this.#roll()
     }
     let pending: Uint8Array[] = []
@@ -207,7 +233,7 @@ export class LogStore {
   /** Continues in the next segment. Its first group records where this segment ends and repeats the hard state. */
   async #roll(): Promise<void> {
     const { sequence, name, maxIndex, file, offset } = this.#active
-    const next = await this.#supply.take()
+    const next = await this.#withNext(() => this.#supply.take())
     this.#closed.push({ sequence, name, maxIndex })
     this.#previousEnd = offset
     // -1 means that the segment has no group yet.

@@ -66,6 +66,7 @@ async function setUp(count: number): Promise<Group> {
         logger: silentLogger,
         issueTicket: (nodeId, digest) => `${nodeId} ${digest}`,
         stalledMs: () => stalls.get(at) ?? 0,
+        readIndex: () => new Promise(() => undefined),
         leadership: {
           leader: () => leader,
           onChange: (listener) => {

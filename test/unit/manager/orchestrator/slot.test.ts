@@ -53,6 +53,24 @@ interface Case {
 }
 
 const cases: readonly Case[] = [
+  {
+    name: 'a young task that loses its node, as its predecessor did, is replaced after a delay',
+    tasks: [task('a', RUNNING, { lostNodes: 1 })],
+    nodes: [node('n1', { down: true })],
+    steps: ['a → SHUTDOWN', 'new READY in 15000'],
+  },
+  {
+    name: 'the delay doubles with each node that is lost under a task',
+    tasks: [task('a', RUNNING, { lostNodes: 3 })],
+    nodes: [node('n1', { down: true })],
+    steps: ['a → SHUTDOWN', 'new READY in 60000'],
+  },
+  {
+    name: 'a task that ran for long is replaced at once, although its predecessors lost their nodes',
+    tasks: [task('a', RUNNING, { lostNodes: 3, meta: { createdAtMs: NOW_MS - 600_000 } })],
+    nodes: [node('n1', { down: true })],
+    steps: ['a → SHUTDOWN', 'new RUNNING'],
+  },
   { name: 'an empty slot is free', tasks: [], steps: [], occupied: false },
   { name: 'a running task is left alone', tasks: [task('a', RUNNING)], steps: [] },
   {

@@ -1,0 +1,52 @@
+/** Ends a health check with all processes that it has started. */
+import { readFileSync } from 'node:fs'
+import { sleep, type Clock } from '../../base/clock.ts'
+import { killQuietly } from './children.ts'
+
+/** Enough for a shell that runs a script that runs a pipeline. After the last round, all are killed at once. */
+const ROUNDS = 5
+const ROUND_MS = 50
+
+interface Relatives {
+  readonly pid: number
+  readonly parent: number
+  readonly session: number
+}
+
+function readRelatives(pid: number): readonly Relatives[] {
+  try {
+    const stat = readFileSync(`/proc/${pid}/stat`, 'utf8')
+    // The program's name comes before, in brackets, and may contain any character (proc_pid_stat(5)).
+    const [, parent, , session] = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
+    return [{ pid, parent: Number(parent), session: Number(session) }]
+  } catch {
+    return []
+  }
+}
+
+/** Returns the processes of a session, and their descendants. */
+function familyOf(session: number | undefined, pids: readonly number[]): readonly Relatives[] {
+  const all = pids.flatMap(readRelatives)
+  const children = Map.groupBy(all, ({ parent }) => parent)
+  const family = new Set(all.filter((each) => each.session === session))
+  for (const { pid } of family) for (const child of children.get(pid) ?? []) family.add(child)
+  return [...family]
+}
+
+/**
+ * Kills children before their parents, which then reap them. Otherwise they would become zombies of the container's
+ * first process, and many programs never reap those.
+ *
+ * @param processes returns the pids of the container. No other process is ever killed
+ */
+export async function killProbe(pid: number, processes: () => readonly number[], clock: Clock): Promise<void> {
+  // Each exec has a session of its own: with crun that of its conmon, with runc that of its first process.
+  const session = readRelatives(pid)[0]?.session
+  for (let round = 1; round <= ROUNDS; round += 1) {
+    const family = familyOf(session, processes())
+    const parents = new Set(round < ROUNDS ? family.map(({ parent }) => parent) : [])
+    for (const member of family) if (!parents.has(member.pid)) killQuietly(member.pid)
+    if (family.length <= 1) return
+    await sleep(clock, ROUND_MS)
+  }
+}
