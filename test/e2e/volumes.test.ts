@@ -121,6 +121,15 @@ test('a volume moves with the move command and with a changed constraint, but ne
     'shop',
   )
   assert.equal((await findsPage('shop')).host, m1)
+})
+
+test('a volume moves when its node loses the label that its service needs', async () => {
+  for (const name of ['m1', 'w1']) await m1.docker('node', 'update', '--label-add', 'disk=ssd', name)
+  const constraints = ['--constraint-rm', 'node.role==manager', '--constraint-add', 'node.labels.disk==ssd']
+  await m1.docker('service', 'update', '--detach', ...constraints, 'shop')
+  await m1.docker('node', 'update', '--label-rm', 'disk', 'm1')
+  await eventually('the move', async () => (await running('shop')).host.name === 'w1')
+  await findsPage('shop')
   await m1.docker('service', 'rm', 'shop')
 })
 

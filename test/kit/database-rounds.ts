@@ -64,13 +64,15 @@ export async function runRounds(scene: RoundScene, change: Change, rounds: numbe
 /**
  * Declares a test for each planned change, with both databases on a cluster of its own.
  *
+ * Returns a function with which further tests get that cluster.
+ *
  * @param options.mount further fields of `--mount`, to choose a driver
  */
 export function testPlannedChanges(options: {
   readonly name: string
   readonly rounds: number
   readonly mount?: string
-}): void {
+}): () => RoundScene {
   const { name, rounds, mount } = options
   let cluster: TestCluster
   let scene: RoundScene
@@ -93,4 +95,5 @@ export function testPlannedChanges(options: {
       for (const database of scene.databases)
         context.diagnostic(`${database.name} has all ${(await database.acknowledged()).length} rows`)
     })
+  return () => scene
 }

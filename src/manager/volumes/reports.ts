@@ -93,6 +93,7 @@ function refresh(view: WriteView, volume: Volume, node: Node, { sizeBytes, hasCo
     former: volume.former.map((data) => ({ ...data, released: true })),
   }
   if (!isDeepStrictEqual(next, view.get('volume', volume.id))) view.update('volume', next)
+  claimForEarlierUsers(view, next)
 }
 
 /** While a node may be up, another machine with its secrets is a copy of it, and has older data. */
@@ -131,6 +132,10 @@ function adopt(view: WriteView, node: Node, found: FoundVolume, identity: Pick<V
     hasContainers,
   }
   view.create('volume', volume)
+  claimForEarlierUsers(view, volume)
+}
+
+function claimForEarlierUsers(view: WriteView, volume: Volume): void {
   for (const task of earlierUsers(view, volume)) {
     setClaim(view, view.get('volume', volume.id) ?? volume, task, true)
     view.update('task', { ...task, volumeIds: [...task.volumeIds, volume.id] })
@@ -139,11 +144,14 @@ function adopt(view: WriteView, node: Node, found: FoundVolume, identity: Pick<V
 
 /** Returns the tasks that an earlier version has assigned to the volume's node, if their slots belong there. */
 function earlierUsers(view: WriteView, volume: Volume): readonly Task[] {
+  // A task with the id of a removed volume, or of another one with this name, has used other data.
+  const isEarlier = ({ volumeIds }: Task): boolean =>
+    volumeIds.every((id) => (view.get('volume', id)?.name ?? volume.name) !== volume.name)
   const belongsHere = (task: Task): boolean =>
     task.slot === 0 || [volume.nodeId, ''].includes(bindingOf(view, { ...task, nodeId: '' }).nodeId)
   return [...view.tasks({ nodeId: volume.nodeId })]
     .filter(({ status, desiredState }) => (status?.state ?? 0) >= TaskState.ASSIGNED && desiredState < TaskState.REMOVE)
-    .filter((task) => mountsVolume(task, volume) && belongsHere(task))
+    .filter((task) => isEarlier(task) && mountsVolume(task, volume) && belongsHere(task))
     .sort((left, right) => left.desiredState - right.desiredState)
     .slice(0, MAX_ADOPTED_TASKS)
 }

@@ -13,6 +13,7 @@ import {
 import { decideSlot, type SlotInput } from '../../../../src/manager/orchestrator/slot.ts'
 import type { StoreStep } from '../../../../src/manager/orchestrator/steps.ts'
 import { refusalAmong } from '../../../../src/manager/placement/index.ts'
+import type { VolumeStanding } from '../../../../src/manager/volumes/index.ts'
 import { node, NOW_MS, task } from './builders.ts'
 
 const { NEW, PENDING, READY, RUNNING, COMPLETE, SHUTDOWN, FAILED, REMOVE } = TaskState
@@ -44,6 +45,8 @@ interface Case {
   /** Tasks of other slots. */
   readonly neighbours?: readonly Task[]
   readonly startFirst?: boolean
+  /** By task id. */
+  readonly standings?: Readonly<Record<string, VolumeStanding>>
   /** Ids of tasks with an outdated spec. */
   readonly dirty?: readonly string[]
   readonly steps: readonly string[]
@@ -73,6 +76,41 @@ const cases: readonly Case[] = [
   },
   { name: 'an empty slot is free', tasks: [], steps: [], occupied: false },
   { name: 'a running task is left alone', tasks: [task('a', RUNNING)], steps: [] },
+  {
+    name: 'a task is kept while the node with its data is down',
+    tasks: [task('a', RUNNING)],
+    nodes: [node('n1', { down: true })],
+    standings: { a: 'anchored' },
+    steps: [],
+  },
+  {
+    name: 'a task keeps running on a drained node until it is known whether its data can move',
+    tasks: [task('a', RUNNING), refused('volume', { volumeNodeId: 'n1', desiredState: READY })],
+    nodes: [node('n1', { drained: true })],
+    standings: { a: 'anchored' },
+    steps: [],
+  },
+  {
+    name: 'start-first: a task stops on a drained node if its data cannot move',
+    tasks: [task('a', RUNNING), refused('volume', { volumeNodeId: 'n1' })],
+    nodes: [node('n1', { drained: true })],
+    standings: { a: 'stranded' },
+    startFirst: true,
+    steps: ['a → SHUTDOWN'],
+  },
+  {
+    name: 'a task keeps running while its data is copied, although its replacement is ready',
+    tasks: [task('a', RUNNING), task('b', READY, { nodeId: 'n2', desiredState: READY, ...newer })],
+    nodes: [node('n1'), node('n2')],
+    standings: { a: 'moving', b: 'anchored' },
+    steps: [],
+  },
+  {
+    name: 'a task whose data is replaced stops and gets a replacement, even if its policy is not to restart',
+    tasks: [task('a', RUNNING, { spec: { restart: { condition: RestartCondition.NONE } } })],
+    standings: { a: 'evicted' },
+    steps: ['a → SHUTDOWN', 'new READY'],
+  },
   {
     name: 'a failed task is replaced after the delay',
     tasks: [task('a', FAILED)],
@@ -392,6 +430,7 @@ for (const {
   startFirst = false,
   dirty = [],
   neighbours = [],
+  standings = {},
   steps,
   occupied = true,
   outdated,
@@ -404,7 +443,7 @@ for (const {
       startFirst,
       job: false,
       nodeOf: ({ nodeId }) => nodes.find(({ id }) => id === nodeId),
-      standingOf: () => 'free',
+      standingOf: ({ id }) => standings[id] ?? 'free',
       isDirty: ({ id }) => dirty.includes(id),
       refusal(candidate, on, without) {
         const others = [...tasks, ...neighbours].filter((other) => other.nodeId === on.id && other !== without)

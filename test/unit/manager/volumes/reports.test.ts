@@ -101,3 +101,9 @@ test('only the node that acts in a phase can end it', async () => {
       assert.equal(result?.operation?.done, nodeId === actor, `node ${nodeId} in phase ${phase}`)
     }
 })
+
+test('a volume that the scheduler has stored before its first report is also claimed by the slots that already run on it', async () => {
+  const web = service('web')
+  const world = { services: [db, web], tasks: [task(web, 1, { nodeId: 'a' })], volumes: [{ ...own, secretHash: '' }] }
+  assert.equal(summary(await after(world, found('a', 'secret'))), 'data@a on a for [db.1,web.1]')
+})
