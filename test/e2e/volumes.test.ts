@@ -59,10 +59,15 @@ async function scale(service: string, replicas: number): Promise<string> {
   return stderr
 }
 
-test('a slot returns to its data after scaling, and after its service was removed and created again', async () => {
+test('a slot returns to its data after scaling and pruning, and after its service was removed and created again', async () => {
   await createWithPage('books', '--replicas-max-per-node', '1')
   assert.match(await scale('books', 3), /replicas on different nodes do not share their data/)
-  for (const replicas of [1, 0, 1]) await scale('books', replicas)
+  for (const replicas of [1, 0]) await scale('books', replicas)
+  for (const host of cluster.hosts) {
+    await eventually('the containers to be removed', async () => (await host.docker('ps', '--all', '--quiet')) === '')
+    assert.equal((await host.api('POST', '/v1.41/volumes/prune')).status, 200)
+  }
+  await scale('books', 1)
   await findsPage('books')
   await m1.docker('service', 'rm', 'books')
   await create('books')

@@ -67,6 +67,7 @@ export class SimVolumeDisk {
     return {
       identify: nothing,
       purge: nothing,
+      protect: () => undefined,
       forgetRemoved: nothing,
       removed: () => [],
       measure: () => Promise.resolve(0),

@@ -6,7 +6,7 @@
  * 2. Two containers of one slot never run at the same time.
  */
 import { ControlService } from '../../proto/gen/control.ts'
-import { FailureAction, MountType, NodeAvailability, ServiceSpec } from '../../proto/gen/objects.ts'
+import { FailureAction, MountType, NodeAvailability, OperationPhase, ServiceSpec, type Volume } from '../../proto/gen/objects.ts'
 import type { ReadView } from '../../src/manager/store/index.ts'
 import { ClusterCheckers } from './cluster-checkers.ts'
 import { ClusterFaults } from './cluster-faults.ts'
@@ -109,24 +109,46 @@ class VolumesRun implements DataObserver {
     const { scene } = this
     const name = scene.pick(Object.keys(SERVICES)) ?? ''
     const worker = scene.pick(scene.workers)
-    const volumes = this.#read((view) => [...view.list('volume')]) ?? []
-    const moving = scene.pick(volumes.filter(({ operation }) => operation !== undefined))
-    const move = (reference = '', cancel = false): Promise<boolean> =>
-      this.#ask(ControlService.moveVolume, { reference, node: worker?.nodeId ?? '', cancel })
     const actions: Readonly<Record<string, () => Promise<boolean>>> = {
       deployed: () => this.#deploy(name, scene.random.below((SERVICES[name]?.mostReplicas ?? 0) + 1)),
       updated: () => this.#deploy(name, SERVICES[name]?.mostReplicas ?? 0),
       deployedAgain: async () =>
         (await this.#ask(ControlService.removeService, { reference: name })) && this.#deploy(name, 1),
-      moveStarted: () => move(scene.pick(volumes)?.id),
-      moveCancelled: () => move(moving?.id, true),
+      moveStarted: async () => (await this.#startMove()) !== undefined,
+      moveCancelled: () => this.#duringMove(({ id }) => this.#ask(ControlService.moveVolume, { reference: id, node: '', cancel: true })),
+      ownerRebooted: () => this.#duringMove(({ nodeId }) => this.#reboot(nodeId)),
+      targetRebooted: () => this.#duringMove(({ operation }) => this.#reboot(operation?.nodeId)),
+      leaderRebooted: () => this.#duringMove(() => {
+ scene.leader()?.crash(true)
+ return this.#restartAll()
+}),
       drained: () => scene.respecify(worker?.nodeId ?? '', { availability: NodeAvailability.DRAIN }),
       activated: () => this.#activateWorkers(),
-      rebootedInMove: () => this.#reboot(scene.random.below(2) === 0 ? moving?.nodeId : moving?.operation?.nodeId),
       restarted: () => this.#restartAll(),
     }
     const chosen = scene.pick(Object.keys(actions)) ?? ''
     return (await actions[chosen]?.()) === true ? chosen : undefined
+  }
+
+  /** Returns the id of the volume that now moves. */
+  async #startMove(): Promise<string | undefined> {
+    const volume = this.scene.pick(this.#read((view) => [...view.list('volume')]) ?? [])
+    const target = this.scene.pick(this.scene.workers.filter(({ nodeId }) => nodeId !== volume?.nodeId))
+    const request = { reference: volume?.id ?? '', node: target?.nodeId ?? '', cancel: false }
+    return (await this.#ask(ControlService.moveVolume, request)) ? volume?.id : undefined
+  }
+
+  /** Starts a move, and applies the fault in a random phase. */
+  async #duringMove(fault: (volume: Volume) => Promise<boolean>): Promise<boolean> {
+    const { clock, random } = this.scene
+    const id = await this.#startMove()
+    if (id === undefined) return false
+    const current = (): Volume | undefined => this.#read((view) => view.get('volume', id))
+    const phase = random.below(OperationPhase.FINISHING + 1)
+    await clock.runUntil(() => (current()?.operation?.phase ?? phase) >= phase, 20_000)
+    await clock.run(random.below(1_000))
+    const volume = current()
+    return volume !== undefined && (await fault(volume))
   }
 
   #read<T>(read: (view: ReadView) => T): T | undefined {

@@ -6,7 +6,7 @@ import type { Logger } from '../../base/logger.ts'
 import type { Random } from '../../base/random.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import { volumeKeys, type Change, type ReadView, type Store, type WriteView } from '../store/index.ts'
-import { GLOBAL_SLOT, serviceNameOf } from './mounts.ts'
+import { GLOBAL_SLOT, serviceNameOf, servicesUsing } from './mounts.ts'
 import { groupOf, needsMove, planMove, startMove } from './moves.ts'
 import { abortOperation, commitOperation, enterPhase, volumesOfOperation } from './operations.ts'
 import { decidePhase } from './phases.ts'
@@ -72,7 +72,10 @@ export class VolumeLoop extends RoundLoop {
     this.#waiting.delete(id)
     const volume = view.get('volume', id)
     if (volume === undefined) return
-    if (volume.operation) this.#advance(view, volume)
+    const needed = servicesUsing(view, volume).length > 0
+    // This change marks the volume again.
+    if (needed !== volume.needed) view.update('volume', { ...volume, needed })
+    else if (volume.operation) this.#advance(view, volume)
     else if (isObsolete(view, volume)) view.remove('volume', id)
     else if (needsMove(view, volume)) this.#move(view, volume)
     else if (volume.unmovable !== '') view.update('volume', { ...volume, unmovable: '' })

@@ -104,6 +104,10 @@ class FolderDisk implements ClusterDisk {
     this.#shelf('@removed').delete(dataId)
   }
 
+  protect(names: readonly string[]): void {
+    this.#table.needed = new Set(names)
+  }
+
   lock(name: string, lock: VolumeLock | undefined): Promise<void> {
     return this.#table.changes.run(name, async () => {
       await this.#table.update(lock ? this.#unmounted(name) : this.#need(name), { lock })

@@ -183,6 +183,8 @@ export interface ClusterDisk {
   /** Returns the data ids of volumes that users have removed, until they are forgotten. */
   removed(): readonly string[]
   forgetRemoved(dataId: string): Promise<void>
+  /** Sets the names of the volumes that `prune` leaves alone. This is not stored. */
+  protect(names: readonly string[]): void
 
   /**
    * Locks a volume, or releases it.

@@ -220,6 +220,7 @@ export class Volumes implements VolumeService {
     for (const volume of [...this.#volumes.values()]) {
       // Other nodes may use the volume of a plugin.
       if (volume.external || volume.referrers.size > 0 || !labelsMatch(filters, volume.labels)) continue
+      if (this.#volumes.needed.has(volume.name)) continue
       if (!all && !Object.hasOwn(volume.labels, ANONYMOUS_LABEL)) continue
       const size = await this.#size(volume)
       try {

@@ -73,6 +73,7 @@ export class NodeVolumes implements VolumeAccess {
       this.#sizes.noteMounts([disk.find(name) ?? []].flat())
       this.kick()
     })
+    this.#disk.kick()
     this.#measures.kick()
   }
 
@@ -87,6 +88,7 @@ export class NodeVolumes implements VolumeAccess {
   async leave(): Promise<void> {
     await this.stop()
     const { disk } = this.#components
+    disk.protect([])
     for (const { name, lock } of disk.live()) if (lock !== undefined) await disk.lock(name, undefined)
   }
 
@@ -158,6 +160,8 @@ export class NodeVolumes implements VolumeAccess {
     const { disk } = this.#components
     const errors: unknown[] = []
     const attempt = (work: Promise<void>): Promise<unknown> => work.catch((error: unknown) => errors.push(error))
+    const assigned = [...this.#components.assigned().volumes.values()]
+    disk.protect(assigned.filter(({ needed, operation }) => needed || operation !== undefined).map(({ name }) => name))
     await attempt(disk.identify())
     const tried = new Set<string>()
     for (let view = this.#view(); view !== undefined; view = this.#view()) {
