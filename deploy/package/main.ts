@@ -1,6 +1,6 @@
 /**
- * Builds two Debian packages for `npm run package`. `essaim` contains everything that a node needs, except Debian's own
- * crun, conmon, nftables and iproute2. `essaim-docker` provides the `docker` command and Docker's socket.
+ * Builds two Debian packages for `npm run package`. `essaim` contains everything that a node needs, except the Debian
+ * packages that debian/essaim/control names. `essaim-docker` provides the `docker` command and Docker's socket.
  *
  *     npm run package -- [--arch amd64|arm64] [--out FOLDER] [--compression xz|zstd|none]
  *
