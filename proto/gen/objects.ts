@@ -951,6 +951,8 @@ export interface Volume {
   readonly failures: readonly VolumeFailure[];
   /** Why the volume stays on a node that its tasks must leave. "" if they need not leave, or if it can move. */
   readonly unmovable: string;
+  /** An existing service claims and mounts it. Its node does not prune it, even while it has no container. */
+  readonly needed: boolean;
   /** Only with the driver `replicated`. */
   readonly replication: Replication | undefined;
 }
@@ -8172,6 +8174,7 @@ function createBaseVolume(): Volume {
     former: [],
     failures: [],
     unmovable: "",
+    needed: false,
     replication: undefined,
   };
 }
@@ -8231,6 +8234,9 @@ export const Volume = {
     }
     if (message.unmovable !== "") {
       writer.uint32(146).string(message.unmovable);
+    }
+    if (message.needed !== false) {
+      writer.uint32(152).bool(message.needed);
     }
     if (message.replication !== undefined) {
       Replication.encode(message.replication, writer.uint32(322).fork()).ldelim();
@@ -8374,6 +8380,13 @@ export const Volume = {
 
           message.unmovable = reader.string();
           continue;
+        case 19:
+          if (tag !== 152) {
+            break;
+          }
+
+          message.needed = reader.bool();
+          continue;
         case 40:
           if (tag !== 322) {
             break;
@@ -8422,6 +8435,7 @@ export const Volume = {
     message.former = object.former?.map((e) => FormerData.fromPartial(e)) || [];
     message.failures = object.failures?.map((e) => VolumeFailure.fromPartial(e)) || [];
     message.unmovable = object.unmovable ?? "";
+    message.needed = object.needed ?? false;
     message.replication = (object.replication !== undefined && object.replication !== null)
       ? Replication.fromPartial(object.replication)
       : undefined;

@@ -5,7 +5,7 @@ import { existsSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import type { SwarmVolume } from '../../src/api-types/volumes.ts'
-import { eventually, PRODUCT, TestCluster } from '../kit/cluster.ts'
+import { eventually, PRODUCT, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { runningTask, tryEssaim, volumesNamed } from '../kit/volumes.ts'
 import { Machine, MANAGER, signal } from './machine.ts'
 
@@ -50,7 +50,7 @@ class Scene {
       await machine.install()
       machines.push(machine)
     }
-    ;(cluster.hosts as Machine[]).push(...machines)
+    ;(cluster.hosts as TestHost[]).push(...machines)
     await Promise.all(machines.map((machine) => machine.startDaemon()))
     await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage('essaim/demo:1')])
     const scene = new Scene(cluster, machines)

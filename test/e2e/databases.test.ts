@@ -16,7 +16,10 @@ test('the database of docs/guides/databases.md is deployed, and finds its table 
   const page = join(ROOT, 'docs/guides/databases.md')
   using shell = new Shell(manager)
   shell.write('shop.yaml', /```yaml\n([^]*?)```/.exec(readFileSync(page, 'utf8'))?.[1] ?? '')
-  const commands = commandsOf(page).get('Deploy it')?.filter((line) => /\b(docker|essaim) /.test(line)) ?? []
+  const commands =
+    commandsOf(page)
+      .get('Deploy it')
+      ?.filter((line) => /\b(docker|essaim) /.test(line)) ?? []
   const query = async (sql: string): Promise<string> => {
     const { host, container } = await runningTask(cluster, manager, 'shop_db')
     return await host.docker('exec', container, 'psql', '-U', 'postgres', '-Atc', sql)

@@ -6,7 +6,14 @@
  * 2. Two containers of one slot never run at the same time.
  */
 import { ControlService } from '../../proto/gen/control.ts'
-import { FailureAction, MountType, NodeAvailability, OperationPhase, ServiceSpec, type Volume } from '../../proto/gen/objects.ts'
+import {
+  FailureAction,
+  MountType,
+  NodeAvailability,
+  OperationPhase,
+  ServiceSpec,
+  type Volume,
+} from '../../proto/gen/objects.ts'
 import type { ReadView } from '../../src/manager/store/index.ts'
 import { ClusterCheckers } from './cluster-checkers.ts'
 import { ClusterFaults } from './cluster-faults.ts'
@@ -115,13 +122,15 @@ class VolumesRun implements DataObserver {
       deployedAgain: async () =>
         (await this.#ask(ControlService.removeService, { reference: name })) && this.#deploy(name, 1),
       moveStarted: async () => (await this.#startMove()) !== undefined,
-      moveCancelled: () => this.#duringMove(({ id }) => this.#ask(ControlService.moveVolume, { reference: id, node: '', cancel: true })),
+      moveCancelled: () =>
+        this.#duringMove(({ id }) => this.#ask(ControlService.moveVolume, { reference: id, node: '', cancel: true })),
       ownerRebooted: () => this.#duringMove(({ nodeId }) => this.#reboot(nodeId)),
       targetRebooted: () => this.#duringMove(({ operation }) => this.#reboot(operation?.nodeId)),
-      leaderRebooted: () => this.#duringMove(() => {
- scene.leader()?.crash(true)
- return this.#restartAll()
-}),
+      leaderRebooted: () =>
+        this.#duringMove(() => {
+          scene.leader()?.crash(true)
+          return this.#restartAll()
+        }),
       drained: () => scene.respecify(worker?.nodeId ?? '', { availability: NodeAvailability.DRAIN }),
       activated: () => this.#activateWorkers(),
       restarted: () => this.#restartAll(),

@@ -68,7 +68,7 @@ const create: CommandSpec = {
 type Filters = Readonly<Record<string, readonly string[]>>
 
 async function listLocal(cli: Cli, filters: Filters): Promise<readonly VolumeObject[]> {
-  const query = { filters: Object.keys(filters).length === 0 ? undefined : filters }
+  const query = { filters }
   return (await cli.client().json<{ Volumes: VolumeObject[] | null }>('GET', '/volumes', { query })).Volumes ?? []
 }
 
@@ -118,7 +118,7 @@ const ls: CommandSpec = {
   configuredFormat: 'volumesFormat',
   options: [...LIST_OPTIONS, ALL_NODES, { flags: '--local', help: "Only list this node's volumes (Essaim only)" }],
   async run(cli, _args, options) {
-    const filters = parseFilters(options['filter'] as string[] | undefined) ?? {}
+    const filters = parseFilters(options['filter'] as string[] | undefined)
     const [format, quiet] = [options['format'] as string | undefined, options['quiet'] === true]
     const isForPeople = format === undefined && !quiet && options['local'] !== true
     const list = (): Promise<SwarmVolume[]> => listSwarmVolumes(cli, filters)
@@ -210,11 +210,7 @@ const prune: CommandSpec = {
   ],
   async run(cli, _args, options) {
     if (options['allNodes'] === true)
-      return await pruneSwarm(
-        cli,
-        parseFilters(options['filter'] as string[] | undefined) ?? {},
-        options['force'] === true,
-      )
+      return await pruneSwarm(cli, parseFilters(options['filter'] as string[] | undefined), options['force'] === true)
     const which = options['all'] === true ? 'all local volumes' : 'anonymous local volumes'
     if (
       options['force'] !== true &&

@@ -1,6 +1,15 @@
 /** The steps of an operation on a node's real folders. Each is checked by a new process, as after a crash. */
 import assert from 'node:assert/strict'
-import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs'
 import { join } from 'node:path'
 import { afterEach, beforeEach, test } from 'node:test'
 import { systemClock } from '../../../src/base/clock.ts'
@@ -71,7 +80,16 @@ test('a staged volume replaces the live one only after that was put away, which 
   await volumes.cluster.install(dataId)
   await restart()
   assert.deepEqual([pageOf('db'), pageOf('db.before')], ['new', 'old'])
-  assert.deepEqual(volumes.cluster.live().map(({ name, lock }) => [name, lock]).sort(), [['db', undefined], ['db.before', undefined]])
+  assert.deepEqual(
+    volumes.cluster
+      .live()
+      .map(({ name, lock }) => [name, lock])
+      .sort(),
+    [
+      ['db', undefined],
+      ['db.before', undefined],
+    ],
+  )
   assert.equal(volumes.cluster.find('db')?.dataId, dataId)
 })
 
@@ -80,7 +98,10 @@ test('a volume whose renaming was interrupted has its new name', async () => {
   writeFileSync(path('db/volume.json'), JSON.stringify({ ...record, renamedTo: 'db.before' }))
   renameSync(path('db'), path('db.before'))
   await restart()
-  assert.deepEqual(volumes.cluster.live().map(({ name }) => name), ['db.before'])
+  assert.deepEqual(
+    volumes.cluster.live().map(({ name }) => name),
+    ['db.before'],
+  )
 })
 
 test('a discarded copy is deleted if it is incomplete, and retired if it is complete', async () => {
