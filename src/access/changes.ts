@@ -84,7 +84,7 @@ function judgeService(deployer: Deployer, stack: string, before: Service | undef
   judgeTaskSpec(deployer, spec.task, spec.annotations)
   judgeNamesOnNetworks(deployer, stack, spec.task, nameOf(after))
   judgePorts(deployer, spec)
-  judgeRoutes(deployer, stack, after)
+  judgeRoutes(deployer, stack, before, after)
   const known = [...deployer.images, ...imagesIn(before?.spec?.task), ...imagesIn(before?.previousSpec?.task)]
   const unproven = imagesIn(spec.task).find((image) => !known.includes(image))
   if (unproven !== undefined) throw refusal(deployer.user, 'TaskTemplate.ContainerSpec.Image', `use ${unproven}`)

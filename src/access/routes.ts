@@ -1,10 +1,12 @@
 /** Judges which requests the routing labels of a service take. `CONFINED_LABEL` limits what they refer to. */
 import type { Service } from '../../proto/gen/objects.ts'
 import { CONFINED_LABEL, importedService, isExactHost, parseRoutes } from '../ingress/routes/index.ts'
-import { settingsOf, sourcesOfServices, wantsRoutes, type Router, type Term } from '../ingress/routes/index.ts'
+import { settingsOf, sourcesOfServices, storedName, wantsRoutes, type Router, type Term } from '../ingress/routes/index.ts'
 import { grantsOf, mayDeploy, nameOf, refusal, stackOwning, type Deployer } from './users.ts'
 
 const labelsOf = (service: Service) => service.spec?.annotations?.labels ?? {}
+
+const declarationsOf = (service: Service) => parseRoutes(nameOf(service), labelsOf(service), [1])
 
 /** Returns the host, or the wildcard, to which a term is limited. */
 const hostOf = (term: Term): string | undefined =>
@@ -13,7 +15,7 @@ const hostOf = (term: Term): string | undefined =>
 const covers = (wildcard: string, host: string): boolean =>
   wildcard.startsWith('*.') && host.endsWith(wildcard.slice(1))
 
-export function judgeRoutes(deployer: Deployer, stack: string, service: Service): void {
+export function judgeRoutes(deployer: Deployer, stack: string, before: Service | undefined, service: Service): void {
   const { user, facts } = deployer
   const labels = labelsOf(service)
   const shared = labels[CONFINED_LABEL]?.split(',').filter((name) => name !== '')
@@ -29,6 +31,16 @@ export function judgeRoutes(deployer: Deployer, stack: string, service: Service)
   const hostsOfOthers = (): readonly string[] => (taken ??= listHostsOfOthers(deployer, imported))
   for (const router of readings.flatMap(({ routers, unreadable }) => [...routers, ...unreadable]))
     judgeRouter(deployer, router, hostsOfOthers)
+  if (before !== undefined && !(CONFINED_LABEL in labelsOf(before))) judgeAdoption(deployer, stack, service, shared)
+}
+
+/** The nodes would close a route that works for an admin, if it needs a middleware that the user was not granted. */
+function judgeAdoption({ user, facts }: Deployer, stack: string, service: Service, shared: readonly string[]): void {
+  const siblings = [...facts.list('service')].filter((each) => stackOwning(each) === stack && each.id !== service.id)
+  const own = [service, ...siblings].flatMap((each) => [...declarationsOf(each).middlewares.keys()])
+  const used = declarationsOf(service).routers.flatMap(({ middlewares }) => middlewares.map(storedName))
+  const missing = used.find((name) => !own.includes(name) && !shared.includes(name))
+  if (missing !== undefined) throw refusal(user, 'Labels', `use the middleware ${missing}`, ['Middlewares', missing])
 }
 
 function judgeRouter({ user }: Deployer, router: Router, hostsOfOthers: () => readonly string[]): void {
@@ -50,7 +62,7 @@ function listHostsOfOthers({ user, facts }: Deployer, imported: ReturnType<typeo
   const services = [...facts.list('service')].filter((service) => !mayDeploy(user, stackOwning(service)))
   const declared = [
     ...sourcesOfServices([imported]).map(({ declarations }) => declarations),
-    ...services.map((service) => parseRoutes(nameOf(service), labelsOf(service), [1])),
+    ...services.map(declarationsOf),
   ]
   return [
     ...declared.flatMap(({ routers }) => routers.flatMap(({ terms }) => terms.flatMap((term) => hostOf(term) ?? []))),

@@ -1,5 +1,6 @@
 /** Users on three managers: the guide, every route for every role, client libraries, revocation and the audit log. */
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { finished } from 'node:stream/promises'
@@ -93,6 +94,13 @@ test("the guide's job for GitHub Actions deploys a new version, and a rollback r
   assert.match(await users.run('prod', 'docker images --format {{.Repository}}:{{.Tag}} | sort'), /^shop:1\nshop:2$/)
 })
 
+test('essaim deploys and removes a stack as a deployer', async () => {
+  await users.run('local', 'essaim user update ci --stack-add lab')
+  users.write('lab.yml', SHOP.replace(/ +labels:\n.*\n.*\n/, '').replace('deploy:', 'deploy:\n      replicas: 0'))
+  const script = 'essaim stack deploy --prune -c lab.yml lab; essaim stack services lab; essaim volume ls; essaim stack rm lab'
+  assert.match(await users.run('prod', script), /lab_web +replicated[^]*shop_data[^]*Removing network lab_default/)
+})
+
 test('dockerode creates and updates a service as a deployer', async () => {
   const docker = new Docker({ ...users.tls('ci'), protocol: 'https', host: '127.0.0.1', port: await users.port() })
   const TaskTemplate = { ContainerSpec: { Image: 'shop:1' }, Networks: [{ Target: 'shop_default' }] }
@@ -184,6 +192,7 @@ test('every route answers each role, a removed user, an expired user and a stran
 })
 
 test('a viewer sees state and logs with the stock client, but no environment values', async () => {
+  await eventually('a task', () => users.run('prod', 'docker exec shop_web.1 true'))
   const script = `docker node ls; docker stack ls; docker stack ps shop; docker service inspect shop_web
     docker inspect $(docker stack ps -q shop); docker service logs shop_web; docker info`
   const output = await users.run('eye', script)
@@ -192,7 +201,7 @@ test('a viewer sees state and logs with the stock client, but no environment val
 })
 
 test("removing a user on one manager ends the user's streams on another", async () => {
-  await users.add('leaver', '--role viewer')
+  await users.add('leaver', '--role deployer --stack shop')
   const leaver = users.client('leaver', m3)
   await eventually('m3 to know the user', async () => (await leaver.call('GET /_ping')).status === 200)
   const streams = [await leaver.open('GET /events'), await leaver.open('GET /services/shop_web/logs?stdout=1&follow=1')]
@@ -201,8 +210,11 @@ test("removing a user on one manager ends the user's streams on another", async 
     [200, 200],
   )
   const ended = streams.map((stream) => assert.rejects(finished(stream.resume())))
+  const exec = await leaver.ok('POST /containers/shop_web/exec', { Cmd: ['sh', '-c', 'echo in; sleep 1000'], AttachStdout: true })
+  const shell = await leaver.open(`POST /exec/${(exec.json as { Id: string }).Id}/start`, {})
+  await once(shell, 'data')
   await users.run('local', 'essaim user rm leaver')
-  await Promise.all(ended)
+  await Promise.all([...ended, finished(shell.resume()).catch(() => undefined)])
   assert.equal((await leaver.call('GET /services')).status, 401)
 })
 
@@ -220,7 +232,7 @@ test('the audit log names user, address, object and result, has no secrets, and 
   const expected = [
     /ci +198\.18\.60\.\d+ +login +ok/,
     /service create +shop_web +ok +shop:1/,
-    /container exec +\S+ +ok +cat/,
+    /container exec +shop_web\.1\.\w+ +ok +cat/,
     /service update +shop_web +refused +user ci may not publish the port 8080/,
     /secret remove +shop_token +ok/,
     /volume remove +shop_data +ok/,

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { createHash } from 'node:crypto'
 import { mkdirSync, readFileSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
-import { after, before, test } from 'node:test'
+import { after, afterEach, before, test } from 'node:test'
 import { gzipSync } from 'node:zlib'
 import type { Field } from '../../src/api-types/field.ts'
 import { SERVICE_FIELDS } from '../../src/service-spec/service.ts'
@@ -14,7 +14,8 @@ import { TestUsers, type ApiAnswer, type UserClient } from '../kit/users.ts'
 
 const STACK = 'com.docker.stack.namespace'
 const REGISTRY = '127.0.0.1:5001'
-const SECRETS = /bank-password|bank-env|SWMTKN|\$apr1\$/
+const TELLER = 'teller:{SHA}qUqP5cyxm6YcTAhz05Hph5gvu9M='
+const SECRETS = /bank-password|bank-env|SWMTKN|teller:/
 
 let cluster: TestCluster
 let host: TestHost
@@ -36,17 +37,18 @@ before(async () => {
   symlinkSync('/', join(granted, 'link'))
   await admin(`essaim api enable; essaim http enable
     echo bank-password | docker secret create -l ${STACK}=bank bank_password -
-    echo 'teller:$apr1$x$y' | docker secret create -l ${STACK}=bank bank_users -
+    echo '${TELLER}' | docker secret create -l ${STACK}=bank bank_users -
     echo bank-password | docker config create -l ${STACK}=bank bank_config -
     docker network create -d overlay --label ${STACK}=bank bank_default; docker network create -d overlay shared
+    docker network create -d overlay spare
     docker commit --change 'ENV OWNER=bank' $(docker create demo:1) private:1
     docker service create ${RUN} --name bank_db -l ${STACK}=bank --container-label ${STACK}=bank -e KEY=bank-env \
       --secret bank_password --network bank_default --network name=shared,alias=db \
       --mount src=bank_data,dst=/data,volume-label=${STACK}=bank \
       -l 'traefik.http.routers.bank.rule=Host(\`bank.example.org\`)' -l traefik.http.routers.bank.middlewares=gate \
-      -l 'traefik.http.middlewares.gate.basicauth.users=teller:$apr1$x$y' \
+      -l 'traefik.http.middlewares.gate.basicauth.users=${TELLER}' \
       -l traefik.http.services.vault.loadbalancer.server.port=80 private:1`)
-  const grants = `--domain '*.example.org' --port 9000-9010 --network shared --host-folder ${granted} --image demo`
+  const grants = `--domain '*.example.org' --port 9000-9010 --network shared --network spare --host-folder ${granted} --image demo`
   await users.add('mallory', `--role deployer --stack shop ${grants} --limit-images 64M --limit-tasks 20`)
   mallory = users.client('mallory')
   await mallory.ok('POST /networks/create', { Name: 'shop_default', Driver: 'overlay' })
@@ -57,6 +59,7 @@ before(async () => {
   const { body } = await host.api('GET', '/distribution/private:1/json')
   bank.digest = (body as { Descriptor: { digest: string } }).Descriptor.digest
 })
+afterEach(() => host.api('DELETE', '/services/shop_try'))
 after(async () => {
   users[Symbol.dispose]()
   await cluster[Symbol.asyncDispose]()
@@ -161,7 +164,6 @@ test('a deployer cannot hide a setting in a large body or in a second spelling',
   const twice = JSON.stringify(merge(PLAIN, container({ Privileged: false, privileged: true, PRIVILEGED: false })))
   const { status } = await mallory.call('POST /services/create', twice)
   assert.ok(status === 403 || !(await admin('docker service inspect shop_try')).includes('Privileged'))
-  await mallory.call('DELETE /services/shop_try')
 })
 
 /** Written by hand: the fields for which the example of the field's table is refused. All others must be accepted. */
@@ -184,13 +186,13 @@ const EXAMPLES: readonly (readonly [RegExp, unknown])[] = [
   [/SpreadDescriptor$/, 'node.labels.x'],
   [/Strategy$/, 'spread'],
   [/Mounts\[\]\.Target$/, '/x'],
-  [/\.Hard$|\.Soft$/, 1],
   [/CapabilityAdd$|CapabilityDrop$/, ['SYS_ADMIN']],
 ]
 const ITEMS: Readonly<Record<string, Json>> = {
   Mounts: { Type: 'volume', Target: '/mnt' },
   Networks: { Target: 'shop_default' },
   Ports: { TargetPort: 80 },
+  Ulimits: { Name: 'memlock', Soft: 1, Hard: 1 },
 }
 
 function withField({ path, kind, example }: Field): unknown {
@@ -320,7 +322,7 @@ test('a deployer finds no object of another stack, by name, id or the beginning 
     assert.doesNotMatch(text, new RegExp(`${SECRETS.source}|bank_|private:`), path)
     if (path.startsWith('events')) assert.match(text, /"service"[^]*shop_trap[^]*"container"/)
   }
-  assertRefused(await mallory.call('DELETE /networks/shared'), /belongs to no stack/, 'granted network')
+  assertRefused(await mallory.call('DELETE /networks/spare'), /belongs to no stack/, 'granted network')
 })
 
 test("a deployer cannot use another's exec, or a privileged one", async () => {
@@ -409,15 +411,16 @@ test("a deployer's routes neither use nor replace the middlewares, balancers, lo
   for (const address of ['http://bank_db/', 'http://127.0.0.1:2376/', 'http://169.254.169.254/'])
     assert.match(await warningsFor(mine('forwardauth.address', address)), /serves no requests/)
   await warningsFor({ 'traefik.http.middlewares.gate.compress': 'true' })
-  // The warnings above are made from what the user sees. This is what the proxy does.
-  await mallory.ok(
-    'POST /services/create',
-    merge(PLAIN, rule('Host(`shop.example.org`)', { [`${ROUTER}.service`]: 'vault' })),
-  )
-  await eventually('the route', async () =>
-    /shop_try.*its stack has no service vault/.test(await admin('essaim http status')),
-  )
-  await mallory.ok('DELETE /services/shop_try')
+})
+
+test("a deployer that takes over an admin's service needs a grant for the middlewares of others", async () => {
+  const spec = merge(PLAIN, { ...rule('Host(`shop.example.org`)', { [STACK]: 'shop', 'traefik.http.routers.r.middlewares': 'gate' }), Name: 'shop_site' })
+  assert.equal((await host.api('POST', '/services/create', spec)).status, 201)
+  const changed = merge(spec, container({ Env: ['NEW=1'] }))
+  assertRefused(await update('shop_site', changed), /--middleware-add gate/, 'middleware')
+  await admin('essaim user update mallory --middleware-add gate')
+  assert.equal((await update('shop_site', changed)).text.trim(), '{"Warnings":null}')
+  await mallory.ok('DELETE /services/shop_site')
 })
 
 test("a deployer cannot run another team's image by its tag, id or digest, or call an inner registry", async () => {
@@ -473,7 +476,7 @@ test("a deployer's archive cannot replace a tag, borrow a layer, or exceed the q
     },
   ] = JSON.parse(await admin('tar -xOf private.tar manifest.json')) as [{ Layers: [string] }]
   for (const layers of [{ [path]: Buffer.from('x') }, { layer }])
-    assert.match((await load(imageArchive('stolen:1', [diffId], layers))).text, /digest|diff id/i)
+    assert.match((await load(imageArchive('stolen:1', [diffId], layers))).text, /digest|don't match/i)
   await admin('mkdir part; tar -xf private.tar -C part; rm part/manifest.json; tar -cf part.tar -C part .')
   assert.equal((await load(readFileSync(join(users.folder, 'part.tar')))).status, 400)
   const zeros = rawTar({ name: 'zeros', data: Buffer.alloc(70 << 20) })

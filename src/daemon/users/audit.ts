@@ -12,6 +12,7 @@ import type { Clock } from '../../base/clock.ts'
 import { EssaimError } from '../../base/errors.ts'
 import { RateLimit } from '../../base/rate-limit.ts'
 import type { Timeline } from '../../history/index.ts'
+import { containerName } from '../../service-spec/templates.ts'
 
 interface AuditNeeds {
   readonly clock: Clock
@@ -50,19 +51,20 @@ export class AuditLog {
 
   /** See `RequestObserver`. */
   observe(request: ApiRequest): ReturnType<RequestObserver> {
-    if (!this.#needs.isEnabled()) return undefined
     const { exchange, route } = request
+    if (!this.#needs.isEnabled() && route?.path !== '/api/enable') return undefined
     const key = `${exchange.method} ${route?.path ?? ''}`
     const isChange = route !== undefined && !['GET', 'HEAD'].includes(route.method) && !UNINTERESTING.test(key)
+    const isRecorded = isChange || SENSITIVE.test(key)
     // A closed socket has no address.
     const address = addressOf(request)
     let name = exchange.params['id'] ?? exchange.params['name'] ?? ''
     return {
       // Clients name objects by their ids, which mean nothing after a removal.
-      admitted: async () => void (name = isChange ? await this.#lookUp(key, name) : name),
+      admitted: async () => void (name = isRecorded ? await this.#lookUp(key, name).catch(() => name) : name),
       ended: (outcome) => {
         const isRefused = outcome.error instanceof EssaimError && REFUSALS.test(outcome.error.code)
-        if (!isRefused && !isChange && !SENSITIVE.test(key)) return
+        if (!(isRefused || isRecorded) || !this.#needs.isEnabled()) return
         if (isRefused && exchange.user === undefined && !this.#strangers.take(address)) return
         const sent = sentNames(request)
         const Result = isRefused ? 'refused' : outcome.error === undefined && outcome.status < 400 ? 'ok' : 'failed'
@@ -74,6 +76,12 @@ export class AuditLog {
 
   async #lookUp(key: string, reference: string): Promise<string> {
     const { control } = this.#needs
+    const signal = AbortSignal.timeout(LOOKUP_TIMEOUT_MS)
+    if (/\/containers\/.*\/(exec|archive)$/.test(key)) {
+      const { tasks } = await control.listTasks({ filters: { _container: { values: [reference] } } }, signal)
+      const [task, another] = tasks
+      return task && !another ? containerName(await control.getTask({ reference: task.id }, signal)) : reference
+    }
     const get = new Map<string, ControlClient['getService' | 'getNetwork' | 'getSecret' | 'getConfig']>([
       ['services', control.getService],
       ['networks', control.getNetwork],
@@ -81,7 +89,7 @@ export class AuditLog {
       ['configs', control.getConfig],
     ]).get(key.split('/')[1] ?? '')
     if (get === undefined || !/^[a-z\d]{25}$/.test(reference)) return reference
-    return get({ reference }, AbortSignal.timeout(LOOKUP_TIMEOUT_MS)).then(nameOf, () => reference)
+    return nameOf(await get({ reference }, signal))
   }
 
   #add({ exchange }: ApiRequest, Address: string, facts: Facts, isRefused = false): void {

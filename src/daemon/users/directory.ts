@@ -52,6 +52,7 @@ export class UserDirectory {
     })
   }
 
+  /** Call it again when the manager may have started, to spare the wait for the next attempt. */
   start(): void {
     this.#watching.kick()
   }

@@ -2,9 +2,11 @@
  * The images of deployers. A deployer may use an image if it has loaded it, if an admin has granted its name, or if its
  * registry shows the manifest to the deployer's login. In each case, the service gets the digest that was proven.
  */
+import { isDeepStrictEqual } from 'node:util'
 import { MountType, type Mount, type ServiceSpec, type StoredUser } from '../../../proto/gen/objects.ts'
 import {
   imagesIn,
+  isScaling,
   isSharedImage,
   judgeRegistry,
   limitsOf,
@@ -54,6 +56,8 @@ export class UserImages {
   /** Replaces each image of the spec by its proven version. @throws permission-denied `not-granted` */
   async pin(call: ImageCall, spec: ServiceSpec, current: ServiceSpec | undefined): Promise<PinnedSpec> {
     if (spec.task?.runtime?.$case !== 'container') return { spec, warnings: [] }
+    // Scaling must not replace the tasks of a service whose image has no digest.
+    if (isScaling(current, spec) && !isDeepStrictEqual(current?.mode, spec.mode)) return { spec, warnings: [] }
     const [container, running] = [spec.task.runtime.value, imagesIn(current?.task)]
     const pin = async (image: string, registryAuth: string): Promise<PinnedImage> => {
       if (image.includes('@') && running.includes(image)) return { reference: image, platforms: [] }
@@ -73,7 +77,6 @@ export class UserImages {
       )
     const task = { ...spec.task, runtime: { $case: 'container', value: { ...container, mounts } } } as const
     const pinned = await pin(container.image, container.registryAuth)
-    // Unchanged, so that scaling does not add a placement.
     return {
       spec: pinned.reference === container.image ? { ...spec, task } : withImage({ ...spec, task }, pinned),
       warnings: [],
@@ -122,9 +125,11 @@ export class UserImages {
     if (fits(own)) return { name: loaded, found: own }
     const options = { auth: parseRegistryAuth(login), signal }
     if (isSharedImage(user, repository)) {
-      const shared = await this.#resolver
-        .distribution(`${repository}:${tag ?? 'latest'}`, options)
-        .catch(() => undefined)
+      const tagged = `${repository}:${tag ?? 'latest'}`
+      // The registry may have a newer version of a pulled image.
+      const shared = this.#resolver.hasPulled(tagged)
+        ? await this.#resolver.distribution(tagged, options).catch(() => undefined)
+        : await this.#resolver.onManagers(tagged, signal)
       if (fits(shared)) return { name, found: shared }
     } else judgeRegistry(user, FIELD, domain)
     const found = await this.#images.distribution(image, options).catch((error: unknown) => {

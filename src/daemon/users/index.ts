@@ -13,6 +13,9 @@ import type { UserNeeds } from './contract.ts'
 import { UserDirectory } from './directory.ts'
 import type { UserListener } from './listener.ts'
 
+/** How soon a new address of the machine gets into the server's certificate. */
+const ADDRESS_CHECK_MS = 60_000
+
 export function createUsers(basics: Basics, needs: UserNeeds): NodePart & { readonly observe: RequestObserver } {
   const { clock } = basics
   const { parts, control, timeline } = needs
@@ -33,7 +36,7 @@ export function createUsers(basics: Basics, needs: UserNeeds): NodePart & { read
     }
     return (lastRound = lastRound.then(round, round))
   }
-  const listening = new ReconcileLoop({ clock, logger }, { failed: 'cannot serve the API to users', round: reconcile })
+  const listening = new ReconcileLoop({ clock, logger }, { failed: 'cannot serve the API to users', periodMs: ADDRESS_CHECK_MS, round: reconcile })
   const settle = async (): Promise<string> => {
     await directory.confirm()
     return reconcile().then(
@@ -51,7 +54,10 @@ export function createUsers(basics: Basics, needs: UserNeeds): NodePart & { read
     }),
     observe: (request) => audit.observe(request),
     warnings: () => (listening.failure === '' ? [] : [`Users cannot reach this manager: ${listening.failure}`]),
-    start: () => directory.start(),
+    start() {
+      directory.start()
+      parts.swarm.onManagerState(() => directory.start())
+    },
     async stop() {
       await Promise.all([directory.stop(), listening.stop()])
       await listener?.apply(undefined)

@@ -15,5 +15,5 @@ export { linkRoutes, mayRedirect, warningsOf, type Route, type RouteSource } fro
 export { isGuard, isLimit, parseUser, type Headers, type LimitKey, type Middleware, type User } from './middlewares.ts'
 export { escapePattern } from './pattern.ts'
 export { hostsOf, isExactHost, isPlainTerm, KEPT_ESCAPES, parseRule, type Condition, type Term } from './rule.ts'
-export type { Scheme, TraefikSettings } from './settings.ts'
+export { storedName, type Scheme, type TraefikSettings } from './settings.ts'
 export { CONFINED_LABEL, settingsOf, sourcesOfServices } from './sources.ts'

@@ -7,6 +7,8 @@ import type { Store } from '../store/contract.ts'
 /** The components that the handlers need. */
 export interface ControlParts {
   readonly store: Store
+  /** Has all objects, also when `store` shows only those of a user. A route may use a middleware of another stack. */
+  readonly wholeStore?: Store
   readonly clock: Clock
   /** For the dates in certificates. Default: the store's clock. */
   readonly systemClock?: Clock

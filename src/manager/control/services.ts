@@ -53,7 +53,7 @@ const MODE_NAMES: Readonly<Record<string, string>> = {
   globalJob: 'global-job',
 }
 
-export function serviceHandlers({ store, clock, random }: ControlParts) {
+export function serviceHandlers({ store, wholeStore = store, clock, random }: ControlParts) {
   return {
     async createService({ spec }: CreateServiceRequest): Promise<ServiceReply> {
       validateServiceSpec(spec)
@@ -71,7 +71,7 @@ export function serviceHandlers({ store, clock, random }: ControlParts) {
         view.create('service', withStatuses(service, clock.wallMs()))
         return warnings
       })
-      return store.view((view) => ({ service: reread(view, id), warnings: [...warnings, ...routeWarnings(view, id)] }))
+      return store.view((view) => ({ service: reread(view, id), warnings: [...warnings, ...wholeStore.view((all) => routeWarnings(all, id))] }))
     },
 
     async updateService(request: UpdateServiceRequest): Promise<ServiceReply> {
@@ -89,7 +89,7 @@ export function serviceHandlers({ store, clock, random }: ControlParts) {
         view.update('service', request.rollback ? updated : withForcedRun(service, updated, view, clock.wallMs()))
         return { id: service.id, warnings }
       })
-      return store.view((view) => ({ service: reread(view, id), warnings: [...warnings, ...routeWarnings(view, id)] }))
+      return store.view((view) => ({ service: reread(view, id), warnings: [...warnings, ...wholeStore.view((all) => routeWarnings(all, id))] }))
     },
 
     async removeService({ reference }: RemoveRequest): Promise<Empty> {
