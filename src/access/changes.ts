@@ -15,9 +15,13 @@ export interface StoreWrite {
 }
 
 /** @throws permission-denied `not-granted` */
-export function judgeChange(deployer: Deployer, { kind, before, after }: StoreWrite): void {
+export function judgeChange(deployer: Deployer, write: StoreWrite): void {
+  if (write.kind !== 'volume') judgeStackObject(deployer, write)
+  else judgeVolume(deployer, write.before as Volume | undefined, write.after as Volume | undefined)
+}
+
+function judgeStackObject(deployer: Deployer, { kind, before, after }: StoreWrite): void {
   const { user } = deployer
-  if (kind === 'volume') return judgeVolume(deployer, before as Volume | undefined, after as Volume | undefined)
   if (kind !== 'service' && kind !== 'network' && kind !== 'secret' && kind !== 'config')
     throw refusal(user, '', `change an object of the kind ${kind}`)
   const object = (before ?? after) as Annotated
@@ -30,8 +34,8 @@ export function judgeChange(deployer: Deployer, { kind, before, after }: StoreWr
     judgeName(deployer, stack, 'Name', nameOf(after))
     judgeCount(deployer, kind)
   }
-  if (kind === 'service') return judgeService(deployer, stack, before as Service | undefined, after as Service)
-  judgeLabels(deployer, stack, 'Labels', (after as Annotated).spec?.annotations?.labels ?? {})
+  if (kind === 'service') judgeService(deployer, stack, before as Service | undefined, after as Service)
+  else judgeLabels(deployer, stack, 'Labels', (after as Annotated).spec?.annotations?.labels ?? {})
   if (kind === 'network') judgeNetwork(deployer, after as Network)
 }
 

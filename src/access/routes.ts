@@ -1,7 +1,14 @@
 /** Judges which requests the routing labels of a service take. `CONFINED_LABEL` limits what they refer to. */
 import type { Service } from '../../proto/gen/objects.ts'
 import { CONFINED_LABEL, importedService, isExactHost, parseRoutes } from '../ingress/routes/index.ts'
-import { settingsOf, sourcesOfServices, storedName, wantsRoutes, type Router, type Term } from '../ingress/routes/index.ts'
+import {
+  settingsOf,
+  sourcesOfServices,
+  storedName,
+  wantsRoutes,
+  type Router,
+  type Term,
+} from '../ingress/routes/index.ts'
 import { grantsOf, mayDeploy, nameOf, refusal, stackOwning, type Deployer } from './users.ts'
 
 const labelsOf = (service: Service) => service.spec?.annotations?.labels ?? {}

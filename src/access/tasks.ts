@@ -37,7 +37,10 @@ export function judgeTaskSpec(deployer: Deployer, task: TaskSpec, service: Annot
   const container = containerIn(task)
   if (container === undefined) throw refusal(user, CONTAINER, 'run a task without a container')
   judgeLabels(deployer, ownerOf(service?.labels), `${CONTAINER}.Labels`, container.labels)
-  for (const mount of container.mounts) judgeMount(deployer, mount, service?.name ?? '')
+  for (const mount of container.mounts) {
+    if (mount.type === MountType.VOLUME) judgeVolumeMount(deployer, mount, service?.name ?? '')
+    else if (mount.type !== MountType.TMPFS && mount.type !== MountType.IMAGE) judgeHostMount(deployer, mount)
+  }
   judgeFiles(deployer, container)
   for (const { target } of task.networks) requireNetwork(deployer, facts.get('network', target), target)
   // Such a task joins the node's default bridge, where it reaches the containers of everybody.
@@ -96,11 +99,7 @@ function toPattern({ user }: Deployer, field: string, template: string, serviceN
   throw refusal(user, field, `use the name ${template}`, { advice })
 }
 
-function judgeMount(deployer: Deployer, mount: Mount, serviceName: string): void {
-  const { user } = deployer
-  const { type, source, readOnly } = mount
-  if (type === MountType.TMPFS || type === MountType.IMAGE) return
-  if (type === MountType.VOLUME) return judgeVolumeMount(deployer, mount, serviceName)
+function judgeHostMount({ user }: Deployer, { type, source, readOnly }: Mount): void {
   // Only the folder itself: a path below it may be a link that the user has put there.
   const folders = grantsOf(user, 'HostFolders')
   const isGranted =

@@ -169,7 +169,14 @@ class ComposedManager implements Manager {
     this.#loops = new LeaderLoops({ clock, logger }, this.#leaderLoops())
     const control = withUsers(store, (store) =>
       mount(ControlService, {
-        ...createControlHandlers({ store, wholeStore: this.store, systemClock: clock, clock: store.clock, random, logBroker: this.#logBroker }),
+        ...createControlHandlers({
+          store,
+          wholeStore: this.store,
+          systemClock: clock,
+          clock: store.clock,
+          random,
+          logBroker: this.#logBroker,
+        }),
         ...this.#tagQueries.handlers,
         ...this.#ipamQueries.handlers,
         ...createReplicationHandlers({ store, random, loop: this.#replication, recoveredAtMs }),

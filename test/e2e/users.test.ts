@@ -97,7 +97,8 @@ test("the guide's job for GitHub Actions deploys a new version, and a rollback r
 test('essaim deploys and removes a stack as a deployer', async () => {
   await users.run('local', 'essaim user update ci --stack-add lab')
   users.write('lab.yml', SHOP.replace(/ +labels:\n.*\n.*\n/, '').replace('deploy:', 'deploy:\n      replicas: 0'))
-  const script = 'essaim stack deploy --prune -c lab.yml lab; essaim stack services lab; essaim volume ls; essaim stack rm lab'
+  const script =
+    'essaim stack deploy --prune -c lab.yml lab; essaim stack services lab; essaim volume ls; essaim stack rm lab'
   assert.match(await users.run('prod', script), /lab_web +replicated[^]*shop_data[^]*Removing network lab_default/)
 })
 
@@ -210,7 +211,10 @@ test("removing a user on one manager ends the user's streams on another", async 
     [200, 200],
   )
   const ended = streams.map((stream) => assert.rejects(finished(stream.resume())))
-  const exec = await leaver.ok('POST /containers/shop_web/exec', { Cmd: ['sh', '-c', 'echo in; sleep 1000'], AttachStdout: true })
+  const exec = await leaver.ok('POST /containers/shop_web/exec', {
+    Cmd: ['sh', '-c', 'echo in; sleep 1000'],
+    AttachStdout: true,
+  })
   const shell = await leaver.open(`POST /exec/${(exec.json as { Id: string }).Id}/start`, {})
   await once(shell, 'data')
   await users.run('local', 'essaim user rm leaver')

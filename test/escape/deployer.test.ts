@@ -414,7 +414,10 @@ test("a deployer's routes neither use nor replace the middlewares, balancers, lo
 })
 
 test("a deployer that takes over an admin's service needs a grant for the middlewares of others", async () => {
-  const spec = merge(PLAIN, { ...rule('Host(`shop.example.org`)', { [STACK]: 'shop', 'traefik.http.routers.r.middlewares': 'gate' }), Name: 'shop_site' })
+  const spec = merge(PLAIN, {
+    ...rule('Host(`shop.example.org`)', { [STACK]: 'shop', 'traefik.http.routers.r.middlewares': 'gate' }),
+    Name: 'shop_site',
+  })
   assert.equal((await host.api('POST', '/services/create', spec)).status, 201)
   const changed = merge(spec, container({ Env: ['NEW=1'] }))
   assertRefused(await update('shop_site', changed), /--middleware-add gate/, 'middleware')

@@ -36,7 +36,10 @@ export function createUsers(basics: Basics, needs: UserNeeds): NodePart & { read
     }
     return (lastRound = lastRound.then(round, round))
   }
-  const listening = new ReconcileLoop({ clock, logger }, { failed: 'cannot serve the API to users', periodMs: ADDRESS_CHECK_MS, round: reconcile })
+  const listening = new ReconcileLoop(
+    { clock, logger },
+    { failed: 'cannot serve the API to users', periodMs: ADDRESS_CHECK_MS, round: reconcile },
+  )
   const settle = async (): Promise<string> => {
     await directory.confirm()
     return reconcile().then(

@@ -71,7 +71,10 @@ export function serviceHandlers({ store, wholeStore = store, clock, random }: Co
         view.create('service', withStatuses(service, clock.wallMs()))
         return warnings
       })
-      return store.view((view) => ({ service: reread(view, id), warnings: [...warnings, ...wholeStore.view((all) => routeWarnings(all, id))] }))
+      return store.view((view) => ({
+        service: reread(view, id),
+        warnings: [...warnings, ...wholeStore.view((all) => routeWarnings(all, id))],
+      }))
     },
 
     async updateService(request: UpdateServiceRequest): Promise<ServiceReply> {
@@ -89,7 +92,10 @@ export function serviceHandlers({ store, wholeStore = store, clock, random }: Co
         view.update('service', request.rollback ? updated : withForcedRun(service, updated, view, clock.wallMs()))
         return { id: service.id, warnings }
       })
-      return store.view((view) => ({ service: reread(view, id), warnings: [...warnings, ...wholeStore.view((all) => routeWarnings(all, id))] }))
+      return store.view((view) => ({
+        service: reread(view, id),
+        warnings: [...warnings, ...wholeStore.view((all) => routeWarnings(all, id))],
+      }))
     },
 
     async removeService({ reference }: RemoveRequest): Promise<Empty> {

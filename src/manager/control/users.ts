@@ -42,7 +42,8 @@ export function userHandlers(parts: ControlParts) {
         if (reference === '') {
           if (view.byName('user', name).length > 0) throw nameTaken('user', `user ${name} already exists`)
           if (view.count('user') >= MAX_USERS) throw badField('Name', `a swarm can have ${MAX_USERS} users`)
-          return view.create('user', { id, meta: undefined, spec, certificates: [] })
+          view.create('user', { id, meta: undefined, spec, certificates: [] })
+          return
         }
         const user = findUser(view, reference)
         requireSpecSeen(user.meta, version)
