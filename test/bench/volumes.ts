@@ -4,6 +4,7 @@
  *     npm run bench -- volumes [--json] [--only=PART] [--files=N]
  */
 import { parseArgs } from 'node:util'
+import { measureIdleVolumes, measurePgbench, measurePowerCuts, measureReplicatedMove } from './kit/replicated-volumes.ts'
 import { print, type Row } from './kit/rows.ts'
 import { measureLocalMove } from './kit/volume-move.ts'
 
@@ -13,6 +14,10 @@ const { values } = parseArgs({
 
 const PARTS: Readonly<Record<string, () => Promise<readonly Row[]>>> = {
   move: () => measureLocalMove(Number(values.files)),
+  'replicated-move': measureReplicatedMove,
+  'power-cut': measurePowerCuts,
+  pgbench: measurePgbench,
+  idle: measureIdleVolumes,
 }
 
 const rows: Row[] = []

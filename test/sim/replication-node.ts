@@ -255,8 +255,9 @@ class SimDaemon extends SimProcess {
     const isMoving = operation !== undefined && operation.origin === undefined
     node.lockedFor = isOwner && isMoving ? operation.id : 0
     if (!isOwner || isMoving || node.container !== node.data.get(dataId)) node.container = undefined
-    if (operation?.nodeId !== node.id || node.data.has(operation.id)) return
-    if (operation.origin) this.#takeOver(operation)
+    if (operation?.nodeId !== node.id) return
+    if (node.data.has(operation.id)) this.#report(operation, true)
+    else if (operation.origin) this.#takeOver(operation)
     else this.#fetchLast(operation, ownerId)
   }
 
@@ -277,7 +278,7 @@ class SimDaemon extends SimProcess {
       (each) => each.recoveredAtMs === this.#known!.recoveredAtMs,
     )
     if (isConfirmed) this.#finish(operation, operation.snapshots)
-    else this.#report(operation, undefined)
+    else this.#report(operation, false)
   }
 
   #fetchLast(operation: SimOperation, ownerId: string): void {
@@ -303,19 +304,18 @@ class SimDaemon extends SimProcess {
     // The loss of a takeover is checked when a task starts, which may be only after a later move.
     const origin = operation.origin ?? (earlier && earlier.#data?.origin)
     if (head && other) this.#node.data.set(operation.id, { head, origin })
-    this.#report(operation, head && other)
+    this.#report(operation, this.#node.data.has(operation.id))
   }
 
-  #report({ id, nodeId, origin }: SimOperation, head: Write | undefined): void {
+  #report({ id, nodeId, origin }: SimOperation, isDone: boolean): void {
     const { world, leader } = this.#scene
     const change = (store: SimStore): SimStore => {
       if (store.operation?.id !== id) return store
-      if (!head) return { ...store, operation: undefined }
+      if (!isDone) return { ...store, operation: undefined }
       world.count(origin ? 'takeovers' : 'moves')
       return { ...store, operation: undefined, ownerId: nodeId, epoch: store.epoch + 1, dataId: id }
     }
     world.send(this, leader, () => leader!.update(change))
-    this.after(CALL_LIMIT_MS, () => this.#known?.operation?.id === id && this.#report(this.#known.operation, head))
   }
 
   // ------------------------------------------------------------------------------------------------------- snapshots

@@ -16,6 +16,7 @@ class Scene {
   nowMs = 0
   obstacle = ''
   failedId = ''
+  unsuitedId = ''
 
   constructor(options: Record<string, string> = {}) {
     this.#options = options
@@ -34,7 +35,7 @@ class Scene {
     const { nodes, obstacle, record } = this
     const volumes = [{ id: 'v', epoch: 0, sizeBytes: 0, record }]
     const rest = {
-      suits: () => true,
+      suits: (id: string) => id !== this.unsuitedId,
       isRemoved: () => false,
       hasFailed: (id: string) => id === this.failedId,
       operation: undefined,
@@ -113,6 +114,15 @@ test('a copy whose node is down is replaced after max-lag, and is kept until the
   scene.set('b', { downForMs: 301_000 })
   scene.renew({ b: 0 })
   assert.deepEqual(scene.copies, ['b', 'c'])
+  scene.renew({ b: 0, c: 0 })
+  assert.deepEqual(scene.copies, ['c'])
+})
+
+test('a copy leaves a node that is drained or does not meet the constraints, and cannot take over there', () => {
+  const scene = protect()
+  scene.unsuitedId = 'b'
+  scene.renew({ b: 0 })
+  assert.deepEqual(scene.record?.copies.map(({ standbySince }) => standbySince), [0, 0])
   scene.renew({ b: 0, c: 0 })
   assert.deepEqual(scene.copies, ['c'])
 })
