@@ -82,7 +82,10 @@ export class SnapshotStore {
     this.#names.delete(volumeId)
   }
 
-  /** Returns the stream of a transfer. The kernel writes it, so no program walks through the volume's files. */
+  /**
+   * Returns the stream of a transfer, which the caller must read at once. The kernel writes it, so no program walks
+   * through the volume's files.
+   */
   send(
     volumeId: string,
     { snapshot, parent }: Transfer,

@@ -201,6 +201,17 @@ scenario('a local volume becomes a replicated one, which with failover=manual wa
   assert.equal(await shell(await taskOn(copy, 'files'), 'cat /a/page'), 'paid')
 })
 
+scenario('a replicated volume is backed up from a snapshot, and the restored data reaches its copy', async () => {
+  const task = await runningTask(cluster, m1, 'files')
+  await cluster.startAgain(otherWorker(task.host))
+  await essaim(m1, 'backup', 'enable', '--to', `${m1.host.stateDir}/backups`)
+  await essaim(m1, 'backup', 'now', 'files')
+  await shell(task, 'echo damaged >/a/page')
+  await essaim(m1, 'backup', 'restore', 'files')
+  await essaim(m1, 'volume', 'move', 'files', otherWorker(task.host).name)
+  assert.equal(await shell(await taskOn(otherWorker(task.host), 'files'), 'cat /a/page'), 'paid')
+})
+
 scenario('a subvolume that a container creates in a replicated volume is reported', async () => {
   const { host } = await runningTask(cluster, m1, 'files')
   await host.host.run(['btrfs', 'subvolume', 'create', `${host.dataRoot}/volumes/files/_data/inner`])
