@@ -75,7 +75,7 @@ export class Fences {
     const volumes = this.#holdings.owned().flatMap((holding) => {
       const { member } = holding
       const referrers = this.#holdings.findData(holding)?.referrers
-      return referrers ? [{ member, referrers, version: member.record.version, deadlineMs: member.deadlineMs() }] : []
+      return referrers ? [{ holding, member, referrers, version: member.record.version, deadlineMs: member.deadlineMs() }] : []
     })
     for (const { member, referrers, deadlineMs } of volumes)
       for (const id of referrers) {
@@ -86,10 +86,10 @@ export class Fences {
     const connected = new Map([...wanted].filter(([id]) => this.#components.plane.sandbox(id) !== undefined))
     for (const id of this.#fences.keys()) if (!connected.has(id)) this.#fences.delete(id)
     await this.#apply(connected)
-    for (const { member, referrers, version, deadlineMs } of volumes) {
-      const holds = (id: string): boolean =>
-        !unfenced.has(id) && (this.#fences.get(id)?.untilMs ?? -Infinity) <= deadlineMs
-      if (referrers.every(holds)) member.markEnforced(version)
+    for (const { holding, member, referrers, version, deadlineMs } of volumes) {
+      holding.escapesFence = member.owesAcknowledgement && referrers.some((id) => unfenced.has(id))
+      const holds = (id: string): boolean => (this.#fences.get(id)?.untilMs ?? -Infinity) <= deadlineMs
+      if (!holding.escapesFence && referrers.every(holds)) member.markEnforced(version)
     }
   }
 

@@ -19,6 +19,8 @@ export interface HeldVolume {
   dataId: string
   /** A leader that vouches for the record has sent it to this process. */
   isConfirmed: boolean
+  /** A running container of the volume cannot be fenced, so no copy may take over. */
+  escapesFence: boolean
   /** Why this node cannot do its part. '' if it can. */
   problem: string
 }
@@ -63,7 +65,7 @@ export class Holdings {
       stored,
       this.#components.clock.monotonicMs(),
     )
-    const holding = { ...fields, member, isConfirmed: false, problem: '' }
+    const holding = { ...fields, member, isConfirmed: false, escapesFence: false, problem: '' }
     this.#byId.set(holding.id, holding)
     return holding
   }

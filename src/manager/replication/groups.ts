@@ -62,6 +62,7 @@ export function describeNodes(
     hostname: description?.hostname ?? id,
     zone: spec?.annotations?.labels[ZONE_LABEL] ?? description?.engine?.labels[ZONE_LABEL] ?? '',
     downForMs: downForMs(id),
+    isPaused: spec?.availability === NodeAvailability.PAUSE,
     get load() {
       return view.byName('volume', volumeKeys.node(id)).filter(isReplicated).length
     },

@@ -37,6 +37,8 @@ export interface NodeSummary {
   readonly zone: string
   /** Time since the leader has seen the node go down. Undefined while it is up. */
   readonly downForMs: number | undefined
+  /** Its availability is `pause`, so no task would start there. */
+  readonly isPaused?: boolean
   /** Number of replicated volumes and copies on the node. */
   readonly load: number
 }

@@ -1,7 +1,7 @@
 /** Decides which copy takes over from a silent owner, and how much may be lost. */
 import type { Takeover } from '../../../proto/gen/objects.ts'
 import type { CopyReport } from '../../../proto/gen/replication.ts'
-import { nameNode, type Group, type Sighting } from './group.ts'
+import { nameNode, type Group, type NodeSummary, type Sighting } from './group.ts'
 import { wantedLeaseMs } from './lease.ts'
 import { compareSnapshots, findCommonMoment, findNewest, parseSnapshotName } from './snapshots.ts'
 
@@ -20,11 +20,15 @@ export function findSuccessor(group: Group, sightings: readonly Sighting[]): Suc
   const forced = sightings.find(({ record }) => record.forcedNodeId !== '')?.record.forcedNodeId
   if (forced !== undefined) return toSuccessor(sightings, forced, true)
   return (sightings[0]?.record.copies ?? [])
-    .filter(({ nodeId }) => group.nodes.get(nodeId)?.downForMs === undefined && group.suits(nodeId))
+    .filter(({ nodeId }) => takesTasks(group.nodes.get(nodeId)) && group.suits(nodeId))
     .filter(({ nodeId }) => sightings.every((sighting) => mayTakeOver(sighting, nodeId)))
     .flatMap(({ nodeId }) => toSuccessor(sightings, nodeId, false) ?? [])
     .sort((first, second) => compareSnapshots(second.snapshots[0] ?? '', first.snapshots[0] ?? ''))
     .sort((first, second) => Number(group.hasFailed(first.nodeId)) - Number(group.hasFailed(second.nodeId)))[0]
+}
+
+function takesTasks(node: NodeSummary | undefined): boolean {
+  return node !== undefined && node.downForMs === undefined && node.isPaused !== true
 }
 
 function mayTakeOver({ record, copies }: Sighting, nodeId: string): boolean {

@@ -153,6 +153,12 @@ test('a node that has just failed to take over does not block the other copies',
   assert.equal(scene.loseOwner({ b: {}, c: { snapshots: ['0-2-bbbbbbbb'] } })?.nodeId, 'b')
 })
 
+test('a copy on a paused node does not take over, because the task could not start there', () => {
+  const scene = protect()
+  scene.set('b', { isPaused: true })
+  assert.equal(scene.loseOwner({ b: {} }), undefined)
+})
+
 test('a takeover after a clean shutdown says that nothing is lost', () => {
   const scene = protect()
   const start = scene.loseOwner({ b: { ageMs: -1, closedVersion: scene.record!.version } })

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Network, TaskState, type Task } from '../../../../proto/gen/objects.ts'
+import { MountType, Network, TaskSpec, TaskState, type Task } from '../../../../proto/gen/objects.ts'
 import { SchedulerCore, type Decisions } from '../../../../src/manager/scheduler/index.ts'
 import { FAILURE_LIMIT, FAILURE_WINDOW_MS } from '../../../../src/manager/scheduler/failures.ts'
 import { makeNetwork, makeNode, makeService, makeTask, type NodeOptions, type TaskOptions } from './builders.ts'
@@ -185,6 +185,14 @@ test('a task on the network of a plugin needs a node with that plugin', () => {
   core.setNetwork(Network.fromPartial({ id: 'net', spec: { driver: { name: 'lan' } } }))
   add(core, 1, { networks: ['net'] })
   assert.equal(core.decide(0, 100).refusals[0]?.reason, 'no suitable node (missing plugin on 1 node: lan)')
+})
+
+test('a task with a replicated volume says so if no node has btrfs', () => {
+  const core = coreWith({ a: {} })
+  const mounts = [{ type: MountType.VOLUME, source: 'db', target: '/d', volume: { driverName: 'replicated' } }]
+  const spec = TaskSpec.fromPartial({ runtime: { $case: 'container', value: { image: 'busybox', mounts } } })
+  core.setTask({ ...makeTask('t'), spec }, 0)
+  assert.match(core.decide(0, 100).refusals[0]?.reason ?? '', /no btrfs for replicated volumes on 1 node/)
 })
 
 test('named generic resources are handed out once each and come back', () => {
