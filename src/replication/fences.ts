@@ -75,7 +75,9 @@ export class Fences {
     const volumes = this.#holdings.owned().flatMap((holding) => {
       const { member } = holding
       const referrers = this.#holdings.findData(holding)?.referrers
-      return referrers ? [{ holding, member, referrers, version: member.record.version, deadlineMs: member.deadlineMs() }] : []
+      return referrers
+        ? [{ holding, member, referrers, version: member.record.version, deadlineMs: member.deadlineMs() }]
+        : []
     })
     for (const { member, referrers, deadlineMs } of volumes)
       for (const id of referrers) {

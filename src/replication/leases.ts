@@ -126,7 +126,11 @@ export class Leases {
       owned: holdings
         .owned()
         .filter((holding) => existsSync(holdings.findData(holding)?.path ?? ''))
-        .map(({ id, member, problem, escapesFence }) => ({ volumeId: id, problem: problem || (escapesFence ? ESCAPES_FENCE : ''), ...member.reportAsOwner(nowMs) })),
+        .map(({ id, member, problem, escapesFence }) => ({
+          volumeId: id,
+          problem: problem || (escapesFence ? ESCAPES_FENCE : ''),
+          ...member.reportAsOwner(nowMs),
+        })),
       copies: holdings
         .all()
         .filter(({ member }) => !member.isOwner)

@@ -4,7 +4,12 @@
  *     npm run bench -- volumes [--json] [--only=PART] [--files=N]
  */
 import { parseArgs } from 'node:util'
-import { measureIdleVolumes, measurePgbench, measurePowerCuts, measureReplicatedMove } from './kit/replicated-volumes.ts'
+import {
+  measureIdleVolumes,
+  measurePgbench,
+  measurePowerCuts,
+  measureReplicatedMove,
+} from './kit/replicated-volumes.ts'
 import { print, type Row } from './kit/rows.ts'
 import { measureLocalMove } from './kit/volume-move.ts'
 

@@ -60,7 +60,8 @@ export async function measurePowerCuts(): Promise<readonly Row[]> {
   const database = await Database.create(cluster, manager, options)
   await database.startWriter()
   const losses = []
-  for (let round = 0; round < ROUNDS; round += 1) losses.push(...(await cutPower({ cluster, manager, databases: [database] })))
+  for (let round = 0; round < ROUNDS; round += 1)
+    losses.push(...(await cutPower({ cluster, manager, databases: [database] })))
   return [
     row('data lost at a power cut, every=1s, most of 3', Math.max(...losses.map(({ lostMs }) => lostMs)) / 1_000, 's'),
     row('loss that Essaim reported, most of 3', Math.max(...losses.map(({ reportedMs }) => reportedMs)) / 1_000, 's'),
@@ -110,7 +111,17 @@ export async function measureIdleVolumes(): Promise<readonly Row[]> {
   const isDaemon = (pid: number): boolean => readFileSync(`/proc/${pid}/cmdline`, 'utf8').includes('/dist/')
   const measure = async (name: string, driver: string): Promise<readonly number[]> => {
     const mount = `--mount=source=${name}{{.Task.Slot}},target=/data${driver}`
-    await manager.docker('service', 'create', '-d', '--no-resolve-image', `--name=${name}`, `--replicas=${IDLE_VOLUMES}`, mount, ON_WORKERS, IMAGE)
+    await manager.docker(
+      'service',
+      'create',
+      '-d',
+      '--no-resolve-image',
+      `--name=${name}`,
+      `--replicas=${IDLE_VOLUMES}`,
+      mount,
+      ON_WORKERS,
+      IMAGE,
+    )
     for (let slot = 1; slot <= IDLE_VOLUMES; slot += 1) {
       await runningTask(cluster, manager, name, slot)
       if (driver !== '') await protectedVolume(manager, `${name}${slot}`, 300_000)
@@ -126,6 +137,10 @@ export async function measureIdleVolumes(): Promise<readonly Row[]> {
   }
   const [local, copied] = [await measure('local', ''), await measure('copied', `,${replicated()}`)]
   return cluster.hosts.map(({ name }, index) =>
-    row(`${IDLE_VOLUMES} idle replicated volumes, more than local ones, on ${name}`, copied[index]! - local[index]!, '% of a core'),
+    row(
+      `${IDLE_VOLUMES} idle replicated volumes, more than local ones, on ${name}`,
+      copied[index]! - local[index]!,
+      '% of a core',
+    ),
   )
 }

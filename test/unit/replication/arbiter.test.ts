@@ -122,7 +122,10 @@ test('a copy leaves a node that is drained or does not meet the constraints, and
   const scene = protect()
   scene.unsuitedId = 'b'
   scene.renew({ b: 0 })
-  assert.deepEqual(scene.record?.copies.map(({ standbySince }) => standbySince), [0, 0])
+  assert.deepEqual(
+    scene.record?.copies.map(({ standbySince }) => standbySince),
+    [0, 0],
+  )
   scene.renew({ b: 0, c: 0 })
   assert.deepEqual(scene.copies, ['c'])
 })
