@@ -45,11 +45,10 @@ export function findItem({ items }: BackupOverview, id: string): BackupItem | un
 
 /** Returns a text that is safe to store and to print. It may come from a worker or a container. */
 export function toReason(error: unknown): string {
-  return (
-    messageOf(error)
-      .replace(/\p{Cc}+/gu, ' ')
-      .slice(0, REASON_LENGTH) || 'unknown error'
-  )
+  const text = messageOf(error).replace(/\p{Cc}+/gu, ' ') || 'unknown error'
+  // restic's conclusion is at the end.
+  const half = REASON_LENGTH / 2
+  return text.length <= REASON_LENGTH ? text : `${text.slice(0, half)} … ${text.slice(-half)}`
 }
 
 function saved(repository: string, fields: Partial<Backup>): BackupResult {
