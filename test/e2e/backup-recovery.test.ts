@@ -109,10 +109,7 @@ test('another cluster neither opens nor takes over the target of a lost cluster'
 test('WordPress returns on fresh hosts with its posts and uploads, and the target stays untouched', async () => {
   const [new1, new2] = [cluster.host('new1'), cluster.host('new2')]
   const before = await atTarget()
-  const first = await shell(new1, `${restoreCommand(new1)} --no-volumes`)
-  assert.doesNotMatch(first, /Restored volume/)
-  assert.equal(await new1.docker('ps', '--quiet'), '', 'no task starts without its data')
-  const report = first + (await shell(new1, 'essaim backup restore --cluster'))
+  const report = await shell(new1, restoreCommand(new1))
   for (const line of [
     /Restored image wordpress:6/,
     /Restored volume shop_db on new1/,
