@@ -153,7 +153,8 @@ export function testMoveFaults(name: string, cases: readonly MoveFault[]): void 
         const { Node } = await scene.rested()
         context.diagnostic(Node === owner.name ? 'the move was undone' : 'the move was completed')
         if (fault === 'a cancellation') assert.equal(Node, owner.name)
-        const mustHaveStopped = Node === target.name || moment === 'the last copy'
+        const wasKilled = fault === 'a power cut' && victim === 'owner'
+        const mustHaveStopped = moment === 'the last copy' || (Node === target.name && !wasKilled)
         const check = `busybox md5sum -sc first.sum ${mustHaveStopped ? '&& busybox md5sum -sc last.sum' : ''} && cat first.sum`
         // After a power cut, the store shows the old container as running for a moment.
         await eventually('the task to find its data', async () => (await scene.shell(check)) === written)
