@@ -72,7 +72,7 @@ test("the guide's deployer deploys a stack with the stock client, reads its logs
   const refused = await users.try('prod', 'docker service update --detach --publish-add 8080:80 shop_web')
   assert.ok(readFileSync(GUIDE, 'utf8').includes(`> ${/user ci .*/.exec(refused.stderr)?.[0] ?? refused.stderr}\n`))
   assert.match(
-    await users.run('local', `${section('Allow more').replace('essaim --c', 'DOCKER_HOST= essaim --c')}`),
+    await users.run('local', section('Allow more').replace('essaim --c', 'DOCKER_HOST= essaim --c')),
     /Ports: 8080/,
   )
 })

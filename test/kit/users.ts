@@ -139,7 +139,7 @@ export class UserClient {
       status: response.statusCode ?? 0,
       text: answer,
       get json(): unknown {
-        return JSON.parse(answer)
+        return JSON.parse(answer) as unknown
       },
     }
   }

@@ -44,7 +44,9 @@ export function createApi(basics: Basics, needs: ApiNeeds): NodePart {
       listeners = await openListeners(configuration, createServer(), logger)
       await users.start?.()
     },
-    stop: async (options) => void (await Promise.all([listeners?.close(), users.stop?.(options)])),
+    async stop(options) {
+      await Promise.all([listeners?.close(), users.stop?.(options)])
+    },
   }
 }
 

@@ -1,6 +1,6 @@
 /** Identifies the user of each request, checks the route's role, and ends requests whose user has lost its rights. */
 import type { IncomingMessage } from 'node:http'
-import type { TLSSocket } from 'node:tls'
+import { TLSSocket } from 'node:tls'
 import { isDeepStrictEqual } from 'node:util'
 import type { StoredUser } from '../../../proto/gen/objects.ts'
 import { hasRole, nameOf, refusal, roleOf } from '../../access/index.ts'
@@ -98,7 +98,8 @@ export class Gate {
 
   /** TLS has proven that the client has the key of the certificate. */
   #fingerprintOf({ socket }: IncomingMessage): string {
-    const known = this.#fingerprints.get(socket) ?? (socket as TLSSocket).getPeerX509Certificate()?.fingerprint256
+    if (!(socket instanceof TLSSocket)) return ''
+    const known = this.#fingerprints.get(socket) ?? socket.getPeerX509Certificate()?.fingerprint256
     this.#fingerprints.set(socket, known ?? '')
     return known ?? ''
   }

@@ -20,7 +20,7 @@ export function withUsers(store: Store, createService: (store: Store) => Mounted
   const { definition, handlers } = createService(store)
   const wrapped = Object.entries(handlers).map(([name, handler]) => {
     const serve = (request: never, ...rest: never[]): unknown => {
-      const { caller } = rest.at(-1) as unknown as CallContext
+      const { caller } = (rest as unknown[]).at(-1) as CallContext
       if (caller.kind !== 'user') return handler(request, ...rest)
       if (name === 'findContainer') return store.view((view) => findContainer(toDeployer(view, caller), view, request))
       const claimed = store.view((view) => claim(toDeployer(view, caller), view, name, request))

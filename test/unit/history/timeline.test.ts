@@ -39,9 +39,10 @@ function setUp(t: TestContext) {
 }
 
 async function untilCount(timeline: Timeline, count: number): Promise<void> {
-  for (const deadline = Date.now() + 30_000; Date.now() < deadline; await delay(20)) {
+  for (const deadline = Date.now() + 30_000; Date.now() < deadline;) {
     const records = await timeline.query({ limit: 10_000 }).catch(() => [])
     if (records.length === count) return
+    await delay(20)
   }
   throw timedOut(`the timeline does not get ${count} records`)
 }
