@@ -4,6 +4,7 @@
  */
 import { OperationPhase, Volume, VolumeOperation, type Node } from '../../../proto/gen/objects.ts'
 import { conflict } from '../../base/errors.ts'
+import { followRestore } from '../../replication/protocol/index.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
 
 /** Failures are kept for this many nodes. The oldest is dropped. */
@@ -59,7 +60,8 @@ export function enterPhase(view: WriteView, operationId: string, phase: Operatio
 export function commitOperation(view: WriteView, operationId: string): void {
   for (const volume of volumesOfOperation(view, operationId)) {
     if (volume.operation === undefined) continue
-    const { nodeId, secretHash, driver, keepAs } = volume.operation
+    const { nodeId, secretHash, driver, keepAs, kind } = volume.operation
+    const { replication: record, epoch } = volume
     const old = { nodeId: volume.nodeId, secretHash: volume.secretHash, keepAs, released: false }
     view.update('volume', {
       ...volume,
@@ -67,7 +69,8 @@ export function commitOperation(view: WriteView, operationId: string): void {
       hostname: view.get('node', nodeId)?.description?.hostname ?? '',
       secretHash,
       driver,
-      epoch: volume.epoch + 1,
+      epoch: epoch + 1,
+      replication: kind?.$case === 'restore' && record?.ownerId ? followRestore(record, epoch + 1, nodeId) : record,
       former: old.secretHash === '' ? volume.former : [...volume.former, old].slice(-FORMER_KEPT),
       operation: undefined,
       failures: [],

@@ -23,6 +23,18 @@ export function followOwner(group: Group, { epoch, record }: GroupVolume, recove
   }
   // An old owner that joins again with a new id must not undo a takeover.
   if (record.epoch === epoch && (record.ownerId === ownerId || group.operation?.isTakeover === true)) return record
+  return handOver(record, epoch, ownerId)
+}
+
+/**
+ * Returns the record for data that a user has restored from a backup. That is a decision like `essaim volume failover`,
+ * so a recovered cluster need not prove that no other node has newer data.
+ */
+export function followRestore(record: Replication, epoch: number, ownerId: string): Replication {
+  return { ...handOver(record, epoch, ownerId), forcedNodeId: ownerId }
+}
+
+function handOver(record: Replication, epoch: number, ownerId: string): Replication {
   const holders = [record.ownerId, ...record.copies.map(({ nodeId }) => nodeId)].filter((id) => id !== ownerId)
   return {
     ...record,
