@@ -12,7 +12,7 @@ import { failedPrecondition } from '../base/errors.ts'
 import type { AttachedStreams, ContainerEngine, CreateOptions } from '../engine/index.ts'
 import { killQuietly } from '../runtime/container/index.ts'
 import type { ImageService } from '../runtime/image/index.ts'
-import { copyFolder } from '../runtime/volume/index.ts'
+import { copyFolder, usedSpace } from '../runtime/volume/index.ts'
 import { templateContext } from '../service-spec/templates.ts'
 import { containerRequest, containerSpec, imagesOf, memoryFiles } from '../worker/index.ts'
 
@@ -20,6 +20,8 @@ export interface DumpComponents {
   readonly clock: Clock
   readonly engine: ContainerEngine
   readonly images: Pick<ImageService, 'ensure'>
+  /** Grows the storage of a staged volume for so many more bytes, if its driver can. */
+  makeRoom?(folder: string, bytes: number): Promise<void>
 }
 
 const ERROR_TEXT_LENGTH = 300
@@ -105,6 +107,7 @@ export async function restoreDump(
     const { Mounts } = await engine.inspect(id)
     const source = Mounts.find(({ Destination }) => Destination === posix.resolve(reader.mountTarget))?.Source
     assert(source !== undefined)
+    await components.makeRoom?.(folder, await usedSpace(source))
     await copyFolder(source, folder, { live: false, since: undefined, clock, signal })
   } finally {
     await engine.remove(id, { force: true, volumes: true })

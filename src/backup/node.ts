@@ -76,6 +76,7 @@ export async function restoreVolume(components: BackupNodeComponents, job: Volum
   // An interrupted attempt may have left files.
   await using empty = await workspace.createFolder()
   await copyFolder(empty.path, staged.path, { live: false, since: undefined, clock, signal: job.signal })
+  await components.makeRoom?.(staged.path, backup.sizeBytes)
   using space = await claimSpace(clock, staged.path, {
     bytes: backup.sizeBytes,
     purpose: `the restored ${volume.name}`,

@@ -108,6 +108,7 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
     images,
     volumes,
     snapshot: (names) => replicator.snapshot(names),
+    makeRoom: (folder, bytes) => replicator.makeRoom(folder, bytes),
   })
 
   /** Nothing above needs these. A new feature of the node adds one line. */

@@ -2,12 +2,13 @@
 import type { Volume } from '../../proto/gen/objects.ts'
 import { sleep } from '../base/clock.ts'
 import { failedPrecondition, hasCode, unavailable } from '../base/errors.ts'
-import type { PassMark } from '../runtime/volume/changed-files.ts'
+import { usedSpace, type PassMark } from '../runtime/volume/changed-files.ts'
 import { copyFolder } from '../runtime/volume/rsync.ts'
 import type { VolumeJob, VolumeOperator } from '../worker/volumes/contract.ts'
 import { deleteSubvolume, takeSnapshot } from './btrfs.ts'
 import type { ReplicationComponents } from './contract.ts'
 import { parseFlushed, type FlushRequest } from './messages.ts'
+import type { Pool } from './pool.ts'
 import { REPLICATED } from './protocol/index.ts'
 import type { ReplicationSession } from './session.ts'
 import type { SnapshotStore } from './snapshot-store.ts'
@@ -20,13 +21,20 @@ const INTRODUCTION = { tries: 150, pauseMs: 200 }
 
 export class Operators {
   readonly #components: ReplicationComponents
+  readonly #pool: Pool
   readonly #snapshots: SnapshotStore
   readonly #session: () => ReplicationSession
   /** The last pass of each conversion, by the id of the staged data. After a restart, all files are compared. */
   readonly #marks = new Map<string, PassMark>()
 
-  constructor(components: ReplicationComponents, snapshots: SnapshotStore, session: () => ReplicationSession) {
+  constructor(
+    components: ReplicationComponents,
+    pool: Pool,
+    snapshots: SnapshotStore,
+    session: () => ReplicationSession,
+  ) {
     this.#components = components
+    this.#pool = pool
     this.#snapshots = snapshots
     this.#session = session
   }
@@ -49,6 +57,8 @@ export class Operators {
     const source = disk.find(volume.name)
     if (source?.dataId !== volume.secretHash)
       throw failedPrecondition('volume-missing', `this node does not have the data of volume ${volume.name}`)
+    // Nothing else makes the pool grow on a node that has no replicated volume yet.
+    if (live) await this.#pool.makeRoom(staged.path, (await usedSpace(source.path)) - (await usedSpace(staged.path)))
     const since = this.#marks.get(staged.dataId)
     this.#marks.delete(staged.dataId)
     // The files stay on the node that wrote them, so their `trusted.*` attributes can be kept.

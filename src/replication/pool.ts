@@ -160,6 +160,18 @@ export class Pool {
     })
   }
 
+  /** Grows the pool for data that is about to be written to `folder`. Does nothing if that is elsewhere, or cannot fit. */
+  async makeRoom(folder: string, bytes: number): Promise<void> {
+    if (!folder.startsWith(`${this.#root}/`)) return
+    await this.open()
+    await this.#changes.run(async () => {
+      const missingBytes = bytes - measure(this.#root).freeBytes
+      // The node's other volumes keep their headroom, and btrfs needs space for its own records.
+      const wantedBytes = missingBytes + Math.max(HEADROOM_BYTES, bytes / 4)
+      if (wantedBytes > 0) await this.#grow(missingBytes, wantedBytes)
+    })
+  }
+
   /** Returns the number of added bytes, which is 0 if the disk has less than `leastBytes`. */
   async #grow(leastBytes: number, wantedBytes: number): Promise<number> {
     const image = this.#image

@@ -38,7 +38,7 @@ export class Replicator {
     this.#pool = pool
     this.#snapshots = new SnapshotStore(pool)
     this.driver = createDriver({ pool, clock: components.clock, isInCluster: () => this.#session !== undefined })
-    const operators = new Operators(components, this.#snapshots, () => this.#need())
+    const operators = new Operators(components, pool, this.#snapshots, () => this.#need())
     this.extension = { operator: (volume) => operators.find(volume) }
   }
 
@@ -135,6 +135,11 @@ export class Replicator {
     )
     const kept = taken.move()
     return { folders, [Symbol.asyncDispose]: () => kept.disposeAsync() }
+  }
+
+  /** See `Pool.makeRoom`. */
+  makeRoom(folder: string, bytes: number): Promise<void> {
+    return this.#pool.makeRoom(folder, bytes)
   }
 
   /** Returns sentences for `docker info`. */

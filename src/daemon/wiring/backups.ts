@@ -11,7 +11,10 @@ import type { VolumeOperator } from '../../worker/volumes/contract.ts'
 import type { Basics, NodePart } from '../node-part.ts'
 import type { SwarmNode } from '../node/swarm.ts'
 
-interface BackupNeeds extends Pick<BackupComponents, 'control' | 'peers' | 'engine' | 'images' | 'snapshot'> {
+interface BackupNeeds extends Pick<
+  BackupComponents,
+  'control' | 'peers' | 'engine' | 'images' | 'snapshot' | 'makeRoom'
+> {
   readonly swarm: SwarmNode
   readonly volumes: BackupComponents['volumes'] & { readonly cluster: BackupComponents['disk'] }
 }
