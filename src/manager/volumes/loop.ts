@@ -112,7 +112,9 @@ export class VolumeLoop extends RoundLoop {
 }
 
 /** Returns true if the data is out of reach, and no slot has to wait for it. A node that still has it reports it again. */
-function isObsolete(view: ReadView, { nodeId, claims, missing, removing }: Volume): boolean {
+export function isObsolete(view: ReadView, { nodeId, claims, missing, removing, replication }: Volume): boolean {
+  // Nodes delete their copies of a volume that the store has dropped, and these may be the last.
+  if (!removing && replication?.copies.some((copy) => view.get('node', copy.nodeId) !== undefined)) return false
   if (view.get('node', nodeId) !== undefined) return missing && claims.length === 0
   return removing || claims.every(({ slots }) => slots.every((slot) => slot === GLOBAL_SLOT))
 }

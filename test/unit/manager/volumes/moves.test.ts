@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { NodeState, OperationPhase, TaskState, type Task, type VolumeOperation } from '../../../../proto/gen/objects.ts'
+import { isObsolete } from '../../../../src/manager/volumes/loop.ts'
 import { groupOf, planMove } from '../../../../src/manager/volumes/moves.ts'
 import { decidePhase } from '../../../../src/manager/volumes/phases.ts'
 import { node, service, storeWith, task, volume, type World } from './world.ts'
@@ -137,3 +138,14 @@ for (const [sentence, [fields, world, expected]] of Object.entries(PHASES))
       expected,
     )
   })
+
+test('a volume without claims is not forgotten with its owner or its data while another node has a copy', async () => {
+  const store = await storeWith({})
+  const areObsolete = (nodeId: string): readonly boolean[] => {
+    const replication = { copies: [{ nodeId }] }
+    const lost = [volume('data@gone', {}, { replication }), volume('data@a', {}, { replication, missing: true })]
+    return lost.map((each) => store.view((view) => isObsolete(view, each)))
+  }
+  assert.deepEqual(areObsolete('b'), [false, false])
+  assert.deepEqual(areObsolete('removed'), [true, true])
+})
