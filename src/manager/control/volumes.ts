@@ -114,7 +114,8 @@ function removeVolume(view: WriteView, volume: Volume, force: boolean): void {
   if (!isReachable)
     throw failedPrecondition(
       'node-down',
-      `volume ${name} cannot be removed while node ${hostname} is down; with --force, the swarm only forgets it`,
+      `volume ${name} cannot be removed while node ${hostname} is down; with --force, the swarm ` +
+        (volume.replication?.copies.length ? 'forgets it and deletes its copies' : 'only forgets it'),
     )
   if (volume.secretHash === '') view.remove('volume', id)
   else view.update('volume', { ...volume, removing: true })

@@ -83,7 +83,9 @@ function obstacleOf(view: ReadView, volume: Volume): string | undefined {
   if (destinationOf(volume) !== volume.nodeId) return undefined
   if (isHeld(volume) || (operation && volume.missing)) return `the data of volume ${name} is being replaced`
   if (volume.removing) return `volume ${name} is being removed`
-  const remedy = `restore a backup, or start with an empty volume: essaim volume rm --force ${id}`
+  // Removing the volume also deletes its copies.
+  const failover = volume.replication?.copies.length ? `continue with a copy (essaim volume failover ${id} NODE), ` : ''
+  const remedy = `${failover}restore a backup, or start with an empty volume: essaim volume rm --force ${id}`
   if (view.get('node', volume.nodeId) === undefined)
     return `volume ${name} is on node ${hostname}, which was removed from the swarm; let that machine join again, ${remedy}`
   return volume.missing ? `the data of volume ${name} is missing on node ${hostname}; ${remedy}` : undefined

@@ -29,6 +29,10 @@ const CASES: Readonly<Record<string, readonly [World, string | RegExp]>> = {
     { volumes: [volume('data@gone', { db: [1] })] },
     /was removed from the swarm/,
   ],
+  'a slot whose replicated volume has lost its node is told about the copies': [
+    { volumes: [volume('data@gone', { db: [1] }, { replication: { copies: [{ nodeId: 'b' }] } })] },
+    /essaim volume failover data@gone NODE/,
+  ],
   'a slot waits if its volumes are on two nodes': [
     {
       services: [service('db', { sources: ['data', 'log'] })],
