@@ -37,7 +37,10 @@ export function bindingOf(view: ReadView, task: Placed): Binding {
   if (trackedMounts(task.spec).length === 0) return UNBOUND
   const service = view.get('service', task.serviceId)
   const leavesData = movePolicyOf(service) === 'empty'
-  const own = [...(leavesData ? [] : claimedBy(view, task)), ...sharedByCluster(view, task)]
+  const claimed = leavesData ? [] : claimedBy(view, task)
+  // Any node can report a replicated volume of any name. That must not keep a slot from the data that it has.
+  const shared = sharedByCluster(view, task).filter(({ name }) => claimed.every((volume) => volume.name !== name))
+  const own = [...claimed, ...shared]
   const [first] = own
   if (first !== undefined) return bindTo(view, task, first, own)
   if (leavesData || task.nodeId !== '' || service === undefined) return UNBOUND

@@ -11,6 +11,10 @@ const DESCRIBED = { description: { volumes: ['data'] } }
 const CASES: Readonly<Record<string, readonly [World, string | RegExp]>> = {
   'a slot without data may run on any node': [{}, ''],
   'a slot runs on the node of its claim': [{ volumes: [volume('data@a'), volume('data@b', { db: [1] })] }, 'b'],
+  'a slot keeps its volume when another node reports a replicated one of that name': [
+    { volumes: [volume('data@a', { db: [1] }), volume('data@b', {}, { driver: { name: 'replicated' } })] },
+    'a',
+  ],
   'a slot runs on the target of its moving volume': [
     { volumes: [volume('data@a', { db: [1] }, { operation: { id: 'o', nodeId: 'c' } })] },
     'c',
