@@ -171,6 +171,8 @@ async function sourceOf(
   }
   if (mount.kind === 'bind' || name === undefined) return await hostSource(container, mount, context)
   const path = await volumes.mount(name, container.id, (device) => context.findHostSource(device, mount))
+  // A restore or a move may have replaced the volume since the container was created. Freezes and leases need this.
+  volumes.refer(name, container.id)
   const device = volumes.inspect(name).Options?.['device']
   if (mount.rw && device?.startsWith('/')) noteWritable(container, device)
   if (fillsVolume(container, mount))
