@@ -32,7 +32,7 @@ export function startRestore(
 ): StartedRestore {
   const repositories = [...new Set(request.repositories)]
   if (request.asName === '') for (const repository of repositories) endHopeless(view, repository, nowMs)
-  const choices = repositories.map((repository) => choose(view, repository, request))
+  const choices = repositories.map((repository) => choose(view, repository, request, named))
   if (request.asName !== '') checkNewName(view, request.asName, choices.length)
   const node = named ?? chooseNode(view, choices)
   const obstacle = isReady(node) ? obstacleOn(view, node, choices) : 'it is not ready'
@@ -79,14 +79,19 @@ function endHopeless(view: WriteView, repository: string, nowMs: number): void {
     abortOperation(view, operation.id, 'a backup is restored instead', nowMs, true)
 }
 
-function choose(view: ReadView, repository: string, { atMs, asName }: StartRestoreRequest): Choice {
+function choose(
+  view: ReadView,
+  repository: string,
+  { atMs, asName }: StartRestoreRequest,
+  node: Node | undefined,
+): Choice {
   const { volume: original, backups } = storedRepository(view, repository)
   const backup = backups.findLast(({ timeMs }) => atMs === 0 || timeMs <= atMs)
   if (original === undefined || backup === undefined) {
     const oldest = backups[0] ? ` that old; the oldest is from ${new Date(backups[0].timeMs).toISOString()}` : ''
     throw notFound('no-backup', `volume ${original?.name ?? repository} has no backup${oldest}`)
   }
-  const replaced = view.get('volume', original.id) ?? findSuccessor(view, original)
+  const replaced = view.get('volume', original.id) ?? findSuccessor(view, original, node)
   if (backup.dump && !findDumper(usersOf(view, replaced ?? original))) {
     const need = `a service that mounts it and has the label ${BACKUP}.restore`
     throw failedPrecondition('no-restore-command', `this backup of ${original.name} is a dump, which needs ${need}`)
@@ -95,7 +100,15 @@ function choose(view: ReadView, repository: string, { atMs, asName }: StartResto
 }
 
 /** Returns the volume that has taken the place of a removed one. */
-function findSuccessor(view: ReadView, original: Volume): Volume | undefined {
+function findSuccessor(view: ReadView, original: Volume, node: Node | undefined): Volume | undefined {
+  // The tasks of a global service share one slot number, and each node has other data.
+  if (original.claims.some(({ slots }) => slots.includes(GLOBAL_SLOT)))
+    return view
+      .byName('volume', original.name)
+      .find(
+        ({ name, nodeId, hostname }) =>
+          name === original.name && (node ? nodeId === node.id : hostname === original.hostname),
+      )
   const [group = []] = groupVolumes(
     [original, ...view.byName('volume', original.name)].map((volume) => ({ ...volume, nodeId: '' })),
   )

@@ -194,6 +194,17 @@ test('the backup of a removed volume replaces the volume that its service has no
   assert.deepEqual([hostname, volumes[0]?.volumeId], ['b', 'new'])
 })
 
+test("the backup of a global service's removed volume does not replace the volume of another node", async () => {
+  const on = (nodeId: string) =>
+    volume('v', [], { id: nodeId, nodeId, hostname: nodeId, claims: [{ serviceName: 'agent', slots: [0] }] })
+  const { restore, save, store } = await scene([service('agent', [named('v')])], [on('a'), on('b'), on('lost')])
+  await save('volume-lost')
+  await store.update((view) => view.remove('volume', 'lost'))
+  await assert.rejects(restore({ repositories: ['volume-lost'] }), /every ready node has another volume named v/)
+  const { volumes } = await restore({ repositories: ['volume-lost'], node: 'b' })
+  assert.equal(volumes[0]?.volumeId, 'b')
+})
+
 test('volumes of a lost node are restored on nodes that meet the constraints, never two of one name', async () => {
   const lost = (id: string, slot: number) =>
     volume('v', [], { id, nodeId: 'lost', claims: [{ serviceName: 'db', slots: [slot] }] })
