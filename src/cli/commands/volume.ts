@@ -241,7 +241,7 @@ const move: CommandSpec = {
   arguments: '<volume> [node]',
   help: 'Move a volume to another node, with the tasks that use it (Essaim only)',
   options: [
-    { flags: '--cancel', help: 'Cancel the move of the volume' },
+    { flags: '--cancel', help: 'Cancel the move, restore or conversion of the volume' },
     { flags: '-d, --detach', help: 'Exit immediately instead of waiting for the move to end' },
   ],
   async run(cli, [reference = '', node], options) {

@@ -154,8 +154,13 @@ function moveVolume(view: WriteView, volume: Volume, nodeReference: string, move
   startMove(view, group, { ...move, nodeId: target.id, automatic: false })
 }
 
-function cancelMove(view: WriteView, volume: Volume, nowMs: number): void {
+/** Also ends a restore or a conversion. A service's restore command may never end. */
+export function cancelMove(view: WriteView, volume: Volume, nowMs: number): void {
   const { name, hostname, operation } = volume
+  if (operation?.kind?.$case === 'restore' || operation?.kind?.$case === 'convert') {
+    abortOperation(view, operation.id, 'it was cancelled', nowMs, true)
+    return
+  }
   if (operation?.kind?.$case !== 'move') throw failedPrecondition('volume-not-moving', `volume ${name} is not moving`)
   if (operation.kind.value.automatic && groupOf(view, volume).volumes.some((member) => needsMove(view, member)))
     throw failedPrecondition(

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { NodeState, OperationPhase, TaskState, type Task, type VolumeOperation } from '../../../../proto/gen/objects.ts'
+import { cancelMove } from '../../../../src/manager/control/volumes.ts'
 import { isObsolete } from '../../../../src/manager/volumes/loop.ts'
 import { groupOf, planMove } from '../../../../src/manager/volumes/moves.ts'
 import { decidePhase } from '../../../../src/manager/volumes/phases.ts'
@@ -148,4 +149,15 @@ test('a volume without claims is not forgotten with its owner or its data while 
   }
   assert.deepEqual(areObsolete('b'), [false, false])
   assert.deepEqual(areObsolete('removed'), [true, true])
+})
+
+test('a restore and a conversion can be cancelled, but a failover cannot', async () => {
+  const cancel = async ($case: 'restore' | 'convert' | 'takeover') => {
+    const busy = volume('data@a', {}, { operation: { id: 'o', nodeId: 'a', kind: { $case, value: {} } } })
+    const store = await storeWith({ volumes: [busy] })
+    await store.update((view) => cancelMove(view, view.get('volume', busy.id)!, 0))
+    return store.view((view) => view.get('volume', busy.id)?.operation)
+  }
+  assert.deepEqual([await cancel('restore'), await cancel('convert')], [undefined, undefined])
+  await assert.rejects(cancel('takeover'), { code: 'volume-not-moving' })
 })
