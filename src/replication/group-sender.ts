@@ -122,9 +122,14 @@ export class GroupSender {
   async #take(data: readonly LiveVolume[]): Promise<Moment> {
     const { snapshots } = this.#parts
     const moment = newLocalId().slice(0, 16)
-    const taken = this.volumes.map(({ id }, index) => ({
+    const taken = this.volumes.map(({ id, member }, index) => ({
       id,
-      name: protocol.nameNextSnapshot(snapshots.list(id), this.#epochs[index] ?? 0, moment),
+      name: protocol.nameNextSnapshot(
+        snapshots.list(id),
+        this.#epochs[index] ?? 0,
+        moment,
+        member.record.recoveredAtMs,
+      ),
     }))
     for (const { id } of taken) await snapshots.prepare(id)
     const equalAtMs = this.#components.clock.monotonicMs()

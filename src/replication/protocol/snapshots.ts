@@ -39,10 +39,20 @@ export function findNewest(names: readonly string[]): string | undefined {
   return names.toSorted(compareSnapshots).at(-1)
 }
 
-/** Returns the name for a new snapshot, which is newer than all that exist. */
-export function nameNextSnapshot(existing: readonly string[], epoch: number, moment: string): string {
+/**
+ * Returns the name for a new snapshot, which is newer than all that exist.
+ *
+ * @param recoveredAtMs see `Replication`. A recovered cluster may use an epoch again, of which a copy still has snapshots.
+ * Serials rise more slowly than milliseconds, so those of the lost cluster count as older.
+ */
+export function nameNextSnapshot(
+  existing: readonly string[],
+  epoch: number,
+  moment: string,
+  recoveredAtMs = 0,
+): string {
   const serials = existing.map(parseSnapshotName).filter((each) => each.epoch === epoch)
-  return `${epoch}-${Math.max(0, ...serials.map(({ serial }) => serial)) + 1}-${moment}`
+  return `${epoch}-${Math.max(recoveredAtMs, ...serials.map(({ serial }) => serial)) + 1}-${moment}`
 }
 
 /**

@@ -41,3 +41,10 @@ test('a new snapshot is newer than all that exist', () => {
 test('a name that could leave the folder of the snapshots is not the name of a snapshot', () => {
   for (const name of ['..', `${A}/..`, `../${A}`, `${A}\n`, '', 7]) assert.equal(plan.isSnapshotName(name), false)
 })
+
+test('after a recovery, a new snapshot is newer than those that a copy has of the same epoch of the lost cluster', () => {
+  const [lost, next] = ['1-500-ffffffff', plan.nameNextSnapshot([A], 1, 'eeeeeeee', Date.UTC(2027, 0))]
+  assert.ok(plan.isSnapshotName(next))
+  assert.deepEqual(plan.findCommonMoment([[lost, next]]), [next])
+  assert.deepEqual(plan.planCopyPruning([lost, next], next), [lost])
+})
