@@ -55,7 +55,17 @@ export async function* changedFiles(folder: string, mark: PassMark | undefined, 
   const sinceMs = isUsable ? mark.wallMs - MARGIN_MS : -Infinity
   const root = openSync(folder, OPEN_FOLDER)
   try {
-    for await (const { path, stats } of entriesBelow(root)) if (stats.isFile() && stats.ctimeMs >= sinceMs) yield path
+    // Renaming a folder gives all files below it other paths, but sets only the times of the folder and its parent.
+    const changedFolders = new Set(fstatSync(root).ctimeMs >= sinceMs ? [''] : [])
+    let renamed: string | undefined
+    for await (const { path, stats } of entriesBelow(root)) {
+      if (renamed !== undefined && !path.startsWith(renamed)) renamed = undefined
+      const hasChanged = stats.ctimeMs >= sinceMs
+      if (stats.isFile() && (hasChanged || renamed !== undefined)) yield path
+      if (!stats.isDirectory() || !hasChanged || renamed !== undefined) continue
+      if (changedFolders.has(path.slice(0, path.lastIndexOf('/') + 1))) renamed = `${path}/`
+      else changedFolders.add(`${path}/`)
+    }
   } finally {
     closeSync(root)
   }

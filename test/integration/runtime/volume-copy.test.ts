@@ -89,6 +89,17 @@ for (const [way, copy] of Object.entries({ 'within a node': withinNode, 'over a 
     assert.equal(sh(target, DESCRIBE), sh(source, DESCRIBE))
   })
 
+  test(`a second copy ${way} finds files of equal size and time in folders that were exchanged`, async () => {
+    const [source, target] = folders()
+    sh(source, 'mkdir -p d/a/in d/b/in; echo a > d/a/in/f; echo b > d/b/in/f; touch -r d/a/in/f d/b/in/f')
+    // The files must be older than the margin of the mark, or they would count as changed anyway.
+    sh(source, 'sleep 2.1')
+    const mark = await copy(source, target)
+    sh(source, 'cd d; mv a c; mv b a; mv c b')
+    await copy(source, target, mark)
+    assert.equal(sh(target, 'cat d/a/in/f d/b/in/f').trim(), 'b\na')
+  })
+
   test(`a privileged copy ${way} keeps trusted attributes`, async () => {
     const [source, target] = folders()
     sh(source, 'mkdir layer; setfattr -n trusted.overlay.opaque -v y layer')
