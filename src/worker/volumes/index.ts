@@ -8,7 +8,7 @@
 import type { Task, Volume } from '../../../proto/gen/objects.ts'
 import type { VolumeReport } from '../../../proto/gen/volumes.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
-import { messageOf } from '../../base/errors.ts'
+import { hasCode, messageOf } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
 import { ReconcileLoop } from '../../base/reconcile-loop.ts'
 import { MAX_REPORT_ITEMS } from '../../base/volume-limits.ts'
@@ -47,6 +47,8 @@ export class NodeVolumes implements VolumeAccess {
   /** The volumes of tasks that are starting. */
   readonly #holds = new Set<readonly Volume[]>()
   /** For volumes that this node was to create, by id: the error, or `foreign`. */
+  /** The last failure to lock a volume, by its name. */
+  readonly #unlocked = new Map<string, { readonly operationId: string; readonly reason: string }>()
   readonly #uncreated = new Map<string, Error | 'foreign'>()
   /** Whether a container belongs to a task, by its id. */
   #isTask = new Map<string, boolean>()
@@ -189,7 +191,7 @@ export class NodeVolumes implements VolumeAccess {
       case 'remove':
         return disk.remove(step.name)
       case 'lock':
-        return disk.lock(step.name, step.lock)
+        return this.#lock(step)
       case 'retire':
         return disk.retire(step.name, step.keepAs)
       case 'install':
@@ -198,6 +200,18 @@ export class NodeVolumes implements VolumeAccess {
         return disk.discard(step.dataId)
       case 'forget':
         return disk.forgetRemoved(step.dataId)
+    }
+  }
+
+  async #lock({ name, lock }: Extract<DiskStep, { type: 'lock' }>): Promise<void> {
+    try {
+      await this.#components.disk.lock(name, lock)
+      this.#unlocked.delete(name)
+    } catch (error) {
+      // A container that has mounted the volume just now is stopped too.
+      if (lock !== undefined && !hasCode(error, 'volume-in-use'))
+        this.#unlocked.set(name, { operationId: lock.operationId, reason: `cannot lock volume ${name}: ${messageOf(error)}` })
+      throw error
     }
   }
 
@@ -221,6 +235,10 @@ export class NodeVolumes implements VolumeAccess {
       sizeOf: (volume: LiveVolume) => this.#sizes.of(volume),
       hasContainers: ({ referrers }: LiveVolume) => referrers.some((id) => this.#isTask.get(id) === false),
       isForeign: ({ id }: Volume) => this.#uncreated.get(id) === 'foreign',
+      lockFailure: ({ name }: LiveVolume, operationId: string) => {
+        const failure = this.#unlocked.get(name)
+        return failure?.operationId === operationId ? failure.reason : ''
+      },
     }
     const operations = [...listLocked(view, facts), ...this.#jobs.reports(view.assigned)]
     const { clock, logger } = this.#components

@@ -85,6 +85,8 @@ export interface VolumeFacts {
   hasContainers(volume: LiveVolume): boolean
   /** Returns true if creating the volume found one whose data is not on this node. */
   isForeign(volume: Volume): boolean
+  /** Returns why the volume could not be locked for this operation, such as a full disk; '' if that did not fail. */
+  lockFailure(volume: LiveVolume, operationId: string): string
 }
 
 /** Returns the volumes on the disk about which the store is wrong or silent. */
@@ -146,10 +148,12 @@ export function listLocked(view: VolumeView, facts: VolumeFacts): readonly Opera
     if (nodeId !== view.nodeId || live?.dataId !== secretHash) return []
     if (operation?.phase !== OperationPhase.STOPPING || operation.done) return []
     const done = live.lock?.operationId === operation.id
+    // The tasks have stopped. Reporting the failure undoes the operation, so that they start again.
+    const failure = done ? '' : facts.lockFailure(live, operation.id)
     const isBlocked = !done && live.isMounted && facts.hasContainers(live)
-    const error = isBlocked ? `a container that belongs to no service uses volume ${name}` : ''
+    const error = isBlocked ? `a container that belongs to no service uses volume ${name}` : failure
     const { id: operationId, phase } = operation
-    return done || isBlocked ? { volumeId, operationId, phase, done, error, copiedBytes: 0, secretHash: '' } : []
+    return done || error !== '' ? { volumeId, operationId, phase, done, error, copiedBytes: 0, secretHash: '' } : []
   })
 }
 
