@@ -52,6 +52,7 @@ export function startRestore(
       })
     const hasData = replaced !== undefined && replaced.secretHash !== '' && !replaced.missing
     const fenced = !hasData || !isReady(view.get('node', replaced.nodeId))
+    if (hasData && fenced) refuseBeforeFailover(view, replaced)
     const kind = { $case: 'restore', value: { repository, backup } } as const
     const operation = {
       id: operationId,
@@ -65,6 +66,20 @@ export function startRestore(
     return { volumeId: id, name, timeMs: backup.timeMs, keptAs: fenced ? '' : name + suffix }
   })
   return { operationId, hostname: hostnameOf(node), volumes }
+}
+
+/**
+ * The unreachable owner of a replicated volume may still have a lease and serve clients. Only a failover waits for it.
+ *
+ * @throws failed-precondition `failover-first` if a node that is ready has a copy
+ */
+function refuseBeforeFailover(view: ReadView, { id, name, hostname, replication }: Volume): void {
+  if (!replication?.copies.some(({ nodeId }) => isReady(view.get('node', nodeId)))) return
+  throw failedPrecondition(
+    'failover-first',
+    `node ${hostname} cannot be reached, and may still serve volume ${name}; let a copy take over first ` +
+      `(essaim volume failover ${id} NODE), or restore under another name with --as`,
+  )
 }
 
 /**

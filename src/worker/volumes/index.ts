@@ -210,7 +210,10 @@ export class NodeVolumes implements VolumeAccess {
     } catch (error) {
       // A container that has mounted the volume just now is stopped too.
       if (lock !== undefined && !hasCode(error, 'volume-in-use'))
-        this.#unlocked.set(name, { operationId: lock.operationId, reason: `cannot lock volume ${name}: ${messageOf(error)}` })
+        this.#unlocked.set(name, {
+          operationId: lock.operationId,
+          reason: `cannot lock volume ${name}: ${messageOf(error)}`,
+        })
       throw error
     }
   }

@@ -10,7 +10,12 @@ test('an owner that cannot write the lock of a move reports why, so that the sto
   const live = new Map([['db', { name: 'db', dataId: 'data', isMounted: false } as LiveVolume]])
   const view = { nodeId: 'a', assigned: [volume], storeIndex: 1, live, staged: [], removed: [], isInUse: () => false }
   const reports = (failure: string) =>
-    listLocked(view, { sizeOf: () => -1, hasContainers: () => false, isForeign: () => false, lockFailure: () => failure })
+    listLocked(view, {
+      sizeOf: () => -1,
+      hasContainers: () => false,
+      isForeign: () => false,
+      lockFailure: () => failure,
+    })
   assert.deepEqual(reports(''), [])
   assert.deepEqual(
     reports('no space left').map(({ done, error }) => ({ done, error })),

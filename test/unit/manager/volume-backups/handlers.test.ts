@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { StartRestoreRequest, UpdateBackupsRequest, type BackupResult } from '../../../../proto/gen/backup.ts'
 import {
+  Replication,
   Backup,
   Cluster,
   MountType,
@@ -203,6 +204,15 @@ test("the backup of a global service's removed volume does not replace the volum
   await assert.rejects(restore({ repositories: ['volume-lost'] }), /every ready node has another volume named v/)
   const { volumes } = await restore({ repositories: ['volume-lost'], node: 'b' })
   assert.equal(volumes[0]?.volumeId, 'b')
+})
+
+test('a replicated volume whose node is lost is not restored in place before a copy has taken over', async () => {
+  const replication = Replication.fromPartial({ ownerId: 'lost', copies: [{ nodeId: 'a' }] })
+  const lost = volume('v', [], { id: 'v', nodeId: 'lost', claims: [{ serviceName: 'db', slots: [1] }], replication })
+  const { restore, save } = await scene([service('db', [named('v')])], [lost])
+  await save('volume-v')
+  await assert.rejects(restore({ repositories: ['volume-v'] }), { code: 'failover-first' })
+  assert.equal((await restore({ repositories: ['volume-v'], asName: 'other' })).volumes[0]?.name, 'other')
 })
 
 test('volumes of a lost node are restored on nodes that meet the constraints, never two of one name', async () => {
