@@ -93,6 +93,8 @@ function decideAfterRecovery(group: Group, { record, owner }: Sighting, recovere
 
 function decideWithoutOwner(group: Group, sightings: readonly Sighting[]): Decision {
   const records = sightings.map(({ record }) => record)
+  // The owner is still creating the volume.
+  if (records.every(({ terms }) => terms === undefined)) return { records }
   const obstacle = records.some(isForced) ? '' : group.options.automatic ? group.obstacle : 'failover is manual'
   const successor = obstacle === '' ? findSuccessor(group, sightings) : undefined
   const owner = nameNode(group, group.ownerId)
