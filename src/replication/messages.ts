@@ -36,6 +36,7 @@ const hasFields =
   (value) =>
     isObject(value) && Object.entries(fields).every(([name, check]) => check((value as Record<string, unknown>)[name]))
 
+// eslint-disable-next-line @typescript-eslint/no-unnecessary-type-parameters -- it names the type that `check` proves
 function createParser<Message>(what: string, check: TypeCheck): (value: unknown) => Message {
   return (value) => {
     if (check(value)) return value as Message

@@ -116,7 +116,10 @@ class SimDaemon extends SimProcess {
   /** Writes the members' state, and continues also if the disk refuses. */
   #save(then: () => void): void {
     const { world } = this.#scene
-    if ([...this.#members.values()].every((member) => member.isSaved)) return then()
+    if ([...this.#members.values()].every((member) => member.isSaved)) {
+      then()
+      return
+    }
     this.after(world.delayMs(), () => {
       if (!world.chance(world.slowPercent))
         for (const [id, member] of this.#members) {
@@ -235,7 +238,10 @@ class SimDaemon extends SimProcess {
     }
     this.after(world.delayMs(), () => {
       const untilMs = world.nowMs + timeoutMs / this.#node.rate
-      if (!protocol.isInTime(deadlineMs, timeoutMs, this.#nowMs)) return end()
+      if (!protocol.isInTime(deadlineMs, timeoutMs, this.#nowMs)) {
+        end()
+        return
+      }
       this.after(world.delayMs(), () => {
         this.#node.openUntilMs = untilMs
         for (const [member, version] of versions) member.markEnforced(version)
@@ -371,7 +377,8 @@ class SimDaemon extends SimProcess {
         if (this.#members.get('data')?.record.epoch !== epoch) return
         for (const [at, each] of VOLUME_IDS.entries()) this.#members.get(each)?.markSent(nodeId, names[at]!, equalAtMs)
         this.#sending.delete(nodeId)
-        return then()
+        then()
+        return
       }
       const receive = (): void => {
         if (!peer!.#members.get(id)?.accepts(this.#node.id, epoch, peer!.#nowMs)) return

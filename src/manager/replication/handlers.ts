@@ -50,7 +50,7 @@ function updateVolume(view: WriteView, request: UpdateVolumeRequest, random: Ran
   const volume = findVolume(view, request.volume)
   const name = request.driver || (volume.driver?.name ?? '')
   const isConversion = name !== volume.driver?.name
-  const changed = Object.entries({ ...(isConversion ? {} : volume.driver?.options), ...request.options })
+  const changed = Object.entries({ ...(isConversion ? {} : volume.driver.options), ...request.options })
   const driver = { name, options: Object.fromEntries(changed.filter(([, value]) => value !== '')) }
   if (name === REPLICATED) parseOptions(driver.options)
   else if (name !== 'local')
