@@ -2,10 +2,12 @@
 import type { Service } from '../../proto/gen/objects.ts'
 import { CONFINED_LABEL, importedService, isExactHost, parseRoutes } from '../ingress/routes/index.ts'
 import {
+  routeLabels,
   settingsOf,
   sourcesOfServices,
   storedName,
   wantsRoutes,
+  type Labels,
   type Router,
   type Term,
 } from '../ingress/routes/index.ts'
@@ -13,7 +15,16 @@ import { grantsOf, mayDeploy, nameOf, refusal, stackOwning, type Deployer } from
 
 const labelsOf = (service: Service) => service.spec?.annotations?.labels ?? {}
 
-const declarationsOf = (service: Service) => parseRoutes(nameOf(service), labelsOf(service), [1])
+/**
+ * Returns exactly the labels that the nodes parse. With one label more, the parser may find no routes where the nodes do:
+ * it has a limit for their number, and a switch.
+ */
+function parsedLabels(service: Service): Labels {
+  const { [CONFINED_LABEL]: _, ...labels } = routeLabels(labelsOf(service))
+  return labels
+}
+
+const declarationsOf = (service: Service) => parseRoutes(nameOf(service), parsedLabels(service), [1])
 
 /** Returns the host, or the wildcard, to which a term is limited. */
 const hostOf = (term: Term): string | undefined =>
@@ -24,8 +35,8 @@ const covers = (wildcard: string, host: string): boolean =>
 
 export function judgeRoutes(deployer: Deployer, stack: string, before: Service | undefined, service: Service): void {
   const { user, facts } = deployer
-  const labels = labelsOf(service)
-  const shared = labels[CONFINED_LABEL]?.split(',').filter((name) => name !== '')
+  const [labels, confined] = [parsedLabels(service), labelsOf(service)[CONFINED_LABEL]]
+  const shared = confined?.split(',').filter((name) => name !== '')
   const foreign = shared?.find((name) => !grantsOf(user, 'Middlewares').includes(name))
   if (foreign !== undefined) throw refusal(user, 'Labels', `use the middleware ${foreign}`, ['Middlewares', foreign])
   if (!wantsRoutes(labels)) return

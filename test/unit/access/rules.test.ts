@@ -139,3 +139,15 @@ test('grants that are malformed or would have no effect are refused', () => {
   for (const each of invalid)
     assert.throws(() => validateUserSpec(each), { code: 'bad-user' }, JSON.stringify(each.grants))
 })
+
+test('further labels do not hide from the leader a route that the nodes would serve', () => {
+  const route = {
+    [STACK]: 'shop',
+    'essaim.http.confined': '',
+    'traefik.http.routers.a.rule': 'Host(`bank.example.org`)',
+  }
+  const padding = Array.from({ length: 999 }, (_, index) => [`traefik.x${index}`, ''] as const)
+  // In lower case, the Kelvin sign is a `k`.
+  for (const more of [{}, Object.fromEntries(padding), { 'traefi\u212A.enable': 'false' }])
+    assert.equal(allows(spec({}, { Labels: { ...route, ...more } })), false)
+})
