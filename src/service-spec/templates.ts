@@ -28,7 +28,8 @@ export interface PayloadFunctions {
   env(name: string): string
 }
 
-const ACTION = /\{\{(-\s)?\s*([^{}]*?)\s*(\s-)?\}\}/g
+/** A pattern that also matched the spaces around the expression would take hours for `{{` and many spaces. */
+const ACTION = /\{\{([^{}]*)\}\}/g
 const INDEX = /^index\s+\.Service\.Labels\s+("(?:[^"\\]|\\.)*"|`[^`]*`)$/
 const CALL = /^(secret|config|env)\s+("(?:[^"\\]|\\.)*"|`[^`]*`)$/
 
@@ -58,11 +59,13 @@ export function expandTemplate(text: string, context: TemplateContext, functions
   for (const match of text.matchAll(ACTION)) {
     let before = text.slice(at, match.index)
     if (trimNext) before = before.trimStart()
-    if (match[1] !== undefined) before = before.trimEnd()
-    const expression = match[2] ?? ''
+    const [, action = ''] = match
+    const trimsBefore = /^-\s/.test(action)
+    if (trimsBefore) before = before.trimEnd()
+    trimNext = /\s-$/.test(action)
+    const expression = action.slice(trimsBefore ? 1 : 0, trimNext ? -1 : undefined).trim()
     out += before + (expression.startsWith('/*') ? '' : evaluate(expression, context, functions))
     at = match.index + match[0].length
-    trimNext = match[3] !== undefined
   }
   const rest = text.slice(at)
   if (rest.includes('{{')) throw invalidArgument('bad-template', `template: unclosed action in ${JSON.stringify(rest)}`)

@@ -80,6 +80,7 @@ const TEMPLATES: readonly [string, string][] = [
   ['{{.Service.Labels.tier}}', 'a'],
   ['{{index .Service.Labels "none"}}', ''],
   ['{{/* nothing */}}x', 'x'],
+  ['a {{-  /* nothing */  -}} b', 'ab'],
   ['no template }} here', 'no template }} here'],
 ]
 for (const [text, expected] of TEMPLATES) {
@@ -92,6 +93,11 @@ test('an unknown placeholder is an error that names it', () => {
   assert.throws(() => expandTemplate('{{.Task.Nothing}}', templateContext(taskWith({}), NODE)), /\.Task\.Nothing/)
   assert.throws(() => expandTemplate('{{.Task.ID', templateContext(taskWith({}), NODE)), { code: 'bad-template' })
   assert.throws(() => expandTemplate('{{secret "x"}}', templateContext(taskWith({}), NODE)), { code: 'bad-template' })
+})
+
+test('an unclosed template with many spaces is refused without backtracking', () => {
+  const text = `{{${' '.repeat(100_000)}`
+  assert.throws(() => expandTemplate(text, templateContext(taskWith({}), NODE)), { code: 'bad-template' })
 })
 
 test('generic resources reach the environment', () => {
