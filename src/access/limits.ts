@@ -33,9 +33,16 @@ const RESOURCES = [
   { key: 'nanoCpus', field: 'TaskTemplate.Resources.Limits.NanoCPUs', noun: 'CPU', option: '--limit-cpu' },
 ] as const
 
+/** Returns the characters of the spec. Each template that names a label may stand for all of them. */
+function measureSpec({ spec }: Service): number {
+  const text = JSON.stringify(spec)
+  const uses = text.split('.Service.Labels').length - 1
+  return text.length + uses * JSON.stringify(spec?.annotations?.labels ?? {}).length
+}
+
 /** A change that uses no more than before is always allowed, so that a user can get below a lowered limit. */
 export function judgeResources({ user, facts }: Deployer, before: Service | undefined, after: Service): void {
-  if (JSON.stringify(after.spec).length > MAX_SPEC_CHARACTERS)
+  if (measureSpec(after) > MAX_SPEC_CHARACTERS)
     throw refusal(user, '', 'store a service of more than 128 KiB', { advice: 'put large values into configs' })
   const nodes = [...facts.list('node')].length
   const others = [...facts.list('service')].filter((each) => each.id !== after.id && mayDeploy(user, stackOwning(each)))

@@ -33,6 +33,9 @@ const ACTION = /\{\{([^{}]*)\}\}/g
 const INDEX = /^index\s+\.Service\.Labels\s+("(?:[^"\\]|\\.)*"|`[^`]*`)$/
 const CALL = /^(secret|config|env)\s+("(?:[^"\\]|\\.)*"|`[^`]*`)$/
 
+/** Four times the largest config. Short placeholders can stand for long values. */
+const MAX_EXPANDED_CHARACTERS = 4 << 20
+
 /** Returns `web.1.<task id>`, or `web.<node id>.<task id>` for a global service. */
 export function containerName(task: Task): string {
   if (task.annotations !== undefined && task.annotations.name !== '') return task.annotations.name
@@ -65,6 +68,8 @@ export function expandTemplate(text: string, context: TemplateContext, functions
     trimNext = /\s-$/.test(action)
     const expression = action.slice(trimsBefore ? 1 : 0, trimNext ? -1 : undefined).trim()
     out += before + (expression.startsWith('/*') ? '' : evaluate(expression, context, functions))
+    if (out.length > MAX_EXPANDED_CHARACTERS)
+      throw invalidArgument('bad-template', 'template: the result is larger than 4 MiB')
     at = match.index + match[0].length
   }
   const rest = text.slice(at)

@@ -151,3 +151,9 @@ test('further labels do not hide from the leader a route that the nodes would se
   for (const more of [{}, Object.fromEntries(padding), { 'traefi\u212A.enable': 'false' }])
     assert.equal(allows(spec({}, { Labels: { ...route, ...more } })), false)
 })
+
+test("templates that repeat the labels count against the size of a deployer's service", () => {
+  const Labels = { [STACK]: 'shop', note: 'x'.repeat(10_000) }
+  const repeating = (times: number) => spec({ Env: [`A=${'{{.Service.Labels}}'.repeat(times)}`] }, { Labels })
+  assert.deepEqual([allows(repeating(2)), allows(repeating(1_000))], [true, false])
+})

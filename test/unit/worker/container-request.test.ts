@@ -100,6 +100,11 @@ test('an unclosed template with many spaces is refused without backtracking', ()
   assert.throws(() => expandTemplate(text, templateContext(taskWith({}), NODE)), { code: 'bad-template' })
 })
 
+test('a template cannot grow without limit', () => {
+  const task = taskWith({}, { serviceAnnotations: { name: 'web', labels: { a: 'x'.repeat(100_000) } } })
+  assert.throws(() => expandTemplate('{{.Service.Labels}}'.repeat(100), templateContext(task, NODE)), /larger than/)
+})
+
 test('generic resources reach the environment', () => {
   const assignedGenericResources = [
     { kind: 'gpu', named: 'UUID1' },
