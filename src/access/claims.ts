@@ -70,6 +70,9 @@ function withoutShortName(config: NetworkAttachmentConfig, stack: string, name: 
   return { ...config, aliases: config.aliases.filter((alias) => `${stack}_${alias}` !== name) }
 }
 
+const formatDriver = ({ volume }: Mount): string =>
+  [volume?.driverName || 'local', ...Object.keys(volume?.driverOptions ?? {}).sort()].join()
+
 /** Adds no label to what the service already runs, because that would replace its tasks. */
 function claimContainer(
   { user }: Deployer,
@@ -82,7 +85,9 @@ function claimContainer(
     if (mount.type !== MountType.VOLUME || owner === undefined || grantsOf(user, 'Volumes').includes(mount.source))
       return mount
     const known = current?.mounts.find(({ type, source }) => type === mount.type && source === mount.source)
-    if (known !== undefined && known.volume?.labels[OWNER_LABEL] === undefined) return mount
+    // Without the driver or options that an admin has written, the mount would still find that volume.
+    if (known && known.volume?.labels[OWNER_LABEL] === undefined && formatDriver(known) === formatDriver(mount))
+      return mount
     // With this label, the node refuses an existing volume of another owner.
     const volume = mount.volume ?? { noCopy: false, labels: {}, driverName: '', driverOptions: {}, subpath: '' }
     return { ...mount, volume: { ...volume, labels: { ...volume.labels, [OWNER_LABEL]: owner } } }

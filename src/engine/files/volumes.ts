@@ -1,6 +1,7 @@
 /** Prepares the sources of a container's mounts: host folders, volumes, and files of a task in memory. */
 import { chmodSync, chownSync, mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import type { Volume } from '../../api-types/volumes.ts'
 import type { Clock } from '../../base/clock.ts'
 import { invalidArgument, permissionDenied } from '../../base/errors.ts'
 import { OWNER_LABEL, ownerOf } from '../../base/stack-labels.ts'
@@ -69,11 +70,25 @@ async function adoptVolume(volumes: VolumeService, containerId: string, requeste
     ...(labels ? { Labels: labels } : {}),
   }
   const volume = await volumes.create(request, containerId)
-  if (isOfAnotherOwner(volume.Labels ?? {}, labels ?? {})) {
+  const problem = findOwnerProblem(volume, requested)
+  if (problem !== undefined) {
     volumes.unrefer(volume.Name, containerId)
-    throw permissionDenied('foreign-volume', `volume ${volume.Name} exists and does not belong to ${ownerOf(labels)}`)
+    throw permissionDenied('foreign-volume', `volume ${volume.Name} ${problem}`)
   }
   return { ...record, name: volume.Name, driver: volume.Driver, source: volume.Mountpoint }
+}
+
+function findOwnerProblem(volume: Volume, { driver, driverOptions, labels = {} }: MountRequest): string | undefined {
+  if (isOfAnotherOwner(volume.Labels ?? {}, labels)) return `exists and does not belong to ${ownerOf(labels)}`
+  // Only an admin can have created such a volume, or name its options in a mount. The stack's label is not enough for it.
+  return OWNER_LABEL in labels && leadsOutside(volume.Driver, volume.Options) && !leadsOutside(driver, driverOptions)
+    ? 'has a device or a plugin; an admin can allow it with "essaim user update --volume-add"'
+    : undefined
+}
+
+/** Returns whether a volume can be any folder of the host, or a share on another machine. */
+function leadsOutside(driver: string | undefined, options: Volume['Options'] | undefined): boolean {
+  return !['local', 'replicated'].includes(driver || 'local') || options?.['device'] !== undefined
 }
 
 /** A deployer's stack must not find another's volume under a name that it expects to be its own, nor the reverse. */

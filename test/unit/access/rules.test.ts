@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Service, StoredUser, UserSpec, Volume, type ServiceSpec } from '../../../proto/gen/objects.ts'
-import { judgeChange, toVisible, validateUserSpec, type WholeStore } from '../../../src/access/index.ts'
+import { claimService, judgeChange, toVisible, validateUserSpec, type WholeStore } from '../../../src/access/index.ts'
 import { serviceSpecFromJson } from '../../../src/api/convert/services.ts'
 import { hasCode } from '../../../src/base/errors.ts'
 import { SERVICE_FIELDS } from '../../../src/service-spec/service.ts'
@@ -156,4 +156,17 @@ test("templates that repeat the labels count against the size of a deployer's se
   const Labels = { [STACK]: 'shop', note: 'x'.repeat(10_000) }
   const repeating = (times: number) => spec({ Env: [`A=${'{{.Service.Labels}}'.repeat(times)}`] }, { Labels })
   assert.deepEqual([allows(repeating(2)), allows(repeating(1_000))], [true, false])
+})
+
+test("a deployer that leaves out the options of an admin's volume gets the label that makes the node check it", () => {
+  const mounting = (VolumeOptions: object) =>
+    spec({ Mounts: [{ Type: 'volume', Source: 'shop_root', Target: '/m', VolumeOptions }] })
+  const ownerAfter = (before: ServiceSpec): string | undefined => {
+    const deployer = { user, facts: {} as WholeStore, images: [] }
+    const sent = { ...mounting({}), rebalance: true }
+    const runtime = claimService(deployer, sent, { ...Service.create(), spec: before }, () => undefined).task?.runtime
+    return runtime?.$case === 'container' ? runtime.value.mounts[0]?.volume?.labels['essaim.owner'] : 'no container'
+  }
+  assert.equal(ownerAfter(mounting({ DriverConfig: { Options: { type: 'none', o: 'bind', device: '/' } } })), 'shop')
+  assert.equal(ownerAfter(mounting({})), undefined)
 })
