@@ -60,8 +60,14 @@ export function judgeFiles({ user, facts }: Deployer, { secrets, configs }: Cont
 }
 
 export function requireNetwork({ user }: Deployer, network: Network | undefined, reference: string): Network {
-  if (network !== undefined && mayUse(user, 'Networks', network)) return network
   const name = network === undefined ? reference : nameOf(network)
+  // An admin may have put a network into the stack that leads to the LAN, such as one of the driver macvlan.
+  const isPlain = (network?.spec?.driver?.name || 'overlay') === 'overlay' && !network?.spec?.configFrom
+  if (
+    network !== undefined &&
+    (isPlain ? mayUse(user, 'Networks', network) : grantsOf(user, 'Networks').includes(name))
+  )
+    return network
   throw refusal(user, NETWORKS, `join the network ${name}`, ['Networks', name])
 }
 

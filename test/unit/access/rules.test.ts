@@ -1,8 +1,9 @@
 /** The rules for deployers that need no cluster. `test/escape/deployer.test.ts` attacks a real one. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Service, StoredUser, UserSpec, Volume, type ServiceSpec } from '../../../proto/gen/objects.ts'
+import { Network, Service, StoredUser, UserSpec, Volume, type ServiceSpec } from '../../../proto/gen/objects.ts'
 import { claimService, judgeChange, toVisible, validateUserSpec, type WholeStore } from '../../../src/access/index.ts'
+import { requireNetwork } from '../../../src/access/tasks.ts'
 import { serviceSpecFromJson } from '../../../src/api/convert/services.ts'
 import { hasCode } from '../../../src/base/errors.ts'
 import { SERVICE_FIELDS } from '../../../src/service-spec/service.ts'
@@ -169,4 +170,15 @@ test("a deployer that leaves out the options of an admin's volume gets the label
   }
   assert.equal(ownerAfter(mounting({ DriverConfig: { Options: { type: 'none', o: 'bind', device: '/' } } })), 'shop')
   assert.equal(ownerAfter(mounting({})), undefined)
+})
+
+test("a network of the deployer's stack needs a grant unless it is an overlay", () => {
+  const join = (name: string, driver: string) => () => {
+    const annotations = { name, labels: { [STACK]: 'shop' } }
+    const network = Network.fromPartial({ spec: { annotations, driver: { name: driver } } })
+    requireNetwork({ user, facts: {} as WholeStore, images: [] }, network, name)
+  }
+  assert.throws(join('shop_lan', 'macvlan'), /--network-add shop_lan/)
+  assert.doesNotThrow(join('shop_default', 'overlay'))
+  assert.doesNotThrow(join('bridge', 'bridge'))
 })
