@@ -37,7 +37,7 @@ const DEFAULT_KEEP_MS = 30 * 24 * 3_600_000
 const DEFAULT_MAX_BYTES = 100_000_000
 const DEFAULT_PERIOD_MS = 10_000
 const EXPIRY_PERIOD_MS = 3_600_000
-/** While the file cannot be written, further records are lost. */
+/** For each kind, so that a flood of refusals cannot push out a change. Further records are lost until these are written. */
 const MAX_UNSAVED_RECORDS = 2_000
 
 export class ManagerTimeline implements Timeline {
@@ -92,7 +92,8 @@ export class ManagerTimeline implements Timeline {
     const { clock, manager } = this.#components
     if (manager() === undefined) return
     const full = { stack: '', user: '', atMs: clock.wallMs(), keepMs: DEFAULT_KEEP_MS, ...record }
-    if (this.#unsaved.length >= MAX_UNSAVED_RECORDS || Buffer.byteLength(JSON.stringify(full)) > MAX_RECORD_BYTES)
+    const waiting = this.#unsaved.reduce((count, { kind }) => count + Number(kind === record.kind), 0)
+    if (waiting >= MAX_UNSAVED_RECORDS || Buffer.byteLength(JSON.stringify(full)) > MAX_RECORD_BYTES)
       this.#lostRecords += 1
     else this.#unsaved.push({ ...full, data: full.data ?? null })
     this.#saving.kick()

@@ -104,6 +104,14 @@ test('a noisy user cannot push the records of others out of a full timeline', (t
   assert.deepEqual([kept[0]?.user, kept.at(-1)?.atMs], ['quiet', 2_001])
 })
 
+test('a flood of one kind of record does not make the timeline lose a record of another kind', async (t) => {
+  const { cluster, start } = setUp(t)
+  const timeline = start('a', await cluster.add('a', 'manager'))
+  for (let index = 0; index < 2_100; index++) timeline.add({ kind: 'refusal', subject: 'x', data: index })
+  timeline.add({ kind: 'change', subject: 'x', data: 0 })
+  assert.equal((await timeline.query({ kinds: ['change'], limit: 10 })).length, 1)
+})
+
 test('timeline records expire, but not all at once when the clock jumps', (t) => {
   const database = new TimelineDatabase(join(setUp(t).root, 'file'), 1e6)
   database.add([RECORD, { ...RECORD, keepMs: 30 * DAY_MS }])
