@@ -66,7 +66,7 @@ export class AuditLog {
         const isRefused = outcome.error instanceof EssaimError && REFUSALS.test(outcome.error.code)
         if (!(isRefused || isRecorded) || !this.#needs.isEnabled()) return
         if (isRefused && exchange.user === undefined && !this.#strangers.take(address)) return
-        const sent = sentNames(request)
+        const sent = sentNames(request, key)
         const Result = isRefused ? 'refused' : outcome.error === undefined && outcome.status < 400 ? 'ok' : 'failed'
         const Detail = Result === 'ok' ? sent.detail : formatFailure(outcome, isRefused)
         this.#add(request, address, { Action: formatAction(key), Object: name || sent.name, Result, Detail }, isRefused)
@@ -123,16 +123,23 @@ function formatFailure({ status, error }: RequestOutcome, isRefused: boolean): s
 }
 
 /** Returns the object's name in the body or query, and its image, role or program. Arguments may contain passwords. */
-function sentNames({ exchange }: ApiRequest): { readonly name: string; readonly detail: string } {
+function sentNames({ exchange }: ApiRequest, key: string): { readonly name: string; readonly detail: string } {
   const body = exchange.received
   const text = (...path: readonly string[]): string => {
-    const value = path.reduce<unknown>((from, key) => (from as Record<string, unknown> | null)?.[key] ?? null, body)
+    const value = path.reduce(readField, body)
     return typeof value === 'string' ? value : ''
   }
-  const image = text('TaskTemplate', 'ContainerSpec', 'Image') || text('Image')
-  const isRollback = exchange.query.text('rollback') === 'previous'
-  return {
-    name: text('Name') || (exchange.query.text('name') ?? ''),
-    detail: isRollback ? 'rollback' : image || text('Role') || (/^[\w./-]{2,}$/.exec(text('Cmd', '0'))?.[0] ?? ''),
+  // Only what the route reads counts. Otherwise a client could choose what the log says.
+  const findDetail = (): string => {
+    if (key.endsWith('/exec')) return /^[\w./-]{2,}$/.exec(text('Cmd', '0'))?.[0] ?? ''
+    if (key === 'POST /services/{id}/update' && exchange.query.text('rollback') === 'previous') return 'rollback'
+    return key.includes(' /services/') ? text('TaskTemplate', 'ContainerSpec', 'Image') : text('Image') || text('Role')
   }
+  return { name: text('Name') || (exchange.query.text('name') ?? ''), detail: findDetail() }
+}
+
+/** Reads a field as the routes do: in any case, and the last of several spellings. */
+function readField(from: unknown, name: string): unknown {
+  const fields = typeof from === 'object' && from !== null ? Object.entries(from) : []
+  return fields.findLast(([key, value]) => key.toLowerCase() === name.toLowerCase() && value !== null)?.[1]
 }

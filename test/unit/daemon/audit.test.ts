@@ -1,0 +1,35 @@
+/** What the audit log says about hostile requests. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { AuditEntry } from '../../../src/api-types/users.ts'
+import type { ControlClient } from '../../../src/api/control-client.ts'
+import type { ApiRequest } from '../../../src/api/server.ts'
+import { systemClock } from '../../../src/base/clock.ts'
+import { AuditLog } from '../../../src/daemon/users/audit.ts'
+import type { Timeline } from '../../../src/history/index.ts'
+
+async function record(
+  path: string,
+  received: object,
+  more: object = {},
+  error?: Error,
+): Promise<AuditEntry | undefined> {
+  const entries: AuditEntry[] = []
+  const timeline = { add: ({ data }: { data: AuditEntry }) => entries.push(data) } as unknown as Timeline
+  const audit = new AuditLog({ clock: systemClock(), control: {} as ControlClient, timeline, isEnabled: () => true })
+  const query = { text: () => undefined }
+  const exchange = { method: 'POST', params: {}, query, received, signal: new AbortController().signal, ...more }
+  const request = { message: { socket: {} }, exchange, route: { method: 'POST', path } }
+  const observer = audit.observe(request as unknown as ApiRequest)
+  await observer?.admitted()
+  observer?.ended({ status: error ? 500 : 201, error })
+  return entries[0]
+}
+
+test('the audit log names what the route has read, not a decoy in the request', async () => {
+  const query = { text: (name: string) => (name === 'rollback' ? 'previous' : undefined) }
+  const sent = { Name: 'decoy', name: 'shop_web', Image: 'decoy', tasktemplate: { containerspec: { image: 'evil' } } }
+  const created = await record('/services/create', sent, { query })
+  assert.deepEqual([created?.Object, created?.Detail], ['shop_web', 'evil'])
+  assert.equal((await record('/containers/{id}/exec', { Image: 'ls', Cmd: ['sh'] }))?.Detail, 'sh')
+})
