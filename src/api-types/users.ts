@@ -79,6 +79,7 @@ export interface AuditEntry {
   /** Such as `service update`, `container exec` or `login`. */
   readonly Action: string
   readonly Object: string
-  readonly Result: 'ok' | 'refused' | 'failed'
+  /** `unknown` if the client has left before the answer. */
+  readonly Result: 'ok' | 'refused' | 'failed' | 'unknown'
   readonly Detail: string
 }

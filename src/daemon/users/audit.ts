@@ -59,16 +59,22 @@ export class AuditLog {
     // A closed socket has no address.
     const address = addressOf(request)
     let name = exchange.params['id'] ?? exchange.params['name'] ?? ''
+    let isAdmitted = false
     return {
-      // Clients name objects by their ids, which mean nothing after a removal.
-      admitted: async () => void (name = isRecorded ? await this.#lookUp(key, name).catch(() => name) : name),
+      admitted: async () => {
+        isAdmitted = true
+        // Clients name objects by their ids, which mean nothing after a removal.
+        if (isRecorded) name = await this.#lookUp(key, name).catch(() => name)
+      },
       ended: (outcome) => {
         const isRefused = outcome.error instanceof EssaimError && REFUSALS.test(outcome.error.code)
         if (!(isRefused || isRecorded) || !this.#needs.isEnabled()) return
         if (isRefused && exchange.user === undefined && !this.#strangers.take(address)) return
         const sent = sentNames(request, key)
-        const Result = isRefused ? 'refused' : outcome.error === undefined && outcome.status < 400 ? 'ok' : 'failed'
-        const Detail = Result === 'ok' ? sent.detail : formatFailure(outcome, isRefused)
+        // The leader completes a change even if the client leaves before the answer.
+        const failure = isAdmitted && exchange.signal.aborted ? 'unknown' : 'failed'
+        const Result = isRefused ? 'refused' : outcome.error === undefined && outcome.status < 400 ? 'ok' : failure
+        const Detail = mayHaveEffect(Result) ? sent.detail : formatFailure(outcome, isRefused)
         this.#add(request, address, { Action: formatAction(key), Object: name || sent.name, Result, Detail }, isRefused)
       },
     }
@@ -97,12 +103,14 @@ export class AuditLog {
     const data = { ...facts, Object: clean(facts.Object), Detail: clean(facts.Detail), Address, Node: hostname() }
     const subject = `${facts.Action.split(' ')[0] ?? ''}/${data.Object}`
     // A full timeline cuts each kind by itself, so a flood of refusals does not push out the user's changes.
-    const kind = facts.Result === 'ok' ? 'audit' : 'audit-failure'
+    const kind = mayHaveEffect(facts.Result) ? 'audit' : 'audit-failure'
     this.#needs.timeline.add({ kind, subject, user, data, keepMs: KEEP_MS })
   }
 }
 
 type Facts = Pick<AuditEntry, 'Action' | 'Object' | 'Result' | 'Detail'>
+
+const mayHaveEffect = (result: Facts['Result']): boolean => result === 'ok' || result === 'unknown'
 
 const addressOf = ({ message }: ApiRequest): string => message.socket.remoteAddress?.replace(/^::ffff:/, '') ?? ''
 

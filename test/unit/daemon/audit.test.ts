@@ -33,3 +33,10 @@ test('the audit log names what the route has read, not a decoy in the request', 
   assert.deepEqual([created?.Object, created?.Detail], ['shop_web', 'evil'])
   assert.equal((await record('/containers/{id}/exec', { Image: 'ls', Cmd: ['sh'] }))?.Detail, 'sh')
 })
+
+test('a change whose client has left is not recorded as failed', async () => {
+  const sent = { Name: 'shop_web', TaskTemplate: { ContainerSpec: { Image: 'evil' } } }
+  const left = await record('/services/create', sent, { signal: AbortSignal.abort() }, new Error('cancelled'))
+  assert.deepEqual([left?.Result, left?.Detail], ['unknown', 'evil'])
+  assert.equal((await record('/services/create', sent, {}, new Error('invalid')))?.Result, 'failed')
+})
