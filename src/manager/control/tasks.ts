@@ -56,10 +56,10 @@ function* matchingTasks(view: ReadView, filters: ListFilters): Generator<Task> {
   const nodes = filters.values('node').map((reference) => find(view, 'node', reference).id)
   const states = filters.values('desired-state').map(desiredState)
   const upToDate = filters.has('_up-to-date')
-  const containers = filters.values('_container')
-  for (const task of containers.length > 0
-    ? containers.flatMap((reference) => tasksOfContainer(view, reference))
-    : candidates(view, services, nodes)) {
+  const [container, another] = filters.values('_container')
+  // Each value can cost the leader a pass over all tasks, and viewers may send this filter.
+  if (another !== undefined) throw invalidArgument('bad-filter', 'the filter _container takes one value')
+  for (const task of container === undefined ? candidates(view, services, nodes) : tasksOfContainer(view, container)) {
     if (services.length > 0 && !services.includes(task.serviceId)) continue
     if (nodes.length > 0 && !nodes.includes(task.nodeId)) continue
     if (states.length > 0 && !states.includes(task.desiredState)) continue

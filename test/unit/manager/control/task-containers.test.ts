@@ -2,7 +2,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Service, Task, TaskState } from '../../../../proto/gen/objects.ts'
-import { tasksOfContainer } from '../../../../src/manager/control/tasks.ts'
+import type { ControlParts } from '../../../../src/manager/control/parts.ts'
+import { taskHandlers, tasksOfContainer } from '../../../../src/manager/control/tasks.ts'
 import { memoryStore } from './cluster.ts'
 
 const CONTAINER = 'beef01'.padEnd(64, '0')
@@ -52,4 +53,11 @@ test('a container is found by its name, its id, the id of its task and its slot'
       tasks,
       reference,
     )
+})
+
+test('a list of tasks searches for only one container', async () => {
+  const handlers = taskHandlers({ store: memoryStore() } as unknown as ControlParts)
+  const search = (...values: string[]) => handlers.listTasks({ filters: { _container: { values } } })
+  assert.deepEqual((await search('a')).tasks, [])
+  await assert.rejects(search('a', 'b'), { code: 'bad-filter' })
 })
