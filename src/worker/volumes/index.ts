@@ -176,6 +176,8 @@ export class NodeVolumes implements VolumeAccess {
       tried.add(JSON.stringify(step))
       await attempt(this.#apply(step))
       this.#announceChange()
+      // A task starts when its volume is reported. It must not wait for a hundred other volumes.
+      this.#reports.kick()
     }
     const { volumes } = this.#components.assigned()
     for (const id of this.#uncreated.keys()) if (volumes.get(id)?.secretHash !== '') this.#uncreated.delete(id)
