@@ -86,12 +86,21 @@ function judgeService(deployer: Deployer, stack: string, before: Service | undef
   )
   if (changed !== undefined) throw refusal(deployer.user, 'Labels', `set, change or remove the label ${changed}`)
   judgeTaskSpec(deployer, spec.task, spec.annotations)
+  judgeDump(deployer, spec)
   judgeNamesOnNetworks(deployer, stack, spec.task, nameOf(after))
   judgePorts(deployer, spec)
   judgeRoutes(deployer, stack, before, after)
   const known = [...deployer.images, ...imagesIn(before?.spec?.task), ...imagesIn(before?.previousSpec?.task)]
   const unproven = imagesIn(spec.task).find((image) => !known.includes(image))
   if (unproven !== undefined) throw refusal(deployer.user, 'TaskTemplate.ContainerSpec.Image', `use ${unproven}`)
+}
+
+/** A dump takes the place of a volume's backup, so it could leave the owner of a shared volume without one. */
+function judgeDump({ user }: Deployer, { annotations, task }: ServiceSpec): void {
+  if (annotations?.labels['essaim.backup.dump'] === undefined) return
+  const shared = containerIn(task)?.mounts.find(({ source }) => grantsOf(user, 'Volumes').includes(source))
+  if (shared !== undefined)
+    throw refusal(user, 'Labels', `name a dump command for a service with the shared volume ${shared.source}`)
 }
 
 /** Returns whether the specs differ only in the number of replicas, or in the registry's login. */

@@ -1,5 +1,6 @@
 /** Keeps a deployer from using up the cluster. */
 import type { Service } from '../../proto/gen/objects.ts'
+import { MAX_RUNS_AT_ONCE } from '../base/cluster-defaults.ts'
 import { limitsOf, mayDeploy, refusal, stackOwning, type Deployer } from './users.ts'
 
 /** For all stacks of a user. Secrets and configs are in the memory of every manager, with up to 1 MB each. */
@@ -16,7 +17,12 @@ export function judgeCount({ user, facts }: Deployer, kind: keyof typeof MAX_OBJ
 }
 
 /** Returns how many tasks the service can have at once, also after its labels have scaled it. */
-function countTasks({ spec }: Service, nodes: number): number {
+function countTasks(service: Service, nodes: number): number {
+  const overlaps = service.spec?.annotations?.labels['essaim.schedule.overlap']?.trim() === 'allow'
+  return countTasksOfRun(service, nodes) * (overlaps ? MAX_RUNS_AT_ONCE : 1)
+}
+
+function countTasksOfRun({ spec }: Service, nodes: number): number {
   const mode = spec?.mode?.mode
   const byLabels = Object.entries(spec?.annotations?.labels ?? {})
     .filter(([key]) => /^(essaim\.scale\.m(in|ax)|swarm\.cronjob\.replicas)$/i.test(key))

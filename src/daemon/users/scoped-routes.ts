@@ -2,6 +2,7 @@
  * The routes as viewers and deployers get them. Most are those of admins, built on parts that know only what the user
  * may see: above all a `control` whose calls name the user. A route that is not built here is refused.
  */
+import { invalidArgument } from '../../base/errors.ts'
 import type { StoredUser } from '../../../proto/gen/objects.ts'
 import { judgeRegistry, refusal, toVisibleEvent } from '../../access/index.ts'
 import type { SystemInfo } from '../../api-types/system.ts'
@@ -82,6 +83,9 @@ function scopedSystem(all: SystemDeps, user: StoredUser): SystemDeps {
     info: async () => scopedInfo(await all.info()),
     diskUsage: () => Promise.reject(refusal(user, '', 'see what uses the disk')),
     async login(auth, signal) {
+      // A refusal names the address, and is recorded.
+      if (auth.serveraddress?.includes('@'))
+        throw invalidArgument('bad-registry', 'serveraddress must not contain a user name or a password')
       const host = (auth.serveraddress || 'docker.io').replace(/^https:\/\//, '').replace(/\/(v[12]\/?)?$/, '')
       judgeRegistry(user, 'serveraddress', host === 'index.docker.io' ? 'docker.io' : host)
       return await all.login(auth, signal)

@@ -2,6 +2,7 @@
  * Starts scheduled jobs. One transaction starts a run and stores the time of the next one. So no run is lost or repeated
  * when the leader changes, and all times that were missed during an outage lead to one run.
  */
+import { MAX_RUNS_AT_ONCE } from '../../base/cluster-defaults.ts'
 import { TaskState, type ScheduleStatus, type Service, type Task } from '../../../proto/gen/objects.ts'
 import { effectiveMode, nextSpecVersion } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
@@ -11,8 +12,6 @@ import { SCHEDULE, type SchedulePolicy, type Times } from './schedule-policy.ts'
 
 type Scheduled = Service & { readonly schedule: ScheduleStatus }
 
-/** With `overlap=allow`, further runs are skipped, so that a job that hangs cannot fill the cluster. */
-const MAX_RUNS_AT_ONCE = 10
 /**
  * If the clock goes back by more than this, it was wrong before, and the next run is planned again. As in Vixie cron.
  */

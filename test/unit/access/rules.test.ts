@@ -182,3 +182,23 @@ test("a network of the deployer's stack needs a grant unless it is an overlay", 
   assert.doesNotThrow(join('shop_default', 'overlay'))
   assert.doesNotThrow(join('bridge', 'bridge'))
 })
+
+test('a deployer cannot put a dump in the place of the backup of a shared volume', () => {
+  const Mounts = [{ Type: 'volume', Source: 'common', Target: '/d' }]
+  assert.ok(allows(spec({ Mounts })))
+  assert.ok(allows(spec({}, { Labels: { [STACK]: 'shop', 'essaim.backup.dump': 'true' } })))
+  assert.ok(!allows(spec({ Mounts }, { Labels: { [STACK]: 'shop', 'essaim.backup.dump': 'true' } })))
+})
+
+test("the overlapping runs of a scheduled job count towards a deployer's limit of tasks", () => {
+  const job = (overlap: string): ServiceSpec =>
+    spec(
+      {},
+      {
+        Labels: { [STACK]: 'shop', 'essaim.schedule': '@hourly', 'essaim.schedule.overlap': overlap },
+        Mode: { ReplicatedJob: { MaxConcurrent: 50, TotalCompletions: 50 } },
+      },
+    )
+  assert.ok(allows(job('skip')))
+  assert.ok(!allows(job('allow')))
+})

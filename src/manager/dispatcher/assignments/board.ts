@@ -177,6 +177,8 @@ export class AssignmentBoard {
         break
       case 'acmeAccount':
       case 'acmeCertificate':
+      case 'backupRepository':
+      case 'user':
       case 'cluster':
       case 'secret':
       case 'config':
