@@ -65,8 +65,6 @@ export async function runRounds(scene: RoundScene, change: Change, rounds: numbe
  * Declares a test for each planned change, with both databases on a cluster of its own. Returns a function that gives
  * later tests that cluster.
  *
- * Returns a function with which further tests get that cluster.
- *
  * @param options.mount further fields of `--mount`, to choose a driver
  */
 export function testPlannedChanges(options: {
