@@ -163,5 +163,6 @@ const statusOf = (name: string): Promise<string> =>
 
 /** Returns the log lines of a host's essaimd and manager about refused peers. */
 function refusals(host: TestHost): readonly LogLine[] {
-  return [...logLines(host, managerLogFile(host)), ...logLines(host)].filter(({ msg }) => /refused/.test(msg))
+  const lines = [...logLines(host, managerLogFile(host)), ...logLines(host)]
+  return lines.filter(({ msg }) => /refused/.test(msg)).sort((a, b) => String(a.time).localeCompare(String(b.time)))
 }
