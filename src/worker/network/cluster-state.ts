@@ -58,7 +58,9 @@ export function clusterState(items: AssignedItems, facts: NodeNetworkFacts): Clu
 }
 
 /** Returns the other nodes with their addresses on the ingress network. Each may send or receive requests. */
-export function watchedPeers({ nodeId: own, peers }: ClusterNetworkState): readonly WatchedPeer[] {
+export function watchedPeers({ nodeId: own, networks, peers }: ClusterNetworkState): readonly WatchedPeer[] {
+  // Nodes have this network only while a port or route needs it. Without it, every probe would fail.
+  if (!networks.some(({ ingress }) => ingress)) return []
   return peers.flatMap(({ nodeId, ingressAddress }) =>
     ingressAddress === undefined || nodeId === own ? [] : [{ nodeId, address: ingressAddress }],
   )

@@ -2,6 +2,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ClusterNetworkState } from '../../../src/overlay/contract.ts'
 import { withoutNodes } from '../../../src/worker/network/cluster-state.ts'
+import type { ClusterNetworkState } from '../../../src/overlay/contract.ts'
+import { watchedPeers } from '../../../src/worker/network/cluster-state.ts'
 import { PeerWatch } from '../../../src/worker/network/peer-watch.ts'
 import { ManualClock } from '../../kit/manual-clock.ts'
 
@@ -109,4 +111,11 @@ test('a silent node that comes back at another address is no longer silent', asy
   assert.deepEqual([...world.watch.silent], ['a'])
   world.watch.follow([{ nodeId: 'a', address: 'new' }])
   assert.deepEqual([...world.watch.silent], [])
+})
+
+test('a node without the ingress network probes nobody, so that it keeps the tasks of its other overlays', () => {
+  const peers = [{ nodeId: 'other', vtepAddress: '192.0.2.2', ordinal: 2, ingressAddress: '10.0.0.3' }]
+  const state = (ingress: boolean) => ({ nodeId: 'own', networks: [{ ingress }], peers }) as unknown as ClusterNetworkState
+  assert.deepEqual(watchedPeers(state(false)), [])
+  assert.deepEqual(watchedPeers(state(true)), [{ nodeId: 'other', address: '10.0.0.3' }])
 })
