@@ -98,11 +98,11 @@ export interface ServerShare {
   /** Returns false for requests that are not for the API. By default, all requests are. */
   takes?(request: IncomingMessage): boolean
   /**
-   * Called before a request is processed, with its route, such as `GET /containers/{id}/json`. It may be
-   * asynchronous.
+   * Called before a request is processed, with its route, such as `GET /containers/{id}/json`; undefined if there
+   * is none. It may be asynchronous.
    * @throws permission-denied for a client without permission
    */
-  admit(request: IncomingMessage, route: string): unknown
+  admit(request: IncomingMessage, route: string | undefined): unknown
   /** Identifies the user before anything else, and returns the route that serves it. Undefined means "not found". */
   enter?(request: ApiRequest): Promise<ApiRoute | undefined>
 }
@@ -230,9 +230,9 @@ async function handle(
   const observer = observe?.(incoming)
   try {
     const route = share?.enter ? await share.enter(incoming) : found?.route
+    if (share) await share.admit(request, found && `${found.route.method} ${found.route.path}`)
     if ('refusal' in versioned) throw invalidArgument('api-version', versioned.refusal)
     if (found === undefined || route === undefined) throw notFound('page-not-found', 'page not found')
-    if (share) await share.admit(request, `${found.route.method} ${found.route.path}`)
     const since = found.route.since ?? 0
     if (exchange.version < since) {
       throw invalidArgument(

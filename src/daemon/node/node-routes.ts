@@ -66,7 +66,8 @@ function createNodeServer(components: NodeRoutesComponents): Server {
   })
   api.serve(server, {
     takes: (request) => !isForBlob(request),
-    admit: ({ socket }, route) => peers.admit(socket, route),
+    // Without a route, the answer is 404.
+    admit: ({ socket }, route) => route && peers.admit(socket, route),
   })
   // The server has no port of its own. This event starts its check of the time limit for headers.
   server.emit('listening')
