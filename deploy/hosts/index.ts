@@ -86,7 +86,8 @@ export class HostNetwork {
     if (this.options.bridge === 'namespace') this.#switch = { pid: await this.#hold(['--net'], 'switch') }
     const ip = (...args: string[]): Promise<string> => this.#onSwitch(['ip', ...args])
     if (this.#switch !== undefined) await ip('link', 'set', 'lo', 'up')
-    await ip('link', 'add', this.bridgeName, 'type', 'bridge')
+    // Otherwise the bridge takes the address of one of its ports, and changes it when that port leaves.
+    await ip('link', 'add', this.bridgeName, 'address', '02:00:00:00:00:01', 'type', 'bridge')
     await ip('address', 'add', `${this.gateway}/24`, 'dev', this.bridgeName)
     await ip('link', 'set', this.bridgeName, 'up')
     if (this.#switch !== undefined)

@@ -1,6 +1,10 @@
 /** A reporter that prints one word for each failure: `time-out` or `wrong`. scripts/test.sh reads them. */
+import { setMaxListeners } from 'node:events'
 import type { TestEvent } from 'node:test/reporters'
 import { TIMED_OUT } from './time-out.ts'
+
+// With a third reporter, the runner's own stream exceeds the default, and each run would print a warning.
+setMaxListeners(20)
 
 /** These repeat the failure of another test. */
 const CONSEQUENCES: readonly unknown[] = ['subtestsFailed', 'cancelledByParent']

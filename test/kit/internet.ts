@@ -83,13 +83,15 @@ export async function addDelay(network: HostNetwork, host: TestHost, roundTripMs
   const [file, ...args] = network.enterOutside(command)
   const line = spawn(file, args, { stdio: ['pipe', 'pipe', 'inherit'] })
   await once(line.stdout, 'readable')
+  // With ARP, the new bridge would answer for the router, and take the host's packets before they are delayed.
   await outside(
     network,
-    `ip link add slow${n} up type bridge
+    `ip link add slow${n} up arp off type bridge
     ip link set near${n} master slow${n} up
     ip link set far${n} master ${bridge} up
     ip link set ${port} master slow${n}`,
   )
+  await host.host.run(['ip', 'neighbour', 'flush', 'dev', 'eth0'])
   return async () => {
     await outside(network, `ip link set ${port} master ${bridge} || true; ip link delete slow${n}`)
     if (line.kill('SIGKILL')) await once(line, 'exit')
