@@ -143,12 +143,13 @@ test('the only manager takes writes after restarts on a full disk, so that users
   let one = await start(1, { mode: 'bootstrap' })
   for (let boot = 1; boot <= 2; boot += 1) {
     await until(one.node, (status) => status.leaderReady)
+    // The second boot has used two segments. The disk must not fill before the next one is prepared.
     await eventually(
       'a prepared segment',
       async () =>
         fs
           .readdirSync(path.join(folder, 'node1'), { recursive: true })
-          .filter((name) => name.toString().endsWith('.seg')).length > boot,
+          .filter((name) => name.toString().endsWith('.seg')).length >= 2 * boot,
     )
     fillDisk(`ballast-${boot}`)
     await one.node.stop()
