@@ -149,7 +149,8 @@ test('the only manager takes writes after restarts on a full disk, so that users
       async () =>
         fs
           .readdirSync(path.join(folder, 'node1'), { recursive: true })
-          .filter((name) => name.toString().endsWith('.seg')).length >= 2 * boot,
+          .filter((name) => name.toString().endsWith('.seg')).length >=
+        2 * boot,
     )
     fillDisk(`ballast-${boot}`)
     await one.node.stop()

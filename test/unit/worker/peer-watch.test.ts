@@ -115,7 +115,8 @@ test('a silent node that comes back at another address is no longer silent', asy
 
 test('a node without the ingress network probes nobody, so that it keeps the tasks of its other overlays', () => {
   const peers = [{ nodeId: 'other', vtepAddress: '192.0.2.2', ordinal: 2, ingressAddress: '10.0.0.3' }]
-  const state = (ingress: boolean) => ({ nodeId: 'own', networks: [{ ingress }], peers }) as unknown as ClusterNetworkState
+  const state = (ingress: boolean) =>
+    ({ nodeId: 'own', networks: [{ ingress }], peers }) as unknown as ClusterNetworkState
   assert.deepEqual(watchedPeers(state(false)), [])
   assert.deepEqual(watchedPeers(state(true)), [{ nodeId: 'other', address: '10.0.0.3' }])
 })
