@@ -1,9 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ClusterNetworkState } from '../../../src/overlay/contract.ts'
-import { withoutNodes } from '../../../src/worker/network/cluster-state.ts'
-import type { ClusterNetworkState } from '../../../src/overlay/contract.ts'
-import { watchedPeers } from '../../../src/worker/network/cluster-state.ts'
+import { watchedPeers, withoutNodes } from '../../../src/worker/network/cluster-state.ts'
 import { PeerWatch } from '../../../src/worker/network/peer-watch.ts'
 import { ManualClock } from '../../kit/manual-clock.ts'
 
