@@ -149,13 +149,19 @@ function decideCopy(group: Group, { record, owner }: Sighting, nodeId: string): 
   return { ...before, acknowledged: before.acknowledged || (owner?.enforcedVersion ?? 0) >= before.standbySince }
 }
 
+function explainMissingStandby(group: Group, copies: readonly VolumeCopy[]): string {
+  return copies.some(({ standbySince }) => standbySince > 0)
+    ? `${nameNode(group, group.ownerId)} has not confirmed yet that it can pause the containers`
+    : 'no node with a current copy may run the tasks'
+}
+
 function explainCopies(group: Group, sighting: Sighting, copies: readonly VolumeCopy[]): string {
   if (sighting.owner?.problem) return sighting.owner.problem
   const wanted = group.options.copies
   const current = copies.filter((copy) => copy.current && group.nodes.get(copy.nodeId)?.downForMs === undefined)
   if (current.length + 1 >= wanted) {
-    const isAtRisk = wanted > 1 && group.options.automatic && group.obstacle !== ''
-    return isAtRisk ? `no automatic failover, because ${group.obstacle}` : ''
+    if (wanted === 1 || !group.options.automatic || copies.some(({ acknowledged }) => acknowledged)) return ''
+    return `no automatic failover, because ${group.obstacle || explainMissingStandby(group, copies)}`
   }
   const reasons = copies
     .filter((copy) => !current.includes(copy))

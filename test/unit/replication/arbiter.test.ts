@@ -17,6 +17,7 @@ class Scene {
   obstacle = ''
   failedId = ''
   unsuitedId = ''
+  enforcesLeases = true
 
   constructor(options: Record<string, string> = {}) {
     this.#options = options
@@ -49,7 +50,8 @@ class Scene {
   /** Returns the lease that the node gets. It renews twice, so that new standbys are acknowledged. */
   renew(lagsMs: Record<string, number>, nodeId = 'a'): number {
     const once = (): number => {
-      const owned = [OwnerReport.fromPartial({ volumeId: 'v', enforcedVersion: this.record!.version, lagsMs })]
+      const enforcedVersion = this.enforcesLeases ? this.record!.version : 0
+      const owned = [OwnerReport.fromPartial({ volumeId: 'v', enforcedVersion, lagsMs })]
       const hearing = this.#arbiter.hear(
         nodeId,
         { owned, copies: [], restarting: false, held: [] },
@@ -92,6 +94,18 @@ function protect(options: Record<string, string> = {}): Scene {
   scene.renew(Object.fromEntries(scene.copies.map((nodeId) => [nodeId, 0])))
   return scene
 }
+
+test('the status warns for as long as a current copy may not take over', () => {
+  const scene = new Scene()
+  scene.renew({})
+  const lagsMs = Object.fromEntries(scene.copies.map((nodeId) => [nodeId, 0]))
+  scene.enforcesLeases = false
+  scene.renew(lagsMs)
+  assert.match(scene.record!.notice, /^no automatic failover, because a has not confirmed yet/)
+  scene.enforcesLeases = true
+  scene.renew(lagsMs)
+  assert.equal(scene.record!.notice, '')
+})
 
 test('a copy goes to another zone than its volume, and then to the node with the fewest volumes', () => {
   const scene = new Scene()
