@@ -54,6 +54,8 @@ export function runConfined(request: ConfinedRequest): ConfinedProgram {
   const child = spawn('bwrap', [...sandboxArguments(request), '--', ...request.command], {
     env: { PATH: '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin', LC_ALL: 'C', ...request.env },
     stdio: ['pipe', 'pipe', 'pipe', request.socket === true ? 'pipe' : 'ignore'],
+    // See `killGroup`.
+    detached: true,
   })
   const [stdin, stdout, , socket] = child.stdio as unknown as [Writable, Readable, Readable, Duplex | null]
   // If the program stops reading, its exit has the real error.
@@ -82,13 +84,22 @@ function sandboxArguments({ mounts, capabilities }: ConfinedRequest): readonly s
   ]
 }
 
+/** While bubblewrap starts, its child does not yet die with it, and would wait for it for ever. */
+function killGroup({ pid }: ChildProcess): void {
+  try {
+    if (pid !== undefined) process.kill(-pid, 'SIGKILL')
+  } catch (error) {
+    if (systemErrorCode(error) !== 'ESRCH') throw error
+  }
+}
+
 async function awaitEnd(child: ChildProcess, { command, tolerated = [], signal }: ConfinedRequest): Promise<number> {
   let errorText = ''
   child.stderr?.setEncoding('utf8').on('data', (text: string) => {
     errorText = (errorText + text).slice(-ERROR_TEXT_LENGTH)
   })
   const kill = (): void => {
-    child.kill('SIGKILL')
+    killGroup(child)
     // `close` waits for unread output. Standard error stays open: its end shows that all processes are gone.
     for (const stream of [child.stdout, child.stdio[3]]) stream?.destroy()
   }
