@@ -34,6 +34,8 @@ export class Container {
   freezes = 0
   /** Set during `whileFrozen`. Resolves at its end. */
   thawed: Promise<undefined> | undefined
+  /** One promise for each exec that the runtime is starting. It resolves when the start has succeeded or failed. */
+  readonly execStarts = new Set<Promise<undefined>>()
   /** Delay of the last automatic restart. */
   lastRestartDelayMs = 0
   restartTimer: { clear(): void } | undefined

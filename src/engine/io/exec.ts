@@ -163,6 +163,9 @@ export class ExecTable {
     try {
       const spec = this.#process(exec, options, await accountsOf(this.#context, container, options.deadline))
       while (container.thawed) await container.thawed
+      const start = Promise.race([exec.began.promise, exec.done])
+      container.execStarts.add(start)
+      void start.then(() => container.execStarts.delete(start))
       mkdirSync(folder, { recursive: true, mode: 0o700 })
       writeFileSync(specPath, specJson(spec), { mode: 0o600 })
       const launch = this.#context.runtime(container.facts.hostConfig.Runtime).exec({

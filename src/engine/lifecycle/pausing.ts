@@ -83,6 +83,7 @@ async function freezeDuring<T>(context: EngineContext, containers: readonly Cont
       writeFileSync(markerOf(context, container), '')
       container.thawed = thawed.promise
     }
+    await awaitExecStarts(context, active)
     await allOrNone(active, undefined, (container) => freeze(context, container))
     const result = await work()
     const resumed = running.find((container) => !context.cgroups.isFrozen(cgroupOf(context, container)))
@@ -92,6 +93,18 @@ async function freezeDuring<T>(context: EngineContext, containers: readonly Cont
     thawed.resolve(undefined)
     for (const container of active) endFreeze(context, container)
   }
+}
+
+/**
+ * The runtime refuses to start a command in a frozen container, so a freeze lets those starts finish that have begun.
+ * The wait is limited, because a container can make a start hang.
+ */
+async function awaitExecStarts(context: EngineContext, containers: readonly Container[]): Promise<void> {
+  const starts = containers.flatMap(({ execStarts }) => [...execStarts])
+  const enough = new AbortController()
+  const timeout = sleep(context.options.clock, FREEZE_TIMEOUT_MS, enough.signal).catch(() => undefined)
+  await Promise.race([Promise.all(starts), timeout])
+  enough.abort()
 }
 
 /** Ends a freeze of `whileFrozen`, also one that a killed daemon has left. A pause by a user stays. */

@@ -333,6 +333,19 @@ test('a freeze that outlasts the time limit of a health check leaves the contain
   await node.call('DELETE', `/containers/${id}?force=1`)
 })
 
+test('an exec succeeds although a freeze begins while it starts', async () => {
+  const id = await node.create({ Cmd: ['sleep', '1000'] })
+  await node.startContainer(id)
+  // Each round freezes a little later, so that some freezes fall between the request and the start of the command.
+  for (let round = 0; round < 20; round += 1) {
+    const exec = node.exec(id, ['true'])
+    for (let call = 0; call < round; call += 1) await node.call('GET', '/_ping')
+    assert.equal((await node.call('POST', `/freeze/${id}?ms=50`)).status, 204)
+    assert.equal((await exec).code, 0, `round ${round}`)
+  }
+  await node.call('DELETE', `/containers/${id}?force=1`)
+})
+
 test('the next engine ends a freeze that a killed one has left, but not a pause', async () => {
   const ids = [await node.create({ Cmd: ['sleep', '1000'] }), await node.create({ Cmd: ['sleep', '1000'] })]
   const [frozen = '', paused = ''] = ids
