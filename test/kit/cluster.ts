@@ -126,8 +126,8 @@ export class TestHost {
     return join(this.host.stateDir, 'data')
   }
 
-  /** Starts essaimd and waits until it answers. */
-  async startDaemon(): Promise<void> {
+  /** Starts essaimd, with further flags for this start, and waits until it answers. */
+  async startDaemon(flags: readonly string[] = []): Promise<void> {
     const { host } = this
     this.daemon = host.spawn(
       [
@@ -143,6 +143,7 @@ export class TestHost {
           host.cgroup,
         ],
         ...['--host', `unix://${this.socket}`, '--config-file', join(ROOT, 'test/kit/daemon.json'), ...this.#flags],
+        ...flags,
       ],
       { logFile: this.logFile, env: { ...process.env, ...this.environment } },
     )
