@@ -1,8 +1,9 @@
 /**
  * Calls the manager's gRPC service for the API's routes, with promises and async iterables.
  *
- * Errors have the message and the HTTP status that dockerd uses (`rpc error: code = … desc = …`). As in dockerd, "not
- * found" errors keep their own message. On a node that is not a manager, every call fails with `not-a-manager`.
+ * Errors have the HTTP status that dockerd uses, and for calls that dockerd has, its message (`rpc error: code = … desc
+ * = …`). As in dockerd, "not found" errors keep their own message. On a node that is not a manager, every call fails
+ * with `not-a-manager`.
  */
 import { Metadata, type Client, type ServiceError } from '@grpc/grpc-js'
 import { ControlService } from '../../proto/gen/control.ts'
@@ -96,7 +97,7 @@ async function unary(
       (error: ServiceError | null, reply: unknown) => {
         signal?.removeEventListener('abort', onAbort)
         if (error === null) resolve(reply)
-        else reject(signal?.aborted === true ? (signal.reason as Error) : asDaemonError(components.errorOf(error)))
+        else reject(signal?.aborted === true ? (signal.reason as Error) : asDaemonError(components.errorOf(error), method.path))
       },
     )
     signal?.addEventListener('abort', onAbort, { once: true })
@@ -124,7 +125,7 @@ async function* streamed(
   try {
     for await (const reply of call) yield reply
   } catch (error) {
-    throw signal?.aborted === true ? (signal.reason as Error) : asDaemonError(components.errorOf(error))
+    throw signal?.aborted === true ? (signal.reason as Error) : asDaemonError(components.errorOf(error), method.path)
   } finally {
     signal?.removeEventListener('abort', onAbort)
     call.cancel()
@@ -154,12 +155,18 @@ const NAMED: Readonly<Partial<Record<ErrorClass, readonly [name: string, status:
 }
 /** These errors get no prefix `rpc error:`, because dockerd reports them itself, without a gRPC call. */
 const PLAIN_CODES = ['no-leader', 'not-a-manager', 'not-granted']
+/** Scripts match the prefix in errors about these objects of dockerd. Elsewhere it would only hide the message. */
+const DOCKER_CALL = /\/(?:(?:Create|Get|List|Update|Remove)(?:Cluster|Node|Service|Task|Network|Secret|Config)s?|Logs|Attach)$/
 const AMBIGUOUS = /-ambiguous$/
 /** The messages of grpc-js when the other side ends during a call. */
 const CONNECTION_ENDED = /^(Connection dropped|Received RST_STREAM with code 0|read ECONNRESET)/
 
-/** Returns the error with dockerd's message and HTTP status. Keeps its code and facts. */
-export function asDaemonError(error: EssaimError): EssaimError {
+/**
+ * Returns the error with dockerd's message and HTTP status. Keeps its code and facts.
+ *
+ * @param path of the gRPC method that failed
+ */
+export function asDaemonError(error: EssaimError, path: string): EssaimError {
   if (error.class === 'not-found' || PLAIN_CODES.includes(error.code) || AMBIGUOUS.test(error.code)) return error
   if (error.code === 'rpc-failed' && CONNECTION_ENDED.test(error.message)) {
     const message = 'a manager stopped or lost its connection during the call; a change may or may not have been made'
@@ -172,7 +179,7 @@ export function asDaemonError(error: EssaimError): EssaimError {
   return new EssaimError({
     class: error.class,
     code: error.code,
-    message: `rpc error: code = ${name} desc = ${error.message}`,
+    message: DOCKER_CALL.test(path) ? `rpc error: code = ${name} desc = ${error.message}` : error.message,
     facts: { ...error.facts, status },
     retryable: error.retryable,
     cause: error,

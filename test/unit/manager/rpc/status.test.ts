@@ -1,8 +1,9 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { Metadata, status } from '@grpc/grpc-js'
+import { ControlService } from '../../../../proto/gen/control.ts'
 import { asDaemonError } from '../../../../src/api/control-client.ts'
-import { EssaimError, type ErrorClass } from '../../../../src/base/errors.ts'
+import { EssaimError, invalidArgument, type ErrorClass } from '../../../../src/base/errors.ts'
 import { fromServiceError, toGrpcStatus } from '../../../../src/manager/rpc/index.ts'
 
 const CLASSES: readonly ErrorClass[] = [
@@ -76,9 +77,17 @@ describe('errors over gRPC', () => {
     const details = 'Received RST_STREAM with code 0 (Call ended without gRPC status)'
     const error = asDaemonError(
       fromServiceError(serviceError({ code: status.INTERNAL, details, metadata: new Metadata() })),
+      ControlService.createService.path,
     )
     assert.equal(error.class, 'unavailable')
     assert.match(error.message, /^a manager stopped .* may or may not have been made$/)
+  })
+
+  test("only errors about Docker's objects get dockerd's prefix", () => {
+    const error = invalidArgument('bad-name', 'the name is too long')
+    const [service, user] = [ControlService.createService, ControlService.putUser].map(({ path }) => asDaemonError(error, path))
+    assert.equal(service?.message, 'rpc error: code = InvalidArgument desc = the name is too long')
+    assert.deepEqual([user?.message, user?.facts['status']], ['the name is too long', 400])
   })
 
   test('an undecodable request is an error of the caller', () => {
