@@ -97,7 +97,10 @@ async function unary(
       (error: ServiceError | null, reply: unknown) => {
         signal?.removeEventListener('abort', onAbort)
         if (error === null) resolve(reply)
-        else reject(signal?.aborted === true ? (signal.reason as Error) : asDaemonError(components.errorOf(error), method.path))
+        else
+          reject(
+            signal?.aborted === true ? (signal.reason as Error) : asDaemonError(components.errorOf(error), method.path),
+          )
       },
     )
     signal?.addEventListener('abort', onAbort, { once: true })
@@ -156,7 +159,8 @@ const NAMED: Readonly<Partial<Record<ErrorClass, readonly [name: string, status:
 /** These errors get no prefix `rpc error:`, because dockerd reports them itself, without a gRPC call. */
 const PLAIN_CODES = ['no-leader', 'not-a-manager', 'not-granted']
 /** Scripts match the prefix in errors about these objects of dockerd. Elsewhere it would only hide the message. */
-const DOCKER_CALL = /\/(?:(?:Create|Get|List|Update|Remove)(?:Cluster|Node|Service|Task|Network|Secret|Config)s?|Logs|Attach)$/
+const DOCKER_CALL =
+  /\/(?:(?:Create|Get|List|Update|Remove)(?:Cluster|Node|Service|Task|Network|Secret|Config)s?|Logs|Attach)$/
 const AMBIGUOUS = /-ambiguous$/
 /** The messages of grpc-js when the other side ends during a call. */
 const CONNECTION_ENDED = /^(Connection dropped|Received RST_STREAM with code 0|read ECONNRESET)/

@@ -4,12 +4,14 @@
  * A repository is untrusted input to a large program. So git runs as a user without rights and without configuration
  * files, and all its processes end with it. It connects only through git-proxy.ts.
  */
-import { execFile } from 'node:child_process'
+import { execFile, spawn } from 'node:child_process'
+import { addAbortListener, once } from 'node:events'
 import { chmodSync, chownSync, lstatSync, writeFileSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { EssaimError, failedPrecondition, invalidArgument, messageOf } from '../base/errors.ts'
+import { killGroup } from '../base/process-group.ts'
 import { DOWNLOAD_HEADER, type LoopbackAccess } from '../runtime/registry/index.ts'
 import { resolveWithin } from '../runtime/layers/index.ts'
 import { GitProxy, TUNNEL_SCRIPT } from './git-proxy.ts'
@@ -18,6 +20,9 @@ const run = promisify(execFile)
 
 /** Time limit for each call of git. */
 const GIT_TIMEOUT_MS = 10 * 60_000
+
+/** So much of the end of git's error output is kept. A server can make it print without end. */
+const ERROR_TEXT_LENGTH = 4_000
 
 /** Memory limit for each process of git. A few nested trees can describe billions of files. */
 const GIT_MEMORY_KIB = 2 << 20
@@ -124,28 +129,30 @@ async function runGit(
   signal: AbortSignal,
 ): Promise<void> {
   signal.throwIfAborted()
-  const running = run(
+  const child = spawn(
     'unshare',
     ['--mount', '--pid', '--fork', '--kill-child', '--', 'sh', '-c', GIT_AS_NOBODY, folder, ...args],
-    { env, timeout: GIT_TIMEOUT_MS, killSignal: 'SIGKILL' },
+    { env, detached: true, stdio: ['ignore', 'ignore', 'pipe'] },
   )
-  const end = (): void => void running.child.kill('SIGKILL')
-  signal.addEventListener('abort', end, { once: true })
+  let errorText = ''
+  child.stderr
+    .setEncoding('utf8')
+    .on('data', (text: string) => (errorText = (errorText + text).slice(-ERROR_TEXT_LENGTH)))
+  const timeout = AbortSignal.timeout(GIT_TIMEOUT_MS)
+  const ends = [signal, timeout].map((each) => addAbortListener(each, () => killGroup(child)))
   try {
-    await running
-  } catch (cause) {
-    signal.throwIfAborted()
-    if (running.child.exitCode === NO_SUCH_PROGRAM)
-      throw failedPrecondition('git-missing', "unable to prepare context: unable to find 'git'", {
-        cause,
-        hint: 'install git on this node, or send the context as an archive',
-      })
-    throw invalidArgument(
-      'bad-context',
-      `unable to prepare context: git ${args[0] ?? ''} failed: ${messageOf(cause).split('\n').slice(1).join(' ').trim()}`,
-      { cause },
-    )
+    await once(child, 'close')
   } finally {
-    signal.removeEventListener('abort', end)
+    for (const end of ends) end[Symbol.dispose]()
   }
+  signal.throwIfAborted()
+  if (child.exitCode === 0) return
+  if (child.exitCode === NO_SUCH_PROGRAM)
+    throw failedPrecondition('git-missing', "unable to prepare context: unable to find 'git'", {
+      hint: 'install git on this node, or send the context as an archive',
+    })
+  const reason = timeout.aborted
+    ? `it took more than ${GIT_TIMEOUT_MS / 60_000} minutes`
+    : errorText.trim().replaceAll('\n', ' ')
+  throw invalidArgument('bad-context', `unable to prepare context: git ${args[0] ?? ''} failed: ${reason}`)
 }

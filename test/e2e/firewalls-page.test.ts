@@ -58,7 +58,9 @@ test('with filter-published-ports, ufw closes published ports, and containers st
     await host.startDaemon(['--filter-published-ports'])
   }
   await eventually('the service to answer on its overlay', callOverOverlay)
-  await Promise.all([visit(m1, 8080), visit(w1, 8080), visit(w1, 8081)].map((answer) => assert.rejects(answer, /timed out/)))
+  await Promise.all(
+    [visit(m1, 8080), visit(w1, 8080), visit(w1, 8081)].map((answer) => assert.rejects(answer, /timed out/)),
+  )
   assert.doesNotMatch(await systemCheck(m1), /open to everybody/)
 })
 

@@ -10,6 +10,7 @@ import { spawn, type ChildProcess } from 'node:child_process'
 import { existsSync, lstatSync, readlinkSync } from 'node:fs'
 import type { Duplex, Readable, Writable } from 'node:stream'
 import { failedPrecondition, internalError, systemErrorCode } from '../../base/errors.ts'
+import { killGroup } from '../../base/process-group.ts'
 
 /** Lets a program read every file. CAP_DAC_READ_SEARCH is not used, because it opens files by handle, anywhere. */
 export const READ_FILES = ['CAP_DAC_OVERRIDE']
@@ -82,15 +83,6 @@ function sandboxArguments({ mounts, capabilities }: ConfinedRequest): readonly s
     // The root is in memory. A program that needs temporary files gets a folder for them from its caller.
     ...['--remount-ro', '/', '--chdir', '/'],
   ]
-}
-
-/** While bubblewrap starts, its child does not yet die with it, and would wait for it for ever. */
-function killGroup({ pid }: ChildProcess): void {
-  try {
-    if (pid !== undefined) process.kill(-pid, 'SIGKILL')
-  } catch (error) {
-    if (systemErrorCode(error) !== 'ESRCH') throw error
-  }
 }
 
 async function awaitEnd(child: ChildProcess, { command, tolerated = [], signal }: ConfinedRequest): Promise<number> {

@@ -85,7 +85,9 @@ describe('errors over gRPC', () => {
 
   test("only errors about Docker's objects get dockerd's prefix", () => {
     const error = invalidArgument('bad-name', 'the name is too long')
-    const [service, user] = [ControlService.createService, ControlService.putUser].map(({ path }) => asDaemonError(error, path))
+    const [service, user] = [ControlService.createService, ControlService.putUser].map(({ path }) =>
+      asDaemonError(error, path),
+    )
     assert.equal(service?.message, 'rpc error: code = InvalidArgument desc = the name is too long')
     assert.deepEqual([user?.message, user?.facts['status']], ['the name is too long', 400])
   })
