@@ -105,11 +105,7 @@ export function serviceSpec(name: string, service: Tree, context: ServiceContext
       'compose-file',
       `service "${name}": image is required in a stack (build is ignored; push the image, or build it on a node)`,
     )
-  const ignored = WITHOUT_EFFECT.filter((key) => key in service)
-  if (ignored.length > 0) context.warn(`service ${name}: ignoring unsupported options: ${ignored.join(', ')}`)
-  // As in Docker, a service is restarted unless its restart policy says otherwise.
-  if (service['restart'] === 'no')
-    context.warn(`service ${name}: restart: "no" has no effect in a stack: use deploy.restart_policy.condition: none`)
+  for (const text of listSurprises(service)) context.warn(`service ${name}: ${text}`)
   const deploy = tree(service['deploy'])
   const labels = { ...parseLabels(deploy['labels']), [NAMESPACE_LABEL]: context.namespace, [IMAGE_LABEL]: image }
   return given({
@@ -240,6 +236,36 @@ function ulimits(value: unknown): readonly Record<string, unknown>[] | undefined
         ? { Name: name, Soft: parseNumber(limit['soft']), Hard: parseNumber(limit['hard']) }
         : { Name: name, Soft: Number(limit), Hard: Number(limit) },
     )
+}
+
+/** Usual permissions without their leading 0. As decimal numbers they are valid, but make no sense. */
+const MISTYPED_MODES: readonly unknown[] = [400, 440, 444, 500, 550, 555, 600, 640, 644, 660, 664, 700, 750, 755, 777]
+
+/** Returns a sentence for each setting that is valid, but does not do what its author expects. */
+function listSurprises(service: Tree): readonly string[] {
+  const ignored = WITHOUT_EFFECT.filter((key) => key in service)
+  const modes = [service['secrets'], service['configs']].flat().map((file) => tree(file)['mode'])
+  const aliases = Object.values(tree(service['networks'])).flatMap((network) => tree(network)['aliases'] ?? [])
+  return [
+    ...(ignored.length > 0 ? [`ignoring unsupported options: ${ignored.join(', ')}`] : []),
+    // As in Docker, a service is restarted unless its restart policy says otherwise.
+    ...(service['restart'] === 'no'
+      ? ['restart: "no" has no effect in a stack: use deploy.restart_policy.condition: none']
+      : []),
+    ...[...new Set(modes)]
+      .filter((mode) => MISTYPED_MODES.includes(mode))
+      .map(Number)
+      .map(
+        (mode) => `mode: ${mode} is a decimal number, and gives the permissions 0${mode.toString(8)}: write 0${mode}`,
+      ),
+    ...aliases
+      .map(String)
+      .filter((alias) => alias.includes('{{'))
+      .map(
+        (alias) =>
+          `the alias ${alias} is not a template: put the template into hostname, which other tasks can resolve`,
+      ),
+  ]
 }
 
 /**

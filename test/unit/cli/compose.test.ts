@@ -596,6 +596,23 @@ test('unsupported options are reported once per service', () => {
   assert.match(warnings[0] ?? '', /web.*(build.*container_name|container_name.*build)/)
 })
 
+test('a file mode without its leading 0 gets a warning, and an octal one does not', () => {
+  const warnings = (mode: string): readonly string[] =>
+    stack(`services: { web: { image: x, secrets: [{ source: t, mode: ${mode} }] } }\nsecrets: { t: { file: token } }`)
+      .warnings
+  assert.deepEqual(warnings('400'), [
+    'service web: mode: 400 is a decimal number, and gives the permissions 0620: write 0400',
+  ])
+  for (const mode of ['0400', '0644', '0755', '"400"']) assert.deepEqual(warnings(mode), [], mode)
+})
+
+test('a template in a network alias gets a warning', () => {
+  const { warnings } = stack(
+    'services: { web: { image: x, networks: { default: { aliases: ["w{{.Task.Slot}}", w] } } } }',
+  )
+  assert.match(warnings.join('\n'), /^service web: the alias w\{\{.Task.Slot\}\} is not a template: .*hostname.*$/)
+})
+
 describe('extends and include', () => {
   const names = ({ services }: Stack): readonly unknown[] => services.map((each) => each['Name'])
 
