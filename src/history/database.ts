@@ -39,6 +39,12 @@ type Row = Omit<TimelineRecord, 'data'> & { readonly data: string }
 const toRecord = (row: Row): TimelineRecord => ({ ...row, data: JSON.parse(row.data) as unknown })
 const sizeOf = (record: unknown): number => Buffer.byteLength(JSON.stringify(record))
 
+export interface TimelineSettings {
+  readonly path: string
+  /** Limit for the records as JSON. With its indexes, the file is up to twice as large. */
+  readonly maxBytes: number
+}
+
 export class TimelineDatabase {
   readonly #db: DatabaseSync
   readonly #origin: string

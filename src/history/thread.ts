@@ -1,16 +1,16 @@
 /** The thread that runs the calls of `DatabaseThread`. After damage, the next call starts a new file. */
 import { parentPort, workerData } from 'node:worker_threads'
 import { messageOf } from '../base/errors.ts'
-import type { DatabaseCall, DatabaseReply, DatabaseSettings } from './database-thread.ts'
-import { isDamage, setAside, TimelineDatabase } from './database.ts'
+import type { DatabaseCall, DatabaseReply } from './database-thread.ts'
+import { isDamage, setAside, TimelineDatabase, type TimelineSettings } from './database.ts'
 
 let database: TimelineDatabase | undefined
 
 function run({ name, parameters }: DatabaseCall): DatabaseReply {
-  const { path, maxBytes } = workerData as DatabaseSettings
+  const { path, maxBytes } = workerData as TimelineSettings
   try {
     database ??= new TimelineDatabase(path, maxBytes)
-    return { result: Reflect.apply(database[name], database, parameters) as unknown }
+    return { result: Reflect.apply(database[name as keyof TimelineDatabase], database, parameters) as unknown }
   } catch (error) {
     if (!isDamage(error)) return { error: messageOf(error) }
     database?.close()

@@ -16,6 +16,7 @@ import {
   type TimelineRecord,
 } from './contract.ts'
 import { DatabaseThread } from './database-thread.ts'
+import type { TimelineDatabase, TimelineSettings } from './database.ts'
 
 export interface TimelineComponents {
   readonly clock: Clock
@@ -48,7 +49,7 @@ export class ManagerTimeline implements Timeline {
   readonly #copying = new Map<string, ReconcileLoop>()
   readonly #unsaved: Required<NewRecord>[] = []
   #lastSave: Promise<void> = Promise.resolve()
-  #database: DatabaseThread | undefined
+  #database: DatabaseThread<TimelineDatabase, TimelineSettings> | undefined
   #nextExpiryMs = 0
   #lostRecords = 0
   #isStopped = false
@@ -110,13 +111,13 @@ export class ManagerTimeline implements Timeline {
     return clusterId && join(this.#options.folder, `${clusterId}.sqlite`)
   }
 
-  #open(): DatabaseThread {
+  #open(): DatabaseThread<TimelineDatabase, TimelineSettings> {
     const path = this.#path()
     if (path === undefined) throw unavailable('not-a-manager', 'only managers keep the timeline: ask one of them')
     if (this.#database?.settings.path !== path) {
       void this.#database?.stop()
       const { threadUrl, maxBytes = DEFAULT_MAX_BYTES } = this.#options
-      this.#database = new DatabaseThread(threadUrl, { path, maxBytes })
+      this.#database = new DatabaseThread('timeline', threadUrl, { path, maxBytes })
     }
     return this.#database
   }
