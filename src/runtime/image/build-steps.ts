@@ -11,7 +11,7 @@ import type { ImageUser } from './contract.ts'
 import { estimateMemory } from './document-shape.ts'
 import type { ImageStore } from './image-store.ts'
 import { commitLayer } from './make-image.ts'
-import type { HistoryEntry } from './manifest.ts'
+import type { ImageHistoryEntry } from './manifest.ts'
 import type { LayerSource } from './new-layer.ts'
 import type { StoredImage } from './records.ts'
 import { squashImage } from './squash.ts'
@@ -133,7 +133,12 @@ export class BuildSteps implements BuildImages {
    * Creates an image for one step from the layers of another image. An image that was pulled has no images of its
    * steps, but its history lists them.
    */
-  #partOf(source: StoredImage, parent: StoredImage | undefined, step: BuildStep, entry: HistoryEntry): Promise<string> {
+  #partOf(
+    source: StoredImage,
+    parent: StoredImage | undefined,
+    step: BuildStep,
+    entry: ImageHistoryEntry,
+  ): Promise<string> {
     const below = parent?.chainIds.length ?? 0
     return commitLayer(this.#store, {
       ...step,
@@ -173,7 +178,11 @@ function computeKey({ parentId, platform, createdBy, inputs, author, config }: B
  * Returns the source's history entry that follows all entries of the parent. Returns undefined unless that entry is
  * this step.
  */
-function nextEntry(source: StoredImage, parent: StoredImage | undefined, createdBy: string): HistoryEntry | undefined {
+function nextEntry(
+  source: StoredImage,
+  parent: StoredImage | undefined,
+  createdBy: string,
+): ImageHistoryEntry | undefined {
   const [done, all] = [parent?.document.history ?? [], source.document.history ?? []]
   const sameSteps = done.every(
     (entry, index) => entry.created_by === all[index]?.created_by && entry.empty_layer === all[index]?.empty_layer,

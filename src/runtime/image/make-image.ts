@@ -10,7 +10,7 @@ import { TAR_END } from '../layers/tar/writer.ts'
 import { LONGEST_DOCUMENT } from './content-store.ts'
 import type { CommitOptions } from './contract.ts'
 import { configDescriptor, encodeDocument, type ImageStore, type Lease, type NewImage } from './image-store.ts'
-import type { HistoryEntry, ImageDocument } from './manifest.ts'
+import type { ImageHistoryEntry, ImageDocument } from './manifest.ts'
 import { storeLayer, type LayerSource } from './new-layer.ts'
 import { parseReference, withDefaultTag, type ImageReference } from './reference.ts'
 
@@ -151,7 +151,7 @@ function committedDocument(
   diffId: string | undefined,
 ): ImageDocument {
   const created = request.created ?? nowText(store)
-  const entry: HistoryEntry = {
+  const entry: ImageHistoryEntry = {
     created,
     ...(request.author === undefined || request.author === '' ? {} : { author: request.author }),
     created_by: request.createdBy,

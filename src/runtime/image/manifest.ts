@@ -41,7 +41,7 @@ export interface ImageIndex {
   readonly manifests: readonly OciDescriptor[]
 }
 
-export interface HistoryEntry {
+export interface ImageHistoryEntry {
   readonly created?: string
   readonly created_by?: string
   readonly author?: string
@@ -62,7 +62,7 @@ export interface ImageDocument {
   readonly container?: string
   readonly config?: ImageConfig | null
   readonly container_config?: ImageConfig | null
-  readonly history?: readonly HistoryEntry[]
+  readonly history?: readonly ImageHistoryEntry[]
   readonly rootfs: { readonly type: string; readonly diff_ids: readonly string[] }
 }
 
