@@ -37,7 +37,8 @@ const ALLOWED = {
   replication: ['overlay/contract.ts', 'peer', 'runtime', 'worker/volumes'],
   syntax: [],
   compose: ['api-types', 'syntax'],
-  cli: ['api-types', 'compose', 'preflight', 'syntax'],
+  dashboard: ['api-types', 'api/status.ts', 'api/web-socket.ts'],
+  cli: ['api-types', 'compose', 'dashboard', 'preflight', 'syntax'],
   preflight: [],
 }
 const FOLDERS = Object.keys(ALLOWED)
@@ -112,6 +113,31 @@ const HOSTILE_TREES = {
       {
         selector: 'TemplateLiteral > TemplateElement[value.raw=/^.root(.|$)/]',
         message: 'The path may contain a symbolic link: use RunningRoot (src/engine/files/running-root.ts).',
+      },
+    ],
+  },
+}
+
+/** The dashboard's page shows text that containers and workers control, and shares only pure code with the rest. */
+const PAGE = {
+  files: ['dashboard/**/*.{ts,tsx}'],
+  rules: {
+    'no-restricted-imports': [
+      'error',
+      {
+        patterns: [
+          {
+            regex: '\\.\\./(proto/|src/(?!(api-types|base|compose|syntax)/))',
+            message: 'The page may import src/api-types, src/base, src/compose and src/syntax.',
+          },
+        ],
+      },
+    ],
+    'no-restricted-syntax': [
+      'error',
+      {
+        selector: ':matches(Identifier, JSXIdentifier)[name=/^(dangerouslySetInner|inner|outer|insertAdjacent)HTML$/]',
+        message: 'Show text, never HTML. The Content-Security-Policy refuses this.',
       },
     ],
   },
@@ -192,7 +218,7 @@ function restrictManager(folder) {
 export default tseslint.config(
   { ignores: ['proto/gen/**', 'dist/**', 'node_modules/**'] },
   {
-    files: ['**/*.ts'],
+    files: ['**/*.{ts,tsx}'],
     extends: [tseslint.configs.strictTypeChecked],
     languageOptions: { parserOptions: { projectService: true, tsconfigRootDir: import.meta.dirname } },
     linterOptions: { reportUnusedDisableDirectives: 'error' },
@@ -220,6 +246,7 @@ export default tseslint.config(
   ...Object.keys(MANAGER_ALLOWED).map(restrictManager),
   ...Object.keys(OVERLAY_ALLOWED).map(restrictOverlay),
   HOSTILE_TREES,
+  PAGE,
   {
     files: PURE,
     rules: {

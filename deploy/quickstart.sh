@@ -26,7 +26,7 @@ install_packages() {
 
 build() {
   local newest
-  newest=$(find src proto/gen scripts/build.ts package-lock.json -newer dist/essaimd.js -print -quit 2>/dev/null || echo none)
+  newest=$(find src dashboard proto/gen scripts/build.ts package-lock.json -newer dist/essaimd.js -print -quit 2>/dev/null || echo none)
   if [ ! -e dist/essaimd.js ] || [ -n "$newest" ]; then
     step 'building'
     node_modules/node/bin/node scripts/build.ts

@@ -7,6 +7,7 @@ import { existsSync, readdirSync, renameSync, rmSync, writeFileSync } from 'node
 import { join } from 'node:path'
 import { build, type BuildOptions, type Plugin } from 'esbuild'
 import { MANAGER_NODE_FLAGS } from '../src/daemon/manager/launch.ts'
+import { buildDashboard } from './build-dashboard.ts'
 
 const root = join(import.meta.dirname, '..')
 
@@ -52,6 +53,8 @@ const LAZY_HTTP: Plugin = {
   },
 }
 
+const NO_WS_ADDONS = { 'process.env.WS_NO_BUFFER_UTIL': '"1"', 'process.env.WS_NO_UTF_8_VALIDATE': '"1"' }
+
 const started = performance.now()
 const dist = join(root, 'dist')
 // Build into a separate folder, so that a failed build does not damage the last successful one.
@@ -67,10 +70,12 @@ const shared: BuildOptions = {
   minifySyntax: true,
   logLevel: 'warning',
 }
-await Promise.all([buildDaemons(), buildClient()]).catch((error: unknown) => {
-  rmSync(staged, { recursive: true, force: true })
-  throw error
-})
+await Promise.all([buildDaemons(), buildClient(), buildDashboard(join(staged, 'dashboard'))]).catch(
+  (error: unknown) => {
+    rmSync(staged, { recursive: true, force: true })
+    throw error
+  },
+)
 writeFileSync(join(staged, 'build.json'), `${JSON.stringify(buildFacts())}\n`)
 rmSync(dist, { recursive: true, force: true })
 renameSync(staged, dist)
@@ -92,7 +97,7 @@ async function buildDaemons(): Promise<void> {
     banner: {
       js: "import { createRequire as __createRequire } from 'node:module'; const require = __createRequire(import.meta.url);",
     },
-    define: { 'process.env.WS_NO_BUFFER_UTIL': '"1"', 'process.env.WS_NO_UTF_8_VALIDATE': '"1"' },
+    define: NO_WS_ADDONS,
   })
 }
 
@@ -104,6 +109,7 @@ async function buildClient(): Promise<void> {
     format: 'cjs',
     outExtension: { '.js': '.cjs' },
     minifyWhitespace: true,
+    define: { 'import.meta.dirname': '__dirname', ...NO_WS_ADDONS },
   })
   writeFileSync(join(staged, 'essaim.cjs'), CLIENT_ENTRY)
 }

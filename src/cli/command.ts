@@ -73,6 +73,8 @@ export interface GroupSpec {
   readonly name: string
   readonly help: string
   readonly commands: readonly (CommandSpec | GroupSpec)[]
+  /** The name of the command that runs if the command line names none. Without it, the group shows its help. */
+  readonly defaultCommand?: string
   readonly aliases?: readonly string[]
 }
 

@@ -12,6 +12,7 @@ const swarm: Loader = async () => (await import('./commands/swarm.ts')).default
 const node: Loader = async () => (await import('./commands/node.ts')).default
 const http: Loader = async () => (await import('./commands/http.ts')).default
 const backup: Loader = async () => (await import('./commands/backup.ts')).default
+const dashboard: Loader = async () => (await import('./commands/dashboard.ts')).default
 const user: Loader = async () => (await import('./commands/user.ts')).default
 const image: Loader = async () => (await import('./commands/image.ts')).default
 const network: Loader = async () => (await import('./commands/network.ts')).default
@@ -37,6 +38,7 @@ const SWARM = [
   'audit',
   'backup',
   'config',
+  'dashboard',
   'http',
   'node',
   'secret',
@@ -93,6 +95,7 @@ export const GROUPS: ReadonlyMap<string, Loader> = new Map<string, Loader>([
   ['node', node],
   ['http', http],
   ['backup', backup],
+  ['dashboard', dashboard],
   ['service', service],
   ['stack', stack],
   ['secret', secret],

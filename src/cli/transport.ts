@@ -50,6 +50,13 @@ export async function dial(endpoint: EngineEndpoint): Promise<Socket> {
   }
 }
 
+/** Opens a connection for several requests, to any kind of endpoint. Returns before it is connected. */
+export async function dialForReuse(endpoint: EngineEndpoint): Promise<Duplex> {
+  if (endpoint.kind === 'ssh') return dialThroughSsh(endpoint.destination)
+  // The probes find a machine that has died, so that later requests do not wait on this connection.
+  return (await dial(endpoint)).setNoDelay().setKeepAlive(true, 5_000)
+}
+
 function tlsOptions({ ca, cert, key, verify }: TlsFiles): {
   ca?: Buffer
   cert?: Buffer

@@ -43,6 +43,9 @@ export function locate(program: string, specs: readonly Spec[], words: readonly 
     found = { path: `${found?.path ?? program} ${spec.name}`, spec, rest: words.slice(at) }
     if (!isGroup(spec)) return found
     level = spec.commands
+    const implied = level.find((each) => named(each, spec.defaultCommand))
+    if (implied !== undefined && /^(-(?!h$|-help$)|$)/.test(words[at] ?? ''))
+      return { ...found, path: `${found.path} ${implied.name}`, spec: implied }
   }
 }
 

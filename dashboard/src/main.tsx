@@ -1,0 +1,24 @@
+/** Logs in with the code of a link, and then shows the dashboard. */
+import { render } from 'preact'
+import { LOGIN_FRAGMENT } from '../../src/api-types/dashboard.ts'
+import { messageOf } from '../../src/base/errors.ts'
+import { App } from './app/app.tsx'
+import { LoggedOut } from './login/logged-out.tsx'
+import { logIn, onSessionEnd, readToken } from './login/session.ts'
+
+const root = document.getElementById('root') as HTMLElement
+
+/** Returns why the link has failed, or ''. */
+async function followLink(): Promise<string> {
+  if (!location.hash.startsWith(LOGIN_FRAGMENT)) return ''
+  const code = location.hash.slice(LOGIN_FRAGMENT.length)
+  history.replaceState(null, '', '#/')
+  return logIn(code).then(() => '', messageOf)
+}
+
+onSessionEnd((reason) => render(<LoggedOut reason={reason} />, root))
+// A link that is pasted into an open tab changes only the fragment. The page must not keep the data of another user.
+addEventListener('hashchange', () => {
+  if (location.hash.startsWith(LOGIN_FRAGMENT)) location.reload()
+})
+void followLink().then((reason) => render(readToken() === '' ? <LoggedOut reason={reason} /> : <App />, root))

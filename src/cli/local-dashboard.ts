@@ -1,0 +1,80 @@
+/** Serves the dashboard on this machine's loopback, with the rights of the current context. */
+import { once } from 'node:events'
+import type { AddressInfo } from 'node:net'
+import { join } from 'node:path'
+import { createInterface } from 'node:readline'
+import { LOGIN_FRAGMENT } from '../api-types/dashboard.ts'
+import type { SystemInfo } from '../api-types/system.ts'
+import { failedPrecondition, messageOf, unauthenticated } from '../base/errors.ts'
+import { createDashboardServer, createSecret, hashSecret, type DashboardBackend } from '../dashboard/index.ts'
+import type { Cli } from './command.ts'
+import type { EngineEndpoint } from './endpoint.ts'
+import { dialForReuse } from './transport.ts'
+
+/** Codes and sessions last as long as the command runs. Other users of this machine can reach the port, too. */
+export class LocalBackend implements DashboardBackend {
+  readonly folder: string
+  readonly scheme = 'http'
+  readonly #endpoint: EngineEndpoint
+  readonly #codes = new Set<string>()
+  readonly #tokens = new Set<string>()
+
+  constructor(folder: string, endpoint: EngineEndpoint) {
+    this.folder = folder
+    this.#endpoint = endpoint
+  }
+
+  createCode(): string {
+    const code = createSecret()
+    this.#codes.add(hashSecret(code))
+    return code
+  }
+
+  /** Accepts every port, because `ssh -L` may use another one. */
+  isOwnHost(host: string): boolean {
+    return /^(127\.0\.0\.1|localhost|\[::1\])(:\d+)?$/.test(host)
+  }
+
+  async logIn(code: string): Promise<string> {
+    if (!this.#codes.delete(hashSecret(code))) throw unauthenticated('link-used', 'this link was already used')
+    const token = createSecret()
+    this.#tokens.add(hashSecret(token))
+    return token
+  }
+
+  async logOut(token: string): Promise<void> {
+    this.#tokens.delete(hashSecret(token))
+  }
+
+  identify(token: string) {
+    if (!this.#tokens.has(hashSecret(token))) throw unauthenticated('session-unknown', 'your session has ended')
+    return {}
+  }
+
+  connect() {
+    return dialForReuse(this.#endpoint)
+  }
+}
+
+/** Runs until the command is interrupted. The port 0 means any free one. */
+export async function serveLocalDashboard(cli: Cli, port: number): Promise<void> {
+  const client = cli.client()
+  const { Swarm } = await client.json<SystemInfo>('GET', '/info', { signal: cli.signal })
+  if (!Swarm.ControlAvailable)
+    throw failedPrecondition(
+      'not-manager',
+      `the dashboard needs a manager, and ${client.endpoint.url} is none. Use the context of a manager, or run "essaim swarm init"`,
+    )
+  const backend = new LocalBackend(join(import.meta.dirname, 'dashboard'), client.endpoint)
+  const server = createDashboardServer(backend)
+  await once(server.listen(port, '127.0.0.1'), 'listening').catch((error: unknown) => {
+    throw failedPrecondition('listen', `cannot listen on port ${port}: ${messageOf(error)}`)
+  })
+  const origin = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
+  const printLink = (): void => void cli.stdout.write(`${origin}/${LOGIN_FRAGMENT}${backend.createCode()}\n`)
+  cli.stderr.write('Open this link in a browser. It works once: press Enter for another one, or Ctrl+C to stop.\n')
+  printLink()
+  createInterface({ input: cli.stdin, terminal: false, signal: cli.signal }).on('line', printLink)
+  if (!cli.signal.aborted) await once(cli.signal, 'abort')
+  server.close().closeAllConnections()
+}

@@ -1,0 +1,110 @@
+/**
+ * Drives the dashboard with Debian's Chromium.
+ *
+ *     await using browser = await TestBrowser.start()
+ *     using dashboard = await LocalDashboard.start(['-H', `unix://${manager.socket}`])
+ *     const page = await browser.open(await dashboard.link())
+ *     await page.goto(`${dashboard.origin}/#/services/web`)
+ */
+import assert from 'node:assert/strict'
+import { spawn, type ChildProcessByStdio } from 'node:child_process'
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { createInterface } from 'node:readline'
+import type { Readable, Writable } from 'node:stream'
+import type { AxeResults } from 'axe-core'
+import { chromium, type Browser, type BrowserContextOptions, type Page } from 'playwright-core'
+import { PRODUCT, ROOT, type TestHost } from './cluster.ts'
+import type { TestUsers } from './users.ts'
+
+/** Many test clusters share two processors in CI. */
+const TIMEOUT_MS = 90_000
+
+/** A running `essaim dashboard`. */
+export class LocalDashboard implements Disposable {
+  origin = ''
+  readonly #child: ChildProcessByStdio<Writable, Readable, Readable>
+  readonly #lines: AsyncIterator<string, undefined>
+  #errors = ''
+
+  private constructor(flags: readonly string[]) {
+    const env = { ...process.env, DOCKER_CONFIG: '/nonexistent' }
+    this.#child = spawn(join(PRODUCT, 'bin/essaim'), [...flags, 'dashboard'], { env })
+    this.#child.stderr.on('data', (chunk: Buffer) => (this.#errors += chunk.toString()))
+    this.#lines = createInterface(this.#child.stdout)[Symbol.asyncIterator]()
+  }
+
+  /** @param flags the global flags of `essaim`, which choose the engine */
+  static async start(flags: readonly string[]): Promise<LocalDashboard> {
+    const dashboard = new LocalDashboard(flags)
+    dashboard.origin = new URL(await dashboard.#nextLine()).origin
+    return dashboard
+  }
+
+  /** Starts it with the certificate of a user that `users.add` has created. */
+  static async startAs(users: TestUsers, user: string, manager?: TestHost): Promise<LocalDashboard> {
+    const files = Object.entries(users.tls(user)).map(([name, content]: [string, Buffer]) => {
+      users.write(`${user}-${name}.pem`, content)
+      return `--tls${name === 'ca' ? 'cacert' : name}=${join(users.folder, `${user}-${name}.pem`)}`
+    })
+    return LocalDashboard.start(['--tlsverify', ...files, '-H', `tcp://127.0.0.1:${await users.port(manager)}`])
+  }
+
+  /** Returns a new one-time link. */
+  link(): Promise<string> {
+    this.#child.stdin.write('\n')
+    return this.#nextLine()
+  }
+
+  async #nextLine(): Promise<string> {
+    return (await this.#lines.next()).value ?? assert.fail(`essaim dashboard has ended: ${this.#errors}`)
+  }
+
+  [Symbol.dispose](): void {
+    this.#child.kill()
+  }
+}
+
+export class TestBrowser implements AsyncDisposable {
+  /** The uncaught errors of all pages, and what the Content-Security-Policy has blocked. A test expects none. */
+  readonly faults: string[] = []
+  readonly #browser: Browser
+
+  private constructor(browser: Browser) {
+    this.#browser = browser
+  }
+
+  /** @param flags further flags of Chromium */
+  static async start(flags: readonly string[] = []): Promise<TestBrowser> {
+    const args = ['--disable-gpu', '--no-proxy-server', ...flags]
+    return new TestBrowser(await chromium.launch({ executablePath: '/usr/bin/chromium', args, timeout: TIMEOUT_MS }))
+  }
+
+  /** Opens a link in a new profile, and waits until the page shows something. Close it with `page.context().close()`. */
+  async open(link: string, options: BrowserContextOptions = {}): Promise<Page> {
+    const context = await this.#browser.newContext({ viewport: { width: 1440, height: 900 }, ...options })
+    context.setDefaultTimeout(TIMEOUT_MS)
+    context.on('weberror', (error) => this.faults.push(error.error().stack ?? error.error().message))
+    context.on('console', (message) => {
+      if (/Content Security Policy|Trusted/.test(message.text())) this.faults.push(message.text())
+    })
+    const page = await context.newPage()
+    await page.goto(link)
+    await page.locator('#root > *').first().waitFor({ state: 'attached' })
+    return page
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.#browser.close()
+  }
+}
+
+/** Returns one line for each element of the page that breaks a rule of axe: WCAG 2.2 AA and good practice. */
+export async function findViolations(page: Page): Promise<readonly string[]> {
+  if (await page.evaluate('typeof axe === "undefined"'))
+    await page.evaluate(readFileSync(join(ROOT, 'node_modules/axe-core/axe.min.js'), 'utf8'))
+  const violations = await page.evaluate<AxeResults['violations']>(
+    'axe.run({ preload: false, resultTypes: ["violations"] }).then(({ violations }) => violations)',
+  )
+  return violations.flatMap(({ id, nodes }) => nodes.map((node) => `${id}: ${node.html} ${node.failureSummary ?? ''}`))
+}
