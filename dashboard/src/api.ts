@@ -27,6 +27,8 @@ export interface CallOptions {
   /** Sent as JSON. */
   readonly body?: unknown
   readonly signal?: AbortSignal | undefined
+  /** `messages` calls it when the stream has begun. */
+  readonly onOpen?: () => void
 }
 
 /** All calls reject with an `ApiError`, or with the reason of their signal. An empty answer is undefined. */
@@ -67,6 +69,7 @@ async function json<T>(method: string, path: string, options?: CallOptions): Pro
 /** Yields the JSON lines of a streamed answer, such as events or logs. */
 async function* messages<T>(method: string, path: string, options?: CallOptions): AsyncGenerator<T> {
   const { body } = await raw(method, path, options)
+  options?.onOpen?.()
   if (body === null) return
   const reader = body.pipeThrough(new TextDecoderStream()).getReader()
   try {

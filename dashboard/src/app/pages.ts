@@ -1,0 +1,38 @@
+/** The pages, in the order of the navigation. The code of a page is loaded when it is first shown. */
+import type { ComponentType } from 'preact'
+import { Overview } from '../pages/overview/index.tsx'
+import type { IconName } from '../ui/index.ts'
+
+export interface PageProps {
+  /** The object that the URL names, or '' for the list. */
+  readonly name: string
+}
+
+export interface PageEntry {
+  /** The first part of the URL. */
+  readonly page: string
+  readonly title: string
+  readonly icon: IconName
+  readonly load: () => Promise<ComponentType<PageProps>>
+}
+
+type Load = PageEntry['load']
+const entry = (title: string, icon: IconName, load: Load): PageEntry => ({ page: icon, title, icon, load })
+
+export const PAGES: readonly PageEntry[] = [
+  { page: '', title: 'Overview', icon: 'overview', load: async () => Overview },
+
+  // metrics: entry('Services', 'services', …), with <ServiceList /> of pages/overview/service-list.tsx for name ''
+
+  // pages2: entry('Stacks', 'stacks', …), entry('Nodes', 'nodes', …)
+
+  entry('Volumes', 'volumes', async () => (await import('../pages/volumes/index.tsx')).VolumesPage),
+
+  // history: entry('Routes', 'routes', …)
+
+  // logs: entry('Logs', 'logs', …)
+
+  // history: entry('History', 'history', …)
+
+  // status: entry('Settings', 'settings', …)
+]

@@ -1,0 +1,62 @@
+/** The dialog of Ctrl+K. It follows the combobox pattern of WAI-ARIA. */
+import { useEffect, useState } from 'preact/hooks'
+import { useNodes, useServices, useVolumes } from '../data/cluster.ts'
+import { hasRole, useUser } from '../data/user.ts'
+import { Icon, useModal } from '../ui/index.ts'
+import { navigate } from './router.ts'
+import { listEntries, search, type Entry } from './search.ts'
+
+function useResults(query: string): readonly Entry[] {
+  const user = useUser()
+  const entries = listEntries({
+    services: useServices().data ?? [],
+    nodes: useNodes().data ?? [],
+    volumes: useVolumes().data ?? [],
+  })
+  return search(
+    entries.filter(({ role = 'viewer' }) => hasRole(user, role)),
+    query,
+  )
+}
+
+export function Palette({ onClose }: { readonly onClose: () => void }) {
+  const [{ query, index }, setState] = useState({ query: '', index: 0 })
+  const results = useResults(query)
+  useEffect(() => void document.getElementById(`result-${index}`)?.scrollIntoView({ block: 'nearest' }), [index])
+  const open = (entry: Entry | undefined): void => {
+    onClose()
+    if (entry) navigate(entry.url)
+  }
+  const onKeyDown = (event: KeyboardEvent): void => {
+    const step = { ArrowDown: 1, ArrowUp: results.length - 1 }[event.key]
+    if (step !== undefined) setState({ query, index: (index + step) % results.length })
+    else if (event.key === 'Enter') open(results[index])
+    else return
+    event.preventDefault()
+  }
+  const onClick = ({ target, currentTarget }: Event): void => void (target === currentTarget && onClose())
+  return (
+    <dialog ref={useModal()} class="dialog palette" aria-label="Search" onCancel={onClose} onClick={onClick}>
+      <input
+        role="combobox"
+        aria-label="Search"
+        aria-expanded
+        aria-controls="results"
+        aria-activedescendant={`result-${index}`}
+        placeholder="Find a service, node, volume or action…"
+        value={query}
+        onInput={({ currentTarget }) => setState({ query: currentTarget.value, index: 0 })}
+        onKeyDown={onKeyDown}
+      />
+      <ul id="results" role="listbox" aria-label="Results">
+        {results.map((entry, each) => (
+          <li id={`result-${each}`} role="option" aria-selected={each === index} onClick={() => open(entry)}>
+            <Icon name={entry.icon} />
+            <span>{entry.title}</span>
+            <span class="muted small">{entry.kind}</span>
+          </li>
+        ))}
+      </ul>
+    </dialog>
+  )
+}

@@ -1,0 +1,147 @@
+/**
+ * Keeps what the page shows current.
+ *
+ * A resource is loaded when a component first needs it, again after each event of its types, and at intervals for what
+ * events do not tell. Nothing is loaded for components that are gone, or while the tab is hidden.
+ */
+import { useEffect } from 'preact/hooks'
+import { api } from '../api.ts'
+import { connection, isConnectionError, onEvent, type ClusterEvent } from './connection.ts'
+import { Store, useStore } from './store.ts'
+
+const DEFAULT_EVERY_MS = 10_000
+const REQUEST_TIMEOUT_MS = 30_000
+/** Events come in bursts. One request serves all that arrive within this time. */
+const BURST_MS = 200
+/** Resources that nobody shows are kept, so that going back is instant. Beyond this number, they are dropped. */
+const MAX_UNUSED = 30
+
+export interface Live<T> {
+  /** The last answer. Undefined until the first one has come. */
+  readonly data?: T
+  /** When `data` was loaded. */
+  readonly loadedAtMs?: number
+  /** Why the last request failed. A lost connection is no error once there is data: the frame shows it. */
+  readonly error?: Error
+}
+
+export interface LiveOptions {
+  /** Default: 10 seconds. */
+  readonly everyMs?: number
+  /** Types of events that change the resource, such as `service`, `task` or `node`. */
+  readonly on?: readonly string[]
+}
+
+/** Loads a resource. `events` are those since `previous` was loaded; undefined asks for everything. */
+export type Loader<T> = (signal: AbortSignal, previous?: T, events?: readonly ClusterEvent[]) => Promise<T>
+
+class Resource<T> {
+  readonly state = new Store<Live<T>>({})
+  users = 0
+  readonly #load: Loader<T>
+  readonly #options: LiveOptions
+  /** Events that the data does not reflect yet. Undefined if some may have been missed. */
+  #events: ClusterEvent[] | undefined
+  #isLoading = false
+  #poll: ReturnType<typeof setTimeout> | undefined
+  #burst: ReturnType<typeof setTimeout> | undefined
+
+  constructor(load: Loader<T>, options: LiveOptions) {
+    this.#load = load
+    this.#options = options
+  }
+
+  reload(): void {
+    this.#events = undefined
+    void this.#run()
+  }
+
+  notify(event: ClusterEvent): void {
+    if (this.users === 0 || !this.#options.on?.includes(event.Type)) return
+    this.#events?.push(event)
+    this.#runSoon()
+  }
+
+  #runSoon(): void {
+    this.#burst ??= setTimeout(() => {
+      this.#burst = undefined
+      void this.#run()
+    }, BURST_MS)
+  }
+
+  async #run(): Promise<void> {
+    if (this.#isLoading || this.users === 0 || document.hidden) return
+    const events = this.#events
+    this.#events = []
+    this.#isLoading = true
+    const hasLoaded = await this.#fetch(events)
+    this.#isLoading = false
+    if (events === undefined || !hasLoaded) {
+      clearTimeout(this.#poll)
+      const { everyMs = DEFAULT_EVERY_MS } = this.#options
+      this.#poll = setTimeout(() => this.reload(), hasLoaded ? everyMs : Math.min(everyMs, DEFAULT_EVERY_MS))
+    }
+    if (this.#isOutdated()) this.#runSoon()
+    if (!hasLoaded) this.#events = undefined
+  }
+
+  #isOutdated(): boolean {
+    return this.#events?.length !== 0
+  }
+
+  async #fetch(events: readonly ClusterEvent[] | undefined): Promise<boolean> {
+    const before = this.state.value
+    try {
+      const data = await this.#load(AbortSignal.timeout(REQUEST_TIMEOUT_MS), before.data, events)
+      this.state.set({ data, loadedAtMs: Date.now() })
+      return true
+    } catch (error) {
+      if (before.data === undefined || !isConnectionError(error)) this.state.set({ ...before, error: error as Error })
+      return false
+    }
+  }
+}
+
+const resources = new Map<string, Resource<unknown>>()
+const NOTHING = new Store<Live<never>>({})
+
+/** Loads everything that is shown again. `ActionDialog` calls this after its action. */
+export function refresh(): void {
+  for (const resource of resources.values()) resource.reload()
+}
+
+onEvent((event) => resources.forEach((resource) => resource.notify(event)))
+// Events may have been missed before a connection.
+connection.subscribe(() => connection.value.state === 'live' && refresh())
+
+function findResource<T>(key: string, load: Loader<T>, options: LiveOptions): Resource<T> {
+  const known = resources.get(key)
+  if (known) return known as Resource<T>
+  const unused = [...resources].filter(([, { users }]) => users === 0)
+  for (const [old] of unused.slice(0, -MAX_UNUSED)) resources.delete(old)
+  const resource = new Resource(load, options)
+  resources.set(key, resource as Resource<unknown>)
+  return resource
+}
+
+/** Like `useLive`, for data that needs more than one `GET`. All users of a key share the first `load`. */
+export function useLoader<T>(key: string | undefined, load: Loader<T>, options: LiveOptions = {}): Live<T> {
+  const resource = key === undefined ? undefined : findResource(key, load, options)
+  useEffect(() => {
+    if (resource === undefined) return undefined
+    resource.users += 1
+    if (resource.users === 1) resource.reload()
+    // The next page often needs the same data, and must not find it unused in between.
+    return () => void setTimeout(() => (resource.users -= 1), BURST_MS)
+  }, [resource])
+  return useStore<Live<T>>(resource?.state ?? NOTHING)
+}
+
+/** Returns the current answer to `GET path`. Components with the same arguments share it. Undefined loads nothing. */
+export function useLive<T>(path: string | undefined, options?: LiveOptions): Live<T> {
+  return useLoader(
+    path && `${path} ${JSON.stringify(options)}`,
+    (signal) => api.get<T>(path ?? '', { signal }),
+    options,
+  )
+}

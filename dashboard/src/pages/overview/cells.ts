@@ -1,0 +1,38 @@
+import type { Node } from '../../../../src/api-types/cluster.ts'
+import type { Problem } from '../../../../src/api-types/status.ts'
+import type { Service, Task } from '../../../../src/api-types/swarm.ts'
+import { affectsService, hasEnded, serviceNameOf, serviceStackOf } from '../../ui/describe.ts'
+import { compareNames } from '../../ui/format.ts'
+import { describeTask, type Cell } from './comb.ts'
+
+/** overview.css has a colour for each. */
+const SHADES = 3
+
+export interface MapFacts {
+  readonly nodes: readonly Node[]
+  readonly services: readonly Service[]
+  readonly tasks: readonly Task[]
+  readonly problems: readonly Problem[]
+}
+
+/** Returns the cells of each node, sorted by name. Tasks for which the scheduler finds no node have the key ''. */
+export function toCells({ nodes, services, tasks, problems }: MapFacts): ReadonlyMap<string, readonly Cell[]> {
+  const down = new Set(nodes.filter(({ Status }) => Status.State === 'down').map(({ ID }) => ID))
+  const stacks = [...new Set(services.map(serviceStackOf))].sort()
+  const shown = tasks.filter((task) => !hasEnded(task) && (task.NodeID ?? task.Status.Err) !== undefined)
+  const ofService = Map.groupBy(shown, ({ ServiceID }) => ServiceID)
+  const cells = new Map<string, Cell[]>()
+  for (const service of services.toSorted((a, b) => compareNames(serviceNameOf(a), serviceNameOf(b)))) {
+    const [name, stack] = [serviceNameOf(service), serviceStackOf(service)]
+    const label = name.startsWith(`${stack}_`) ? name.slice(stack.length + 1) : name
+    const shade = stacks.indexOf(stack) % SHADES
+    const problem = problems.find((each) => affectsService(each, name))?.Kind
+    for (const task of ofService.get(service.ID) ?? []) {
+      const { ID: taskId, NodeID = '', Slot } = task
+      const state = describeTask(task, { isNodeDown: down.has(NodeID), problem })
+      if (!cells.has(NodeID)) cells.set(NodeID, [])
+      cells.get(NodeID)?.push({ taskId, service: name, name: Slot ? `${name}.${Slot}` : name, label, shade, ...state })
+    }
+  }
+  return cells
+}

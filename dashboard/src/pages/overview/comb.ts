@@ -1,0 +1,73 @@
+/** Decides which cell of the map shows which task, and how. */
+import type { Task } from '../../../../src/api-types/swarm.ts'
+
+export interface Cell {
+  readonly taskId: string
+  readonly service: string
+  /** Such as `shop_web.2`. */
+  readonly name: string
+  /** The name of the service without its stack. */
+  readonly label: string
+  /** Tasks of one stack have the same shade. */
+  readonly shade: number
+  readonly look: 'running' | 'changing' | 'trouble' | 'lost'
+  /** How full the cell is, from 0 to 1. */
+  readonly level: number
+  /** What the task is doing, in words. */
+  readonly doing: string
+}
+
+export interface CombSize {
+  readonly columns: number
+  readonly rows: number
+}
+
+/** Cells are large enough for a name up to this many columns. */
+export const LABELLED_COLUMNS = 5
+const MAX_LABELLED_CELLS = 25
+
+/** Returns the size of all combs, given the cells of the fullest node. It changes in steps, so cells seldom move. */
+export function planCombSize(cells: number): CombSize {
+  const columns = cells <= MAX_LABELLED_CELLS ? LABELLED_COLUMNS : 6 * Math.ceil(Math.sqrt(cells * 2.5) / 6)
+  return { columns, rows: Math.max(2, Math.ceil(cells / columns)) }
+}
+
+/**
+ * Gives each task a place. A task keeps its place, and a new one takes the first free place. When more than half of
+ * a large comb is empty, the tasks move together.
+ */
+export function assignPlaces(
+  previous: readonly (string | undefined)[],
+  ids: readonly string[],
+): (string | undefined)[] {
+  const waiting = new Set(ids)
+  const places = previous.map((id) => (id !== undefined && waiting.delete(id) ? id : undefined))
+  let free = 0
+  for (const id of waiting) {
+    while (places[free] !== undefined) free += 1
+    places[free] = id
+  }
+  places.length = places.findLastIndex((id) => id !== undefined) + 1
+  return places.length > Math.max(2 * ids.length, 2 * LABELLED_COLUMNS) ? [...ids] : places
+}
+
+const LEVELS: Readonly<Record<string, number>> = { preparing: 0.35, ready: 0.5, starting: 0.7, running: 1 }
+
+interface Circumstances {
+  readonly isNodeDown: boolean
+  /** The kind of the problem that the task's service has. */
+  readonly problem: string | undefined
+}
+
+export function describeTask(
+  task: Task,
+  { isNodeDown, problem }: Circumstances,
+): Pick<Cell, 'look' | 'level' | 'doing'> {
+  const { State, Err } = task.Status
+  if (isNodeDown) return { look: 'lost', level: 0, doing: 'Its node is down' }
+  if (['shutdown', 'remove'].includes(task.DesiredState)) return { look: 'changing', level: 0.3, doing: 'Stopping' }
+  if (problem === 'crash-loop') return { look: 'trouble', level: 1, doing: 'Its service keeps crashing' }
+  if (State === 'running') return { look: 'running', level: 1, doing: 'Running' }
+  if (problem !== undefined) return { look: 'trouble', level: 1, doing: Err ?? `Not running (${State})` }
+  return { look: 'changing', level: LEVELS[State] ?? 0.2, doing: Err ?? `Starting (${State})` }
+}

@@ -1,0 +1,64 @@
+import { Component } from 'preact'
+import { formatCount, formatList } from '../../ui/index.ts'
+import { LABELLED_COLUMNS, type Cell, type CombSize } from './comb.ts'
+
+/** Distances between the centres of cells. */
+const STEP_X = 48
+const STEP_Y = 41.6
+const HEIGHT = 55.4
+/** A hexagon with round corners around the origin. */
+const HEXAGON =
+  'M-3-24.3q3-1.7 6 0L19.5-14.7q3 1.7 3 5.2V9.5q0 3.5-3 5.2L3 24.3q-3 1.7-6 0L-19.5 14.7q-3-1.7-3-5.2V-9.5q0-3.5 3-5.2z'
+const MAX_LABEL = 7
+
+interface HoneycombProps extends CombSize {
+  /** A hole is an empty cell. */
+  readonly cells: readonly (Cell | undefined)[]
+}
+
+/** Draws the tasks of one node. Cells stay in the document when their task ends, so CSS can fill and empty them. */
+export class Honeycomb extends Component<HoneycombProps> {
+  /** With thousands of tasks, only the combs that have changed are drawn again. */
+  override shouldComponentUpdate(next: HoneycombProps): boolean {
+    return JSON.stringify(next) !== JSON.stringify(this.props)
+  }
+
+  override render({ cells, columns, rows }: HoneycombProps) {
+    const tasks = cells.filter((cell) => cell !== undefined)
+    const names = formatList([...new Set(tasks.map(({ service }) => service))], 12)
+    return (
+      <svg
+        class="comb"
+        viewBox={`0 0 ${(columns + 0.5) * STEP_X} ${(rows - 1) * STEP_Y + HEIGHT}`}
+        role="img"
+        aria-label={`${formatCount(tasks.length, 'task')}${names && ` of ${names}`}`}
+      >
+        {Array.from({ length: columns * rows }, (_, place) => drawCell(cells[place], place, columns))}
+      </svg>
+    )
+  }
+}
+
+function drawCell(cell: Cell | undefined, place: number, columns: number) {
+  const row = Math.floor(place / columns)
+  const x = ((place % columns) + (row % 2 === 0 ? 0.5 : 1)) * STEP_X
+  const label = cell && (cell.label.length > MAX_LABEL ? `${cell.label.slice(0, MAX_LABEL - 1)}…` : cell.label)
+  const isLabelled = columns <= LABELLED_COLUMNS
+  return (
+    <g
+      class={cell ? `cell ${cell.look} shade-${cell.shade}` : 'cell'}
+      transform={`translate(${x} ${row * STEP_Y + HEIGHT / 2})`}
+      data-task={cell?.taskId}
+      data-service={cell?.service}
+    >
+      <path class="honey" d={HEXAGON} style={{ clipPath: `inset(${100 - 100 * (cell?.level ?? 0)}% 0 0)` }} />
+      <path class="wall" d={HEXAGON} />
+      {isLabelled && <text>{label}</text>}
+      {cell?.look === 'trouble' && (
+        <text class={isLabelled ? 'sign' : 'sign large'} y={isLabelled ? -13 : 0}>
+          !
+        </text>
+      )}
+    </g>
+  )
+}

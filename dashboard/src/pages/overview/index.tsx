@@ -1,0 +1,74 @@
+/** The first page. It answers: is everything all right? */
+import './overview.css'
+import type { Node } from '../../../../src/api-types/cluster.ts'
+import type { ClusterStatus, Problem } from '../../../../src/api-types/status.ts'
+import type { Service } from '../../../../src/api-types/swarm.ts'
+import { useNodes, useServices, useStatus, useTasks } from '../../data/cluster.ts'
+import {
+  describeService,
+  formatCount,
+  formatList,
+  Loaded,
+  Page,
+  Problems,
+  Section,
+  serviceNameOf,
+} from '../../ui/index.ts'
+import { ClusterMap } from './map.tsx'
+import { ServiceList } from './service-list.tsx'
+
+const NONE: readonly never[] = []
+
+function formatHeadline(status: ClusterStatus | undefined): string {
+  if (status === undefined) return 'Overview'
+  const { length } = status.Problems
+  if (length === 0) return 'Everything is all right'
+  if (status.Problems.every(({ Severity }) => Severity === 'warning'))
+    return `Everything runs, with ${formatCount(length, 'warning')}`
+  return `${formatCount(length, 'problem needs', 'problems need')} your attention`
+}
+
+function formatSummary(nodes: readonly Node[], services: readonly Service[], problems: readonly Problem[]): string {
+  const tasks = services.reduce((sum, { ServiceStatus }) => sum + (ServiceStatus?.RunningTasks ?? 0), 0)
+  const ready = nodes.filter(({ Status }) => Status.State === 'ready').length
+  const where = `${ready < nodes.length ? `${ready} of ` : ''}${formatCount(nodes.length, 'node')}`
+  if (services.length === 0) return `The cluster has ${where} and no services yet.`
+  const busy = services.filter((service) => describeService(service, problems).tone === 'busy').map(serviceNameOf)
+  const changes = busy.length === 0 ? '' : ` ${formatList(busy, 3)} ${busy.length === 1 ? 'is' : 'are'} changing.`
+  return `${formatCount(services.length, 'service runs', 'services run')} ${formatCount(tasks, 'task')} on ${where}.${changes}`
+}
+
+export function Overview() {
+  const [status, nodes, services, tasks] = [useStatus(), useNodes(), useServices().data, useTasks()]
+  const problems = status.data?.Problems ?? NONE
+  return (
+    <Page
+      title={formatHeadline(status.data)}
+      summary={nodes.data && services && formatSummary(nodes.data, services, problems)}
+    >
+      {status.error && <Loaded live={status}>{() => null}</Loaded>}
+      <Problems problems={problems} />
+      <Section title="Nodes" actions={<Legend />}>
+        {tasks.error && <Loaded live={tasks}>{() => null}</Loaded>}
+        <Loaded live={nodes}>
+          {(all) => (
+            <ClusterMap nodes={all} services={services ?? NONE} tasks={tasks.data ?? NONE} problems={problems} />
+          )}
+        </Loaded>
+      </Section>
+      <Section title="Services">
+        <ServiceList />
+      </Section>
+    </Page>
+  )
+}
+
+function Legend() {
+  return (
+    <p class="map-legend muted">
+      <span class="task">one task</span>
+      <span class="used">used</span>
+      <span class="reserved">reserved</span>
+    </p>
+  )
+}

@@ -1,0 +1,105 @@
+/** The dialogs that move, back up and restore a volume. */
+import { useState } from 'preact/hooks'
+import type { BackupOutcome, BackupSubject, RestoredVolume } from '../../../../src/api-types/backups.ts'
+import type { SwarmVolume } from '../../../../src/api-types/volumes.ts'
+import { api } from '../../api.ts'
+import { useParam } from '../../app/router.ts'
+import { useNodes } from '../../data/cluster.ts'
+import { ActionDialog, compareNames, describeNode, Field, formatList, formatTime, nodeNameOf } from '../../ui/index.ts'
+
+interface Props {
+  readonly volume: SwarmVolume
+}
+
+const movePathOf = ({ ID }: SwarmVolume): string => `/swarm/volumes/${encodeURIComponent(ID)}/move`
+
+export function MoveDialog({ volume }: Props) {
+  const targets = (useNodes().data ?? [])
+    .filter((node) => node.ID !== volume.NodeID && describeNode(node).tone === 'ok')
+    .sort((a, b) => compareNames(nodeNameOf(a), nodeNameOf(b)))
+  const [chosen, choose] = useState('')
+  const target = targets.find(({ ID }) => ID === chosen) ?? targets[0]
+  const node = target ? nodeNameOf(target) : 'NODE'
+  const run = async (): Promise<string> => {
+    await api.post(movePathOf(volume), { query: { node: target?.ID } })
+    return `${volume.Name} is moving to ${node}.`
+  }
+  const command = ['essaim', 'volume', 'move', `${volume.Name}@${volume.Node}`, node]
+  return (
+    <ActionDialog title={`Move ${volume.Name}`} command={command} confirm="Move" disabled={!target} run={run}>
+      <p>
+        The files are copied first.
+        {volume.Users.length > 0 && ` Then ${formatList(volume.Users)} will stop briefly, and start on the new node.`}
+      </p>
+      <Field label="To node" hint={targets.length === 0 && 'No other node is ready and active.'}>
+        <select value={target?.ID} onChange={({ currentTarget }) => choose(currentTarget.value)}>
+          {targets.map((each) => (
+            <option value={each.ID}>{nodeNameOf(each)}</option>
+          ))}
+        </select>
+      </Field>
+    </ActionDialog>
+  )
+}
+
+export function CancelDialog({ volume }: Props) {
+  return (
+    <ActionDialog
+      title={`Stop the change of ${volume.Name}`}
+      command={['essaim', 'volume', 'move', '--cancel', `${volume.Name}@${volume.Node}`]}
+      confirm="Stop it"
+      run={() => api.delete(movePathOf(volume))}
+    >
+      <p>The volume stays on {volume.Node}, with its present data.</p>
+    </ActionDialog>
+  )
+}
+
+export function BackupDialog({ volume: { ID, Name, Node } }: Props) {
+  const run = async (): Promise<string> => {
+    const outcomes = await api.post<BackupOutcome[]>('/backups/save', { query: { volume: ID } })
+    const failed = outcomes.find((outcome) => outcome.Error !== '')
+    if (failed) throw new Error(failed.Error)
+    return `${Name} is backed up.`
+  }
+  return (
+    <ActionDialog
+      title={`Back up ${Name}`}
+      command={['essaim', 'backup', 'now', `${Name}@${Node}`]}
+      confirm="Back up"
+      run={run}
+    >
+      <p>This adds a backup to the scheduled ones. It takes a while if much has changed.</p>
+    </ActionDialog>
+  )
+}
+
+/** The parameter `target` is the id of the backup. By default, the newest one is restored. */
+export function RestoreDialog({ subject: { VolumeID, Name, Node, Backups } }: { readonly subject: BackupSubject }) {
+  const [target, setTarget] = useParam('target')
+  const [typed, setName] = useState('')
+  const As = typed.trim()
+  const { ID, Time = '' } = Backups.find((backup) => backup.ID === target) ?? Backups.at(-1) ?? {}
+  const run = async (): Promise<string> => {
+    const body = { Volumes: [VolumeID], At: Time, As }
+    const [restored] = await api.post<RestoredVolume[]>('/backups/restore', { body })
+    const kept = restored?.KeptAs ? ` The replaced data is in the volume ${restored.KeptAs}.` : ''
+    return `${restored?.Name ?? Name} is restored.${kept}`
+  }
+  const command = ['essaim', 'backup', 'restore', '--at', Time, ...(As ? ['--as', As] : []), `${Name}@${Node}`]
+  const loses = `Its tasks restart, and no longer see what was written after ${formatTime(Time)}. The replaced data is kept in another volume.`
+  return (
+    <ActionDialog title={`Restore ${Name}`} command={command} confirm="Restore" loses={!As && loses} run={run}>
+      <Field label="Backup">
+        <select value={ID} onChange={({ currentTarget }) => setTarget(currentTarget.value)}>
+          {Backups.toReversed().map((backup) => (
+            <option value={backup.ID}>{formatTime(backup.Time)}</option>
+          ))}
+        </select>
+      </Field>
+      <Field label="Into a new volume (optional)" hint={`With a name here, ${Name} stays as it is.`}>
+        <input value={typed} onInput={({ currentTarget }) => setName(currentTarget.value)} />
+      </Field>
+    </ActionDialog>
+  )
+}

@@ -1,0 +1,96 @@
+/** The volumes. The page answers: is my data safe? */
+import type { BackupStatus, BackupSubject } from '../../../../src/api-types/backups.ts'
+import type { Problem } from '../../../../src/api-types/status.ts'
+import type { SwarmVolume } from '../../../../src/api-types/volumes.ts'
+import type { PageProps } from '../../app/pages.ts'
+import { href } from '../../app/router.ts'
+import { useStatus } from '../../data/cluster.ts'
+import { useLive } from '../../data/live.ts'
+import { useMay } from '../../data/user.ts'
+import {
+  Ago,
+  compareNames,
+  Empty,
+  formatBytes,
+  Loaded,
+  Page,
+  Problems,
+  Section,
+  State,
+  Table,
+  type Column,
+} from '../../ui/index.ts'
+import { describeVolume, formatCopies, formatSafety } from './safety.ts'
+import { RemovedVolumePage, Users, VolumePage } from './volume.tsx'
+
+/** No event tells how far a move has come. */
+const EVERY_MS = 2_000
+const DATA_PROBLEMS: readonly Problem['Kind'][] = ['backup', 'no-backup', 'volume', 'copy-lags']
+
+/** `name` is the id of a volume, or its name. Several nodes may have a volume of one name: then they are listed. */
+export function VolumesPage({ name }: PageProps) {
+  const live = useLive<readonly SwarmVolume[]>('/swarm/volumes', { everyMs: EVERY_MS })
+  const backups = useLive<BackupStatus>(useMay('admin') ? '/backups' : undefined).data
+  const problems = useStatus().data?.Problems.filter(({ Kind }) => DATA_PROBLEMS.includes(Kind)) ?? []
+  const matches = live.data?.filter(({ ID, Name }) => [ID, Name, ''].includes(name)) ?? []
+  const removed = backups?.Items.filter(({ State: state, Backups }) => state === 'removed' && Backups.length > 0) ?? []
+  const gone = removed.find(({ VolumeID }) => VolumeID === name)
+  if (name !== '' && matches[0] && matches.length === 1) return <VolumePage volume={matches[0]} backups={backups} />
+  if (name !== '' && gone) return <RemovedVolumePage subject={gone} />
+  const rows = matches.toSorted((a, b) => compareNames(`${a.Name}@${a.Node}`, `${b.Name}@${b.Node}`))
+  const empty = (
+    <Empty title={name === '' ? 'No volumes yet' : `There is no volume ${name}`}>
+      A volume appears here when a service that mounts it has started. Add it under “volumes” in your Compose file.
+    </Empty>
+  )
+  return (
+    <Page title="Volumes" summary={rows.length > 0 && formatSafety(rows)}>
+      <Problems problems={problems} />
+      <Loaded live={live}>
+        {() => (
+          <Table label="Volumes" columns={toColumns(problems)} rows={rows} rowKey={({ ID }) => ID} empty={empty} />
+        )}
+      </Loaded>
+      {removed.length > 0 && (
+        <Section title="Removed volumes" summary="You can restore them from their backups.">
+          <Table label="Removed volumes" columns={REMOVED_COLUMNS} rows={removed} rowKey={({ VolumeID }) => VolumeID} />
+        </Section>
+      )}
+    </Page>
+  )
+}
+
+const NONE = <span class="muted">none</span>
+
+const toColumns = (problems: readonly Problem[]): readonly Column<SwarmVolume>[] => [
+  { title: 'Volume', sortBy: ({ Name }) => Name, cell: ({ ID, Name }) => <a href={href('volumes', ID)}>{Name}</a> },
+  {
+    title: 'State',
+    cell(volume) {
+      const { tone, text } = describeVolume(volume, problems)
+      return <State tone={tone}>{text}</State>
+    },
+  },
+  { title: 'Used by', wideOnly: true, cell: (volume) => <Users volume={volume} /> },
+  {
+    title: 'Node',
+    wideOnly: true,
+    sortBy: ({ Node }) => Node,
+    cell: ({ NodeID, Node }) => <a href={href('nodes', NodeID)}>{Node}</a>,
+  },
+  { title: 'Copies', wideOnly: true, cell: (volume) => formatCopies(volume) || NONE },
+  { title: 'Last backup', cell: ({ Backup }) => Backup.replace(/\b0m ago/, 'just now') || NONE },
+  {
+    title: 'Size',
+    number: true,
+    wideOnly: true,
+    sortBy: ({ Size }) => Size,
+    cell: ({ Size }) => Size >= 0 && formatBytes(Size),
+  },
+]
+
+const REMOVED_COLUMNS: readonly Column<BackupSubject>[] = [
+  { title: 'Volume', cell: ({ VolumeID, Name }) => <a href={href('volumes', VolumeID)}>{Name}</a> },
+  { title: 'Was on', cell: ({ Node }) => Node },
+  { title: 'Last backup', cell: ({ Backups }) => <Ago at={Backups.at(-1)?.Time ?? 0} /> },
+]

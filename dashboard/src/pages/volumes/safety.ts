@@ -1,0 +1,49 @@
+/** Says how safe a volume's data is. */
+import type { Problem } from '../../../../src/api-types/status.ts'
+import type { SwarmVolume } from '../../../../src/api-types/volumes.ts'
+import { toTone, type Description } from '../../ui/describe.ts'
+import { formatCount, formatList, formatSentence } from '../../ui/format.ts'
+
+export const concernsVolume = ({ Subject }: Problem, { ID }: SwarmVolume): boolean => Subject.ID === ID
+
+/** The manager writes `5m ago` if backups are in order, and begins with their state otherwise. */
+const hasCurrentBackup = ({ Backup }: SwarmVolume): boolean => /^\d/.test(Backup)
+
+const currentCopiesOf = ({ Replication, NodeID }: SwarmVolume): readonly string[] =>
+  Replication?.Copies.filter((copy) => copy.Current && copy.NodeID !== NodeID).map(({ Node }) => Node) ?? []
+
+export function describeVolume(volume: SwarmVolume, problems: readonly Problem[]): Description {
+  const problem = problems.find((each) => concernsVolume(each, volume))
+  const text = formatSentence(volume.Status).slice(0, -1)
+  if (volume.Operation) return { tone: 'busy', text }
+  if (problem) return { tone: toTone(problem), text: text || 'At risk' }
+  if (text !== '') return { tone: 'warning', text }
+  return volume.InUse ? { tone: 'ok', text: 'In use' } : { tone: 'idle', text: 'Unused' }
+}
+
+export function formatCopies(volume: SwarmVolume): string {
+  const copies = volume.Replication?.Copies.filter(({ NodeID }) => NodeID !== volume.NodeID) ?? []
+  return formatList(copies.map(({ Node, Current }) => (Current ? Node : `${Node} (behind)`)))
+}
+
+/** Says what would happen to the data if the volume's node were lost. */
+export function formatRisk(volume: SwarmVolume): string {
+  const copies = currentCopiesOf(volume)
+  const loss = `If ${volume.Node} is lost,`
+  const hasBackup = /\d+[mhd] ago$/.test(volume.Backup)
+  if (copies.length > 0)
+    return `${loss} a current copy remains on ${formatList(copies)}. ${hasBackup ? 'There is a backup too.' : 'There is no backup, so a deleted file is gone.'}`
+  if (hasBackup) return `${loss} you can restore the last backup. Changes since then would be lost.`
+  return `${loss} this data is lost: it has no current copy and no backup.`
+}
+
+export function formatSafety(volumes: readonly SwarmVolume[]): string {
+  const used = volumes.filter(({ InUse }) => InUse)
+  if (used.length === 0) return 'No volume is in use.'
+  const without = used.filter((volume) => !hasCurrentBackup(volume)).map(({ Name }) => Name)
+  const copied = used.filter((volume) => currentCopiesOf(volume).length > 0).length
+  const copies =
+    copied === 0 ? '' : ` ${formatCount(copied, 'volume has', 'volumes have')} a live copy on another node.`
+  if (without.length === 0) return `Every volume in use has a current backup.${copies}`
+  return `${formatList(without)} ${without.length === 1 ? 'has' : 'have'} no current backup.${copies}`
+}

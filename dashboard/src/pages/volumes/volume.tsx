@@ -1,0 +1,193 @@
+/** The page of one volume. */
+import type { BackupEntry, BackupStatus, BackupSubject } from '../../../../src/api-types/backups.ts'
+import type { SwarmVolume, VolumeReplication } from '../../../../src/api-types/volumes.ts'
+import { href, useParam } from '../../app/router.ts'
+import { useStatus } from '../../data/cluster.ts'
+import { useMay } from '../../data/user.ts'
+import {
+  ActionButton,
+  Ago,
+  Empty,
+  Facts,
+  formatBytes,
+  formatSentence,
+  formatTime,
+  Notice,
+  Page,
+  Problems,
+  Section,
+  State,
+  Table,
+  type Column,
+} from '../../ui/index.ts'
+import { BackupDialog, CancelDialog, MoveDialog, RestoreDialog } from './actions.tsx'
+import { concernsVolume, describeVolume, formatRisk } from './safety.ts'
+
+const PARENTS = [['Volumes', href('volumes')]] as const
+
+/** Shows the slots that use a volume, such as `db.1`, as links to their services. */
+export function Users({ volume: { Users: slots, InUse } }: { readonly volume: SwarmVolume }) {
+  if (slots.length === 0) return <span class="muted">{InUse ? 'a container' : 'nothing'}</span>
+  const services = new Set(slots.map((slot) => slot.replace(/\.[^.]*$/, '')))
+  return <>{[...services].map((name, index) => [index > 0 && ', ', <a href={href('services', name)}>{name}</a>])}</>
+}
+
+interface VolumeProps {
+  readonly volume: SwarmVolume
+  /** Only admins may read this. */
+  readonly backups: BackupStatus | undefined
+}
+
+export function VolumePage({ volume, backups }: VolumeProps) {
+  const problems = useStatus().data?.Problems.filter((problem) => concernsVolume(problem, volume)) ?? []
+  const subject = backups?.Items.find(({ VolumeID }) => VolumeID === volume.ID)
+  const { tone, text } = describeVolume(volume, problems)
+  const cancel = volume.Operation && (
+    <ActionButton action="cancel" role="admin" class="small">
+      Stop it
+    </ActionButton>
+  )
+  const facts = {
+    Node: <a href={href('nodes', volume.NodeID)}>{volume.Node}</a>,
+    'Used by': <Users volume={volume} />,
+    Size: volume.Size >= 0 && formatBytes(volume.Size),
+    Driver: volume.Driver,
+    Created: <Ago at={volume.CreatedAt} />,
+    'Last backup': subject === undefined && volume.Backup,
+  }
+  return (
+    <Page
+      title={volume.Name}
+      parents={PARENTS}
+      summary={formatRisk(volume)}
+      actions={<Actions volume={volume} subject={subject} />}
+    >
+      <Problems problems={problems} />
+      {volume.Status !== '' && (problems.length === 0 || volume.Operation) && (
+        <Notice tone={tone} action={cancel}>
+          {text}.
+        </Notice>
+      )}
+      <Facts facts={facts} />
+      {volume.Replication && <Copies volume={volume} replication={volume.Replication} />}
+      {backups && <Backups subject={subject} isEnabled={backups.Enabled} />}
+    </Page>
+  )
+}
+
+function Actions({ volume, subject }: { readonly volume: SwarmVolume; readonly subject: BackupSubject | undefined }) {
+  const [action] = useParam('action')
+  if (!useMay('admin')) return null
+  return (
+    <>
+      <ActionButton action="move" role="admin">
+        Move
+      </ActionButton>
+      <ActionButton action="backup" role="admin">
+        Back up now
+      </ActionButton>
+      {action === 'move' && <MoveDialog volume={volume} />}
+      {action === 'cancel' && <CancelDialog volume={volume} />}
+      {action === 'backup' && <BackupDialog volume={volume} />}
+      {subject && <Restore subject={subject} />}
+    </>
+  )
+}
+
+function Restore({ subject }: { readonly subject: BackupSubject }) {
+  const [action] = useParam('action')
+  return action === 'restore' && subject.Backups.length > 0 ? <RestoreDialog subject={subject} /> : null
+}
+
+/** Shows a volume of which only backups are left. */
+export function RemovedVolumePage({ subject }: { readonly subject: BackupSubject }) {
+  return (
+    <Page title={subject.Name} parents={PARENTS} summary="This volume was removed. You can restore it from a backup.">
+      <Backups subject={subject} isEnabled />
+      <Restore subject={subject} />
+    </Page>
+  )
+}
+
+function Copies({ volume, replication }: { readonly volume: SwarmVolume; readonly replication: VolumeReplication }) {
+  const { Copies: copies, LastFailover } = replication
+  const columns: readonly Column<(typeof copies)[number]>[] = [
+    { title: 'Node', cell: ({ NodeID, Node }) => <a href={href('nodes', NodeID)}>{Node}</a> },
+    {
+      title: 'Lag',
+      cell: ({ Current }) => <State tone={Current ? 'ok' : 'warning'}>{Current ? 'Within the limit' : 'Behind'}</State>,
+    },
+    {
+      title: `If ${volume.Node} fails`,
+      cell: ({ MayTakeOver }) => (MayTakeOver ? 'Takes over by itself' : 'Waits for your decision'),
+    },
+  ]
+  const empty = <Empty title="No copy yet">A copy needs another node that is ready and has enough space.</Empty>
+  return (
+    <Section title="Copies" summary={LastFailover && formatSentence(LastFailover.Message)}>
+      <Table label="Copies" columns={columns} rows={copies} rowKey={({ NodeID }) => NodeID} empty={empty} />
+    </Section>
+  )
+}
+
+const BACKUP_COLUMNS: readonly Column<BackupEntry>[] = [
+  { title: 'Made', cell: ({ Time }) => <Ago at={Time} /> },
+  { title: 'Time', wideOnly: true, cell: ({ Time }) => <span class="muted number">{formatTime(Time)}</span> },
+  {
+    title: 'Content',
+    wideOnly: true,
+    cell: ({ Content }) => (Content === 'dump' ? 'A dump of the database' : 'All files'),
+  },
+  { title: 'Size', number: true, cell: ({ Size }) => formatBytes(Size) },
+  {
+    title: '',
+    number: true,
+    cell: ({ ID }) => (
+      <ActionButton action="restore" target={ID} role="admin" class="small">
+        Restore
+      </ActionButton>
+    ),
+  },
+]
+
+function Backups({ subject, isEnabled }: { readonly subject: BackupSubject | undefined; readonly isEnabled: boolean }) {
+  const { Backups: entries = [], Next, Verified, Problem = '' } = subject ?? {}
+  const summary = (
+    <>
+      {formatSentence(Problem)}{' '}
+      {Next && (
+        <>
+          The next one is due <Ago at={Next} />.
+        </>
+      )}{' '}
+      {Verified && (
+        <>
+          They were last verified <Ago at={Verified} />.
+        </>
+      )}
+    </>
+  )
+  const turnOn = (
+    <a class="button primary" href={href('settings', '', { tab: 'backups' })}>
+      Turn on backups
+    </a>
+  )
+  const empty = isEnabled ? (
+    <Empty title="No backup yet">Wait for the schedule, or use “Back up now”.</Empty>
+  ) : (
+    <Empty title="Backups are off" action={turnOn}>
+      Once they are on, all volumes and the cluster itself are saved every day.
+    </Empty>
+  )
+  return (
+    <Section title="Backups" summary={summary}>
+      <Table
+        label="Backups"
+        columns={BACKUP_COLUMNS}
+        rows={entries.toReversed()}
+        rowKey={({ ID }) => ID}
+        empty={empty}
+      />
+    </Section>
+  )
+}

@@ -1,0 +1,41 @@
+/** Text that people copy. */
+import { formatCommand } from './format.ts'
+import { Icon } from './icon.tsx'
+import { showToast } from './toast.tsx'
+
+export function CopyButton({ text, label }: { readonly text: string; readonly label: string }) {
+  const copy = async (): Promise<void> => {
+    try {
+      await navigator.clipboard.writeText(text)
+      showToast('Copied.')
+    } catch {
+      showToast('The browser does not allow copying. Select the text instead.')
+    }
+  }
+  return (
+    <button type="button" class="button quiet small" aria-label={label} title={label} onClick={() => void copy()}>
+      <Icon name="copy" />
+    </button>
+  )
+}
+
+/** Shows a command line. Pass a list of words if it contains a name: they are quoted for the shell. */
+export function Command({ command }: { readonly command: string | readonly string[] }) {
+  const text = typeof command === 'string' ? command : formatCommand(command)
+  return (
+    <div class="command">
+      <code>{text}</code>
+      <CopyButton text={text} label="Copy the command" />
+    </div>
+  )
+}
+
+/** Shows an id or an address. `shown` is a shorter form of it. */
+export function Copyable({ text, shown = text }: { readonly text: string; readonly shown?: string }) {
+  return (
+    <span class="copyable">
+      <code>{shown}</code>
+      <CopyButton text={text} label={`Copy ${shown}`} />
+    </span>
+  )
+}

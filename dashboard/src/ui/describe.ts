@@ -1,0 +1,63 @@
+/** Says in a few words how services, nodes and tasks are doing, the same way on every page. */
+import type { Node } from '../../../src/api-types/cluster.ts'
+import type { Problem } from '../../../src/api-types/status.ts'
+import type { Service, Task } from '../../../src/api-types/swarm.ts'
+import { stackOf } from '../../../src/base/stack-labels.ts'
+
+/** `idle` is off on purpose, and `busy` is a change in progress. Only `warning` and `danger` mean trouble. */
+export type Tone = 'ok' | 'idle' | 'busy' | 'warning' | 'danger'
+
+export interface Description {
+  readonly tone: Tone
+  readonly text: string
+}
+
+export const nodeNameOf = (node: Node): string => node.Description.Hostname ?? node.ID
+export const serviceNameOf = (service: Service): string => service.Spec.Name ?? service.ID
+/** Returns '' for a service without a stack. */
+export const serviceStackOf = (service: Service): string => stackOf(service.Spec.Labels ?? undefined)
+
+export const toTone = ({ Severity }: Problem): Tone => (Severity === 'critical' ? 'danger' : 'warning')
+
+export const affectsService = ({ Subject, Services }: Problem, name: string): boolean =>
+  (Subject.Type === 'service' && Subject.Name === name) || Services.includes(name)
+
+const ENDED = new Set(['complete', 'shutdown', 'failed', 'rejected', 'remove', 'orphaned'])
+export const hasEnded = (task: Task): boolean => ENDED.has(task.Status.State)
+
+const SERVICE_PROBLEMS: Partial<Record<Problem['Kind'], string>> = {
+  'crash-loop': 'Keeps crashing',
+  'update-paused': 'Update paused',
+  'update-rolled-back': 'Rolled back',
+  'job-failed': 'Failed',
+  'route-errors': 'Answers with errors',
+  'route-invalid': 'Route is invalid',
+}
+
+/** Describes a service of `useServices`. Missing tasks are trouble only once the cluster reports a problem. */
+export function describeService(service: Service, problems: readonly Problem[] = []): Description {
+  const { RunningTasks: running = 0, DesiredTasks: desired = 0 } = service.ServiceStatus ?? {}
+  const problem = problems.find((each) => affectsService(each, serviceNameOf(service)))
+  if (problem) {
+    const lack = running >= desired ? 'Has a problem' : running === 0 ? 'Down' : 'Lacks tasks'
+    return { tone: toTone(problem), text: SERVICE_PROBLEMS[problem.Kind] ?? lack }
+  }
+  if (service.UpdateStatus?.State === 'updating') return { tone: 'busy', text: 'Updating' }
+  if (service.UpdateStatus?.State === 'rollback_started') return { tone: 'busy', text: 'Rolling back' }
+  if (service.ScheduleStatus && running === 0) return { tone: 'idle', text: 'Scheduled' }
+  if (service.JobStatus && running === 0 && desired <= (service.ServiceStatus?.CompletedTasks ?? 0))
+    return { tone: 'idle', text: 'Completed' }
+  if (running < desired) return { tone: 'busy', text: 'Starting' }
+  if (running > desired) return { tone: 'busy', text: 'Stopping tasks' }
+  if (desired === 0) return { tone: 'idle', text: service.ScalingStatus ? 'Asleep' : 'Stopped' }
+  return { tone: 'ok', text: 'Running' }
+}
+
+export function describeNode({ Status, Spec, ManagerStatus }: Node): Description {
+  if (Status.State === 'down') return { tone: Spec.Availability === 'drain' ? 'idle' : 'danger', text: 'Down' }
+  if (Status.State !== 'ready') return { tone: 'busy', text: 'Connecting' }
+  if (ManagerStatus?.Reachability === 'unreachable') return { tone: 'warning', text: 'Manager unreachable' }
+  if (Spec.Availability === 'drain') return { tone: 'idle', text: 'Drained' }
+  if (Spec.Availability === 'pause') return { tone: 'idle', text: 'Paused' }
+  return { tone: 'ok', text: 'Ready' }
+}

@@ -1,0 +1,70 @@
+/** Formats numbers, times and commands for people. */
+
+const scale = (value: number): string => String(Number(value.toFixed(value < 10 ? 1 : 0)))
+
+/** Formats bytes in powers of 1024: `1.5 GiB`. */
+export function formatBytes(bytes: number): string {
+  const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB']
+  const power = Math.min(Math.floor(Math.log2(Math.max(bytes, 1)) / 10), units.length - 1)
+  return `${scale(bytes / 1024 ** power)} ${units[power] ?? ''}`
+}
+
+/** Formats a number of processor cores: `0.25 cores`. */
+export function formatCores(cores: number): string {
+  const rounded = Number(cores.toFixed(cores < 10 ? 2 : 0))
+  return `${rounded} ${rounded === 1 ? 'core' : 'cores'}`
+}
+
+/** Formats a share between 0 and 1: `37%`. */
+export const formatPercent = (share: number): string => `${scale(share * 100)}%`
+
+/** Formats `1 task` or `1,200 tasks`. */
+export const formatCount = (count: number, one: string, many = `${one}s`): string =>
+  `${count.toLocaleString('en')} ${count === 1 ? one : many}`
+
+/** Formats `a, b and c`. Names beyond the limit are counted. */
+export function formatList(names: readonly string[], limit = 4): string {
+  const shown = names.length > limit ? [...names.slice(0, limit - 1), `${names.length - limit + 1} more`] : names
+  return new Intl.ListFormat('en-GB').format(shown)
+}
+
+/** Formats a duration in its largest unit: `3 minutes`. */
+export function formatSpan(ms: number): string {
+  const seconds = Math.max(0, Math.floor(ms / 1_000))
+  if (seconds < 60) return formatCount(seconds, 'second')
+  if (seconds < 3_600) return formatCount(Math.floor(seconds / 60), 'minute')
+  if (seconds < 48 * 3_600) return formatCount(Math.floor(seconds / 3_600), 'hour')
+  return formatCount(Math.floor(seconds / 86_400), 'day')
+}
+
+/** Formats `3 minutes ago` or `in 2 hours`. */
+export function formatAgo(atMs: number, nowMs: number): string {
+  // The clocks of browser and cluster differ by a few seconds.
+  if (Math.abs(nowMs - atMs) < 10_000) return 'just now'
+  return atMs < nowMs ? `${formatSpan(nowMs - atMs)} ago` : `in ${formatSpan(atMs - nowMs)}`
+}
+
+/** Formats a time of the API, or milliseconds since the epoch, in the browser's time zone: `26 Dec 2026, 14:03:10`. */
+export const formatTime = (at: string | number): string =>
+  new Date(at).toLocaleString('en-GB', { dateStyle: 'medium', timeStyle: 'medium' })
+
+/** Removes the digest from the name of an image, unless the name has no tag. */
+export const formatImage = (image: string): string =>
+  image.replace(/(:[^/:@]+)@sha256:\w+$/, '$1').replace(/(sha256:\w{12})\w+$/, '$1')
+
+/** Joins words to a command for a POSIX shell. Names come from others, so a pasted command must not run them. */
+export function formatCommand(words: readonly string[]): string {
+  const quote = (word: string): string => {
+    if (/^[\w@%+=:,./-]+$/.test(word)) return word
+    // A terminal acts on control characters also between quotes.
+    return `'${word.replace(/\p{Cc}/gu, '?').replaceAll("'", `'\\''`)}'`
+  }
+  return words.map(quote).join(' ')
+}
+
+/** Starts a message of the API with a capital, and ends it with a full stop. Not for a text that starts with a name. */
+export const formatSentence = (text: string): string =>
+  `${text.charAt(0).toUpperCase()}${text.slice(1)}${/[.!?]$|^$/.test(text) ? '' : '.'}`
+
+/** Compares names so that `web.2` comes before `web.10`. */
+export const compareNames = new Intl.Collator('en', { numeric: true }).compare

@@ -1,0 +1,12 @@
+/** The components from which all pages are made. dashboard/README.md shows how they fit together. */
+export * from './command.tsx'
+export * from './describe.ts'
+export * from './dialog.tsx'
+export * from './format.ts'
+export * from './icon.tsx'
+export * from './meter.tsx'
+export * from './page.tsx'
+export * from './problems.tsx'
+export * from './state.tsx'
+export * from './table.tsx'
+export * from './toast.tsx'

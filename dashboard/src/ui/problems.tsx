@@ -1,0 +1,55 @@
+import type { Problem } from '../../../src/api-types/status.ts'
+import { href, useRoute } from '../app/router.ts'
+import { toTone } from './describe.ts'
+import { formatSpan } from './format.ts'
+import { Notice, useNow } from './state.tsx'
+
+/** Returns the text and the URL of the view that helps with a problem. */
+function findHelp({ Kind, Subject: { Type, ID, Name } }: Problem): readonly [string, string] | undefined {
+  if (Kind === 'crash-loop' || Kind === 'job-failed') return ['Read the logs', href('services', Name, { tab: 'logs' })]
+  if (Type === 'service') return ['Open the service', href('services', Name)]
+  if (Type === 'node') return ['Open the node', href('nodes', ID)]
+  if (Type === 'volume') return ['Open the volume', href('volumes', ID)]
+  if (Type === 'domain') return ['Open the routes', href('routes')]
+  if (Type === 'alert') return ['Open the alerts', href('settings', '', { tab: 'alerts' })]
+  if (Kind === 'no-backup' || Kind === 'backup') return ['Open the backups', href('settings', '', { tab: 'backups' })]
+  return undefined
+}
+
+/** Shows a sentence of the API, with its quoted commands as code. */
+export function Advice({ text }: { readonly text: string }) {
+  return <>{text.split(/"((?:essaim|docker) [^"]*)"/).map((part, index) => (index % 2 ? <code>{part}</code> : part))}</>
+}
+
+/** Shows problems of `useStatus`, each with its advice and a link to the view that helps. */
+export function Problems({ problems }: { readonly problems: readonly Problem[] }) {
+  const nowMs = useNow()
+  const { page, name, params } = useRoute()
+  if (problems.length === 0) return null
+  return (
+    <ul class="problems" aria-label="Problems">
+      {problems.map((problem) => {
+        const [text, url] = findHelp(problem) ?? []
+        const link = url && url !== href(page, name, { tab: params['tab'] }) && (
+          <a class="button" href={url}>
+            {text}
+          </a>
+        )
+        return (
+          <li key={problem.ID}>
+            <Notice tone={toTone(problem)} action={link}>
+              <p>
+                <span class="visually-hidden">{problem.Severity}: </span>
+                <strong>{problem.Message}</strong>
+              </p>
+              <p class="muted">
+                <Advice text={problem.Advice} />
+                {problem.Since && ` It began ${formatSpan(nowMs - Date.parse(problem.Since))} ago.`}
+              </p>
+            </Notice>
+          </li>
+        )
+      })}
+    </ul>
+  )
+}
