@@ -22,6 +22,8 @@ interface Fence {
   untilMs: number
   /** The timers that this process has started and not deleted. An earlier process leaves one, which is harmless. */
   timers: string[]
+  /** Why the kernel has refused the last change. */
+  refusal?: string
 }
 
 interface Wanted {
@@ -89,9 +91,10 @@ export class Fences {
     for (const id of this.#fences.keys()) if (!connected.has(id)) this.#fences.delete(id)
     await this.#apply(connected)
     for (const { holding, member, referrers, version, deadlineMs } of volumes) {
-      holding.escapesFence = member.owesAcknowledgement && referrers.some((id) => unfenced.has(id))
-      const holds = (id: string): boolean => (this.#fences.get(id)?.untilMs ?? -Infinity) <= deadlineMs
-      if (!holding.escapesFence && referrers.every(holds)) member.markEnforced(version)
+      const escapes = member.owesAcknowledgement && referrers.some((id) => unfenced.has(id))
+      const fences = referrers.flatMap((id) => this.#fences.get(id) ?? [])
+      holding.fenceProblem = escapes ? ESCAPES_FENCE : (fences.find(({ refusal }) => refusal)?.refusal ?? '')
+      if (!escapes && fences.every(({ untilMs }) => untilMs <= deadlineMs)) member.markEnforced(version)
     }
   }
 
@@ -143,8 +146,10 @@ export class Fences {
       const error = failures[index]
       if (error === undefined) return true
       this.#components.logger.warn({ container: containerId, error }, 'cannot give a lease to the kernel')
-      // Its namespace may be a new one, in which these timers cannot be deleted.
-      this.#fences.get(containerId)?.timers.splice(0)
+      const { untilMs = Number.NaN } = this.#fences.get(containerId) ?? {}
+      const refusal = `its node cannot give the lease to the kernel: ${error.message}`
+      // Its namespace may be a new one, in which the timers cannot be deleted.
+      this.#fences.set(containerId, { untilMs, timers: [], refusal })
       return false
     })
   }

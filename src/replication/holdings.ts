@@ -19,8 +19,8 @@ export interface HeldVolume {
   dataId: string
   /** A leader that vouches for the record has sent it to this process. */
   isConfirmed: boolean
-  /** A running container of the volume cannot be fenced, so no copy may take over. */
-  escapesFence: boolean
+  /** Why a container of the volume is not fenced, so that no new standby may take over. '' if all are. */
+  fenceProblem: string
   /** Why this node cannot do its part. '' if it can. */
   problem: string
 }
@@ -40,6 +40,8 @@ export class Holdings {
   readonly #byId = new Map<string, HeldVolume>()
   readonly #writes = new SerialQueue()
   #isDirty = false
+  /** Why the last write has failed. '' if it has not. Until the next one, this node confirms no new record. */
+  problem = ''
 
   /** Reads the file. Ignores it if the node has joined with another id since. */
   constructor(components: Components, options: { readonly file: string; readonly nodeId: string }) {
@@ -65,7 +67,7 @@ export class Holdings {
       stored,
       this.#components.clock.monotonicMs(),
     )
-    const holding = { ...fields, member, isConfirmed: false, escapesFence: false, problem: '' }
+    const holding = { ...fields, member, isConfirmed: false, fenceProblem: '', problem: '' }
     this.#byId.set(holding.id, holding)
     return holding
   }
@@ -113,8 +115,10 @@ export class Holdings {
       try {
         await writeDurably(this.#file, JSON.stringify({ nodeId: this.nodeId, volumes } satisfies StateFile))
         for (const [index, { stored }] of volumes.entries()) all[index]?.member.markSaved(stored)
+        this.problem = ''
       } catch (error) {
         this.#isDirty = true
+        this.problem = `its node cannot write ${this.#file}: ${messageOf(error)}`
         this.#components.logger.error({ error: messageOf(error) }, 'cannot write the state of replicated volumes')
       }
     })

@@ -5,7 +5,7 @@ import type { Timer } from '../base/clock.ts'
 import { messageOf } from '../base/errors.ts'
 import { ReconcileLoop } from '../base/reconcile-loop.ts'
 import type { ReplicationComponents } from './contract.ts'
-import { ESCAPES_FENCE, type Fences } from './fences.ts'
+import type { Fences } from './fences.ts'
 import type { HeldVolume, Holdings } from './holdings.ts'
 import { parsePromisesGiven, type PromiseGiven } from './messages.ts'
 import { renewalPeriodMs } from './protocol/index.ts'
@@ -126,9 +126,9 @@ export class Leases {
       owned: holdings
         .owned()
         .filter((holding) => existsSync(holdings.findData(holding)?.path ?? ''))
-        .map(({ id, member, problem, escapesFence }) => ({
+        .map(({ id, member, problem, fenceProblem }) => ({
           volumeId: id,
-          problem: problem || (escapesFence ? ESCAPES_FENCE : ''),
+          problem: problem || fenceProblem || holdings.problem,
           ...member.reportAsOwner(nowMs),
         })),
       copies: holdings

@@ -55,5 +55,8 @@ export function testReplicatedDatabases(name: string, rounds: number): void {
         assert.ok(lostMs <= reportedMs, `round ${round} has lost ${lostMs} ms, and reported ${reportedMs} ms`)
       }
     }
+    const names = await essaim(scene.manager, 'volume', 'ls', '--all-nodes', '--format', '{{.Name}}')
+    assert.doesNotMatch(names, /\.lost-.*\.lost-/, 'the data that a failover has kept has failed over too')
+    for (const host of scene.cluster.hosts) assert.ok(!host.log().includes('did not find source subvol'), host.name)
   })
 }

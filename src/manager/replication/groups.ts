@@ -112,7 +112,7 @@ export function toGroup(
       volumes.some(({ failures }) =>
         failures.some((each) => each.nodeId === nodeId && !each.cancelled && wallMs - each.atMs < FAILURE_MEMORY_MS),
       ),
-    obstacle: findObstacle(view, volumeIds, tasks) || (isIndispensable(ownerId, voters) ? NO_MAJORITY : ''),
+    obstacle: findObstacle(view, volumes, tasks) || (isIndispensable(ownerId, voters) ? NO_MAJORITY : ''),
     operation:
       operation?.kind?.$case === 'takeover' || operation?.kind?.$case === 'move'
         ? { nodeId: operation.nodeId, isTakeover: operation.kind.$case === 'takeover' }
@@ -127,8 +127,10 @@ function isIndispensable(ownerId: string, voters: readonly string[]): boolean {
   return voters.includes(ownerId) && voters.length - 1 <= voters.length / 2
 }
 
-function findObstacle(view: ReadView, volumeIds: readonly string[], tasks: readonly Task[]): string {
-  const others = tasks.flatMap((task) => task.volumeIds).filter((id) => !volumeIds.includes(id))
+function findObstacle(view: ReadView, volumes: readonly Volume[], tasks: readonly Task[]): string {
+  // A failover keeps the old data as a further volume. If that one failed over too, the volumes would multiply.
+  if (volumes.every(({ claims }) => claims.length === 0)) return 'no service has used it'
+  const others = tasks.flatMap((task) => task.volumeIds).filter((id) => !volumes.some((volume) => volume.id === id))
   const [other] = others.flatMap((id) => view.get('volume', id) ?? [])
   return other === undefined ? '' : `its task also uses the volume ${other.name}, which is not replicated`
 }
