@@ -1086,6 +1086,8 @@ export interface BackupRepository {
   readonly verifiedAtMs: number;
   /** What is wrong with the repository. Only a successful verification clears it. */
   readonly damage: string;
+  /** Backups that the target did not list the last time. They return to `backups` if it lists them again. */
+  readonly lost: readonly Backup[];
 }
 
 export interface Backup {
@@ -9294,6 +9296,7 @@ function createBaseBackupRepository(): BackupRepository {
     pruneError: "",
     verifiedAtMs: 0,
     damage: "",
+    lost: [],
   };
 }
 
@@ -9328,6 +9331,9 @@ export const BackupRepository = {
     }
     if (message.damage !== "") {
       writer.uint32(82).string(message.damage);
+    }
+    for (const v of message.lost) {
+      Backup.encode(v!, writer.uint32(90).fork()).ldelim();
     }
     return writer;
   },
@@ -9409,6 +9415,13 @@ export const BackupRepository = {
 
           message.damage = reader.string();
           continue;
+        case 11:
+          if (tag !== 90) {
+            break;
+          }
+
+          message.lost.push(Backup.decode(reader, reader.uint32()));
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -9437,6 +9450,7 @@ export const BackupRepository = {
     message.pruneError = object.pruneError ?? "";
     message.verifiedAtMs = object.verifiedAtMs ?? 0;
     message.damage = object.damage ?? "";
+    message.lost = object.lost?.map((e) => Backup.fromPartial(e)) || [];
     return message;
   },
 };

@@ -61,12 +61,18 @@ async function commit(gateway: Gateway): Promise<string> {
   return snapshotId
 }
 
-/** Drops the backups from the list that the target no longer has. Returns whether there were any. */
-async function recordLosses(job: BackupJob, { id, backups }: BackupRepository): Promise<boolean> {
-  const present = await job.session.snapshotIds(id)
-  const ids = backups.map(({ snapshotId }) => snapshotId).filter((snapshotId) => !present.has(snapshotId))
-  if (ids.length > 0) await job.record([{ repository: id, outcome: { $case: 'lost', value: { ids } } }])
-  return ids.length > 0
+/**
+ * Sets aside the backups that the target no longer has, and brings back those that it has again: a server in trouble may
+ * answer "not found" for a while. Returns the backups that are there.
+ */
+async function recordLosses(job: BackupJob, { id, backups, lost }: BackupRepository): Promise<readonly Backup[]> {
+  const ids = await job.session.snapshotIds(id)
+  const isPresent = ({ snapshotId }: Backup): boolean => ids.has(snapshotId)
+  const all = [...lost, ...backups]
+  const absent = all.filter((backup) => !isPresent(backup)).map(({ snapshotId }) => snapshotId)
+  if (lost.some(isPresent) || !backups.every(isPresent))
+    await job.record([{ repository: id, outcome: { $case: 'lost', value: { ids: absent } } }])
+  return all.filter(isPresent)
 }
 
 async function prepare(job: BackupJob, repository: BackupRepository): Promise<void> {
@@ -132,9 +138,7 @@ export async function saveState(job: BackupJob): Promise<void> {
 export async function saveImages(job: BackupJob): Promise<void> {
   const item = findItem(job.overview, IMAGES)
   const repository = repositoryOf(item)
-  const present = await job.session.snapshotIds(IMAGES)
-  await recordLosses(job, repository)
-  const kept = repository.backups.filter(({ snapshotId }) => present.has(snapshotId)).map(({ image }) => image)
+  const kept = (await recordLosses(job, repository)).map(({ image }) => image)
   const failures: string[] = []
   for (const image of item?.images ?? []) {
     if (kept.includes(image.reference) || (await isInRegistry(job, image))) continue
@@ -196,7 +200,8 @@ export async function prune(job: BackupJob, { id, expired }: BackupRepository): 
 export async function verify(job: BackupJob, repository: BackupRepository): Promise<void> {
   const { id } = repository
   const result = (value: string): BackupResult => ({ repository: id, outcome: { $case: 'verified', value } })
-  if (await recordLosses(job, repository))
+  const present = await recordLosses(job, repository)
+  if (repository.backups.some((backup) => !present.includes(backup)))
     throw failedPrecondition('backup-damaged', 'the target has lost some backups; they are no longer listed')
   try {
     if (await job.session.exists(id)) await job.session.withRestic(id, 'read', (restic) => restic.verify())

@@ -97,8 +97,10 @@ export class TargetSession implements AsyncDisposable {
       return
     }
     // An interrupted `init` leaves a key, which would not fit the new repository.
-    for (const { name } of await this.target.list(`${repository}/keys`))
-      await this.target.remove(`${repository}/keys/${name}`)
+    const keys = await this.target.list(`${repository}/keys`)
+    // The target may have hidden all files a moment ago. Without its keys, no backup could ever be read again.
+    if (keys.length > 0 && (await this.exists(repository))) return
+    for (const { name } of keys) await this.target.remove(`${repository}/keys/${name}`)
     await this.withRestic(repository, 'manage', (restic) => restic.init())
   }
 

@@ -8,6 +8,8 @@ import { selectKept } from './retention.ts'
 
 /** Beyond this, the oldest stay at the target for ever. It happens if the target never allows a deletion. */
 const MOST_EXPIRED = 2_000
+/** Beyond this, the oldest lost backups are forgotten. */
+const MOST_LOST = 500
 
 export function applyResult(view: WriteView, { repository: id, outcome }: BackupResult, nowMs: number): void {
   if (outcome === undefined) return
@@ -40,10 +42,8 @@ function withOutcome(
       return { ...repository, failure: undefined }
     case 'failed':
       return { ...repository, failure: { reason: outcome.value, atMs: nowMs, count: (failure?.count ?? 0) + 1 } }
-    case 'lost': {
-      const left = backups.filter(({ snapshotId }) => !outcome.value.ids.includes(snapshotId))
-      return { ...repository, backups: left, damage: `the target has lost ${backups.length - left.length} of them` }
-    }
+    case 'lost':
+      return withLosses(repository, outcome.value.ids)
     case 'pruned': {
       const left = expired.filter((id) => !outcome.value.ids.includes(id))
       return { ...repository, expired: left, prunedAtMs: nowMs, pruneError: '' }
@@ -53,7 +53,19 @@ function withOutcome(
     case 'verified':
       return { ...repository, verifiedAtMs: nowMs, damage: outcome.value }
     case 'removed':
-      return { ...keepOnly(repository, []), failure: undefined, damage: '' }
+      return { ...keepOnly(withLosses(repository, []), []), failure: undefined, damage: '' }
+  }
+}
+
+function withLosses(repository: BackupRepository, absent: readonly string[]): BackupRepository {
+  const isAbsent = ({ snapshotId }: Backup): boolean => absent.includes(snapshotId)
+  const all = [...repository.lost, ...repository.backups].sort((left, right) => left.timeMs - right.timeMs)
+  const count = repository.backups.filter(isAbsent).length
+  return {
+    ...repository,
+    backups: all.filter((backup) => !isAbsent(backup)),
+    lost: all.filter(isAbsent).slice(-MOST_LOST),
+    damage: count > 0 ? `the target has lost ${count} of them` : repository.damage,
   }
 }
 
@@ -75,8 +87,8 @@ function withNeededImages(view: ReadView, nowMs: number): BackupRepository {
 
 /** A repository that lists nothing has no object. */
 function writeRepository(view: WriteView, repository: BackupRepository): void {
-  const { id, backups, expired, failure, damage } = repository
-  const isEmpty = backups.length + expired.length === 0 && failure === undefined && damage === ''
+  const { id, backups, lost, expired, failure, damage } = repository
+  const isEmpty = backups.length + lost.length + expired.length === 0 && failure === undefined && damage === ''
   if (view.get('backupRepository', id) === undefined) {
     if (!isEmpty) view.create('backupRepository', repository)
   } else if (isEmpty) view.remove('backupRepository', id)

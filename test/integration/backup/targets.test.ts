@@ -2,7 +2,10 @@
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
+import { once } from 'node:events'
 import { globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { createServer, request } from 'node:http'
+import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
@@ -93,4 +96,28 @@ test('an interrupted creation of a repository is repeated, but one with backups 
   rmSync(`${url}/volume-a/config`)
   await assert.rejects(session.prepare('volume-a'), { code: 'backup-damaged' })
   assert.equal(globSync(`${url}/volume-a/keys/*`).length, 1)
+})
+
+test('a repository keeps its key when a REST server answers "not found" for a moment', async () => {
+  using server = await serveTarget('restic', newFolder())
+  let hidden = 0
+  await using proxy = createServer((asked, answer) => {
+    const { method, url: path, headers } = asked
+    if (hidden-- > 0) answer.writeHead(404).end()
+    else
+      asked.pipe(
+        request({ host: '127.0.0.1', port: server.port, method, path, headers }, (reply) =>
+          reply.pipe(answer.writeHead(reply.statusCode ?? 500, reply.headers)),
+        ),
+      )
+  }).listen(0, '127.0.0.1')
+  await once(proxy, 'listening')
+  const url = `rest:http://127.0.0.1:${(proxy.address() as AddressInfo).port}/shop`
+  await using session = await openSession({ url, user: 'shop', password: 'sesame' }, root)
+  await session.prepare('volume-a')
+  const keys = await session.target.list('volume-a/keys')
+  // The file `config` and the list of snapshots.
+  hidden = 2
+  await session.prepare('volume-a')
+  assert.deepEqual([keys.length, await session.target.list('volume-a/keys')], [1, keys])
 })

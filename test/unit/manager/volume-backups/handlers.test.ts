@@ -125,6 +125,19 @@ test('damaged backups stay reported after a new backup, until a verification suc
   assert.equal((await item('volume-v')).state, 'ok')
 })
 
+test('backups that the target has lost are listed again, in their order, when it has them again', async () => {
+  const { item, record, save } = await database({ keep: 'last=9' })
+  const listed = async () => (await item('volume-v')).repository?.backups.map(({ snapshotId }) => snapshotId)
+  for (let count = 0; count < 3; count += 1) await save('volume-v')
+  await record('volume-v', { $case: 'lost', value: { ids: ['s1', 's2', 's3'] } })
+  await record('volume-v', { $case: 'verified', value: '' })
+  await save('volume-v')
+  assert.deepEqual(await listed(), ['s4'])
+  await record('volume-v', { $case: 'lost', value: { ids: ['s2'] } })
+  assert.deepEqual(await listed(), ['s1', 's3', 's4'])
+  assert.equal((await item('volume-v')).state, 'ok')
+})
+
 test("the cluster's state is due again after each backup of a volume", async () => {
   const { item, save, store } = await database()
   await save('cluster')
