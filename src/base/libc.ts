@@ -102,6 +102,7 @@ export const libc = {
     'intptr_t sendfile(int to, int from, int64_t *offset, size_t size)',
   ),
   syncFileRange: onPool<Numbers<4>>('int sync_file_range(int fd, int64_t offset, int64_t size, unsigned int flags)'),
+  slowIoctl: onPool<[number, number, Bytes]>('int ioctl(int fd, unsigned long request, void *argument)'),
   syncfs: onPool<[number]>('int syncfs(int fd)'),
 
   // Mounts. The last three need glibc 2.36.

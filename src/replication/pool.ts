@@ -81,7 +81,7 @@ export class Pool {
   /**
    * Creates and mounts the pool as far as needed. It stays mounted when essaimd ends, because containers use it.
    *
-   * @throws failed-precondition `no-btrfs`, `program-missing`; resource-exhausted `pool-full`
+   * @throws failed-precondition `no-btrfs`, `program-missing`; resource-exhausted `pool-full`; data-loss `pool-missing`
    */
   async open(): Promise<void> {
     if (this.isOpen) return
@@ -102,11 +102,17 @@ export class Pool {
   }
 
   async #mountImage(image: string): Promise<void> {
-    mkdirSync(this.#root, { recursive: true, mode: 0o700 })
     if (!existsSync(image)) {
-      if (isBtrfs(this.#root)) return
+      if (isBtrfs(this.exists ? this.#root : dirname(this.#root))) return
+      // The mount point is made after the file. A new pool would be in the way when the user brings the old one back.
+      if (this.exists)
+        throw dataLoss(
+          'pool-missing',
+          `${image} is missing: put it back, or remove the folder ${this.#root} to start with an empty pool`,
+        )
       await createImage(image)
     }
+    mkdirSync(this.#root, { recursive: true, mode: 0o700 })
     if (statSync(this.#root).dev === statSync(dirname(this.#root)).dev) {
       // The loop device is released with the last mount.
       await runProgram('mount', '-t', 'btrfs', '-o', MOUNT_OPTIONS, image, this.#root)

@@ -11,9 +11,20 @@ import type { Readable } from 'node:stream'
 import { syncFolder } from '../base/durable-file.ts'
 import { internalError, invalidArgument } from '../base/errors.ts'
 import { runConfined, WRITE_FILES } from '../runtime/confined/index.ts'
-import { createSubvolume, deleteSubvolume, hasNestedSubvolume, readSubvolume, takeSnapshot } from './btrfs.ts'
+import {
+  createSubvolume,
+  deleteSubvolume,
+  hasNestedSubvolume,
+  readSubvolume,
+  takeAsReceived,
+  takeSnapshot,
+} from './btrfs.ts'
 import type { Pool } from './pool.ts'
 import { compareSnapshots, isSnapshotName, type Transfer } from './protocol/index.ts'
+
+const ERROR_LENGTH = 1_000
+
+const toStandIn = (name: string): string => `${name}.received`
 
 /** Calls that change the snapshots of one volume must not overlap, except `delete`. */
 export class SnapshotStore {
@@ -98,9 +109,9 @@ export class SnapshotStore {
       killSignal: 'SIGKILL',
     })
     let errorText = ''
-    child.stderr.setEncoding('utf8').on('data', (text: string) => (errorText = text))
+    child.stderr.setEncoding('utf8').on('data', (text: string) => (errorText = (errorText + text).slice(-ERROR_LENGTH)))
     const ended = new Promise<void>((resolve, reject) => {
-      child.on('error', reject).on('exit', (code) => {
+      child.on('error', reject).on('close', (code) => {
         if (code === 0) resolve()
         else reject(internalError('program-failed', `btrfs send failed: ${errorText.trim()}`))
       })
@@ -115,6 +126,7 @@ export class SnapshotStore {
    */
   async receive(volumeId: string, name: string, data: Readable, signal: AbortSignal): Promise<void> {
     await this.prepare(volumeId)
+    const standIns = await this.#createStandIns(volumeId)
     const before = new Map(this.list(volumeId).map((each) => [each, this.#identify(volumeId, each)]))
     const receiver = runConfined({
       command: ['btrfs', '--quiet', 'receive', '-e', '-m', '/snapshots', '/snapshots'],
@@ -133,12 +145,19 @@ export class SnapshotStore {
       data.unpipe(receiver.stdin)
       // A stream can rename the earlier snapshots, and put links in their place.
       const replaced = [...before].filter(([each, uuid]) => this.#identify(volumeId, each) !== uuid)
-      await this.delete(
-        volumeId,
-        replaced.map(([each]) => each),
-      )
+      await this.delete(volumeId, [...replaced.map(([each]) => each), ...standIns])
     }
     await this.#pool.sync()
+  }
+
+  /**
+   * A former owner gets differences from a snapshot that it has taken itself. If they share blocks with that parent,
+   * btrfs-progs 6.2 looks for it only among received snapshots. Returns the names of snapshots that it finds there.
+   */
+  async #createStandIns(volumeId: string): Promise<readonly string[]> {
+    const own = this.list(volumeId).filter((name) => !readSubvolume(this.path(volumeId, name)).isReceived)
+    for (const name of own) await takeAsReceived(this.path(volumeId, name), this.path(volumeId, toStandIn(name)))
+    return own.map(toStandIn)
   }
 
   /** Returns the id of a finished snapshot; undefined for anything else. */

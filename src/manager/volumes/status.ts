@@ -47,6 +47,8 @@ function formatOperation(view: ReadView, { operation, sizeBytes }: Volume): stri
   if (operation.phase === OperationPhase.STOPPING) return `${what}: stopping its tasks`
   if (operation.phase === OperationPhase.FINISHING) return `${what}: copying the last changes`
   if (operation.done) return `${what}: preparing its tasks`
+  // Nothing counts the bytes of a replicated volume, and the first report of a small one is its last.
+  if (operation.copiedBytes === 0) return `${what}: copying`
   const total = sizeBytes >= operation.copiedBytes ? ` of ${formatSize(sizeBytes)}` : ''
   return `${what}: copied ${formatSize(operation.copiedBytes)}${total}`
 }
