@@ -1,5 +1,6 @@
 /** A service with a volume. Its slot must always find every acknowledged file, and never have two containers at once. */
 import assert from 'node:assert/strict'
+import { replicated } from '../kit/replicated.ts'
 import type { Machine } from './machine.ts'
 import { containersOf } from './view.ts'
 
@@ -9,8 +10,19 @@ export const DATA = { name: 'data', volume: 'chaos-data' } as const
 const SCRIPT =
   'left=-1; trap left=10 TERM; while [ $left != 0 ]; do echo $TASK >> /data/log; busybox usleep 200000; left=$((left - 1)); done'
 
-export const DATA_FLAGS = [
-  `--mount=source=${DATA.volume},target=/data`,
+/**
+ * What each driver needs. No fault lasts as long as `wait`, so the leases are enforced, but nothing fails over, and no file
+ * may be lost. A pool needs 2.5 GiB.
+ */
+export const DRIVERS = {
+  local: { mount: 'volume-driver=local', diskSize: '512M' },
+  replicated: { mount: replicated('every=1s', 'wait=10m'), diskSize: '3G' },
+} as const
+
+export type DriverName = keyof typeof DRIVERS
+
+export const toDataFlags = (driver: DriverName): readonly string[] => [
+  `--mount=source=${DATA.volume},target=/data,${DRIVERS[driver].mount}`,
   '--no-healthcheck',
   `--entrypoint=sh -c '${SCRIPT}'`,
 ]

@@ -3,8 +3,6 @@ import assert from 'node:assert/strict'
 import type { Host } from '../../deploy/hosts/index.ts'
 import { eventually, runCommand } from '../kit/cluster.ts'
 
-const SIZE = '512M'
-
 async function run(file: string, ...args: readonly string[]): Promise<string> {
   const { status, stdout, stderr } = await runCommand(file, args)
   assert.equal(status, 0, `${file} ${args.join(' ')}: ${stderr}`)
@@ -14,16 +12,18 @@ async function run(file: string, ...args: readonly string[]): Promise<string> {
 export class Disk {
   readonly #image: string
   readonly #folder: string
+  readonly #size: string
   #host: Host | undefined
 
-  /** @param folder where the machine mounts the disk */
-  constructor(folder: string) {
+  /** @param folder where the machine mounts the disk @param size such as `512M` */
+  constructor(folder: string, size: string) {
+    this.#size = size
     this.#folder = folder
     this.#image = `${folder}.ext4`
   }
 
   async format(): Promise<void> {
-    await run('mkfs.ext4', '-q', '-b', '4096', '-m', '0', this.#image, SIZE)
+    await run('mkfs.ext4', '-q', '-b', '4096', '-m', '0', this.#image, this.#size)
   }
 
   /** Checks and mounts the disk, as a boot does. Only the host sees the mount. */
@@ -48,7 +48,7 @@ export class Disk {
 
   /** Takes all free space. Call it again to take what was freed meanwhile. */
   async fill(): Promise<void> {
-    await this.#shell(`fallocate --length ${SIZE} "$0/filler"; ! cat /dev/zero >>"$0/filler"`)
+    await this.#shell(`fallocate --length ${this.#size} "$0/filler"; ! cat /dev/zero >>"$0/filler"`)
   }
 
   async makeRoom(): Promise<void> {

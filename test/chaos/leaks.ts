@@ -40,11 +40,13 @@ export async function footprintOf(machine: Machine, machines: readonly Machine[]
   assert((await containersOf(machine)).length === 0, `${machine.name} still has containers`)
   // Rules name the current managers, whose number changes.
   const isPeer = (line: string): boolean => machines.some(({ address }) => line === address)
+  // A machine mounts its pool when it gets its first replicated volume or copy.
+  const isPool = (line: string): boolean => line.endsWith(` on ${machine.dataRoot}/pool`)
   // Addresses and ids change when a node moves or joins again, so only the number of similar lines counts.
   const shapeOf = (line: string): string =>
     line.replaceAll(`/${machine.name}`, '').replaceAll(/\b[0-9a-f]+\b|\d+/g, '#')
   const kernel = Object.entries(await snapshotOf(machine)).map(
-    ([kind, lines]) => [kind, lines.filter((line) => !isPeer(line)).map(shapeOf)] as const,
+    ([kind, lines]) => [kind, lines.filter((line) => !isPeer(line) && !isPool(line)).map(shapeOf)] as const,
   )
   return { kernel: Object.fromEntries(kernel), essaimd: usageOf(machine, DAEMON), manager: usageOf(machine, MANAGER) }
 }

@@ -15,14 +15,15 @@ export const CONMON = /^\S*conmon /
 const OTHER_ADDRESS = 100
 
 export class Machine extends TestHost {
-  readonly disk = new Disk(this.dataRoot)
+  readonly disk: Disk
   readonly #network: HostNetwork
   readonly #clockFile = join(this.host.stateDir, 'clock-shift')
   #hasOtherAddress = false
 
   /** @param product folder with the bin/ and dist/ to run */
-  constructor(network: HostNetwork, host: Host, product: string) {
+  constructor(network: HostNetwork, host: Host, product: string, diskSize = '512M') {
     super(host, join(network.options.sharedRunDir, `${host.name}.sock`), memoryForContainers(512))
+    this.disk = new Disk(this.dataRoot, diskSize)
     this.#network = network
     this.product = product
     this.shiftClock(0)

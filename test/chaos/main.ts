@@ -2,7 +2,7 @@
  * `npm run chaos`: a real cluster under random faults and changes. See docs/design/testing.md.
  *
  *     npm run chaos -- [--minutes 10] [--seed 1] [--managers 5] [--workers 10] [--recovery-seconds 240]
- *                      [--faults A,B] [--operations A,B] [--plant BUG]
+ *                      [--faults A,B] [--operations A,B] [--plant BUG] [--driver replicated]
  *
  * The seed decides faults and operations, but not how the machine schedules them: a finding may need several runs.
  * After a finding, the status is 1, and the logs are kept in ESSAIM_TEST_LOGS or a temporary folder.
@@ -19,6 +19,7 @@ import { runCommand, TestCluster } from '../kit/cluster.ts'
 import { buildEdited } from '../kit/edited-source.ts'
 import { OLD_BUGS } from '../kit/old-bugs.ts'
 import { watch } from './checks.ts'
+import { DRIVERS, type DriverName } from './data.ts'
 import { Machine } from './machine.ts'
 import { OPERATIONS } from './operations.ts'
 import { FAULT_NAMES, formCluster, runRounds } from './rounds.ts'
@@ -34,10 +35,11 @@ const { values: options } = parseArgs({
     faults: { type: 'string', default: FAULT_NAMES.join() },
     operations: { type: 'string', default: Object.keys(OPERATIONS).join() },
     plant: { type: 'string', default: '' },
+    driver: { type: 'string', default: 'local' },
   },
 })
 
-function listOf(flag: 'faults' | 'operations' | 'plant', allowed: readonly string[]): readonly string[] {
+function listOf(flag: 'faults' | 'operations' | 'plant' | 'driver', allowed: readonly string[]): readonly string[] {
   const names = options[flag].split(',').filter(Boolean)
   for (const name of names) assert(allowed.includes(name), `--${flag}: "${name}" is none of ${allowed.join(', ')}`)
   return names
@@ -69,13 +71,14 @@ function weighContainers(cgroup: string, machineCount: number): void {
 async function startMachines(stack: AsyncDisposableStack): Promise<World> {
   const [managerCount, workerCount] = [numberOf('managers', 3), numberOf('workers', 1)]
   const bugs = listOf('plant', Object.keys(OLD_BUGS)).flatMap((name) => OLD_BUGS[name] ?? [])
+  const [driver = 'local'] = listOf('driver', Object.keys(DRIVERS)) as readonly DriverName[]
   const { network } = stack.use(await TestCluster.start({ name: 'chaos', prefix: '198.18.90', hosts: [] }))
   const image = stack.adopt(await writeDemoRootfs(), ({ folder }) => rmSync(folder, { recursive: true }))
   // A build of its own, so that work in the checkout can go on during a long run.
   const product = join(network.options.stateDir, 'product')
   buildEdited(product, bugs)
   const install = async (name: string, number: number): Promise<Machine> => {
-    const machine = new Machine(network, await network.addHost(name, 10 + number), product)
+    const machine = new Machine(network, await network.addHost(name, 10 + number), product, DRIVERS[driver].diskSize)
     await machine.install()
     return machine
   }
@@ -87,7 +90,7 @@ async function startMachines(stack: AsyncDisposableStack): Promise<World> {
   weighContainers(network.options.name, machines.length)
   await Promise.all(machines.map((machine) => machine.startDaemon()))
   const recoveryMs = numberOf('recovery-seconds', 1) * 1000
-  return new World({ network, machines, spare, managerCount, imageArchive: image.archive, recoveryMs })
+  return new World({ network, machines, spare, managerCount, driver, imageArchive: image.archive, recoveryMs })
 }
 
 /** Calls the service on one machine after another, until the signal aborts. Calls may fail during faults. */

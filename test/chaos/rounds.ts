@@ -4,7 +4,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { seededRandom, type Random } from '../../src/base/random.ts'
 import type { DistributionInspect } from '../../src/api-types/images.ts'
 import { recovered, soon } from './checks.ts'
-import { DATA, DATA_FLAGS } from './data.ts'
+import { DATA, toDataFlags } from './data.ts'
 import { PASSING_FAULTS, SINGLE_FAULTS } from './faults.ts'
 import { checkFootprints, footprintOf, type Footprint } from './leaks.ts'
 import { ABSENT } from './ledger.ts'
@@ -155,7 +155,7 @@ async function createServices(world: World): Promise<void> {
   })
   await soon(world, async () => {
     const manager = await world.answering()
-    await createService({ world, manager }, DATA.name, 1, DATA_FLAGS)
+    await createService({ world, manager }, DATA.name, 1, toDataFlags(world.setting.driver))
     await manager.get(`/services/${DATA.name}`)
   })
   await recovered(world)

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import type { HostNetwork } from '../../deploy/hosts/index.ts'
 import type { Random } from '../../src/base/random.ts'
-import { DataLedger } from './data.ts'
+import { DataLedger, type DriverName } from './data.ts'
 import { Ledger, type Facts } from './ledger.ts'
 import type { Machine } from './machine.ts'
 import { namesIn, swarmInfo } from './view.ts'
@@ -18,6 +18,8 @@ export interface Setting {
   readonly spare: Machine
   /** The cluster has this many managers, or one more. */
   readonly managerCount: number
+  /** The driver of the volume. */
+  readonly driver: DriverName
   /** Tar file with the files of an image. */
   readonly imageArchive: string
   /** Time limit for the cluster to recover after the last fault has ended. */
