@@ -36,7 +36,7 @@ const toImage = ({ dataRoot }: TestHost): string => join(dataRoot, 'pool.img')
 /** Creates a service with a volume of the same name, and writes `paid` to its file `page`. Returns its host. */
 async function create(name: string, ...options: readonly string[]): Promise<TestHost> {
   await manager.docker(
-    ...['service', 'create', '--detach', '--no-resolve-image', `--name=${name}`, '--constraint=node.role==worker'],
+    ...['service', 'create', '--detach', `--name=${name}`, '--constraint=node.role==worker'],
     ...['--restart-delay=1s', `--mount=src=${name},dst=/data,${replicated('every=1s', ...options)}`, IMAGE],
   )
   await inTask(name, 'echo paid >/data/page; busybox sync /data/page')
