@@ -113,6 +113,7 @@ export function refresh(): void {
 onEvent((event) => resources.forEach((resource) => resource.notify(event)))
 // Events may have been missed before a connection.
 connection.subscribe(() => connection.value.state === 'live' && refresh())
+document.addEventListener('visibilitychange', refresh)
 
 function findResource<T>(key: string, load: Loader<T>, options: LiveOptions): Resource<T> {
   const known = resources.get(key)

@@ -30,11 +30,13 @@ export function formatCopies(volume: SwarmVolume): string {
 export function formatRisk(volume: SwarmVolume): string {
   const copies = currentCopiesOf(volume)
   const loss = `If ${volume.Node} is lost,`
-  const hasBackup = /\d+[mhd] ago$/.test(volume.Backup)
-  if (copies.length > 0)
-    return `${loss} a current copy remains on ${formatList(copies)}. ${hasBackup ? 'There is a backup too.' : 'There is no backup, so a deleted file is gone.'}`
+  const hasBackup = /^(?!damaged).*\d[mhd] ago$/.test(volume.Backup)
+  const backup = hasBackup ? 'There is a backup too.' : 'There is no backup, so a deleted file is gone.'
+  const behind = volume.Replication?.Copies.find(({ NodeID }) => NodeID !== volume.NodeID)
+  if (copies.length > 0) return `${loss} a current copy remains on ${formatList(copies)}. ${backup}`
+  if (behind) return `${loss} recent changes are lost, because the copy on ${behind.Node} is behind. ${backup}`
   if (hasBackup) return `${loss} you can restore the last backup. Changes since then would be lost.`
-  return `${loss} this data is lost: it has no current copy and no backup.`
+  return `${loss} this data is lost: it has no copy and no usable backup.`
 }
 
 export function formatSafety(volumes: readonly SwarmVolume[]): string {

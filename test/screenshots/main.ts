@@ -1,0 +1,76 @@
+/**
+ * Takes pictures of the dashboard on a real cluster: light and dark, desktop and phone, healthy and in trouble.
+ *
+ *     npm run screenshots -- [--out FOLDER] [--only REGEXP] [--wait SECONDS]
+ *
+ * `--only` chooses among names such as `overview-healthy-light-desktop`. `--wait` lets the plots grow first.
+ */
+import { mkdirSync } from 'node:fs'
+import { join } from 'node:path'
+import { setTimeout as delay } from 'node:timers/promises'
+import { parseArgs } from 'node:util'
+import type { Page } from 'playwright-core'
+import type { Node } from '../../src/api-types/cluster.ts'
+import { LocalDashboard, TestBrowser } from '../kit/browser.ts'
+import { ROOT, TestCluster } from '../kit/cluster.ts'
+import { causeTrouble, deployStacks, HOSTS, sendTraffic, work } from './scene.ts'
+import { VIEWS, type View } from './views.ts'
+
+const SCREENS = { desktop: { width: 1440, height: 900 }, phone: { width: 390, height: 844 } }
+const LOOKS = (['desktop', 'phone'] as const).flatMap((screen) =>
+  (['light', 'dark'] as const).map((theme) => ({ screen, theme })),
+)
+/** Time for requests that begin after the first ones, and for transitions. */
+const SETTLE_MS = 1_000
+
+const { values: options } = parseArgs({
+  options: {
+    out: { type: 'string', default: join(ROOT, 'out/screenshots') },
+    only: { type: 'string', default: '' },
+    wait: { type: 'string', default: '120' },
+  },
+})
+
+const listLooks = (view: View, state: string) =>
+  LOOKS.map((look) => ({ ...look, name: `${view.name}-${state}-${look.theme}-${look.screen}` })).filter(({ name }) =>
+    new RegExp(options.only).test(name),
+  )
+
+async function takePictures(page: Page, view: View, state: string): Promise<void> {
+  const looks = listLooks(view, state)
+  if (looks.length === 0) return
+  const url = view.url.replace(/{(.*)}/, (_, name) => nodes.find((node) => node.Description.Hostname === name)!.ID)
+  await page.setViewportSize(SCREENS.desktop)
+  await page.goto(`${dashboard.origin}/#/${url}`)
+  await view.prepare?.(page)
+  await delay(SETTLE_MS)
+  await page.waitForFunction('!document.querySelector(".loading")')
+  const fullPage = (await page.locator('dialog').count()) === 0
+  for (const { name, screen, theme } of looks) {
+    await page.setViewportSize(SCREENS[screen])
+    await page.emulateMedia({ colorScheme: theme })
+    await delay(SETTLE_MS / 4)
+    await page.screenshot({ path: join(options.out, `${name}.png`), fullPage, animations: 'disabled' })
+    console.log(name)
+  }
+  await page.keyboard.press('Escape')
+}
+
+mkdirSync(options.out, { recursive: true })
+await using cluster = await TestCluster.start({ name: 'shots', hosts: HOSTS })
+await deployStacks(cluster)
+using _traffic = sendTraffic(cluster)
+await delay(Number(options.wait) * 500)
+await work(cluster)
+await delay(Number(options.wait) * 500)
+
+const manager = cluster.host('paris-1')
+const nodes = (await manager.api('GET', '/nodes')).body as Node[]
+await using browser = await TestBrowser.start()
+using dashboard = await LocalDashboard.start(['-H', `unix://${manager.socket}`])
+const page = await browser.open(await dashboard.link())
+for (const view of VIEWS) await takePictures(page, view, 'healthy')
+const troubled = VIEWS.filter((view) => view.inTrouble && listLooks(view, 'trouble').length > 0)
+if (troubled.length > 0) await causeTrouble(cluster)
+for (const view of troubled) await takePictures(page, view, 'trouble')
+if (browser.faults.length > 0) throw new Error(`the page had errors:\n${browser.faults.join('\n')}`)

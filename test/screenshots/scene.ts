@@ -1,0 +1,61 @@
+/** The cluster in the pictures: a shop, a blog and some tools on four machines. */
+import { join } from 'node:path'
+import type { ClusterStatus } from '../../src/api-types/status.ts'
+import type { Service } from '../../src/api-types/swarm.ts'
+import { loadImages } from '../apps/images.ts'
+import { shell } from '../kit/backup-cluster.ts'
+import { eventually, type TestCluster } from '../kit/cluster.ts'
+import { protectedVolume } from '../kit/replicated.ts'
+
+export const HOSTS = ['paris-1', 'paris-2', 'paris-3', 'lyon-1']
+const IMAGES = ['shop/web:1.8.2', 'shop/web:1.9.0', 'shop/app:2.4.0', 'blog/site:5.2', 'ops/agent:0.9']
+const TIMEOUT_MS = 240_000
+
+/** Forms the swarm, deploys the stacks, and waits until their tasks run. */
+export async function deployStacks(cluster: TestCluster): Promise<void> {
+  const manager = cluster.host('paris-1')
+  await cluster.formSwarm(HOSTS.slice(0, 3))
+  await Promise.all([cluster.importDemoImage('essaim/demo:1', [manager]), loadImages([manager], 'postgres', 'redis')])
+  await shell(
+    manager,
+    ...IMAGES.map((image) => `docker tag essaim/demo:1 ${image}`),
+    'docker node update --label-add disk=ssd paris-1',
+    'echo sesame | docker secret create db-password -',
+    'essaim http enable',
+    `essaim backup enable --to ${join(manager.host.stateDir, 'backups')}`,
+    ...['shop', 'blog', 'ops'].map((name) => `docker stack deploy -d -c ${import.meta.dirname}/stacks/${name}.yml ${name}`),
+  )
+  const isRunning = ({ ServiceStatus: tasks }: Service): boolean => tasks?.RunningTasks === tasks?.DesiredTasks
+  const areRunning = async () => ((await manager.api('GET', '/services?status=true')).body as Service[]).every(isRunning)
+  await eventually('all tasks to run', areRunning, TIMEOUT_MS)
+}
+
+/** Releases a new version of one service, and makes backups. */
+export async function work(cluster: TestCluster): Promise<void> {
+  const manager = cluster.host('paris-1')
+  await Promise.all([
+    manager.docker('service', 'update', '--image', 'shop/web:1.9.0', 'shop_web'),
+    protectedVolume(manager, 'blog_uploads', TIMEOUT_MS).then(() => shell(manager, 'essaim backup now')),
+  ])
+}
+
+/** Sends a few requests per second to the routes, until the result is disposed. */
+export function sendTraffic(cluster: TestCluster): Disposable {
+  const loop = `while sleep 1; do for name in shop api blog; do
+    curl -s -o /dev/null -m 2 -H "Host: $name.example.org" "http://127.0.0.1/?[1-$((RANDOM % 6 + 2))]"; done; done`
+  const child = cluster.host('paris-2').host.spawn(['bash', '-c', loop], { logFile: '/dev/null' })
+  return { [Symbol.dispose]: () => void child.kill() }
+}
+
+/** Releases a version that crashes, and switches a machine off. */
+export async function causeTrouble(cluster: TestCluster): Promise<void> {
+  const manager = cluster.host('paris-1')
+  const crash = `echo '{"level":"error","msg":"cannot connect to payments.example.org: connection refused"}' >&2; exit 1`
+  const flags = '--detach --update-parallelism 0 --update-failure-action continue --restart-delay 2s'.split(' ')
+  await manager.docker('service', 'update', ...flags, '--args', `sh -c ${JSON.stringify(crash)}`, 'shop_orders')
+  await cluster.host('lyon-1').host.kill()
+  await eventually('the problems to be reported', async () => {
+    const kinds = ((await manager.api('GET', '/status')).body as ClusterStatus).Problems.map(({ Kind }) => Kind)
+    return kinds.includes('crash-loop') && kinds.includes('node-down')
+  })
+}

@@ -1,0 +1,19 @@
+services:
+  site:
+    image: blog/site:5.2
+    deploy:
+      replicas: 3
+      resources:
+        reservations: { cpus: '0.05', memory: 128M }
+      labels:
+        traefik.http.routers.blog.rule: Host(`blog.example.org`)
+        traefik.http.services.blog.loadbalancer.server.port: 80
+  media:
+    image: blog/site:5.2
+    volumes: ['uploads:/data']
+    deploy:
+      placement: { constraints: [node.role == manager] }
+
+volumes:
+  uploads:
+    driver: replicated

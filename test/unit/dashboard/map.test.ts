@@ -1,0 +1,58 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import fc from 'fast-check'
+import { toCells } from '../../../dashboard/src/pages/overview/cells.ts'
+import { assignPlaces, planCombSize } from '../../../dashboard/src/pages/overview/comb.ts'
+import type { Node } from '../../../src/api-types/cluster.ts'
+import type { Problem } from '../../../src/api-types/status.ts'
+import type { Service, Task } from '../../../src/api-types/swarm.ts'
+
+test('on the map, a task keeps its cell, and a new task takes the first empty one', () => {
+  assert.deepEqual(assignPlaces(['a', 'b', 'c'], ['a', 'c']), ['a', undefined, 'c'])
+  assert.deepEqual(assignPlaces(['a', undefined, 'c'], ['e', 'd', 'c', 'a']), ['a', 'e', 'c', 'd'])
+})
+
+test('after any changes, each task has exactly one cell, and the comb is large enough but not mostly empty', () => {
+  fc.assert(
+    fc.property(fc.array(fc.uniqueArray(fc.nat(80).map(String), { maxLength: 60, size: 'max' })), (rounds) => {
+      let places: (string | undefined)[] = []
+      for (const ids of rounds) {
+        places = assignPlaces(places, ids)
+        const { columns, rows } = planCombSize(places.length)
+        assert.deepEqual(places.filter((id) => id !== undefined).sort(), ids.toSorted())
+        assert.ok(places.length <= Math.min(columns * rows, Math.max(10, 2 * ids.length)))
+      }
+    }),
+  )
+})
+
+const nodes = [{ ID: 'up', Status: { State: 'ready' } }, { ID: 'off', Status: { State: 'down' } }] as Node[]
+const spec: Service['Spec'] = { Name: 'shop_web', Labels: { 'com.docker.stack.namespace': 'shop' } }
+const services = [{ ID: 's', Spec: spec }] as Service[]
+
+type Case = readonly [name: string, task: object, problem: Problem['Kind'] | '', cells: readonly string[]]
+const CASES: readonly Case[] = [
+  ['a running task is a full cell with the short name of its service', {}, '', ['up web running 1']],
+  ['a starting task fills its cell partly', { Status: { State: 'starting' } }, '', ['up web changing 0.7']],
+  ['a stopping task empties its cell', { DesiredState: 'shutdown' }, '', ['up web changing 0.3']],
+  ['an ended task has no cell', { Status: { State: 'failed' } }, '', []],
+  ['a task on a dead node is not shown as running', { NodeID: 'off' }, '', ['off web lost 0']],
+  ['a task of a crash loop is trouble also while it runs', {}, 'crash-loop', ['up web trouble 1']],
+  ['a running task is no trouble when other tasks are missing', {}, 'replicas-missing', ['up web running 1']],
+  ['a new task has no cell before it is scheduled', { NodeID: undefined, Status: { State: 'new' } }, '', []],
+  [
+    'a task that fits nowhere waits apart from the nodes',
+    { NodeID: undefined, Status: { State: 'pending', Err: 'no suitable node' } },
+    'replicas-missing',
+    [' web trouble 1'],
+  ],
+]
+
+for (const [name, fields, Kind, expected] of CASES)
+  test(`on the map, ${name}`, () => {
+    const task = { ID: 't', ServiceID: 's', NodeID: 'up', DesiredState: 'running', Status: { State: 'running' }, ...fields }
+    const problem = { Kind, Subject: { Type: 'service', Name: 'shop_web' } } as Problem
+    const cells = toCells({ nodes, services, tasks: [task as Task], problems: Kind ? [problem] : [] })
+    const shown = [...cells].flatMap(([node, all]) => all.map(({ label, look, level }) => `${node} ${label} ${look} ${level}`))
+    assert.deepEqual(shown, expected)
+  })
