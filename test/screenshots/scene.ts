@@ -21,12 +21,17 @@ export async function deployStacks(cluster: TestCluster): Promise<void> {
     ...IMAGES.map((image) => `docker tag essaim/demo:1 ${image}`),
     'docker node update --label-add disk=ssd paris-1',
     'echo sesame | docker secret create db-password -',
+    // Four nodes on one machine may be slow, and only the one that is switched off shall count as down.
+    'docker swarm update --dispatcher-heartbeat 5s',
     'essaim http enable',
     `essaim backup enable --to ${join(manager.host.stateDir, 'backups')}`,
-    ...['shop', 'blog', 'ops'].map((name) => `docker stack deploy -d -c ${import.meta.dirname}/stacks/${name}.yml ${name}`),
+    ...['shop', 'blog', 'ops'].map(
+      (name) => `docker stack deploy -d -c ${import.meta.dirname}/stacks/${name}.yml ${name}`,
+    ),
   )
   const isRunning = ({ ServiceStatus: tasks }: Service): boolean => tasks?.RunningTasks === tasks?.DesiredTasks
-  const areRunning = async () => ((await manager.api('GET', '/services?status=true')).body as Service[]).every(isRunning)
+  const areRunning = async () =>
+    ((await manager.api('GET', '/services?status=true')).body as Service[]).every(isRunning)
   await eventually('all tasks to run', areRunning, TIMEOUT_MS)
 }
 

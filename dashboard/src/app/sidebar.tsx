@@ -21,9 +21,6 @@ export function Sidebar({ onSearch }: { readonly onSearch: () => void }) {
       <button type="button" class="button search" aria-label="Search" aria-keyshortcuts="Control+K" onClick={onSearch}>
         <Icon name="search" />
         <span class="wide-only">Search</span>
-        <kbd class="wide-only" aria-hidden="true">
-          Ctrl K
-        </kbd>
       </button>
       <button type="button" class="button menu" aria-expanded={isOpen} onClick={() => setOpen(!isOpen)}>
         <Icon name={isOpen ? 'close' : 'menu'} />

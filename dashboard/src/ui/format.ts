@@ -11,8 +11,7 @@ export function formatBytes(bytes: number): string {
 
 /** Formats a number of processor cores: `0.25 cores`. */
 export function formatCores(cores: number): string {
-  const rounded = Number(cores.toFixed(cores < 10 ? 2 : 0))
-  return `${rounded} ${rounded === 1 ? 'core' : 'cores'}`
+  return Number.isInteger(cores) ? formatCount(cores, 'core') : `${cores.toFixed(cores < 10 ? 2 : 1)} cores`
 }
 
 /** Formats a share between 0 and 1: `37%`. */

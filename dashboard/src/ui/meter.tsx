@@ -11,22 +11,28 @@ interface MeterProps {
   readonly format: (amount: number) => string
 }
 
-/** Shows how much of a resource is used (solid) and reserved (hatched). */
+/** Shows how much of a resource is used (thick bar) and reserved (thin bar). */
 export function Meter({ label, used, reserved = 0, total, format }: MeterProps) {
-  const toWidth = (amount: number) => ({ width: `${total > 0 ? Math.min(100, (100 * amount) / total) : 0}%` })
-  const parts = [used !== undefined && `${format(used)} used`, reserved > 0 && `${format(reserved)} reserved`]
+  const toShare = (amount: number): number => (total > 0 ? amount / total : 0)
+  const toWidth = (amount: number) => ({ width: `${Math.min(100, 100 * toShare(amount))}%` })
+  const toPercent = (amount: number): string => `${Math.round(100 * toShare(amount))}%`
+  const amounts = `${used === undefined ? 'Unknown' : format(used)} used, ${format(reserved)} reserved`
   return (
-    <div class={`meter ${(used ?? 0) > NEARLY_FULL * total ? 'tone-warning' : ''}`}>
+    <div class={`meter ${toShare(used ?? 0) > NEARLY_FULL ? 'full' : ''}`} title={amounts}>
       <p>
         <span>
-          {label} <span class="muted number">{format(total)}</span>
+          {label} {used !== undefined && <strong>{toPercent(used)} </strong>}
+          <span class="meter-total muted">
+            {used !== undefined && 'of '}
+            {format(total)}
+          </span>
         </span>
-        <span class="muted number">{parts.filter(Boolean).join(' · ')}</span>
+        {reserved > 0 && <span class="muted">{toPercent(reserved)} reserved</span>}
       </p>
       <div class="meter-bar">
-        <span class="meter-reserved" style={toWidth(reserved)} />
-        <span class="meter-used" style={toWidth(used ?? 0)} />
+        <div class="meter-used" style={toWidth(used ?? 0)} />
       </div>
+      <div class="meter-reserved" style={toWidth(reserved)} />
     </div>
   )
 }

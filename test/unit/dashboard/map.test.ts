@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import { toCells } from '../../../dashboard/src/pages/overview/cells.ts'
-import { assignPlaces, planCombSize } from '../../../dashboard/src/pages/overview/comb.ts'
+import { assignPlaces, layOutComb, planCombSize } from '../../../dashboard/src/pages/overview/comb.ts'
 import type { Node } from '../../../src/api-types/cluster.ts'
 import type { Problem } from '../../../src/api-types/status.ts'
 import type { Service, Task } from '../../../src/api-types/swarm.ts'
@@ -18,15 +18,18 @@ test('after any changes, each task has exactly one cell, and the comb is large e
       let places: (string | undefined)[] = []
       for (const ids of rounds) {
         places = assignPlaces(places, ids)
-        const { columns, rows } = planCombSize(places.length)
+        const { length: capacity } = layOutComb(planCombSize(places.length))
         assert.deepEqual(places.filter((id) => id !== undefined).sort(), ids.toSorted())
-        assert.ok(places.length <= Math.min(columns * rows, Math.max(10, 2 * ids.length)))
+        assert.ok(places.length <= Math.min(capacity, Math.max(10, 2 * ids.length)))
       }
     }),
   )
 })
 
-const nodes = [{ ID: 'up', Status: { State: 'ready' } }, { ID: 'off', Status: { State: 'down' } }] as Node[]
+const nodes = [
+  { ID: 'up', Status: { State: 'ready' } },
+  { ID: 'off', Status: { State: 'down' } },
+] as Node[]
 const spec: Service['Spec'] = { Name: 'shop_web', Labels: { 'com.docker.stack.namespace': 'shop' } }
 const services = [{ ID: 's', Spec: spec }] as Service[]
 
@@ -50,9 +53,18 @@ const CASES: readonly Case[] = [
 
 for (const [name, fields, Kind, expected] of CASES)
   test(`on the map, ${name}`, () => {
-    const task = { ID: 't', ServiceID: 's', NodeID: 'up', DesiredState: 'running', Status: { State: 'running' }, ...fields }
+    const task = {
+      ID: 't',
+      ServiceID: 's',
+      NodeID: 'up',
+      DesiredState: 'running',
+      Status: { State: 'running' },
+      ...fields,
+    }
     const problem = { Kind, Subject: { Type: 'service', Name: 'shop_web' } } as Problem
     const cells = toCells({ nodes, services, tasks: [task as Task], problems: Kind ? [problem] : [] })
-    const shown = [...cells].flatMap(([node, all]) => all.map(({ label, look, level }) => `${node} ${label} ${look} ${level}`))
+    const shown = [...cells].flatMap(([node, all]) =>
+      all.map(({ label, look, level }) => `${node} ${label} ${look} ${level}`),
+    )
     assert.deepEqual(shown, expected)
   })

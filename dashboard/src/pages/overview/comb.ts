@@ -18,18 +18,30 @@ export interface Cell {
 }
 
 export interface CombSize {
+  /** Cells in a long row. The first row and every second one have a cell less, so the comb is symmetric. */
   readonly columns: number
   readonly rows: number
 }
 
 /** Cells are large enough for a name up to this many columns. */
 export const LABELLED_COLUMNS = 5
-const MAX_LABELLED_CELLS = 25
+const MAX_LABELLED_CELLS = 31
 
 /** Returns the size of all combs, given the cells of the fullest node. It changes in steps, so cells seldom move. */
 export function planCombSize(cells: number): CombSize {
-  const columns = cells <= MAX_LABELLED_CELLS ? LABELLED_COLUMNS : 6 * Math.ceil(Math.sqrt(cells * 2.5) / 6)
-  return { columns, rows: Math.max(2, Math.ceil(cells / columns)) }
+  const columns = cells <= MAX_LABELLED_CELLS ? LABELLED_COLUMNS : 4 * Math.ceil(Math.sqrt(cells * 1.8) / 4)
+  const pairs = Math.ceil((cells - (columns - 1)) / (2 * columns - 1))
+  return { columns, rows: 1 + 2 * Math.max(1, pairs) }
+}
+
+/** Returns the centres of the cells, in widths of a cell from the middle of the comb. Inner ones come first. */
+export function layOutComb({ columns, rows }: CombSize): readonly { readonly x: number; readonly y: number }[] {
+  const centres = Array.from({ length: rows }, (_, row) => {
+    const length = row % 2 === 0 ? columns - 1 : columns
+    const y = ((row - (rows - 1) / 2) * Math.sqrt(3)) / 2
+    return Array.from({ length }, (_, column) => ({ x: column - (length - 1) / 2, y }))
+  })
+  return centres.flat().sort((a, b) => Math.hypot(a.x, 1.1 * a.y) - Math.hypot(b.x, 1.1 * b.y))
 }
 
 /**

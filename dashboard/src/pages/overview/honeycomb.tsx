@@ -1,10 +1,9 @@
 import { Component } from 'preact'
 import { formatCount, formatList } from '../../ui/index.ts'
-import { LABELLED_COLUMNS, type Cell, type CombSize } from './comb.ts'
+import { LABELLED_COLUMNS, layOutComb, type Cell, type CombSize } from './comb.ts'
 
-/** Distances between the centres of cells. */
-const STEP_X = 48
-const STEP_Y = 41.6
+/** A cell with the gap around it, in the units of the drawing. */
+const WIDTH = 48
 const HEIGHT = 55.4
 /** A hexagon with round corners around the origin. */
 const HEXAGON =
@@ -26,28 +25,28 @@ export class Honeycomb extends Component<HoneycombProps> {
   override render({ cells, columns, rows }: HoneycombProps) {
     const tasks = cells.filter((cell) => cell !== undefined)
     const names = formatList([...new Set(tasks.map(({ service }) => service))], 12)
+    const [width, height] = [columns * WIDTH, (0.75 * rows + 0.25) * HEIGHT]
     return (
       <svg
         class="comb"
-        viewBox={`0 0 ${(columns + 0.5) * STEP_X} ${(rows - 1) * STEP_Y + HEIGHT}`}
+        viewBox={`${-width / 2} ${-height / 2} ${width} ${height}`}
         role="img"
         aria-label={`${formatCount(tasks.length, 'task')}${names && ` of ${names}`}`}
       >
-        {Array.from({ length: columns * rows }, (_, place) => drawCell(cells[place], place, columns))}
+        {layOutComb({ columns, rows }).map(({ x, y }, place) =>
+          drawCell(cells[place], x, y, columns <= LABELLED_COLUMNS),
+        )}
       </svg>
     )
   }
 }
 
-function drawCell(cell: Cell | undefined, place: number, columns: number) {
-  const row = Math.floor(place / columns)
-  const x = ((place % columns) + (row % 2 === 0 ? 0.5 : 1)) * STEP_X
+function drawCell(cell: Cell | undefined, x: number, y: number, isLabelled: boolean) {
   const label = cell && (cell.label.length > MAX_LABEL ? `${cell.label.slice(0, MAX_LABEL - 1)}…` : cell.label)
-  const isLabelled = columns <= LABELLED_COLUMNS
   return (
     <g
       class={cell ? `cell ${cell.look} shade-${cell.shade}` : 'cell'}
-      transform={`translate(${x} ${row * STEP_Y + HEIGHT / 2})`}
+      transform={`translate(${x * WIDTH} ${y * WIDTH})`}
       data-task={cell?.taskId}
       data-service={cell?.service}
     >

@@ -10,6 +10,9 @@ import { toCells, type MapFacts } from './cells.ts'
 import { assignPlaces, planCombSize, type Cell } from './comb.ts'
 import { Honeycomb } from './honeycomb.tsx'
 
+/** Above this number, nodes are drawn smaller. */
+const MANY_NODES = 12
+
 type Combs = ReadonlyMap<string, readonly (Cell | undefined)[]>
 
 /** The cell under the pointer. It is no state of the map, so that pointing draws no comb again. */
@@ -41,7 +44,7 @@ export function ClusterMap(facts: MapFacts) {
   }
   return (
     <div
-      class="map"
+      class={`map ${nodes.length > MANY_NODES ? 'crowded' : ''}`}
       onPointerOver={(event) => pointed.set(findCell(event))}
       onPointerLeave={() => pointed.set(null)}
       onClick={onClick}
