@@ -52,7 +52,12 @@ export async function dial(endpoint: EngineEndpoint): Promise<Socket> {
 
 /** Opens a connection for several requests, to any kind of endpoint. Returns before it is connected. */
 export async function dialForReuse(endpoint: EngineEndpoint): Promise<Duplex> {
-  if (endpoint.kind === 'ssh') return dialThroughSsh(endpoint.destination)
+  if (endpoint.kind === 'ssh') {
+    // An HTTP agent calls these methods of a socket, which pipes do not have.
+    const ignore = (): void => undefined
+    const tunnel = await dialThroughSsh(endpoint.destination)
+    return Object.assign(tunnel, { ref: ignore, unref: ignore, setKeepAlive: ignore, setTimeout: ignore })
+  }
   // The probes find a machine that has died, so that later requests do not wait on this connection.
   return (await dial(endpoint)).setNoDelay().setKeepAlive(true, 5_000)
 }

@@ -67,10 +67,6 @@ export class ApiProxy extends Agent {
       (error: unknown) => done(error as Error, undefined as never),
     )
   }
-
-  // Node's own versions of these two need a socket, which the pipes of ssh are not.
-  override keepSocketAlive = (): boolean => true
-  override reuseSocket = (): void => undefined
 }
 
 function failConnection(error: unknown): never {
