@@ -14,7 +14,9 @@ import {
   runCommand,
   type TestHost,
 } from '../kit/cluster.ts'
+import { commandsOf } from '../kit/page.ts'
 import { settledTasks, tasksOf } from '../kit/service-tasks.ts'
+import { runningTask, tryEssaim } from '../kit/volumes.ts'
 
 const IMAGE = 'stack:1'
 
@@ -145,6 +147,35 @@ test('the same file again changes nothing', async () => {
     (await settledTasks(m1, 'shop_web', 2)).map((task) => task.ID),
     before,
   )
+})
+
+test('stack diff finds no change in the deployed file, and names each change of another one without making it', async () => {
+  const diff = (...flags: readonly string[]) =>
+    tryEssaim(m1, 'stack', 'diff', '--exit-code', '-c', file, ...flags, 'shop')
+  // Docker's client has deployed the stack, and leaves an image without a registry unpinned.
+  const same = await diff('--resolve-image', 'changed')
+  assert.deepEqual([same.stdout.trim(), same.status], ['Nothing would change.', 0], same.stderr)
+  const listVersions = async (): Promise<string> =>
+    `${await m1.docker('service', 'inspect', '--format', '{{json .Spec}}', 'shop_web', 'shop_more')} ${await m1.docker('secret', 'inspect', 'shop_hush')} ${await m1.docker('secret', 'ls', '-q')}`
+  const versions = await listVersions()
+  write({ replicas: 3, greeting: 'confidential' })
+  writeFileSync(join(folder, 'hush.txt'), 'loud')
+  const changed = await diff('--resolve-image', 'changed', '--prune')
+  writeFileSync(join(folder, 'hush.txt'), 'quiet')
+  assert.deepEqual(
+    changed.stdout.trim().split('\n'),
+    [
+      '+ secret shop_hush_v2 (new content of shop_hush)',
+      '~ service shop_web (replaces its tasks)',
+      '    ~ deploy.replicas: 2 -> 3',
+      '    ~ environment.GREETING: (old value) -> (new value)',
+      '    ~ secrets.whisper: shop_hush (0:0 400) -> shop_hush_v2 (0:0 400)',
+      '- service shop_more (stops its tasks; its volumes stay)',
+    ],
+    changed.stderr,
+  )
+  assert.equal(changed.status, 2)
+  assert.equal(await listVersions(), versions)
 })
 
 test('a changed file changes its services in place, and prunes when asked to', async () => {
@@ -395,4 +426,28 @@ test('stack rm removes everything except external objects', async () => {
     return !networks.split('\n').includes('shop_back') && secrets === '' && listed === ''
   })
   assert.ok((await m1.docker('network', 'ls', '--format', '{{.Name}}')).split('\n').includes('outer'))
+})
+
+test('a dry run of a drain changes nothing, and the real drain does what it has predicted', async () => {
+  await m1.docker('node', 'update', '--availability', 'pause', 'm1')
+  const create = (name: string, ...flags: readonly string[]): Promise<string> =>
+    m1.docker('service', 'create', '-d', '--name', name, '--stop-grace-period', '0s', ...flags, IMAGE)
+  await create('ledger', '--mount', 'src=ledger,dst=/data')
+  await create('pinned', '--constraint', 'node.hostname==w1')
+  await Promise.all(['ledger', 'pinned'].map((name) => runningTask(cluster, m1, name)))
+  await m1.docker('node', 'update', '--availability', 'active', 'm1')
+  const [drain = '', failure = ''] =
+    commandsOf(join(ROOT, 'docs/guides/maintenance.md')).get('See what would happen') ?? []
+  const run = (line: string) => tryEssaim(m1, ...line.replace('worker-2', 'w1').split(' ').slice(1))
+  // The volume can move once its node has reported it.
+  await eventually('the forecast of the drain', async () => {
+    const { stdout, status } = await run(drain)
+    assert.match(stdout, /^ledger\.1 +move to m1$[^]*^pinned\.1 +wait: no suitable node[^]*^ledger .*move to m1$/m)
+    assert.equal(status, 1)
+    return true
+  })
+  assert.match((await run(failure)).stdout, /^ledger\.1 +wait: .*data[^]*^ledger .*stay: this node has the only copy/m)
+  assert.equal(await m1.docker('node', 'inspect', '--format', '{{.Spec.Availability}}', 'w1'), 'active')
+  await essaim('node', 'drain', 'w1')
+  assert.equal((await runningTask(cluster, m1, 'ledger')).host, m1)
 })

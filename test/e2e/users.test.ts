@@ -148,6 +148,7 @@ const FOR_VIEWERS = `
 const FOR_DEPLOYERS = `${FOR_VIEWERS}
   POST /services/create | POST /services/{id}/update | POST /services/{id}/webhook | DELETE /services/{id}
   GET /secrets | GET /secrets/{id} | POST /secrets/create | POST /secrets/{id}/update | DELETE /secrets/{id}
+  POST /services/{id}/preview | POST /secrets/{id}/compare
   GET /configs | GET /configs/{id} | POST /configs/create | POST /configs/{id}/update | DELETE /configs/{id}
   POST /networks/create | DELETE /networks/{id} | DELETE /volumes/{name...} | DELETE /swarm/volumes/{id}
   POST /containers/{id}/exec | POST /exec/{id}/start | POST /exec/{id}/resize | GET /exec/{id}/json

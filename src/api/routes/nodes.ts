@@ -1,6 +1,9 @@
-/** The routes `/nodes`: list, inspect, update, remove. */
+/** The routes `/nodes`: list, inspect, update, remove, forecast. */
 import type { Empty, ListRequest, NodeList, RemoveRequest, UpdateNodeRequest } from '../../../proto/gen/control.ts'
+import type { Forecast, ForecastRequest } from '../../../proto/gen/forecast.ts'
 import type { Node } from '../../../proto/gen/objects.ts'
+import type { NodeForecast } from '../../api-types/forecast.ts'
+import { invalidArgument } from '../../base/errors.ts'
 import { apiNode, toNodeSpec } from '../convert/nodes.ts'
 import { readBody } from '../fields/index.ts'
 import { checkFilterKeys, type ApiRoute, type RouteContext } from '../route.ts'
@@ -13,6 +16,7 @@ export interface NodeControl {
   listNodes(request: ListRequest, signal?: AbortSignal): Promise<NodeList>
   getNode(request: { readonly reference: string }, signal?: AbortSignal): Promise<Node>
   updateNode(request: UpdateNodeRequest, signal?: AbortSignal): Promise<Node>
+  forecastNode(request: ForecastRequest, signal?: AbortSignal): Promise<Forecast>
   removeNode(request: RemoveRequest, signal?: AbortSignal): Promise<Empty>
 }
 
@@ -31,6 +35,7 @@ export function nodeRoutes(deps: NodeRouteDeps): readonly ApiRoute[] {
         ctx.json(200, apiNode(await deps.control.getNode({ reference: ctx.params['id'] ?? '' }, ctx.signal))),
     },
     { method: 'POST', path: '/nodes/{id}/update', role: 'admin', handle: (ctx) => update(ctx, deps) },
+    { method: 'GET', path: '/nodes/{id}/forecast', role: 'admin', handle: (ctx) => forecast(ctx, deps) },
     { method: 'DELETE', path: '/nodes/{id}', role: 'admin', handle: (ctx) => remove(ctx, deps) },
   ]
 }
@@ -51,4 +56,36 @@ async function update(ctx: RouteContext, { control }: NodeRouteDeps): Promise<vo
 async function remove(ctx: RouteContext, { control }: NodeRouteDeps): Promise<void> {
   await control.removeNode({ reference: ctx.params['id'] ?? '', force: ctx.query.flag('force') }, ctx.signal)
   ctx.empty(200)
+}
+
+/** Essaim only. It is for admins, because the answer names the services of all stacks. */
+async function forecast(ctx: RouteContext, { control }: NodeRouteDeps): Promise<void> {
+  const event = ctx.query.text('event')
+  if (event !== 'drain' && event !== 'failure')
+    throw invalidArgument('bad-parameter', 'the parameter event must be drain or failure')
+  const { id: nodeId } = await control.getNode({ reference: ctx.params['id'] ?? '' }, ctx.signal)
+  const managers = (await control.listNodes({ filters: {} }, ctx.signal)).nodes.filter(({ manager }) => manager)
+  const others = managers
+    .map(apiNode)
+    .filter((node) => node.ID !== nodeId && node.ManagerStatus?.Reachability === 'reachable')
+  const [fails, keepsMajority] = [event === 'failure', others.length * 2 > managers.length]
+  const { tasks, volumes } = await control.forecastNode({ nodeId, fails, keepsMajority }, ctx.signal)
+  const answer: NodeForecast = {
+    KeepsMajority: keepsMajority,
+    Tasks: tasks.map(({ name, serviceName, hostname, reason, ends }) => ({
+      Name: name,
+      Service: serviceName,
+      Outcome: ends ? 'ends' : reason === '' ? 'moves' : 'waits',
+      Node: hostname,
+      Reason: reason,
+    })),
+    Volumes: volumes.map(({ name, sizeBytes, hostname, reason }) => ({
+      Name: name,
+      Size: sizeBytes,
+      Outcome: reason !== '' ? 'stays' : fails ? 'fails-over' : 'moves',
+      Node: hostname,
+      Reason: reason,
+    })),
+  }
+  ctx.json(200, answer)
 }

@@ -168,10 +168,20 @@ const drain: CommandSpec = {
   name: 'drain',
   arguments: '<node>',
   help: 'Move the tasks and volumes off a node, and wait until it may be switched off (Essaim only)',
-  async run(cli, [reference = '']) {
+  options: [
+    { flags: '--dry-run', help: 'Only show where the tasks and volumes would go' },
+    { flags: '--failure', help: 'With --dry-run: show what would happen if the node failed' },
+  ],
+  async run(cli, [reference = ''], { dryRun, failure }) {
+    if (failure === true && dryRun !== true) throw invalidArgument('flag', '--failure needs --dry-run')
     const { awaitDrain } = await import('../swarm-volumes.ts')
     const path = `/nodes/${encodeURIComponent(await nodeReference(cli.client(), reference))}`
-    const { ID, Description } = await cli.client().json<NodeObject>('GET', path)
+    const node = await cli.client().json<NodeObject>('GET', path)
+    if (dryRun === true) {
+      const { showForecast } = await import('../node-forecast.ts')
+      return await showForecast(cli, node, failure === true ? 'failure' : 'drain')
+    }
+    const { ID, Description } = node
     const name = Description.Hostname
     await updateNode(cli, ID, (spec) => ({ ...spec, Availability: 'drain' }))
     const staying = await awaitDrain(cli, ID, async () => {

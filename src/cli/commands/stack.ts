@@ -1,32 +1,22 @@
 /** The commands `essaim stack …`. */
 import { text as readText } from 'node:stream/consumers'
-import { EssaimError, invalidArgument, messageOf, notFound } from '../../base/errors.ts'
-import type { EngineClient } from '../client.ts'
+import { setTimeout as delay } from 'node:timers/promises'
+import { invalidArgument, messageOf, notFound } from '../../base/errors.ts'
 import type { CommandSpec, GroupSpec, OptionSpec, OptionValues, Cli } from '../command.ts'
 import { currentFolder } from '../stack/folder.ts'
 import { loadComposeFiles } from '../../compose/load.ts'
-import { toStack, type Dependency, type Stack } from '../../compose/stack.ts'
-import { IMAGE_LABEL, NAMESPACE_LABEL } from '../../compose/names.ts'
+import { toStack } from '../../compose/stack.ts'
+import { NAMESPACE_LABEL } from '../../compose/names.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
 import { registryAuthOf } from '../registry-auth.ts'
-import { withOwnFields } from '../service/spec.ts'
 import { showConvergence } from '../service/progress.ts'
-import { startOrder, untilReady } from '../stack/dependencies.ts'
-import {
-  createFiles,
-  failing,
-  FILE_KINDS,
-  pruneFiles,
-  reportLeftover,
-  type ChosenFile,
-  type StackFileKind,
-} from '../stack/files.ts'
+import { checkName, deployStack, type Deployment } from '../stack/deploy.ts'
+import type { NetworkObject } from '../stack/networks.ts'
+import type { StackSession } from '../stack/session.ts'
 import type { NamedObject, ServiceObject, TaskObject } from '../swarm-types.ts'
 import { parseFilters } from '../values.ts'
 import { LIST_OPTIONS, TASK_LIST_OPTIONS, tasksText } from './node.ts'
 import { SERVICE_COLUMNS, SERVICE_FIELDS } from './service.ts'
-import { checkNetworks, createNetworks, pruneNetworks, type NetworkObject } from '../stack/networks.ts'
-import { changedVolumes } from '../../compose/differences.ts'
 
 const ofStack = (
   namespace: string,
@@ -35,11 +25,6 @@ const ofStack = (
   ...more,
   label: [...(more['label'] ?? []), `${NAMESPACE_LABEL}=${namespace}`],
 })
-
-function checkName(namespace: string): void {
-  if (namespace.trim() === '' || /[:/\s]/.test(namespace))
-    throw invalidArgument('stack-name', `invalid stack name: "${namespace}"`)
-}
 
 const COMPOSE_FILE: OptionSpec = {
   flags: '-c, --compose-file <file>',
@@ -53,6 +38,45 @@ async function readStdin(cli: Cli, files: readonly string[]): Promise<string> {
 
 const RESOLVE_MODES: readonly string[] = ['always', 'changed', 'never']
 
+/** The options that `deploy` and `diff` share. */
+const DEPLOYMENT_OPTIONS: readonly OptionSpec[] = [
+  { flags: '--prune', help: 'Prune services that are no longer referenced' },
+  {
+    flags: '--resolve-image <mode>',
+    choices: RESOLVE_MODES,
+    default: 'always',
+    help: 'Query the registry to resolve image digest and supported platforms ("always", "changed", "never")',
+  },
+  { flags: '--with-registry-auth', help: 'Send registry authentication details to Swarm agents' },
+]
+
+async function readDeployment(cli: Cli, namespace: string, options: OptionValues): Promise<Deployment> {
+  checkName(namespace)
+  const resolveImage = String(options['resolveImage'])
+  if (!RESOLVE_MODES.includes(resolveImage))
+    throw invalidArgument('flag', `Invalid option ${resolveImage} for flag --resolve-image`)
+  const files = (options['composeFile'] as string[] | undefined) ?? []
+  const loaded = loadComposeFiles(files, {
+    folder: currentFolder(),
+    environment: cli.env,
+    stdin: await readStdin(cli, files),
+  })
+  const stack = toStack(loaded, { namespace })
+  for (const warning of stack.warnings) cli.stderr.write(`${warning}\n`)
+  const registryAuth = (image: string): string => registryAuthOf(cli.configDir, image, 'refused')
+  const prunes = options['prune'] === true
+  return { namespace, stack, prunes, resolveImage, ...(options['withRegistryAuth'] === true && { registryAuth }) }
+}
+
+function createSession(cli: Cli): StackSession {
+  return {
+    json: (method, path, request) => cli.client().json(method, path, request),
+    say: (line) => cli.stdout.write(`${line}\n`),
+    warn: (line) => cli.stderr.write(`${line}\n`),
+    sleep: (ms) => delay(ms, undefined, { signal: cli.signal }),
+  }
+}
+
 const deploy: CommandSpec = {
   name: 'deploy',
   aliases: ['up'],
@@ -65,181 +89,37 @@ const deploy: CommandSpec = {
       bool: true,
       help: 'Exit immediately instead of waiting for the stack services to converge (default true)',
     },
-    { flags: '--prune', help: 'Prune services that are no longer referenced' },
     { flags: '-q, --quiet', help: 'Suppress progress output' },
-    {
-      flags: '--resolve-image <mode>',
-      choices: RESOLVE_MODES,
-      default: 'always',
-      help: 'Query the registry to resolve image digest and supported platforms ("always", "changed", "never")',
-    },
-    { flags: '--with-registry-auth', help: 'Send registry authentication details to Swarm agents' },
+    ...DEPLOYMENT_OPTIONS,
   ],
   async run(cli, [namespace = ''], options) {
-    checkName(namespace)
-    const resolve = String(options['resolveImage'])
-    if (!RESOLVE_MODES.includes(resolve))
-      throw invalidArgument('flag', `Invalid option ${resolve} for flag --resolve-image`)
-    const files = (options['composeFile'] as string[] | undefined) ?? []
-    const loaded = loadComposeFiles(files, {
-      folder: currentFolder(),
-      environment: cli.env,
-      stdin: await readStdin(cli, files),
-    })
-    const stack = toStack(loaded, { namespace })
-    for (const warning of stack.warnings) cli.stderr.write(`${warning}\n`)
+    const deployment = await readDeployment(cli, namespace, options)
     if (options['detach'] === undefined)
       cli.stderr.write(
         'Since --detach=false was not specified, tasks will be created in the background.\nIn a future release, --detach=false will become the default.\n',
       )
-    const client = cli.client()
-    const prunes = options['prune'] === true
-    const missing = await checkNetworks(cli, client, namespace, stack)
-    await pruneServices(cli, client, namespace, stack, prunes)
-    await createNetworks(cli, client, missing)
-    const chosen = {
-      secret: await createFiles(cli, client, 'secret', stack.secrets),
-      config: await createFiles(cli, client, 'config', stack.configs),
-    }
-    const services = await deployServices(cli, client, { namespace, stack, files: chosen, options })
-    for (const kind of FILE_KINDS) await pruneFiles(cli, client, kind, { namespace, chosen: chosen[kind], prunes })
-    if (options['detach'] === false)
-      for (const id of services) await showConvergence(cli, id, { quiet: options['quiet'] === true })
-    await pruneNetworks(cli, client, namespace, stack, prunes)
+    const awaitService = (id: string): Promise<unknown> =>
+      showConvergence(cli, id, { quiet: options['quiet'] === true })
+    await deployStack(createSession(cli), deployment, options['detach'] === false ? awaitService : undefined)
     return 0
   },
 }
 
-async function pruneServices(
-  cli: Cli,
-  client: EngineClient,
-  namespace: string,
-  stack: Stack,
-  prunes: boolean,
-): Promise<void> {
-  const names = new Set(stack.services.map((service) => String(service['Name'])))
-  const existing = await client.json<ServiceObject[]>('GET', '/services', { query: { filters: ofStack(namespace) } })
-  for (const service of existing.filter(({ Spec }) => !names.has(Spec.Name))) {
-    if (prunes) {
-      cli.stdout.write(`Removing service ${service.Spec.Name}\n`)
-      await client.json('DELETE', `/services/${service.ID}`)
-    } else reportLeftover(cli, 'service', service.Spec.Name)
-  }
-}
-
-type Json = Record<string, unknown>
-type Files = Readonly<Record<StackFileKind, ReadonlyMap<string, ChosenFile>>>
-
-/** Replaces the names of secrets and configs in a service spec by their current versions. */
-function withFiles(spec: Json, files: Files): Json {
-  const template = spec['TaskTemplate'] as Json
-  const container = template['ContainerSpec'] as Json
-  const resolved = (key: 'Secret' | 'Config'): Json => {
-    const chosen = files[key === 'Secret' ? 'secret' : 'config']
-    const references = container[`${key}s`] as Json[] | undefined
-    if (references === undefined) return {}
-    return {
-      [`${key}s`]: references.map((each) => ({
-        ...each,
-        [`${key}ID`]: chosen.get(String(each[`${key}Name`]))?.id,
-        [`${key}Name`]: chosen.get(String(each[`${key}Name`]))?.name,
-      })),
-    }
-  }
-  return {
-    ...spec,
-    TaskTemplate: { ...template, ContainerSpec: { ...container, ...resolved('Secret'), ...resolved('Config') } },
-  }
-}
-
-interface Deployment {
-  readonly namespace: string
-  readonly stack: Stack
-  readonly files: Files
-  readonly options: OptionValues
-}
-
-/** Deploys the services in the order of their dependencies. Returns the services' ids. */
-async function deployServices(cli: Cli, client: EngineClient, deployment: Deployment): Promise<readonly string[]> {
-  const { namespace, stack } = deployment
-  const existing = await client.json<ServiceObject[]>('GET', '/services', { query: { filters: ofStack(namespace) } })
-  const specs = new Map(stack.services.map((spec) => [String(spec['Name']), spec]))
-  const deployed: string[] = []
-  for (const name of startOrder([...specs.keys()], stack.dependencies)) {
-    for (const dependency of stack.dependencies.get(name) ?? []) await waitFor(cli, dependency)
-    deployed.push(
-      await deployService(cli, client, withFiles(specs.get(name) ?? {}, deployment.files), {
-        ...deployment,
-        known: existing.find(({ Spec }) => Spec.Name === name),
-      }),
-    )
-  }
-  return deployed
-}
-
-async function waitFor(cli: Cli, dependency: Dependency): Promise<void> {
-  try {
-    await untilReady(cli, dependency)
-  } catch (error) {
-    if (dependency.required || !(error instanceof EssaimError)) throw error
-    cli.stderr.write(`optional ${messageOf(error)}\n`)
-  }
-}
-
-async function deployService(
-  cli: Cli,
-  client: EngineClient,
-  spec: Json,
-  { options, known }: Deployment & { readonly known: ServiceObject | undefined },
-): Promise<string> {
-  const name = String(spec['Name'])
-  const image = String(((spec['TaskTemplate'] as Json)['ContainerSpec'] as Json)['Image'])
-  const headers =
-    options['withRegistryAuth'] === true ? { 'X-Registry-Auth': registryAuthOf(cli.configDir, image, 'refused') } : {}
-  const query = { resolveImage: options['resolveImage'] === 'never' ? '0' : undefined }
-  if (known === undefined) {
-    cli.stdout.write(`Creating service ${name}\n`)
-    const { ID, Warnings } = await failing(
-      `failed to create service ${name}`,
-      client.json<{ ID: string; Warnings?: string[] | null }>('POST', '/services/create', {
-        query,
-        body: spec,
-        headers,
-      }),
-    )
-    for (const warning of Warnings ?? []) cli.stderr.write(`${warning}\n`)
-    return ID
-  }
-  cli.stdout.write(`Updating service ${name} (id: ${known.ID})\n`)
-  for (const volume of changedVolumes(spec, known.Spec))
-    cli.stderr.write(
-      `volume ${volume} has other driver_opts than before; nodes that already have it keep the old ones\n`,
-    )
-  const request = {
-    query: { ...query, version: known.Version.Index },
-    body: withOwnFields(withKeptFields(spec, known, options['resolveImage'] as string), known.Spec),
-    headers,
-  }
-  const reply = await failing(
-    `failed to update service ${name}`,
-    client.json<{ Warnings?: string[] | null } | undefined>('POST', `/services/${known.ID}/update`, request),
-  )
-  for (const warning of reply?.Warnings ?? []) cli.stderr.write(`${warning}\n`)
-  return known.ID
-}
-
-/**
- * Copies to the new spec what a deployment must not change: the counter of forced updates, and the image's digest if
- * the compose file still has the same image name. With `--resolve-image always`, the digest is not kept.
- */
-function withKeptFields(spec: Json, known: ServiceObject, resolveImage: string): Json {
-  const template = spec['TaskTemplate'] as Json
-  const before = known.Spec.TaskTemplate
-  const sameImage =
-    known.Spec.Labels?.[IMAGE_LABEL] === (spec['Labels'] as Readonly<Record<string, string>>)[IMAGE_LABEL]
-  const keep = sameImage && resolveImage !== 'always' && before.ContainerSpec !== undefined
-  const container = { ...(template['ContainerSpec'] as Json), ...(keep && { Image: before.ContainerSpec.Image }) }
-  return { ...spec, TaskTemplate: { ...template, ContainerSpec: container, ForceUpdate: before['ForceUpdate'] ?? 0 } }
+const diff: CommandSpec = {
+  name: 'diff',
+  arguments: '<stack>',
+  help: 'Show what "stack deploy" would change (Essaim only)',
+  options: [
+    COMPOSE_FILE,
+    { flags: '--exit-code', help: 'Exit with status 2 if something would change' },
+    ...DEPLOYMENT_OPTIONS,
+  ],
+  async run(cli, [namespace = ''], options) {
+    const { diffStack, formatChanges } = await import('../stack/diff.ts')
+    const changes = await diffStack(createSession(cli), await readDeployment(cli, namespace, options))
+    cli.stdout.write(formatChanges(changes))
+    return options['exitCode'] === true && changes.length > 0 ? 2 : 0
+  },
 }
 
 const ls: CommandSpec = {
@@ -371,7 +251,6 @@ async function removeStack(cli: Cli, namespace: string, detach: boolean): Promis
 }
 
 async function untilGone(cli: Cli, namespace: string): Promise<void> {
-  const { setTimeout: delay } = await import('node:timers/promises')
   for (;;) {
     const tasks = await cli.client().json<TaskObject[]>('GET', '/tasks', { query: { filters: ofStack(namespace) } })
     if (
@@ -409,7 +288,7 @@ const config: CommandSpec = {
 const stack: GroupSpec = {
   name: 'stack',
   help: 'Manage Swarm stacks',
-  commands: [config, deploy, ls, ps, rm, services],
+  commands: [config, deploy, diff, ls, ps, rm, services],
 }
 
 export default [stack]

@@ -20,8 +20,6 @@ export interface OptionRow {
   readonly path: readonly string[]
   readonly create: readonly OptionSpec[]
   readonly update: readonly OptionSpec[]
-  /** Only for fields that Docker does not have: the value that resets the field. */
-  readonly zero?: unknown
   /** Returns or resolves with the field's new value. Undefined leaves the field as it is. */
   value(input: Input, before: unknown): unknown
 }
@@ -34,11 +32,6 @@ export function under(prefix: string, rows: readonly OptionRow[]): readonly Opti
 /** Offers a row's flags in one of the two commands only. */
 export function only(command: Input['command'], row: OptionRow): OptionRow {
   return { ...row, create: [], update: [], [command]: row[command] }
-}
-
-/** Marks a field that Docker does not have. `zero` is the value that resets it. */
-export function own(zero: unknown, row: OptionRow): OptionRow {
-  return { ...row, zero }
 }
 
 /** A field that is computed from several flags, or from its previous value. */

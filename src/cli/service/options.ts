@@ -25,7 +25,6 @@ import {
   keyOfPair,
   list,
   only,
-  own,
   pairs,
   single,
   TEXTS,
@@ -121,7 +120,7 @@ const SERVICE = [
     ({ command, flags }, before) =>
       command === 'update' ? changedMode(before as ServiceSpecObject['Mode'], flags) : undefined,
   ),
-  own(false, single('Rebalance', '--rebalance [bool]', 'Move tasks to nodes that join or return (Essaim only)')),
+  single('Rebalance', '--rebalance [bool]', 'Move tasks to nodes that join or return (Essaim only)'),
   single('EndpointSpec.Mode', '--endpoint-mode <mode>', 'Endpoint mode (vip or dnsrr)', { choices: ['vip', 'dnsrr'] }),
   list('EndpointSpec.Ports', '-p, --publish', 'a published port (8080:80)', PORTS),
 ]
@@ -227,18 +226,15 @@ const CONTAINER = [
     ],
     ({ flags }, before) => changedHealth(before as Json | undefined, flags),
   ),
-  own(false, single('Privileged', '--privileged [bool]', 'Give extended privileges to the containers (Essaim only)')),
-  own(0, single('ShmSize', '--shm-size <bytes>', 'Size of /dev/shm (Essaim only)')),
-  own('', single('PidMode', '--pid <mode>', 'PID namespace to use (Essaim only)')),
-  own('', single('IpcMode', '--ipc <mode>', 'IPC mode to use (Essaim only)')),
-  own(
-    [],
-    list('Devices', '--device', 'a device of the host (Essaim only)', {
-      parse: parseDevice,
-      key: (device) => device.PathInContainer,
-    }),
-  ),
-  own([], list('SecurityOpt', '--security-opt', 'a security option (Essaim only)', { parse: securityOption })),
+  single('Privileged', '--privileged [bool]', 'Give extended privileges to the containers (Essaim only)'),
+  single('ShmSize', '--shm-size <bytes>', 'Size of /dev/shm (Essaim only)'),
+  single('PidMode', '--pid <mode>', 'PID namespace to use (Essaim only)'),
+  single('IpcMode', '--ipc <mode>', 'IPC mode to use (Essaim only)'),
+  list('Devices', '--device', 'a device of the host (Essaim only)', {
+    parse: parseDevice,
+    key: (device) => device.PathInContainer,
+  }),
+  list('SecurityOpt', '--security-opt', 'a security option (Essaim only)', { parse: securityOption }),
 ]
 
 const RESOURCES = [
@@ -251,14 +247,11 @@ const RESOURCES = [
     parse: parseGenericResource,
     key: (resource) => ((resource['DiscreteResourceSpec'] ?? resource['NamedResourceSpec']) as Json)['Kind'],
   }),
-  own(
-    [],
-    single(
-      'Reservations.Devices',
-      '--gpus <gpu-request>',
-      'GPUs to reserve for each task ("all" shares all GPUs of the node, 0 for none) (Essaim only)',
-      { parse: (text) => (text === '0' ? [] : [parseGpus(text)]) },
-    ),
+  single(
+    'Reservations.Devices',
+    '--gpus <gpu-request>',
+    'GPUs to reserve for each task ("all" shares all GPUs of the node, 0 for none) (Essaim only)',
+    { parse: (text) => (text === '0' ? [] : [parseGpus(text)]) },
   ),
   single('SwapBytes', '--memory-swap <bytes>', 'Swap Bytes (-1 for unlimited)', {
     parse: (text, flag, flags) => (text === '-1' ? -1 : flags.bytes(flag)),
@@ -286,14 +279,11 @@ const PLACEMENT = [
     parseKey: (text) => JSON.stringify(parsePreference(text)),
   }),
   single('MaxReplicas', '--replicas-max-per-node <uint>', 'Maximum number of tasks per node (default 0 = unlimited)'),
-  own(
-    '',
-    single(
-      'Strategy',
-      '--placement-strategy <strategy>',
-      'How nodes are chosen ("binpack", "spread", "pack"; default the cluster\'s) (Essaim only)',
-      { choices: ['binpack', 'spread', 'pack'] },
-    ),
+  single(
+    'Strategy',
+    '--placement-strategy <strategy>',
+    'How nodes are chosen ("binpack", "spread", "pack"; default the cluster\'s) (Essaim only)',
+    { choices: ['binpack', 'spread', 'pack'] },
   ),
 ]
 

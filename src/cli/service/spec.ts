@@ -5,6 +5,7 @@ import { Flags, type Json } from '../parse/given-flags.ts'
 import type { ServiceSpecObject } from '../swarm-types.ts'
 import type { Input } from './option-rows.ts'
 import { SERVICE_OPTIONS } from './options.ts'
+import { fieldAt, withField } from './own-fields.ts'
 import type { FileIdLookup } from './values.ts'
 
 const UPDATE_DEFAULTS = {
@@ -52,38 +53,7 @@ async function applyOptions(original: Json, input: Input): Promise<Json> {
   let spec = original
   for (const row of SERVICE_OPTIONS) {
     const value = await row.value(input, fieldAt(spec, row.path))
-    if (value !== undefined) spec = withField(spec, row.path, value)
+    if (value !== undefined) spec = withField(spec, row.path, value, DEFAULTS)
   }
   return spec
-}
-
-const PORTS_PATH = ['EndpointSpec', 'Ports']
-
-/**
- * Adds zero values for the missing fields that Docker does not have. In an update, the engine keeps such a field if the
- * request omits it. Adds no object that the spec does not have.
- */
-export function withOwnFields(original: Json, current: Json): Json {
-  const portsOf = (each: Json): readonly Json[] => (fieldAt(each, PORTS_PATH) as Json[] | undefined) ?? []
-  let spec = original
-  if (portsOf(current).some((port) => port['HostIP'] !== undefined))
-    spec = withField(
-      spec,
-      PORTS_PATH,
-      portsOf(spec).map((port) => ({ HostIP: '', ...port })),
-    )
-  for (const { path, zero } of SERVICE_OPTIONS) {
-    if (zero !== undefined && fieldAt(spec, path.slice(0, -1)) && fieldAt(spec, path) === undefined)
-      spec = withField(spec, path, zero)
-  }
-  return spec
-}
-
-function fieldAt(spec: Json, path: readonly string[]): unknown {
-  return path.reduce<unknown>((parent, name) => (parent as Json | undefined)?.[name], spec)
-}
-
-function withField(parent: Json, [name = '', ...rest]: readonly string[], value: unknown): Json {
-  if (rest.length === 0) return { ...parent, [name]: value }
-  return { ...parent, [name]: withField((parent[name] ?? DEFAULTS[name] ?? {}) as Json, rest, value) }
 }

@@ -4,9 +4,8 @@
  * A service is deployed once its dependencies are started, healthy or completed, as the condition says. All replicas of
  * a dependency must fulfil the condition. As in Compose, the order only applies to deployments, not to later restarts.
  */
-import { setTimeout as delay } from 'node:timers/promises'
 import { failedPrecondition, invalidArgument } from '../../base/errors.ts'
-import type { Cli } from '../command.ts'
+import type { StackSession } from './session.ts'
 import type { Dependency } from '../../compose/stack.ts'
 import type { ServiceObject, TaskObject } from '../swarm-types.ts'
 import { finalTasks, hasFailed, slotKeyOf } from '../service/outcome.ts'
@@ -43,15 +42,13 @@ export function startOrder(
  * Resolves when the dependency fulfils its condition. Waits without a time limit while this is still possible.
  * @throws failed-precondition `dependency-failed` when the condition cannot be fulfilled any more
  */
-export async function untilReady(cli: Cli, { service: name, condition }: Dependency): Promise<void> {
+export async function untilReady(session: StackSession, { service: name, condition }: Dependency): Promise<void> {
   if (condition === 'in-order') return
-  const begunMs = cli.now()
-  for (let reported = false; ;) {
-    const client = cli.client()
+  for (let polls = 0; ; polls += 1) {
     const [services, tasks] = await Promise.all([
-      client.json<ServiceObject[]>('GET', '/services', { query: { filters: { name: [name] }, status: true } }),
+      session.json<ServiceObject[]>('GET', '/services', { query: { filters: { name: [name] }, status: true } }),
       // A migration that has completed in its previous version does not count.
-      client.json<TaskObject[]>('GET', '/tasks', { query: { filters: { service: [name], '_up-to-date': ['true'] } } }),
+      session.json<TaskObject[]>('GET', '/tasks', { query: { filters: { service: [name], '_up-to-date': ['true'] } } }),
     ])
     const service = services.find(({ Spec }) => Spec.Name === name)
     if (service === undefined)
@@ -60,11 +57,8 @@ export async function untilReady(cli: Cli, { service: name, condition }: Depende
     if (state === 'ready') return
     if (state !== 'waiting')
       throw failedPrecondition('dependency-failed', `dependency failed to start: service ${name} ${state.failed}`)
-    if (!reported && cli.now() - begunMs > REPORT_AFTER_MS) {
-      reported = true
-      cli.stdout.write(`Waiting for service ${name} (${condition})\n`)
-    }
-    await delay(POLL_MS, undefined, { signal: cli.signal })
+    if (polls === REPORT_AFTER_MS / POLL_MS) session.say(`Waiting for service ${name} (${condition})`)
+    await session.sleep(POLL_MS)
   }
 }
 

@@ -8,9 +8,8 @@
  * so its name is the same as with Docker. Docker has no versions, and refuses to deploy a changed file.
  */
 import { EssaimError, failedPrecondition, invalidArgument, messageOf, notFound } from '../../base/errors.ts'
-import type { EngineClient } from '../client.ts'
-import type { Cli } from '../command.ts'
-import { NAMESPACE_LABEL, type StackFile } from '../../compose/names.ts'
+import { listOfStack, type StackSession } from './session.ts'
+import { type StackFile } from '../../compose/names.ts'
 import type { NamedObject, ServiceObject } from '../swarm-types.ts'
 
 export const FILE_KINDS = ['secret', 'config'] as const
@@ -67,20 +66,22 @@ export function versionsOf<T extends NamedObject>(
 
 /** Creates the stack's missing secrets or configs. Returns the current object of each, by its name in the file. */
 export async function createFiles(
-  cli: Cli,
-  client: EngineClient,
+  session: StackSession,
   kind: StackFileKind,
   files: readonly StackFile[],
 ): Promise<ReadonlyMap<string, ChosenFile>> {
   const chosen = new Map<string, ChosenFile>()
   for (const file of files) {
-    const found = await client.json<NamedObject[]>('GET', `/${kind}s`, { query: { filters: { name: [file.name] } } })
-    chosen.set(file.name, file.external ? external(kind, file, found) : await current(cli, client, kind, file, found))
+    const { id, name } = await chooseFile(session, kind, file, (object) =>
+      updateIfSameData(session, kind, file, object),
+    )
+    chosen.set(file.name, { id: id === '' ? await createFile(session, kind, file, name) : id, name })
   }
   return chosen
 }
 
 export interface ChosenFile {
+  /** '' if the object does not exist yet. */
   readonly id: string
   readonly name: string
 }
@@ -91,16 +92,17 @@ function external(kind: StackFileKind, { name }: StackFile, found: readonly Name
   return { id: object.ID, name }
 }
 
-async function current(
-  cli: Cli,
-  client: EngineClient,
+/** Returns the version that has the file's data, or else the name for a new one. */
+export async function chooseFile(
+  session: StackSession,
   kind: StackFileKind,
   file: StackFile,
-  found: readonly NamedObject[],
+  hasSameData: (object: NamedObject) => Promise<boolean>,
 ): Promise<ChosenFile> {
+  const found = await session.json<NamedObject[]>('GET', `/${kind}s`, { query: { filters: { name: [file.name] } } })
+  if (file.external) return external(kind, file, found)
   const versions = versionsOf(file.name, found)
-  for (const { object } of versions)
-    if (await updateIfSameData(client, kind, file, object)) return { id: object.ID, name: object.Spec.Name }
+  for (const { object } of versions) if (await hasSameData(object)) return { id: object.ID, name: object.Spec.Name }
   const number = (versions[0]?.number ?? 0) + 1
   const name = number === 1 ? file.name : `${file.name}_v${String(number)}`
   if (number > MAX_VERSIONS || (number > 1 && name.length > MAX_NAME))
@@ -109,12 +111,16 @@ async function current(
       `${kind} ${file.name} cannot get another version: the name ${name} is longer than ${String(MAX_NAME)} ` +
         `characters, or there are ${String(MAX_VERSIONS)} versions; rename it in the Compose file`,
     )
-  cli.stdout.write(`Creating ${kind} ${name}\n`)
+  return { id: '', name }
+}
+
+async function createFile(session: StackSession, kind: StackFileKind, file: StackFile, name: string): Promise<string> {
+  session.say(`Creating ${kind} ${name}`)
   const reply = await failing(
     `failed to create ${kind} ${name}`,
-    client.json<{ ID: string }>('POST', `/${kind}s/create`, { body: toSpec(file, name) }),
+    session.json<{ ID: string }>('POST', `/${kind}s/create`, { body: toSpec(file, name) }),
   )
-  return { id: reply.ID, name }
+  return reply.ID
 }
 
 function toSpec({ name: base, labels, data, templating, driver }: StackFile, name: string): Record<string, unknown> {
@@ -129,13 +135,13 @@ function toSpec({ name: base, labels, data, templating, driver }: StackFile, nam
 
 /** Updates an object's labels to those of the file. Returns false when the object has different data. */
 async function updateIfSameData(
-  client: EngineClient,
+  session: StackSession,
   kind: StackFileKind,
   file: StackFile,
   object: NamedObject,
 ): Promise<boolean> {
   try {
-    await client.json('POST', `/${kind}s/${object.ID}/update`, {
+    await session.json('POST', `/${kind}s/${object.ID}/update`, {
       query: { version: object.Version.Index },
       body: toSpec(file, object.Spec.Name),
     })
@@ -148,8 +154,8 @@ async function updateIfSameData(
   }
 }
 
-export function reportLeftover(cli: Cli, kind: string, name: string): void {
-  cli.stderr.write(`${kind} ${name} is not in the file; --prune removes it\n`)
+export function reportLeftover(session: StackSession, kind: string, name: string): void {
+  session.warn(`${kind} ${name} is not in the file; --prune removes it`)
 }
 
 interface Pruning {
@@ -161,33 +167,30 @@ interface Pruning {
 
 /** Removes old versions, and objects that the file no longer has. Keeps what a service or its rollback needs. */
 export async function pruneFiles(
-  cli: Cli,
-  client: EngineClient,
+  session: StackSession,
   kind: StackFileKind,
   { namespace, chosen, prunes }: Pruning,
 ): Promise<void> {
-  const objects = await client.json<NamedObject[]>('GET', `/${kind}s`, {
-    query: { filters: { label: [`${NAMESPACE_LABEL}=${namespace}`] } },
-  })
+  const objects = await listOfStack<NamedObject>(session, `/${kind}s`, namespace)
   const ofFile = new Set([...chosen.keys()].flatMap((base) => versionsOf(base, objects).map(({ object }) => object)))
-  if (!prunes) for (const object of objects) if (!ofFile.has(object)) reportLeftover(cli, kind, object.Spec.Name)
+  if (!prunes) for (const object of objects) if (!ofFile.has(object)) reportLeftover(session, kind, object.Spec.Name)
   const currentIds = new Set([...chosen.values()].map(({ id }) => id))
   const stale = objects.filter((object) => !currentIds.has(object.ID) && (prunes || ofFile.has(object)))
   if (stale.length === 0) return
-  const services = await client.json<ServiceObject[]>('GET', '/services')
+  const services = await session.json<ServiceObject[]>('GET', '/services')
   const used = new Set(
     services.flatMap(({ Spec, PreviousSpec }) => [...referencesOf(kind, Spec), ...referencesOf(kind, PreviousSpec)]),
   )
   for (const object of stale) {
     const { ID, Spec } = object
     if (used.has(ID) && !ofFile.has(object))
-      cli.stderr.write(`${kind} ${Spec.Name} stays, because a service uses it or needs it for a rollback\n`)
+      session.warn(`${kind} ${Spec.Name} stays, because a service uses it or needs it for a rollback`)
     if (used.has(ID)) continue
-    cli.stdout.write(`Removing ${kind} ${Spec.Name}\n`)
+    session.say(`Removing ${kind} ${Spec.Name}`)
     // A service may have started to use it in the meantime. The engine then refuses the removal.
-    await client
+    await session
       .json('DELETE', `/${kind}s/${ID}`)
-      .catch((error: unknown) => cli.stderr.write(`Failed to remove ${kind} ${Spec.Name}: ${messageOf(error)}\n`))
+      .catch((error: unknown) => session.warn(`Failed to remove ${kind} ${Spec.Name}: ${messageOf(error)}`))
   }
 }
 

@@ -1,10 +1,9 @@
 /** Makes the networks of a stack match its file, or says why not. */
 import { EssaimError, failedPrecondition, messageOf, notFound } from '../../base/errors.ts'
 import { networkDifferences } from '../../compose/differences.ts'
-import { NAMESPACE_LABEL, NODE_NETWORKS, type StackNetwork } from '../../compose/names.ts'
+import { NODE_NETWORKS, type StackNetwork } from '../../compose/names.ts'
 import type { Stack } from '../../compose/stack.ts'
-import type { EngineClient } from '../client.ts'
-import type { Cli } from '../command.ts'
+import { listOfStack, type StackSession } from './session.ts'
 import { failing, reportLeftover } from './files.ts'
 
 export interface NetworkObject {
@@ -14,34 +13,30 @@ export interface NetworkObject {
   readonly [key: string]: unknown
 }
 
-const listNetworks = (client: EngineClient, namespace: string): Promise<NetworkObject[]> =>
-  client.json('GET', '/networks', { query: { filters: { label: [`${NAMESPACE_LABEL}=${namespace}`] } } })
-
 /**
  * Returns the networks that must be created. Changes nothing.
  *
  * @throws failed-precondition `network-changed` if a network has other settings than the file asks for
  */
 export async function checkNetworks(
-  cli: Cli,
-  client: EngineClient,
+  session: StackSession,
   namespace: string,
   stack: Stack,
 ): Promise<readonly StackNetwork[]> {
-  const existing = await listNetworks(client, namespace)
+  const existing = await listOfStack<NetworkObject>(session, '/networks', namespace)
   const missing: StackNetwork[] = []
   for (const network of stack.networks) {
     const found = existing.find(({ Name }) => Name === network.name)
-    if (network.external) await checkExternal(client, network.name)
+    if (network.external) await checkExternal(session, network.name)
     else if (found === undefined) missing.push(network)
-    else checkSettings(cli, network, found)
+    else checkSettings(session, network, found)
   }
   return missing
 }
 
-function checkSettings(cli: Cli, { name, request }: StackNetwork, found: NetworkObject): void {
+function checkSettings(session: StackSession, { name, request }: StackNetwork, found: NetworkObject): void {
   const { settings, labels } = networkDifferences(request, found)
-  if (labels.length > 0) cli.stderr.write(`network ${name} keeps its labels: ${labels.join('; ')}\n`)
+  if (labels.length > 0) session.warn(`network ${name} keeps its labels: ${labels.join('; ')}`)
   if (settings.length === 0) return
   throw failedPrecondition(
     'network-changed',
@@ -50,10 +45,10 @@ function checkSettings(cli: Cli, { name, request }: StackNetwork, found: Network
   )
 }
 
-async function checkExternal(client: EngineClient, name: string): Promise<void> {
+async function checkExternal(session: StackSession, name: string): Promise<void> {
   if (NODE_NETWORKS.includes(name)) return
   try {
-    const network = await client.json<NetworkObject>('GET', `/networks/${encodeURIComponent(name)}`)
+    const network = await session.json<NetworkObject>('GET', `/networks/${encodeURIComponent(name)}`)
     if (network.Scope !== 'swarm') {
       throw failedPrecondition(
         'network-scope',
@@ -69,28 +64,27 @@ async function checkExternal(client: EngineClient, name: string): Promise<void> 
   }
 }
 
-export async function createNetworks(cli: Cli, client: EngineClient, missing: readonly StackNetwork[]): Promise<void> {
+export async function createNetworks(session: StackSession, missing: readonly StackNetwork[]): Promise<void> {
   for (const { name, request } of missing) {
-    cli.stdout.write(`Creating network ${name}\n`)
-    await failing(`failed to create network ${name}`, client.json('POST', '/networks/create', { body: request }))
+    session.say(`Creating network ${name}`)
+    await failing(`failed to create network ${name}`, session.json('POST', '/networks/create', { body: request }))
   }
 }
 
 /** Removes or reports the stack's networks that its file no longer uses. The engine keeps those that are in use. */
 export async function pruneNetworks(
-  cli: Cli,
-  client: EngineClient,
+  session: StackSession,
   namespace: string,
   stack: Stack,
   prunes: boolean,
 ): Promise<void> {
-  for (const { Id, Name } of await listNetworks(client, namespace)) {
+  for (const { Id, Name } of await listOfStack<NetworkObject>(session, '/networks', namespace)) {
     if (stack.networks.some(({ name }) => name === Name)) continue
     if (prunes) {
-      cli.stdout.write(`Removing network ${Name}\n`)
-      await client.json('DELETE', `/networks/${Id}`).catch((error: unknown) => {
-        cli.stderr.write(`Failed to remove network ${Name}: ${messageOf(error)}; deploy again when it is unused\n`)
+      session.say(`Removing network ${Name}`)
+      await session.json('DELETE', `/networks/${Id}`).catch((error: unknown) => {
+        session.warn(`Failed to remove network ${Name}: ${messageOf(error)}; deploy again when it is unused`)
       })
-    } else reportLeftover(cli, 'network', Name)
+    } else reportLeftover(session, 'network', Name)
   }
 }

@@ -46,6 +46,7 @@ function scopedStore(store: Store, caller: UserCaller): Store {
     clock: store.clock,
     view: (read) => store.view((view) => read(visibleView(view, toDeployer(view, caller).user))),
     update: (write, signal) => store.update((view) => write(judgedView(view, toDeployer(view, caller))), signal),
+    draft: refuse,
     watch: refuse,
     onCommit: refuse,
     waitForIndex: refuse,

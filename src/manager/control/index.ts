@@ -15,6 +15,7 @@ import type { IpamQueries } from '../allocator/index.ts'
 import type { TagQueries } from '../automation/index.ts'
 import type { Handlers } from '../rpc/contract.ts'
 import { backupHandlers } from '../volume-backups/index.ts'
+import { forecastHandlers } from './forecast.ts'
 import { httpHandlers } from './http.ts'
 import { networkHandlers } from './networks.ts'
 import type { ControlParts } from './parts.ts'
@@ -53,6 +54,7 @@ export function createControlHandlers(
     ...secretHandlers(parts),
     ...configHandlers(parts),
     ...volumeHandlers(parts),
+    ...forecastHandlers(parts),
     ...httpHandlers(parts),
     ...backupHandlers({ ...parts, findNode: (view, reference) => find(view, 'node', reference) }),
     ...userHandlers(parts),

@@ -51,7 +51,7 @@ function hasWanted({ view, service }: ModeContext, key: SlotKey): boolean {
   return slotTasks(view, service.id, key).some((task) => isWanted(task))
 }
 
-function slotInput({ view, service, nowMs, make }: ModeContext, key: SlotKey): SlotInput {
+export function slotInput({ view, service, nowMs, make }: ModeContext, key: SlotKey): SlotInput {
   const nodeOf = (task: Task): ReturnType<SlotInput['nodeOf']> => view.get('node', task.nodeId)
   return {
     tasks: slotTasks(view, service.id, key),

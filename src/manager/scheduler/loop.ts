@@ -18,7 +18,7 @@ import {
 } from '../store/index.ts'
 import { bindingOf, claimVolumes, trackedMounts } from '../volumes/index.ts'
 import { SchedulerCore, type Assignment, type Decisions, type Refusal } from './core.ts'
-import { FAILURE_WINDOW_MS } from './failures.ts'
+import { loadCore } from './load.ts'
 
 export interface SchedulerComponents {
   readonly store: Store
@@ -66,25 +66,12 @@ class SchedulerLoop extends RoundLoop {
   }
 
   #load(view: ReadView): void {
-    const nowMs = this.#clock.monotonicMs()
-    const wallMs = this.#clock.wallMs()
-    const failures: Failure[] = []
-    this.#core = new SchedulerCore()
+    const now = { monotonicMs: this.#clock.monotonicMs(), wallMs: this.#clock.wallMs() }
     this.#withVolumes.clear()
-    this.#core.setStrategy(view.cluster()?.spec?.schedulerStrategy ?? '')
-    for (const network of view.list('network')) this.#core.setNetwork(network)
-    for (const node of view.list('node')) this.#core.setNode(node)
-    for (const service of view.list('service')) this.#core.setService(service)
-    for (const task of view.list('task')) {
-      this.#setTask(task, nowMs)
-      const failure = recentFailure(task, wallMs)
-      if (failure !== undefined) failures.push(failure)
-    }
-    failures.sort((left, right) => right.agoMs - left.agoMs)
-    for (const { task, agoMs } of failures) this.#core.noteFailure(task, nowMs - agoMs)
+    this.#core = loadCore(view, now, (core, task) => this.#setTask(task, now.monotonicMs, core))
   }
 
-  #setTask(task: Task, nowMs: number): void {
+  #setTask(task: Task, nowMs: number, core = this.#core): void {
     const waits = task.status?.state === TaskState.PENDING && task.desiredState <= TaskState.COMPLETE
     if (waits && trackedMounts(task.spec).length > 0) {
       this.#withVolumes.add(task.id)
@@ -92,7 +79,7 @@ class SchedulerLoop extends RoundLoop {
       return
     }
     this.#withVolumes.delete(task.id)
-    this.#core.setTask(task, nowMs)
+    core.setTask(task, nowMs)
   }
 
   #bindTasks(view: ReadView): void {
@@ -196,19 +183,6 @@ class SchedulerLoop extends RoundLoop {
       { signal },
     )
   }
-}
-
-interface Failure {
-  readonly task: Task
-  readonly agoMs: number
-}
-
-/** Returns a recent failure from the time before this manager was leader, as far as the task history contains it. */
-function recentFailure(task: Task, wallMs: number): Failure | undefined {
-  const state = task.status?.state ?? TaskState.NEW
-  if (state !== TaskState.FAILED && state !== TaskState.REJECTED) return undefined
-  const agoMs = Math.max(0, wallMs - (task.status?.appliedAtMs ?? 0))
-  return agoMs < FAILURE_WINDOW_MS ? { task, agoMs } : undefined
 }
 
 function isKind<K extends Change['kind']>(change: Change, kind: K): change is Change<K> {

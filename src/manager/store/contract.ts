@@ -133,6 +133,8 @@ export interface Store {
    * provisional version: read it again after `update` has resolved.
    */
   update<T>(write: (view: WriteView) => NotPromise<T>, signal?: AbortSignal): Promise<T>
+  /** Runs the callback on the committed state and discards its changes. It sees them, and nobody else does. */
+  draft<T>(write: (view: WriteView) => NotPromise<T>): T
   /** Runs `read` and opens a watch at the same index. */
   watch<T>(read: (view: ReadView) => T, options?: WatchOptions): { readonly initial: T; readonly watch: Watch }
   /**

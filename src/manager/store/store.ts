@@ -78,6 +78,10 @@ class MemoryStore implements Store {
     })
   }
 
+  draft<T>(write: (view: WriteView) => NotPromise<T>): T {
+    return write(new Overlay(this.#tables, this.clock.wallMs(), 0))
+  }
+
   watch<T>(read: (view: ReadView) => T, options: WatchOptions = {}): { readonly initial: T; readonly watch: Watch } {
     const initial = read(this.#tables)
     return { initial, watch: this.#commits.watch(options) }

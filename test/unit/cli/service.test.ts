@@ -4,7 +4,8 @@ import { test } from 'node:test'
 import { SERVICE_FIELDS } from '../../../src/service-spec/service.ts'
 import type { OptionValues } from '../../../src/cli/command.ts'
 import { SERVICE_OPTIONS } from '../../../src/cli/service/options.ts'
-import { changedSpec, specOfFlags, withOwnFields } from '../../../src/cli/service/spec.ts'
+import { withOwnFields } from '../../../src/cli/service/own-fields.ts'
+import { changedSpec, specOfFlags } from '../../../src/cli/service/spec.ts'
 
 const never = (): Promise<string> => Promise.reject(new Error('nothing is looked up'))
 const AROUND = { env: {}, lookup: { secret: never, config: never }, network: never }
@@ -85,7 +86,7 @@ test('an update sends every Essaim-only field, so that a stack file can unset it
       .replace('[]', '.0')
       .split('.')
       .reduce<unknown>((parent, name) => (parent as typeof sent | undefined)?.[name], sent)
-    assert.notEqual(value, undefined, `${path} needs a row with own() in src/cli/service/options.ts`)
+    assert.notEqual(value, undefined, `${path} needs a row in src/cli/service/own-fields.ts`)
   }
 })
 

@@ -1,0 +1,37 @@
+/** Shows what a drain or a failure of a node would do. */
+import type { NodeEvent, NodeForecast, TaskForecast, VolumeForecast } from '../api-types/forecast.ts'
+import { formatSize } from '../base/units.ts'
+import type { Cli } from './command.ts'
+import { renderTable } from './output/table.ts'
+import type { NodeObject } from './swarm-types.ts'
+
+/** Returns the exit status: 1 if a task would have to wait. */
+export async function showForecast(cli: Cli, { ID, Description }: NodeObject, event: NodeEvent): Promise<number> {
+  const forecast = await cli.client().json<NodeForecast>('GET', `/nodes/${ID}/forecast`, { query: { event } })
+  const { Tasks, Volumes, KeepsMajority } = forecast
+  const waiting = Tasks.filter(({ Outcome }) => Outcome === 'waits').map(({ Name }) => toPrintable(Name))
+  const parts = [
+    formatTable(['TASK', 'WOULD'], Tasks, (task) => [task.Name, formatOutcome(task)]),
+    formatTable(['VOLUME', 'SIZE', 'WOULD'], Volumes, (volume) => [
+      volume.Name,
+      volume.Size < 0 ? '' : formatSize(volume.Size),
+      formatOutcome(volume),
+    ]),
+    KeepsMajority ? '' : `While ${toPrintable(Description.Hostname)} is off, the managers have no majority.\n`,
+    `${waiting.length === 0 ? 'No task would have to wait' : `These would be down: ${waiting.join(', ')}`}. Nothing was changed.\n`,
+  ]
+  cli.stdout.write(parts.filter((part) => part !== '').join('\n'))
+  return waiting.length === 0 ? 0 : 1
+}
+
+/** Workers choose their hostnames and report the names of volumes. A terminal would obey escape sequences in them. */
+const toPrintable = (text: string): string => text.replace(/\p{Cc}+/gu, ' ')
+
+function formatTable<T>(head: readonly string[], items: readonly T[], toRow: (item: T) => readonly string[]): string {
+  return items.length === 0 ? '' : renderTable([head, ...items.map((item) => toRow(item).map(toPrintable))])
+}
+
+const VERBS = { moves: 'move to', 'fails-over': 'fail over to', waits: 'wait:', ends: 'end:', stays: 'stay:' }
+
+const formatOutcome = ({ Outcome, Node, Reason }: TaskForecast | VolumeForecast): string =>
+  `${VERBS[Outcome]} ${Node}${Reason}`

@@ -1,0 +1,71 @@
+/** Replaces the tasks of a node in the draft, and lets a scheduler of its own place the replacements. */
+import type { TaskFate } from '../../../proto/gen/forecast.ts'
+import { TaskState, TaskStatus, type Service, type Task } from '../../../proto/gen/objects.ts'
+import { slotInput } from '../orchestrator/replicated.ts'
+import { decideSlot } from '../orchestrator/slot.ts'
+import { newTask } from '../orchestrator/task-factory.ts'
+import { isDead, isWanted } from '../orchestrator/task-life.ts'
+import { loadCore } from '../scheduler/load.ts'
+import { effectiveMode } from '../service-state.ts'
+import { hostnameOf } from '../volumes/binding.ts'
+import { bindingOf, standingOf } from '../volumes/index.ts'
+import type { Scenario } from './scenario.ts'
+
+type Outcome = Partial<Pick<TaskFate, 'hostname' | 'reason' | 'ends'>>
+
+export function forecastTasks(scenario: Scenario): readonly TaskFate[] {
+  const { draft, nodeId } = scenario
+  const slots = new Map<string, { readonly serviceName: string; readonly next: Task | Outcome }>()
+  for (const task of [...draft.tasks({ nodeId })].filter((each) => isWanted(each) && !isDead(each))) {
+    const service = draft.get('service', task.serviceId)
+    if (service === undefined) continue
+    const serviceName = service.spec?.annotations?.name ?? ''
+    const name = isPerNode(service) ? serviceName : `${serviceName}.${task.slot}`
+    if (!slots.has(name)) slots.set(name, { serviceName, next: replace(scenario, service, task) })
+  }
+  const scheduled = schedule(scenario)
+  return [...slots].map(([name, { serviceName, next }]) => {
+    const outcome = 'id' in next ? (scheduled.get(next.id) ?? { hostname: hostnameOf(draft, next.nodeId) }) : next
+    return { name, serviceName, hostname: '', reason: '', ends: false, ...outcome }
+  })
+}
+
+const isPerNode = (service: Service): boolean => effectiveMode(service)?.$case.startsWith('global') === true
+
+/** Returns the task that takes the slot, or why there is none. */
+function replace(scenario: Scenario, service: Service, task: Task): Task | Outcome {
+  const { draft, nodeId, obstacle, nowMs } = scenario
+  if (isPerNode(service)) return { ends: true, reason: 'a global service has one task on each node' }
+  if (obstacle !== undefined) return { reason: obstacle }
+  const make = (): Task => createPending(scenario, service, task)
+  const input = slotInput({ view: draft, service, nowMs, make }, task.slot)
+  const { steps } = decideSlot({ ...input, job: service.jobStatus !== undefined })
+  const created = steps.find((step) => step.type === 'create')?.task
+  if (created !== undefined) draft.create('task', created)
+  const successor = created ?? input.tasks.find((each) => isWanted(each) && !isDead(each) && each.nodeId !== nodeId)
+  if (successor !== undefined) return successor
+  if (standingOf(draft, task) !== 'anchored') return { ends: true, reason: 'its restart policy allows no new task' }
+  const names = task.volumeIds.flatMap((id) => draft.get('volume', id)?.name ?? [])
+  return { reason: `it needs this node for its data: ${names.join(', ')}` }
+}
+
+/** Returns a replacement as the allocator would pass it on. The scheduler reads only its networks and ports. */
+function createPending({ draft, nowMs, random }: Scenario, service: Service, old: Task): Task {
+  const place = { slot: old.slot, nodeId: '', volumeNodeId: '' }
+  const start = { desiredState: TaskState.RUNNING, startAfterMs: 0 }
+  const task = newTask({ service, cluster: draft.cluster(), nowMs, random, ...place, ...start })
+  const status = TaskStatus.fromPartial({ state: TaskState.PENDING })
+  return { ...task, status, networks: old.networks, endpoint: old.endpoint }
+}
+
+/** Returns the scheduler's decision for each pending task, by its id. */
+function schedule({ draft, nowMs }: Scenario): ReadonlyMap<string, Outcome> {
+  const core = loadCore(draft, { monotonicMs: nowMs, wallMs: nowMs }, (loading, task) =>
+    loading.setTask(task, nowMs, task.status?.state === TaskState.PENDING ? bindingOf(draft, task) : undefined),
+  )
+  const { assignments, refusals } = core.decide(nowMs, Infinity)
+  return new Map<string, Outcome>([
+    ...assignments.map(({ taskId, nodeId }) => [taskId, { hostname: hostnameOf(draft, nodeId) }] as const),
+    ...refusals.flatMap((refusal) => refusal.taskIds().map((id) => [id, { reason: refusal.reason }] as const)),
+  ])
+}

@@ -1,0 +1,74 @@
+/** Starts the moves and failovers of a node's volumes in the draft. */
+import type { VolumeFate } from '../../../proto/gen/forecast.ts'
+import { Takeover, type Volume } from '../../../proto/gen/objects.ts'
+import { newClusterObjectId } from '../../base/ids.ts'
+import { belongsOn, takesTasks } from '../placement/index.ts'
+import { isReplicated } from '../replication/groups.ts'
+import { volumeKeys } from '../store/index.ts'
+import { hostnameOf } from '../volumes/binding.ts'
+import { servicesUsing } from '../volumes/mounts.ts'
+import { groupOf, needsMove, planMove, startMove } from '../volumes/moves.ts'
+import { abortOperation, destinationOf, startOperation } from '../volumes/operations.ts'
+import type { Scenario } from './scenario.ts'
+
+export function forecastVolumes(scenario: Scenario): readonly VolumeFate[] {
+  const { draft, nodeId, fails, obstacle, nowMs } = scenario
+  const listOwned = (): readonly Volume[] =>
+    draft.byName('volume', volumeKeys.node(nodeId)).filter((volume) => volume.nodeId === nodeId && !volume.removing)
+  if (fails)
+    for (const { operation } of listOwned()) if (operation) abortOperation(draft, operation.id, '', nowMs, true)
+  const reasons = new Map<string, string | undefined>()
+  for (const { id } of listOwned()) {
+    // It may have left with the group of an earlier volume.
+    const volume = draft.get('volume', id)
+    if (volume !== undefined && destinationOf(volume) === nodeId)
+      reasons.set(id, obstacle ?? (fails ? failOver(scenario, volume) : move(scenario, volume)))
+  }
+  return listOwned().map((volume) => {
+    const { id, name, sizeBytes } = volume
+    return destinationOf(volume) === nodeId
+      ? { name, sizeBytes, hostname: '', reason: reasons.get(id) ?? '' }
+      : { name, sizeBytes, hostname: hostnameOf(draft, destinationOf(volume)), reason: '' }
+  })
+}
+
+/** Returns why the volume stays, or undefined if its move has started. */
+function move({ draft, nowMs, random }: Scenario, volume: Volume): string | undefined {
+  if (!needsMove(draft, volume))
+    return servicesUsing(draft, volume).length === 0 ? 'no service uses it' : 'its service does not take it along'
+  const group = groupOf(draft, volume)
+  const plan = planMove(draft, group, nowMs)
+  if (plan.kind === 'undecided') return 'it is being changed, or a node is connecting; ask again in a moment'
+  if (plan.kind === 'impossible') {
+    draft.update('volume', { ...volume, unmovable: plan.reason })
+    return plan.reason
+  }
+  startMove(draft, group, { id: newClusterObjectId(random), nodeId: plan.target.id, automatic: true, nowMs })
+  return undefined
+}
+
+/**
+ * Returns why the volume stays, or undefined if its failover has started. Of several copies that may take over, the
+ * cluster chooses the newest one, which only the moment of the failure decides.
+ */
+function failOver({ draft, random }: Scenario, volume: Volume): string | undefined {
+  if (!isReplicated(volume)) return 'this node has the only copy'
+  const { volumes, services } = groupOf(draft, volume)
+  const mayTakeOver = (nodeId: string): boolean => {
+    const node = draft.get('node', nodeId)
+    return (
+      node !== undefined &&
+      takesTasks(node) &&
+      services.every(({ spec }) => belongsOn(spec?.task, node)) &&
+      volumes.every(({ replication }) =>
+        replication?.copies.some((copy) => copy.nodeId === nodeId && copy.acknowledged),
+      )
+    )
+  }
+  const { copies = [], notice = '' } = volume.replication ?? {}
+  const successor = copies.find(({ nodeId }) => mayTakeOver(nodeId))
+  if (successor === undefined) return `no copy may take over by itself${notice === '' ? '' : `: ${notice}`}`
+  const kind = { $case: 'takeover', value: Takeover.create() } as const
+  startOperation(draft, volumes, { id: newClusterObjectId(random), nodeId: successor.nodeId, kind, fenced: true })
+  return undefined
+}

@@ -1,0 +1,95 @@
+/** The forecast of a drain or a failure of node a. test/e2e/stacks.test.ts compares one with a real drain. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { RestartCondition, Service } from '../../../proto/gen/objects.ts'
+import { systemRandom } from '../../../src/base/ids.ts'
+import { forecastNode } from '../../../src/manager/forecast/index.ts'
+import { node, service, storeWith, task, volume, type World } from './volumes/world.ts'
+
+async function forecast(world: World, fails: boolean, keepsMajority = true): Promise<string> {
+  const store = await storeWith(world)
+  const dump = (): string =>
+    store.view((view) => JSON.stringify([[...view.list('node')], [...view.list('task')], [...view.list('volume')]]))
+  const before = dump()
+  const { tasks, volumes } = store.draft((draft) =>
+    forecastNode(
+      draft,
+      draft.get('node', 'a') ?? assert.fail(),
+      { fails, keepsMajority },
+      { nowMs: 1e6, random: systemRandom },
+    ),
+  )
+  assert.equal(dump(), before, 'the store has not changed')
+  return [...tasks, ...volumes]
+    .map(
+      (each) =>
+        `${each.name} ${each.hostname ? 'to' : 'ends' in each && each.ends ? 'ends:' : 'stuck:'} ${each.hostname}${each.reason}`,
+    )
+    .join('\n')
+}
+
+const web = service('web', { sources: [], replicas: 3, memoryBytes: 60 })
+const db = service('db')
+const dbTask = task(db, 1, { nodeId: 'a', volumeIds: ['data@a'] })
+const withDb = (more: Parameters<typeof volume>[2] = {}): World => ({
+  services: [db],
+  tasks: [dbTask],
+  volumes: [volume('data@a', { db: [1] }, more)],
+})
+const replicated = (acknowledged: boolean): World =>
+  withDb({ driver: { name: 'replicated' }, replication: { copies: [{ nodeId: 'c', current: true, acknowledged }] } })
+
+test('a forecast counts each placed replacement against the room for the next one', async () => {
+  const tasks = [task(web, 1, { nodeId: 'a' }), task(web, 2, { nodeId: 'a' }), task(web, 3, { nodeId: 'b' })]
+  for (const fails of [false, true])
+    assert.match(
+      await forecast({ services: [web], tasks }, fails),
+      /^web.1 (to c\nweb.2 stuck: .*insufficient.*|stuck: .*insufficient.*\nweb.2 to c)$/,
+    )
+})
+
+test('in the forecast of a drain, a task follows its volume, and an unused volume stays', async () => {
+  const world = { ...withDb(), nodes: [node('b', { drained: true })] }
+  assert.equal(
+    await forecast({ ...world, volumes: [...(world.volumes ?? []), volume('old@a')] }, false),
+    'db.1 to c\ndata to c\nold stuck: no service uses it',
+  )
+})
+
+test('in the forecast of a drain, a task waits for a volume that cannot move', async () => {
+  assert.match(
+    await forecast(withDb({ hasContainers: true }), false),
+    /^db.1 stuck: volume data is on node a.*\ndata stuck: a container that belongs to no service uses volume data$/,
+  )
+})
+
+test('in the forecast of a failure, a task waits for the only copy of its data', async () => {
+  assert.equal(
+    await forecast(withDb(), true),
+    'db.1 stuck: it needs this node for its data: data\ndata stuck: this node has the only copy',
+  )
+})
+
+test('in the forecast of a failure, only a copy that may take over gets the task', async () => {
+  assert.equal(await forecast(replicated(true), true), 'db.1 to c\ndata to c')
+  assert.match(await forecast(replicated(false), true), /^db.1 stuck: .*\ndata stuck: no copy may take over/)
+})
+
+test('a forecast replaces nothing after a failure that ends the majority, but still plans a drain', async () => {
+  assert.match(await forecast(replicated(true), true, false), /^db.1 stuck: .*no majority.*\ndata stuck: .*no majority/)
+  assert.match(await forecast(withDb(), false, false), /^db.1 to ([bc])\ndata to \1$/)
+})
+
+test('in a forecast, the tasks of global services and of services without restarts end', async () => {
+  const agent = Service.fromPartial({
+    id: 'agent',
+    spec: { annotations: { name: 'agent' }, mode: { mode: { $case: 'global', value: {} } } },
+  })
+  const spec = { ...web.spec, task: { ...web.spec?.task, restart: { condition: RestartCondition.NONE } } }
+  const once = Service.fromPartial({ ...web, spec })
+  const tasks = [task(agent, 0, { nodeId: 'a' }), task(once, 1, { nodeId: 'a' })]
+  assert.match(
+    await forecast({ services: [agent, once], tasks }, false),
+    /^agent ends: .*\nweb.1 ends: its restart policy/,
+  )
+})
