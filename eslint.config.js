@@ -127,8 +127,8 @@ const PAGE = {
       {
         patterns: [
           {
-            regex: '\\.\\./(proto/|src/(?!(api-types|base|compose|syntax)/))',
-            message: 'The page may import src/api-types, src/base, src/compose and src/syntax.',
+            regex: '\\.\\./(proto/|src/(?!(api-types|base|compose|syntax|cli/stack)/))',
+            message: 'The page may import src/api-types, src/base, src/compose, src/syntax and src/cli/stack.',
           },
         ],
       },

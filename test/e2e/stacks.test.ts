@@ -149,18 +149,22 @@ test('the same file again changes nothing', async () => {
   )
 })
 
-test('stack diff finds no change in the deployed file, and names each change of another one without making it', async () => {
+test('stack diff names only what differs from the file, and changes nothing', async () => {
   const diff = (...flags: readonly string[]) =>
-    tryEssaim(m1, 'stack', 'diff', '--exit-code', '-c', file, ...flags, 'shop')
-  // Docker's client has deployed the stack, and leaves an image without a registry unpinned.
-  const same = await diff('--resolve-image', 'changed')
-  assert.deepEqual([same.stdout.trim(), same.status], ['Nothing would change.', 0], same.stderr)
+    tryEssaim(m1, 'stack', 'diff', '--exit-code', '--resolve-image=changed', '-c', file, ...flags, 'shop')
+  // The test before has scaled this service by hand.
+  const same = await diff()
+  assert.equal(
+    same.stdout.trim(),
+    '~ service shop_more (adds or removes tasks)\n    ~ deploy.replicas: 2 -> 1',
+    same.stderr,
+  )
   const listVersions = async (): Promise<string> =>
     `${await m1.docker('service', 'inspect', '--format', '{{json .Spec}}', 'shop_web', 'shop_more')} ${await m1.docker('secret', 'inspect', 'shop_hush')} ${await m1.docker('secret', 'ls', '-q')}`
   const versions = await listVersions()
   write({ replicas: 3, greeting: 'confidential' })
   writeFileSync(join(folder, 'hush.txt'), 'loud')
-  const changed = await diff('--resolve-image', 'changed', '--prune')
+  const changed = await diff('--prune')
   writeFileSync(join(folder, 'hush.txt'), 'quiet')
   assert.deepEqual(
     changed.stdout.trim().split('\n'),

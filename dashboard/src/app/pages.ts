@@ -24,7 +24,8 @@ export const PAGES: readonly PageEntry[] = [
 
   // metrics: entry('Services', 'services', …), with <ServiceList /> of pages/overview/service-list.tsx for name ''
 
-  // pages2: entry('Stacks', 'stacks', …), entry('Nodes', 'nodes', …)
+  entry('Stacks', 'stacks', async () => (await import('../pages/stacks/index.tsx')).StacksPage),
+  entry('Nodes', 'nodes', async () => (await import('../pages/nodes/index.tsx')).NodesPage),
 
   entry('Volumes', 'volumes', async () => (await import('../pages/volumes/index.tsx')).VolumesPage),
 

@@ -1,0 +1,154 @@
+/** The tasks and volumes that are on a node. */
+import type { Node } from '../../../../src/api-types/cluster.ts'
+import type { CurrentUsage, TaskUsage } from '../../../../src/api-types/metrics.ts'
+import type { Task } from '../../../../src/api-types/swarm.ts'
+import type { SwarmVolume } from '../../../../src/api-types/volumes.ts'
+import { href } from '../../app/router.ts'
+import { useServices, useTasks, useVolumes } from '../../data/cluster.ts'
+import { useLive } from '../../data/live.ts'
+import {
+  Ago,
+  compareNames,
+  Empty,
+  formatBytes,
+  formatCores,
+  formatCount,
+  formatList,
+  formatSentence,
+  hasEnded,
+  Loaded,
+  Notice,
+  Section,
+  serviceNameOf,
+  State,
+  Table,
+  type Column,
+} from '../../ui/index.ts'
+
+interface Row {
+  readonly name: string
+  readonly service: string
+  readonly task: Task
+  readonly usage: TaskUsage | undefined
+}
+
+const formatKnown = (amount: number | undefined, format: (amount: number) => string): string =>
+  amount === undefined ? '–' : format(amount)
+
+const TASK_COLUMNS: readonly Column<Row>[] = [
+  {
+    title: 'Task',
+    sortBy: ({ name }) => name,
+    cell: ({ name, service }) => <a href={href('services', service)}>{name}</a>,
+  },
+  {
+    title: 'State',
+    cell: ({ task: { Status, DesiredState } }) =>
+      Status.State === 'running' && DesiredState === 'running' ? (
+        <State tone="ok">Running</State>
+      ) : (
+        <State tone="busy">
+          {['shutdown', 'remove'].includes(DesiredState) ? 'Stopping' : formatSentence(Status.State).slice(0, -1)}
+        </State>
+      ),
+  },
+  { title: 'Since', wideOnly: true, cell: ({ task }) => <Ago at={task.Status.Timestamp} /> },
+  {
+    title: 'CPU',
+    number: true,
+    wideOnly: true,
+    sortBy: ({ usage }) => usage?.Used.Cpu ?? 0,
+    cell: ({ usage }) => formatKnown(usage?.Used.Cpu, formatCores),
+  },
+  {
+    title: 'Memory',
+    number: true,
+    sortBy: ({ usage }) => usage?.Used.Memory ?? 0,
+    cell: ({ usage }) => formatKnown(usage?.Used.Memory, formatBytes),
+  },
+  {
+    title: 'Reserved',
+    number: true,
+    wideOnly: true,
+    cell: ({ usage }) => formatKnown(usage?.Reserved.Memory || undefined, formatBytes),
+  },
+]
+
+const VOLUME_COLUMNS: readonly Column<SwarmVolume>[] = [
+  { title: 'Volume', cell: ({ ID, Name }) => <a href={href('volumes', ID)}>{Name}</a> },
+  { title: 'Used by', cell: ({ Users }) => formatList(Users) || 'No service' },
+  { title: 'State', wideOnly: true, cell: ({ Status }) => formatSentence(Status) },
+  { title: 'Size', number: true, cell: ({ Size }) => (Size < 0 ? '–' : formatBytes(Size)) },
+]
+
+const listLiving = (tasks: readonly Task[], node: Node): readonly Task[] =>
+  tasks.filter((task) => task.NodeID === node.ID && task.ServiceID && !hasEnded(task))
+
+export function NodeTasks({ node }: { readonly node: Node }) {
+  const tasks = useTasks()
+  const names = new Map(useServices().data?.map((service) => [service.ID, serviceNameOf(service)]))
+  const usage = new Map(useLive<CurrentUsage>('/metrics/current?tasks=true').data?.Tasks.map((each) => [each.ID, each]))
+  const volumes = useVolumes().data?.filter(({ NodeID }) => NodeID === node.ID) ?? []
+  const toRow = (task: Task): Row => {
+    const service = names.get(task.ServiceID ?? '') ?? task.ServiceID ?? ''
+    return { task, service, name: task.Slot ? `${service}.${task.Slot}` : service, usage: usage.get(task.ID) }
+  }
+  const toRows = (all: readonly Task[]) =>
+    listLiving(all, node)
+      .map(toRow)
+      .sort((a, b) => compareNames(a.name, b.name))
+  const empty = (
+    <Empty title="No tasks run here">An active node gets tasks when services start, grow or are updated.</Empty>
+  )
+  return (
+    <>
+      <Section title="Tasks">
+        <Loaded live={tasks}>
+          {(all) => (
+            <Table
+              label="Tasks"
+              columns={TASK_COLUMNS}
+              rows={toRows(all)}
+              rowKey={({ task }) => task.ID}
+              empty={empty}
+            />
+          )}
+        </Loaded>
+      </Section>
+      {volumes.length > 0 && (
+        <Section title="Volumes">
+          <Table label="Volumes" columns={VOLUME_COLUMNS} rows={volumes} rowKey={({ ID }) => ID} />
+        </Section>
+      )}
+    </>
+  )
+}
+
+/** Says whether a drained node may be switched off. It needs a user who sees all stacks. */
+export function DrainProgress({ node }: { readonly node: Node }) {
+  const [tasks, volumes] = [useTasks().data, useVolumes().data?.filter(({ NodeID }) => NodeID === node.ID)]
+  if (tasks === undefined || volumes === undefined) return null
+  const left = listLiving(tasks, node).length
+  const leaving = volumes.filter(({ MustMove, Unmovable, Operation }) => Operation !== null || (MustMove && !Unmovable))
+  const stuck = volumes.filter(({ Unmovable }) => Unmovable !== '')
+  const isDone = left === 0 && leaving.length === 0
+  return (
+    <div role="status">
+      <Notice tone={stuck.length > 0 ? 'warning' : isDone ? 'ok' : 'busy'}>
+        <p>
+          <strong>
+            {isDone
+              ? 'The drain is complete. The machine may be switched off.'
+              : `Do not switch it off yet: ${formatCount(left, 'task')} and ${formatCount(leaving.length, 'volume')} are still leaving.`}
+          </strong>
+        </p>
+        {[...leaving, ...stuck].map(({ ID, Name, Status, Unmovable, Users }) => (
+          <p key={ID}>
+            Volume {Name}: {Status || 'its move is starting'}.{' '}
+            {Unmovable && `Down until the node is active again: ${formatList(Users)}.`}
+          </p>
+        ))}
+      </Notice>
+    </div>
+  )
+}

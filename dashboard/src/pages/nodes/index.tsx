@@ -1,0 +1,80 @@
+/** The Nodes page: how full is each node, and can it be taken out? */
+import type { Node } from '../../../../src/api-types/cluster.ts'
+import type { NodeUsage } from '../../../../src/api-types/metrics.ts'
+import type { PageProps } from '../../app/pages.ts'
+import { href } from '../../app/router.ts'
+import { useNodes, useUsage } from '../../data/cluster.ts'
+import { useMay } from '../../data/user.ts'
+import {
+  compareNames,
+  describeNode,
+  Empty,
+  formatCount,
+  formatList,
+  Loaded,
+  nodeNameOf,
+  Page,
+  State,
+  Table,
+  type Column,
+} from '../../ui/index.ts'
+import { CpuMeter, formatRole, MemoryMeter, NodePage } from './node.tsx'
+import './nodes.css'
+
+export function NodesPage({ name }: PageProps) {
+  const nodes = useNodes()
+  const node = nodes.data?.find(({ ID }) => ID === name) ?? nodes.data?.find((each) => nodeNameOf(each) === name)
+  if (name === '') return <NodeList />
+  if (node) return <NodePage node={node} />
+  return (
+    <Page title={name} parents={[['Nodes', href('nodes')]]}>
+      <Loaded live={nodes}>
+        {() => <Empty title="The cluster has no such node">It may have been removed.</Empty>}
+      </Loaded>
+    </Page>
+  )
+}
+
+function summarize(nodes: readonly Node[]): string {
+  const others = nodes.filter((node) => describeNode(node).tone !== 'ok').map(nodeNameOf)
+  if (others.length === 0) return `${formatCount(nodes.length, 'node is', 'nodes are')} ready for tasks.`
+  return `${nodes.length - others.length} of ${nodes.length} nodes are ready for tasks. Not ready: ${formatList(others)}.`
+}
+
+function createColumns(usage: ReadonlyMap<string, NodeUsage>): readonly Column<Node>[] {
+  const countTasks = ({ ID }: Node): number => usage.get(ID)?.Tasks ?? 0
+  return [
+    { title: 'Node', sortBy: nodeNameOf, cell: (node) => <a href={href('nodes', node.ID)}>{nodeNameOf(node)}</a> },
+    { title: 'State', cell: (node) => <State tone={describeNode(node).tone}>{describeNode(node).text}</State> },
+    { title: 'Role', cell: formatRole, sortBy: formatRole },
+    { title: 'Tasks', number: true, cell: countTasks, sortBy: countTasks },
+    { title: 'CPU', wideOnly: true, cell: (node) => <CpuMeter node={node} usage={usage.get(node.ID)} /> },
+    { title: 'Memory', wideOnly: true, cell: (node) => <MemoryMeter node={node} usage={usage.get(node.ID)} /> },
+  ]
+}
+
+function NodeList() {
+  const nodes = useNodes()
+  const columns = createColumns(new Map(useUsage().data?.Nodes.map((usage) => [usage.ID, usage])))
+  const add = useMay('admin') && (
+    <a class="button" href={href('settings', '', { tab: 'nodes' })}>
+      Add a node
+    </a>
+  )
+  return (
+    <Page title="Nodes" summary={nodes.data && summarize(nodes.data)} actions={add}>
+      <Loaded live={nodes}>
+        {(all) => (
+          <div class="node-list">
+            <Table
+              label="Nodes"
+              columns={columns}
+              rowKey={({ ID }) => ID}
+              rows={all.toSorted((a, b) => compareNames(nodeNameOf(a), nodeNameOf(b)))}
+            />
+          </div>
+        )}
+      </Loaded>
+    </Page>
+  )
+}

@@ -1,0 +1,129 @@
+/** The form that takes a Compose file. */
+import { useEffect, useState } from 'preact/hooks'
+import { messageOf } from '../../../../src/base/errors.ts'
+import type { PageProps } from '../../app/pages.ts'
+import { useParam } from '../../app/router.ts'
+import { showToast, Field, formatList, Notice } from '../../ui/index.ts'
+import { findMistake, type Draft, type Mistake } from './draft.ts'
+import { Editor } from './editor.tsx'
+import { ReviewDialog } from './review.tsx'
+
+/** The file is checked when the user has not typed for so long. */
+const CHECK_AFTER_MS = 400
+/** A config, the largest thing that a file can become, is smaller than this. */
+const MAX_FILE_BYTES = 2 ** 20
+
+/** Drafts outlive a visit to another page, but are never stored: they may contain passwords. */
+const drafts = new Map<string, Draft>()
+
+type Change = (fields: Partial<Draft>) => void
+
+/** Takes the first YAML file as the Compose file if the draft has none, or if it is named like one. */
+async function readFiles(draft: Draft, chosen: readonly File[]): Promise<Partial<Draft>> {
+  const large = chosen.find(({ size }) => size > MAX_FILE_BYTES)
+  if (large) throw new Error(`${large.name} is larger than 1 MiB.`)
+  const yamls = chosen.filter(({ name }) => /\.ya?ml$/.test(name))
+  const compose =
+    yamls.find(({ name }) => /compose|stack/.test(name)) ?? (draft.text.trim() === '' ? yamls[0] : undefined)
+  const variables = chosen.find(({ name }) => name === '.env')
+  const files = new Map(draft.files)
+  for (const file of chosen)
+    if (file !== compose && file !== variables) files.set(file.name, new Uint8Array(await file.arrayBuffer()))
+  return {
+    files,
+    ...(compose && { text: await compose.text() }),
+    ...(variables && { variables: await variables.text() }),
+  }
+}
+
+function useMistake(draft: Draft): Mistake | undefined {
+  const [mistake, setMistake] = useState<Mistake>()
+  useEffect(() => {
+    const timer = setTimeout(() => setMistake(findMistake(draft)), CHECK_AFTER_MS)
+    return () => clearTimeout(timer)
+  }, [draft])
+  return mistake
+}
+
+export function Deploy({ name }: PageProps) {
+  const [draft, setDraft] = useState<Draft>(
+    drafts.get(name) ?? { name, text: '', variables: '', files: new Map(), prunes: false },
+  )
+  const [action, setAction] = useParam('action')
+  const mistake = useMistake(draft)
+  drafts.set(name, draft)
+  const change: Change = (fields) => setDraft((before) => ({ ...before, ...fields }))
+  const add = (files: FileList | null | undefined): void =>
+    void readFiles(draft, [...(files ?? [])]).then(change, (error: unknown) => showToast(messageOf(error)))
+  const isComplete = draft.text.trim() !== ''
+  const onDrop = (event: DragEvent): void => (event.preventDefault(), add(event.dataTransfer?.files))
+  const onSubmit = (event: Event): void => (event.preventDefault(), setAction('review'))
+  const keepDraft = (): void => void (drafts.delete(name), drafts.set(draft.name, draft))
+  return (
+    <>
+      <form class="deploy" onDragOver={(event) => event.preventDefault()} onDrop={onDrop} onSubmit={onSubmit}>
+        <Editor text={draft.text} mistake={mistake} onChange={(text) => change({ text })} />
+        <div class="column">
+          <Settings draft={draft} isNew={name === ''} change={change} add={add} />
+          <div role="status">
+            {mistake && (
+              <Notice tone="danger">{`${mistake.line ? `Line ${mistake.line}: ` : ''}${mistake.message}`}</Notice>
+            )}
+          </div>
+          <button class="button primary" disabled={!isComplete || mistake !== undefined}>
+            Show what would change
+          </button>
+        </div>
+      </form>
+      {action === 'review' && isComplete && <ReviewDialog draft={draft} onDeployed={keepDraft} />}
+    </>
+  )
+}
+
+interface SettingsProps {
+  readonly draft: Draft
+  readonly isNew: boolean
+  readonly change: Change
+  readonly add: (files: FileList | null) => void
+}
+
+function Settings({ draft, isNew, change, add }: SettingsProps) {
+  const added = draft.files.size > 0 && `Added: ${formatList([...draft.files.keys()])}.`
+  return (
+    <>
+      {isNew ? (
+        <Field label="Name of the stack">
+          <input
+            required
+            pattern="[a-zA-Z0-9][\w\-]*"
+            placeholder="shop"
+            value={draft.name}
+            onInput={(event) => change({ name: event.currentTarget.value })}
+          />
+        </Field>
+      ) : (
+        <p class="muted">The cluster does not keep Compose files. Paste the whole file, with your changes.</p>
+      )}
+      <Field label="Choose files" hint={added || 'The Compose file, and the files of its secrets and configs.'}>
+        <input type="file" multiple onChange={(event) => add(event.currentTarget.files)} />
+      </Field>
+      <Field label="Variables" hint="For ${NAME} in the file. One NAME=value on each line.">
+        <textarea
+          class="mono"
+          rows={3}
+          spellcheck={false}
+          value={draft.variables}
+          onInput={(event) => change({ variables: event.currentTarget.value })}
+        />
+      </Field>
+      <label class="row deploy-prune">
+        <input
+          type="checkbox"
+          checked={draft.prunes}
+          onChange={(event) => change({ prunes: event.currentTarget.checked })}
+        />
+        Remove what is not in the file
+      </label>
+    </>
+  )
+}

@@ -1,0 +1,139 @@
+/** The Stacks page: how do the parts of an application fit together? */
+import type { ComponentType } from 'preact'
+import { useEffect, useState } from 'preact/hooks'
+import type { Problem } from '../../../../src/api-types/status.ts'
+import type { Service } from '../../../../src/api-types/swarm.ts'
+import type { PageProps } from '../../app/pages.ts'
+import { href, useRoute } from '../../app/router.ts'
+import { useServices, useStatus, useVolumes } from '../../data/cluster.ts'
+import type { Live } from '../../data/live.ts'
+import { useMay } from '../../data/user.ts'
+import {
+  compareNames,
+  describeService,
+  Empty,
+  formatCount,
+  formatList,
+  Loaded,
+  Page,
+  Problems,
+  serviceNameOf,
+  serviceStackOf,
+  State,
+  Table,
+  Tabs,
+  type Column,
+  type Description,
+} from '../../ui/index.ts'
+import { Diagram } from './diagram.tsx'
+import { createGraph } from './graph.ts'
+import './stacks.css'
+
+const PARENTS = [['Stacks', href('stacks')]] as const
+const WORST_FIRST = ['danger', 'warning', 'busy'] as const
+
+function describeStack(services: readonly Service[], problems?: readonly Problem[]): Description {
+  const all = services.map((service) => ({ ...describeService(service, problems), name: serviceNameOf(service) }))
+  const [worst] = WORST_FIRST.flatMap((tone) => all.filter((each) => each.tone === tone))
+  if (worst) return { tone: worst.tone, text: `${worst.name}: ${worst.text.toLowerCase()}` }
+  return all.some(({ tone }) => tone === 'ok')
+    ? { tone: 'ok', text: 'Running' }
+    : { tone: 'idle', text: 'Nothing runs' }
+}
+
+export function StacksPage({ name }: PageProps) {
+  const mayDeploy = useMay('deployer')
+  const deploys = useRoute().params['tab'] === 'deploy' && mayDeploy
+  if (name !== '') return <StackPage name={name} deploys={deploys} />
+  if (!deploys) return <StackList />
+  return (
+    <Page
+      title="Deploy a stack"
+      parents={PARENTS}
+      summary="Nothing changes before you have seen the changes and confirmed them."
+    >
+      <LazyDeploy name="" />
+    </Page>
+  )
+}
+
+/** The editor and the parser of Compose files are large, so they are loaded only here. */
+function LazyDeploy({ name }: PageProps) {
+  const [live, setLive] = useState<Live<ComponentType<PageProps>>>({})
+  useEffect(() => {
+    import('./deploy.tsx').then(
+      ({ Deploy }) => setLive({ data: Deploy }),
+      () => setLive({ error: new Error('the editor could not be loaded; reload the page') }),
+    )
+  }, [])
+  return <Loaded live={live}>{(Deploy) => <Deploy key={name} name={name} />}</Loaded>
+}
+
+type Row = readonly [name: string, services: readonly Service[]]
+
+function createColumns(problems: readonly Problem[] | undefined): readonly Column<Row>[] {
+  const showState = ([, services]: Row) => {
+    const { tone, text } = describeStack(services, problems)
+    return <State tone={tone}>{text}</State>
+  }
+  const listNames = ([name, services]: Row) =>
+    formatList(services.map((service) => serviceNameOf(service).replace(`${name}_`, '')).sort(compareNames), 6)
+  const countTasks = ([, services]: Row) =>
+    services.reduce((sum, each) => sum + (each.ServiceStatus?.RunningTasks ?? 0), 0)
+  return [
+    { title: 'Stack', sortBy: ([name]) => name, cell: ([name]) => <a href={href('stacks', name)}>{name}</a> },
+    { title: 'State', cell: showState },
+    { title: 'Services', wideOnly: true, cell: listNames },
+    { title: 'Tasks', number: true, sortBy: countTasks, cell: countTasks },
+  ]
+}
+
+function StackList() {
+  const services = useServices()
+  const columns = createColumns(useStatus().data?.Problems)
+  const toRows = (all: readonly Service[]): readonly Row[] =>
+    [...Map.groupBy(all, serviceStackOf)].filter(([name]) => name !== '').sort(([a], [b]) => compareNames(a, b))
+  const deploy = useMay('deployer') && (
+    <a class="button primary" href={href('stacks', '', { tab: 'deploy' })}>
+      Deploy a stack
+    </a>
+  )
+  const empty = (
+    <Empty title="There are no stacks yet" command="essaim stack deploy -c compose.yml shop">
+      A stack is an application: the services, volumes and secrets of one Compose file.
+    </Empty>
+  )
+  return (
+    <Page title="Stacks" summary="Each stack is the services of one Compose file." actions={deploy}>
+      <Loaded live={services}>
+        {(all) => <Table label="Stacks" columns={columns} rows={toRows(all)} rowKey={([name]) => name} empty={empty} />}
+      </Loaded>
+    </Page>
+  )
+}
+
+function StackPage({ name, deploys }: PageProps & { readonly deploys: boolean }) {
+  const live = useServices()
+  const services = live.data?.filter((service) => serviceStackOf(service) === name) ?? []
+  const problems = useStatus().data?.Problems ?? []
+  const volumes = useVolumes().data ?? []
+  const { tone, text } = describeStack(services, problems)
+  const summary = services.length > 0 && (
+    <State tone={tone}>{`${text} · ${formatCount(services.length, 'service')}`}</State>
+  )
+  const showParts = () =>
+    services.length === 0 ? (
+      <Empty title="This stack has no services" command={['essaim', 'stack', 'deploy', '-c', 'compose.yml', name]}>
+        It was removed, or is not deployed yet.
+      </Empty>
+    ) : (
+      <Diagram graph={createGraph(services, volumes, problems)} />
+    )
+  return (
+    <Page title={name} parents={PARENTS} summary={summary}>
+      <Problems problems={problems.filter(({ Stack }) => Stack === name)} />
+      {useMay('deployer') && <Tabs tabs={{ '': 'Parts', deploy: 'Deploy' }} />}
+      {deploys ? <LazyDeploy name={name} /> : <Loaded live={live}>{showParts}</Loaded>}
+    </Page>
+  )
+}
