@@ -5,7 +5,7 @@ import { IMAGE_LABEL, NAMESPACE_LABEL } from './names.ts'
 import { isRecord } from './schema.ts'
 import { tree, type Tree } from './values.ts'
 
-export interface FieldChange {
+export interface SpecDifference {
   /** The key of the Compose file if it has a common one, and otherwise the field of the API. */
   readonly field: string
   /** Undefined if the field is added. */
@@ -15,7 +15,7 @@ export interface FieldChange {
 }
 
 export interface SpecChanges {
-  readonly fields: readonly FieldChange[]
+  readonly fields: readonly SpecDifference[]
   /** What an update does to the tasks; undefined if it does nothing at all. */
   readonly effect: string | undefined
 }
@@ -85,7 +85,7 @@ function describeEffect(paths: readonly string[], getsFirstRoute: boolean): stri
   return paths.includes('Mode.Replicated.Replicas') ? 'adds or removes tasks' : 'its tasks keep running'
 }
 
-function toChange(path: string, before: string | undefined, after: string | undefined): FieldChange {
+function toChange(path: string, before: string | undefined, after: string | undefined): SpecDifference {
   const [prefix = '', key = ''] = KEYS.find(([each]) => path.startsWith(each)) ?? []
   const field = key + path.slice(prefix.length)
   // The output of a deployment often ends in the log of a CI job.

@@ -1,7 +1,7 @@
 /** Finds out what `deploy.ts` would change. It builds the same requests, and sends them to routes that change nothing. */
 import type { SecretComparison, ServicePreview } from '../../api-types/forecast.ts'
 import type { StackFile } from '../../compose/names.ts'
-import { compareSpecs, type FieldChange } from '../../compose/spec-changes.ts'
+import { compareSpecs, type SpecDifference } from '../../compose/spec-changes.ts'
 import type { NamedObject, ServiceObject } from '../swarm-types.ts'
 import { startOrder } from './dependencies.ts'
 import { toRequest, warnOfVolumes, withFiles, type Deployment, type Files } from './deploy.ts'
@@ -23,7 +23,7 @@ export interface StackChange {
   readonly name: string
   /** What it means for the running stack, such as `replaces its tasks`. */
   readonly effect?: string
-  readonly fields?: readonly FieldChange[]
+  readonly fields?: readonly SpecDifference[]
 }
 
 /** @throws what the deployment would throw before its first change, for example for a missing external network */
