@@ -1,6 +1,15 @@
 /** Folders from a client arrive complete, and cannot write outside the destination. */
 import assert from 'node:assert/strict'
-import { lstatSync, mkdtempSync, readdirSync, readFileSync, readlinkSync, rmSync, writeFileSync } from 'node:fs'
+import {
+  chmodSync,
+  lstatSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  readlinkSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
@@ -95,6 +104,8 @@ test('files, folders and links come with their modes and times', async () => {
   assert.deepEqual(modes, [0o640, 0o500, 0o4755])
   for (const name of ['a', 'd', 'out'])
     assert.equal(Math.round(lstatSync(join(destination, name)).mtimeMs), 1_600_000_000_000, name)
+  // Only root could empty this folder otherwise.
+  chmodSync(join(destination, 'd'), 0o700)
 })
 
 test('the client is told which folder, which paths and what to leave out, in ASCII', async () => {

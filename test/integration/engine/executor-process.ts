@@ -15,8 +15,8 @@ import { Volumes } from '../../../src/runtime/volume/index.ts'
 import { DependencyStore } from '../../../src/worker/dependencies/index.ts'
 import { containerExecutor } from '../../../src/worker/executor/container-executor.ts'
 import { AssignmentSet } from '../../../src/worker/state/assignment-set.ts'
-import { busyboxArchive, createScratchArea } from '../../integration/runtime/images-fixture.ts'
-import { executorCompliance, type ExecutorUnderTest } from './suite.ts'
+import { busyboxArchive, createScratchArea } from '../runtime/images-fixture.ts'
+import { executorCompliance, type ExecutorUnderTest } from '../../compliance/executor/suite.ts'
 
 const CGROUP_PARENT = '/essaim-executor-compliance'
 

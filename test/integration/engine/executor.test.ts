@@ -8,7 +8,7 @@ test('the container executor passes the executor suite', { timeout: 120_000 }, a
   const { NODE_TEST_CONTEXT: _, ...env } = process.env
   const child = spawn(
     'unshare',
-    ['--net', '--mount', '--', process.execPath, join(import.meta.dirname, 'container-process.ts')],
+    ['--net', '--mount', '--', process.execPath, join(import.meta.dirname, 'executor-process.ts')],
     {
       env,
       stdio: ['ignore', 'pipe', 'pipe'],
