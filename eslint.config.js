@@ -6,7 +6,7 @@ import tseslint from 'typescript-eslint'
 const ALLOWED = {
   base: [],
   peer: [],
-  history: ['peer'],
+  history: ['peer', 'api-types', 'engine/contract.ts', 'runtime/log'],
   'api-types': [],
   'service-spec': ['api-types'],
   access: ['api-types', 'ingress/routes', 'service-spec', 'syntax'],

@@ -2,7 +2,7 @@
  * JSON of the routes that search the logs of services, which Docker does not have. Viewers may call them, and get the
  * services of their stacks.
  *
- *     GET /logs             parameters: `LogQuery`; answer: one `LogMessage` per line
+ *     GET /logs             parameters: `LogQuery`; answer: one `LogSearchMessage` per line
  *     GET /logs/services    answer: `LogServices`
  */
 
@@ -56,7 +56,7 @@ export interface MissingLogs {
 }
 
 /** Has one of its fields. Lines come oldest first. */
-export interface LogMessage {
+export interface LogSearchMessage {
   readonly Lines?: readonly LogLineJson[]
   readonly Missing?: MissingLogs
   /** All stored lines have been sent. Without `follow`, this is the last message of a complete answer. */

@@ -132,6 +132,8 @@ export const KNOWN_ROUTES: readonly `${Method} /${string}`[] = [
   'DELETE /swarm/volumes/{id}',
   'POST /swarm/volumes/{id}/move',
   'DELETE /swarm/volumes/{id}/move',
+  'GET /logs',
+  'GET /logs/services',
   'GET /backups',
   'POST /backups/enable',
   'POST /backups/disable',

@@ -16,6 +16,7 @@ import { createApi } from './serve-api/server.ts'
 import { createBackupPart } from './wiring/backups.ts'
 import * as cluster from './wiring/cluster.ts'
 import * as local from './wiring/engine.ts'
+import { createLogPart } from './wiring/logs.ts'
 import type { MachineFacts } from './wiring/machine.ts'
 import { createVolumeComponents, createVolumeMoves } from './wiring/volumes.ts'
 import { createReplicator, replicationFeature, restartAnnouncement } from './wiring/replication.ts'
@@ -53,6 +54,7 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
     devices,
     attachments,
     beforeStart: (containerId) => replicator.beforeStart(containerId),
+    keepLog: (log, file) => logs.keep(log, file),
     onAction: (action, seconds) => metrics.recordAction(action, seconds),
   })
   const builder = createBuilder({ dataRoot, clock, engine, images: steps, library: images, snapshots })
@@ -100,6 +102,7 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
   const clusterEvents = cluster.createClusterEvents(basics, { bus, control, swarm, globalNetworks })
   const metrics = cluster.createMetrics(basics, { machine, bus, engine, swarm })
   const timeline = cluster.createTimeline(basics, { swarm, peers })
+  const logs = createLogPart(basics, { control, peers, engine })
   const backups = createBackupPart(basics, {
     control,
     peers,
@@ -118,6 +121,7 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
     clusterEvents,
     metrics,
     timeline,
+    logs,
     backups,
     cluster.createNodeRoutes(basics, { machine, node, peers, images, engine, proxy }),
     replicationFeature(replicator),
@@ -151,6 +155,7 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
     peers,
     metrics,
     timeline,
+    clusterLogs: logs.cluster,
   })
 
   const stages: Stages = [

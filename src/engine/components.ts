@@ -8,6 +8,7 @@ import type { SnapshotService } from '../runtime/layers/contract.ts'
 import type { UlimitRequest } from '../runtime/spec/index.ts'
 import type { Remapping } from '../runtime/userns/index.ts'
 import type { VolumeService } from '../runtime/volume/contract.ts'
+import type { TaskLog } from './contract.ts'
 
 /** The cluster's attachable networks, for containers that users start. */
 export interface ClusterNetworks {
@@ -57,6 +58,8 @@ export interface EngineOptions {
   readonly devices: DeviceCatalog
   /** Called when a container has its network and its volumes, before its program runs. A rejection fails the start. */
   beforeStart?(containerId: string): Promise<void>
+  /** Called before a file of a task's log is deleted, by rotation or with its container. It may move the file away. */
+  keepLog?(log: TaskLog, file: string): Promise<void>
   /** If absent, the node is never in a cluster. */
   readonly clusterNetworks?: ClusterNetworks
   /** Set by `--userns-remap`. If absent, root in a container is root on the host. */

@@ -61,6 +61,20 @@ export interface LogStream {
   readonly batches: AsyncIterable<readonly LogEntry[]>
 }
 
+/** The log of a task's container. */
+export interface TaskLog {
+  readonly taskId: string
+  /** 0 for a task of a global service. */
+  readonly slot: number
+  readonly serviceId: string
+  readonly serviceName: string
+  readonly stack: string
+  /** The current file. Rotated ones have a number after this name. */
+  readonly path: string
+  readonly maxFiles: number
+  readonly attributes: LogStream['attributes']
+}
+
 export interface AttachOptions {
   readonly stdin: boolean
   readonly stdout: boolean
@@ -226,6 +240,8 @@ export interface ContainerEngine {
   probeCounts(): { readonly run: number; readonly failed: number }
   /** Returns the containers of ended tasks, in the order in which they ended. */
   endedTaskContainers(): readonly { readonly id: string; readonly finishedMs: number }[]
+  /** Returns the logs of tasks that `logs` can read, also of ended tasks. */
+  taskLogs(): readonly TaskLog[]
   counts(): { readonly running: number; readonly paused: number; readonly stopped: number }
 }
 

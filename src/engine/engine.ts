@@ -51,6 +51,7 @@ import type {
   LogStream,
   NetworkName,
   PathStat,
+  TaskLog,
   WaitCondition,
   WaitResult,
 } from './contract.ts'
@@ -71,7 +72,7 @@ import { LogForwarding } from './io/log-forwarding.ts'
 import { Listing, prune, type ContainerQuery } from './queries/listing.ts'
 import { readKernelFeatures } from './create/kernel-features.ts'
 import { networkKind } from './network/networks.ts'
-import { attach, LogRotation, openLog } from './io/output.ts'
+import { attach, LogRotation, openLog, toTaskLog } from './io/output.ts'
 import { pause, unpause, whileFrozen } from './lifecycle/pausing.ts'
 import { RecordStore } from './record.ts'
 import { recover } from './lifecycle/recovery.ts'
@@ -491,6 +492,10 @@ export class Engine implements ContainerEngine {
       .filter(({ facts, progress, removing }) => facts.task !== undefined && progress.status === 'exited' && !removing)
       .map(({ id, progress }) => ({ id, finishedMs: Number(BigInt(progress.finishedNs || '0') / 1_000_000n) }))
       .sort((left, right) => left.finishedMs - right.finishedMs)
+  }
+
+  taskLogs(): readonly TaskLog[] {
+    return this.#context.directory.all().flatMap((container) => toTaskLog(this.#context, container) ?? [])
   }
 
   counts(): { readonly running: number; readonly paused: number; readonly stopped: number } {

@@ -146,6 +146,8 @@ export const NODE_CALLS = {
   'backup.repository': { callers: NODES, reads: false },
   'backup.restore': { callers: NODES, reads: true },
   'backup.restore-stream': { callers: NODES, reads: true },
+  'logs.list': { callers: MANAGERS, reads: true },
+  'logs.search': { callers: MANAGERS, reads: true },
   'node.find': { callers: NODES, reads: true },
   'timeline.copy': { callers: MANAGERS, reads: false },
   // The owner of a volume answers only the node to which that volume is moving.

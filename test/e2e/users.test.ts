@@ -141,7 +141,7 @@ const FOR_VIEWERS = `
   GET /_ping | HEAD /_ping | GET /version | GET /info | GET /events | GET /whoami
   GET /nodes | GET /nodes/{id}
   GET /services | GET /services/{id} | GET /services/{id}/logs
-  GET /tasks | GET /tasks/{id} | GET /tasks/{id}/logs
+  GET /tasks | GET /tasks/{id} | GET /tasks/{id}/logs | GET /logs | GET /logs/services
   GET /containers/json | GET /containers/{id}/json | GET /containers/{id}/logs | GET /containers/{id}/stats
   GET /networks | GET /networks/{id}
   GET /volumes | GET /volumes/{name...} | GET /swarm/volumes | GET /swarm/volumes/{id}`

@@ -1,18 +1,27 @@
 /** Responses of `/services/{id}/logs` and `/tasks/{id}/logs`: the log lines of many tasks in one stream. */
 import { once } from 'node:events'
 import type { Writable } from 'node:stream'
-import type { LogsReply } from '../../../proto/gen/control.ts'
 import type { LogLine, LogOptions } from '../../../proto/gen/dispatcher.ts'
 import { invalidArgument } from '../../base/errors.ts'
+import type { ClusterLogs, FoundLine } from '../../history/logs/index.ts'
+import { formatTimestampNs } from '../../runtime/log/index.ts'
 import type { ControlClient } from '../control-client.ts'
 import type { RouteContext } from '../route.ts'
+import { MAX_TIME_MS } from './logs.ts'
 
+export interface ClusterLogDeps {
+  readonly control: ControlClient
+  /** Searches the nodes' archives. Without it, only the logs of containers are read. */
+  clusterLogs?(): Promise<ClusterLogs>
+}
+
+/** The caller has checked that the user may see the service. */
 export interface LogSelection {
-  readonly serviceIds: readonly string[]
-  readonly taskIds: readonly string[]
+  readonly serviceId: string
+  /** Without it, all tasks of the service are selected. */
+  readonly taskId?: string
   /** True when the tasks have a terminal. Their output is sent without frames. */
   readonly tty: boolean
-  serviceOfTask(taskId: string): string
 }
 
 const STDERR = 2
@@ -21,22 +30,63 @@ const FRAMED_TYPE_SINCE = 42
 
 export async function writeClusterLogs(
   ctx: RouteContext,
-  control: ControlClient,
+  deps: ClusterLogDeps,
   selection: LogSelection,
 ): Promise<void> {
   const options = logOptions(ctx)
-  const { serviceIds, taskIds, tty } = selection
-  const replies = control.logs({ serviceIds, taskIds, options }, ctx.signal)
+  const { tty } = selection
   const type =
     tty || ctx.version < FRAMED_TYPE_SINCE
       ? 'application/vnd.docker.raw-stream'
       : 'application/vnd.docker.multiplexed-stream'
   const output = ctx.stream(200, type)
   const format: Format = { tty, details: ctx.query.flag('details'), timestamps: ctx.query.flag('timestamps') }
-  for await (const reply of replies) {
-    for (const line of linesOf(reply, selection)) await write(output, frame(line, format), ctx.signal)
-  }
+  for await (const lines of readLines(deps, selection, options, ctx.signal))
+    await write(output, Buffer.concat(lines.map((line) => frame(line, format))), ctx.signal)
   output.end()
+}
+
+/**
+ * Yields the lines up to the end of the archives from a search, and the later ones from the log broker. `tail` counts
+ * for each task, as in Docker, so it leaves out the removed ones: a crash loop has thousands.
+ */
+async function* readLines(
+  deps: ClusterLogDeps,
+  { serviceId, taskId }: LogSelection,
+  options: LogOptions,
+  signal: AbortSignal,
+): AsyncGenerator<readonly LogLine[]> {
+  const since = formatTimestampNs(BigInt(Math.min(options.sinceMs, MAX_TIME_MS)) * 1_000_000n)
+  const stream = options.stdout === options.stderr ? undefined : options.stdout ? 'stdout' : 'stderr'
+  const logs = options.tail < 0 ? await deps.clusterLogs?.() : undefined
+  const archived = await logs?.archived(serviceId, { task: taskId, since, stream }, signal)
+  let last: FoundLine | undefined
+  const reasons: string[] = []
+  for await (const { Lines = [], Missing } of archived?.messages ?? []) {
+    if (Missing) reasons.push(`node ${Missing.NodeID}: ${Missing.Reason}`)
+    last = Lines.at(-1) ?? last
+    yield Lines.map(fromFoundLine)
+  }
+  // Docker's client looks up the task of each line, so a warning needs one.
+  if (last && reasons.length > 0) yield [toWarning(fromFoundLine(last), reasons.join('; '))]
+  const request =
+    taskId === undefined ? { serviceIds: [serviceId], taskIds: [] } : { serviceIds: [], taskIds: [taskId] }
+  const later = { ...options, sinceMs: archived?.untilMs ?? options.sinceMs }
+  for await (const { lines, missing } of deps.control.logs({ ...request, options: later }, signal))
+    yield [...lines, ...missing.map((task) => toWarning({ ...task, serviceId }, task.reason))]
+}
+
+function fromFoundLine({ Time, TaskID, ServiceID, NodeID, Stream, Text, Attributes = {} }: FoundLine): LogLine {
+  return {
+    taskId: TaskID,
+    serviceId: ServiceID,
+    nodeId: NodeID,
+    timestampS: Date.parse(`${Time.slice(0, 19)}Z`) / 1_000,
+    timestampNanos: Number(Time.slice(20, -1)),
+    stream: Stream === 'stderr' ? STDERR : 1,
+    data: Buffer.from(`${Text}\n`, 'latin1'),
+    attributes: Attributes,
+  }
 }
 
 function logOptions(ctx: RouteContext): LogOptions {
@@ -72,21 +122,21 @@ function parseSince(ctx: RouteContext): number {
   return Math.floor(Number(text) * 1_000)
 }
 
-/** Returns the log lines. For each task whose logs are missing, adds a line with the reason. */
-function linesOf(reply: LogsReply, { serviceOfTask }: LogSelection): readonly LogLine[] {
-  const missing = reply.missing.map(({ taskId, nodeId, reason }): LogLine => ({
+function toWarning(
+  { taskId, nodeId, serviceId }: Pick<LogLine, 'taskId' | 'nodeId' | 'serviceId'>,
+  reason: string,
+): LogLine {
+  const text = `warning: incomplete log stream. some logs could not be retrieved for the following reasons: ${reason}\n`
+  return {
     taskId,
     nodeId,
-    serviceId: serviceOfTask(taskId),
+    serviceId,
     timestampS: 0,
     timestampNanos: 0,
     stream: STDERR,
-    data: Buffer.from(
-      `warning: incomplete log stream. some logs could not be retrieved for the following reasons: ${reason}\n`,
-    ),
+    data: Buffer.from(text),
     attributes: {},
-  }))
-  return [...reply.lines, ...missing]
+  }
 }
 
 interface Format {

@@ -6,15 +6,13 @@ import { planLog } from '../../runtime/log/index.ts'
 import { ALL_CAPABILITIES, planCapabilities } from '../../runtime/spec/index.ts'
 import type { ServicePreview } from '../../api-types/forecast.ts'
 import { WEBHOOK_PATH, type ServiceCreateResponse, type ServiceUpdateResponse } from '../../api-types/swarm.ts'
-import type { ControlClient } from '../control-client.ts'
 import { serviceSpecFromJson, serviceSpecToJson, serviceToJson, withDefaults } from '../convert/services.ts'
 import { checkFilterKeys, follows, type ApiRoute, type RouteContext } from '../route.ts'
-import { writeClusterLogs } from './cluster-logs.ts'
+import { writeClusterLogs, type ClusterLogDeps } from './cluster-logs.ts'
 import { listRequest, requiredBody, parseVersion } from './cluster-requests.ts'
 import type { PinnedSpec } from './image-pinning.ts'
 
-export interface ServiceRouteDeps {
-  readonly control: ControlClient
+export interface ServiceRouteDeps extends ClusterLogDeps {
   /** Adds digests to the images of a spec. @param current the current spec, for an update */
   pinImages(ctx: RouteContext, sent: ServiceSpec, current: ServiceSpec | undefined): Promise<PinnedSpec>
   /** Returns the name of a network that only exists on this node, by its name or id. */
@@ -121,11 +119,11 @@ async function remove(ctx: RouteContext, { control }: ServiceRouteDeps): Promise
   ctx.empty(200)
 }
 
-async function logs(ctx: RouteContext, { control }: ServiceRouteDeps): Promise<void> {
-  const service = await control.getService({ reference: ctx.params['id'] ?? '' }, ctx.signal)
+async function logs(ctx: RouteContext, deps: ServiceRouteDeps): Promise<void> {
+  const service = await deps.control.getService({ reference: ctx.params['id'] ?? '' }, ctx.signal)
   const runtime = service.spec?.task?.runtime
   const tty = runtime?.$case === 'container' && runtime.value.tty
-  await writeClusterLogs(ctx, control, { serviceIds: [service.id], taskIds: [], tty, serviceOfTask: () => service.id })
+  await writeClusterLogs(ctx, deps, { serviceId: service.id, tty })
 }
 
 /**

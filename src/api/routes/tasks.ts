@@ -1,14 +1,14 @@
 /** The routes `/tasks`: list, inspect, logs. */
-import type { Network, Task } from '../../../proto/gen/objects.ts'
+import { Task, TaskState, type Network } from '../../../proto/gen/objects.ts'
+import { EssaimError } from '../../base/errors.ts'
 import type { ControlClient } from '../control-client.ts'
 import { taskSpecToJson } from '../../service-spec/task.ts'
 import { taskToJson } from '../convert/tasks.ts'
 import { checkFilterKeys, follows, type ApiRoute, type RouteContext } from '../route.ts'
-import { writeClusterLogs } from './cluster-logs.ts'
+import { writeClusterLogs, type ClusterLogDeps } from './cluster-logs.ts'
 import { listRequest } from './cluster-requests.ts'
 
-export interface TaskRouteDeps {
-  readonly control: ControlClient
+export interface TaskRouteDeps extends ClusterLogDeps {
   /** Returns the id that `self` means in a filter, or undefined outside a swarm. */
   localNodeId(): string | undefined
 }
@@ -48,8 +48,25 @@ async function list(ctx: RouteContext, { control, localNodeId }: TaskRouteDeps):
   )
 }
 
-async function inspect(ctx: RouteContext, { control }: TaskRouteDeps): Promise<void> {
-  ctx.json(200, await fetchTaskJson(control, ctx.params['id'] ?? '', ctx.signal))
+async function inspect(ctx: RouteContext, deps: TaskRouteDeps): Promise<void> {
+  const id = ctx.params['id'] ?? ''
+  try {
+    ctx.json(200, await fetchTaskJson(deps.control, id, ctx.signal))
+  } catch (error) {
+    const removed = error instanceof EssaimError && error.class === 'not-found' && (await findRemoved(ctx, deps, id))
+    if (!removed) throw error
+    ctx.json(200, removed)
+  }
+}
+
+/** Describes a removed task whose lines `service logs` has sent. Docker's client fails if it cannot inspect that task. */
+async function findRemoved(ctx: RouteContext, deps: TaskRouteDeps, id: string): Promise<object | undefined> {
+  const found = (await deps.clusterLogs?.())?.recentTask(id)
+  const service =
+    found && (await deps.control.getService({ reference: found.serviceId }, ctx.signal).catch(() => undefined))
+  if (service === undefined) return undefined
+  const state = TaskState.REMOVE
+  return taskToJson(Task.fromPartial({ ...found, id, desiredState: state, status: { state } }), {}, new Map())
 }
 
 /** Returns a task as `inspect` shows it. */
@@ -58,11 +75,11 @@ export async function fetchTaskJson(control: ControlClient, reference: string, s
   return taskToJson(task, taskSpecToJson(task.spec), await fetchNetworks([task], control, signal))
 }
 
-async function logs(ctx: RouteContext, { control }: TaskRouteDeps): Promise<void> {
-  const task = await control.getTask({ reference: ctx.params['id'] ?? '' }, ctx.signal)
+async function logs(ctx: RouteContext, deps: TaskRouteDeps): Promise<void> {
+  const task = await deps.control.getTask({ reference: ctx.params['id'] ?? '' }, ctx.signal)
   const runtime = task.spec?.runtime
   const tty = runtime?.$case === 'container' && runtime.value.tty
-  await writeClusterLogs(ctx, control, { serviceIds: [], taskIds: [task.id], tty, serviceOfTask: () => task.serviceId })
+  await writeClusterLogs(ctx, deps, { serviceId: task.serviceId, taskId: task.id, tty })
 }
 
 /** Returns the networks of tasks by id. Does not ask the manager when no task has a network. */

@@ -3,6 +3,7 @@ import { text as readText } from 'node:stream/consumers'
 import { setTimeout as delay } from 'node:timers/promises'
 import { invalidArgument, messageOf, notFound } from '../../base/errors.ts'
 import type { CommandSpec, GroupSpec, OptionSpec, OptionValues, Cli } from '../command.ts'
+import { stackLogsCommand } from '../service/log-search.ts'
 import { currentFolder } from '../stack/folder.ts'
 import { loadComposeFiles } from '../../compose/load.ts'
 import { toStack } from '../../compose/stack.ts'
@@ -288,7 +289,7 @@ const config: CommandSpec = {
 const stack: GroupSpec = {
   name: 'stack',
   help: 'Manage Swarm stacks',
-  commands: [config, deploy, diff, ls, ps, rm, services],
+  commands: [config, deploy, diff, stackLogsCommand, ls, ps, rm, services],
 }
 
 export default [stack]

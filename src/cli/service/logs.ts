@@ -2,13 +2,15 @@
  * The command `service logs`: prints the lines of all tasks, each after the name of its task. Follows docker/cli,
  * cli/command/service/logs.go.
  */
-import { EssaimError } from '../../base/errors.ts'
+import { EssaimError, invalidArgument, notFound } from '../../base/errors.ts'
 import type { EngineClient } from '../client.ts'
-import type { CommandSpec } from '../command.ts'
+import type { Cli, CommandSpec, ExitStatus, OptionValues } from '../command.ts'
+import { toOutputText } from '../output/terminal-text.ts'
 import { demultiplex } from '../streams.ts'
 
 import type { NodeObject, ServiceObject, TaskObject } from '../swarm-types.ts'
 import { parseInstant } from '../values.ts'
+import { LOG_OPTIONS, printSearch } from './log-search.ts'
 
 interface NameOptions {
   readonly noResolve: boolean
@@ -20,75 +22,94 @@ export const logsCommand: CommandSpec = {
   name: 'logs',
   arguments: '<service|task>',
   help: 'Fetch the logs of a service or task',
-  options: [
-    { flags: '--details', help: 'Show extra details provided to logs' },
-    { flags: '-f, --follow', help: 'Follow log output' },
-    { flags: '--no-resolve', help: 'Do not map IDs to Names in output' },
-    { flags: '--no-task-ids', help: 'Do not include task IDs in output' },
-    { flags: '--no-trunc', help: 'Do not truncate output' },
-    { flags: '--raw', help: 'Do not neatly format logs' },
-    {
-      flags: '--since <string>',
-      help: 'Show logs since timestamp (e.g. "2013-01-02T13:23:37Z") or relative (e.g. "42m" for 42 minutes)',
-    },
-    { flags: '-n, --tail <string>', help: 'Number of lines to show from the end of the logs', default: 'all' },
-    { flags: '-t, --timestamps', help: 'Show timestamps' },
-  ],
+  options: [{ flags: '--details', help: 'Show extra details provided to logs' }, ...LOG_OPTIONS],
   async run(cli, [reference = ''], options) {
-    const client = cli.client()
-    const target = await targetOf(client, reference)
-    const raw = options['raw'] === true
-    const response = await client.raw('GET', `${target.path}/logs`, {
-      query: {
-        stdout: true,
-        stderr: true,
-        since: parseInstant(options['since'] as string | undefined, cli.now()),
-        timestamps: options['timestamps'] === true,
-        follow: options['follow'] === true,
-        tail: String(options['tail']),
-        // The names before the lines are taken from the details.
-        details: !raw || options['details'] === true,
-      },
-      signal: cli.signal,
-    })
-    const names = createNames(client, {
-      noResolve: options['resolve'] === false,
-      noTrunc: options['trunc'] === false,
-      noTaskIds: options['taskIds'] === false,
-    })
-    if (target.tty) {
-      for await (const chunk of response as AsyncIterable<Buffer>) cli.stdout.write(chunk)
-      return 0
-    }
-    for await (const { stream, data } of demultiplex(response)) {
-      const out = stream === 2 ? cli.stderr : cli.stdout
-      out.write(
-        raw
-          ? data
-          : await formatLine(data.toString('utf8'), names, options['timestamps'] === true, options['details'] === true),
-      )
-    }
-    return 0
+    const target = await findTarget(cli.client(), reference)
+    if (target === undefined) return printRemoved(cli, reference, options)
+    const isSearch = options['grep'] !== undefined || options['until'] !== undefined
+    if (isSearch && options['details'] === true)
+      throw invalidArgument('conflicting-options', '--details cannot be combined with --grep or --until')
+    return isSearch ? printSearch(cli, target.subject, options) : printLogs(cli, target, options)
   },
 }
 
-async function targetOf(client: EngineClient, reference: string): Promise<{ path: string; tty: boolean }> {
+interface Target {
+  readonly path: string
+  readonly tty: boolean
+  readonly subject: Parameters<typeof printSearch>[1]
+}
+
+async function printLogs(cli: Cli, target: Target, options: OptionValues): Promise<ExitStatus> {
+  const client = cli.client()
+  const [raw, timestamps, details] = [
+    options['raw'] === true,
+    options['timestamps'] === true,
+    options['details'] === true,
+  ]
+  const response = await client.raw('GET', `${target.path}/logs`, {
+    query: {
+      stdout: true,
+      stderr: true,
+      since: parseInstant(options['since'] as string | undefined, cli.now()),
+      timestamps,
+      follow: options['follow'] === true,
+      tail: String(options['tail']),
+      // The names before the lines are taken from the details.
+      details: !raw || details,
+    },
+    signal: cli.signal,
+  })
+  const names = createNames(client, {
+    noResolve: options['resolve'] === false,
+    noTrunc: options['trunc'] === false,
+    noTaskIds: options['taskIds'] === false,
+  })
+  if (target.tty) {
+    for await (const chunk of response as AsyncIterable<Buffer>) write(cli.stdout, chunk)
+    return 0
+  }
+  for await (const { stream, data } of demultiplex(response))
+    write(
+      stream === 2 ? cli.stderr : cli.stdout,
+      raw ? data : await formatLine(data.toString(), names, timestamps, details),
+    )
+  return 0
+}
+
+function write(output: NodeJS.WriteStream, data: Buffer | string): void {
+  output.write(output.isTTY ? toOutputText(output, data.toString()) : data)
+}
+
+/** Prints the logs that a removed service has left. */
+async function printRemoved(cli: Cli, service: string, options: OptionValues): Promise<ExitStatus> {
   try {
-    const service = await client.json<ServiceObject>('GET', `/services/${encodeURIComponent(reference)}`)
-    return { path: `/services/${service.ID}`, tty: service.Spec.TaskTemplate.ContainerSpec?.['TTY'] === true }
+    return await printSearch(cli, { service }, options)
   } catch (error) {
-    if (!(error instanceof EssaimError) || error.class !== 'not-found') throw error
+    if (!isNotFound(error)) throw error
+    throw notFound('no-such-service-or-task', `no such task or service: ${service}`)
+  }
+}
+
+const isNotFound = (error: unknown): boolean => error instanceof EssaimError && error.class === 'not-found'
+
+async function findTarget(client: EngineClient, reference: string): Promise<Target | undefined> {
+  try {
+    const { ID, Spec } = await client.json<ServiceObject>('GET', `/services/${encodeURIComponent(reference)}`)
+    return {
+      path: `/services/${ID}`,
+      tty: Spec.TaskTemplate.ContainerSpec?.['TTY'] === true,
+      subject: { service: Spec.Name },
+    }
+  } catch (error) {
+    if (!isNotFound(error)) throw error
   }
   try {
-    const task = await client.json<TaskObject>('GET', `/tasks/${encodeURIComponent(reference)}`)
-    return { path: `/tasks/${task.ID}`, tty: (task.Spec.ContainerSpec as { TTY?: boolean } | undefined)?.TTY === true }
+    const { ID, Spec } = await client.json<TaskObject>('GET', `/tasks/${encodeURIComponent(reference)}`)
+    const tty = (Spec.ContainerSpec as { TTY?: boolean } | undefined)?.TTY === true
+    return { path: `/tasks/${ID}`, tty, subject: { task: ID } }
   } catch (error) {
-    if (!(error instanceof EssaimError) || error.class !== 'not-found') throw error
-    throw new EssaimError({
-      class: 'not-found',
-      code: 'no-such-service-or-task',
-      message: `no such task or service: ${reference}`,
-    })
+    if (!isNotFound(error)) throw error
+    return undefined
   }
 }
 

@@ -79,6 +79,9 @@ export interface Configuration {
   readonly ulimits: readonly DefaultUlimit[]
   /** Disk use in percent at which containers and images left by services are removed. 0: never. */
   readonly collectAt: number
+  /** Limits for the logs of removed tasks. 0 bytes: none are kept. */
+  readonly logArchiveBytes: number
+  readonly logArchiveDays: number
   readonly logDriver: string
   readonly logOptions: Readonly<Record<string, string>>
   readonly dns: {
@@ -274,6 +277,8 @@ export function toConfiguration(settings: Settings): Configuration {
     runtimes: new Map(list('add-runtime').map((entry) => parsePair('add-runtime', entry))),
     ulimits: list('default-ulimit').map(parseUlimit),
     collectAt: checkedRange('collect-at', number('collect-at', 85), 0, 99),
+    logArchiveBytes: parseBytes('log-archive-size', text('log-archive-size', '1g')),
+    logArchiveDays: checkedRange('log-archive-days', number('log-archive-days', 30), 1, 3_650),
     logDriver: text('log-driver', 'json-file'),
     logOptions: Object.fromEntries(list('log-opt').map((entry) => parsePair('log-opt', entry))),
     dns: { servers: list('dns'), options: list('dns-opt'), search: list('dns-search').map(checkedSearchDomain) },

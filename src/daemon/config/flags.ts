@@ -357,6 +357,20 @@ export const FLAGS: readonly DaemonFlag[] = [
     disposition: harmless('containers always outlive the daemon'),
   },
   {
+    name: 'log-archive-days',
+    kind: 'number',
+    value: 'days',
+    help: 'Days for which the logs of removed tasks are kept (default 30)',
+    disposition: implemented,
+  },
+  {
+    name: 'log-archive-size',
+    kind: 'text',
+    value: 'bytes',
+    help: 'Disk space for the logs of removed tasks; 0: keep none (default 1GiB)',
+    disposition: implemented,
+  },
+  {
     name: 'log-driver',
     kind: 'text',
     value: 'driver',

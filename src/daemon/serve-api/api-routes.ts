@@ -30,6 +30,7 @@ import type { ContainerEngine } from '../../engine/contract.ts'
 import { fromServiceError } from '../../manager/rpc/index.ts'
 import type { NetworkPlane } from '../../overlay/contract.ts'
 import type { DeviceCatalog } from '../../runtime/cdi/index.ts'
+import type { ClusterLogs } from '../../history/logs/index.ts'
 import type { HttpProxy } from '../../ingress/index.ts'
 import { madeUpName } from '../../runtime/container/index.ts'
 import type { ImageService } from '../../runtime/image/contract.ts'
@@ -75,6 +76,7 @@ export interface RouteParts {
   readonly agent: ClusterWorker
   readonly remote: RemoteContainers
   readonly peers: Peers & HttpPeers
+  readonly clusterLogs: () => Promise<ClusterLogs>
   /** Returns the warnings of the node's features. */
   readonly warnings: () => Promise<readonly string[]>
   /** Called after a successful action on a container. */
@@ -117,7 +119,7 @@ export function createRoutes(parts: RouteParts): readonly ApiRoute[] {
 
 /** Returns the routes whose answers depend on this node's manager. */
 function clusterRoutes(parts: RouteParts, control: ControlClient, resolver: ImageResolver): readonly ApiRoute[] {
-  const { engine, plane, swarm, bus, clock } = parts
+  const { engine, plane, swarm, bus, clock, clusterLogs } = parts
   return [
     ...networkRoutes({
       plane,
@@ -138,6 +140,7 @@ function clusterRoutes(parts: RouteParts, control: ControlClient, resolver: Imag
     ...nodeRoutes({ control }),
     ...serviceRoutes({
       control,
+      clusterLogs,
       pinImages: async (ctx, spec, current) =>
         // As in dockerd, this variable turns off the resolution of tags to digests.
         process.env['DOCKER_SERVICE_PREFER_OFFLINE_IMAGE'] === '1'
@@ -146,7 +149,7 @@ function clusterRoutes(parts: RouteParts, control: ControlClient, resolver: Imag
       localNetworkName: (reference) => localNetwork(plane, reference),
       generateName: () => madeUpName(systemRandom, 0),
     }),
-    ...taskRoutes({ control, localNodeId: () => swarm.identity()?.nodeId }),
+    ...taskRoutes({ control, clusterLogs, localNodeId: () => swarm.identity()?.nodeId }),
     ...secretRoutes({ control }),
     ...configRoutes({ control }),
     ...swarmVolumeRoutes({ control, clock: parts.clock }),

@@ -46,7 +46,7 @@ export class ScopedRoutes {
   }
 
   #create(user: StoredUser, route: ApiRoute): readonly ApiRoute[] {
-    const { swarm, clock } = this.#needs.parts
+    const { swarm, clock, clusterLogs } = this.#needs.parts
     const images: string[] = []
     const control = createControlClient({
       channel: () => swarm.controlChannel(),
@@ -59,11 +59,12 @@ export class ScopedRoutes {
       ...nodeRoutes({ control }),
       ...serviceRoutes({
         control,
+        clusterLogs,
         pinImages: (ctx, spec, current) => this.#images.pin({ user, control, ctx, proven: images }, spec, current),
         localNetworkName: () => undefined,
         generateName: () => '',
       }),
-      ...taskRoutes({ control, localNodeId: () => swarm.identity()?.nodeId }),
+      ...taskRoutes({ control, clusterLogs, localNodeId: () => swarm.identity()?.nodeId }),
       ...secretRoutes({ control }),
       ...configRoutes({ control }),
       ...scopedNetworkRoutes(user, control, this.#needs),

@@ -1,11 +1,12 @@
 /** Reads and rotates the logs of containers, and attaches clients to their streams. */
 import { Duplex } from 'node:stream'
 import { conflict, EssaimError, invalidArgument, messageOf } from '../../base/errors.ts'
+import { ownerOf } from '../../base/stack-labels.ts'
 import type { Subscription, StreamHub } from '../../runtime/container/index.ts'
-import { logAttributes, maybeRotate, planLog, readLog } from '../../runtime/log/index.ts'
+import { listLogFiles, logAttributes, maybeRotate, planLog, readLog } from '../../runtime/log/index.ts'
 import type { Container } from '../container.ts'
 import { bundleFolder, logPath, type EngineContext } from '../context.ts'
-import type { AttachedStreams, AttachOptions, LogEntry, LogOptions, LogStream } from '../contract.ts'
+import type { AttachedStreams, AttachOptions, LogEntry, LogOptions, LogStream, TaskLog } from '../contract.ts'
 import type { ContainerConfig } from '../../api-types/containers.ts'
 import { tagValues, type LogForwarding } from './log-forwarding.ts'
 
@@ -27,16 +28,47 @@ export function openLog(
       code: 'no-log',
       message: 'configured logging driver does not support reading',
     })
-  const attributes = logAttributes(Config ?? {}, {
-    labels: config.Labels,
-    env: config.Env,
-    words: tagValues(container),
-  })
   return {
     tty: config.Tty,
-    attributes,
+    attributes: createAttributes(container),
     batches: readLog(logPath(context, container.id), plan.maxFiles, options, (ended) => container.onEnd(ended), signal),
   }
+}
+
+function createAttributes(container: Container): LogStream['attributes'] {
+  const { config, hostConfig } = container.facts
+  const subject = { labels: config.Labels, env: config.Env, words: tagValues(container) }
+  return logAttributes(hostConfig.LogConfig.Config ?? {}, subject)
+}
+
+/** Returns undefined if the container is no task, or if its log cannot be read. */
+export function toTaskLog(context: EngineContext, container: Container): TaskLog | undefined {
+  const { task, config, hostConfig } = container.facts
+  if (task === undefined) return undefined
+  const { readable, maxFiles } = planLog(hostConfig.LogConfig.Type, hostConfig.LogConfig.Config ?? {})
+  if (!readable) return undefined
+  return {
+    taskId: task.taskId,
+    slot: Number(/\.(\d+)\.[^.]+$/.exec(config.Labels['com.docker.swarm.task.name'] ?? '')?.[1] ?? 0),
+    serviceId: task.serviceId,
+    serviceName: config.Labels['com.docker.swarm.service.name'] ?? '',
+    stack: ownerOf(config.Labels),
+    path: logPath(context, container.id),
+    maxFiles,
+    attributes: createAttributes(container),
+  }
+}
+
+/** Offers a file of a task's log to `keepLog`, before it is deleted. */
+async function offerFile(context: EngineContext, container: Container, file: string): Promise<void> {
+  const log = toTaskLog(context, container)
+  if (log) await context.options.keepLog?.(log, file)
+}
+
+/** Offers all files of a task's log, before its container is removed. */
+export async function offerLog(context: EngineContext, container: Container): Promise<void> {
+  if (container.facts.task === undefined) return
+  for (const file of await listLogFiles(logPath(context, container.id))) await offerFile(context, container, file)
 }
 
 /** Rotates the logs of all running containers. `run` does nothing while an earlier call is active. */
@@ -69,10 +101,12 @@ export class LogRotation {
       // the uncompressed file.
       const compress = plan.compress && !this.#forwarding.behind(container.id)
       if (plan.kept)
-        await maybeRotate(logPath(this.#context, container.id), bundleFolder(this.#context, container.id), {
-          ...plan,
-          compress,
-        })
+        await maybeRotate(
+          logPath(this.#context, container.id),
+          bundleFolder(this.#context, container.id),
+          { ...plan, compress },
+          (file) => offerFile(this.#context, container, file),
+        )
     } catch (error) {
       this.#context.options.logger.warn(
         { container: container.id, reason: messageOf(error) },

@@ -34,6 +34,7 @@ import {
   timed,
   type EngineContext,
 } from '../context.ts'
+import { offerLog } from '../io/output.ts'
 import { hostFilePaths, removeHostFile, writeHostFiles } from '../network/host-files.ts'
 import { snapshotIdsOf } from '../files/image-mounts.ts'
 import type { LogForwarding } from '../io/log-forwarding.ts'
@@ -471,6 +472,7 @@ export class Lifecycle {
     if (options.volumes) await this.#removeAnonymousVolumes(container)
     exits.discard(container.id)
     await rememberFolders(this.#context, container)
+    await offerLog(this.#context, container)
     await records.remove(container.id)
     directory.remove(container)
     container.hub.finish()

@@ -1,5 +1,6 @@
 /** Opens the files of one log together, so that a rotation in between neither hides nor duplicates lines. */
-import { open, type FileHandle } from 'node:fs/promises'
+import { open, readdir, type FileHandle } from 'node:fs/promises'
+import { basename, dirname, join } from 'node:path'
 import { systemErrorCode } from '../../base/errors.ts'
 import { COMPRESSED } from './rotate.ts'
 
@@ -42,6 +43,14 @@ export async function openLogFile(name: string, compressed: boolean): Promise<Lo
     throw error
   }
   return { handle, inode: (await handle.stat()).ino, compressed }
+}
+
+/** Returns the paths of a log's complete files, or none if its folder cannot be read. */
+export async function listLogFiles(path: string): Promise<readonly string[]> {
+  const names = await readdir(dirname(path)).catch(() => [])
+  return names
+    .filter((name) => name.replace(/\.\d+(\.gz)?$/, '') === basename(path))
+    .map((name) => join(dirname(path), name))
 }
 
 export async function closeAll(files: Iterable<LogFile>): Promise<void> {

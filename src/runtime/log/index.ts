@@ -6,6 +6,7 @@
  */
 export { chosenAttributes, fillTag, logAttributes, type LogSubject } from './attributes.ts'
 export { LOG_DRIVERS, planLog, type LogPlan } from './driver.ts'
+export { listLogFiles } from './files.ts'
 export { formatTimestampNs, parseTimestampNs, type LogLine } from './format.ts'
 export { LogForwarder } from './forwarder.ts'
 export { joinedLines } from './messages.ts'

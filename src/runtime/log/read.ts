@@ -53,7 +53,7 @@ export async function* readLog(
     const whole = newest && !newest.compressed ? await wholeBytes(newest.handle) : 0
     await follower?.beginAt(newest?.compressed ? undefined : newest, whole)
     const history = { files, whole, reader, wanted, signal }
-    for await (const all of chained(historyFrom(history, options.tail), follower)) {
+    for await (const all of chained(historyFrom(history, options), follower)) {
       if (signal.aborted) return
       const firstTooLate = until === undefined ? -1 : all.findIndex((line) => line.timestampNs > until)
       const lines = (firstTooLate < 0 ? all : all.slice(0, firstTooLate)).filter(wanted)
@@ -118,13 +118,13 @@ interface Beginning {
   readonly skipped: number
 }
 
-async function* historyFrom(history: History, tail: number | undefined): AsyncGenerator<readonly LogLine[]> {
+async function* historyFrom(history: History, { tail, sinceNs }: LogReadOptions): AsyncGenerator<readonly LogLine[]> {
   const { files, reader, wanted } = history
   const {
     file: first,
     offset,
     skipped,
-  } = tail === undefined ? { file: 0, offset: 0, skipped: 0 } : await beginningOf(history, tail)
+  } = tail === undefined ? await findTime(history, sinceNs) : await beginningOf(history, tail)
   let toSkip = skipped
   for (const [index, file] of files.entries()) {
     if (index < first) continue
@@ -146,6 +146,13 @@ async function* historyFrom(history: History, tail: number | undefined): AsyncGe
 
 function limitOf({ files, whole }: History, file: LogFile): number {
   return file === files.at(-1) ? whole : Number.MAX_SAFE_INTEGER
+}
+
+/** Returns where the last line before `sinceNs` is. It searches backwards, because recent lines are wanted most. */
+async function findTime(history: History, sinceNs: bigint | undefined): Promise<Beginning> {
+  if (sinceNs === undefined) return { file: 0, offset: 0, skipped: 0 }
+  const found = await beginningOf({ ...history, wanted: ({ timestampNs }) => timestampNs < sinceNs }, 1)
+  return { ...found, skipped: 0 }
 }
 
 /** Returns where the last `count` matching lines start. */

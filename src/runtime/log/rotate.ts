@@ -15,8 +15,16 @@ import type { LogPlan } from './driver.ts'
 /** Suffix of compressed rotated files. */
 export const COMPRESSED = '.gz'
 
+/** Gets the path of a file that is about to be deleted, and may move it away. The file may not exist. */
+type BeforeDelete = (file: string) => Promise<void>
+
 /** Rotates the log when it exceeds its limit. Returns whether it did. Do not call it concurrently for the same log. */
-export async function maybeRotate(path: string, bundle: string, plan: LogPlan): Promise<boolean> {
+export async function maybeRotate(
+  path: string,
+  bundle: string,
+  plan: LogPlan,
+  beforeDelete?: BeforeDelete,
+): Promise<boolean> {
   if (plan.maxBytes === undefined) return false
   const size = await stat(path).then(
     (found) => found.size,
@@ -34,21 +42,25 @@ export async function maybeRotate(path: string, bundle: string, plan: LogPlan): 
   } finally {
     // Rotate even when compression fails: on a full disk, the limit matters most.
     if (full) {
-      await shift(path, plan.maxFiles)
+      await shift(path, plan.maxFiles, beforeDelete)
       await reopenLog(bundle)
     }
   }
   return full
 }
 
-async function shift(path: string, maxFiles: number): Promise<void> {
-  for (const suffix of ['', COMPRESSED]) await ignoreMissing(unlink(`${path}.${maxFiles - 1}${suffix}`))
+async function shift(path: string, maxFiles: number, beforeDelete: BeforeDelete | undefined): Promise<void> {
+  // With a single file, its content is deleted when it is full, as in Docker.
+  const oldest = maxFiles === 1 ? path : `${path}.${maxFiles - 1}`
+  for (const file of [oldest, `${oldest}${COMPRESSED}`]) {
+    await beforeDelete?.(file)
+    await ignoreMissing(unlink(file))
+  }
   for (let index = maxFiles - 1; index > 1; index -= 1) {
     for (const suffix of ['', COMPRESSED])
       await ignoreMissing(rename(`${path}.${index - 1}${suffix}`, `${path}.${index}${suffix}`))
   }
-  // With a single file, its content is deleted when it is full, as in Docker.
-  await ignoreMissing(maxFiles === 1 ? unlink(path) : rename(path, `${path}.1`))
+  if (maxFiles > 1) await ignoreMissing(rename(path, `${path}.1`))
 }
 
 /** Compresses to a temporary name first. An interrupted compression is repeated. */

@@ -40,6 +40,7 @@ test('exactly the routes that stream, hijack or read archives are marked as long
     'GET /events',
     'GET /images/get',
     'GET /images/{name...}/get',
+    'GET /logs',
     'GET /services/{id}/logs',
     'GET /tasks/{id}/logs',
     'POST /build',

@@ -1,0 +1,76 @@
+/** Prints the result of `GET /logs`, for `stack logs` and for the options of `service logs` that Docker does not have. */
+import type { LogLineJson, LogSearchMessage } from '../../api-types/logs.ts'
+import { unavailable } from '../../base/errors.ts'
+import { drained } from '../../base/streams.ts'
+import type { Cli, CommandSpec, ExitStatus, OptionSpec, OptionValues } from '../command.ts'
+import { toOutputText } from '../output/terminal-text.ts'
+import { parseInstant } from '../values.ts'
+
+export const LOG_OPTIONS: readonly OptionSpec[] = [
+  { flags: '-f, --follow', help: 'Follow log output' },
+  { flags: '--grep <pattern>', help: 'Show only lines that match a regular expression (Essaim only)' },
+  { flags: '-i, --ignore-case', help: 'Ignore the case of letters in --grep (Essaim only)' },
+  { flags: '--no-resolve', help: 'Do not map IDs to Names in output' },
+  { flags: '--no-task-ids', help: 'Do not include task IDs in output' },
+  { flags: '--no-trunc', help: 'Do not truncate output' },
+  { flags: '--raw', help: 'Do not neatly format logs' },
+  {
+    flags: '--since <string>',
+    help: 'Show logs since timestamp (e.g. "2013-01-02T13:23:37Z") or relative (e.g. "42m" for 42 minutes)',
+  },
+  { flags: '-n, --tail <string>', help: 'Number of lines to show from the end of the logs', default: 'all' },
+  { flags: '-t, --timestamps', help: 'Show timestamps' },
+  { flags: '--until <string>', help: 'Show logs before a timestamp or a relative time (Essaim only)' },
+]
+
+export const stackLogsCommand: CommandSpec = {
+  name: 'logs',
+  arguments: '<stack>',
+  help: 'Fetch or search the logs of all services of a stack (Essaim only)',
+  options: LOG_OPTIONS,
+  run: (cli, [stack = ''], options) => printSearch(cli, { stack }, options),
+}
+
+/** Returns 1 if the lines of a node are missing. */
+export async function printSearch(
+  cli: Cli,
+  subject: Readonly<Partial<Record<'service' | 'stack' | 'task', string>>>,
+  options: OptionValues,
+): Promise<ExitStatus> {
+  const query = {
+    ...subject,
+    since: parseInstant(options['since'] as string | undefined, cli.now()),
+    until: parseInstant(options['until'] as string | undefined, cli.now()),
+    grep: options['grep'] as string | undefined,
+    ignoreCase: options['ignoreCase'] === true,
+    tail: options['tail'] === 'all' ? undefined : String(options['tail']),
+    follow: options['follow'] === true,
+  }
+  let [status, isComplete] = [0, false]
+  const messages = cli
+    .client()
+    .messages<LogSearchMessage & { error?: string }>('GET', '/logs', { query, signal: cli.signal })
+  for await (const { Lines = [], Missing, Searched, error } of messages) {
+    if (error !== undefined) throw unavailable('search-failed', error)
+    // All lines go to standard output, so that a pipe gets the whole result.
+    const text = Lines.map((line) => `${formatPrefix(line, options)}${line.Text}\n`).join('')
+    if (!cli.stdout.write(toOutputText(cli.stdout, text))) await drained(cli.stdout)
+    isComplete ||= Searched === true
+    if (Missing === undefined) continue
+    cli.stderr.write(
+      toOutputText(cli.stderr, `warning: lines of node ${Missing.Node} are missing: ${Missing.Reason}\n`),
+    )
+    status = 1
+  }
+  if (!isComplete) throw unavailable('search-failed', 'the search has ended early')
+  return status
+}
+
+function formatPrefix(line: LogLineJson, options: OptionValues): string {
+  const time = options['timestamps'] === true ? `${line.Time} ` : ''
+  if (options['raw'] === true) return time
+  const [service, node] = options['resolve'] === false ? [line.ServiceID, line.NodeID] : [line.Service, line.Node]
+  const task =
+    options['taskIds'] === false ? '' : `.${options['trunc'] === false ? line.TaskID : line.TaskID.slice(0, 12)}`
+  return `${time}${service}.${line.Slot || line.NodeID}${task}@${node}    | `
+}

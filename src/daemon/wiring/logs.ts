@@ -1,0 +1,46 @@
+/** Connects src/history/logs to the daemon. The code that searches is loaded at the first search. */
+import { join } from 'node:path'
+import type { ControlClient } from '../../api/control-client.ts'
+import { logRoutes } from '../../api/routes/logs.ts'
+import type { ContainerEngine, TaskLog } from '../../engine/contract.ts'
+import { LogArchive, LogJobs, type ClusterLogs } from '../../history/logs/index.ts'
+import type { Peers } from '../../peer/index.ts'
+import type { Basics, NodePart } from '../node-part.ts'
+import { programFile } from '../paths.ts'
+
+const DAY_MS = 86_400_000
+
+export interface LogPart extends NodePart {
+  /** For the engine's option `keepLog`. */
+  keep(log: TaskLog, file: string): Promise<void>
+  cluster(): Promise<ClusterLogs>
+}
+
+export function createLogPart(
+  { clock, configuration, logger }: Basics,
+  { control, peers, engine }: { control: ControlClient; peers: Peers; engine: ContainerEngine },
+): LogPart {
+  const jobs = new LogJobs(programFile('log-job.js', '../history/logs/process.ts'))
+  const folder = join(configuration.dataRoot, 'log-archive')
+  const archive = new LogArchive(
+    { clock, jobs, logger: logger.child({ part: 'log-archive' }) },
+    { folder, maxBytes: configuration.logArchiveBytes, maxAgeMs: configuration.logArchiveDays * DAY_MS },
+  )
+  const node = { clock, jobs, folder, taskLogs: () => engine.taskLogs() }
+  const loadNode = () => import('../../history/logs/node-search.ts')
+  peers.onCall('logs.list', async () => (await loadNode()).listNodeLogs(node))
+  peers.onStream('logs.search', async (request, context) => (await loadNode()).searchNodeLogs(node, request, context))
+  let loaded: Promise<ClusterLogs> | undefined
+  const cluster = (): Promise<ClusterLogs> =>
+    (loaded ??= import('../../history/logs/cluster-search.ts').then(
+      ({ ClusterSearch }) => new ClusterSearch({ clock, control, jobs, peers }),
+    ))
+  return {
+    start: () => archive.start(),
+    stop: () => archive.stop(),
+    routes: logRoutes({ logs: cluster, nowMs: () => clock.wallMs() }),
+    workerFeature: () => ({ start: () => archive.reopen(), leave: () => archive.erase() }),
+    keep: (log, file) => archive.keep(log, file),
+    cluster,
+  }
+}

@@ -1,0 +1,119 @@
+/**
+ * Divides log files into blocks of whole lines, which can be read in any order.
+ *
+ * A compressed file has one zstd frame for each block, so `zstdcat` reads it. Before each frame is a skippable frame
+ * (RFC 8878, 3.1.2) with its length and the times of its first and last line. A search decompresses only the blocks of
+ * its time, and damage in a frame costs only that block.
+ */
+import { fstatSync, readSync } from 'node:fs'
+import { promisify } from 'node:util'
+import { constants, gunzipSync, zstdCompressSync, zstdDecompress } from 'node:zlib'
+import type { Encoding } from './layout.ts'
+import { joinParts } from './scan.ts'
+
+/** A search holds a few blocks of each task that it merges. */
+const BLOCK_BYTES = 256 * 1_024
+/** A block grows by up to this much to end with a whole line. A longer line may be divided. */
+const SLACK_BYTES = 64 * 1_024
+/** The engine's gzip files are read at once. Their default size is 20 MB. */
+const MAX_GZIP_BYTES = 256 * 2 ** 20
+const SKIPPABLE_MAGIC = 0x184d2a5e
+/** Magic number, length of the rest, length of the frame (each 4 bytes), and two times in ms (each a double). */
+const HEADER_BYTES = 28
+/** Longer than the header of a line. */
+const LINE_HEAD_BYTES = 48
+const NEWLINE = 0x0a
+
+const decompress = promisify(zstdDecompress)
+
+export interface Block {
+  /** The times of the first and the last line, rounded down. NaN if they are not known. */
+  readonly firstMs: number
+  readonly lastMs: number
+  /** @throws if the block is damaged */
+  read(): Promise<Buffer>
+}
+
+interface Bytes {
+  readonly size: number
+  read(offset: number, length: number): Buffer
+}
+
+/** Returns the blocks of a file as it is now. The descriptor must stay open while they are read. */
+export function listBlocks(fd: number, encoding: Encoding): readonly Block[] {
+  // Compressed again, so that a search through many such files does not hold their whole text.
+  if (encoding === '.gz') return listFrames(fromBuffer(Buffer.concat([...compressFile(fd, encoding)])))
+  const bytes = fromFile(fd)
+  if (encoding === '.zst') return listFrames(bytes)
+  return listOffsets(bytes).map((at) => ({ firstMs: NaN, lastMs: NaN, read: async () => readPlain(bytes, at) }))
+}
+
+/** Yields the content of the `.zst` file for a file of the engine. */
+export function* compressFile(fd: number, encoding: Encoding): Generator<Buffer> {
+  let bytes = fromFile(fd)
+  if (encoding === '.gz') bytes = fromBuffer(gunzipSync(bytes.read(0, bytes.size), { maxOutputLength: MAX_GZIP_BYTES }))
+  for (const offset of listOffsets(bytes)) {
+    const block = readPlain(bytes, offset)
+    const frame = zstdCompressSync(block, { params: { [constants.ZSTD_c_checksumFlag]: 1 } })
+    const header = Buffer.alloc(HEADER_BYTES)
+    header.writeUInt32LE(SKIPPABLE_MAGIC, 0)
+    header.writeUInt32LE(HEADER_BYTES - 8, 4)
+    header.writeUInt32LE(frame.length, 8)
+    header.writeDoubleLE(parseTimeMs(block, 0), 12)
+    header.writeDoubleLE(parseTimeMs(block, block.lastIndexOf(NEWLINE, -2) + 1), 20)
+    yield Buffer.concat([header, frame])
+  }
+}
+
+const parseTimeMs = (block: Buffer, start: number): number =>
+  Date.parse(block.toString('latin1', start, start + LINE_HEAD_BYTES).split(' ')[0] ?? '')
+
+function listFrames(bytes: Bytes): readonly Block[] {
+  const blocks: Block[] = []
+  const options = { chunkSize: BLOCK_BYTES + SLACK_BYTES, maxOutputLength: BLOCK_BYTES + SLACK_BYTES }
+  for (let offset = 0; offset < bytes.size;) {
+    const header = bytes.read(offset, HEADER_BYTES)
+    const start = offset + HEADER_BYTES
+    const length =
+      header.length === HEADER_BYTES && header.readUInt32LE(0) === SKIPPABLE_MAGIC ? header.readUInt32LE(8) : 0
+    if (length === 0 || start + length > bytes.size)
+      return [...blocks, { firstMs: NaN, lastMs: NaN, read: () => Promise.reject(new Error('invalid frame')) }]
+    const read = async (): Promise<Buffer> => decompress(bytes.read(start, length), options)
+    blocks.push({ firstMs: header.readDoubleLE(12), lastMs: header.readDoubleLE(20), read })
+    offset = start + length
+  }
+  return blocks
+}
+
+const listOffsets = ({ size }: Bytes): readonly number[] =>
+  Array.from({ length: Math.ceil(size / BLOCK_BYTES) }, (_, index) => index * BLOCK_BYTES)
+
+function readPlain(bytes: Bytes, offset: number): Buffer {
+  const data = bytes.read(offset, BLOCK_BYTES + SLACK_BYTES)
+  const block = data.subarray(offset === 0 ? 0 : findBoundary(data, 0), findBoundary(data, BLOCK_BYTES))
+  return block.includes(' P ') ? Buffer.from(joinParts(block.toString('latin1')), 'latin1') : block
+}
+
+/** Returns the end of the first whole line after `from`. It depends only on the slack, so two neighbours agree on it. */
+function findBoundary(data: Buffer, from: number): number {
+  const slack = data.subarray(from, from + SLACK_BYTES)
+  const first = slack.indexOf(NEWLINE) + 1
+  for (let start = first, end; (end = slack.indexOf(NEWLINE, start) + 1) > 0; start = end)
+    if (/^\S+ \w+ F /.test(slack.toString('latin1', start, start + LINE_HEAD_BYTES))) return from + end
+  return from + first
+}
+
+function fromFile(fd: number): Bytes {
+  const { size } = fstatSync(fd)
+  return {
+    size,
+    read(offset, length) {
+      const buffer = Buffer.allocUnsafe(Math.max(0, Math.min(length, size - offset)))
+      return buffer.subarray(0, readSync(fd, buffer, 0, buffer.length, offset))
+    },
+  }
+}
+
+function fromBuffer(buffer: Buffer): Bytes {
+  return { size: buffer.length, read: (offset, length) => buffer.subarray(offset, offset + length) }
+}

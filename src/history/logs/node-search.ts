@@ -1,0 +1,57 @@
+/** A node's answers to the calls `logs.list` and `logs.search`, which only managers may make. */
+import { stat } from 'node:fs/promises'
+import { pipeline } from 'node:stream/promises'
+import type { Clock } from '../../base/clock.ts'
+import { invalidArgument } from '../../base/errors.ts'
+import { createShape, isFlag, isNumber, isText, listOf } from '../../base/json-shape.ts'
+import type { TaskLog } from '../../engine/contract.ts'
+import type { StreamContext } from '../../peer/contract.ts'
+import type { NodeInventory, NodeSearch } from './contract.ts'
+import type { LogJobs } from './jobs.ts'
+import { listServices, MTIME_LAG_MS } from './layout.ts'
+
+export interface NodeLogs {
+  readonly clock: Clock
+  readonly jobs: LogJobs
+  readonly folder: string
+  taskLogs(): readonly TaskLog[]
+}
+
+const isSearch = createShape({
+  serviceIds: listOf(isText),
+  task: isText,
+  since: isText,
+  until: isText,
+  grep: isText,
+  ignoreCase: isFlag,
+  stream: isText,
+  tail: isNumber,
+  exact: isFlag,
+})
+
+export async function listNodeLogs({ clock, folder, taskLogs }: NodeLogs): Promise<NodeInventory> {
+  const live = taskLogs().map(({ serviceId: id, serviceName: name, stack }) => ({
+    id,
+    name,
+    stack,
+    archivedUntilMs: 0,
+  }))
+  const services = new Map(live.map((service) => [service.id, service]))
+  for (const { folder: path, ...service } of await listServices(folder)) {
+    // A file enters its folder after its last line was written.
+    const changedMs = (await stat(path).catch(() => undefined))?.mtimeMs ?? 0
+    const known = services.get(service.id) ?? { ...service, archivedUntilMs: 0 }
+    services.set(service.id, { ...known, archivedUntilMs: Math.max(known.archivedUntilMs, changedMs + MTIME_LAG_MS) })
+  }
+  return { nowMs: clock.wallMs(), services: [...services.values()] }
+}
+
+export async function searchNodeLogs(node: NodeLogs, request: unknown, context: StreamContext): Promise<void> {
+  const search = request as NodeSearch
+  if (!isSearch(request) || !Array.isArray(search.serviceIds)) throw invalidArgument('bad-request', 'invalid search')
+  const live = node
+    .taskLogs()
+    .filter(({ serviceId, taskId }) => search.serviceIds.includes(serviceId) && taskId.startsWith(search.task ?? ''))
+  const { output } = node.jobs.start({ kind: 'search', folder: node.folder, live, search }, context.signal)
+  await pipeline(output, context.accept(), { end: false, signal: context.signal })
+}
