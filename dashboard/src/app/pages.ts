@@ -31,7 +31,7 @@ export const PAGES: readonly PageEntry[] = [
 
   // history: entry('Routes', 'routes', …)
 
-  // logs: entry('Logs', 'logs', …)
+  entry('Logs', 'logs', async () => (await import('../pages/logs/index.tsx')).LogsPage),
 
   // history: entry('History', 'history', …)
 

@@ -16,7 +16,14 @@ import { ManualClock } from '../../kit/manual-clock.ts'
 const { signal } = new AbortController()
 const DONE = { done: true }
 const INVENTORY = { nowMs: 9_000, services: [{ id: 'web', name: 'web', stack: '', archivedUntilMs: 5_000 }] }
-const toLine = (ms: number, Text: string) => ({ Time: formatTime(ms), ServiceID: 'web', TaskID: 't', Slot: 1, Stream: 'stdout', Text })
+const toLine = (ms: number, Text: string) => ({
+  Time: formatTime(ms),
+  ServiceID: 'web',
+  TaskID: 't',
+  Slot: 1,
+  Stream: 'stdout',
+  Text,
+})
 
 /** @param reports what each node sends for a search, before it falls silent. An old node has none. */
 function createCluster(reports: Readonly<Record<string, readonly unknown[] | undefined>>) {
@@ -31,7 +38,8 @@ function createCluster(reports: Readonly<Record<string, readonly unknown[] | und
           ),
         ),
       ),
-    call: (nodeId) => (reports[nodeId] ? Promise.resolve(INVENTORY) : Promise.reject(notImplemented('call-unknown', ''))),
+    call: (nodeId) =>
+      reports[nodeId] ? Promise.resolve(INVENTORY) : Promise.reject(notImplemented('call-unknown', '')),
     async stream(nodeId) {
       const socket = new PassThrough()
       socket.write((reports[nodeId] ?? []).map((report) => `${JSON.stringify(report)}\n`).join(''))
@@ -39,7 +47,9 @@ function createCluster(reports: Readonly<Record<string, readonly unknown[] | und
     },
   }
   const control = {
-    listServices: async () => ({ services: [Service.fromPartial({ id: 'web', spec: { annotations: { name: 'web' } } })] }),
+    listServices: async () => ({
+      services: [Service.fromPartial({ id: 'web', spec: { annotations: { name: 'web' } } })],
+    }),
     logs: () => assert.fail(),
     getTask: () => assert.fail(),
   }
@@ -48,14 +58,22 @@ function createCluster(reports: Readonly<Record<string, readonly unknown[] | und
     const messages: LogSearchMessage[] = []
     for await (const message of await cluster.search({ services: [], stacks: [], follow: false }, () => true, signal))
       messages.push(message)
-    return messages.flatMap(({ Lines = [], Missing }) => Missing ? `${Missing.Node}! ${Missing.Reason}` : Lines.map(({ Node, Text }) => `${Node}: ${Text}`))
+    return messages.flatMap(({ Lines = [], Missing }) =>
+      Missing ? `${Missing.Node}! ${Missing.Reason}` : Lines.map(({ Node, Text }) => `${Node}: ${Text}`),
+    )
   }
   return { clock, cluster, search }
 }
 
 test('a worker can only add lines under its own name, and only to the services that were asked for', async () => {
-  const forged = [{ ...toLine(2, 'forged'), Node: 'good', NodeID: 'good' }, { ...toLine(3, 'other'), ServiceID: 'db' }]
-  const { search } = createCluster({ good: [{ lines: [toLine(1, 'a'), toLine(4, 'b')] }, DONE], bad: [{ lines: forged }, DONE] })
+  const forged = [
+    { ...toLine(2, 'forged'), Node: 'good', NodeID: 'good' },
+    { ...toLine(3, 'other'), ServiceID: 'db' },
+  ]
+  const { search } = createCluster({
+    good: [{ lines: [toLine(1, 'a'), toLine(4, 'b')] }, DONE],
+    bad: [{ lines: forged }, DONE],
+  })
   assert.deepEqual(await search(), ['good: a', 'bad: forged', 'good: b'])
 })
 
@@ -66,7 +84,10 @@ for (const [name, reports, reason] of [
   ['is too old to search', undefined, /must be upgraded/],
 ] as const)
   test(`a search returns the other nodes' lines, and names a node that ${name}`, async () => {
-    const [line, missing = ''] = await createCluster({ bad: reports, good: [{ lines: [toLine(1, 'a')] }, DONE] }).search()
+    const [line, missing = ''] = await createCluster({
+      bad: reports,
+      good: [{ lines: [toLine(1, 'a')] }, DONE],
+    }).search()
     assert.deepEqual([line, missing.slice(0, 4)], ['good: a', 'bad!'])
     assert.match(missing, reason)
   })

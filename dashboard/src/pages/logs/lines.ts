@@ -1,0 +1,176 @@
+/** Loads the lines of a search page by page, and follows new ones. */
+import { useEffect, useMemo } from 'preact/hooks'
+import type { LogLineJson, LogQuery, LogSearchMessage, MissingLogs } from '../../../../src/api-types/logs.ts'
+import { api, ApiError } from '../../api.ts'
+import { Store, useStore } from '../../data/store.ts'
+
+const PAGE_LINES = 300
+/** More would make the page slow. The lines at the other end are dropped. */
+const MAX_LINES = 1_500
+/** New lines are shown at this interval, however fast they come. */
+const RENDER_MS = 250
+const RETRY_MS = 3_000
+
+export interface LogPage {
+  readonly lines: readonly LogLineJson[]
+  readonly missing: readonly MissingLogs[]
+  readonly isLoading: boolean
+  readonly hasEarlier: boolean
+  readonly hasLater: boolean
+  readonly error?: Error | undefined
+}
+
+async function* search(query: LogQuery, signal: AbortSignal): AsyncGenerator<LogSearchMessage> {
+  for await (const message of api.messages<LogSearchMessage & { error?: string }>('GET', '/logs', {
+    query: { ...query },
+    signal,
+  })) {
+    if (message.error !== undefined) throw new Error(message.error)
+    yield message
+  }
+}
+
+class LogFeed {
+  readonly page = new Store<LogPage>({ lines: [], missing: [], isLoading: true, hasEarlier: false, hasLater: false })
+  readonly #query: LogQuery
+  #running = new AbortController()
+  #timer: ReturnType<typeof setTimeout> | undefined
+
+  constructor(query: LogQuery) {
+    this.#query = query
+  }
+
+  stop(): void {
+    this.#running.abort()
+    clearTimeout(this.#timer)
+    this.#timer = undefined
+  }
+
+  /** Shows the newest lines, and adds new ones. After an interruption, it starts again. */
+  follow(): Promise<void> {
+    return this.#run(async (signal) => {
+      try {
+        await this.#follow(signal)
+      } catch (error) {
+        if (error instanceof ApiError && error.status >= 400 && error.status < 500) throw error
+        if (!signal.aborted) this.#change({ error: error as Error, isLoading: false })
+      }
+      if (signal.aborted) return
+      clearTimeout(this.#timer)
+      this.#timer = setTimeout(() => void this.follow(), RETRY_MS)
+    })
+  }
+
+  /** Shows the lines before and after a time, or else the newest ones. */
+  showAround(time: string | undefined): Promise<void> {
+    return this.#run(async (signal) => {
+      const [before, after] = await Promise.all([
+        this.#read({ ...(time && { until: time }), tail: PAGE_LINES }, signal),
+        time === undefined ? [] : this.#read({ since: time }, signal),
+      ])
+      const [hasEarlier, hasLater] = [before.length >= PAGE_LINES, after.length >= PAGE_LINES]
+      this.#change({ lines: [...before, ...after], hasEarlier, hasLater })
+    })
+  }
+
+  loadEarlier(): Promise<void> {
+    return this.#run(async (signal) => {
+      const { lines, hasLater } = this.page.value
+      const found = await this.#read({ until: lines[0]?.Time ?? '', tail: PAGE_LINES }, signal)
+      const all = [...found, ...lines]
+      const hasEarlier = found.length >= PAGE_LINES
+      this.#change({ lines: all.slice(0, MAX_LINES), hasEarlier, hasLater: hasLater || all.length > MAX_LINES })
+    })
+  }
+
+  loadLater(): Promise<void> {
+    return this.#run(async (signal) => {
+      const since = this.page.value.lines.at(-1)?.Time ?? ''
+      const found = await this.#read({ since }, signal)
+      this.#append(found.filter(({ Time }) => Time > since))
+      this.#change({ hasLater: found.length >= PAGE_LINES })
+    })
+  }
+
+  async #follow(signal: AbortSignal): Promise<void> {
+    let [pending, isLive] = [[] as LogLineJson[], false]
+    const show = (): void => {
+      this.#timer = undefined
+      this.#append(pending.splice(0))
+    }
+    for await (const { Lines = [], Missing, Searched } of search(
+      { ...this.#query, tail: PAGE_LINES, follow: true },
+      signal,
+    )) {
+      pending = [...pending, ...Lines].slice(-MAX_LINES)
+      if (Missing) this.#addMissing(Missing)
+      if (isLive) this.#timer ??= setTimeout(show, RENDER_MS)
+      if (!Searched) continue
+      isLive = true
+      this.#change({
+        hasEarlier: pending.length >= PAGE_LINES,
+        hasLater: false,
+        lines: pending.splice(0),
+        isLoading: false,
+        error: undefined,
+      })
+    }
+  }
+
+  async #read(range: LogQuery, signal: AbortSignal): Promise<readonly LogLineJson[]> {
+    const lines: LogLineJson[] = []
+    for await (const { Lines = [], Missing } of search({ ...this.#query, ...range }, signal)) {
+      lines.push(...Lines)
+      if (Missing) this.#addMissing(Missing)
+      if (range.tail === undefined && lines.length >= PAGE_LINES) break
+    }
+    signal.throwIfAborted()
+    return lines.slice(0, PAGE_LINES)
+  }
+
+  /** Ends what runs, so that only one request changes the page. */
+  async #run(work: (signal: AbortSignal) => Promise<void>): Promise<void> {
+    this.stop()
+    const { signal } = (this.#running = new AbortController())
+    this.#change({ isLoading: true, missing: [], error: undefined })
+    try {
+      await work(signal)
+    } catch (error) {
+      if (!signal.aborted) this.#change({ error: error as Error })
+    }
+    if (!signal.aborted) this.#change({ isLoading: false })
+  }
+
+  #append(added: readonly LogLineJson[]): void {
+    const all = [...this.page.value.lines, ...added]
+    this.#change({ lines: all.slice(-MAX_LINES), hasEarlier: this.page.value.hasEarlier || all.length > MAX_LINES })
+  }
+
+  #addMissing(node: MissingLogs): void {
+    this.#change({ missing: [...this.page.value.missing.filter(({ NodeID }) => NodeID !== node.NodeID), node] })
+  }
+
+  #change(changes: Partial<LogPage>): void {
+    this.page.set({ ...this.page.value, ...changes })
+  }
+}
+
+/** @param atMs the time to show. Without it, the newest lines are shown, and followed unless `isPaused`. */
+export function useLogFeed(query: LogQuery, atMs: number | undefined, isPaused: boolean) {
+  const feed = useMemo(() => new LogFeed(query), [JSON.stringify(query), atMs])
+  useEffect(() => () => feed.stop(), [feed])
+  useEffect(() => {
+    if (atMs !== undefined || isPaused) {
+      // A pause keeps the lines that are shown.
+      if (feed.page.value.lines.length === 0)
+        void feed.showAround(atMs === undefined ? undefined : new Date(atMs).toJSON())
+      return undefined
+    }
+    // A browser has few connections, and a hidden tab must not keep one.
+    const restart = (): void => (document.hidden ? feed.stop() : void feed.follow())
+    restart()
+    document.addEventListener('visibilitychange', restart)
+    return () => document.removeEventListener('visibilitychange', restart)
+  }, [feed, isPaused])
+  return { feed, page: useStore(feed.page) }
+}
