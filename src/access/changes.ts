@@ -16,6 +16,8 @@ export interface StoreWrite {
 
 /** @throws permission-denied `not-granted` */
 export function judgeChange(deployer: Deployer, write: StoreWrite): void {
+  // They are written only together with their service, which is judged.
+  if (write.kind === 'serviceVersions') return
   if (write.kind !== 'volume') judgeStackObject(deployer, write)
   else judgeVolume(deployer, write.before as Volume | undefined, write.after as Volume | undefined)
 }
@@ -90,7 +92,9 @@ function judgeService(deployer: Deployer, stack: string, before: Service | undef
   judgeNamesOnNetworks(deployer, stack, spec.task, nameOf(after))
   judgePorts(deployer, spec)
   judgeRoutes(deployer, stack, before, after)
-  const known = [...deployer.images, ...imagesIn(before?.spec?.task), ...imagesIn(before?.previousSpec?.task)]
+  const versions = deployer.facts.get('serviceVersions', after.id)?.versions ?? []
+  const earlier = [before?.spec, before?.previousSpec, ...versions.map((version) => version.spec)]
+  const known = [...deployer.images, ...earlier.flatMap((each) => imagesIn(each?.task))]
   const unproven = imagesIn(spec.task).find((image) => !known.includes(image))
   if (unproven !== undefined) throw refusal(deployer.user, 'TaskTemplate.ContainerSpec.Image', `use ${unproven}`)
 }

@@ -14,6 +14,7 @@ export interface EngineEvent {
     | 'plugin'
     | 'node'
     | 'service'
+    | 'task'
     | 'secret'
     | 'config'
     | 'builder'

@@ -66,6 +66,9 @@ export const USERS_LEVEL = 6
 /** Needed for `NodeDescription.reserved_memory_bytes` and `Task.lost_nodes`, which an earlier build drops. */
 export const MEMORY_RESERVE_LEVEL = 6
 
+/** Needed for `ServiceVersions` objects, which an earlier build cannot read, and for `Service.changed_by`. */
+export const SERVICE_VERSIONS_LEVEL = 6
+
 /**
  * Checks that the cluster supports a feature. Code that sends a request to the leader may have to call this too: a
  * leader with an earlier build does not know the feature, and would drop it instead of refusing it.

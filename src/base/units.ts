@@ -13,13 +13,21 @@ export function durationNs(text: string): number | undefined {
   return Math.round(text.startsWith('-') ? -total : total)
 }
 
+/** Parses an age: a duration that may begin with days, such as `3d` or `1d12h`. */
+export function ageNs(text: string): number | undefined {
+  const [, days, rest] = /^(\d+)d(.*)$/.exec(text) ?? []
+  if (days === undefined) return durationNs(text)
+  const restNs = durationNs(rest || '0')
+  return restNs === undefined ? undefined : Number(days) * 24 * 3_600e9 + restNs
+}
+
 /**
  * Parses a time as filters give it: seconds since the epoch, a date in RFC 3339 (UTC if it has no zone), or a duration
  * before `nowMs`. Returns milliseconds since the epoch; undefined for any other text.
  */
 export function instantMs(text: string, nowMs: number): number | undefined {
   if (/^\d+(\.\d+)?$/.test(text)) return Number(text) * 1_000
-  const agoNs = durationNs(text)
+  const agoNs = ageNs(text)
   if (agoNs !== undefined) return nowMs - agoNs / 1e6
   if (!/^\d{4}-\d\d-\d\d/.test(text)) return undefined
   const ms = Date.parse(/T[\d:.]+$/.test(text) ? `${text}Z` : text)

@@ -14,6 +14,7 @@ const http: Loader = async () => (await import('./commands/http.ts')).default
 const backup: Loader = async () => (await import('./commands/backup.ts')).default
 const dashboard: Loader = async () => (await import('./commands/dashboard.ts')).default
 const user: Loader = async () => (await import('./commands/user.ts')).default
+const history: Loader = async () => (await import('./commands/history.ts')).default
 const image: Loader = async () => (await import('./commands/image.ts')).default
 const network: Loader = async () => (await import('./commands/network.ts')).default
 const secret: Loader = async () => (await import('./commands/secret.ts')).default
@@ -39,6 +40,7 @@ const SWARM = [
   'backup',
   'config',
   'dashboard',
+  'history',
   'http',
   'node',
   'secret',
@@ -94,6 +96,7 @@ export const GROUPS: ReadonlyMap<string, Loader> = new Map<string, Loader>([
   ['swarm', swarm],
   ['node', node],
   ['http', http],
+  ['history', history],
   ['backup', backup],
   ['dashboard', dashboard],
   ['service', service],
@@ -109,7 +112,7 @@ export const GROUPS: ReadonlyMap<string, Loader> = new Map<string, Loader>([
   ['build', builder],
   ['builder', builder],
   ...each(['container', ...CONTAINER], container),
-  ...each(['image', 'history', 'images', 'import', 'load', 'pull', 'push', 'rmi', 'save', 'tag'], image),
+  ...each(['image', 'images', 'import', 'load', 'pull', 'push', 'rmi', 'save', 'tag'], image),
   ...each(['system', 'events', 'info', 'version'], system),
   ...each(['api', 'audit', 'user', 'whoami'], user),
   ...each(['login', 'logout', 'search'], login),

@@ -1,6 +1,6 @@
 /** Parses and formats values of flags like Docker. */
 import { invalidArgument } from '../base/errors.ts'
-import { durationNs, sizeBytes } from '../base/units.ts'
+import { ageNs, durationNs, sizeBytes } from '../base/units.ts'
 
 /** Parses a duration of Go's form `1m30s`. Returns nanoseconds. */
 export function parseDuration(flag: string, text: string): number {
@@ -41,13 +41,13 @@ export function parseFilters(filters: readonly string[] | undefined): Record<str
 }
 
 /**
- * Converts a time to the engine's format (seconds.nanoseconds). Accepts an age (`42m`), an RFC 3339 time, a date, or
+ * Converts a time to the engine's format (seconds.nanoseconds). Accepts an age (`42m`, `3d`), an RFC 3339 time, a date, or
  * seconds since the epoch.
  */
 export function parseInstant(text: string | undefined, nowMs: number): string | undefined {
   if (text === undefined || text === '' || text === '0') return undefined
   if (/^\d+(\.\d+)?$/.test(text)) return text
-  const agoNs = durationNs(text)
+  const agoNs = ageNs(text)
   if (agoNs !== undefined) return String(Math.floor(nowMs / 1000 - agoNs / 1e9))
   const found =
     /^(\d{4}-\d{2}-\d{2})(?:T(\d{2})(?::?(\d{2}))?(?::?(\d{2}))?(?:\.(\d{1,9}))?)?(Z|[+-]\d{2}:\d{2})?$/.exec(text)

@@ -4,12 +4,14 @@
  * Each part receives only what it needs, so the compiler checks the order. A part that calls back into a later one
  * receives a function, which it must not call before its start.
  */
-import { EVENT_HISTORY_LIMIT } from '../api/routes/system.ts'
+import { join } from 'node:path'
 import { createBuilder } from '../build/index.ts'
+import { EventLog } from '../history/event-log.ts'
 import { DeviceCatalog } from '../runtime/cdi/index.ts'
 import { httpRoutes, taskLogs, usageReports } from '../worker/index.ts'
 import { remappingOf } from './config/part-settings.ts'
 import { createEventBus, type EventBus } from './events/event-bus.ts'
+import { createHistoryPart } from './events/history-part.ts'
 import { loopPart, type Basics, type NodePart, type Stages } from './node-part.ts'
 import { untilSettled } from './node/settling.ts'
 import { createApi } from './serve-api/server.ts'
@@ -24,7 +26,8 @@ import { createReplicator, replicationFeature, restartAnnouncement } from './wir
 export function createParts(basics: Basics, machine: MachineFacts): { stages: Stages; bus: EventBus } {
   const { clock, configuration } = basics
   const { dataRoot } = configuration
-  const bus = createEventBus(clock, EVENT_HISTORY_LIMIT)
+  const eventLog = new EventLog(basics, join(dataRoot, 'events'))
+  const bus = createEventBus(clock, eventLog)
   const describe = (): void => agent.describe()
   const node: cluster.NodeAccess = { identity: () => swarm.identity(), worker: () => agent.worker }
 
@@ -120,7 +123,7 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
     collection,
     clusterEvents,
     metrics,
-    timeline,
+    createHistoryPart(basics, { control, swarm, timeline }),
     logs,
     backups,
     cluster.createNodeRoutes(basics, { machine, node, peers, images, engine, proxy }),
@@ -159,7 +162,7 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
   })
 
   const stages: Stages = [
-    [local.forwardEvents({ bus, engine, images, volumes, describe })],
+    [eventLog, local.forwardEvents({ bus, engine, images, volumes, describe })],
     [{ start: () => remapping?.start() }, { start: () => plugins.managed.start() }],
     [plane, images, volumes, { stop: () => peers.stop() }],
     [{ stop: (options) => plugins.stop(options) }, replicator],

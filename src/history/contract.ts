@@ -29,6 +29,8 @@ export interface TimelineQuery {
   readonly subjects?: readonly string[] | undefined
   readonly stacks?: readonly string[] | undefined
   readonly users?: readonly string[] | undefined
+  /** Compared with the field `Node` of `data`. */
+  readonly nodes?: readonly string[] | undefined
   readonly sinceMs?: number | undefined
   readonly untilMs?: number | undefined
   /** The newest records are returned, at most `MAX_QUERY_RECORDS`. */

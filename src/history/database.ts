@@ -24,6 +24,7 @@ const SCHEMA = `
     share TEXT NOT NULL, bytes INTEGER NOT NULL, data TEXT NOT NULL,
     UNIQUE (origin, sequence));
   CREATE INDEX IF NOT EXISTS by_time ON records (atMs);
+  CREATE INDEX IF NOT EXISTS by_kind ON records (kind, atMs);
   CREATE INDEX IF NOT EXISTS by_subject ON records (subject, atMs);
   CREATE INDEX IF NOT EXISTS by_share ON records (share, atMs, bytes);`
 const COLUMNS = 'origin, sequence, atMs, keepMs, kind, subject, stack, user, data'
@@ -100,10 +101,9 @@ export class TimelineDatabase {
     return records
   }
 
-  query({ kinds, subjects, stacks, users, sinceMs, untilMs, limit }: TimelineQuery): readonly TimelineRecord[] {
-    const lists = Object.entries({ kind: kinds, subject: subjects, stack: stacks, user: users }).filter(
-      ([, values]) => values !== undefined,
-    )
+  query({ kinds, subjects, stacks, users, nodes, sinceMs, untilMs, limit }: TimelineQuery): readonly TimelineRecord[] {
+    const columns = { kind: kinds, subject: subjects, stack: stacks, user: users, "data ->> 'Node'": nodes }
+    const lists = Object.entries(columns).filter(([, values]) => values !== undefined)
     const conditions = lists.map(([column]) => `AND ${column} IN (SELECT value FROM json_each(?))`).join(' ')
     const rows = this.#db
       .prepare(

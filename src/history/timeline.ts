@@ -37,6 +37,8 @@ export interface TimelineOptions {
 const DEFAULT_KEEP_MS = 30 * 24 * 3_600_000
 const DEFAULT_MAX_BYTES = 100_000_000
 const DEFAULT_PERIOD_MS = 10_000
+const IDLE_CHECK_MS = 8_000
+const MAX_REMEMBERED = 20
 const EXPIRY_PERIOD_MS = 3_600_000
 /** For each kind, so that a flood of refusals cannot push out a change. Further records are lost until these are written. */
 const MAX_UNSAVED_RECORDS = 2_000
@@ -48,9 +50,12 @@ export class ManagerTimeline implements Timeline {
   /** One loop for each other manager, so that a silent one does not delay the rest. */
   readonly #copying = new Map<string, ReconcileLoop>()
   readonly #unsaved: Required<NewRecord>[] = []
+  /** Results since the file last changed. The managers compare their files all the time, which must not need the thread. */
+  readonly #remembered = new Map<string, unknown>()
   #lastSave: Promise<void> = Promise.resolve()
   #database: DatabaseThread<TimelineDatabase, TimelineSettings> | undefined
   #nextExpiryMs = 0
+  #nextIdleCheckMs = 0
   #lostRecords = 0
   #isStopped = false
 
@@ -64,7 +69,10 @@ export class ManagerTimeline implements Timeline {
     })
     components.peers.onCall('timeline.copy', async (request) => {
       const { forOrigin, records } = parseCopy(request)
-      return this.#open().call('receive', forOrigin, records)
+      if (records.length === 0) return this.#remember('progress', () => this.#open().call('progress'))
+      return this.#open()
+        .call('receive', forOrigin, records)
+        .finally(() => this.#remembered.clear())
     })
   }
 
@@ -103,7 +111,23 @@ export class ManagerTimeline implements Timeline {
   async query(query: TimelineQuery): Promise<readonly TimelineRecord[]> {
     // On a full disk, the older records can still be read.
     await this.#save().catch(() => undefined)
-    return this.#open().call('query', query)
+    try {
+      return await this.#open().call('query', query)
+    } catch (error) {
+      // A damaged file has been replaced.
+      this.#remembered.clear()
+      throw error
+    }
+  }
+
+  async #remember<T>(key: string, read: () => Promise<T>): Promise<T> {
+    // Throws unless this node is a manager.
+    this.#open()
+    if (this.#remembered.has(key)) return this.#remembered.get(key) as T
+    if (this.#remembered.size >= MAX_REMEMBERED) this.#remembered.clear()
+    const result = await read()
+    this.#remembered.set(key, result)
+    return result
   }
 
   #path(): string | undefined {
@@ -116,6 +140,7 @@ export class ManagerTimeline implements Timeline {
     if (path === undefined) throw unavailable('not-a-manager', 'only managers keep the timeline: ask one of them')
     if (this.#database?.settings.path !== path) {
       void this.#database?.stop()
+      this.#remembered.clear()
       const { threadUrl, maxBytes = DEFAULT_MAX_BYTES } = this.#options
       this.#database = new DatabaseThread('timeline', threadUrl, { path, maxBytes })
     }
@@ -126,7 +151,10 @@ export class ManagerTimeline implements Timeline {
   #save(): Promise<void> {
     const save = async (): Promise<void> => {
       const records = [...this.#unsaved]
-      if (records.length > 0) await this.#open().call('add', records)
+      if (records.length === 0) return
+      await this.#open()
+        .call('add', records)
+        .finally(() => this.#remembered.clear())
       this.#unsaved.splice(0, records.length)
     }
     return (this.#lastSave = this.#lastSave.then(save, save))
@@ -141,8 +169,12 @@ export class ManagerTimeline implements Timeline {
     this.#copyTo(isUsed ? peers.managers().filter((nodeId) => nodeId !== manager()?.nodeId) : [])
     if (path === undefined) await this.#database?.stop()
     else if (isUsed && clock.monotonicMs() >= this.#nextExpiryMs) {
+      this.#remembered.clear()
       await this.#open().call('expire', clock.wallMs())
       this.#nextExpiryMs = clock.monotonicMs() + EXPIRY_PERIOD_MS
+    } else if (clock.monotonicMs() >= this.#nextIdleCheckMs) {
+      this.#nextIdleCheckMs = clock.monotonicMs() + IDLE_CHECK_MS
+      await this.#database?.stopIfIdle()
     }
   }
 
@@ -163,7 +195,8 @@ export class ManagerTimeline implements Timeline {
       let request: Copy = { forOrigin: '', records: [] }
       do {
         const progress = parseProgress(await peers.call(nodeId, 'timeline.copy', request, { signal }))
-        request = { forOrigin: progress.origin, records: await this.#open().call('missing', progress) }
+        const records = await this.#remember(JSON.stringify(progress), () => this.#open().call('missing', progress))
+        request = { forOrigin: progress.origin, records }
       } while (request.records.length > 0)
     }
     return new ReconcileLoop(this.#components, {

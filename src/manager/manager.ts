@@ -26,6 +26,7 @@ import { createAllocator, IpamQueries } from './allocator/index.ts'
 import { Autoscaler, ImageUpdater, ScheduleLoop, TagQueries } from './automation/index.ts'
 import { attachmentsService, createControlHandlers, createWebhookHandlers, withUsers } from './control/index.ts'
 import { linearizable } from './control/linearizable.ts'
+import { HistoryRecorder } from './history/index.ts'
 import { LeaderLoops, createLeadership } from './leadership.ts'
 import { createLogBroker, logRelayService, type LogBroker } from './logs/index.ts'
 import {
@@ -125,6 +126,7 @@ class ComposedManager implements Manager {
   readonly #loops: LeaderLoops
   readonly #logBroker: LogBroker
   readonly #replication: ReplicationLoop
+  readonly #history: HistoryRecorder
   readonly #tagQueries: TagQueries
   readonly #ipamQueries: IpamQueries
   /** Cleared after the first demotion. Managers that join the recovered cluster later must keep their role. */
@@ -162,6 +164,7 @@ class ComposedManager implements Manager {
       { store, clock, random, logger, credentials, sessions: this.dispatcher.logs },
       options,
     )
+    this.#history = new HistoryRecorder({ store, clock }, options.nodeId)
     this.#tagQueries = new TagQueries(clock)
     this.#ipamQueries = new IpamQueries(clock)
     const recoveredAtMs = options.recoveredAtMs ?? 0
@@ -177,6 +180,7 @@ class ComposedManager implements Manager {
           random,
           logBroker: this.#logBroker,
         }),
+        watchHappenings: this.#history.watch,
         ...this.#tagQueries.handlers,
         ...this.#ipamQueries.handlers,
         ...createReplicationHandlers({ store, random, loop: this.#replication, recoveredAtMs }),
@@ -293,6 +297,7 @@ class ComposedManager implements Manager {
     const { clock, random, logger } = this.#components
     const { store, raft } = this
     return [
+      this.#history,
       createRoleManager({ store, raft, clock, logger }),
       createRootRotation({ store, clock, random, logger }),
       ...createOrchestration({ store, clock: store.clock, random, logger, programmed: this.dispatcher.programmed }),

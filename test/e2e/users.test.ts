@@ -59,7 +59,7 @@ test('a cluster without users opens no port and writes no audit log', async () =
   await m2.docker('network', 'create', 'unrecorded')
   await assert.rejects(cluster.curl(`https://${m2.address}:2376/_ping`), /Failed to connect|refused/)
   assert.match((await users.try('local', 'essaim user add ci --role viewer')).stderr, /essaim api enable/)
-  assert.equal((await users.try('local', `ls ${m2.dataRoot}/timeline`)).status, 2)
+  assert.deepEqual((await m2.api('GET', '/audit')).body, [])
 })
 
 test("the guide's deployer deploys a stack with the stock client, reads its logs, and enters a task on another node", async () => {
@@ -141,6 +141,7 @@ const FOR_VIEWERS = `
   GET /_ping | HEAD /_ping | GET /version | GET /info | GET /events | GET /whoami
   GET /nodes | GET /nodes/{id}
   GET /services | GET /services/{id} | GET /services/{id}/logs
+  GET /services/{id}/versions | GET /history
   GET /tasks | GET /tasks/{id} | GET /tasks/{id}/logs | GET /logs | GET /logs/services
   GET /containers/json | GET /containers/{id}/json | GET /containers/{id}/logs | GET /containers/{id}/stats
   GET /networks | GET /networks/{id}

@@ -21,6 +21,7 @@ import { TagQueries } from '../../src/manager/automation/index.ts'
 import { systemRandom } from '../../src/base/ids.ts'
 import { silentLogger } from '../../src/base/logger.ts'
 import { createClusterHandlers, createNodeHandlers } from '../../src/manager/membership/index.ts'
+import { HistoryRecorder } from '../../src/manager/history/index.ts'
 import { createReplicationHandlers, ReplicationLoop } from '../../src/manager/replication/index.ts'
 import { LeaderProxy, LocalServer, fromServiceError, mount, openLocalChannel } from '../../src/manager/rpc/index.ts'
 import { makeNode } from '../unit/manager/scheduler/builders.ts'
@@ -65,6 +66,7 @@ export class ManagerApi implements AsyncDisposable {
       ...createClusterHandlers({ store, clock: systemClock(), random: systemRandom }),
       ...createNodeHandlers({ store, clock: systemClock(), raft }),
       ...new IpamQueries(systemClock()).handlers,
+      watchHappenings: new HistoryRecorder(parts, '').watch,
     }
     local.add(
       [mount(ControlService, { ...handlers, ...new TagQueries(systemClock()).handlers })],

@@ -1,5 +1,6 @@
 /** The routes `/services`: list, create, inspect, update, preview, webhook, remove, logs. */
 import type { ServiceSpec, TaskSpec } from '../../../proto/gen/objects.ts'
+import { nameOf } from '../../access/index.ts'
 import { hasCode, invalidArgument, permissionDenied } from '../../base/errors.ts'
 import { endpointOptions } from '../../overlay/plan/endpoint-options.ts'
 import { planLog } from '../../runtime/log/index.ts'
@@ -32,6 +33,7 @@ export function serviceRoutes(deps: ServiceRouteDeps): readonly ApiRoute[] {
     { method: 'POST', path: '/services/{id}/update', role: 'deployer', handle: (ctx) => update(ctx, deps) },
     { method: 'POST', path: '/services/{id}/preview', role: 'deployer', handle: (ctx) => preview(ctx, deps) },
     { method: 'POST', path: '/services/{id}/webhook', role: 'deployer', handle: (ctx) => webhook(ctx, deps) },
+    { method: 'GET', path: '/services/{id}/versions', role: 'viewer', handle: (ctx) => versions(ctx, deps) },
     { method: 'DELETE', path: '/services/{id}', role: 'deployer', handle: (ctx) => remove(ctx, deps) },
     {
       method: 'GET',
@@ -64,7 +66,7 @@ async function inspect(ctx: RouteContext, { control }: ServiceRouteDeps): Promis
 
 async function create(ctx: RouteContext, deps: ServiceRouteDeps): Promise<void> {
   const { spec, warnings } = await readSpec(ctx, deps)
-  const reply = await explainingLocalNetworks(deps, () => deps.control.createService({ spec }, ctx.signal))
+  const reply = await explainingLocalNetworks(deps, () => deps.control.createService({ spec, user: ctx.user && nameOf(ctx.user) }, ctx.signal))
   const all = [...warnings, ...reply.warnings]
   const answer: ServiceCreateResponse = { ID: reply.service?.id ?? '', Warnings: all.length === 0 ? null : all }
   ctx.json(201, answer)
@@ -73,13 +75,14 @@ async function create(ctx: RouteContext, deps: ServiceRouteDeps): Promise<void> 
 async function update(ctx: RouteContext, deps: ServiceRouteDeps): Promise<void> {
   const version = parseVersion(ctx, 'service')
   const rollback = ctx.query.text('rollback') ?? ''
-  if (!['', 'none', 'previous'].includes(rollback))
+  const toVersion = /^\d{1,15}$/.test(rollback) ? Number(rollback) : undefined
+  if (toVersion === undefined && !['', 'none', 'previous'].includes(rollback))
     throw invalidArgument('bad-parameter', `unrecognized rollback option ${rollback}`)
   const reference = ctx.params['id'] ?? ''
   const current = async (): Promise<ServiceSpec | undefined> =>
     (await deps.control.getService({ reference }, ctx.signal)).spec
   const { spec, warnings } =
-    rollback === 'previous' ? { spec: undefined, warnings: [] } : await readSpec(ctx, deps, await current())
+    rollback === 'previous' || toVersion !== undefined ? { spec: undefined, warnings: [] } : await readSpec(ctx, deps, await current())
   const reply = await explainingLocalNetworks(deps, () =>
     deps.control.updateService(
       {
@@ -87,6 +90,8 @@ async function update(ctx: RouteContext, deps: ServiceRouteDeps): Promise<void> 
         version,
         spec,
         rollback: rollback === 'previous',
+        toVersion,
+        user: ctx.user && nameOf(ctx.user),
         registryAuthFrom: ctx.query.text('registryAuthFrom') ?? '',
       },
       ctx.signal,
@@ -105,6 +110,12 @@ async function preview(ctx: RouteContext, deps: ServiceRouteDeps): Promise<void>
     each ? serviceSpecToJson(withDefaults(each)) : {}
   const answer: ServicePreview = { Current: toJson(current), Next: toJson(spec), Warnings: warnings }
   ctx.json(200, answer)
+}
+
+/** Essaim only: see `api-types/history.ts`. */
+async function versions(ctx: RouteContext, { control }: ServiceRouteDeps): Promise<void> {
+  const { json } = await control.listServiceVersions({ reference: ctx.params['id'] ?? '' }, ctx.signal)
+  ctx.json(200, JSON.parse(json))
 }
 
 /** Essaim only: returns the path at which the HTTP proxy of every node starts an image update of the service. */

@@ -1,5 +1,6 @@
 /** The routes `/_ping`, `/version`, `/info`, `/events`, `/system/df` and `/auth`. */
 import { invalidArgument } from '../../base/errors.ts'
+import { ageNs } from '../../base/units.ts'
 import type { EngineEvent } from '../../api-types/events.ts'
 import type { AuthConfig } from '../../api-types/images.ts'
 import { badAuthField } from '../../api-types/registry-auth.ts'
@@ -12,8 +13,6 @@ import { eventMatches, EVENT_FILTERS } from './event-filters.ts'
 const EVENT_QUEUE_LIMIT = 10_000
 /** About 25 days. A longer timer of Node fires at once. */
 const MAX_TIMER_MS = 2 ** 31 - 1
-/** Number of past events that are kept for `--since`, as in dockerd. */
-export const EVENT_HISTORY_LIMIT = 256
 
 export interface SystemDeps {
   info(): Promise<SystemInfo>
@@ -22,8 +21,10 @@ export interface SystemDeps {
   login(auth: AuthConfig, signal: AbortSignal): Promise<{ readonly status: string; readonly identityToken: string }>
   /** Subscribes to the events of this node and, on managers, of the cluster. Returns a function that unsubscribes. */
   subscribe(listener: (event: EngineEvent) => void): () => void
-  /** Returns the last events, oldest first. */
-  history(): readonly EngineEvent[]
+  /** Yields the changes of tasks that `subscribe` leaves out. Undefined unless this node is a manager. */
+  watchTasks(signal: AbortSignal): AsyncIterable<EngineEvent> | undefined
+  /** Returns the events before this call, oldest first. Some may be older than `sinceMs`. */
+  history(sinceMs: number): AsyncIterable<EngineEvent>
   /** Returns the value of the header `Swarm` for pings, such as `active/manager`. */
   swarmState(): string
   now(): number
@@ -86,15 +87,8 @@ async function diskUsage(ctx: RouteContext, deps: SystemDeps): Promise<void> {
 export function parseInstant(name: string, text: string | undefined, nowMs: number): number | undefined {
   if (text === undefined || text === '' || text === '0') return undefined
   if (/^\d+(\.\d+)?$/.test(text)) return Number(text) * 1e9
-  const duration = /^(?:(\d+)h)?(?:(\d+)m)?(?:(\d+(?:\.\d+)?)s)?$/.exec(text)
-  if (duration !== null) {
-    const [hours, minutes, seconds] = duration.slice(1).map((part: string | undefined) => Number(part ?? 0)) as [
-      number,
-      number,
-      number,
-    ]
-    return (nowMs - (hours * 3_600 + minutes * 60 + seconds) * 1_000) * 1e6
-  }
+  const agoNs = ageNs(text)
+  if (agoNs !== undefined) return nowMs * 1e6 - agoNs
   const parsed = Date.parse(text)
   if (Number.isNaN(parsed))
     throw invalidArgument(
@@ -116,36 +110,38 @@ async function events(ctx: RouteContext, deps: SystemDeps): Promise<void> {
     eventMatches(event, filters) &&
     (since === undefined || event.timeNano >= since) &&
     (until === undefined || event.timeNano <= until)
-  const queue: EngineEvent[] = since === undefined && until === undefined ? [] : deps.history().filter(wanted)
+  const past = since === undefined && until === undefined ? [] : deps.history((since ?? 0) / 1e6)
   const stream = ctx.jsonStream(200, eventContentType(ctx.version, ctx.headers.accept))
-  await follow(ctx, deps, stream, queue, wanted, until)
+  await follow(ctx, deps, stream, past, wanted, until)
   stream.end()
 }
 
 /**
- * Writes the queued and the new events. Ends when the client closes the connection or reads too slowly, or when the
+ * Writes the past and the new events. Ends when the client closes the connection or reads too slowly, or when the
  * time `until` is reached.
  */
 async function follow(
   ctx: RouteContext,
   deps: SystemDeps,
   stream: JsonStream,
-  queue: EngineEvent[],
+  past: AsyncIterable<EngineEvent> | readonly EngineEvent[],
   wanted: (event: EngineEvent) => boolean,
   until: number | undefined,
 ): Promise<void> {
+  const queue: EngineEvent[] = []
   let wake: () => void = () => undefined
   const state = { ended: false }
   const end = (): void => {
     state.ended = true
     wake()
   }
-  const unsubscribe = deps.subscribe((event) => {
+  const receive = (event: EngineEvent): void => {
     if (!wanted(event)) return
     if (queue.length >= EVENT_QUEUE_LIMIT) end()
     else queue.push(event)
     wake()
-  })
+  }
+  const unsubscribe = subscribe(ctx, deps, receive, end)
   let timer: NodeJS.Timeout | undefined
   const endAt = (atMs: number): void => {
     const leftMs = Math.max(0, atMs - deps.now())
@@ -154,6 +150,10 @@ async function follow(
   if (until !== undefined) endAt(until / 1e6)
   ctx.signal.addEventListener('abort', end, { once: true })
   try {
+    for await (const event of past) {
+      if (ctx.signal.aborted) return
+      if (wanted(event)) await stream.write(eventFor(ctx.version, event))
+    }
     for (;;) {
       const event = queue.shift()
       if (event !== undefined) await stream.write(eventFor(ctx.version, event))
@@ -163,5 +163,29 @@ async function follow(
   } finally {
     unsubscribe()
     clearTimeout(timer)
+  }
+}
+
+/**
+ * Tasks change often, so only a client that filters for `type=task` gets all their changes.
+ *
+ * @param end is called when changes would be missed, so that the client connects again
+ */
+function subscribe(
+  ctx: RouteContext,
+  deps: SystemDeps,
+  receive: (event: EngineEvent) => void,
+  end: () => void,
+): () => void {
+  const stopped = new AbortController()
+  const tasks = ctx.query.filters().get('type')?.includes('task') ? deps.watchTasks(stopped.signal) : undefined
+  const forward = async (events: AsyncIterable<EngineEvent>): Promise<void> => {
+    for await (const event of events) receive(event)
+  }
+  if (tasks !== undefined) forward(tasks).then(end, end)
+  const unsubscribe = deps.subscribe(receive)
+  return () => {
+    unsubscribe()
+    stopped.abort()
   }
 }

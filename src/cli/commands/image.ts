@@ -1,4 +1,4 @@
-/** The commands `essaim image …`, and `images`, `pull`, `push`, `rmi`, `load`, `save`, `tag`, `history`, `import`. */
+/** The commands `essaim image …`, and `images`, `pull`, `push`, `rmi`, `load`, `save`, `tag`, `import`. */
 import { invalidArgument, messageOf } from '../../base/errors.ts'
 import type { CommandSpec, GroupSpec } from '../command.ts'
 import { confirmed } from '../confirm.ts'
@@ -159,7 +159,6 @@ const old = (spec: CommandSpec, name = spec.name): CommandSpec => ({ ...spec, na
 
 export default [
   image,
-  old(named.history),
   old(named.ls, 'images'),
   old(named.import),
   old(named.load),

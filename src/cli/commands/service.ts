@@ -14,6 +14,7 @@ import { showConvergence } from '../service/progress.ts'
 import { withOwnFields } from '../service/own-fields.ts'
 import { changedSpec, specOfFlags } from '../service/spec.ts'
 import type { FileIdLookup } from '../service/values.ts'
+import { historyCommand } from '../service/versions.ts'
 import type { Json } from '../parse/given-flags.ts'
 import type { NamedObject, ServiceObject, ServiceSpecObject, TaskObject } from '../swarm-types.ts'
 import type { PortConfigObject } from '../../syntax/ports.ts'
@@ -73,7 +74,8 @@ const create: CommandSpec = {
 }
 
 interface UpdateExtras {
-  readonly rollback?: boolean
+  /** `previous`, or the number of a version. */
+  readonly rollback?: string
   readonly auth?: string | undefined
   /** Whether the manager pins an image that has no digest. Defaults to false. */
   readonly resolveImage?: boolean
@@ -91,7 +93,7 @@ async function sendUpdate(
       query: {
         version: service.Version.Index,
         registryAuthFrom: extras.auth === undefined ? 'spec' : undefined,
-        rollback: extras.rollback === true ? 'previous' : undefined,
+        rollback: extras.rollback,
         resolveImage: extras.resolveImage === true ? undefined : '0',
       },
       body: spec,
@@ -116,7 +118,7 @@ const update: CommandSpec = {
         .Id
     if (options['rollback'] === true && Object.keys(options).some((name) => !WITH_ROLLBACK.has(name)))
       throw invalidArgument('rollback', 'other flags may not be combined with --rollback')
-    if (options['rollback'] === true) await sendUpdate(cli, service, service.Spec, { rollback: true })
+    if (options['rollback'] === true) await sendUpdate(cli, service, service.Spec, { rollback: 'previous' })
     else {
       const spec = await changedSpec(service.Spec, options, {
         env: cli.env,
@@ -139,10 +141,13 @@ const rollback: CommandSpec = {
   name: 'rollback',
   arguments: '<service>',
   help: "Revert changes to a service's configuration",
-  options: [...DETACHABLE, { flags: '-q, --quiet', help: 'Suppress progress output' }],
+  options: [...DETACHABLE, { flags: '-q, --quiet', help: 'Suppress progress output' }, { flags: '--to <int>', help: 'Restore this version of "service history" (Essaim only)' }],
   async run(cli, [reference = ''], options) {
+    const to = options['to'] as string | undefined
+    if (to !== undefined && !/^\d+$/.test(to))
+      throw invalidArgument('bad-option', `invalid argument "${to}" for "--to": use a number from "service history"`)
     const service = await fetchService(cli.client(), reference)
-    await sendUpdate(cli, service, service.Spec, { rollback: true })
+    await sendUpdate(cli, service, service.Spec, { rollback: to ?? 'previous' })
     cli.stdout.write(`${reference}\n`)
     await converge(cli, service.ID, options, reference)
     return 0
@@ -379,7 +384,7 @@ const scale: CommandSpec = {
 const service: GroupSpec = {
   name: 'service',
   help: 'Manage Swarm services',
-  commands: [create, inspect, logsCommand, ls, ps, rm, rollback, scale, update, webhookCommand],
+  commands: [create, historyCommand, inspect, logsCommand, ls, ps, rm, rollback, scale, update, webhookCommand],
 }
 
 export default [service]

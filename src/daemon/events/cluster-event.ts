@@ -1,23 +1,24 @@
 /** Converts a change of the cluster's store to an event, as dockerd's managers report it. Pure. */
 import type { WatchEvent } from '../../../proto/gen/control.ts'
-import type { Node, Service, StoreAction, Volume } from '../../../proto/gen/objects.ts'
-import { StoreActionKind } from '../../../proto/gen/objects.ts'
+import type { Node, Service, StoreAction, Task, Volume } from '../../../proto/gen/objects.ts'
+import { StoreActionKind, TaskState } from '../../../proto/gen/objects.ts'
 import { apiNode } from '../../api/convert/nodes.ts'
 import { serviceToJson } from '../../api/convert/services.ts'
 import { ownerOf } from '../../base/stack-labels.ts'
+import { containerName } from '../../service-spec/templates.ts'
 
 type Attributes = Readonly<Record<string, string>>
 
 /** The kinds of objects whose changes are events. */
-export const EVENT_KINDS = ['node', 'service', 'network', 'secret', 'config', 'volume'] as const
-type Target = Extract<StoreAction['target'], { $case: Exclude<ClusterEvent['type'], 'volume'> }>
+export const EVENT_KINDS = ['node', 'service', 'network', 'secret', 'config', 'volume', 'task'] as const
+type Target = Extract<StoreAction['target'], { $case: Exclude<ClusterEvent['type'], 'volume' | 'task'> }>
 
 const targetOf = (action: StoreAction | undefined): Target | undefined =>
   EVENT_KINDS.some((kind) => kind === action?.target?.$case) ? (action?.target as Target) : undefined
 
 export interface ClusterEvent {
   readonly type: (typeof EVENT_KINDS)[number]
-  readonly action: 'create' | 'update' | 'remove' | 'failover'
+  readonly action: 'create' | 'update' | 'remove' | 'failover' | 'complete' | 'fail' | 'reject'
   readonly id: string
   readonly attributes: Attributes
   /** The stack that owns the object, if any. */
@@ -39,6 +40,8 @@ export function toClusterEvent({ action, previous }: WatchEvent): ClusterEvent |
     return previous?.target?.$case === 'volume'
       ? toFailoverEvent(previous.target.value, action.target.value)
       : undefined
+  // The watch sends a task only when it ends by itself.
+  if (action?.target?.$case === 'task') return toTaskEvent(action.target.value, findTaskEnd(action.target.value))
   const now = targetOf(action)
   const before = targetOf(previous)
   const verb = ACTIONS[action?.kind ?? StoreActionKind.UNKNOWN]
@@ -50,6 +53,39 @@ export function toClusterEvent({ action, previous }: WatchEvent): ClusterEvent |
   const stack = ownerOf(target.value.spec?.annotations?.labels)
   const attributes = { name: nameOf(target), ...changes }
   return { type: target.$case, action: verb, id: target.value.id, attributes, ...(stack !== '' && { stack }) }
+}
+
+const MAX_ERROR_LENGTH = 500
+const TASK_ENDS: Readonly<Partial<Record<TaskState, ClusterEvent['action']>>> = {
+  [TaskState.COMPLETE]: 'complete',
+  [TaskState.FAILED]: 'fail',
+  [TaskState.REJECTED]: 'reject',
+}
+
+const findTaskEnd = ({ status }: Task): ClusterEvent['action'] | undefined => status && TASK_ENDS[status.state]
+
+/** Returns the event for any change of a task, except for its end. */
+export function toTaskChange({ action, previous }: WatchEvent): ClusterEvent | undefined {
+  if (action?.target?.$case !== 'task') return undefined
+  const task = action.target.value
+  const isEnd = previous?.target?.$case === 'task' && findTaskEnd(previous.target.value) !== findTaskEnd(task)
+  return isEnd ? undefined : toTaskEvent(task, ACTIONS[action.kind])
+}
+
+/** Docker has no events of tasks. */
+function toTaskEvent(task: Task, action: ClusterEvent['action'] | undefined): ClusterEvent | undefined {
+  const { id, status, serviceId, serviceAnnotations, nodeId } = task
+  if (serviceId === '' || status === undefined || action === undefined) return undefined
+  const attributes = {
+    name: containerName(task),
+    'com.docker.swarm.node.id': nodeId,
+    'com.docker.swarm.service.id': serviceId,
+    'com.docker.swarm.service.name': serviceAnnotations?.name ?? '',
+    ...((action === 'fail' || action === 'complete') && status.container && { exitCode: String(status.container.exitCode) }),
+    // `docker events` prints it as it is.
+    ...(status.error !== '' && { error: status.error.slice(0, MAX_ERROR_LENGTH).replaceAll(/\p{C}/gu, ' ') }),
+  }
+  return { type: 'task', action, id, attributes, stack: ownerOf(serviceAnnotations?.labels) }
 }
 
 /** Nodes publish the other events of volumes themselves. */

@@ -1,17 +1,18 @@
 /**
- * Publishes changes of nodes, services, networks, secrets and configs for `GET /events` on a manager. Their scope is
- * swarm.
+ * Publishes changes of nodes, services, networks, secrets and configs, and the ends of tasks, for `GET /events` on a
+ * manager. Their scope is swarm.
  *
  * The source is a watch on the store of this node's manager. As in dockerd, changes are lost while there is no watch,
  * for example while the manager process restarts.
  */
 import type { WatchEvent, WatchRequest } from '../../../proto/gen/control.ts'
+import type { EngineEvent } from '../../api-types/events.ts'
 import { sleep, type Clock } from '../../base/clock.ts'
 import { messageOf } from '../../base/errors.ts'
 import { untilAborted } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
-import { toClusterEvent, EVENT_KINDS } from './cluster-event.ts'
-import type { EventBus } from './event-bus.ts'
+import { toClusterEvent, toTaskChange, EVENT_KINDS } from './cluster-event.ts'
+import { createEvent, type EventBus } from './event-bus.ts'
 
 /** Interval at which this node checks whether it has a running manager. */
 const RETRY_MS = 1_000
@@ -70,7 +71,7 @@ export class ClusterEvents {
   async #watch(signal: AbortSignal): Promise<void> {
     const { bus, control } = this.#components
     try {
-      for await (const event of control.watch({ kinds: EVENT_KINDS, afterStoreIndex: 0 }, signal)) {
+      for await (const event of control.watch({ kinds: EVENT_KINDS, afterStoreIndex: 0, onlyTaskEnds: true }, signal)) {
         if (event.established) this.#active.resolve(undefined)
         this.#components.onChange?.(event)
         const published = toClusterEvent(event)
@@ -80,5 +81,17 @@ export class ClusterEvents {
     } finally {
       this.#active = Promise.withResolvers()
     }
+  }
+}
+
+/** Yields every change of a task except its end, which `ClusterEvents` publishes. These events are not kept. */
+export async function* watchTasks(
+  { clock, control }: Pick<ClusterEventsComponents, 'clock' | 'control'>,
+  signal: AbortSignal,
+): AsyncGenerator<EngineEvent> {
+  for await (const change of control.watch({ kinds: ['task'], afterStoreIndex: 0 }, signal)) {
+    const event = toTaskChange(change)
+    if (event !== undefined)
+      yield createEvent(clock.wallMs(), event.type, event.action, event.id, event.attributes, 'swarm', event.stack)
   }
 }

@@ -1,6 +1,7 @@
 /** Combines the events of all parts into one stream, which `GET /events` reads. */
 import type { Clock } from '../../base/clock.ts'
 import { EVENT_STACK, type EngineEvent } from '../../api-types/events.ts'
+import type { EventLog } from '../../history/event-log.ts'
 
 export type EventListener = (event: EngineEvent) => void
 
@@ -17,45 +18,47 @@ export interface EventBus {
     stack?: string,
   ): void
   subscribe(listener: EventListener): () => void
-  /** The last `historyLimit` events, oldest first. */
-  history(): readonly EngineEvent[]
+  /** See `EventLog.read`. */
+  history(sinceMs: number): AsyncIterable<EngineEvent>
   listeners(): number
   /** Number of events since the start. */
   published(): number
 }
 
-export function createEventBus(clock: Clock, historyLimit: number): EventBus {
+export function createEventBus(clock: Clock, log: Pick<EventLog, 'add' | 'read'>): EventBus {
   const listeners = new Set<EventListener>()
-  const history: EngineEvent[] = []
   let published = 0
   const publish = (event: EngineEvent): void => {
     published += 1
-    history.push(event)
-    if (history.length > historyLimit) history.shift()
+    log.add(event)
     for (const listener of listeners) listener(event)
   }
   return {
     publish,
-    emit(type, action, id, attributes = {}, scope = 'local', stack) {
-      const nowMs = clock.wallMs()
-      publish({
-        ...(stack !== undefined && { [EVENT_STACK]: stack }),
-        Type: type,
-        Action: action,
-        Actor: { ID: id, Attributes: attributes },
-        scope,
-        time: Math.floor(nowMs / 1000),
-        timeNano: nowMs * 1e6,
-        // Clients of the first API versions read these fields.
-        ...(type === 'container' || type === 'image' ? { status: action, id } : {}),
-      })
-    },
+    emit: (...facts) => publish(createEvent(clock.wallMs(), ...facts)),
     subscribe(listener) {
       listeners.add(listener)
       return () => listeners.delete(listener)
     },
-    history: () => history,
+    history: (sinceMs) => log.read(sinceMs),
     listeners: () => listeners.size,
     published: () => published,
+  }
+}
+
+export function createEvent(
+  nowMs: number,
+  ...[type, action, id, attributes = {}, scope = 'local', stack]: Parameters<EventBus['emit']>
+): EngineEvent {
+  return {
+    ...(stack !== undefined && { [EVENT_STACK]: stack }),
+    Type: type,
+    Action: action,
+    Actor: { ID: id, Attributes: attributes },
+    scope,
+    time: Math.floor(nowMs / 1000),
+    timeNano: nowMs * 1e6,
+    // Clients of the first API versions read these fields.
+    ...(type === 'container' || type === 'image' ? { status: action, id } : {}),
   }
 }

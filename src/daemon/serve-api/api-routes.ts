@@ -38,6 +38,7 @@ import type { VolumeService } from '../../runtime/volume/contract.ts'
 import type { ClusterWorker } from '../node/agent.ts'
 import type { Configuration } from '../config/configuration.ts'
 import { diskSpace, type DiskWatch } from '../disk/watch.ts'
+import { watchTasks } from '../events/cluster-events.ts'
 import type { EventBus } from '../events/event-bus.ts'
 import { PRODUCT_ROOT } from '../paths.ts'
 import type { NodePlugins } from '../plugins/node-plugins.ts'
@@ -187,6 +188,7 @@ function localNetwork(plane: NetworkPlane, reference: string): string | undefine
 
 export function systemDeps(parts: RouteParts): SystemDeps {
   const { configuration, hostInfo, version, runtimes, id, clock, bus, images, engine, plane, swarm, agent } = parts
+  const control = createControlClient({ channel: () => swarm.controlChannel(), errorOf: fromServiceError, clock })
   const build = readBuildFacts(join(PRODUCT_ROOT, 'dist/build.json'))
   const tools = toolVersions({
     runtime: runtimes.get(configuration().defaultRuntime) ?? configuration().defaultRuntime,
@@ -218,7 +220,8 @@ export function systemDeps(parts: RouteParts): SystemDeps {
     diskUsage: (types) => diskUsage(parts, types),
     login: (auth, signal) => images.login(auth, signal),
     subscribe: (listener) => bus.subscribe(listener),
-    history: () => bus.history(),
+    watchTasks: (signal) => (swarm.status().manager ? watchTasks({ clock, control }, signal) : undefined),
+    history: (sinceMs) => bus.history(sinceMs),
     swarmState: () => swarmHeader(swarm),
     now: () => clock.wallMs(),
   }

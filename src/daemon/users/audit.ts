@@ -140,7 +140,9 @@ function sentNames({ exchange }: ApiRequest, key: string): { readonly name: stri
   // Only what the route reads counts. Otherwise a client could choose what the log says.
   const findDetail = (): string => {
     if (key.endsWith('/exec')) return /^[\w./-]{2,}$/.exec(text('Cmd', '0'))?.[0] ?? ''
-    if (key === 'POST /services/{id}/update' && exchange.query.text('rollback') === 'previous') return 'rollback'
+    const rollback = key === 'POST /services/{id}/update' ? (exchange.query.text('rollback') ?? '') : ''
+    if (rollback === 'previous') return 'rollback'
+    if (/^\d+$/.test(rollback)) return `rollback to version ${rollback}`
     return key.includes(' /services/') ? text('TaskTemplate', 'ContainerSpec', 'Image') : text('Image') || text('Role')
   }
   return { name: text('Name') || (exchange.query.text('name') ?? ''), detail: findDetail() }

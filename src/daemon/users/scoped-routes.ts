@@ -5,6 +5,7 @@
 import { invalidArgument } from '../../base/errors.ts'
 import type { StoredUser } from '../../../proto/gen/objects.ts'
 import { judgeRegistry, refusal, toVisibleEvent } from '../../access/index.ts'
+import type { EngineEvent } from '../../api-types/events.ts'
 import type { SystemInfo } from '../../api-types/system.ts'
 import { createControlClient, type ControlClient } from '../../api/control-client.ts'
 import { clusterNetworks } from '../../api/convert/networks.ts'
@@ -91,12 +92,23 @@ function scopedSystem(all: SystemDeps, user: StoredUser): SystemDeps {
       judgeRegistry(user, 'serveraddress', host === 'index.docker.io' ? 'docker.io' : host)
       return await all.login(auth, signal)
     },
-    history: () => all.history().flatMap((event) => toVisibleEvent(user, event) ?? []),
+    watchTasks(signal) {
+      const events = all.watchTasks(signal)
+      return events && onlyVisible(user, events)
+    },
+    history: (sinceMs) => onlyVisible(user, all.history(sinceMs)),
     subscribe: (listener) =>
       all.subscribe((event) => {
         const visible = toVisibleEvent(user, event)
         if (visible !== undefined) listener(visible)
       }),
+  }
+}
+
+async function* onlyVisible(user: StoredUser, events: AsyncIterable<EngineEvent>): AsyncGenerator<EngineEvent> {
+  for await (const event of events) {
+    const visible = toVisibleEvent(user, event)
+    if (visible !== undefined) yield visible
   }
 }
 

@@ -4,6 +4,7 @@ import type { Clock } from '../../base/clock.ts'
 import { AUTOMATION_LEVEL } from '../../base/feature-level.ts'
 import type { Logger } from '../../base/logger.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
+import { writeService } from '../service-versions.ts'
 import type { Change, ReadView, Store } from '../store/index.ts'
 import { withStatuses } from './status.ts'
 
@@ -73,7 +74,7 @@ export abstract class PolicyLoop extends RoundLoop {
     if (signal.aborted || this.store.view(changed) === undefined) return
     await this.store.update((view) => {
       const next = changed(view)
-      if (next !== undefined) view.update('service', next)
+      if (next !== undefined) writeService(view, next, { cause: 'updated automatically', atMs: this.clock.wallMs() })
     }, signal)
   }
 }

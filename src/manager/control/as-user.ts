@@ -77,8 +77,11 @@ function visibleView(view: ReadView, user: StoredUser): ReadView {
 /** Objects are found among the visible ones. Lists are complete, because handlers look for conflicts in them. */
 function judgedView(view: WriteView, deployer: Deployer): WriteView {
   if (!hasRole(deployer.user, 'deployer')) throw refusal(deployer.user, '', 'change anything')
+  const visible = visibleView(view, deployer.user)
   return {
-    ...visibleView(view, deployer.user),
+    ...visible,
+    // Versions are read only by the id of a service that the user has found.
+    get: (kind, id) => (kind === 'serviceVersions' ? view : visible).get(kind, id),
     list: (kind) => view.list(kind),
     tasks: (query) => view.tasks(query),
     servicesUsing: (kind, id) => view.servicesUsing(kind, id),

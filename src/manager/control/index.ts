@@ -27,6 +27,7 @@ import { taskHandlers } from './tasks.ts'
 import { volumeHandlers } from './volumes.ts'
 import { userHandlers } from './users.ts'
 import { webhookHandlers } from './webhooks.ts'
+import { versionHandlers } from './versions.ts'
 
 export { attachmentsService, createAttachmentHandlers } from './attachments.ts'
 export { withUsers } from './as-user.ts'
@@ -39,7 +40,7 @@ type ClusterHandlers = 'getCluster' | 'updateCluster' | 'listNodes' | 'getNode' 
 /** The handlers of `ControlService` that this folder implements. */
 export type ControlHandlers = Omit<
   Handlers<typeof ControlService>,
-  ClusterHandlers | 'updateVolume' | 'forceTakeover' | keyof TagQueries['handlers'] | keyof IpamQueries['handlers']
+  ClusterHandlers | 'updateVolume' | 'forceTakeover' | 'watchHappenings' | keyof TagQueries['handlers'] | keyof IpamQueries['handlers']
 >
 
 export function createControlHandlers(
@@ -48,6 +49,7 @@ export function createControlHandlers(
   const parts: ControlParts = { random: systemRandom, ...components }
   return {
     ...serviceHandlers(parts),
+    ...versionHandlers(parts),
     ...webhookHandlers(parts),
     ...taskHandlers(parts),
     ...networkHandlers(parts),

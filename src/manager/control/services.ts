@@ -30,6 +30,7 @@ import { checkAutomation, ignoredReplicas, withForcedRun, withOwnReplicas, withS
 import { isSameService } from '../orchestrator/same-spec.ts'
 import { createdAtMs } from '../orchestrator/task-life.ts'
 import { effectiveMode, nextSpecVersion } from '../service-state.ts'
+import { removeService, writeService } from '../service-versions.ts'
 import type { ReadView } from '../store/contract.ts'
 import { requireSpecSeen } from '../store/spec-lock.ts'
 import { checkBackupLabels } from '../volume-backups/index.ts'
@@ -44,6 +45,7 @@ import { isJob, validateServiceSpec } from './validate/service.ts'
 import { checkPortAddresses, portWarnings } from './ports.ts'
 import { canonical } from '../../syntax/image-reference.ts'
 import { checkMovePolicy, volumeWarnings } from '../volumes/status.ts'
+import { formatCause, restoreVersion } from './versions.ts'
 
 const FILTER_KEYS = ['id', 'name', 'label', 'mode', 'runtime']
 const MODE_NAMES: Readonly<Record<string, string>> = {
@@ -55,7 +57,7 @@ const MODE_NAMES: Readonly<Record<string, string>> = {
 
 export function serviceHandlers({ store, wholeStore = store, clock, random }: ControlParts) {
   return {
-    async createService({ spec }: CreateServiceRequest): Promise<ServiceReply> {
+    async createService({ spec, user }: CreateServiceRequest): Promise<ServiceReply> {
       validateServiceSpec(spec)
       const id = newClusterObjectId(random)
       const warnings = await store.update((view) => {
@@ -68,7 +70,7 @@ export function serviceHandlers({ store, wholeStore = store, clock, random }: Co
         requireIngress(view, service)
         checkHttpPorts(view, service)
         const warnings = [...checkLabels(view, service), ...portWarnings(view, service)]
-        view.create('service', withStatuses(service, clock.wallMs()))
+        writeService(view, withStatuses(service, clock.wallMs()), { cause: 'created', user, atMs: clock.wallMs() })
         return warnings
       })
       return store.view((view) => ({
@@ -78,7 +80,7 @@ export function serviceHandlers({ store, wholeStore = store, clock, random }: Co
     },
 
     async updateService(request: UpdateServiceRequest): Promise<ServiceReply> {
-      if (!request.rollback) validateServiceSpec(request.spec)
+      if (!request.rollback && request.toVersion === undefined) validateServiceSpec(request.spec)
       const { id, warnings } = await store.update((view) => {
         const service = find(view, 'service', request.reference)
         requireSpecSeen(service.meta, request.version)
@@ -89,7 +91,8 @@ export function serviceHandlers({ store, wholeStore = store, clock, random }: Co
           ? []
           : [...checkLabels(view, next), ...portWarnings(view, next), ...ignoredReplicas(service, next)]
         const updated = withNextIteration(withStatuses(next, clock.wallMs()), clock.wallMs())
-        view.update('service', request.rollback ? updated : withForcedRun(service, updated, view, clock.wallMs()))
+        const written = request.rollback ? updated : withForcedRun(service, updated, view, clock.wallMs())
+        writeService(view, written, { cause: formatCause(request), user: request.user, atMs: clock.wallMs() })
         return { id: service.id, warnings }
       })
       return store.view((view) => ({
@@ -99,7 +102,7 @@ export function serviceHandlers({ store, wholeStore = store, clock, random }: Co
     },
 
     async removeService({ reference }: RemoveRequest): Promise<Empty> {
-      await store.update((view) => view.remove('service', find(view, 'service', reference).id))
+      await store.update((view) => removeService(view, find(view, 'service', reference).id))
       return {}
     },
 
@@ -185,9 +188,10 @@ function requireIngress(view: ReadView, service: Service): void {
 }
 
 function withNewSpec(view: ReadView, service: Service, request: UpdateServiceRequest): Service {
-  validateServiceSpec(request.spec)
+  const wanted = request.toVersion === undefined ? request.spec : restoreVersion(view, service, request.toVersion)
+  validateServiceSpec(wanted)
   const spec = withRegistryAuth(
-    withOwnReplicas(acceptSpec(view, request.spec, service.id), service),
+    withOwnReplicas(acceptSpec(view, wanted, service.id), service),
     service,
     request.registryAuthFrom,
   )

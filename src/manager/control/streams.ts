@@ -2,6 +2,7 @@
 import type { LogsReply, LogsRequest, WatchEvent, WatchRequest } from '../../../proto/gen/control.ts'
 import { StoreActionKind, type StoreAction } from '../../../proto/gen/objects.ts'
 import { EssaimError, invalidArgument } from '../../base/errors.ts'
+import { hasJustEnded } from '../history/index.ts'
 import type { CallContext, MessageSink } from '../rpc/contract.ts'
 import type { Change, Commit, ObjectKind } from '../store/contract.ts'
 import type { ControlParts } from './parts.ts'
@@ -21,6 +22,9 @@ export function streamHandlers({ store, logBroker }: ControlParts) {
     /** Ends when the client disconnects. A client that reads too slowly gets the error `watch-overrun`. */
     async watch(request: WatchRequest, replies: MessageSink<WatchEvent>, call: CallContext): Promise<void> {
       const kinds = request.kinds.length === 0 ? KINDS : request.kinds.map(kindNamed)
+      const isWanted = (change: Change): boolean =>
+        kinds.includes(change.kind) &&
+        (change.kind !== 'task' || request.onlyTaskEnds !== true || hasJustEnded(change as Change<'task'>))
       const { initial, watch } = store.watch((view) => view.index, { kinds })
       const close = (): void => watch.close()
       call.signal.addEventListener('abort', close, { once: true })
@@ -34,7 +38,7 @@ export function streamHandlers({ store, logBroker }: ControlParts) {
         }
         await replies.write({ storeIndex: initial, action: undefined, previous: undefined, established: true })
         for await (const commit of watch.commits) {
-          for (const event of eventsOf(commit, kinds)) await replies.write(event)
+          for (const event of eventsOf(commit, isWanted)) await replies.write(event)
         }
       } finally {
         call.signal.removeEventListener('abort', close)
@@ -59,9 +63,9 @@ function kindNamed(name: string): ObjectKind {
   return kind
 }
 
-function* eventsOf(commit: Commit, kinds: readonly ObjectKind[]): Generator<WatchEvent> {
+function* eventsOf(commit: Commit, isWanted: (change: Change) => boolean): Generator<WatchEvent> {
   for (const change of commit.changes) {
-    if (!kinds.includes(change.kind)) continue
+    if (!isWanted(change)) continue
     yield {
       storeIndex: commit.index,
       action: redactAction(toAction(change, change.object, ACTION_KINDS[change.type])),

@@ -2,6 +2,7 @@
 import { TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
 import type { WriteView } from '../store/index.ts'
 import { isServing } from './task-life.ts'
+import { writeService } from '../service-versions.ts'
 
 export type StoreStep =
   | { readonly type: 'create'; readonly task: Task }
@@ -55,7 +56,10 @@ const EXECUTORS: Executors = {
     if (view.get('task', taskId) !== undefined) view.remove('task', taskId)
   },
   service(view, { service }) {
-    if (view.get('service', service.id) !== undefined) view.update('service', service)
+    if (view.get('service', service.id) === undefined) return
+    // A rollback is the only way in which the orchestrator changes a spec.
+    const atMs = service.updateStatus?.startedAtMs ?? 0
+    writeService(view, service, { cause: 'rolled back, because a new task failed', atMs })
   },
 }
 

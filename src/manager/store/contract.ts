@@ -15,6 +15,7 @@ import type {
   Node,
   Secret,
   Service,
+  ServiceVersions,
   StoreAction,
   StoredUser,
   Task,
@@ -26,6 +27,7 @@ export interface ObjectKinds {
   readonly cluster: Cluster
   readonly node: Node
   readonly service: Service
+  readonly serviceVersions: ServiceVersions
   readonly task: Task
   readonly network: Network
   readonly secret: Secret

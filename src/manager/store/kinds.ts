@@ -70,6 +70,7 @@ export const KINDS: { readonly [K in ObjectKind]: Kind<K> } = {
   acmeAccount: { kind: 'acmeAccount', noun: 'ACME account', names: () => [], uniqueName: false },
   acmeCertificate: { kind: 'acmeCertificate', noun: 'certificate', names: () => [], uniqueName: false },
   service: { kind: 'service', noun: 'service', names: specName, uniqueName: true },
+  serviceVersions: { kind: 'serviceVersions', noun: 'versions of service', names: () => [], uniqueName: false },
   task: { kind: 'task', noun: 'task', names: () => [], uniqueName: false },
 }
 

@@ -178,6 +178,7 @@ export class AssignmentBoard {
       case 'acmeAccount':
       case 'acmeCertificate':
       case 'backupRepository':
+      case 'serviceVersions':
       case 'user':
       case 'cluster':
       case 'secret':

@@ -1,0 +1,39 @@
+/** The command `essaim service history`, which docker does not have. */
+import type { ServiceVersion } from '../../api-types/history.ts'
+import type { CommandSpec } from '../command.ts'
+import { formatChange, formatLocalTime } from '../output/history.ts'
+import { renderListing, type Fields } from '../output/listing.ts'
+
+const FIELDS: Fields<ServiceVersion> = {
+  Version: ['VERSION', ({ Number }) => String(Number)],
+  Current: ['CURRENT', ({ Current }) => (Current ? '*' : '')],
+  Time: ['TIME', ({ Time }) => formatLocalTime(Time)],
+  User: ['USER', ({ User }) => User],
+  Cause: ['CAUSE', ({ Cause }) => Cause],
+  Image: ['IMAGE', ({ Image }) => Image.replace(/(@sha256:[\da-f]{12})[\da-f]+$/, '$1')],
+  Changes: [
+    'CHANGES',
+    ({ Changes }) => Changes.map((change) => (change.Field === 'Image' ? 'Image' : formatChange(change))).join(', '),
+  ],
+}
+
+export const historyCommand: CommandSpec = {
+  name: 'history',
+  arguments: '<service>',
+  help: 'List the last ten versions of a service',
+  options: [
+    {
+      flags: '--format <string>',
+      help: "Format output using a custom template ('table', 'table TEMPLATE', 'json', 'TEMPLATE')",
+    },
+  ],
+  async run(cli, [reference = ''], options) {
+    const path = `/services/${encodeURIComponent(reference)}/versions`
+    const versions = await cli.client().json<ServiceVersion[]>('GET', path)
+    const columns = Object.keys(FIELDS)
+      .map((name) => `{{.${name}}}`)
+      .join('\t')
+    cli.stdout.write(renderListing(versions, { fields: FIELDS, columns, format: options['format'] as string }))
+    return 0
+  },
+}

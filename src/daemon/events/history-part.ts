@@ -1,0 +1,69 @@
+/** Stores what this node's manager reports while it leads (`src/manager/history`), and serves `GET /history`. */
+import { stripVTControlCharacters } from 'node:util'
+import type { Happening } from '../../api-types/history.ts'
+import type { ControlClient } from '../../api/control-client.ts'
+import { historyRoutes } from '../../api/routes/history.ts'
+import { messageOf } from '../../base/errors.ts'
+import { HistoryWriter } from '../../history/happenings.ts'
+import type { ManagerTimeline } from '../../history/index.ts'
+import type { Basics, NodePart } from '../node-part.ts'
+import type { SwarmNode } from '../node/swarm.ts'
+import { answerLoop } from '../queries/answer-loop.ts'
+
+const LAST_LINES = 10
+const MAX_LINE_BYTES = 300
+/** Then the failure is stored with the lines that have arrived. */
+const LOG_TIMEOUT_MS = 5_000
+
+interface HistoryNeeds {
+  readonly control: ControlClient
+  readonly swarm: SwarmNode
+  /** This part starts and stops it, so that it takes the last happenings. */
+  readonly timeline: ManagerTimeline
+}
+
+export function createHistoryPart({ clock, logger }: Basics, { control, swarm, timeline }: HistoryNeeds): NodePart {
+  const stopping = new AbortController()
+  const readLastLines = async (taskId: string): Promise<readonly string[]> => {
+    const options = { follow: false, stdout: true, stderr: true, tail: LAST_LINES, sinceMs: 0, untilMs: 0 }
+    const signal = AbortSignal.any([stopping.signal, AbortSignal.timeout(LOG_TIMEOUT_MS)])
+    let lines: readonly string[] = []
+    try {
+      for await (const reply of control.logs({ serviceIds: [], taskIds: [taskId], options }, signal))
+        lines = [...lines, ...reply.lines.slice(-LAST_LINES).map(({ data }) => toSafeLine(data))].slice(-LAST_LINES)
+    } catch (error) {
+      logger.debug({ taskId, reason: messageOf(error) }, 'the last lines of a task are not available')
+    }
+    return lines
+  }
+  const writer = new HistoryWriter({ clock, timeline, readLastLines })
+  const loop = answerLoop(
+    { clock, logger, isManager: () => swarm.status().manager },
+    {
+      name: 'happenings',
+      watch: (signal) => control.watchHappenings({}, signal),
+      async answer({ items }) {
+        for (const { json, atMs, count } of items) writer.add(JSON.parse(json) as Happening, atMs, count)
+      },
+    },
+  )
+  return {
+    routes: historyRoutes({ timeline, now: () => clock.wallMs() }),
+    warnings: () => timeline.warnings(),
+    start() {
+      timeline.start()
+      loop.kick()
+    },
+    async stop() {
+      stopping.abort(new Error('essaimd stops'))
+      await loop.stop()
+      await writer.settle()
+      await timeline.stop()
+    },
+  }
+}
+
+function toSafeLine(data: Uint8Array): string {
+  const text = stripVTControlCharacters(Buffer.from(data.subarray(0, MAX_LINE_BYTES)).toString())
+  return text.replaceAll(/[\p{C}\p{Zl}\p{Zp}]/gu, ' ').trimEnd()
+}

@@ -1,0 +1,100 @@
+/** Describes the changes of nodes, volumes, backups and certificates. Pure. */
+import { NodeAvailability, NodeRole, NodeState, TaskState, type Node } from '../../../proto/gen/objects.ts'
+import type { Happening, HistoryLevel } from '../../api-types/history.ts'
+import { ownerOf } from '../../base/stack-labels.ts'
+import type { Change, ReadView } from '../store/index.ts'
+
+type Sentence = readonly [level: HistoryLevel, text: string]
+
+const toHappenings = (sentences: Iterable<Sentence>, about: Omit<Happening, 'Level' | 'Text'>): readonly Happening[] =>
+  [...sentences].map(([Level, Text]) => ({ ...about, Level, Text }))
+
+export function describeNode({ type, object, previous }: Change<'node'>, view: ReadView): readonly Happening[] {
+  const name = object.description?.hostname
+  // A node tells its name when it first connects.
+  if (name === undefined) return []
+  const about = { Kind: 'node', Node: name } as const
+  if (type === 'remove') return toHappenings([['info', `The node ${name} was removed`]], about)
+  if (previous?.description === undefined) return toHappenings([['info', `The node ${name} joined`]], about)
+  const sentences = [...describeNodeState(previous, object, view), ...describeNodeHealth(previous, object)]
+  return toHappenings(
+    sentences.map(([level, text]) => [level, `The node ${name} ${text}`]),
+    about,
+  )
+}
+
+const AVAILABILITIES = {
+  [NodeAvailability.ACTIVE]: 'was activated',
+  [NodeAvailability.PAUSE]: 'was paused',
+  [NodeAvailability.DRAIN]: 'was drained',
+}
+
+function* describeNodeState(before: Node, { id, status, spec, role }: Node, view: ReadView): Generator<Sentence> {
+  const [wasDown, isDown] = [before.status, status].map((each) => each?.state === NodeState.DOWN)
+  if (isDown && !wasDown) {
+    const count = [...view.tasks({ nodeId: id })].filter((task) => task.status?.state === TaskState.RUNNING).length
+    const reason = status?.message === 'heartbeat failure' ? 'it stopped sending heartbeats' : status?.message
+    yield ['error', `went down with ${count} running ${count === 1 ? 'task' : 'tasks'}: ${reason}`]
+  }
+  if (wasDown && status?.state === NodeState.READY) yield ['info', 'came back']
+  if (status?.restartGraceMs && !before.status?.restartGraceMs) yield ['info', 'announced a restart']
+  if (spec && spec.availability !== before.spec?.availability) yield ['info', AVAILABILITIES[spec.availability]]
+  if (role !== before.role) yield ['info', `became a ${role === NodeRole.MANAGER ? 'manager' : 'worker'}`]
+}
+
+function* describeNodeHealth({ description: before }: Node, { description: after }: Node): Generator<Sentence> {
+  if (before === undefined || after === undefined) return
+  if (after.diskNearlyFull !== before.diskNearlyFull)
+    yield after.diskNearlyFull ? ['error', 'has a nearly full disk'] : ['info', 'has enough disk space again']
+  for (const problem of after.networkProblems)
+    if (!before.networkProblems.includes(problem)) yield ['warning', `reports: ${problem}`]
+  if (before.networkProblems.length > 0 && after.networkProblems.length === 0)
+    yield ['info', 'reaches the other nodes again']
+  if (after.engine && after.engine.version !== before.engine?.version)
+    yield ['info', `now runs version ${after.engine.version}`]
+}
+
+export function describeVolume({ type, object: volume, previous }: Change<'volume'>): readonly Happening[] {
+  const { name, hostname, labels, epoch, missing, failures, replication } = volume
+  const sentences: Sentence[] = type === 'remove' ? [['info', `The volume ${name} was removed from ${hostname}`]] : []
+  if (type === 'update' && previous !== undefined) {
+    const operation = epoch === previous.epoch ? undefined : previous.operation?.kind?.$case
+    const results = {
+      move: ['info', `The volume ${name} moved from ${previous.hostname} to ${hostname}`],
+      restore: ['warning', `The volume ${name} was restored from a backup, on ${hostname}`],
+      convert: ['info', `The volume ${name} got the driver ${volume.driver?.name || 'local'}`],
+      takeover: ['warning', `The volume ${name} failed over to ${hostname}: ${replication?.takeover?.message ?? ''}`],
+    } as const
+    if (operation !== undefined) sentences.push(results[operation])
+    if (missing && !previous.missing) sentences.push(['error', `The data of the volume ${name} is missing`])
+    for (const { operationId, reason, cancelled } of failures)
+      if (!cancelled && !previous.failures.some((known) => known.operationId === operationId))
+        sentences.push(['error', `An operation on the volume ${name} failed: ${reason}`])
+  }
+  return toHappenings(sentences, { Kind: 'volume', Volume: name, Node: hostname, Stack: ownerOf(labels) })
+}
+
+export function describeBackups({ type, object, previous }: Change<'backupRepository'>): readonly Happening[] {
+  if (type === 'remove') return []
+  const { id, volume, failure, damage, backups } = object
+  const what = volume ? `the volume ${volume.name}` : id === 'cluster' ? "the cluster's state" : id
+  const sentences: Sentence[] = []
+  if (failure && failure.atMs !== previous?.failure?.atMs)
+    sentences.push(['error', `The backup of ${what} failed: ${failure.reason}`])
+  if (damage !== '' && damage !== previous?.damage)
+    sentences.push(['error', `The backups of ${what} are damaged: ${damage}`])
+  if ((backups.at(-1)?.timeMs ?? 0) > (previous?.backups.at(-1)?.timeMs ?? 0))
+    sentences.push(['info', `A backup of ${what} was saved`])
+  return toHappenings(sentences, { Kind: 'backup', ...(volume && { Volume: volume.name, Stack: ownerOf(volume.labels) }) })
+}
+
+export function describeCertificate({ type, object, previous }: Change<'acmeCertificate'>): readonly Happening[] {
+  if (type === 'remove') return []
+  const { id, issued, failure } = object
+  const sentences: Sentence[] = []
+  if (issued && issued.receivedAtMs !== previous?.issued?.receivedAtMs)
+    sentences.push(['info', `The certificate for ${id} was ${previous?.issued ? 'renewed' : 'issued'}`])
+  if (failure && failure.atMs !== previous?.failure?.atMs)
+    sentences.push(['error', `The order of a certificate for ${id} failed: ${failure.reason}`])
+  return toHappenings(sentences, { Kind: 'certificate' })
+}

@@ -1,0 +1,81 @@
+/** Follows the commits while this manager leads, and hands their descriptions to this machine's essaimd. */
+import type { Empty, Happenings, Happenings_Item } from '../../../proto/gen/control.ts'
+import type { Happening } from '../../api-types/history.ts'
+import type { Clock } from '../../base/clock.ts'
+import { untilAborted } from '../../base/lifecycle.ts'
+import type { CallContext, MessageSink } from '../rpc/contract.ts'
+import type { Change, Commit, LeaderLoop, ObjectKind, ReadView, Store } from '../store/index.ts'
+import { shorten } from './changes.ts'
+import { describeBackups, describeCertificate, describeNode, describeVolume } from './cluster.ts'
+import { describeService } from './services.ts'
+import { describeTask, findHostname } from './tasks.ts'
+
+/** While essaimd does not read, further happenings are lost. The first ones usually name the cause. */
+const MAX_WAITING = 5_000
+const ITEMS_PER_MESSAGE = 100
+const MAX_SENTENCE_LENGTH = 600
+
+type Describe<K extends ObjectKind> = (change: Change<K>, view: ReadView) => readonly Happening[]
+
+const DESCRIBERS: { readonly [K in ObjectKind]?: Describe<K> } = {
+  node: describeNode,
+  service: describeService,
+  task: describeTask,
+  volume: describeVolume,
+  backupRepository: describeBackups,
+  acmeCertificate: describeCertificate,
+}
+
+export class HistoryRecorder implements LeaderLoop {
+  readonly name = 'history'
+  readonly #store: Store
+  readonly #clock: Clock
+  readonly #nodeId: string
+  readonly #waiting: Happenings_Item[] = []
+  #arrival = Promise.withResolvers<undefined>()
+  #unsubscribe: (() => void) | undefined
+
+  /** @param components `clock` is the machine's: the store's can be far ahead of the time of day */
+  constructor(components: { readonly store: Store; readonly clock: Clock }, nodeId: string) {
+    this.#store = components.store
+    this.#clock = components.clock
+    this.#nodeId = nodeId
+  }
+
+  async start(): Promise<void> {
+    this.#unsubscribe ??= this.#store.onCommit((commit) => this.#onCommit(commit))
+    const Node = this.#store.view((view) => view.count('node') > 1 && findHostname(view, this.#nodeId))
+    if (Node !== false) this.#add({ Kind: 'node', Level: 'info', Text: `The node ${Node} became the leader`, Node }, 1)
+  }
+
+  async stop(): Promise<void> {
+    this.#unsubscribe?.()
+    this.#unsubscribe = undefined
+  }
+
+  /** The handler of `WatchHappenings`. Each happening is sent once. */
+  readonly watch = async (_: Empty, sink: MessageSink<Happenings>, { signal }: CallContext): Promise<void> => {
+    while (!signal.aborted) {
+      if (this.#waiting.length > 0) await sink.write({ items: this.#waiting.splice(0, ITEMS_PER_MESSAGE) })
+      else await untilAborted(this.#arrival.promise, signal).catch(() => undefined)
+    }
+  }
+
+  #onCommit({ changes }: Commit): void {
+    const happenings = this.#store.view((view) =>
+      changes.flatMap((change) => (DESCRIBERS[change.kind] as Describe<ObjectKind> | undefined)?.(change, view) ?? []),
+    )
+    // One commit may say the same of 200 tasks.
+    for (const same of Map.groupBy(happenings, ({ Text, Node = '' }) => `${Node} ${Text}`).values())
+      if (same[0] !== undefined) this.#add(same[0], same.length)
+  }
+
+  #add({ Text, Node, ...happening }: Happening, count: number): void {
+    if (this.#waiting.length >= MAX_WAITING) return
+    // Nodes choose their hostnames and errors.
+    const cleaned = { Text: shorten(Text, MAX_SENTENCE_LENGTH), ...(Node && { Node: shorten(Node) }) }
+    this.#waiting.push({ atMs: this.#clock.wallMs(), count, json: JSON.stringify({ ...happening, ...cleaned }) })
+    this.#arrival.resolve(undefined)
+    this.#arrival = Promise.withResolvers()
+  }
+}

@@ -1,0 +1,75 @@
+/** Describes the changes of a service. Pure. */
+import { UpdateState, type Service } from '../../../proto/gen/objects.ts'
+import { nameOf } from '../../access/index.ts'
+import type { Happening } from '../../api-types/history.ts'
+import { ownerOf } from '../../base/stack-labels.ts'
+import { containerOf } from '../service-state.ts'
+import type { Change, ReadView } from '../store/index.ts'
+import { listChanges } from './changes.ts'
+
+export function describeService({ type, object, previous }: Change<'service'>, view: ReadView): readonly Happening[] {
+  const name = nameOf(object)
+  const about = { Service: name, Stack: ownerOf(object.spec?.annotations?.labels) }
+  if (type === 'remove') return [{ ...about, Kind: 'deploy', Level: 'info', Text: `${name} was removed` }]
+  const happenings =
+    previous === undefined
+      ? [byUser(object, 'deploy', `${name} was created with the image ${containerOf(object.spec)?.image ?? ''}`)]
+      : [describeSpec(previous, object, view), describeUpdate(previous, object), ...describePolicies(previous, object)]
+  return happenings.flatMap((happening) => (happening ? { ...about, ...happening } : []))
+}
+
+function byUser({ changedBy }: Service, Kind: Happening['Kind'], Text: string): Happening {
+  return { Kind, Level: 'info', Text, ...(changedBy && { User: changedBy }) }
+}
+
+function describeSpec(before: Service, after: Service, view: ReadView): Happening | undefined {
+  if (before.specVersion === after.specVersion || !before.spec || !after.spec) return undefined
+  const name = nameOf(after)
+  const Changes = listChanges(before.spec, after.spec)
+  const stored = view.get('serviceVersions', after.id)
+  const version = stored?.meta?.version === after.meta?.version ? stored?.versions.at(-1) : undefined
+  const [from, to] = [before, after].map(({ spec }) =>
+    spec?.mode?.mode?.$case === 'replicated' ? spec.mode.mode.value.replicas : undefined,
+  )
+  if (version !== undefined || Changes.length > Number(from !== to)) {
+    const cause = version?.cause ?? 'updated'
+    const text = `${name} was ${cause}${version ? ` (now version ${version.number})` : ''}`
+    if (!cause.startsWith('rolled back')) return { ...byUser(after, 'deploy', text), Changes }
+    return { ...byUser(after, 'rollback', text), Level: 'warning', Changes }
+  }
+  if (from !== to) return byUser(after, 'scale', `${name} was scaled from ${from} to ${to}`)
+  if (before.spec.task?.forceUpdate === after.spec.task?.forceUpdate) return undefined
+  const isScheduled = before.schedule?.lastRunMs !== after.schedule?.lastRunMs
+  return byUser(after, 'deploy', `${name} was restarted${isScheduled ? ' by its schedule' : ''}`)
+}
+
+const UPDATE_ENDS: Readonly<Partial<Record<UpdateState, readonly [what: string, isPaused: boolean]>>> = {
+  [UpdateState.COMPLETED]: ['update', false],
+  [UpdateState.PAUSED]: ['update', true],
+  [UpdateState.ROLLBACK_COMPLETED]: ['rollback', false],
+  [UpdateState.ROLLBACK_PAUSED]: ['rollback', true],
+}
+
+function describeUpdate(before: Service, after: Service): Happening | undefined {
+  const state = after.updateStatus?.state
+  const end = state === undefined || state === before.updateStatus?.state ? undefined : UPDATE_ENDS[state]
+  if (end === undefined) return undefined
+  const [what, isPaused] = end
+  const Text = `The ${what} of ${nameOf(after)} ${isPaused ? 'was paused, because a new task failed' : 'is complete'}`
+  return { Kind: 'update', Level: isPaused ? 'error' : 'info', Text }
+}
+
+function* describePolicies(before: Service, after: Service): Generator<Happening> {
+  const { scaling, schedule, imageUpdate } = after
+  const name = nameOf(after)
+  if (scaling && before.scaling && scaling.replicas !== before.scaling.replicas) {
+    const Text = `${name} was scaled from ${before.scaling.replicas} to ${scaling.replicas}: ${scaling.reason}`
+    yield { Kind: 'scale', Level: 'info', Text }
+  }
+  if (schedule && schedule.lastSkipMs !== (before.schedule?.lastSkipMs ?? 0)) {
+    const Text = `A scheduled run of ${name} was skipped, because an earlier run or an update had not ended`
+    yield { Kind: 'exit', Level: 'warning', Text }
+  }
+  if (imageUpdate?.message.startsWith('cannot ') && imageUpdate.message !== before.imageUpdate?.message)
+    yield { Kind: 'update', Level: 'warning', Text: `${name} gets no image updates: ${imageUpdate.message}` }
+}

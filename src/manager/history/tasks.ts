@@ -1,0 +1,82 @@
+/** Describes why a task has ended, waits or has moved. Pure. */
+import { NodeAvailability, NodeState, TaskState, type Task } from '../../../proto/gen/objects.ts'
+import type { Happening } from '../../api-types/history.ts'
+import { ownerOf } from '../../base/stack-labels.ts'
+import type { Change, ReadView } from '../store/index.ts'
+
+const ENDS: readonly (TaskState | undefined)[] = [TaskState.COMPLETE, TaskState.FAILED, TaskState.REJECTED]
+
+/** Returns true if the task of a service has ended by itself in this change. */
+export function hasJustEnded({ type, object: task, previous }: Change<'task'>): boolean {
+  const state = task.status?.state
+  return type === 'update' && task.serviceId !== '' && state !== previous?.status?.state && ENDS.includes(state)
+}
+
+/** The sentences name neither the task nor its node, so that repetitions are equal. */
+export function describeTask(change: Change<'task'>, view: ReadView): readonly Happening[] {
+  const { type, object: task, previous } = change
+  if (type !== 'update' || task.serviceId === '' || task.status === undefined) return []
+  const { state, error } = task.status
+  let happening: Happening | undefined
+  if (hasJustEnded(change)) happening = { ...describeEnd(task), Node: findHostname(view, task.nodeId) }
+  else if (state === TaskState.PENDING && error !== '' && error !== previous?.status?.error)
+    happening = { Kind: 'wait', Level: 'warning', Text: `A task of ${serviceName(task)} had to wait: ${error}` }
+  else if (state === TaskState.RUNNING && state !== previous?.status?.state) happening = describeMove(task, view)
+  if (happening === undefined) return []
+  return [{ ...happening, Service: serviceName(task), Stack: ownerOf(task.serviceAnnotations?.labels), Task: task.id }]
+}
+
+const serviceName = (task: Task): string => task.serviceAnnotations?.name ?? ''
+
+export const findHostname = (view: ReadView, nodeId: string): string =>
+  view.get('node', nodeId)?.description?.hostname ?? nodeId
+
+function describeEnd(task: Task): Happening {
+  const isJob = task.jobIteration !== undefined
+  const subject = `A task of ${isJob ? 'the job ' : ''}${serviceName(task)}`
+  const { state, error = '', message = '' } = task.status ?? {}
+  if (state === TaskState.COMPLETE)
+    return isJob
+      ? { Kind: 'exit', Level: 'info', Text: `${subject} has completed` }
+      : { Kind: 'exit', Level: 'warning', Text: `${subject} exited by itself, with status 0` }
+  const verb = state === TaskState.FAILED ? 'failed' : 'could not start'
+  return { Kind: 'failure', Level: 'error', Text: `${subject} ${verb}: ${formatError(error || message)}` }
+}
+
+/** A shell reports a signal as 128 plus its number. */
+const EXIT_CAUSES: Readonly<Record<string, string>> = {
+  126: 'the command cannot be executed',
+  127: 'command not found',
+  134: 'aborted',
+  137: 'killed',
+  139: 'segmentation fault',
+  143: 'terminated',
+}
+
+/** Rewords Swarm's texts, which scripts expect in `service ps`. */
+function formatError(error: string): string {
+  return error
+    .replace(/^task: non-zero exit \(\d+\): dockerexec: unhealthy container/, 'its health check failed')
+    .replace(/^killed: out of memory/, 'it ran out of memory')
+    .replace(/^task: non-zero exit \((\d+)\)/, (_all, status: string) => {
+      const cause = EXIT_CAUSES[status]
+      return `it exited with status ${status}${cause === undefined ? '' : ` (${cause})`}`
+    })
+    .replace(/^task: /, '')
+    .replace('dockerexec: unhealthy container', 'its health check failed')
+}
+
+function describeMove(task: Task, view: ReadView): Happening | undefined {
+  if (task.slot === 0) return undefined
+  // Tasks in between may have failed before they had a container.
+  const [earlier] = [...view.tasks({ serviceId: task.serviceId, slot: task.slot })]
+    .filter(({ id, status }) => id !== task.id && status?.container?.containerId)
+    .sort((a, b) => (b.meta?.createdAtMs ?? 0) - (a.meta?.createdAtMs ?? 0))
+  const node = earlier && earlier.nodeId !== task.nodeId ? view.get('node', earlier.nodeId) : undefined
+  const isDown = node?.status?.state === NodeState.DOWN
+  if (node === undefined || (!isDown && node.spec?.availability !== NodeAvailability.DRAIN)) return undefined
+  const [from, to] = [findHostname(view, node.id), findHostname(view, task.nodeId)]
+  const reason = `${from} was ${isDown ? 'down' : 'drained'}`
+  const Text = `A task of ${serviceName(task)} moved from ${from} to ${to}, because ${reason}`
+  return { Kind: 'move', Level: 'info', Text, Node: from }
+}

@@ -1,0 +1,74 @@
+/** Storing and folding happenings, with a real SQLite file. */
+import assert from 'node:assert/strict'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { test, type TestContext } from 'node:test'
+import type { Happening } from '../../../src/api-types/history.ts'
+import { systemClock } from '../../../src/base/clock.ts'
+import { TimelineDatabase } from '../../../src/history/database.ts'
+import { HistoryWriter, readHistory, type HistoryQuery } from '../../../src/history/happenings.ts'
+import type { NewRecord, Timeline } from '../../../src/history/index.ts'
+
+const WEB = { Service: 'web', Stack: 'shop' }
+const DEPLOY: Happening = { ...WEB, Kind: 'deploy', Level: 'info', Text: 'deployed' }
+const failure = (Task: string, Node = 'w1'): Happening => ({ ...WEB, Kind: 'failure', Level: 'error', Text: 'failed', Task, Node })
+const node = (Text: string): Happening => ({ Kind: 'node', Level: 'info', Text, Node: 'w1' })
+
+/** Stores the happenings one second apart. A number is a pause in milliseconds. */
+async function record(t: TestContext, happenings: readonly (Happening | number)[]) {
+  const folder = mkdtempSync(join(tmpdir(), 'history-'))
+  const database = new TimelineDatabase(join(folder, 'timeline.sqlite'), 100_000_000)
+  t.after(() => {
+    database.close()
+    rmSync(folder, { recursive: true })
+  })
+  const records: Required<NewRecord>[] = []
+  const timeline: Timeline = {
+    add: (added) => void records.push({ stack: '', user: '', atMs: 0, keepMs: 1, ...added }),
+    query: async (query) => database.query(query),
+  }
+  const writer = new HistoryWriter({ clock: systemClock(), timeline, readLastLines: async (id) => [`log of ${id}`] })
+  let atMs = 0
+  for (const each of happenings) {
+    if (typeof each === 'number') atMs += each
+    else writer.add(each, (atMs += 1_000), 1)
+  }
+  await writer.settle()
+  database.add(records)
+  const all: HistoryQuery = { about: {}, sinceMs: 0, untilMs: undefined, level: 'info', tail: 100, maySee: () => true }
+  return async (query: Partial<HistoryQuery> = {}): Promise<string> => {
+    const { Entries, Truncated } = await readHistory(timeline, { ...all, ...query })
+    const lines = Entries.map(({ Text, Count, Logs = [] }) => [`${Count} ${Text}`, ...Logs].join(': '))
+    return [...(Truncated ? ['…'] : []), ...lines].join(', ')
+  }
+}
+
+test('a long crash loop hides neither its first failure nor the deployment before it', async (t) => {
+  const read = await record(t, [DEPLOY, ...Array.from({ length: 10_100 }, (_, index) => failure(`t${index}`))])
+  assert.equal(await read(), '…, 1 deployed, 10003 failed: log of t0')
+})
+
+test('a failure after a deployment is a new entry with its own lines', async (t) => {
+  const read = await record(t, [...['a', 'b', 'c', 'd'].map((id) => failure(id)), DEPLOY, failure('e')])
+  assert.equal(await read(), '4 failed: log of a, 1 deployed, 1 failed: log of e')
+})
+
+test('a failure after hours of quiet is a new entry', async (t) => {
+  const read = await record(t, [failure('a'), 2 * 3_600_000, failure('b')])
+  assert.equal(await read(), '1 failed: log of a, 1 failed: log of b')
+})
+
+test('folding keeps the order of states, so the last entry of a node is true', async (t) => {
+  const read = await record(t, [node('down'), node('back'), node('down')])
+  assert.equal(await read(), '1 down, 1 back, 1 down')
+})
+
+test('the history is selected by service, stack, node, level and the stacks that a user may see', async (t) => {
+  const read = await record(t, [DEPLOY, failure('a'), failure('b', 'w2'), node('down')])
+  assert.equal(await read({ about: { service: 'web', stack: 'shop' } }), '1 deployed, 2 failed: log of a')
+  assert.equal(await read({ about: { node: 'w1' } }), '1 failed: log of a, 1 down')
+  assert.equal(await read({ level: 'warning' }), '2 failed: log of a')
+  assert.equal(await read({ maySee: (stack) => stack === 'bank' }), '1 down')
+  assert.equal(await read({ tail: 1 }), '…, 1 down')
+})

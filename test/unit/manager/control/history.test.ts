@@ -1,0 +1,149 @@
+/** The versions of services, and the sentences that the leader derives from its commits. */
+import assert from 'node:assert/strict'
+import { test, type TestContext } from 'node:test'
+import { UpdateServiceRequest } from '../../../../proto/gen/control.ts'
+import { BackupRepository, Node, NodeState, ServiceSpec, TaskState, Volume } from '../../../../proto/gen/objects.ts'
+import type { Happening, ServiceVersion } from '../../../../src/api-types/history.ts'
+import { FEATURE_LEVEL } from '../../../../src/base/feature-level.ts'
+import { HistoryRecorder, listChanges } from '../../../../src/manager/history/index.ts'
+import { call, startCluster } from './cluster.ts'
+
+const specWith = (container: object, replicas = 1, forceUpdate = 0): ServiceSpec =>
+  ServiceSpec.fromPartial({
+    annotations: { name: 'web' },
+    mode: { mode: { $case: 'replicated', value: { replicas } } },
+    task: { forceUpdate, runtime: { $case: 'container', value: { image: 'app:1', ...container } } },
+  })
+
+async function setUp(t: TestContext, featureLevel = FEATURE_LEVEL) {
+  const cluster = await startCluster({ loops: false })
+  const { store, control } = cluster
+  const setLevel = (level: number): Promise<void> =>
+    store.update((view) => view.update('cluster', { ...(view.cluster() ?? assert.fail()), featureLevel: level }))
+  await setLevel(featureLevel)
+  const recorder = new HistoryRecorder(cluster, 'm1')
+  const [told, stopped] = [[] as string[], new AbortController()]
+  const watching = recorder.watch(
+    {},
+    { write: async ({ items }) => void told.push(...items.map(({ json }) => (JSON.parse(json) as Happening).Text)) },
+    { ...call, signal: stopped.signal },
+  )
+  t.after(() => (stopped.abort(), watching))
+  await recorder.start()
+  await control.createService({ spec: specWith({}) }, call)
+  const service = () => control.getService({ reference: 'web' }, call)
+  return {
+    ...cluster,
+    setLevel,
+    service,
+    told: async () => (await cluster.settle(), told.slice(1)),
+    async update(request: Partial<UpdateServiceRequest>) {
+      const version = (await service()).meta?.version ?? 0
+      await control.updateService({ ...UpdateServiceRequest.create({ reference: 'web', version }), ...request }, call)
+    },
+    versions: async () =>
+      (JSON.parse((await control.listServiceVersions({ reference: 'web' }, call)).json) as ServiceVersion[]).map(
+        ({ Number, Image }) => `${Number} ${Image}`,
+      ),
+  }
+}
+
+test('a service keeps its last ten versions, and loses them with its removal', async (t) => {
+  const { update, versions, control, store } = await setUp(t)
+  for (let tag = 2; tag <= 12; tag++) await update({ spec: specWith({ image: `app:${tag}` }) })
+  const kept = await versions()
+  assert.deepEqual([kept.length, kept[0], kept.at(-1)], [10, '3 app:3', '12 app:12'])
+  await assert.rejects(update({ toVersion: 2 }), { code: 'no-such-version' })
+  await control.removeService({ reference: 'web', force: false }, call)
+  assert.equal(store.view((view) => view.count('serviceVersions')), 0)
+})
+
+test('scaling, a restart, a new login and an unchanged deployment make no version', async (t) => {
+  const { update, versions, told } = await setUp(t)
+  await update({ spec: specWith({}, 0) })
+  await update({ spec: specWith({}, 0, 1) })
+  await update({ spec: specWith({ registryAuth: 'login' }, 0, 1) })
+  await update({ spec: specWith({}, 0, 1) })
+  assert.deepEqual(await versions(), ['1 app:1'])
+  assert.deepEqual(await told(), ['web was scaled from 1 to 0', 'web was restarted'])
+})
+
+test('versions hold no registry login, and a rollback to one keeps the current login', async (t) => {
+  const { update, store, control, service } = await setUp(t)
+  await update({ spec: specWith({ image: 'app:2', registryAuth: 'sesame' }) })
+  await update({ toVersion: 1 })
+  assert.match(JSON.stringify((await service()).spec), /app:1/)
+  assert.equal((await control.getRegistryLogin({ reference: 'web', image: 'app:1' }, call)).registryAuth, 'sesame')
+  assert.doesNotMatch(JSON.stringify(store.view((view) => [...view.list('serviceVersions')])), /sesame/)
+})
+
+test('a service with a very large spec can still be updated, and keeps fewer versions', async (t) => {
+  const { update, versions } = await setUp(t)
+  for (let tag = 2; tag <= 12; tag++) await update({ spec: specWith({ image: `app:${tag}`, args: ['x'.repeat(100_000)] }) })
+  assert.deepEqual(await versions(), ['11 app:11', '12 app:12'])
+})
+
+test('no version is stored while a manager of an earlier build could not read it', async (t) => {
+  const { update, versions, store, setLevel } = await setUp(t, 5)
+  await update({ spec: specWith({ image: 'app:2' }), user: 'anna' })
+  assert.equal(store.view((view) => view.count('serviceVersions')), 0)
+  await setLevel(FEATURE_LEVEL)
+  await update({ spec: specWith({ image: 'app:3' }) })
+  assert.deepEqual(await versions(), ['1 app:2', '2 app:3'])
+})
+
+test('changed fields show no value that may be a password', () => {
+  const secret = { env: ['A=hunter2'], args: ['hunter2'], labels: { b: 'hunter2' }, healthCheck: { test: ['hunter2'] } }
+  assert.deepEqual(listChanges(specWith({ env: ['A=1', 'B='] }), specWith({ ...secret, image: 'app:2' })), [
+    { Field: 'Image', Action: 'changed', Old: 'app:1', New: 'app:2' },
+    { Field: 'Env.A', Action: 'changed' },
+    { Field: 'Env.B', Action: 'removed' },
+    { Field: 'ContainerLabels.b', Action: 'added' },
+    { Field: 'Args', Action: 'added' },
+    { Field: 'Healthcheck.Test', Action: 'added' },
+  ])
+})
+
+for (const [state, error, text] of [
+  [TaskState.FAILED, 'killed: out of memory (limit 64 MiB)', 'failed: it ran out of memory (limit 64 MiB)'],
+  [TaskState.FAILED, 'task: non-zero exit (139)', 'failed: it exited with status 139 (segmentation fault)'],
+  [TaskState.FAILED, 'task: non-zero exit (137): dockerexec: unhealthy container', 'failed: its health check failed'],
+  [TaskState.REJECTED, 'No such image: \u001b[2J', 'could not start: No such image:  [2J'],
+  [TaskState.PENDING, 'no suitable node', 'had to wait: no suitable node'],
+  [TaskState.COMPLETE, '', 'exited by itself, with status 0'],
+] as const)
+  test(`the history says that a task ${text}`, async (t) => {
+    const { addTask, service, store, told } = await setUp(t)
+    const { id } = await addTask(await service(), 1)
+    for (const message of ['first', 'again'])
+      await store.update((view) => {
+        const task = view.get('task', id) ?? assert.fail()
+        view.update('task', { ...task, status: task.status && { ...task.status, state, error, message } })
+      })
+    assert.deepEqual(await told(), [`A task of web ${text}`])
+  })
+
+test('the history tells of a full disk, a lost node, a moved volume and a failed backup', async (t) => {
+  const { store, told } = await setUp(t)
+  const node = Node.fromPartial({ id: 'n', description: { hostname: 'w1' }, status: { state: NodeState.READY } })
+  const move = { kind: { $case: 'move', value: {} } } as const
+  const volume = Volume.fromPartial({ id: 'v', name: 'data', hostname: 'w1', operation: move })
+  await store.update((view) => {
+    view.create('node', node)
+    view.create('volume', volume)
+  })
+  await store.update((view) => {
+    const status = { state: NodeState.DOWN, message: 'heartbeat failure' }
+    const [meta, description] = [view.get('node', 'n')?.meta, { hostname: 'w1', diskNearlyFull: true }]
+    view.update('node', Node.fromPartial({ id: 'n', meta, description, status }))
+    view.update('volume', { ...volume, meta: view.get('volume', 'v')?.meta, hostname: 'w2', epoch: 1 })
+    view.create('backupRepository', BackupRepository.fromPartial({ id: 'r', volume, failure: { reason: 'no space' } }))
+  })
+  assert.deepEqual(await told(), [
+    'The node w1 joined',
+    'The node w1 went down with 0 running tasks: it stopped sending heartbeats',
+    'The node w1 has a nearly full disk',
+    'The volume data moved from w1 to w2',
+    'The backup of the volume data failed: no space',
+  ])
+})
