@@ -664,7 +664,32 @@ export interface Service {
   /** Each is set while the service has the labels for it (src/manager/automation). */
   readonly scaling: ScalingStatus | undefined;
   readonly schedule: ScheduleStatus | undefined;
-  readonly imageUpdate: ImageUpdateStatus | undefined;
+  readonly imageUpdate:
+    | ImageUpdateStatus
+    | undefined;
+  /** The user who wrote the spec. Absent for the cluster itself, and for clients of a manager's socket. */
+  readonly changedBy?: string | undefined;
+}
+
+/** The last versions of a service (src/manager/service-versions.ts). */
+export interface ServiceVersions {
+  /** That of the service. */
+  readonly id: string;
+  readonly meta:
+    | Meta
+    | undefined;
+  /** The oldest first. The last one is the current one. */
+  readonly versions: readonly ServiceVersions_Version[];
+}
+
+export interface ServiceVersions_Version {
+  readonly number: number;
+  readonly atMs: number;
+  readonly user: string;
+  /** Completes "the service was …", such as "rolled back to version 3". */
+  readonly cause: string;
+  /** Without the registry's login. Absent if it is too large. */
+  readonly spec: ServiceSpec | undefined;
 }
 
 export interface ContainerStatus {
@@ -1506,6 +1531,7 @@ export interface StoreAction {
     | { readonly $case: "acmeCertificate"; readonly value: AcmeCertificate }
     | { readonly $case: "backupRepository"; readonly value: BackupRepository }
     | { readonly $case: "user"; readonly value: StoredUser }
+    | { readonly $case: "serviceVersions"; readonly value: ServiceVersions }
     | undefined;
   /**
    * Bits for the omitted parts of a task (src/manager/store/sharing.ts). An update copies them from the stored task. A
@@ -5817,6 +5843,7 @@ function createBaseService(): Service {
     scaling: undefined,
     schedule: undefined,
     imageUpdate: undefined,
+    changedBy: undefined,
   };
 }
 
@@ -5857,6 +5884,9 @@ export const Service = {
     }
     if (message.imageUpdate !== undefined) {
       ImageUpdateStatus.encode(message.imageUpdate, writer.uint32(178).fork()).ldelim();
+    }
+    if (message.changedBy !== undefined) {
+      writer.uint32(242).string(message.changedBy);
     }
     return writer;
   },
@@ -5952,6 +5982,13 @@ export const Service = {
 
           message.imageUpdate = ImageUpdateStatus.decode(reader, reader.uint32());
           continue;
+        case 30:
+          if (tag !== 242) {
+            break;
+          }
+
+          message.changedBy = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -5993,6 +6030,165 @@ export const Service = {
       : undefined;
     message.imageUpdate = (object.imageUpdate !== undefined && object.imageUpdate !== null)
       ? ImageUpdateStatus.fromPartial(object.imageUpdate)
+      : undefined;
+    message.changedBy = object.changedBy ?? undefined;
+    return message;
+  },
+};
+
+function createBaseServiceVersions(): ServiceVersions {
+  return { id: "", meta: undefined, versions: [] };
+}
+
+export const ServiceVersions = {
+  encode(message: ServiceVersions, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    if (message.meta !== undefined) {
+      Meta.encode(message.meta, writer.uint32(18).fork()).ldelim();
+    }
+    for (const v of message.versions) {
+      ServiceVersions_Version.encode(v!, writer.uint32(26).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ServiceVersions {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseServiceVersions() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.id = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.meta = Meta.decode(reader, reader.uint32());
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.versions.push(ServiceVersions_Version.decode(reader, reader.uint32()));
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ServiceVersions>): ServiceVersions {
+    return ServiceVersions.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ServiceVersions>): ServiceVersions {
+    const message = createBaseServiceVersions() as any;
+    message.id = object.id ?? "";
+    message.meta = (object.meta !== undefined && object.meta !== null) ? Meta.fromPartial(object.meta) : undefined;
+    message.versions = object.versions?.map((e) => ServiceVersions_Version.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseServiceVersions_Version(): ServiceVersions_Version {
+  return { number: 0, atMs: 0, user: "", cause: "", spec: undefined };
+}
+
+export const ServiceVersions_Version = {
+  encode(message: ServiceVersions_Version, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.number !== 0) {
+      writer.uint32(8).int64(message.number);
+    }
+    if (message.atMs !== 0) {
+      writer.uint32(16).int64(message.atMs);
+    }
+    if (message.user !== "") {
+      writer.uint32(26).string(message.user);
+    }
+    if (message.cause !== "") {
+      writer.uint32(34).string(message.cause);
+    }
+    if (message.spec !== undefined) {
+      ServiceSpec.encode(message.spec, writer.uint32(42).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ServiceVersions_Version {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseServiceVersions_Version() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 8) {
+            break;
+          }
+
+          message.number = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.atMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.user = reader.string();
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.cause = reader.string();
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.spec = ServiceSpec.decode(reader, reader.uint32());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ServiceVersions_Version>): ServiceVersions_Version {
+    return ServiceVersions_Version.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ServiceVersions_Version>): ServiceVersions_Version {
+    const message = createBaseServiceVersions_Version() as any;
+    message.number = object.number ?? 0;
+    message.atMs = object.atMs ?? 0;
+    message.user = object.user ?? "";
+    message.cause = object.cause ?? "";
+    message.spec = (object.spec !== undefined && object.spec !== null)
+      ? ServiceSpec.fromPartial(object.spec)
       : undefined;
     return message;
   },
@@ -12962,6 +13158,9 @@ export const StoreAction = {
       case "user":
         StoredUser.encode(message.target.value, writer.uint32(322).fork()).ldelim();
         break;
+      case "serviceVersions":
+        ServiceVersions.encode(message.target.value, writer.uint32(362).fork()).ldelim();
+        break;
     }
     if (message.shared !== 0) {
       writer.uint32(72).uint32(message.shared);
@@ -13067,6 +13266,13 @@ export const StoreAction = {
 
           message.target = { $case: "user", value: StoredUser.decode(reader, reader.uint32()) };
           continue;
+        case 45:
+          if (tag !== 362) {
+            break;
+          }
+
+          message.target = { $case: "serviceVersions", value: ServiceVersions.decode(reader, reader.uint32()) };
+          continue;
         case 9:
           if (tag !== 72) {
             break;
@@ -13128,6 +13334,11 @@ export const StoreAction = {
     }
     if (object.target?.$case === "user" && object.target?.value !== undefined && object.target?.value !== null) {
       message.target = { $case: "user", value: StoredUser.fromPartial(object.target.value) };
+    }
+    if (
+      object.target?.$case === "serviceVersions" && object.target?.value !== undefined && object.target?.value !== null
+    ) {
+      message.target = { $case: "serviceVersions", value: ServiceVersions.fromPartial(object.target.value) };
     }
     message.shared = object.shared ?? 0;
     return message;

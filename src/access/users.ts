@@ -1,5 +1,14 @@
 /** Roles, grants and limits of a user, and the errors that name them. */
-import type { Annotations, Config, Network, Node, Secret, Service, ServiceVersions, Volume } from '../../proto/gen/objects.ts'
+import type {
+  Annotations,
+  Config,
+  Network,
+  Node,
+  Secret,
+  Service,
+  ServiceVersions,
+  Volume,
+} from '../../proto/gen/objects.ts'
 import { UserSpec, type Cluster, type StoredUser } from '../../proto/gen/objects.ts'
 import { ALL_STACKS, GRANT_NAMES, GRANTS, ROLES, type GrantName, type UserRole } from '../api-types/users.ts'
 import { invalidArgument, permissionDenied, type EssaimError } from '../base/errors.ts'

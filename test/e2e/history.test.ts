@@ -54,7 +54,10 @@ test('the history names who changed which fields, and never the value of a varia
   await users.run('ci', 'docker service scale --detach shop_web=2')
   const text = await untilOutput('eye', 'essaim history shop', /scaled from 1 to 2 \[by ci\]/)
   assert.match(text, /shop_web was created with the image shop:1.* \[by anna\]/)
-  assert.match(text, /shop_web was updated \(now version 2\) \[by anna\]\n +Env.PASSWORD changed\n +Resources.*32.*→ 64/)
+  assert.match(
+    text,
+    /shop_web was updated \(now version 2\) \[by anna\]\n +Env.PASSWORD changed\n +Resources.*32.*→ 64/,
+  )
   const all = await users.run('eye', 'essaim history --format json; essaim service history --format json shop_web')
   assert.doesNotMatch(all, /hunter/)
 })
@@ -67,7 +70,11 @@ test('a bad release is told with its last lines and its rollback, and the lines 
        --env-add "BROKEN=$(printf 'no \\033[2Jdatabase\\007')" shop_web`,
   )
   await untilOutput('eye', 'essaim history shop_web', /rolled back, because a new task failed \(now version 4\)/)
-  await untilOutput('eye', 'essaim history shop_web', /shop_web failed: it exited with status 1 \[on m3.*\n +\| no database\n/)
+  await untilOutput(
+    'eye',
+    'essaim history shop_web',
+    /shop_web failed: it exited with status 1 \[on m3.*\n +\| no database\n/,
+  )
   assert.match(await users.run('local', section('Find out what happened')), /no database/)
 })
 

@@ -29,11 +29,11 @@ export const PAGES: readonly PageEntry[] = [
 
   entry('Volumes', 'volumes', async () => (await import('../pages/volumes/index.tsx')).VolumesPage),
 
-  // history: entry('Routes', 'routes', …)
+  entry('Routes', 'routes', async () => (await import('../pages/routes/index.tsx')).RoutesPage),
 
   entry('Logs', 'logs', async () => (await import('../pages/logs/index.tsx')).LogsPage),
 
-  // history: entry('History', 'history', …)
+  entry('History', 'history', async () => (await import('../pages/history/index.tsx')).HistoryPage),
 
   // status: entry('Settings', 'settings', …)
 ]

@@ -21,7 +21,8 @@ const badParameter = (message: string): Error => invalidArgument('bad-parameter'
 
 function parseQuery({ query, user }: RouteContext, nowMs: number): HistoryQuery {
   const tail = query.integer('tail') ?? DEFAULT_ENTRIES
-  if (tail < 1 || tail > MAX_QUERY_RECORDS) throw badParameter(`parameter "tail" must be from 1 to ${MAX_QUERY_RECORDS}`)
+  if (tail < 1 || tail > MAX_QUERY_RECORDS)
+    throw badParameter(`parameter "tail" must be from 1 to ${MAX_QUERY_RECORDS}`)
   const level = HISTORY_LEVELS.find((known) => known === (query.text('level') || 'info'))
   if (level === undefined) throw badParameter(`parameter "level" must be one of ${HISTORY_LEVELS.join(', ')}`)
   const [since, untilMs] = ['since', 'until'].map((name) => {

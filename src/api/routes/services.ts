@@ -66,7 +66,9 @@ async function inspect(ctx: RouteContext, { control }: ServiceRouteDeps): Promis
 
 async function create(ctx: RouteContext, deps: ServiceRouteDeps): Promise<void> {
   const { spec, warnings } = await readSpec(ctx, deps)
-  const reply = await explainingLocalNetworks(deps, () => deps.control.createService({ spec, user: ctx.user && nameOf(ctx.user) }, ctx.signal))
+  const reply = await explainingLocalNetworks(deps, () =>
+    deps.control.createService({ spec, user: ctx.user && nameOf(ctx.user) }, ctx.signal),
+  )
   const all = [...warnings, ...reply.warnings]
   const answer: ServiceCreateResponse = { ID: reply.service?.id ?? '', Warnings: all.length === 0 ? null : all }
   ctx.json(201, answer)
@@ -82,7 +84,9 @@ async function update(ctx: RouteContext, deps: ServiceRouteDeps): Promise<void> 
   const current = async (): Promise<ServiceSpec | undefined> =>
     (await deps.control.getService({ reference }, ctx.signal)).spec
   const { spec, warnings } =
-    rollback === 'previous' || toVersion !== undefined ? { spec: undefined, warnings: [] } : await readSpec(ctx, deps, await current())
+    rollback === 'previous' || toVersion !== undefined
+      ? { spec: undefined, warnings: [] }
+      : await readSpec(ctx, deps, await current())
   const reply = await explainingLocalNetworks(deps, () =>
     deps.control.updateService(
       {

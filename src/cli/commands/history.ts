@@ -38,7 +38,8 @@ const history: CommandSpec = {
     const format = options['format'] as string | undefined
     if (Truncated) cli.stderr.write('Earlier entries or repetitions are left out: use --tail or --until.\n')
     if (format) cli.stdout.write(renderListing(Entries, { fields: FIELDS, columns: '{{.Time}}\t{{.Text}}', format }))
-    else if (Entries.length === 0) cli.stderr.write('Nothing happened in this time. To look further back, use --since.\n')
+    else if (Entries.length === 0)
+      cli.stderr.write('Nothing happened in this time. To look further back, use --since.\n')
     else cli.stdout.write(Entries.map(formatEntry).join(''))
     return 0
   },
@@ -58,10 +59,9 @@ async function hasHistory(cli: Cli, name: string): Promise<boolean> {
 
 const FIELDS: Fields<HistoryEntry> = {
   ...Object.fromEntries(
-    (['Time', 'LastTime', 'Count', 'Kind', 'Level', 'Text', 'Service', 'Stack', 'User', 'Task'] as const).map((name) => [
-      name,
-      [name.toUpperCase(), (entry: HistoryEntry) => String(entry[name] ?? '')],
-    ]),
+    (['Time', 'LastTime', 'Count', 'Kind', 'Level', 'Text', 'Service', 'Stack', 'User', 'Task'] as const).map(
+      (name) => [name, [name.toUpperCase(), (entry: HistoryEntry) => String(entry[name] ?? '')]],
+    ),
   ),
   Nodes: ['NODES', ({ Nodes }) => Nodes.join(', ')],
   Changes: ['CHANGES', ({ Changes = [] }) => Changes.map(formatChange).join(', ')],
@@ -75,7 +75,8 @@ function formatEntry(entry: HistoryEntry): string {
   const notes = [
     User && `by ${User}`,
     Nodes.some((node) => !Text.includes(node)) && `on ${Nodes.join(', ')}`,
-    Count > 1 && `${Count} times${LastTime.slice(0, 19) === Time.slice(0, 19) ? '' : ` until ${formatLocalTime(LastTime)}`}`,
+    Count > 1 &&
+      `${Count} times${LastTime.slice(0, 19) === Time.slice(0, 19) ? '' : ` until ${formatLocalTime(LastTime)}`}`,
   ].filter((note) => typeof note === 'string')
   const start = `${formatLocalTime(Time)} ${MARKS[Level]} `
   const details = [...Changes.map(formatChange), ...Logs.map((line) => `| ${line}`)]

@@ -141,7 +141,11 @@ const rollback: CommandSpec = {
   name: 'rollback',
   arguments: '<service>',
   help: "Revert changes to a service's configuration",
-  options: [...DETACHABLE, { flags: '-q, --quiet', help: 'Suppress progress output' }, { flags: '--to <int>', help: 'Restore this version of "service history" (Essaim only)' }],
+  options: [
+    ...DETACHABLE,
+    { flags: '-q, --quiet', help: 'Suppress progress output' },
+    { flags: '--to <int>', help: 'Restore this version of "service history" (Essaim only)' },
+  ],
   async run(cli, [reference = ''], options) {
     const to = options['to'] as string | undefined
     if (to !== undefined && !/^\d+$/.test(to))

@@ -81,7 +81,8 @@ function toTaskEvent(task: Task, action: ClusterEvent['action'] | undefined): Cl
     'com.docker.swarm.node.id': nodeId,
     'com.docker.swarm.service.id': serviceId,
     'com.docker.swarm.service.name': serviceAnnotations?.name ?? '',
-    ...((action === 'fail' || action === 'complete') && status.container && { exitCode: String(status.container.exitCode) }),
+    ...((action === 'fail' || action === 'complete') &&
+      status.container && { exitCode: String(status.container.exitCode) }),
     // `docker events` prints it as it is.
     ...(status.error !== '' && { error: status.error.slice(0, MAX_ERROR_LENGTH).replaceAll(/\p{C}/gu, ' ') }),
   }

@@ -40,7 +40,12 @@ type ClusterHandlers = 'getCluster' | 'updateCluster' | 'listNodes' | 'getNode' 
 /** The handlers of `ControlService` that this folder implements. */
 export type ControlHandlers = Omit<
   Handlers<typeof ControlService>,
-  ClusterHandlers | 'updateVolume' | 'forceTakeover' | 'watchHappenings' | keyof TagQueries['handlers'] | keyof IpamQueries['handlers']
+  | ClusterHandlers
+  | 'updateVolume'
+  | 'forceTakeover'
+  | 'watchHappenings'
+  | keyof TagQueries['handlers']
+  | keyof IpamQueries['handlers']
 >
 
 export function createControlHandlers(

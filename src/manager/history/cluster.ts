@@ -85,7 +85,10 @@ export function describeBackups({ type, object, previous }: Change<'backupReposi
     sentences.push(['error', `The backups of ${what} are damaged: ${damage}`])
   if ((backups.at(-1)?.timeMs ?? 0) > (previous?.backups.at(-1)?.timeMs ?? 0))
     sentences.push(['info', `A backup of ${what} was saved`])
-  return toHappenings(sentences, { Kind: 'backup', ...(volume && { Volume: volume.name, Stack: ownerOf(volume.labels) }) })
+  return toHappenings(sentences, {
+    Kind: 'backup',
+    ...(volume && { Volume: volume.name, Stack: ownerOf(volume.labels) }),
+  })
 }
 
 export function describeCertificate({ type, object, previous }: Change<'acmeCertificate'>): readonly Happening[] {

@@ -12,7 +12,14 @@ import type { NewRecord, Timeline } from '../../../src/history/index.ts'
 
 const WEB = { Service: 'web', Stack: 'shop' }
 const DEPLOY: Happening = { ...WEB, Kind: 'deploy', Level: 'info', Text: 'deployed' }
-const failure = (Task: string, Node = 'w1'): Happening => ({ ...WEB, Kind: 'failure', Level: 'error', Text: 'failed', Task, Node })
+const failure = (Task: string, Node = 'w1'): Happening => ({
+  ...WEB,
+  Kind: 'failure',
+  Level: 'error',
+  Text: 'failed',
+  Task,
+  Node,
+})
 const node = (Text: string): Happening => ({ Kind: 'node', Level: 'info', Text, Node: 'w1' })
 
 /** Stores the happenings one second apart. A number is a pause in milliseconds. */

@@ -55,7 +55,10 @@ test('a service keeps its last ten versions, and loses them with its removal', a
   assert.deepEqual([kept.length, kept[0], kept.at(-1)], [10, '3 app:3', '12 app:12'])
   await assert.rejects(update({ toVersion: 2 }), { code: 'no-such-version' })
   await control.removeService({ reference: 'web', force: false }, call)
-  assert.equal(store.view((view) => view.count('serviceVersions')), 0)
+  assert.equal(
+    store.view((view) => view.count('serviceVersions')),
+    0,
+  )
 })
 
 test('scaling, a restart, a new login and an unchanged deployment make no version', async (t) => {
@@ -79,14 +82,18 @@ test('versions hold no registry login, and a rollback to one keeps the current l
 
 test('a service with a very large spec can still be updated, and keeps fewer versions', async (t) => {
   const { update, versions } = await setUp(t)
-  for (let tag = 2; tag <= 12; tag++) await update({ spec: specWith({ image: `app:${tag}`, args: ['x'.repeat(100_000)] }) })
+  for (let tag = 2; tag <= 12; tag++)
+    await update({ spec: specWith({ image: `app:${tag}`, args: ['x'.repeat(100_000)] }) })
   assert.deepEqual(await versions(), ['11 app:11', '12 app:12'])
 })
 
 test('no version is stored while a manager of an earlier build could not read it', async (t) => {
   const { update, versions, store, setLevel } = await setUp(t, 5)
   await update({ spec: specWith({ image: 'app:2' }), user: 'anna' })
-  assert.equal(store.view((view) => view.count('serviceVersions')), 0)
+  assert.equal(
+    store.view((view) => view.count('serviceVersions')),
+    0,
+  )
   await setLevel(FEATURE_LEVEL)
   await update({ spec: specWith({ image: 'app:3' }) })
   assert.deepEqual(await versions(), ['1 app:2', '2 app:3'])
