@@ -164,7 +164,7 @@ class ComposedManager implements Manager {
       { store, clock, random, logger, credentials, sessions: this.dispatcher.logs },
       options,
     )
-    this.#history = new HistoryRecorder({ store, clock }, options.nodeId)
+    this.#history = new HistoryRecorder({ store, clock, logger }, options.nodeId)
     this.#tagQueries = new TagQueries(clock)
     this.#ipamQueries = new IpamQueries(clock)
     const recoveredAtMs = options.recoveredAtMs ?? 0

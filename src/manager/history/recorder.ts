@@ -3,6 +3,7 @@ import type { Empty, Happenings, Happenings_Item } from '../../../proto/gen/cont
 import type { Happening } from '../../api-types/history.ts'
 import type { Clock } from '../../base/clock.ts'
 import { untilAborted } from '../../base/lifecycle.ts'
+import type { Logger } from '../../base/logger.ts'
 import type { CallContext, MessageSink } from '../rpc/contract.ts'
 import type { Change, Commit, LeaderLoop, ObjectKind, ReadView, Store } from '../store/index.ts'
 import { shorten } from './changes.ts'
@@ -30,15 +31,17 @@ export class HistoryRecorder implements LeaderLoop {
   readonly name = 'history'
   readonly #store: Store
   readonly #clock: Clock
+  readonly #logger: Logger
   readonly #nodeId: string
   readonly #waiting: Happenings_Item[] = []
   #arrival = Promise.withResolvers<undefined>()
   #unsubscribe: (() => void) | undefined
 
   /** @param components `clock` is the machine's: the store's can be far ahead of the time of day */
-  constructor(components: { readonly store: Store; readonly clock: Clock }, nodeId: string) {
+  constructor(components: { readonly store: Store; readonly clock: Clock; readonly logger: Logger }, nodeId: string) {
     this.#store = components.store
     this.#clock = components.clock
+    this.#logger = components.logger
     this.#nodeId = nodeId
   }
 
@@ -62,12 +65,20 @@ export class HistoryRecorder implements LeaderLoop {
   }
 
   #onCommit({ changes }: Commit): void {
-    const happenings = this.#store.view((view) =>
-      changes.flatMap((change) => (DESCRIBERS[change.kind] as Describe<ObjectKind> | undefined)?.(change, view) ?? []),
-    )
+    const happenings = this.#store.view((view) => changes.flatMap((change) => this.#describe(change, view)))
     // One commit may say the same of 200 tasks.
     for (const same of Map.groupBy(happenings, ({ Text, Node = '' }) => `${Node} ${Text}`).values())
       if (same[0] !== undefined) this.#add(same[0], same.length)
+  }
+
+  #describe(change: Change, view: ReadView): readonly Happening[] {
+    try {
+      return (DESCRIBERS[change.kind] as Describe<ObjectKind> | undefined)?.(change, view) ?? []
+    } catch (error) {
+      // This runs while the entry is applied. A bug in a sentence must not stop one leader after the other.
+      this.#logger.error({ error, kind: change.kind, id: change.object.id }, 'cannot describe a change for the history')
+      return []
+    }
   }
 
   #add({ Text, Node, ...happening }: Happening, count: number): void {

@@ -3,8 +3,9 @@ import assert from 'node:assert/strict'
 import { appendFileSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { Readable } from 'node:stream'
 import { test, type TestContext } from 'node:test'
-import { EVENT_STACK } from '../../../src/api-types/events.ts'
+import { EVENT_STACK, type EngineEvent } from '../../../src/api-types/events.ts'
 import { systemClock } from '../../../src/base/clock.ts'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { createEvent } from '../../../src/daemon/events/event-bus.ts'
@@ -28,7 +29,8 @@ function setUp(t: TestContext, fileBytes?: number) {
 }
 
 const event = (atMs: number, action: string) => createEvent(atMs, 'container', action, 'id', {}, 'local', 'shop')
-const actions = (log: EventLog): Promise<string[]> => Array.fromAsync(log.read(0), ({ Action }) => Action)
+const toList = (events: AsyncIterable<EngineEvent>) => Readable.from(events).toArray() as Promise<EngineEvent[]>
+const actions = async (log: EventLog) => (await toList(log.read(0))).map(({ Action }) => Action)
 
 test('events survive a restart with their stack, and a torn line costs only itself', async (t) => {
   const { folder, open } = setUp(t)
@@ -40,7 +42,7 @@ test('events survive a restart with their stack, and a torn line costs only itse
   second.add(event(2, 'start'))
   await second.flush()
   assert.deepEqual(await actions(second), ['create', 'start'])
-  assert.equal((await Array.fromAsync(second.read(0)))[0]?.[EVENT_STACK], 'shop')
+  assert.equal((await toList(second.read(0)))[0]?.[EVENT_STACK], 'shop')
 })
 
 test('health checks push out no other event, and their commands are not written', async (t) => {
@@ -60,10 +62,10 @@ test('a reader gets each earlier event once, although they are written in the me
   log.add(event(1, 'create'))
   await log.flush()
   log.add(event(2, 'start'))
-  const reading = log.read(0)
+  const reading = actions(log)
   log.add(event(3, 'die'))
   await log.flush()
-  assert.deepEqual(await Array.fromAsync(reading, ({ Action }) => Action), ['create', 'start'])
+  assert.deepEqual(await reading, ['create', 'start'])
 })
 
 test('the oldest file of events is deleted for a new one', async (t) => {

@@ -5,6 +5,7 @@ import { UpdateServiceRequest } from '../../../../proto/gen/control.ts'
 import { BackupRepository, Node, NodeState, ServiceSpec, TaskState, Volume } from '../../../../proto/gen/objects.ts'
 import type { Happening, ServiceVersion } from '../../../../src/api-types/history.ts'
 import { FEATURE_LEVEL } from '../../../../src/base/feature-level.ts'
+import { silentLogger } from '../../../../src/base/logger.ts'
 import { HistoryRecorder, listChanges } from '../../../../src/manager/history/index.ts'
 import { call, startCluster } from './cluster.ts'
 
@@ -21,7 +22,7 @@ async function setUp(t: TestContext, featureLevel = FEATURE_LEVEL) {
   const setLevel = (level: number): Promise<void> =>
     store.update((view) => view.update('cluster', { ...(view.cluster() ?? assert.fail()), featureLevel: level }))
   await setLevel(featureLevel)
-  const recorder = new HistoryRecorder(cluster, 'm1')
+  const recorder = new HistoryRecorder({ ...cluster, logger: silentLogger }, 'm1')
   const [told, stopped] = [[] as string[], new AbortController()]
   const watching = recorder.watch(
     {},
