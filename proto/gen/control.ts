@@ -144,7 +144,11 @@ export interface UpdateNodeRequest {
 }
 
 export interface CreateServiceRequest {
-  readonly spec: ServiceSpec | undefined;
+  readonly spec:
+    | ServiceSpec
+    | undefined;
+  /** The name that the history shows. It grants nothing. */
+  readonly user?: string | undefined;
 }
 
 export interface ServiceReply {
@@ -179,6 +183,30 @@ export interface UpdateServiceRequest {
   readonly rollback: boolean;
   /** Where registry_auth comes from when the spec has none: "spec" (default) or "previous-spec". */
   readonly registryAuthFrom: string;
+  /** As in CreateServiceRequest. */
+  readonly user?:
+    | string
+    | undefined;
+  /** Restore the version with this number; `spec` is ignored. */
+  readonly toVersion?: number | undefined;
+}
+
+/** Without the specs, so that viewers may see it. */
+export interface VersionSummaries {
+  /** `ServiceVersion[]` of src/api-types/history.ts. */
+  readonly json: string;
+}
+
+export interface Happenings {
+  readonly items: readonly Happenings_Item[];
+}
+
+export interface Happenings_Item {
+  readonly atMs: number;
+  /** How often it happened at once. */
+  readonly count: number;
+  /** `Happening` of src/api-types/history.ts. */
+  readonly json: string;
 }
 
 export interface WebhookRequest {
@@ -473,6 +501,8 @@ export interface WatchRequest {
   readonly kinds: readonly string[];
   /** 0 starts now. Managers keep no past events, so an index below the current one fails with `watch-too-old`. */
   readonly afterStoreIndex: number;
+  /** Of the changes of tasks, send only those in which a task ends by itself. */
+  readonly onlyTaskEnds?: boolean | undefined;
 }
 
 export interface WatchEvent {
@@ -1307,13 +1337,16 @@ export const UpdateNodeRequest = {
 };
 
 function createBaseCreateServiceRequest(): CreateServiceRequest {
-  return { spec: undefined };
+  return { spec: undefined, user: undefined };
 }
 
 export const CreateServiceRequest = {
   encode(message: CreateServiceRequest, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
     if (message.spec !== undefined) {
       ServiceSpec.encode(message.spec, writer.uint32(10).fork()).ldelim();
+    }
+    if (message.user !== undefined) {
+      writer.uint32(18).string(message.user);
     }
     return writer;
   },
@@ -1332,6 +1365,13 @@ export const CreateServiceRequest = {
 
           message.spec = ServiceSpec.decode(reader, reader.uint32());
           continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.user = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -1349,6 +1389,7 @@ export const CreateServiceRequest = {
     message.spec = (object.spec !== undefined && object.spec !== null)
       ? ServiceSpec.fromPartial(object.spec)
       : undefined;
+    message.user = object.user ?? undefined;
     return message;
   },
 };
@@ -1604,7 +1645,15 @@ export const ServiceList_TaskCounts = {
 };
 
 function createBaseUpdateServiceRequest(): UpdateServiceRequest {
-  return { reference: "", version: 0, spec: undefined, rollback: false, registryAuthFrom: "" };
+  return {
+    reference: "",
+    version: 0,
+    spec: undefined,
+    rollback: false,
+    registryAuthFrom: "",
+    user: undefined,
+    toVersion: undefined,
+  };
 }
 
 export const UpdateServiceRequest = {
@@ -1623,6 +1672,12 @@ export const UpdateServiceRequest = {
     }
     if (message.registryAuthFrom !== "") {
       writer.uint32(42).string(message.registryAuthFrom);
+    }
+    if (message.user !== undefined) {
+      writer.uint32(50).string(message.user);
+    }
+    if (message.toVersion !== undefined) {
+      writer.uint32(56).int64(message.toVersion);
     }
     return writer;
   },
@@ -1669,6 +1724,20 @@ export const UpdateServiceRequest = {
 
           message.registryAuthFrom = reader.string();
           continue;
+        case 6:
+          if (tag !== 50) {
+            break;
+          }
+
+          message.user = reader.string();
+          continue;
+        case 7:
+          if (tag !== 56) {
+            break;
+          }
+
+          message.toVersion = safeInteger(reader.int64() as unknown as number);
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -1690,6 +1759,165 @@ export const UpdateServiceRequest = {
       : undefined;
     message.rollback = object.rollback ?? false;
     message.registryAuthFrom = object.registryAuthFrom ?? "";
+    message.user = object.user ?? undefined;
+    message.toVersion = object.toVersion ?? undefined;
+    return message;
+  },
+};
+
+function createBaseVersionSummaries(): VersionSummaries {
+  return { json: "" };
+}
+
+export const VersionSummaries = {
+  encode(message: VersionSummaries, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.json !== "") {
+      writer.uint32(10).string(message.json);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): VersionSummaries {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseVersionSummaries() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.json = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<VersionSummaries>): VersionSummaries {
+    return VersionSummaries.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<VersionSummaries>): VersionSummaries {
+    const message = createBaseVersionSummaries() as any;
+    message.json = object.json ?? "";
+    return message;
+  },
+};
+
+function createBaseHappenings(): Happenings {
+  return { items: [] };
+}
+
+export const Happenings = {
+  encode(message: Happenings, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.items) {
+      Happenings_Item.encode(v!, writer.uint32(10).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Happenings {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseHappenings() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.items.push(Happenings_Item.decode(reader, reader.uint32()));
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Happenings>): Happenings {
+    return Happenings.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Happenings>): Happenings {
+    const message = createBaseHappenings() as any;
+    message.items = object.items?.map((e) => Happenings_Item.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseHappenings_Item(): Happenings_Item {
+  return { atMs: 0, count: 0, json: "" };
+}
+
+export const Happenings_Item = {
+  encode(message: Happenings_Item, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.atMs !== 0) {
+      writer.uint32(8).int64(message.atMs);
+    }
+    if (message.count !== 0) {
+      writer.uint32(16).int64(message.count);
+    }
+    if (message.json !== "") {
+      writer.uint32(26).string(message.json);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Happenings_Item {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseHappenings_Item() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 8) {
+            break;
+          }
+
+          message.atMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.count = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.json = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Happenings_Item>): Happenings_Item {
+    return Happenings_Item.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Happenings_Item>): Happenings_Item {
+    const message = createBaseHappenings_Item() as any;
+    message.atMs = object.atMs ?? 0;
+    message.count = object.count ?? 0;
+    message.json = object.json ?? "";
     return message;
   },
 };
@@ -4446,7 +4674,7 @@ export const FindContainerRequest = {
 };
 
 function createBaseWatchRequest(): WatchRequest {
-  return { kinds: [], afterStoreIndex: 0 };
+  return { kinds: [], afterStoreIndex: 0, onlyTaskEnds: undefined };
 }
 
 export const WatchRequest = {
@@ -4456,6 +4684,9 @@ export const WatchRequest = {
     }
     if (message.afterStoreIndex !== 0) {
       writer.uint32(16).int64(message.afterStoreIndex);
+    }
+    if (message.onlyTaskEnds !== undefined) {
+      writer.uint32(24).bool(message.onlyTaskEnds);
     }
     return writer;
   },
@@ -4481,6 +4712,13 @@ export const WatchRequest = {
 
           message.afterStoreIndex = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.onlyTaskEnds = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -4497,6 +4735,7 @@ export const WatchRequest = {
     const message = createBaseWatchRequest() as any;
     message.kinds = object.kinds?.map((e) => e) || [];
     message.afterStoreIndex = object.afterStoreIndex ?? 0;
+    message.onlyTaskEnds = object.onlyTaskEnds ?? undefined;
     return message;
   },
 };
@@ -4986,6 +5225,15 @@ export const ControlService = {
     responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
     responseDeserialize: (value: Buffer) => Empty.decode(value),
   },
+  listServiceVersions: {
+    path: "/essaim.v1.Control/ListServiceVersions",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: GetRequest) => Buffer.from(GetRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => GetRequest.decode(value),
+    responseSerialize: (value: VersionSummaries) => Buffer.from(VersionSummaries.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => VersionSummaries.decode(value),
+  },
   /** For essaimd, which looks up the new image of a service. Clients never receive the login. */
   getRegistryLogin: {
     path: "/essaim.v1.Control/GetRegistryLogin",
@@ -5444,6 +5692,16 @@ export const ControlService = {
     responseSerialize: (value: WatchEvent) => Buffer.from(WatchEvent.encode(value).finish()),
     responseDeserialize: (value: Buffer) => WatchEvent.decode(value),
   },
+  /** Only for the essaimd of this manager's machine. */
+  watchHappenings: {
+    path: "/essaim.v1.Control/WatchHappenings",
+    requestStream: false,
+    responseStream: true,
+    requestSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => Empty.decode(value),
+    responseSerialize: (value: Happenings) => Buffer.from(Happenings.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => Happenings.decode(value),
+  },
   logs: {
     path: "/essaim.v1.Control/Logs",
     requestStream: false,
@@ -5468,6 +5726,7 @@ export interface ControlServer extends UntypedServiceImplementation {
   getService: handleUnaryCall<GetRequest, Service>;
   updateService: handleUnaryCall<UpdateServiceRequest, ServiceReply>;
   removeService: handleUnaryCall<RemoveRequest, Empty>;
+  listServiceVersions: handleUnaryCall<GetRequest, VersionSummaries>;
   /** For essaimd, which looks up the new image of a service. Clients never receive the login. */
   getRegistryLogin: handleUnaryCall<RegistryLoginRequest, RegistryLogin>;
   issueWebhook: handleUnaryCall<WebhookRequest, Webhook>;
@@ -5526,6 +5785,8 @@ export interface ControlServer extends UntypedServiceImplementation {
   issueApiCertificate: handleUnaryCall<ApiCertificateRequest, ApiCertificate>;
   findContainer: handleUnaryCall<FindContainerRequest, Task>;
   watch: handleServerStreamingCall<WatchRequest, WatchEvent>;
+  /** Only for the essaimd of this manager's machine. */
+  watchHappenings: handleServerStreamingCall<Empty, Happenings>;
   logs: handleServerStreamingCall<LogsRequest, LogsReply>;
 }
 
@@ -5694,6 +5955,21 @@ export interface ControlClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  listServiceVersions(
+    request: GetRequest,
+    callback: (error: ServiceError | null, response: VersionSummaries) => void,
+  ): ClientUnaryCall;
+  listServiceVersions(
+    request: GetRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: VersionSummaries) => void,
+  ): ClientUnaryCall;
+  listServiceVersions(
+    request: GetRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: VersionSummaries) => void,
   ): ClientUnaryCall;
   /** For essaimd, which looks up the new image of a service. Clients never receive the login. */
   getRegistryLogin(
@@ -6391,6 +6667,13 @@ export interface ControlClient extends Client {
   ): ClientUnaryCall;
   watch(request: WatchRequest, options?: Partial<CallOptions>): ClientReadableStream<WatchEvent>;
   watch(request: WatchRequest, metadata?: Metadata, options?: Partial<CallOptions>): ClientReadableStream<WatchEvent>;
+  /** Only for the essaimd of this manager's machine. */
+  watchHappenings(request: Empty, options?: Partial<CallOptions>): ClientReadableStream<Happenings>;
+  watchHappenings(
+    request: Empty,
+    metadata?: Metadata,
+    options?: Partial<CallOptions>,
+  ): ClientReadableStream<Happenings>;
   logs(request: LogsRequest, options?: Partial<CallOptions>): ClientReadableStream<LogsReply>;
   logs(request: LogsRequest, metadata?: Metadata, options?: Partial<CallOptions>): ClientReadableStream<LogsReply>;
 }

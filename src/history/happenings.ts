@@ -91,6 +91,7 @@ export interface HistoryQuery {
   readonly untilMs: number | undefined
   readonly level: HistoryLevel
   readonly tail: number
+  readonly isAdmin: boolean
   /** Whether the client may see a stack. '' stands for what belongs to no stack. */
   maySee(stack: string): boolean
 }
@@ -111,9 +112,15 @@ export async function readHistory(timeline: Pick<Timeline, 'query'>, query: Hist
   const Truncated = entries.length > tail || parts.some(({ length }) => length === MAX_QUERY_RECORDS)
   // A crash loop that began long ago and still goes on is among the newest entries.
   const newest = new Set(entries.toSorted((a, b) => Date.parse(a.LastTime) - Date.parse(b.LastTime)).slice(-tail))
-  const Entries = entries.filter((entry) => newest.has(entry))
+  const Entries = entries
+    .filter((entry) => newest.has(entry))
+    .map((entry) => (query.isAdmin ? entry : withoutSettings(entry)))
   return { Entries: await withRemovers(timeline, Entries), Truncated }
 }
+
+/** The reason of these failures may name the target of backups or the DNS provider, which only admins may know. */
+const withoutSettings = (entry: HistoryEntry): HistoryEntry =>
+  entry.Kind === 'backup' || entry.Kind === 'certificate' ? { ...entry, Text: entry.Text.replace(/: .*/, '') } : entry
 
 function toSelections({ service, stack, node, volume }: HistoryQuery['about']): readonly Partial<TimelineQuery>[] {
   const subjects = [...(service ? [`service/${service}`] : []), ...(volume ? [`volume/${volume}`] : [])]

@@ -43,7 +43,15 @@ async function record(t: TestContext, happenings: readonly (Happening | number)[
   }
   await writer.settle()
   database.add(records)
-  const all: HistoryQuery = { about: {}, sinceMs: 0, untilMs: undefined, level: 'info', tail: 100, maySee: () => true }
+  const all: HistoryQuery = {
+    about: {},
+    sinceMs: 0,
+    untilMs: undefined,
+    level: 'info',
+    tail: 100,
+    isAdmin: true,
+    maySee: () => true,
+  }
   return async (query: Partial<HistoryQuery> = {}): Promise<string> => {
     const { Entries, Truncated } = await readHistory(timeline, { ...all, ...query })
     const lines = Entries.map(({ Text, Count, Logs = [] }) => [`${Count} ${Text}`, ...Logs].join(': '))
@@ -78,4 +86,10 @@ test('the history is selected by service, stack, node, level and the stacks that
   assert.equal(await read({ level: 'warning' }), '2 failed: log of a')
   assert.equal(await read({ maySee: (stack) => stack === 'bank' }), '1 down')
   assert.equal(await read({ tail: 1 }), '…, 1 down')
+})
+
+test('only admins learn why a backup failed', async (t) => {
+  const read = await record(t, [{ Kind: 'backup', Level: 'error', Text: 'failed: cannot reach nas.internal' }])
+  assert.equal(await read(), '1 failed: cannot reach nas.internal')
+  assert.equal(await read({ isAdmin: false }), '1 failed')
 })
