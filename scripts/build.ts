@@ -20,6 +20,7 @@ const ENTRIES: Readonly<Record<string, string>> = {
   manager: 'src/daemon/manager/process.ts',
   'raft-thread': 'src/manager/raft/thread.ts',
   'overlay-thread': 'src/overlay/thread.ts',
+  'metrics-thread': 'src/history/metrics/thread.ts',
   'heartbeat-thread': 'src/worker/agent/heartbeat-thread.ts',
   'timeline-thread': 'src/history/thread.ts',
   'log-job': 'src/history/logs/process.ts',

@@ -6,7 +6,7 @@ set -euo pipefail
 declare -A packages=(
   [crun]=crun [runc]=runc [conmon]=conmon [nft]=nftables [ip]=iproute2 [nsenter]=util-linux [busybox]=busybox-static [xz]=xz-utils [bzip2]=bzip2 [zstd]=zstd
   [rsync]=rsync [bwrap]=bubblewrap [btrfs]=btrfs-progs [getfattr]=attr [getfacl]=acl [python3]=python3-minimal
-  [restic]=restic [rclone]=rclone
+  [promtool]=prometheus [restic]=restic [rclone]=rclone
   [protoc]=protobuf-compiler [docker-registry]=docker-registry [skopeo]=skopeo [conntrack]=conntrack [curl]=curl [openssl]=openssl
   [haproxy]=haproxy [nginx]=nginx-light [php]=php-cli [git]=git [getfattr]=attr [setpriv]=util-linux [mkfs.ext4]=e2fsprogs
   [pebble]=pebble [knotd]=knot [socat]=socat [bindfs]=bindfs [ssh-add]=openssh-client [wireguard-go]=wireguard-go [wg]=wireguard-tools [ufw]=ufw

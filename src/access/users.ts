@@ -68,6 +68,12 @@ export function maySee(user: StoredUser | undefined, stack: string): boolean {
   return hasRole(user, 'viewer') && (stacks.includes(stack) || stacks.includes(ALL_STACKS))
 }
 
+/** Returns the stacks that the user may see, or undefined if that is all of them. */
+export function visibleStacks(user: StoredUser | undefined): readonly string[] | undefined {
+  if (user === undefined || maySee(user, ALL_STACKS)) return undefined
+  return grantsOf(user, 'Stacks').filter((stack) => maySee(user, stack))
+}
+
 /** Returns whether a deployer's services may use an object: one of its stacks owns it, or it is granted. */
 export function mayUse(user: StoredUser, grant: GrantName, object: Annotated): boolean {
   return mayDeploy(user, stackOwning(object)) || grantsOf(user, grant).includes(nameOf(object))

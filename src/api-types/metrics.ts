@@ -4,7 +4,7 @@
  *
  * - `GET /metrics/current` returns `CurrentUsage`.
  * - `GET /metrics/series` returns `MetricsHistory`. Its parameters are those of `SeriesParameters`.
- * - `GET /metrics` returns the whole cluster in Prometheus's text format. Admins only.
+ * - `GET /metrics` returns the whole cluster in Prometheus's text format.
  */
 
 export const METRIC_NAMES = [
@@ -57,9 +57,9 @@ export interface SeriesParameters {
 }
 
 export interface Series {
-  /** The id of the node, service or task. For a route, `<service>/<router>`. */
+  /** The id of the node or service. Otherwise the name. The successive tasks of a slot share a series. */
   readonly ID: string
-  /** Such as `worker1`, `shop_web` or `shop_web.2`. */
+  /** Such as `worker1`, `shop_web`, `shop_web.2`, or `shop_web/router` for a route. */
   readonly Name: string
   /** One value for each step; null where nothing was measured. A metric without any value is absent. */
   readonly Values: Readonly<Partial<Record<MetricName, readonly (number | null)[]>>>

@@ -20,6 +20,7 @@ import * as cluster from './wiring/cluster.ts'
 import * as local from './wiring/engine.ts'
 import { createLogPart } from './wiring/logs.ts'
 import type { MachineFacts } from './wiring/machine.ts'
+import { createUsagePart } from './wiring/metrics.ts'
 import { createVolumeComponents, createVolumeMoves } from './wiring/volumes.ts'
 import { createReplicator, replicationFeature, restartAnnouncement } from './wiring/replication.ts'
 
@@ -103,7 +104,8 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
   })
   const globalNetworks = cluster.createGlobalNetworks(basics, { control, plugins, swarm })
   const clusterEvents = cluster.createClusterEvents(basics, { bus, control, swarm, globalNetworks })
-  const metrics = cluster.createMetrics(basics, { machine, bus, engine, swarm })
+  const usage = createUsagePart(basics, { control, peers, swarm, engine, proxy, disk })
+  const metrics = cluster.createMetrics(basics, { machine, bus, engine, swarm, ofCluster: () => usage.prometheus() })
   const timeline = cluster.createTimeline(basics, { swarm, peers })
   const logs = createLogPart(basics, { control, peers, engine })
   const backups = createBackupPart(basics, {
@@ -122,6 +124,7 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
     attachments,
     collection,
     clusterEvents,
+    usage,
     metrics,
     createHistoryPart(basics, { control, swarm, timeline }),
     logs,

@@ -18,6 +18,7 @@ import type {
   FilesystemChange,
 } from '../api-types/containers.ts'
 import type { EngineEvent } from '../api-types/events.ts'
+import type { ResourceCounters } from '../base/resource-counters.ts'
 import type { OciRuntime } from '../runtime/container/index.ts'
 import type { ImageUser } from '../runtime/image/index.ts'
 import type { KernelFeatures } from '../runtime/spec/index.ts'
@@ -196,6 +197,8 @@ export interface ContainerEngine {
   top(reference: string, psArguments: string): Promise<ContainerTop>
   changes(reference: string): Promise<readonly FilesystemChange[]>
   stats(reference: string): Promise<ContainerStats>
+  /** Returns the counters of the running containers of tasks, by task id. */
+  taskCounters(): Promise<ReadonlyMap<string, ResourceCounters>>
   logs(reference: string, options: LogOptions, signal: AbortSignal): Promise<LogStream>
   attach(reference: string, options: AttachOptions, signal: AbortSignal): Promise<AttachedStreams>
   resize(reference: string, height: number, width: number): Promise<void>

@@ -26,6 +26,7 @@ import {
   resizeTerminal,
   sample,
 } from '../runtime/container/index.ts'
+import type { ResourceCounters } from '../base/resource-counters.ts'
 import type { ImageUser } from '../runtime/image/index.ts'
 import { formatTimestampNs, planLog } from '../runtime/log/index.ts'
 import * as archives from './files/archive.ts'
@@ -37,6 +38,7 @@ import {
   type EngineOptions,
 } from './components.ts'
 import { connectNetwork, disconnectNetwork, leaveClusterNetworks, removeStaleEndpoint } from './network/connections.ts'
+import { readTaskCounters } from './queries/counters.ts'
 import type { Container } from './container.ts'
 import { bundleFolder, cgroupOf, nowNs, remappingOf, timed, type EngineContext } from './context.ts'
 import type {
@@ -381,6 +383,10 @@ export class Engine implements ContainerEngine {
       { id: container.id, name, pid },
       formatTimestampNs(nowNs(this.#context)),
     )
+  }
+
+  taskCounters(): Promise<ReadonlyMap<string, ResourceCounters>> {
+    return readTaskCounters(this.#context)
   }
 
   async logs(reference: string, options: LogOptions, signal: AbortSignal): Promise<LogStream> {

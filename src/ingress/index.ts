@@ -64,6 +64,7 @@ export class HttpProxy implements AssignedProxy {
   #applied: PromiseWithResolvers<void> | undefined
   #checkDueMs = 0
   #onWaiting: (() => void) | undefined
+  #onRequest: ((route: Route, request: LoggedRequest) => void) | undefined
 
   constructor(components: HttpProxyComponents, { dataRoot, execRoot }: { dataRoot: string; execRoot: string }) {
     const { clock, logger, engine, memory } = components
@@ -134,6 +135,11 @@ export class HttpProxy implements AssignedProxy {
   /** Sets the function to call when a request starts to wait for a task. */
   onWaiting(listener: () => void): void {
     this.#onWaiting = listener
+  }
+
+  /** Sets the function to call for each request that HAProxy logs. */
+  onRequest(listener: (route: Route, request: LoggedRequest) => void): void {
+    this.#onRequest = listener
   }
 
   async report(): Promise<NodeHttpReport> {
@@ -248,7 +254,9 @@ export class HttpProxy implements AssignedProxy {
     return targets.flatMap(({ id }) => this.#assignment?.endpoints.get(id) ?? this.#containers.get(id)?.endpoints ?? [])
   }
 
-  #record({ id, router, source }: Route, request: LoggedRequest): void {
+  #record(route: Route, request: LoggedRequest): void {
+    const { id, router, source } = route
+    this.#onRequest?.(route, request)
     const { clock } = this.#components
     this.#routeMeter.record(id, request, clock.monotonicMs())
     if (!router.accessLog) return

@@ -150,6 +150,9 @@ export const NODE_CALLS = {
   'backup.restore-stream': { callers: NODES, reads: true },
   'logs.list': { callers: MANAGERS, reads: true },
   'logs.search': { callers: MANAGERS, reads: true },
+  'metrics.current': { callers: MANAGERS, reads: true },
+  'metrics.minute': { callers: MANAGERS, reads: true },
+  'metrics.series': { callers: MANAGERS, reads: true },
   'node.find': { callers: NODES, reads: true },
   'timeline.copy': { callers: MANAGERS, reads: false },
   // The owner of a volume answers only the node to which that volume is moving.

@@ -145,6 +145,7 @@ const FOR_VIEWERS = `
   GET /tasks | GET /tasks/{id} | GET /tasks/{id}/logs | GET /logs | GET /logs/services
   GET /containers/json | GET /containers/{id}/json | GET /containers/{id}/logs | GET /containers/{id}/stats
   GET /networks | GET /networks/{id}
+  GET /metrics | GET /metrics/current | GET /metrics/series
   GET /volumes | GET /volumes/{name...} | GET /swarm/volumes | GET /swarm/volumes/{id}`
 const FOR_DEPLOYERS = `${FOR_VIEWERS}
   POST /services/create | POST /services/{id}/update | POST /services/{id}/webhook | DELETE /services/{id}

@@ -64,6 +64,9 @@ const short = (spec: CommandSpec): CommandSpec => ({
   aliases: [],
 })
 
+const extendTop = async (spec: CommandSpec): Promise<CommandSpec> =>
+  spec.name === 'top' ? (await import('../system/top.ts')).withClusterTop(spec) : spec
+
 /**
  * Returns the commands that `ps` or `container ls` needs. Returns all commands of the group when the words name none.
  */
@@ -77,5 +80,6 @@ export default async function containerSpecs(words: readonly string[]): Promise<
     help: 'Manage containers',
     commands: [...specs].sort((a, b) => (a.name < b.name ? -1 : 1)),
   }
-  return [group, ...specs.filter((spec) => !GROUPED_ONLY.has(spec.name)).map(short)]
+  const shorts = specs.filter((spec) => !GROUPED_ONLY.has(spec.name)).map(short)
+  return [group, ...(await Promise.all(shorts.map(extendTop)))]
 }

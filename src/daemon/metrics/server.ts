@@ -1,13 +1,13 @@
 /**
  * Serves Prometheus metrics at `/metrics` of `--metrics-addr`. Metrics that dockerd also has use dockerd's names, so
- * that its dashboards work.
+ * that its dashboards work. On a manager, `/metrics/cluster` has all nodes, services and routes.
  *
  * prom-client is loaded only if an address is set. Gauges read their values at each scrape, so no extra counting is
  * needed.
  */
 import { createServer, type Server } from 'node:http'
 import type { Gauge, Histogram, Registry } from 'prom-client'
-import { failedPrecondition, messageOf, systemErrorCode } from '../../base/errors.ts'
+import { EssaimError, failedPrecondition, messageOf, systemErrorCode } from '../../base/errors.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { Startable } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
@@ -36,6 +36,8 @@ export interface MetricsComponents {
   swarm(): { readonly nodeId: string; readonly clusterId: string; readonly manager: boolean }
   /** Returns undefined on a node that is not a manager. */
   manager(): Promise<ManagerMetrics | undefined>
+  /** Returns the text for `/metrics/cluster`. @throws unavailable on a worker, and without a leader */
+  ofCluster(): Promise<string>
 }
 
 export interface MetricsOptions {
@@ -87,20 +89,29 @@ export class MetricsServer implements Startable {
 
   #listen(registry: Registry): Promise<Server> {
     const { logger } = this.#components
+    const pages = new Map([
+      ['/metrics', () => registry.metrics()],
+      ['/metrics/cluster', () => this.#components.ofCluster()],
+    ])
     const server = createServer((request, response) => {
       if (DOWNLOAD_HEADER in request.headers) {
         response.writeHead(403).end()
         return
       }
-      if (request.method !== 'GET' || request.url?.split('?')[0] !== '/metrics') {
+      const collect = pages.get(request.url?.split('?')[0] ?? '')
+      if (request.method !== 'GET' || collect === undefined) {
         response.writeHead(404, { 'Content-Type': 'text/plain; charset=utf-8' }).end('404 page not found\n')
         return
       }
-      registry.metrics().then(
+      collect().then(
         (text) => response.writeHead(200, { 'Content-Type': registry.contentType }).end(text),
         (error: unknown) => {
-          logger.error({ error: messageOf(error) }, 'cannot collect metrics')
-          response.writeHead(500).end()
+          const isUnavailable = error instanceof EssaimError && error.class === 'unavailable'
+          if (isUnavailable) response.writeHead(503, { 'Content-Type': 'text/plain' }).end(`${error.message}\n`)
+          else {
+            logger.error({ error: messageOf(error) }, 'cannot collect metrics')
+            response.writeHead(500).end()
+          }
         },
       )
     })

@@ -263,9 +263,17 @@ export function describeThisNode({ configuration }: Basics, needs: DescriptionNe
   )
 }
 
+interface MetricsNeeds {
+  readonly machine: MachineFacts
+  readonly bus: EventBus
+  readonly engine: ContainerEngine
+  readonly swarm: SwarmNode
+  readonly ofCluster: () => Promise<string>
+}
+
 export function createMetrics(
   { configuration, clock, logger }: Basics,
-  { machine, bus, engine, swarm }: { machine: MachineFacts; bus: EventBus; engine: ContainerEngine; swarm: SwarmNode },
+  { machine, bus, engine, swarm, ofCluster }: MetricsNeeds,
 ): MetricsServer {
   const { id, hostInfo, version } = machine
   return new MetricsServer(
@@ -284,6 +292,7 @@ export function createMetrics(
         manager: swarm.status().manager,
       }),
       manager: () => swarm.managerMetrics(),
+      ofCluster,
     },
     { address: configuration.metricsAddress },
   )

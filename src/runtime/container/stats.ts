@@ -2,6 +2,7 @@
 import { readFileSync } from 'node:fs'
 import { cpus } from 'node:os'
 import type { BlkioStatEntry, ContainerStats, CpuStats, InterfaceStats } from '../../api-types/containers.ts'
+import type { ResourceCounters } from '../../base/resource-counters.ts'
 import type { Cgroups } from './cgroups.ts'
 
 const NEVER = '0001-01-01T00:00:00Z'
@@ -241,4 +242,33 @@ function readInterfaces(pid: number): Readonly<Record<string, InterfaceStats>> |
       ]
     })
   return Object.fromEntries(entries)
+}
+
+const sumMatches = (text: string | undefined, pattern: RegExp): number =>
+  [...(text ?? '').matchAll(pattern)].reduce((sum, [, value]) => sum + Number(value), 0)
+
+/**
+ * Returns a container's main counters, from fewer files than `sample` reads. Undefined if its cgroup is gone.
+ *
+ * @param pid as for `sample`
+ */
+export function readCounters(cgroups: Cgroups, cgroup: string, pid: number | undefined): ResourceCounters | undefined {
+  const version2 = cgroups.version === 2
+  const cpu = cgroups.read(version2 ? 'cpu' : 'cpuacct', cgroup, version2 ? 'cpu.stat' : 'cpuacct.usage')
+  if (cpu === undefined) return undefined
+  const usage = Number(cgroups.read('memory', cgroup, version2 ? 'memory.current' : 'memory.usage_in_bytes') ?? 0)
+  const inactive = sumMatches(
+    cgroups.read('memory', cgroup, 'memory.stat'),
+    version2 ? /^inactive_file (\d+)/gm : /^total_inactive_file (\d+)/gm,
+  )
+  const io = cgroups.read('blkio', cgroup, version2 ? 'io.stat' : 'blkio.throttle.io_service_bytes_recursive')
+  const interfaces = Object.values((pid === undefined ? undefined : readInterfaces(pid)) ?? {})
+  return {
+    cpuUs: version2 ? sumMatches(cpu, /^usage_usec (\d+)/gm) : Number(cpu) / NS_PER_US,
+    memoryBytes: inactive < usage ? usage - inactive : usage,
+    readBytes: sumMatches(io, / (?:rbytes=|Read )(\d+)/g),
+    writtenBytes: sumMatches(io, / (?:wbytes=|Write )(\d+)/g),
+    receivedBytes: interfaces.reduce((sum, each) => sum + each.rx_bytes, 0),
+    sentBytes: interfaces.reduce((sum, each) => sum + each.tx_bytes, 0),
+  }
 }

@@ -1,0 +1,176 @@
+/** Answers the routes `/metrics` on a manager, by asking the nodes. Loaded on demand. src/api-types/metrics.ts has the API. */
+import type { Node, StoredUser } from '../../../proto/gen/objects.ts'
+import { maySee, visibleStacks } from '../../access/index.ts'
+import { METRIC_NAMES, SERIES_KINDS, type MetricsHistory } from '../../api-types/metrics.ts'
+import type { Clock } from '../../base/clock.ts'
+import { EssaimError, invalidArgument, messageOf, notFound } from '../../base/errors.ts'
+import { ownerOf } from '../../base/stack-labels.ts'
+import { instantMs } from '../../base/units.ts'
+import { toCurrentUsage, type ClusterView } from '../../history/metrics/current.ts'
+import type { MetricsRecorder } from '../../history/metrics/index.ts'
+import { parseLayers, parseReport } from '../../history/metrics/messages.ts'
+import { formatPrometheus, PROMETHEUS_TYPE } from '../../history/metrics/prometheus.ts'
+import { combineSeries, countPoints, MAX_VALUES, planRange } from '../../history/metrics/series.ts'
+import type { SeriesQuery, TimeRange } from '../../history/metrics/tiers.ts'
+import type { NodeAnswer, Peers } from '../../peer/index.ts'
+import type { ControlClient } from '../control-client.ts'
+import type { Query, RouteContext } from '../route.ts'
+
+export interface MetricsRouteDeps {
+  readonly clock: Clock
+  /** Has the rights of an admin. */
+  readonly control: ControlClient
+  readonly peers: Pick<Peers, 'askEach' | 'call'>
+  readonly recorder: Pick<MetricsRecorder, 'read'>
+}
+
+/** Shorter than Prometheus's default limit for a scrape, so that one silent node does not fail it. */
+const ASK_TIMEOUT_MS = 5_000
+/** All clients share one round of questions for this long. */
+const SHARE_MS = 2_000
+const MAX_POINTS = 2_000
+const DEFAULT_POINTS = 360
+
+export class ClusterMetrics {
+  readonly #deps: MetricsRouteDeps
+  readonly #views = new Map<string, Promise<ClusterView>>()
+
+  constructor(deps: MetricsRouteDeps) {
+    this.#deps = deps
+  }
+
+  async current(ctx: RouteContext): Promise<void> {
+    ctx.json(200, toCurrentUsage(await this.#view(ctx.user, 'latest'), ctx.query.flag('tasks')))
+  }
+
+  async scrape(ctx: RouteContext): Promise<void> {
+    const text = await this.prometheus(ctx.user)
+    ctx.stream(200, PROMETHEUS_TYPE).end(text)
+  }
+
+  async prometheus(user: StoredUser | undefined): Promise<string> {
+    const { control } = this.#deps
+    const [view, http] = await Promise.all([
+      this.#view(user, 'totals'),
+      visibleStacks(user) ? undefined : control.getHttp({}),
+    ])
+    const certificates = (http?.certificates ?? []).filter(({ notAfterMs }) => notAfterMs > 0)
+    return formatPrometheus(view, {
+      certificates: certificates.map(({ domain, notAfterMs }) => ({ domain, expiresMs: notAfterMs })),
+    })
+  }
+
+  async series(ctx: RouteContext): Promise<void> {
+    const { clock, control, peers, recorder } = this.#deps
+    const metrics = ctx.query
+      .text('metrics')
+      ?.split(',')
+      .map((name) => parseChoice('metrics', name, METRIC_NAMES))
+    const range = parseRange(ctx.query, clock.wallMs())
+    const { query, isUnknown } = await this.#parseQuery(ctx, range)
+    const reference = ctx.query.text('node')
+    const only = reference ? (await control.getNode({ reference }, ctx.signal)).id : undefined
+    const answers = await peers.askEach(
+      async (nodeId, signal) =>
+        (only ?? nodeId) === nodeId ? parseLayers(await peers.call(nodeId, 'metrics.series', query, { signal })) : [],
+      { signal: ctx.signal, timeoutMs: ASK_TIMEOUT_MS },
+    )
+    const chosen = answers.filter(({ nodeId }) => (only ?? nodeId) === nodeId)
+    const nodes = []
+    for (const { nodeId, hostname, reply } of chosen)
+      nodes.push({ nodeId, hostname, layers: reply ?? (await recorder.read('copy', nodeId, query).catch(() => [])) })
+    const series = combineSeries(nodes, query, metrics ?? METRIC_NAMES)
+    if (series === undefined)
+      throw badParameter('points', `lower: a reply may have ${MAX_VALUES} values of each metric`)
+    if (isUnknown && series.length === 0)
+      throw notFound('service-not-found', `service ${query.service ?? ''} not found`)
+    const axis = { StartMs: range.startMs, StepMs: range.stepMs, Points: countPoints(range) }
+    ctx.json(200, { ...axis, Series: series, Warnings: toWarnings(chosen) } satisfies MetricsHistory)
+  }
+
+  /** A service that does not exist, or that the user may not see, is looked up by name among the removed ones. */
+  async #parseQuery(
+    { query, user, signal }: RouteContext,
+    range: TimeRange,
+  ): Promise<{ query: SeriesQuery; isUnknown: boolean }> {
+    const by = parseChoice('by', query.text('by') ?? 'service', SERIES_KINDS)
+    const [reference, stack] = [query.text('service'), query.text('stack')]
+    if (by === 'node' && (reference ?? stack) !== undefined)
+      throw badParameter('by', 'service, task or route if a service or a stack is given')
+    if (by === 'node') return { query: { ...range, by }, isUnknown: false }
+    const stacks = stack === undefined ? visibleStacks(user) : [stack].filter((name) => maySee(user, name))
+    if (reference === undefined) return { query: { ...range, by, stacks }, isUnknown: false }
+    const found = await this.#deps.control.getService({ reference }, signal).catch((error: unknown) => {
+      if (!(error instanceof EssaimError && ['not-found', 'invalid-argument'].includes(error.class))) throw error
+    })
+    const annotations = found?.spec?.annotations
+    const name = maySee(user, ownerOf(annotations?.labels)) ? annotations?.name : undefined
+    return { query: { ...range, by, stacks, service: name ?? reference }, isUnknown: name === undefined }
+  }
+
+  async #view(user: StoredUser | undefined, detail: 'latest' | 'totals'): Promise<ClusterView> {
+    let shared = this.#views.get(detail)
+    if (shared === undefined) {
+      shared = this.#ask(detail).finally(() => this.#deps.clock.after(SHARE_MS, () => this.#views.delete(detail)))
+      this.#views.set(detail, shared)
+    }
+    const view = await shared
+    return { ...view, services: view.services.filter(({ stack }) => maySee(user, stack)) }
+  }
+
+  async #ask(detail: 'latest' | 'totals'): Promise<ClusterView> {
+    const { control, peers } = this.#deps
+    const [{ nodes }, { services, counts }, answers] = await Promise.all([
+      control.listNodes({ filters: {} }),
+      control.listServices({ filters: {} }),
+      peers.askEach(
+        async (nodeId, signal) => parseReport(await peers.call(nodeId, 'metrics.current', detail, { signal })),
+        {
+          timeoutMs: ASK_TIMEOUT_MS,
+        },
+      ),
+    ])
+    const reports = new Map(answers.map(({ nodeId, reply }) => [nodeId, reply]))
+    return {
+      nodes: nodes.map((node) => ({ ...describeNode(node), report: reports.get(node.id) })),
+      services: services.map(({ id, spec }) => ({
+        id,
+        name: spec?.annotations?.name ?? id,
+        stack: ownerOf(spec?.annotations?.labels),
+        runningTasks: counts[id]?.running ?? 0,
+        desiredTasks: counts[id]?.desired ?? 0,
+      })),
+      warnings: toWarnings(answers),
+    }
+  }
+}
+
+function describeNode({ id, description }: Node) {
+  const { nanoCpus = 0, memoryBytes = 0 } = description?.resources ?? {}
+  return { id, name: description?.hostname ?? id, capacity: { Cpu: nanoCpus / 1e9, Memory: memoryBytes } }
+}
+
+const toWarnings = (answers: readonly NodeAnswer[]): readonly string[] =>
+  answers.flatMap(({ hostname, error }) => (error ? `node ${hostname} did not answer: ${messageOf(error)}` : []))
+
+const badParameter = (name: string, allowed: string): Error =>
+  invalidArgument('bad-parameter', `invalid value for parameter "${name}": it must be ${allowed}`)
+
+function parseChoice<T extends string>(name: string, text: string, choices: readonly T[]): T {
+  const choice = choices.find((each) => each === text)
+  if (choice === undefined) throw badParameter(name, `one of ${choices.join(', ')}`)
+  return choice
+}
+
+function parseRange(query: Query, nowMs: number): TimeRange {
+  const parseTime = (name: string, fallback: string): number => {
+    const ms = instantMs(query.text(name) ?? fallback, nowMs)
+    if (ms === undefined) throw badParameter(name, 'a duration such as 24h, a time in RFC 3339, or Unix seconds')
+    return ms
+  }
+  const [sinceMs, untilMs] = [parseTime('since', '1h'), parseTime('until', '0s')]
+  if (sinceMs >= untilMs) throw badParameter('since', 'before "until"')
+  const points = query.integer('points') ?? DEFAULT_POINTS
+  if (points < 1 || points > MAX_POINTS) throw badParameter('points', `from 1 to ${MAX_POINTS}`)
+  return planRange({ sinceMs, untilMs, points }, nowMs)
+}

@@ -1,0 +1,119 @@
+/** Connects the recorder of metrics with the engine, the agent, the proxy and the API. */
+import { join } from 'node:path'
+import { pathToFileURL } from 'node:url'
+import { TaskState, type Resources } from '../../../proto/gen/objects.ts'
+import type { ResourceAmounts } from '../../api-types/metrics.ts'
+import type { ControlClient } from '../../api/control-client.ts'
+import type { ApiRoute } from '../../api/route.ts'
+import type { ClusterMetrics } from '../../api/routes/metrics.ts'
+import { ownerOf } from '../../base/stack-labels.ts'
+import type { ContainerEngine } from '../../engine/index.ts'
+import { MetricsRecorder, readMachine, type TaskReading } from '../../history/metrics/index.ts'
+import type { HttpProxy } from '../../ingress/index.ts'
+import type { Peers } from '../../peer/index.ts'
+import type { FeatureContext } from '../../worker/features/contract.ts'
+import type { TaskRunner } from '../../worker/tasks/runner.ts'
+import { diskSpace, type DiskWatch } from '../disk/watch.ts'
+import type { Basics, NodePart } from '../node-part.ts'
+import type { SwarmNode } from '../node/swarm.ts'
+import { programFile } from '../paths.ts'
+
+interface UsageNeeds {
+  readonly control: ControlClient
+  readonly peers: Peers
+  readonly swarm: SwarmNode
+  readonly engine: ContainerEngine
+  readonly proxy: HttpProxy
+  readonly disk: DiskWatch
+}
+
+export interface UsagePart extends NodePart {
+  /** Returns the whole cluster in Prometheus's text format. @throws unavailable `not-a-manager` */
+  prometheus(): Promise<string>
+}
+
+export function createUsagePart(basics: Basics, needs: UsageNeeds): UsagePart {
+  const { control, peers, proxy } = needs
+  let agent: FeatureContext | undefined
+  const recorder = createRecorder(basics, needs, () => agent?.tasks.runners() ?? [])
+  proxy.onRequest(({ id: name, source, targets }, request) => {
+    const owner = (targets.length === 1 ? targets[0] : undefined) ?? source
+    const { name: service = '', id: serviceId = '', stack = '' } = owner.kind === 'service' ? owner : {}
+    recorder.sampler.countRequest({ kind: 'route', name, service, serviceId, stack }, request)
+  })
+  let loading: Promise<ClusterMetrics> | undefined
+  const load = (): Promise<ClusterMetrics> =>
+    (loading ??= import('../../api/routes/metrics.ts').then(
+      ({ ClusterMetrics }) => new ClusterMetrics({ clock: basics.clock, control, peers, recorder }),
+    ))
+  const route = (path: string, answer: 'scrape' | 'current' | 'series'): ApiRoute => ({
+    method: 'GET',
+    path,
+    role: 'viewer',
+    handle: async (ctx) => (await load())[answer](ctx),
+  })
+  return {
+    routes: [route('/metrics', 'scrape'), route('/metrics/current', 'current'), route('/metrics/series', 'series')],
+    prometheus: async () => (await load()).prometheus(undefined),
+    warnings: () => recorder.warnings(),
+    stop: () => recorder.stop(),
+    workerFeature(context) {
+      agent = context
+      return { start: () => recorder.start(), stop: () => void recorder.stop(), leave: () => recorder.erase() }
+    },
+  }
+}
+
+function createRecorder(
+  { configuration: { dataRoot }, clock, logger }: Basics,
+  { peers, swarm, engine, disk }: UsageNeeds,
+  runners: () => Iterable<TaskRunner>,
+): MetricsRecorder {
+  const startedMs = clock.wallMs()
+  return new MetricsRecorder(
+    {
+      clock,
+      peers,
+      logger: logger.child({ part: 'usage' }),
+      node() {
+        const nodeId = swarm.identity()?.nodeId
+        return nodeId === undefined ? undefined : { nodeId, isManager: swarm.status().manager }
+      },
+      room: () => (disk.isNearlyFull ? 'none' : disk.isFillingUp ? 'scarce' : 'enough'),
+      read: async () => ({
+        atMs: clock.monotonicMs(),
+        machine: readMachine(),
+        containers: await engine.taskCounters(),
+        tasks: [...runners()].map((runner) => readTask(runner, startedMs)),
+        disk: await diskSpace(dataRoot),
+      }),
+    },
+    {
+      folder: join(dataRoot, 'metrics'),
+      threadUrl: pathToFileURL(programFile('metrics-thread.js', '../history/metrics/thread.ts')),
+    },
+  )
+}
+
+const toResources = (amounts: Pick<Resources, 'nanoCpus' | 'memoryBytes'> | undefined): ResourceAmounts => ({
+  Cpu: (amounts?.nanoCpus ?? 0) / 1e9,
+  Memory: amounts?.memoryBytes ?? 0,
+})
+
+/** @param startedMs an earlier essaimd has counted the tasks that ended before this time */
+function readTask({ task, status }: TaskRunner, startedMs: number): TaskReading {
+  const { id, slot, nodeId, serviceId, serviceAnnotations, spec, jobIteration } = task
+  const service = serviceAnnotations?.name ?? ''
+  const hasFailed = status.state === TaskState.FAILED || status.state === TaskState.REJECTED
+  const hasQuit = status.state === TaskState.COMPLETE && jobIteration === undefined
+  const name = `${service}.${slot === 0 ? nodeId : slot}`
+  return {
+    subject: { kind: 'task', name, service, serviceId, stack: ownerOf(serviceAnnotations?.labels) },
+    resources: {
+      id,
+      reserved: toResources(spec?.resources?.reservations),
+      limit: toResources(spec?.resources?.limits),
+    },
+    hasCrashed: serviceId !== '' && (hasFailed || hasQuit) && status.timestampMs >= startedMs,
+  }
+}
