@@ -10,9 +10,12 @@ const ALLOWED = {
   'api-types': [],
   'service-spec': ['api-types'],
   access: ['api-types', 'ingress/routes', 'service-spec', 'syntax'],
+  problems: ['api-types'],
+  alerts: ['api-types', 'peer', 'problems'],
   manager: [
     'access',
     'api-types',
+    'problems',
     'peer',
     'overlay/ipam',
     'ingress/routes',
@@ -29,6 +32,7 @@ const ALLOWED = {
   plugins: ['engine', 'api-types', 'overlay/contract.ts', 'overlay/ipam', 'runtime'],
   api: [
     'access',
+    'problems',
     'history',
     'peer',
     'plugins',
@@ -82,6 +86,8 @@ const OVERLAY_ALLOWED = {
 /** Code without clock, randomness or I/O. */
 const PURE = [
   'src/{access,compose,syntax}/*.ts',
+  'src/alerts/{ledger,messages,targets}.ts',
+  'src/problems/*.ts',
   'src/ingress/routes/**/*.ts',
   'src/manager/{constraint,placement}/*.ts',
   'src/manager/history/!(recorder).ts',

@@ -33,6 +33,8 @@ import {
 import { LogLine, LogOptions } from "./dispatcher.ts";
 import { Forecast, ForecastRequest } from "./forecast.ts";
 import {
+  AlertSettings,
+  AlertTarget,
   ApiSettings,
   CertificateState,
   Cluster,
@@ -57,6 +59,7 @@ import {
   Volume,
 } from "./objects.ts";
 import { ForceTakeoverRequest, UpdateVolumeRequest } from "./replication.ts";
+import { ProblemList, ProblemsRequest } from "./status.ts";
 
 export const protobufPackage = "essaim.v1";
 
@@ -5629,6 +5632,62 @@ export const ControlService = {
     responseSerialize: (value: RecoveryPlan) => Buffer.from(RecoveryPlan.encode(value).finish()),
     responseDeserialize: (value: Buffer) => RecoveryPlan.decode(value),
   },
+  getProblems: {
+    path: "/essaim.v1.Control/GetProblems",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: ProblemsRequest) => Buffer.from(ProblemsRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => ProblemsRequest.decode(value),
+    responseSerialize: (value: ProblemList) => Buffer.from(ProblemList.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => ProblemList.decode(value),
+  },
+  /** Has the URLs. Only for essaimd, which must not pass them on. */
+  getAlertSettings: {
+    path: "/essaim.v1.Control/GetAlertSettings",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => Empty.decode(value),
+    responseSerialize: (value: AlertSettings) => Buffer.from(AlertSettings.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => AlertSettings.decode(value),
+  },
+  /** The same two from this manager's copy of the store. They work without a leader. */
+  peekProblems: {
+    path: "/essaim.v1.Control/PeekProblems",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: ProblemsRequest) => Buffer.from(ProblemsRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => ProblemsRequest.decode(value),
+    responseSerialize: (value: ProblemList) => Buffer.from(ProblemList.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => ProblemList.decode(value),
+  },
+  peekAlertSettings: {
+    path: "/essaim.v1.Control/PeekAlertSettings",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => Empty.decode(value),
+    responseSerialize: (value: AlertSettings) => Buffer.from(AlertSettings.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => AlertSettings.decode(value),
+  },
+  addAlertTarget: {
+    path: "/essaim.v1.Control/AddAlertTarget",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: AlertTarget) => Buffer.from(AlertTarget.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => AlertTarget.decode(value),
+    responseSerialize: (value: AlertTarget) => Buffer.from(AlertTarget.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => AlertTarget.decode(value),
+  },
+  removeAlertTarget: {
+    path: "/essaim.v1.Control/RemoveAlertTarget",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: RemoveRequest) => Buffer.from(RemoveRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => RemoveRequest.decode(value),
+    responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => Empty.decode(value),
+  },
   getAccess: {
     path: "/essaim.v1.Control/GetAccess",
     requestStream: false,
@@ -5778,6 +5837,14 @@ export interface ControlServer extends UntypedServiceImplementation {
   startRestore: handleUnaryCall<StartRestoreRequest, StartedRestore>;
   getRestore: handleUnaryCall<RestoreStateRequest, RestoreState>;
   getRecoveryPlan: handleUnaryCall<Empty, RecoveryPlan>;
+  getProblems: handleUnaryCall<ProblemsRequest, ProblemList>;
+  /** Has the URLs. Only for essaimd, which must not pass them on. */
+  getAlertSettings: handleUnaryCall<Empty, AlertSettings>;
+  /** The same two from this manager's copy of the store. They work without a leader. */
+  peekProblems: handleUnaryCall<ProblemsRequest, ProblemList>;
+  peekAlertSettings: handleUnaryCall<Empty, AlertSettings>;
+  addAlertTarget: handleUnaryCall<AlertTarget, AlertTarget>;
+  removeAlertTarget: handleUnaryCall<RemoveRequest, Empty>;
   getAccess: handleUnaryCall<AccessRequest, AccessState>;
   updateApi: handleUnaryCall<UpdateApiRequest, Empty>;
   putUser: handleUnaryCall<PutUserRequest, StoredUser>;
@@ -6577,6 +6644,98 @@ export interface ControlClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: RecoveryPlan) => void,
+  ): ClientUnaryCall;
+  getProblems(
+    request: ProblemsRequest,
+    callback: (error: ServiceError | null, response: ProblemList) => void,
+  ): ClientUnaryCall;
+  getProblems(
+    request: ProblemsRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: ProblemList) => void,
+  ): ClientUnaryCall;
+  getProblems(
+    request: ProblemsRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: ProblemList) => void,
+  ): ClientUnaryCall;
+  /** Has the URLs. Only for essaimd, which must not pass them on. */
+  getAlertSettings(
+    request: Empty,
+    callback: (error: ServiceError | null, response: AlertSettings) => void,
+  ): ClientUnaryCall;
+  getAlertSettings(
+    request: Empty,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: AlertSettings) => void,
+  ): ClientUnaryCall;
+  getAlertSettings(
+    request: Empty,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: AlertSettings) => void,
+  ): ClientUnaryCall;
+  /** The same two from this manager's copy of the store. They work without a leader. */
+  peekProblems(
+    request: ProblemsRequest,
+    callback: (error: ServiceError | null, response: ProblemList) => void,
+  ): ClientUnaryCall;
+  peekProblems(
+    request: ProblemsRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: ProblemList) => void,
+  ): ClientUnaryCall;
+  peekProblems(
+    request: ProblemsRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: ProblemList) => void,
+  ): ClientUnaryCall;
+  peekAlertSettings(
+    request: Empty,
+    callback: (error: ServiceError | null, response: AlertSettings) => void,
+  ): ClientUnaryCall;
+  peekAlertSettings(
+    request: Empty,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: AlertSettings) => void,
+  ): ClientUnaryCall;
+  peekAlertSettings(
+    request: Empty,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: AlertSettings) => void,
+  ): ClientUnaryCall;
+  addAlertTarget(
+    request: AlertTarget,
+    callback: (error: ServiceError | null, response: AlertTarget) => void,
+  ): ClientUnaryCall;
+  addAlertTarget(
+    request: AlertTarget,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: AlertTarget) => void,
+  ): ClientUnaryCall;
+  addAlertTarget(
+    request: AlertTarget,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: AlertTarget) => void,
+  ): ClientUnaryCall;
+  removeAlertTarget(
+    request: RemoveRequest,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  removeAlertTarget(
+    request: RemoveRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  removeAlertTarget(
+    request: RemoveRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Empty) => void,
   ): ClientUnaryCall;
   getAccess(
     request: AccessRequest,

@@ -1447,6 +1447,7 @@ export interface Cluster {
   readonly demotedNodes: { [key: string]: number };
   readonly backup: BackupSettings | undefined;
   readonly api?: ApiSettings | undefined;
+  readonly alerts?: AlertSettings | undefined;
 }
 
 export interface Cluster_BlacklistedCertificatesEntry {
@@ -1457,6 +1458,23 @@ export interface Cluster_BlacklistedCertificatesEntry {
 export interface Cluster_DemotedNodesEntry {
   readonly key: string;
   readonly value: number;
+}
+
+/** What `essaim alert add` sets. The alerts themselves are not in the store: see src/alerts. */
+export interface AlertSettings {
+  readonly targets: readonly AlertTarget[];
+}
+
+export interface AlertTarget {
+  readonly id: string;
+  readonly name: string;
+  /** One of ALERT_FORMATS (src/api-types/status.ts). */
+  readonly format: string;
+  /** It is a secret. */
+  readonly url: string;
+  readonly recipients: readonly string[];
+  readonly sender: string;
+  readonly createdAtMs: number;
 }
 
 /** What `essaim api enable` sets. See docs/design/access.md. */
@@ -12312,6 +12330,7 @@ function createBaseCluster(): Cluster {
     demotedNodes: {},
     backup: undefined,
     api: undefined,
+    alerts: undefined,
   };
 }
 
@@ -12361,6 +12380,9 @@ export const Cluster = {
     }
     if (message.api !== undefined) {
       ApiSettings.encode(message.api, writer.uint32(322).fork()).ldelim();
+    }
+    if (message.alerts !== undefined) {
+      AlertSettings.encode(message.alerts, writer.uint32(402).fork()).ldelim();
     }
     return writer;
   },
@@ -12483,6 +12505,13 @@ export const Cluster = {
 
           message.api = ApiSettings.decode(reader, reader.uint32());
           continue;
+        case 50:
+          if (tag !== 402) {
+            break;
+          }
+
+          message.alerts = AlertSettings.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -12535,6 +12564,9 @@ export const Cluster = {
       ? BackupSettings.fromPartial(object.backup)
       : undefined;
     message.api = (object.api !== undefined && object.api !== null) ? ApiSettings.fromPartial(object.api) : undefined;
+    message.alerts = (object.alerts !== undefined && object.alerts !== null)
+      ? AlertSettings.fromPartial(object.alerts)
+      : undefined;
     return message;
   },
 };
@@ -12647,6 +12679,162 @@ export const Cluster_DemotedNodesEntry = {
     const message = createBaseCluster_DemotedNodesEntry() as any;
     message.key = object.key ?? "";
     message.value = object.value ?? 0;
+    return message;
+  },
+};
+
+function createBaseAlertSettings(): AlertSettings {
+  return { targets: [] };
+}
+
+export const AlertSettings = {
+  encode(message: AlertSettings, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.targets) {
+      AlertTarget.encode(v!, writer.uint32(10).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): AlertSettings {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseAlertSettings() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.targets.push(AlertTarget.decode(reader, reader.uint32()));
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<AlertSettings>): AlertSettings {
+    return AlertSettings.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<AlertSettings>): AlertSettings {
+    const message = createBaseAlertSettings() as any;
+    message.targets = object.targets?.map((e) => AlertTarget.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseAlertTarget(): AlertTarget {
+  return { id: "", name: "", format: "", url: "", recipients: [], sender: "", createdAtMs: 0 };
+}
+
+export const AlertTarget = {
+  encode(message: AlertTarget, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    if (message.name !== "") {
+      writer.uint32(18).string(message.name);
+    }
+    if (message.format !== "") {
+      writer.uint32(26).string(message.format);
+    }
+    if (message.url !== "") {
+      writer.uint32(34).string(message.url);
+    }
+    for (const v of message.recipients) {
+      writer.uint32(42).string(v!);
+    }
+    if (message.sender !== "") {
+      writer.uint32(50).string(message.sender);
+    }
+    if (message.createdAtMs !== 0) {
+      writer.uint32(56).int64(message.createdAtMs);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): AlertTarget {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseAlertTarget() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.id = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.name = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.format = reader.string();
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.url = reader.string();
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.recipients.push(reader.string());
+          continue;
+        case 6:
+          if (tag !== 50) {
+            break;
+          }
+
+          message.sender = reader.string();
+          continue;
+        case 7:
+          if (tag !== 56) {
+            break;
+          }
+
+          message.createdAtMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<AlertTarget>): AlertTarget {
+    return AlertTarget.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<AlertTarget>): AlertTarget {
+    const message = createBaseAlertTarget() as any;
+    message.id = object.id ?? "";
+    message.name = object.name ?? "";
+    message.format = object.format ?? "";
+    message.url = object.url ?? "";
+    message.recipients = object.recipients?.map((e) => e) || [];
+    message.sender = object.sender ?? "";
+    message.createdAtMs = object.createdAtMs ?? 0;
     return message;
   },
 };

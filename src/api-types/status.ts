@@ -10,7 +10,6 @@ export type ProblemKind =
   | 'replicas-missing'
   | 'crash-loop'
   | 'update-paused'
-  | 'update-rolled-back'
   | 'job-failed'
   | 'proxy'
   | 'route-invalid'
@@ -97,7 +96,7 @@ export interface AlertTestReply {
   readonly Error: string
 }
 
-/** What a webhook with the format `json` receives. It may arrive twice: `ID` and `State` identify it. */
+/** What a webhook with the format `json` receives. It may arrive twice. It is also repeated when a warning becomes critical. */
 export interface AlertMessage {
   /** The same for the beginning and the end. A problem that returns later gets a new one. */
   readonly ID: string

@@ -60,6 +60,9 @@ export const NODE_PATHS_LEVEL = 6
 /** Needed for `Cluster.backup`, which an earlier build drops, and for `BackupRepository` objects. */
 export const BACKUPS_LEVEL = 6
 
+/** Needed for `Cluster.alerts`, which an earlier build drops. */
+export const ALERTS_LEVEL = 6
+
 /** Needed for users. An earlier leader would serve a user's call as an admin's, and an earlier node would not confine it. */
 export const USERS_LEVEL = 6
 

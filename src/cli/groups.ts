@@ -13,6 +13,7 @@ const node: Loader = async () => (await import('./commands/node.ts')).default
 const http: Loader = async () => (await import('./commands/http.ts')).default
 const backup: Loader = async () => (await import('./commands/backup.ts')).default
 const dashboard: Loader = async () => (await import('./commands/dashboard.ts')).default
+const status: Loader = async () => (await import('./commands/status.ts')).default
 const user: Loader = async () => (await import('./commands/user.ts')).default
 const history: Loader = async () => (await import('./commands/history.ts')).default
 const image: Loader = async () => (await import('./commands/image.ts')).default
@@ -35,6 +36,7 @@ const each = (names: readonly string[], loader: Loader): readonly (readonly [str
 
 const MANAGEMENT = ['builder', 'container', 'context', 'image', 'network', 'plugin', 'system', 'volume'] as const
 const SWARM = [
+  'alert',
   'api',
   'audit',
   'backup',
@@ -46,6 +48,7 @@ const SWARM = [
   'secret',
   'service',
   'stack',
+  'status',
   'swarm',
   'user',
   'whoami',
@@ -115,6 +118,7 @@ export const GROUPS: ReadonlyMap<string, Loader> = new Map<string, Loader>([
   ...each(['image', 'images', 'import', 'load', 'pull', 'push', 'rmi', 'save', 'tag'], image),
   ...each(['system', 'events', 'info', 'version'], system),
   ...each(['api', 'audit', 'user', 'whoami'], user),
+  ...each(['alert', 'status'], status),
   ...each(['login', 'logout', 'search'], login),
 ])
 

@@ -25,7 +25,7 @@ export interface NodePart {
   stop?(options: DaemonStop): Promise<void> | void
   /** Routes that the part adds to the Engine API. One that is open to other roles than admin must check `ctx.user`. */
   readonly routes?: readonly ApiRoute[]
-  /** Returns sentences for the warnings of `docker info`. */
+  /** Returns what is wrong with this node, for `docker info` and `essaim status`. */
   warnings?(): readonly string[] | Promise<readonly string[]>
   /** Follows the node's assignments and session while the node is in a swarm. */
   readonly workerFeature?: CreateWorkerFeature
@@ -44,6 +44,10 @@ export async function startParts(stages: Stages): Promise<void> {
 /** Stops the last stage first. The parts of one stage stop at the same time, because systemd limits the total time. */
 export async function stopParts(stages: Stages, options: DaemonStop): Promise<void> {
   for (const stage of stages.toReversed()) await Promise.all(stage.map(async (part) => part.stop?.(options)))
+}
+
+export async function collectWarnings(parts: readonly NodePart[]): Promise<readonly string[]> {
+  return (await Promise.all(parts.map(async (part) => part.warnings?.() ?? []))).flat()
 }
 
 /** Returns a part that runs a loop for as long as the daemon runs. */

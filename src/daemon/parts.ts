@@ -12,9 +12,10 @@ import { httpRoutes, taskLogs, usageReports } from '../worker/index.ts'
 import { remappingOf } from './config/part-settings.ts'
 import { createEventBus, type EventBus } from './events/event-bus.ts'
 import { createHistoryPart } from './events/history-part.ts'
-import { loopPart, type Basics, type NodePart, type Stages } from './node-part.ts'
+import { collectWarnings, loopPart, type Basics, type NodePart, type Stages } from './node-part.ts'
 import { untilSettled } from './node/settling.ts'
 import { createApi } from './serve-api/server.ts'
+import { createStatusPart } from './status/index.ts'
 import { createBackupPart } from './wiring/backups.ts'
 import * as cluster from './wiring/cluster.ts'
 import * as local from './wiring/engine.ts'
@@ -118,6 +119,14 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
     snapshot: (names) => replicator.snapshot(names),
     makeRoom: (folder, bytes) => replicator.makeRoom(folder, bytes),
   })
+  const status: NodePart = createStatusPart(basics, {
+    control,
+    peers,
+    swarm,
+    proxy,
+    faults: () => collectWarnings(features.filter((part) => part !== status)),
+    networkProblems: () => agent.worker?.networkProblems() ?? [],
+  })
 
   /** Nothing above needs these. A new feature of the node adds one line. */
   const features: readonly NodePart[] = [
@@ -132,7 +141,7 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
     cluster.createNodeRoutes(basics, { machine, node, peers, images, engine, proxy }),
     replicationFeature(replicator),
     createVolumeMoves(basics, { peers, volumes, disk }),
-    { warnings: () => agent.worker?.networkProblems() ?? [] },
+    status,
     { workerFeature: taskLogs },
     { workerFeature: usageReports(proxy) },
     { workerFeature: httpRoutes(proxy) },

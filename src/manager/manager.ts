@@ -24,7 +24,13 @@ import {
 } from './dispatcher/index.ts'
 import { createAllocator, IpamQueries } from './allocator/index.ts'
 import { Autoscaler, ImageUpdater, ScheduleLoop, TagQueries } from './automation/index.ts'
-import { attachmentsService, createControlHandlers, createWebhookHandlers, withUsers } from './control/index.ts'
+import {
+  attachmentsService,
+  createControlHandlers,
+  createStatusHandlers,
+  createWebhookHandlers,
+  withUsers,
+} from './control/index.ts'
 import { linearizable } from './control/linearizable.ts'
 import { HistoryRecorder } from './history/index.ts'
 import { LeaderLoops, createLeadership } from './leadership.ts'
@@ -186,6 +192,7 @@ class ComposedManager implements Manager {
         ...createReplicationHandlers({ store, random, loop: this.#replication, recoveredAtMs }),
         ...createClusterHandlers({ store, random, clock, credentials }),
         ...createNodeHandlers({ store, clock: store.clock, raft: this.raft }),
+        ...createStatusHandlers({ store, clock, random, raft: this.raft }),
       }),
     )
     this.control = linearizable(control, (signal) => this.raft.readIndex(signal))

@@ -96,6 +96,12 @@ const SERVICES: Readonly<Record<string, Readonly<Record<string, MethodRule>>>> =
     StartRestore: CONTROL,
     GetRestore: reading(CONTROL),
     GetRecoveryPlan: reading(CONTROL),
+    GetProblems: reading(CONTROL),
+    GetAlertSettings: reading(CONTROL),
+    PeekProblems: LOCAL,
+    PeekAlertSettings: LOCAL,
+    AddAlertTarget: CONTROL,
+    RemoveAlertTarget: CONTROL,
     GetAccess: reading(CONTROL),
     UpdateApi: CONTROL,
     PutUser: CONTROL,
@@ -141,6 +147,7 @@ const MANAGERS: readonly CallerKind[] = ['manager']
 
 /** The calls and streams on the node port (`Peers`). */
 export const NODE_CALLS = {
+  'alerts.exchange': { callers: MANAGERS, reads: false },
   'backup.command': { callers: MANAGERS, reads: false },
   'backup.save': { callers: MANAGERS, reads: false },
   'backup.save-image': { callers: MANAGERS, reads: false },
@@ -154,6 +161,7 @@ export const NODE_CALLS = {
   'metrics.minute': { callers: MANAGERS, reads: true },
   'metrics.series': { callers: MANAGERS, reads: true },
   'node.find': { callers: NODES, reads: true },
+  'node.report': { callers: MANAGERS, reads: true },
   'timeline.copy': { callers: MANAGERS, reads: false },
   // The owner of a volume answers only the node to which that volume is moving.
   'volume.measure': { callers: NODES, reads: true },

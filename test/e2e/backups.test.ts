@@ -66,7 +66,7 @@ after(async () => {
 })
 
 test('docker info warns of volumes without backups, and bad settings enable nothing', async () => {
-  assert.match(await warnings(), /backups are off for 2 volumes/)
+  assert.match(await warnings(), /Backups are off for 2 volumes/)
   assert.match(await failure(m1, 'essaim backup now'), /run "essaim backup enable --to URL"/)
   assert.match(await failure(m1, `essaim backup enable --to ${target} --keep 7`), /invalid retention "7"/)
   assert.match(await failure(m1, `essaim backup enable --to ${target} --schedule often`), /invalid schedule "often"/)
@@ -80,7 +80,7 @@ test('enabling backups prints the recovery key once, and warns of what is not sa
   key = /ESSAIM-1\S+/.exec(await shell(m1, `essaim backup enable --to ${target} --schedule '@every 24h'`))![0]
   assert.doesNotMatch(await shell(m1, 'essaim backup enable --keep last=50'), /ESSAIM-1/)
   assert.equal(await shell(m1, 'essaim backup key'), key)
-  assert.match(await warnings(), /service db: no backup covers the host folder .*\n.*the backup target is on node m1/)
+  assert.match(await warnings(), /db has data without a backup: the host folder .*\n.*The backup target is on node m1/)
   await m1.docker('service', 'update', '--detach', '--label-add', 'essaim.backup.exclude=/host', 'db')
   assert.doesNotMatch(await warnings(), /host folder/)
 })
@@ -134,7 +134,7 @@ test('without its target, a backup fails visibly and a restore changes nothing',
   )
   renameSync(target, `${target}.away`)
   assert.match(await failure(m1, 'essaim backup now db-log'), /db-data on w1: failed: .* has no backups of a cluster/)
-  assert.match(await warnings(), /the backup of volume db-log on w1 has failed/)
+  assert.match(await warnings(), /The backup of volume db-log on w1 has failed/)
   assert.match(await shell(m1, 'essaim volume ls'), /db-log .* failed/)
   assert.match(await failure(m1, page('Restore a volume')), /nothing was changed: .* does not have this backup/)
   assert.equal(existsSync(target), false)
@@ -196,7 +196,7 @@ test('a verification finds a changed byte at the target, and docker info reports
     writeFileSync(pack, readFileSync(pack).fill(0, 20, 24))
   assert.match(await failure(m1, 'essaim backup verify db-log'), /db-log on w1: failed: .*repository contains errors/)
   await shell(m1, 'essaim backup enable')
-  assert.match(await warnings(), /the backups of volume db-log on w1 are damaged/)
+  assert.match(await warnings(), /The backups of volume db-log on w1 are damaged/)
 })
 
 test('removing the backups of a volume deletes their data', async () => {

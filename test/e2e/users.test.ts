@@ -144,7 +144,7 @@ const FOR_VIEWERS = `
   GET /services/{id}/versions | GET /history
   GET /tasks | GET /tasks/{id} | GET /tasks/{id}/logs | GET /logs | GET /logs/services
   GET /containers/json | GET /containers/{id}/json | GET /containers/{id}/logs | GET /containers/{id}/stats
-  GET /networks | GET /networks/{id}
+  GET /networks | GET /networks/{id} | GET /status
   GET /metrics | GET /metrics/current | GET /metrics/series
   GET /volumes | GET /volumes/{name...} | GET /swarm/volumes | GET /swarm/volumes/{id}`
 const FOR_DEPLOYERS = `${FOR_VIEWERS}

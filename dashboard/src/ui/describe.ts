@@ -28,7 +28,6 @@ export const hasEnded = (task: Task): boolean => ENDED.has(task.Status.State)
 const SERVICE_PROBLEMS: Partial<Record<Problem['Kind'], string>> = {
   'crash-loop': 'Keeps crashing',
   'update-paused': 'Update paused',
-  'update-rolled-back': 'Rolled back',
   'job-failed': 'Failed',
   'route-errors': 'Answers with errors',
   'route-invalid': 'Route is invalid',

@@ -120,6 +120,14 @@ const HTTP_IMPORT_FIELDS: readonly Field[] = fieldsUnder('', [
   ['Values', 'labels', "Traefik's configuration, with keys such as `http.routers.blog.rule`"],
 ])
 
+const ALERT_CREATE_FIELDS: readonly Field[] = fieldsUnder('', [
+  ['URL', 'text', 'a webhook, or a mail server as `smtp://user:password@host:587`'],
+  ['Name', 'text', 'name of the target; by default its format'],
+  ['Format', 'text', 'json, slack, discord, ntfy, email or heartbeat; by default chosen by the URL'],
+  ['To', 'texts', 'recipients of e-mails'],
+  ['From', 'text', 'sender of e-mails; by default the first recipient'],
+])
+
 export const REQUESTS = {
   'POST /containers/create': {
     fields: CONTAINER_CREATE_FIELDS,
@@ -152,6 +160,7 @@ export const REQUESTS = {
   'POST /backups/restore-cluster': { fields: CLUSTER_RESTORE_FIELDS, test: 'test/e2e/backup-recovery.test.ts' },
   'POST /http/enable': { fields: HTTP_ENABLE_FIELDS, test: 'test/e2e/http.test.ts: settings' },
   'POST /http/import': { fields: HTTP_IMPORT_FIELDS, test: 'test/e2e/http.test.ts: moving from Traefik' },
+  'POST /alerts/create': { fields: ALERT_CREATE_FIELDS, test: 'test/e2e/incidents.test.ts' },
   'POST /api/enable': { fields: API_ENABLE_FIELDS, test: USERS },
   'POST /users/create': { fields: USER_FIELDS, test: USERS },
   'POST /users/{id}/update': { fields: USER_FIELDS, test: USERS },

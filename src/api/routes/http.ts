@@ -19,6 +19,7 @@ import type {
 } from '../../api-types/http.ts'
 import { percentile, type HttpProxy } from '../../ingress/index.ts'
 import type { NodeAnswer, Peers } from '../../peer/index.ts'
+import { findRouteErrors, formatProblem } from '../../problems/index.ts'
 import type { ControlClient } from '../control-client.ts'
 import { readBody } from '../fields/index.ts'
 import type { ApiRoute, RouteContext } from '../route.ts'
@@ -125,6 +126,11 @@ async function status(ctx: RouteContext, deps: HttpRouteDeps): Promise<void> {
   const { parseReport } = await import('./http-replies.ts')
   const answers = settings?.enabled === true ? await askNodes(ctx, deps, parseReport) : []
   const reports = answers.flatMap(({ reply }) => reply ?? [])
+  const routes = mergeRoutes(reports.flatMap(({ Routes }) => Routes))
+  const failing = routes.flatMap(
+    ({ ID: id, RequestsPerSecond: requestsPerSecond, ErrorsPerSecond: errorsPerSecond }) =>
+      findRouteErrors({ id, requestsPerSecond, errorsPerSecond }) ?? [],
+  )
   const reply: HttpStatus = {
     Enabled: settings?.enabled ?? false,
     HttpPort: settings?.httpPort ?? 0,
@@ -146,8 +152,10 @@ async function status(ctx: RouteContext, deps: HttpRouteDeps): Promise<void> {
       Hostname: hostname,
       Problem: error ? error.message : reply.Problem,
     })),
-    Routes: mergeRoutes(reports.flatMap(({ Routes }) => Routes)),
-    Warnings: [...new Set([...warnings, ...reports.flatMap(({ Warnings }) => Warnings)])],
+    Routes: routes,
+    Warnings: [
+      ...new Set([...warnings, ...reports.flatMap(({ Warnings }) => Warnings), ...failing.map(formatProblem)]),
+    ],
   }
   ctx.json(200, reply)
 }

@@ -73,6 +73,8 @@ export interface Configuration {
   /** Port on which other nodes fetch images, and managers reach the containers of tasks. */
   readonly nodePort: number
   readonly electionTimeoutMs: number
+  /** How long a problem lasts before its alert, and is gone before its recovery. */
+  readonly alertDelayMs: number
   readonly metricsAddress: string
   readonly defaultRuntime: string
   readonly runtimes: ReadonlyMap<string, string>
@@ -272,6 +274,7 @@ export function toConfiguration(settings: Settings): Configuration {
     defaultAdvertiseAddress: text('swarm-default-advertise-addr'),
     nodePort: checkedRange('node-port', number('node-port', DEFAULT_NODE_PORT), 1, 65_535),
     electionTimeoutMs: checkedRange('raft-election-timeout', number('raft-election-timeout', 600), 300, 10_000),
+    alertDelayMs: 1_000 * checkedRange('alert-delay', number('alert-delay', 60), 4, 240),
     metricsAddress: checkedMetricsAddress(text('metrics-addr')),
     defaultRuntime: text('default-runtime', 'crun'),
     runtimes: new Map(list('add-runtime').map((entry) => parsePair('add-runtime', entry))),

@@ -468,6 +468,13 @@ export const FLAGS: readonly DaemonFlag[] = [
     disposition: implemented,
   },
   {
+    name: 'alert-delay',
+    kind: 'number',
+    value: 'seconds',
+    help: 'How long a problem must last before this manager sends an alert (default 60)',
+    disposition: implemented,
+  },
+  {
     name: 'raft-election-timeout',
     kind: 'number',
     value: 'milliseconds',

@@ -4,7 +4,7 @@ import type { ApiRoute } from '../../api/route.ts'
 import { API_LIMITS, createApiServer, type ApiServer } from '../../api/server.ts'
 import type { Timeline } from '../../history/index.ts'
 import type { MetricsServer } from '../metrics/server.ts'
-import type { Basics, NodePart } from '../node-part.ts'
+import { collectWarnings, type Basics, type NodePart } from '../node-part.ts'
 import { taskContainers } from '../node/task-containers.ts'
 import { createUsers } from '../users/index.ts'
 import type { MachineFacts } from '../wiring/machine.ts'
@@ -26,9 +26,7 @@ interface ApiNeeds extends Omit<
 export function createApi(basics: Basics, needs: ApiNeeds): NodePart {
   const { configuration, logger } = basics
   const { machine, features, control, timeline, plugins } = needs
-  const parts = toRouteParts(basics, needs, async () =>
-    (await Promise.all([...features, users].map(async (part) => part.warnings?.() ?? []))).flat(),
-  )
+  const parts = toRouteParts(basics, needs, () => collectWarnings([...features, users]))
   const createServer = (connections = API_LIMITS.connections): ApiServer =>
     createApiServer(
       { routes, authorization: plugins.authorization, observe: users.observe, logger: logger.child({ part: 'api' }) },

@@ -23,8 +23,6 @@ interface BackupNeeds extends Pick<
 const IDLE_PERIOD_MS = 60_000
 /** The coordinator notices new volumes and labels within this time. */
 const ACTIVE_PERIOD_MS = 10_000
-/** `docker info` must answer also when the manager does not. */
-const WARNINGS_TIMEOUT_MS = 2_000
 
 const CALLS = ['backup.save', 'backup.save-image', 'backup.restore', 'backup.command'] as const
 const STREAMS = ['backup.repository', 'backup.restore-stream'] as const
@@ -87,7 +85,6 @@ export function createBackupPart(basics: Basics, needs: BackupNeeds): NodePart {
       commands: async () => (await load()).commands,
       nowMs: () => clock.wallMs(),
     }),
-    warnings: async () => (await peek(AbortSignal.timeout(WARNINGS_TIMEOUT_MS)))?.warnings ?? [],
     volumeExtension: { operator: ({ operation }) => (operation?.kind?.$case === 'restore' ? restorer : undefined) },
   }
 }

@@ -12,7 +12,7 @@ import { untilAborted } from '../../base/lifecycle.ts'
 import { withoutWildcard } from './names.ts'
 import { updateRecord, type RecordAction, type TxtRecord } from './rfc2136.ts'
 import { parseTsigKey } from './tsig.ts'
-import { webRequest } from './web-request.ts'
+import { webRequest } from '../../base/web-request.ts'
 
 /** A command that takes longer is ended, together with its children. */
 const COMMAND_LIMIT_SECONDS = 120

@@ -22,6 +22,7 @@ import type { ControlParts } from './parts.ts'
 import { configHandlers, secretHandlers } from './payloads.ts'
 import { find } from './references.ts'
 import { serviceHandlers } from './services.ts'
+import type { StatusHandlers } from './status.ts'
 import { streamHandlers } from './streams.ts'
 import { taskHandlers } from './tasks.ts'
 import { volumeHandlers } from './volumes.ts'
@@ -33,6 +34,7 @@ export { attachmentsService, createAttachmentHandlers } from './attachments.ts'
 export { withUsers } from './as-user.ts'
 export { createWebhookHandlers } from './webhooks.ts'
 export type { ControlParts } from './parts.ts'
+export { createStatusHandlers } from './status.ts'
 export { taskName } from './tasks.ts'
 
 type ClusterHandlers = 'getCluster' | 'updateCluster' | 'listNodes' | 'getNode' | 'updateNode' | 'removeNode'
@@ -41,6 +43,7 @@ type ClusterHandlers = 'getCluster' | 'updateCluster' | 'listNodes' | 'getNode' 
 export type ControlHandlers = Omit<
   Handlers<typeof ControlService>,
   | ClusterHandlers
+  | keyof StatusHandlers
   | 'updateVolume'
   | 'forceTakeover'
   | 'watchHappenings'

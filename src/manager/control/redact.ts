@@ -30,6 +30,7 @@ export function redactAction(action: StoreAction): StoreAction {
       rootCa: undefined,
       unlockKey: '',
       backup: undefined,
+      alerts: undefined,
       api: target.value.api && { ...target.value.api, caKeyPem: '' },
       spec: target.value.spec && { ...target.value.spec, signingCaKeyPem: '' },
     }

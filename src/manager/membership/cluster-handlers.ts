@@ -65,6 +65,7 @@ function withoutKeys(cluster: Cluster): Cluster {
     ...cluster,
     unlockKey: '',
     backup: undefined,
+    alerts: undefined,
     ...(cluster.api && { api: { ...cluster.api, caKeyPem: '' } }),
     ...(cluster.rootCa
       ? {

@@ -9,6 +9,7 @@ import {
   type Task,
   type Volume,
 } from '../../../proto/gen/objects.ts'
+import type { UncoveredData } from '../../problems/index.ts'
 import { LabelReader, readTimes, type Times } from '../automation/index.ts'
 import { containerOf } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
@@ -97,11 +98,11 @@ export function groupVolumes(volumes: readonly Volume[]): readonly (readonly Vol
 /** Host paths that hold no data of a service, although services mount them writable. */
 const NO_DATA = /^\/(dev|proc|sys|run|var\/run)(\/|$)|\.sock$|^\/etc\/(localtime|timezone)$/
 
-/** Returns a sentence about the writable mounts of the service that no backup covers; undefined if there are none. */
-export function describeUncovered(view: ReadView, service: Service): string | undefined {
+/** Returns the writable mounts of the service that no backup covers; undefined if there are none. */
+export function findUncovered(view: ReadView, service: Service): UncoveredData | undefined {
   if (service.spec === undefined) return undefined
   const { excluded, excludesPath, problem } = parseBackupPolicy(service.spec)
-  if (problem !== undefined) return `service ${nameOf(service)}: its labels for backups are ignored: ${problem}`
+  if (problem !== undefined) return { service, places: [], labelProblem: problem }
   const mounts = containerOf(service.spec)?.mounts ?? []
   const known = [...excluded, ...trackedMounts(service.spec.task)]
   const uncovered = mounts.filter((mount) => !mount.readOnly && !known.includes(mount)).flatMap(describeMount)
@@ -113,10 +114,7 @@ export function describeUncovered(view: ReadView, service: Service): string | un
     ...uncovered,
     ...declared.filter((path) => !isCovered(path)).map((path) => `the image's volume ${path}`),
   ]
-  const advice = `use a named volume, or list it in the label ${BACKUP}.exclude`
-  return places.length === 0
-    ? undefined
-    : `service ${nameOf(service)}: no backup covers ${places.join(', ')}; ${advice}`
+  return places.length === 0 ? undefined : { service, places, labelProblem: '' }
 }
 
 function describeMount({ type, source, target, volume }: Mount): readonly string[] {

@@ -1,4 +1,4 @@
-/** Computes what is backed up when, and what users must be told. Pure. */
+/** Computes what is backed up when. Pure. */
 import { BackupItem, VolumeSource, type BackupOverview, type ServiceImage } from '../../../proto/gen/backup.ts'
 import {
   BackupRepository,
@@ -8,6 +8,7 @@ import {
   TaskState,
   type Volume,
 } from '../../../proto/gen/objects.ts'
+import { findBackupProblems, formatProblem, type BackupFacts } from '../../problems/index.ts'
 import type { Times } from '../automation/index.ts'
 import { countRestores } from '../state-backup/index.ts'
 import { containerOf } from '../service-state.ts'
@@ -15,8 +16,8 @@ import type { ReadView } from '../store/index.ts'
 import {
   DEFAULT_KEEP,
   DEFAULT_SCHEDULE,
-  describeUncovered,
   findDumper,
+  findUncovered,
   groupVolumes,
   IMAGE_REPOSITORY,
   nameOf,
@@ -80,8 +81,14 @@ export function computeOverview(view: ReadView, nowMs: number): BackupOverview {
     readOnly,
     nowMs,
     items: items.map((item) => ({ ...item, prune: mayPrune(item.repository) })),
-    warnings: isActive ? activeWarnings(facts, items) : inactiveWarnings(items, readOnly && settings.enabled),
+    warnings: findBackupProblems(toBackupFacts(view, items)).map(formatProblem),
   }
+}
+
+export function toBackupFacts(view: ReadView, items: readonly BackupItem[]): BackupFacts {
+  const [settings, readOnly] = [settingsOf(view), isReadOnly(view)]
+  const services = settings.enabled && !readOnly ? [...view.list('service')] : []
+  return { settings, readOnly, items, uncovered: services.flatMap((service) => findUncovered(view, service) ?? []) }
 }
 
 function restoredFrom({ operation }: Volume): string | undefined {
@@ -198,44 +205,6 @@ function obstacleOf(view: ReadView, { nodeId, hostname, missing, operation, name
   if (view.get('node', nodeId)?.status?.state !== NodeState.READY) return `node ${hostname} is not ready`
   if (missing) return `node ${hostname} does not find the data of ${name}`
   return operation ? `volume ${name} is being moved or replaced` : ''
-}
-
-function inactiveWarnings(items: readonly BackupItem[], isRestored: boolean): readonly string[] {
-  if (isRestored)
-    return [
-      'this cluster was restored and makes no backups; if it replaces the old one, run "essaim backup enable --take-over"',
-    ]
-  const count = items.filter(({ source }) => source).length
-  return count === 0
-    ? []
-    : [`backups are off for ${count} ${count === 1 ? 'volume' : 'volumes'} of services; run "essaim backup enable"`]
-}
-
-function activeWarnings({ view, settings }: Facts, items: readonly BackupItem[]): readonly string[] {
-  const onNode = settings.target?.onNode ?? ''
-  return [
-    ...items.flatMap(itemWarnings),
-    ...[...view.list('service')].flatMap((service) => describeUncovered(view, service) ?? []),
-    ...(onNode === ''
-      ? []
-      : [`the backup target is on node ${onNode}, so the loss of that machine destroys the backups too`]),
-  ]
-}
-
-function itemWarnings({ repository, state, problem }: BackupItem): readonly string[] {
-  const { id, volume, backups = [], pruneError = '' } = repository ?? {}
-  const what = volume
-    ? `volume ${volume.name} on ${volume.hostname}`
-    : `the cluster's ${id === IMAGE_REPOSITORY ? 'images' : 'state'}`
-  const lastMs = backups.at(-1)?.timeMs
-  const last =
-    lastMs === undefined ? 'there is none yet' : `the last one is from ${new Date(lastMs).toISOString().slice(0, 16)}Z`
-  const text = {
-    failed: `the backup of ${what} has failed: ${problem}`,
-    overdue: `the backup of ${what} is overdue; ${last}`,
-    damaged: `the backups of ${what} are damaged: ${problem}`,
-  }[state]
-  return [text ?? [], pruneError === '' ? [] : `old backups of ${what} cannot be deleted: ${pruneError}`].flat()
 }
 
 /** Returns the column of `volume ls` by the id of each volume: "3h ago", "failed, last 2d ago", or '' without backups. */

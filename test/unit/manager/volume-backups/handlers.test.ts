@@ -161,7 +161,7 @@ test('writable data that no backup covers is reported, unless a label excludes i
   await store.update((view) =>
     view.create('task', Task.fromPartial({ id: 't', serviceId: 'app', desiredState: TaskState.RUNNING, status })),
   )
-  const places = /no backup covers (.*);/.exec(await warnings())?.[1]
+  const places = /without a backup: (.*)\. Use/.exec(await warnings())?.[1]
   const expected =
     "the host folder /srv/data, the anonymous volume at /anonymous, the volume nfs, which the cluster does not manage, the image's volume /var/lib/db"
   assert.equal(places, expected)

@@ -2,8 +2,8 @@
 import http, { type IncomingHttpHeaders, type IncomingMessage } from 'node:http'
 import https from 'node:https'
 import { createSecureContext, getCACertificates, type SecureContext } from 'node:tls'
-import { messageOf, systemErrorCode, unavailable } from '../../base/errors.ts'
-import { readAtMost } from '../../base/streams.ts'
+import { messageOf, systemErrorCode, unavailable } from './errors.ts'
+import { readAtMost } from './streams.ts'
 
 const TIMEOUT_MS = 30_000
 /** The largest reply is a chain of certificates. */
@@ -12,7 +12,9 @@ const MAX_REPLY_BYTES = 256 * 1024
 export interface WebRequest {
   readonly method: string
   readonly headers: Readonly<Record<string, string>>
+  /** The body: one of the two, or none. */
   readonly json?: unknown
+  readonly text?: string
   /** Roots that are trusted in addition to the public ones. */
   readonly caPem: string
   readonly signal: AbortSignal
@@ -25,7 +27,8 @@ export interface WebReply {
 }
 
 /** Sends a request. Does not follow redirects. @throws unavailable `web-request-failed` if no complete reply arrives */
-export async function webRequest(url: URL, { method, headers, json, caPem, signal }: WebRequest): Promise<WebReply> {
+export async function webRequest(url: URL, request: WebRequest): Promise<WebReply> {
+  const { method, headers, json, text, caPem, signal } = request
   const limit = AbortSignal.timeout(TIMEOUT_MS)
   const protocol = url.protocol === 'https:' ? https : http
   const agent = new protocol.Agent({
@@ -40,7 +43,10 @@ export async function webRequest(url: URL, { method, headers, json, caPem, signa
       signal: AbortSignal.any([signal, limit]),
     }
     const response = await new Promise<IncomingMessage>((resolve, reject) => {
-      protocol.request(url, options, resolve).on('error', reject).end(JSON.stringify(json))
+      protocol
+        .request(url, options, resolve)
+        .on('error', reject)
+        .end(text ?? JSON.stringify(json))
     })
     return {
       status: response.statusCode ?? 0,

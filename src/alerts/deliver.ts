@@ -1,0 +1,62 @@
+/** Sends one message to one target. */
+import { Socket } from 'node:net'
+import type { AlertTarget } from '../../proto/gen/objects.ts'
+import type { AlertMessage } from '../api-types/status.ts'
+import { messageOf } from '../base/errors.ts'
+import { untilAborted } from '../base/lifecycle.ts'
+import { webRequest } from '../base/web-request.ts'
+import { toMail, toWebhookRequest } from './messages.ts'
+
+const TIMEOUT_MS = 15_000
+
+/** Returns why the target has not accepted the message, or ''. Never rejects, and never quotes the URL's secret parts. */
+export async function deliver(target: AlertTarget, message: AlertMessage, stopping: AbortSignal): Promise<string> {
+  const limit = AbortSignal.timeout(TIMEOUT_MS)
+  const signal = AbortSignal.any([stopping, limit])
+  const url = new URL(target.url)
+  try {
+    if (target.format === 'email') {
+      await sendMail(url, target, message, signal)
+      return ''
+    }
+    const { status } = await webRequest(url, { ...toWebhookRequest(target.format, message), caPem: '', signal })
+    return status >= 200 && status < 300 ? '' : `${url.origin} answers with status ${status}`
+  } catch (error) {
+    if (limit.aborted) return `${url.host} does not answer in time`
+    return (
+      messageOf(error)
+        .replaceAll(/\p{Cc}+/gu, ' ')
+        .slice(0, 300) || `cannot reach ${url.host}`
+    )
+  }
+}
+
+async function sendMail(url: URL, target: AlertTarget, message: AlertMessage, signal: AbortSignal): Promise<void> {
+  const { default: nodemailer } = await import('nodemailer')
+  const secure = url.protocol === 'smtps:'
+  const host = url.hostname.replace(/^\[(.*)\]$/, '$1')
+  const isLocal = /^(localhost|127\.[\d.]+|::1)$/.test(host)
+  const hasLogin = url.username !== ''
+  // With a socket of our own, we can end the call. A server that sends one byte at a time would outlast every idle limit.
+  const socket = new Socket().on('error', () => undefined)
+  const transport = nodemailer.createTransport({
+    host,
+    port: Number(url.port) || (secure ? 465 : 587),
+    secure,
+    socket,
+    // A password never crosses a network in plain text.
+    requireTLS: hasLogin && !isLocal,
+    ignoreTLS: isLocal && !secure,
+    dnsTimeout: TIMEOUT_MS,
+    connectionTimeout: TIMEOUT_MS,
+    ...(hasLogin && { auth: { user: decodeURIComponent(url.username), pass: decodeURIComponent(url.password) } }),
+  })
+  try {
+    await untilAborted(
+      transport.sendMail({ from: target.sender, to: [...target.recipients], ...toMail(message) }),
+      signal,
+    )
+  } finally {
+    socket.destroy()
+  }
+}

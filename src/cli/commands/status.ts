@@ -1,0 +1,131 @@
+/** The commands `essaim status` and `essaim alert …`, which docker does not have. */
+import { text } from 'node:stream/consumers'
+import { ALERT_FORMATS, type AlertTarget, type AlertTestReply } from '../../api-types/status.ts'
+import type { ClusterStatus, Problem } from '../../api-types/status.ts'
+import { failedPrecondition, unavailable } from '../../base/errors.ts'
+import type { Cli, CommandSpec, GroupSpec } from '../command.ts'
+import { forEach } from '../each.ts'
+import { renderListing, type Fields } from '../output/listing.ts'
+
+const FORMAT = {
+  flags: '--format <string>',
+  help: "Format output using a custom template ('table', 'table TEMPLATE', 'json', 'TEMPLATE')",
+}
+
+const PROBLEM_FIELDS: Fields<Problem> = {
+  ID: ['ID', ({ ID }) => ID],
+  Severity: ['SEVERITY', ({ Severity }) => Severity],
+  Kind: ['KIND', ({ Kind }) => Kind],
+  Name: ['NAME', ({ Subject }) => Subject.Name],
+  Message: ['MESSAGE', ({ Message }) => Message],
+  Advice: ['ADVICE', ({ Advice }) => Advice],
+  Services: ['SERVICES', ({ Services }) => Services.join()],
+  Since: ['SINCE', ({ Since }) => Since ?? ''],
+}
+
+const count = (number: number, noun: string): string => `${number} ${noun}${number === 1 ? '' : 's'}`
+
+function renderStatus({ Problems, Nodes, Services }: ClusterStatus): string {
+  if (Problems.length === 0) return `No problems on ${count(Nodes, 'node')} with ${count(Services, 'service')}.\n`
+  const indent = ' '.repeat(10)
+  const blocks = Problems.map(({ Severity, Message, Advice, Services }) => {
+    const affected = Services.length === 0 ? '' : `${indent}Affected: ${Services.join(', ')}\n`
+    return `${Severity.toUpperCase().padEnd(indent.length)}${Message}\n${affected}${indent}${Advice}\n`
+  })
+  return blocks.join('\n')
+}
+
+const status: CommandSpec = {
+  name: 'status',
+  help: "List the cluster's problems; the exit status is 0 only if there is none",
+  options: [FORMAT],
+  async run(cli, _args, options) {
+    const state = await cli.client().json<ClusterStatus>('GET', '/status')
+    const format = options['format'] as string | undefined
+    const listing = { fields: PROBLEM_FIELDS, columns: '{{.Severity}}\t{{.Kind}}\t{{.Name}}\t{{.Message}}', format }
+    cli.stdout.write(format ? renderListing(state.Problems, { ...listing, quiet: undefined }) : renderStatus(state))
+    return state.Problems.length === 0 ? 0 : 1
+  },
+}
+
+const targetPath = (name: string): string => `/alerts/${encodeURIComponent(name)}`
+const listTargets = (cli: Cli): Promise<AlertTarget[]> => cli.client().json<AlertTarget[]>('GET', '/alerts')
+
+const add: CommandSpec = {
+  name: 'add',
+  arguments: '<url>',
+  help: 'Send alerts to a webhook or a mail server; "-" reads the URL from STDIN',
+  options: [
+    { flags: '--from <address>', help: 'Sender of e-mails (default: the first recipient)' },
+    { flags: '--name <string>', help: 'Name of the target (default: its type)' },
+    { flags: '--to <list>', list: true, help: 'Recipient of e-mails' },
+    { flags: '--type <string>', choices: ALERT_FORMATS, help: `${ALERT_FORMATS.join(', ')} (default: by the URL)` },
+  ],
+  async run(cli, [url = ''], { name, type, to, from }) {
+    const body = {
+      URL: url === '-' ? (await text(cli.stdin)).trim() : url,
+      Name: name,
+      Format: type,
+      To: to,
+      From: from,
+    }
+    const { Name } = await cli.client().json<AlertTarget>('POST', '/alerts/create', { body })
+    cli.stdout.write(`${Name}\n`)
+    return 0
+  },
+}
+
+const TARGET_FIELDS: Fields<AlertTarget> = {
+  Name: ['NAME', ({ Name }) => Name],
+  Type: ['TYPE', ({ Format }) => Format],
+  URL: ['SERVER', ({ URL }) => URL],
+  To: ['TO', ({ To }) => To.join()],
+  Error: ['ERROR', ({ Error }) => Error],
+}
+
+const ls: CommandSpec = {
+  name: 'ls',
+  aliases: ['list'],
+  help: 'List the targets of alerts',
+  options: [FORMAT],
+  async run(cli, _args, options) {
+    const format = options['format'] as string | undefined
+    const columns = '{{.Name}}\t{{.Type}}\t{{.URL}}\t{{.To}}\t{{.Error}}'
+    cli.stdout.write(
+      renderListing(await listTargets(cli), { fields: TARGET_FIELDS, columns, format, quiet: undefined }),
+    )
+    return 0
+  },
+}
+
+const rm: CommandSpec = {
+  name: 'rm',
+  aliases: ['remove'],
+  arguments: '<name...>',
+  help: 'Remove one or more targets',
+  run: (cli, names) =>
+    forEach(cli, names, async (name) => {
+      await cli.client().json('DELETE', targetPath(name))
+      cli.stdout.write(`${name}\n`)
+    }),
+}
+
+const test: CommandSpec = {
+  name: 'test',
+  arguments: '[name...]',
+  help: 'Send a test message to the named targets, or to all',
+  async run(cli, named) {
+    const names = named.length > 0 ? named : (await listTargets(cli)).map(({ Name }) => Name)
+    if (names.length === 0)
+      throw failedPrecondition('no-alert-target', 'there is no target: run "essaim alert add URL"')
+    return forEach(cli, names, async (name) => {
+      const reply = await cli.client().json<AlertTestReply>('POST', `${targetPath(name)}/test`)
+      if (reply.Error !== '') throw unavailable('alert-undelivered', `${name}: ${reply.Error}`)
+      cli.stdout.write(`${name}: sent\n`)
+    })
+  },
+}
+
+const alert: GroupSpec = { name: 'alert', help: 'Manage where alerts are sent', commands: [add, ls, rm, test] }
+
+export default [status, alert]

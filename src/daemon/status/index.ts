@@ -1,0 +1,149 @@
+/** Connects src/problems and src/alerts to the daemon. The code of alerts is loaded when the cluster has a target. */
+import { join } from 'node:path'
+import type { AlertTarget } from '../../../proto/gen/objects.ts'
+import type { NodeReport, ProblemList } from '../../../proto/gen/status.ts'
+import type { Alerts } from '../../alerts/index.ts'
+import type { ControlClient } from '../../api/control-client.ts'
+import { statusRoutes } from '../../api/routes/status.ts'
+import { unavailable } from '../../base/errors.ts'
+import { ReconcileLoop } from '../../base/reconcile-loop.ts'
+import type { HttpProxy } from '../../ingress/index.ts'
+import type { Peers } from '../../peer/index.ts'
+import { formatProblem } from '../../problems/index.ts'
+import type { Basics, NodePart } from '../node-part.ts'
+import type { SwarmNode } from '../node/swarm.ts'
+import { collectReports, createReport } from './reports.ts'
+
+interface StatusNeeds {
+  readonly control: ControlClient
+  readonly peers: Peers
+  readonly swarm: SwarmNode
+  readonly proxy: HttpProxy
+  /** Returns what is wrong with the parts of this node. */
+  faults(): Promise<readonly string[]>
+  /** Returns the sentences about nodes that this one cannot reach. */
+  networkProblems(): readonly string[]
+}
+
+/** Open dashboards ask often. They share the nodes' reports for this time. */
+const REPORTS_VALID_MS = 5_000
+/** After this time without an answer of the leader, this manager answers by itself. */
+const LEADER_TIMEOUT_MS = 8_000
+/** `docker info` must answer also when the manager does not. */
+const INFO_TIMEOUT_MS = 2_000
+const ROUNDS_PER_DELAY = 4
+
+export function createStatusPart(basics: Basics, needs: StatusNeeds): NodePart {
+  const { control, peers, swarm } = needs
+  const status = new ClusterStatus(basics, needs)
+  const loop = new ReconcileLoop(basics, {
+    failed: 'cannot check for alerts',
+    periodMs: basics.configuration.alertDelayMs / ROUNDS_PER_DELAY,
+    async round(signal) {
+      const targets = await status.peekTargets(signal)
+      if (targets.length > 0) await (await status.alerts()).round(targets, signal)
+    },
+  })
+  peers.onCall('node.report', async () =>
+    createReport(basics.configuration.dataRoot, needs.proxy, await needs.faults()),
+  )
+  peers.onCall('alerts.exchange', async (request, { caller, signal }) =>
+    (await status.alerts()).copies.serve(request, caller.nodeId, signal),
+  )
+  return {
+    start: () => loop.kick(),
+    stop: () => loop.stop(),
+    routes: statusRoutes({
+      control,
+      problems: (signal) => status.read(signal),
+      alerts: () => status.alerts(),
+      parseTarget: async (request) => (await import('../../alerts/targets.ts')).parseTarget(request),
+      targetsChanged: () => loop.kick(),
+    }),
+    // Clients call `docker info` often, so it asks no other node. This node's disk and network have their own warnings.
+    async warnings() {
+      const request = { reports: [], undelivered: {} }
+      const list = swarm.status().manager
+        ? await control.peekProblems(request, AbortSignal.timeout(INFO_TIMEOUT_MS)).catch(() => undefined)
+        : undefined
+      const own = needs.networkProblems()
+      const told = [`disk/${swarm.identity()?.nodeId ?? ''}`, own.length > 0 ? 'network' : '']
+      return [...own, ...(list?.problems ?? []).filter(({ id }) => !told.includes(id)).map(formatProblem)]
+    },
+  }
+}
+
+class ClusterStatus {
+  readonly #basics: Basics
+  readonly #needs: StatusNeeds
+  #reports: { readonly untilMs: number; readonly value: Promise<readonly NodeReport[]> } | undefined
+  #alerts: { readonly nodeId: string; readonly value: Promise<Alerts> } | undefined
+
+  constructor(basics: Basics, needs: StatusNeeds) {
+    this.#basics = basics
+    this.#needs = needs
+  }
+
+  /** Asks the leader, because only it knows which managers answer. Without one, asks this manager. */
+  async read(signal: AbortSignal): Promise<ProblemList> {
+    const { control } = this.#needs
+    const own = await control.peekProblems({ reports: [], undelivered: {} }, signal)
+    if (!own.hasMajority) return own
+    const [reports, undelivered] = await Promise.all([this.#collectReports(), this.#findUndelivered(signal)])
+    const limit = AbortSignal.any([signal, AbortSignal.timeout(LEADER_TIMEOUT_MS)])
+    const request = { reports, undelivered }
+    return control.getProblems(request, limit).catch(() => control.peekProblems(request, signal))
+  }
+
+  async peekTargets(signal: AbortSignal): Promise<readonly AlertTarget[]> {
+    const { swarm, control } = this.#needs
+    return swarm.status().manager ? (await control.peekAlertSettings({}, signal)).targets : []
+  }
+
+  /** A node that joins another cluster gets a new id, and starts without alerts. */
+  alerts(): Promise<Alerts> {
+    const { nodeId, clusterId } = this.#needs.swarm.identity() ?? {}
+    if (nodeId === undefined || clusterId === undefined || !this.#needs.swarm.status().manager)
+      throw unavailable('not-a-manager', 'only managers send alerts: ask one of them')
+    if (this.#alerts?.nodeId !== nodeId) this.#alerts = { nodeId, value: this.#loadAlerts(nodeId, clusterId) }
+    return this.#alerts.value
+  }
+
+  async #loadAlerts(nodeId: string, clusterId: string): Promise<Alerts> {
+    const { clock, logger, configuration } = this.#basics
+    const { peers, swarm } = this.#needs
+    const alerts = new (await import('../../alerts/index.ts')).Alerts({
+      clock,
+      logger: logger.child({ part: 'alerts' }),
+      peers,
+      nodeId,
+      clusterId,
+      file: join(configuration.dataRoot, 'alerts', `${clusterId}.json`),
+      delayMs: configuration.alertDelayMs,
+      readProblems: async (signal) => {
+        const isFollower = (): boolean => ![nodeId, ''].includes(swarm.status().managerState?.leaderNodeId ?? '')
+        const list = isFollower() ? undefined : await this.read(signal)
+        return isFollower() ? undefined : list
+      },
+    })
+    await alerts.copies.load()
+    return alerts
+  }
+
+  #collectReports(): Promise<readonly NodeReport[]> {
+    const nowMs = this.#basics.clock.monotonicMs()
+    if (this.#reports === undefined || nowMs >= this.#reports.untilMs)
+      // It fails if the majority is lost meanwhile. That is then the only problem.
+      this.#reports = { untilMs: nowMs + REPORTS_VALID_MS, value: collectReports(this.#needs.peers).catch(() => []) }
+    return this.#reports.value
+  }
+
+  async #findUndelivered(signal: AbortSignal): Promise<Readonly<Record<string, string>>> {
+    const targets = await this.peekTargets(signal)
+    if (targets.length === 0) return {}
+    const alerts = await this.alerts()
+    return Object.fromEntries(
+      targets.map((each) => [each.name, alerts.findError(each)] as const).filter(([, error]) => error),
+    )
+  }
+}

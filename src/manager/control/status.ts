@@ -1,0 +1,123 @@
+/** Handlers for the cluster's problems, and for the targets of alerts. */
+import type { RemoveRequest } from '../../../proto/gen/control.ts'
+import { TaskState, type AlertSettings, type AlertTarget, type Service, type Task } from '../../../proto/gen/objects.ts'
+import type { ProblemList, ProblemsRequest } from '../../../proto/gen/status.ts'
+import type { Clock } from '../../base/clock.ts'
+import { alreadyExists, notFound, resourceExhausted } from '../../base/errors.ts'
+import { ALERTS_LEVEL, requireLevel } from '../../base/feature-level.ts'
+import { newClusterObjectId } from '../../base/ids.ts'
+import type { Random } from '../../base/random.ts'
+import { ownerOf } from '../../base/stack-labels.ts'
+import { findProblems, type StatusFacts, type CheckedService } from '../../problems/index.ts'
+import { certificateStates } from '../acme/index.ts'
+import { eligibility } from '../orchestrator/eligibility.ts'
+import { isWanted, newestFirst } from '../orchestrator/task-life.ts'
+import type { RaftNode } from '../raft/contract.ts'
+import { effectiveMode } from '../service-state.ts'
+import type { ReadView, Store, WriteView } from '../store/contract.ts'
+import { computeOverview, toBackupFacts } from '../volume-backups/index.ts'
+
+interface StatusComponents {
+  readonly store: Store
+  readonly clock: Clock
+  readonly random: Random
+  readonly raft: Pick<RaftNode, 'status'>
+}
+
+export type StatusHandlers = ReturnType<typeof createStatusHandlers>
+
+const MAX_TARGETS = 20
+
+export function createStatusHandlers(components: StatusComponents) {
+  const { store, clock, random } = components
+  const getProblems = async (request: ProblemsRequest): Promise<ProblemList> => {
+    const facts = store.view((view) => collectFacts(view, components, request))
+    const { hasMajority, nodes, services } = facts
+    const stacks = services.map(({ service }) => ownerOf(service.spec?.annotations?.labels))
+    return { problems: findProblems(facts), hasMajority, nodes: nodes.size, stacks }
+  }
+  const getAlertSettings = async (): Promise<AlertSettings> => ({ targets: store.view(listTargets) })
+  return {
+    getProblems,
+    peekProblems: getProblems,
+    getAlertSettings,
+    peekAlertSettings: getAlertSettings,
+
+    addAlertTarget: (request: AlertTarget): Promise<AlertTarget> =>
+      store.update((view) => {
+        const targets = listTargets(view)
+        const name = chooseName(targets, request)
+        const target = { ...request, name, id: newClusterObjectId(random), createdAtMs: clock.wallMs() }
+        writeTargets(view, [...targets, target])
+        return target
+      }),
+
+    removeAlertTarget: ({ reference }: RemoveRequest): Promise<object> =>
+      store.update((view) => {
+        const kept = listTargets(view).filter(({ name }) => name !== reference)
+        if (kept.length === listTargets(view).length)
+          throw notFound('no-such-alert-target', `alert target ${reference} not found`)
+        writeTargets(view, kept)
+        return {}
+      }),
+  }
+}
+
+const listTargets = (view: ReadView): readonly AlertTarget[] => view.cluster()?.alerts?.targets ?? []
+
+function writeTargets(view: WriteView, targets: readonly AlertTarget[]): void {
+  const cluster = view.cluster()
+  requireLevel(cluster?.featureLevel ?? 0, ALERTS_LEVEL, 'alerts are available')
+  if (targets.length > MAX_TARGETS)
+    throw resourceExhausted('too-many-alert-targets', `a cluster can have ${MAX_TARGETS} alert targets; remove one`)
+  if (cluster) view.update('cluster', { ...cluster, alerts: { targets } })
+}
+
+function chooseName(targets: readonly AlertTarget[], { name, format }: AlertTarget): string {
+  const taken = new Set(targets.map((target) => target.name))
+  if (taken.has(name)) throw alreadyExists('alert-target-exists', `alert target ${name} already exists`)
+  let chosen = name || format
+  for (let number = 2; taken.has(chosen); number += 1) chosen = `${format}${number}`
+  return chosen
+}
+
+function collectFacts(view: ReadView, { store, clock, raft }: StatusComponents, request: ProblemsRequest): StatusFacts {
+  const { members, leader, raftId } = raft.status()
+  const [nowMs, dateMs] = [store.clock.wallMs(), clock.wallMs()]
+  // A follower knows only its own connections. It needs none to other followers while it has a leader.
+  const isFollowing = leader !== undefined && leader.raftId !== raftId
+  const hasIngress = view.cluster()?.http?.enabled === true
+  return {
+    ...request,
+    // A proxy that is switched off says that it has not started.
+    reports: request.reports.map((report) => (hasIngress ? report : { ...report, proxyProblem: '' })),
+    nowMs,
+    dateMs,
+    ownNodeId: members.find((member) => member.raftId === raftId)?.nodeId ?? '',
+    hasMajority: leader !== undefined,
+    managers: members
+      .filter(({ voter }) => voter)
+      .map(({ nodeId, reachable }) => ({ nodeId, reachable: reachable || isFollowing })),
+    nodes: new Map([...view.list('node')].map((node) => [node.id, node])),
+    services: [...view.list('service')].map((service) => toCheckedService(view, service)),
+    volumes: [...view.list('volume')],
+    backups: toBackupFacts(view, computeOverview(view, nowMs).items),
+    certificates: hasIngress ? certificateStates(view, dateMs) : [],
+  }
+}
+
+function toCheckedService(view: ReadView, service: Service): CheckedService {
+  const mode = effectiveMode(service)
+  const tasks = [...view.tasks({ serviceId: service.id })].filter((task) => task.desiredState !== TaskState.REMOVE)
+  const slots = [...Map.groupBy(tasks, ({ slot, nodeId }) => slot || nodeId).values()]
+  for (const slot of slots) slot.sort(newestFirst)
+  if (mode?.$case === 'replicated') {
+    // After scaling down, a slot may still have old tasks.
+    const rank = (slot: readonly Task[]): number => Number(slot.some(isWanted))
+    return { service, isJob: false, slots: slots.sort((a, b) => rank(b) - rank(a)).slice(0, mode.value.replicas) }
+  }
+  if (mode?.$case !== 'global') return { service, isJob: true, slots }
+  const isEligible = ([task]: readonly Task[]): boolean =>
+    ['takes', 'keeps'].includes(eligibility(service, view.get('node', task?.nodeId ?? '')))
+  return { service, isJob: false, slots: slots.filter(isEligible) }
+}

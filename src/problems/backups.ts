@@ -1,0 +1,84 @@
+/** Finds backups that fail or are late, and data that has none. */
+import type { BackupItem } from '../../proto/gen/backup.ts'
+import type { BackupFacts, UncoveredData } from './facts.ts'
+import {
+  CLUSTER,
+  createFinding,
+  formatCount,
+  toServiceSubject,
+  toVolumeSubject,
+  type ProblemFinding,
+} from './finding.ts'
+
+export function findBackupProblems({ settings, readOnly, items, uncovered }: BackupFacts): readonly ProblemFinding[] {
+  const ofCluster = (message: string, advice: string): ProblemFinding =>
+    createFinding('no-backup', 'backups', { subject: CLUSTER, message, advice })
+  if (settings.enabled && readOnly)
+    return [
+      ofCluster(
+        'This cluster was restored and makes no backups',
+        'If it replaces the old one, run "essaim backup enable --take-over"',
+      ),
+    ]
+  if (!settings.enabled) {
+    const count = items.filter(({ source }) => source).length
+    const message = `Backups are off for ${formatCount(count, 'volume')} of services`
+    return count === 0 ? [] : [ofCluster(message, 'Run "essaim backup enable"')]
+  }
+  const onNode = settings.target?.onNode ?? ''
+  const nearTarget = ofCluster(
+    `The backup target is on node ${onNode}, so the loss of that machine destroys the backups too`,
+    'Choose a target outside the cluster with "essaim backup enable --to URL"',
+  )
+  return [...items.flatMap(findItemProblem), ...uncovered.map(toUncovered), ...(onNode === '' ? [] : [nearTarget])]
+}
+
+function findItemProblem({ repository, state, problem }: BackupItem): readonly ProblemFinding[] {
+  const { id = '', volume, backups = [], pruneError = '' } = repository ?? {}
+  const what = volume
+    ? `volume ${volume.name} on ${volume.hostname}`
+    : `the cluster's ${id === 'images' ? id : 'state'}`
+  const lastMs = backups.at(-1)?.timeMs
+  const last =
+    lastMs === undefined ? 'there is none yet' : `the last one is from ${new Date(lastMs).toISOString().slice(0, 16)}Z`
+  const named = volume ? ` ${volume.name}` : ''
+  const retry = `Remove the cause, and run "essaim backup now${named}"`
+  // If even the state cannot be saved, the target is at fault.
+  const causes = [...(volume ? [`node/${volume.nodeId}`] : []), 'backup/cluster']
+  const fields =
+    {
+      failed: { message: `The backup of ${what} has failed`, detail: problem, advice: retry, causes },
+      overdue: { message: `The backup of ${what} is overdue; ${last}`, advice: retry, causes },
+      damaged: {
+        critical: true,
+        message: `The backups of ${what} are damaged`,
+        detail: problem,
+        advice: `Check the target's disk, and run "essaim backup verify${named}"`,
+      },
+    }[state] ??
+    (pruneError && {
+      message: `Old backups of ${what} cannot be deleted`,
+      detail: pruneError,
+      advice: 'Check that the target allows deleting',
+    })
+  const subject = volume ? toVolumeSubject(volume) : CLUSTER
+  return fields ? [createFinding('backup', `backup/${id}`, { subject, ...fields })] : []
+}
+
+function toUncovered({ service, places, labelProblem }: UncoveredData): ProblemFinding {
+  const subject = toServiceSubject(service)
+  return createFinding('no-backup', `backup/${service.id}`, {
+    subject,
+    ...(labelProblem === ''
+      ? {
+          message: `Service ${subject.name} has data without a backup`,
+          detail: places.join(', '),
+          advice: 'Use a named volume, or list it in the label essaim.backup.exclude',
+        }
+      : {
+          message: `The labels for backups of service ${subject.name} are ignored`,
+          detail: labelProblem,
+          advice: 'Correct them, and deploy the service again',
+        }),
+  })
+}

@@ -1,0 +1,44 @@
+/** The input of `findProblems`. */
+import type { BackupItem } from '../../proto/gen/backup.ts'
+import type { BackupSettings, CertificateState, Node, Service, Task, Volume } from '../../proto/gen/objects.ts'
+import type { ProblemsRequest } from '../../proto/gen/status.ts'
+
+export interface StatusFacts extends ProblemsRequest {
+  /** By the store's clock, like the times in its objects. */
+  readonly nowMs: number
+  /** By the machine's clock, for the dates in certificates. */
+  readonly dateMs: number
+  /** The manager that asks. */
+  readonly ownNodeId: string
+  readonly hasMajority: boolean
+  /** The voting managers. */
+  readonly managers: readonly { readonly nodeId: string; readonly reachable: boolean }[]
+  readonly nodes: ReadonlyMap<string, Node>
+  readonly services: readonly CheckedService[]
+  readonly volumes: readonly Volume[]
+  readonly backups: BackupFacts
+  /** Empty while the HTTP ingress is off. */
+  readonly certificates: readonly CertificateState[]
+}
+
+export interface CheckedService {
+  readonly service: Service
+  readonly isJob: boolean
+  /** The tasks of each slot or node that should have a task now, the newest first. A job has all of its slots. */
+  readonly slots: readonly (readonly Task[])[]
+}
+
+export interface BackupFacts {
+  readonly settings: BackupSettings
+  readonly readOnly: boolean
+  readonly items: readonly BackupItem[]
+  readonly uncovered: readonly UncoveredData[]
+}
+
+export interface UncoveredData {
+  readonly service: Service
+  /** Such as "the host folder /srv/db". */
+  readonly places: readonly string[]
+  /** Why the service's labels for backups are ignored, or ''. */
+  readonly labelProblem: string
+}

@@ -1,0 +1,75 @@
+/** Finds routes that fail, and certificates that are not renewed. */
+import type { CertificateState, Service } from '../../proto/gen/objects.ts'
+import type { RouteReport } from '../../proto/gen/status.ts'
+import type { StatusFacts } from './facts.ts'
+import { CLUSTER, createFinding, toServiceSubject, type ProblemFinding } from './finding.ts'
+
+/** A route has a problem if both limits are reached. Single errors on a quiet site are none. */
+const MIN_ERRORS_PER_MINUTE = 10
+const MIN_ERROR_SHARE = 0.05
+/** Nobody renews a certificate from a secret, so its owner is told this long before it expires. */
+const EXPIRY_NOTICE_MS = 14 * 86_400_000
+
+export function findRouteProblems({ reports, services }: StatusFacts): readonly ProblemFinding[] {
+  const byName = new Map(services.map(({ service }) => [toServiceSubject(service).name, service]))
+  const byRoute = Map.groupBy(
+    reports.flatMap(({ routes }) => routes),
+    ({ id }) => id,
+  )
+  return [...byRoute.values()].flatMap((views) => {
+    const route = views.reduce((sum, view) => ({
+      ...sum,
+      problem: sum.problem || view.problem,
+      requestsPerSecond: sum.requestsPerSecond + view.requestsPerSecond,
+      errorsPerSecond: sum.errorsPerSecond + view.errorsPerSecond,
+    }))
+    const service = byName.get(route.id.split('/')[0] ?? '')
+    return (route.problem === '' ? findRouteErrors(route, service) : toInvalidRoute(route, service)) ?? []
+  })
+}
+
+function toInvalidRoute({ id, problem }: RouteReport, service: Service | undefined): ProblemFinding {
+  return createFinding('route-invalid', `route/${id}`, {
+    critical: true,
+    subject: service ? toServiceSubject(service) : CLUSTER,
+    message: `Route ${id} serves no requests`,
+    detail: problem,
+    advice: 'Correct its labels, and deploy it again',
+  })
+}
+
+/** @param route with the traffic of all nodes */
+export function findRouteErrors(route: Omit<RouteReport, 'problem'>, service?: Service): ProblemFinding | undefined {
+  const share = Math.min(1, route.errorsPerSecond / route.requestsPerSecond)
+  if (route.errorsPerSecond * 60 < MIN_ERRORS_PER_MINUTE || share < MIN_ERROR_SHARE) return undefined
+  return createFinding('route-errors', `route/${route.id}`, {
+    critical: share >= 0.5,
+    subject: service ? toServiceSubject(service) : CLUSTER,
+    message: `Route ${route.id} has answered ${Math.round(share * 100)}% of the last minute's requests with a server error`,
+    advice: 'Read the logs of its service, and run "essaim http trace URL"',
+    causes: service ? [`service/${service.id}`] : [],
+  })
+}
+
+export function findCertificateProblems({ certificates, dateMs }: StatusFacts): readonly ProblemFinding[] {
+  const endsSoon = ({ source, notAfterMs }: CertificateState): boolean =>
+    source.startsWith('secret ') && notAfterMs - dateMs < EXPIRY_NOTICE_MS
+  const troubled = certificates.filter((each) => each.state === 'expired' || each.retryAtMs > 0 || endsSoon(each))
+  return troubled.map((certificate) => {
+    const { domain, state, reason, notAfterMs } = certificate
+    const day = new Date(notAfterMs).toISOString().slice(0, 10)
+    const text = { expired: `has expired on ${day}`, valid: `is not renewed, and expires on ${day}` }[state]
+    // An authority that cannot be reached gives the same reason for all names.
+    const first = troubled.find((other) => reason !== '' && other.reason === reason)
+    return createFinding('certificate', `certificate/${domain}`, {
+      critical: state !== 'valid',
+      subject: { type: 'domain', id: '', name: domain, stack: '' },
+      message: `The certificate of ${domain} ${text ?? 'cannot be ordered'}`,
+      detail: reason,
+      advice: endsSoon(certificate)
+        ? 'Create a secret with a new certificate'
+        : 'Check that the name points to this cluster, and see "essaim http status"',
+      causes: first ? [`certificate/${first.domain}`] : [],
+    })
+  })
+}

@@ -1,0 +1,63 @@
+/**
+ * Decides what is wrong with a cluster. Pure. `essaim status`, alerts, `docker info` and the warnings of `backup` and
+ * `http` all get their sentences from here.
+ *
+ * Each file checks one kind of object, and returns a finding for everything that is wrong. A finding may name another
+ * one as its cause. `findProblems` then reports only the cause, so a dead node is one problem and not forty.
+ */
+import type { Problem } from '../../proto/gen/status.ts'
+import { findBackupProblems } from './backups.ts'
+import type { StatusFacts } from './facts.ts'
+import { createFinding, type ProblemFinding } from './finding.ts'
+import { findCertificateProblems, findRouteProblems } from './http.ts'
+import { findLostMajority, findNodeProblems } from './nodes.ts'
+import { findServiceProblem } from './services.ts'
+import { findVolumeProblems } from './volumes.ts'
+
+export { findBackupProblems } from './backups.ts'
+export type { BackupFacts, StatusFacts, CheckedService, UncoveredData } from './facts.ts'
+export { formatMessage, formatProblem, toApiProblem } from './finding.ts'
+export { findRouteErrors } from './http.ts'
+
+/** Returns the cluster's problems: the critical ones first, and then by id. */
+export function findProblems(facts: StatusFacts): readonly Problem[] {
+  // Without a leader, nothing updates the store, so its other facts may be wrong.
+  if (!facts.hasMajority) return [findLostMajority(facts)]
+  return foldEffects([
+    ...findNodeProblems(facts),
+    ...facts.services.flatMap((service) => findServiceProblem(facts, service) ?? []),
+    ...findVolumeProblems(facts),
+    ...findBackupProblems(facts.backups),
+    ...findRouteProblems(facts),
+    ...findCertificateProblems(facts),
+    ...Object.entries(facts.undelivered).map(toUndelivered),
+  ]).sort((a, b) => Number(b.critical) - Number(a.critical) || (a.id < b.id ? -1 : 1))
+}
+
+function toUndelivered([name, error]: readonly [string, string]): ProblemFinding {
+  return createFinding('alert-undelivered', `alert/${name}`, {
+    subject: { type: 'alert', id: '', name, stack: '' },
+    message: `Messages do not reach the alert target ${name}: ${error}`,
+    advice: `Check it with "essaim alert test ${name}"`,
+  })
+}
+
+/** Removes each finding whose cause is among the findings, and records it in its first cause. */
+function foldEffects(findings: readonly ProblemFinding[]): Problem[] {
+  const byId = new Map(findings.map((finding) => [finding.id, finding]))
+  // Causes lead from routes to services to nodes, and never back.
+  const findRoot = (finding: ProblemFinding): ProblemFinding => {
+    const cause = finding.causes.map((id) => byId.get(id)).find((each) => each !== undefined && each !== finding)
+    return cause === undefined ? finding : findRoot(cause)
+  }
+  return [...Map.groupBy(byId.values(), findRoot)].map(([root, group]) => {
+    const { causes: _, ...problem } = root
+    const effects = group.filter((finding) => finding !== root)
+    return {
+      ...problem,
+      critical: group.some(({ critical }) => critical),
+      services: effects.flatMap(({ id, subject }) => (id.startsWith('service/') && subject ? subject : [])),
+      covers: [...root.covers, ...effects.flatMap(({ id, covers }) => [id, ...covers])],
+    }
+  })
+}

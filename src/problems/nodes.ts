@@ -1,0 +1,151 @@
+/** Finds problems of nodes, of their disks and network, and of the managers' majority. */
+import { NodeAvailability, NodeState, type Node } from '../../proto/gen/objects.ts'
+import type { NodeReport, Problem_Subject as Subject } from '../../proto/gen/status.ts'
+import { formatSize } from '../base/units.ts'
+import type { StatusFacts } from './facts.ts'
+import { CLUSTER, createFinding, formatCount, toNodeSubject, type ProblemFinding } from './finding.ts'
+
+/** A disk fills if its free space is below both limits. With the share alone, a large disk would fill for years. */
+const LOW_SHARE = 0.1
+const LOW_BYTES = 10e9
+
+export const isDown = (node: Node | undefined): boolean => node?.status?.state === NodeState.DOWN
+
+export const formatHostname = ({ nodes }: StatusFacts, id: string): string => nodes.get(id)?.description?.hostname ?? id
+
+/** The ids of the problems that only the node's own report shows. */
+const listReported = (nodeId: string): string[] => ['disk', 'fault', 'proxy'].map((what) => `${what}/${nodeId}`)
+
+/**
+ * Has the id that the leader gives to a lost manager. If a majority exists elsewhere, both sides then agree that the
+ * problem lasts.
+ */
+export function findLostMajority(facts: StatusFacts): ProblemFinding {
+  const { managers, ownNodeId } = facts
+  const name = formatHostname(facts, ownNodeId)
+  const lost = managers.filter(({ reachable }) => !reachable).map(({ nodeId }) => formatHostname(facts, nodeId))
+  const cause = lost.length > 0 ? `it cannot reach ${lost.join(', ')}` : 'no manager can lead, perhaps for a full disk'
+  return createFinding('no-majority', `node/${ownNodeId}`, {
+    critical: true,
+    subject: { type: 'node', id: ownNodeId, name, stack: '' },
+    message: `Manager ${name} has no majority, because ${cause}; containers keep running, but nothing is changed or replaced`,
+    advice: 'Bring the other managers back; if they are lost for good, run "docker swarm init --force-new-cluster"',
+  })
+}
+
+export function findNodeProblems(facts: StatusFacts): readonly ProblemFinding[] {
+  const reports = new Map(facts.reports.map((report) => [report.nodeId, report]))
+  const ofNodes = [...facts.nodes.values()].flatMap((node) => [
+    ...findOutage(facts, node),
+    ...(isDown(node) ? [] : findFaults(node, reports.get(node.id))),
+  ])
+  return [...ofNodes, ...findNetworkProblem(facts), ...findWeakMajority(facts)]
+}
+
+function findOutage({ managers }: StatusFacts, node: Node): readonly ProblemFinding[] {
+  const subject = toNodeSubject(node)
+  const { name } = subject
+  const manager = managers.find(({ nodeId }) => nodeId === node.id)
+  const spare = managers.filter(({ reachable }) => reachable).length - (Math.floor(managers.length / 2) + 1)
+  const risk = manager?.reachable === false && spare === 0 ? '; if one more manager fails, the majority is lost' : ''
+  // A drained worker may be switched off. A manager is needed all the same.
+  if (isDown(node) && (manager !== undefined || node.spec?.availability !== NodeAvailability.DRAIN))
+    return [
+      createFinding('node-down', `node/${node.id}`, {
+        critical: true,
+        subject,
+        message: `Node ${name} is down: it has stopped sending heartbeats${risk}`,
+        advice: `Check the machine, its network and essaimd on it; if it is gone for good, run "docker node ${manager ? `demote ${name}" and "docker node ` : ''}rm ${name}"`,
+        sinceMs: node.meta?.updatedAtMs ?? 0,
+        covers: listReported(node.id),
+      }),
+    ]
+  if (manager?.reachable !== false) return []
+  return [
+    createFinding('majority-at-risk', `node/${node.id}`, {
+      critical: spare === 0,
+      subject,
+      message: `The leader cannot reach the manager on ${name}${risk}`,
+      advice: `Run "docker info" on ${name}: its manager may be locked, or a firewall may block TCP port 7946`,
+      causes: node.description?.diskNearlyFull ? [`disk/${node.id}`] : [],
+    }),
+  ]
+}
+
+function findWeakMajority({ managers }: StatusFacts): readonly ProblemFinding[] {
+  if (managers.length !== 2) return []
+  return [
+    createFinding('majority-at-risk', 'majority', {
+      subject: CLUSTER,
+      message: 'The cluster has two managers, so it loses its majority if either of them fails',
+      advice: 'Add a third with "docker node promote", or demote one',
+    }),
+  ]
+}
+
+function findFaults(node: Node, report: NodeReport | undefined): readonly ProblemFinding[] {
+  const subject = toNodeSubject(node)
+  const { name } = subject
+  const disk = findDiskProblem(subject, node.description?.diskNearlyFull ?? false, report) ?? []
+  const { error = '', warnings = [], proxyProblem = '' } = report ?? {}
+  const silence = createFinding('node-fault', `fault/${node.id}`, {
+    subject,
+    message: `Node ${name} does not answer calls of the managers`,
+    detail: error,
+    advice: 'Check that essaimd runs there, and that TCP port 2378 is open',
+    causes: [`node/${node.id}`],
+    covers: listReported(node.id),
+  })
+  const fault = createFinding('node-fault', `fault/${node.id}`, {
+    subject,
+    message: `Node ${name} reports ${formatCount(warnings.length, 'fault')}`,
+    detail: warnings.join('; ').replaceAll('WARNING: ', ''),
+    advice: `Read "journalctl -u essaimd" on ${name}`,
+    causes: [`disk/${node.id}`],
+  })
+  const proxy = createFinding('proxy', `proxy/${node.id}`, {
+    critical: true,
+    subject,
+    message: `The HTTP proxy on node ${name} does not work`,
+    detail: proxyProblem,
+    advice: 'See "essaim http status"',
+  })
+  return [disk, error ? silence : [], warnings.length > 0 ? fault : [], proxyProblem ? proxy : []].flat()
+}
+
+/** @param isNearlyFull the scheduler avoids the node */
+function findDiskProblem(
+  subject: Subject,
+  isNearlyFull: boolean,
+  { freeBytes, totalBytes }: Pick<NodeReport, 'freeBytes' | 'totalBytes'> = { freeBytes: 0, totalBytes: 0 },
+): ProblemFinding | undefined {
+  if (!isNearlyFull && freeBytes >= Math.min(totalBytes * LOW_SHARE, LOW_BYTES)) return undefined
+  const state = isNearlyFull ? 'is nearly full, and new tasks of services start on other nodes' : 'is filling up'
+  const free = totalBytes > 0 ? `: ${formatSize(freeBytes)} of ${formatSize(totalBytes)} are free` : ''
+  return createFinding('disk-full', `disk/${subject.id}`, {
+    critical: isNearlyFull,
+    subject,
+    message: `The disk of node ${subject.name} ${state}${free}`,
+    advice: 'Run "docker system df" there to see what uses the space',
+  })
+}
+
+/** Both ends report a broken path, and one firewall breaks many. So all reports are one problem. */
+function findNetworkProblem({ nodes }: StatusFacts): readonly ProblemFinding[] {
+  const silent = [...nodes.values()].filter(({ status }) => status?.state !== NodeState.READY)
+  const isAboutSilent = (text: string): boolean =>
+    silent.some((node) => text.includes(` tasks on ${toNodeSubject(node).name}:`))
+  const [first, ...others] = [...nodes.values()]
+    .filter((node) => !silent.includes(node))
+    .flatMap(({ description }) => description?.networkProblems ?? [])
+    .filter((text) => !isAboutSilent(text))
+  if (first === undefined) return []
+  return [
+    createFinding('network', 'network', {
+      critical: true,
+      subject: CLUSTER,
+      message: `Node ${first}${others.length > 0 ? ` (and ${formatCount(others.length, 'more broken path')})` : ''}`,
+      advice: 'Run "docker node ls" to see what each node reports',
+    }),
+  ]
+}

@@ -1,0 +1,36 @@
+/** Finds problems of the volumes that services need. */
+import type { Volume } from '../../proto/gen/objects.ts'
+import type { StatusFacts } from './facts.ts'
+import { createFinding, toVolumeSubject, type ProblemFinding } from './finding.ts'
+
+export function findVolumeProblems(facts: StatusFacts): readonly ProblemFinding[] {
+  return facts.volumes
+    .filter(({ needed, removing, operation }) => needed && !removing && operation === undefined)
+    .flatMap((volume) => findVolumeProblem(facts, volume) ?? [])
+}
+
+function findVolumeProblem({ nodes }: StatusFacts, volume: Volume): ProblemFinding | undefined {
+  const { id, name, nodeId, hostname, replication } = volume
+  const subject = toVolumeSubject(volume)
+  if (volume.missing || !nodes.has(nodeId))
+    return createFinding('volume', `volume/${id}`, {
+      critical: true,
+      subject,
+      message: `The data of volume ${name} is missing: node ${hostname} ${volume.missing ? 'does not find it' : 'was removed'}`,
+      advice: `Bring its disk back, or run "essaim volume restore ${name}"`,
+    })
+  if (volume.unmovable !== '')
+    return createFinding('volume', `volume/${id}`, {
+      subject,
+      message: `Volume ${name} cannot leave node ${hostname}: ${volume.unmovable}`,
+      advice: `Remove that obstacle, or let the tasks stay on ${hostname}`,
+      causes: [`node/${nodeId}`],
+    })
+  if (replication?.epoch !== volume.epoch || replication.notice === '') return undefined
+  return createFinding('copy-lags', `volume/${id}`, {
+    subject,
+    message: `Volume ${name} is not protected as it should be: ${replication.notice}`,
+    advice: `See its copies with "essaim volume inspect ${name}"`,
+    causes: [nodeId, ...replication.copies.map((copy) => copy.nodeId)].map((each) => `node/${each}`),
+  })
+}

@@ -1,0 +1,185 @@
+/** Causes incidents with real containers, and checks what `essaim status`, `essaim history` and alerts say about them. */
+import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { after, before, test } from 'node:test'
+import type { AlertMessage, ClusterStatus, Problem } from '../../src/api-types/status.ts'
+import type { Received } from '../kit/alert-receiver.ts'
+import { failure, shell } from '../kit/backup-cluster.ts'
+import { eventually, ROOT, TestCluster, type TestHost } from '../kit/cluster.ts'
+import { commandsOf } from '../kit/page.ts'
+
+const PAGE = commandsOf(join(ROOT, 'docs/guides/monitoring.md'))
+const TIMEOUT_MS = 180_000
+const create = (name: string, options: string, script = 'trap exit TERM; sleep 9999 & wait', node = 'm2'): string =>
+  `docker service create -dq --name ${name} --constraint node.hostname==${node} --no-healthcheck --no-resolve-image ` +
+  `--restart-delay 3s ${options} --entrypoint sh app:1 -c '${script}'`
+
+/** By the name of the problem's subject. */
+const INCIDENTS: Readonly<Record<string, RegExp>> = {
+  greedy: /^Service greedy crashes again and again: it runs out of memory \(limit 16 MiB\) \(on m2\)/,
+  crasher: /^Service crasher crashes again and again: it exits with code 3 \(on m2\)/,
+  paused: /^Service paused has paused its update, because a task has failed: it exits with code 4/,
+  report: /^Job report has failed: it exits with code 5/,
+  huge: /^Service huge runs 0 of 1 task: no suitable node .*insufficient memory/,
+  site: /^Route site\/site serves no requests: .*nowhere/,
+  cluster: /^Backups are off for 1 volume/,
+  w1: /^The disk of node w1 is nearly full/,
+  m1: /^Node m1 is down.*if one more manager fails, the majority is lost/,
+}
+
+let cluster: TestCluster
+let [m1, m2, m3, w1] = [] as unknown as [TestHost, TestHost, TestHost, TestHost]
+let receiverLog: string
+let incidents: readonly Problem[] = []
+
+const readStatus = async (host: TestHost) => (await host.api('GET', '/status')).body as ClusterStatus
+const listReceived = (to: string): readonly Received[] =>
+  readFileSync(receiverLog, 'utf8')
+    .split('\n')
+    .slice(0, -1)
+    .map((line) => JSON.parse(line) as Received)
+    .filter((message) => message.to === to)
+const listMessages = (): readonly AlertMessage[] =>
+  listReceived('POST /hook/sesame').map(({ body }) => JSON.parse(body) as AlertMessage)
+
+/** A message may arrive twice, so only different ids count. */
+function listAlertIds(problemId: string, state: AlertMessage['State']): readonly string[] {
+  const messages = listMessages().filter(({ Problem, State }) => Problem?.ID === problemId && State === state)
+  return [...new Set(messages.map(({ ID }) => ID))]
+}
+
+function waitForIncidents(): Promise<readonly Problem[]> {
+  return eventually(
+    'status to name each incident',
+    async () => {
+      const { Problems } = await readStatus(m3)
+      return Object.entries(INCIDENTS).map(([name, pattern]) => {
+        const found = Problems.find(({ Subject, Message }) => Subject.Name === name && pattern.test(Message))
+        return found ?? assert.fail(`${name} is not among ${JSON.stringify(Problems.map(({ Message }) => Message))}`)
+      })
+    },
+    TIMEOUT_MS,
+  )
+}
+
+function waitForMessages(state: AlertMessage['State']): Promise<boolean> {
+  const check = async (): Promise<boolean> => {
+    const missing = incidents.filter(({ ID }) => listAlertIds(ID, state).length === 0)
+    assert.deepEqual(missing, [])
+    return true
+  }
+  return eventually(`the message "${state}" of each incident`, check, TIMEOUT_MS)
+}
+
+before(async () => {
+  const hosts = ['m1', 'm2', 'm3', 'w1']
+  cluster = await TestCluster.start({ name: 'e2inc', prefix: '198.18.191', hosts, flags: ['--alert-delay', '6'] })
+  ;[m1, m2, m3, w1] = [cluster.host('m1'), cluster.host('m2'), cluster.host('m3'), cluster.host('w1')]
+  await w1.killDaemon('SIGTERM')
+  await w1.host.run(['mount', '-t', 'tmpfs', '-o', 'size=100m', 'disk', w1.dataRoot])
+  await w1.startDaemon()
+  await cluster.formSwarm(['m1', 'm2', 'm3'])
+  await cluster.importDemoImage('app:1', [m1, m2])
+  receiverLog = join(w1.host.stateDir, 'receiver.log')
+  const receiver = [process.execPath, join(ROOT, 'test/kit/alert-receiver.ts'), w1.address, '8025', '2525']
+  w1.host.spawn(receiver, { logFile: receiverLog })
+  await shell(m2, 'docker swarm update --task-history-limit 20', 'essaim http enable')
+})
+after(() => cluster[Symbol.asyncDispose]())
+
+test('a healthy cluster has no problems, and alert test reaches a webhook and a mail server', async () => {
+  const status = PAGE.get('See whether everything is all right')![0]!
+  assert.equal(await eventually('no problems', () => shell(m2, status)), 'No problems on 4 nodes with 0 services.')
+  const addresses = {
+    'https://example.org/hook': `http://${w1.address}:8025/hook/sesame`,
+    'https://hooks.slack.com/services/T0/B0/KEY': `--type slack http://${w1.address}:8025/slack`,
+    'smtp://user:password@mail.example.org:587': `smtp://${w1.address}:2525`,
+    'https://hc-ping.com/KEY': `http://${w1.address}:8025/beat`,
+  }
+  const toLocal = (line: string): string => Object.entries(addresses).reduce((all, pair) => all.replace(...pair), line)
+  const lines = ['Get alerts', 'Notice when the whole cluster is dead'].flatMap((heading) => PAGE.get(heading)!)
+  await shell(m2, ...lines.filter((line) => line.startsWith('essaim alert add')).map(toLocal))
+  const output = await eventually('the receiver', () => shell(m3, ...lines.filter((line) => !line.includes(' add '))))
+  assert.match(output, /json: sent\nslack: sent\nemail: sent\nheartbeat: sent/)
+  assert.doesNotMatch(output + (await m2.docker('info', '--format', '{{json .}}')), /sesame/)
+  assert.match(listReceived('mail')[0]!.body, /RCPT TO:<you@example.org>[^]*Subject: \[Essaim\] Test/)
+  assert.match(await failure(m2, 'essaim alert add ftp://example.org'), /invalid URL: use https:/)
+  assert.match(await failure(m2, 'essaim alert add --name json http://example.org'), /json already exists/)
+  assert.equal(await shell(m2, 'essaim alert rm slack'), 'slack')
+})
+
+test('status names the cause of each incident in words, and each sends an alert', async () => {
+  await shell(
+    m2,
+    create('greedy', '--limit-memory 16m', 'exec tail /dev/zero'),
+    create('crasher', '', 'echo cannot reach the database; exit 3'),
+    create('report', '--mode replicated-job --restart-condition none', 'exit 5'),
+    create('huge', '--reserve-memory 900G'),
+    create('db', '--mount src=db-data,dst=/data', undefined, 'm1'),
+    create('paused', '--restart-condition none', 'test -z "$BAD" || exit 4; trap exit TERM; sleep 9999 & wait'),
+    create('released', '', 'test -z "$BAD" || exit 6; trap exit TERM; sleep 9999 & wait'),
+    create(
+      'site',
+      "-l 'traefik.http.routers.site.rule=Host(`site`)' -l traefik.http.routers.site.middlewares=nowhere " +
+        '-l traefik.enable=true -l traefik.http.services.site.loadbalancer.server.port=80',
+    ),
+  )
+  await eventually('the first tasks', async () =>
+    /(?=[^]*^db 1\/1)(?=[^]*^paused 1\/1)(?=[^]*^released 1\/1)/m.test(
+      await m2.docker('service', 'ls', '--format', '{{.Name}} {{.Replicas}}'),
+    ),
+  )
+  const update = 'docker service update -dq --env-add BAD=1 --update-monitor 5m'
+  await shell(m2, `${update} paused`, `${update} --update-failure-action rollback released`)
+  await w1.host.run(['fallocate', '-l', '96M', join(w1.dataRoot, 'ballast')])
+  // m1 has led so far. It sends the first alerts, and the next leader must not send them under new ids.
+  await eventually('the first alert', async () => listMessages().some(({ Text }) => Text.includes('Backups are off')))
+  await m1.host.kill()
+  incidents = await waitForIncidents()
+  await waitForMessages('firing')
+  assert.deepEqual(incidents.find(({ Kind }) => Kind === 'node-down')?.Services, ['db'])
+  assert.match(
+    await failure(m2, 'essaim status >&2'),
+    /CRITICAL +Node m1 is down.*\n +Affected: db\n +Check the machine/,
+  )
+  assert.match((await m2.tryDocker('info')).stderr, /WARNING: Job report has failed/)
+})
+
+test('after a restart of all daemons, status and history still name each cause', async () => {
+  await Promise.all([m2, m3, w1].map((host) => host.killDaemon('SIGTERM')))
+  await Promise.all([m2, m3, w1].map((host) => host.startDaemon()))
+  await waitForIncidents()
+})
+
+test('when the causes are removed, each incident has had one alert and one recovery with the same id', async () => {
+  await cluster.startAgain(m1)
+  await w1.host.run(['rm', join(w1.dataRoot, 'ballast')])
+  for (const line of [
+    'docker service rm greedy report huge site',
+    'docker service rollback -d paused',
+    'docker service scale -d crasher=0',
+    'docker service update -dq --label-add essaim.backup=false db',
+  ])
+    await eventually(line, async () => (await shell(m2, line), true))
+  await waitForMessages('resolved')
+  for (const { ID, Message } of incidents) {
+    assert.equal(listAlertIds(ID, 'firing').length, 1, Message)
+    assert.deepEqual(listAlertIds(ID, 'resolved'), listAlertIds(ID, 'firing'), Message)
+  }
+  await eventually('no problems', () => shell(m2, 'essaim status >&2'))
+  await eventually('a recovery by mail', async () => listReceived('mail').some(({ body }) => /\] Resolved/.test(body)))
+  assert.ok(listReceived('GET /beat').length > 1, 'the leader calls the heartbeat URL')
+})
+
+test('a manager that has lost the majority says so, and sends an alert', async () => {
+  const before = listMessages().length
+  await Promise.all([m1, m2].map((host) => host.host.kill()))
+  const pattern = /Manager m3 has no majority, because it cannot reach m[12], m[12]/
+  await eventually('the status', async () => pattern.test((await readStatus(m3)).Problems[0]?.Message ?? ''))
+  const isSent = async (): Promise<boolean> =>
+    listMessages()
+      .slice(before)
+      .some(({ Problem, State }) => Problem?.Kind === 'no-majority' && State === 'firing')
+  await eventually('the alert', isSent)
+})

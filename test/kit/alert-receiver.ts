@@ -1,0 +1,77 @@
+/**
+ * Receives alerts as a webhook and as a mail server. As a program, it takes an address and two ports, and prints one
+ * line of JSON for each message.
+ */
+import { once } from 'node:events'
+import { createServer as createHttpServer, type IncomingHttpHeaders } from 'node:http'
+import { createServer, type AddressInfo, type Socket } from 'node:net'
+import { createInterface } from 'node:readline'
+import { text } from 'node:stream/consumers'
+
+export interface Received {
+  /** `GET /path`, `POST /path`, or `mail`. */
+  readonly to: string
+  readonly headers: IncomingHttpHeaders
+  /** For a mail: the whole conversation. */
+  readonly body: string
+}
+
+export class AlertReceiver implements Disposable {
+  readonly received: Received[] = []
+  /** The status of its answers. Only requests that are answered with 200 count as received. */
+  status = 200
+  onMessage: (message: Received) => void = (message) => void this.received.push(message)
+  readonly #mail = createServer((socket) => this.#converse(socket))
+  readonly #http = createHttpServer((request, response) => {
+    const { method = '', url = '', headers } = request
+    void text(request).then((body) => {
+      if (this.status === 200) this.onMessage({ to: `${method} ${url}`, headers, body })
+      response.writeHead(this.status).end()
+    })
+  })
+
+  static async start(address = '127.0.0.1', httpPort = 0, mailPort = 0): Promise<AlertReceiver> {
+    const receiver = new AlertReceiver()
+    const servers = [receiver.#http.listen(httpPort, address), receiver.#mail.listen(mailPort, address)]
+    await Promise.all(servers.map((server) => once(server, 'listening')))
+    return receiver
+  }
+
+  get httpPort(): number {
+    return (this.#http.address() as AddressInfo).port
+  }
+
+  get mailPort(): number {
+    return (this.#mail.address() as AddressInfo).port
+  }
+
+  [Symbol.dispose](): void {
+    this.#http.close()
+    this.#mail.close()
+  }
+
+  #converse(socket: Socket): void {
+    const lines: string[] = []
+    let isInData = false
+    const answer = (line: string): string => {
+      if (isInData && line !== '.') return ''
+      if (isInData) this.onMessage({ to: 'mail', headers: {}, body: lines.join('\n') })
+      isInData = line === 'DATA'
+      const known = { EHLO: '250-hello\r\n250 AUTH PLAIN', AUTH: '235 ok', DATA: '354 go on', STAR: '502 no TLS' }
+      return `${Object.entries(known).find(([verb]) => line.startsWith(verb))?.[1] ?? '250 ok'}\r\n`
+    }
+    socket.write('220 ready\r\n')
+    createInterface({ input: socket })
+      .on('error', () => undefined)
+      .on('line', (line) => {
+        lines.push(line)
+        socket.write(answer(line))
+      })
+  }
+}
+
+if (import.meta.main) {
+  const [address, ...ports] = process.argv.slice(2)
+  const receiver = await AlertReceiver.start(address, ...ports.map(Number))
+  receiver.onMessage = (message) => void process.stdout.write(`${JSON.stringify(message)}\n`)
+}

@@ -1,0 +1,66 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { AlertTarget } from '../../../proto/gen/objects.ts'
+import { EMPTY_LEDGER, listDueMessages, mergeLedgers, observe } from '../../../src/alerts/ledger.ts'
+import type { Alert, Sightings } from '../../../src/alerts/ledger.ts'
+import type { Problem } from '../../../src/api-types/status.ts'
+
+const TARGET = AlertTarget.create({ id: 't', name: 'hook' })
+const PROBLEM = { ID: 'p', Severity: 'warning', Subject: { Type: 'node' } } as Problem
+const ALERT: Alert = { id: 'a', problem: PROBLEM, startedMs: 1, endedMs: 0, sent: [] }
+
+/**
+ * Plays one round of 15 s for each character, and returns the messages as `round:id:state`. `w` is a warning, `C` is
+ * critical, `.` is no problem, `?` is hidden by another problem, and `!` is a warning after a restart.
+ */
+function play(rounds: string): readonly string[] {
+  let alerts: readonly Alert[] = []
+  let sightings: Sightings = new Map()
+  return [...rounds].flatMap((mark, round) => {
+    ;({ alerts, sightings } = observe(alerts, mark === '!' ? new Map() : sightings, {
+      problems: '.?'.includes(mark) ? [] : [{ ...PROBLEM, Severity: mark === 'C' ? 'critical' : 'warning' }],
+      isHidden: () => mark === '?',
+      elapsedMs: 15_000,
+      nowMs: 1e9 + round * 15_000,
+      delayMs: 60_000,
+      createId: () => `a${alerts.length}`,
+    }))
+    const due = listDueMessages(alerts, TARGET)
+    const sent = due.map(({ alert, key }) => ({ ...alert, sent: [key] }))
+    alerts = mergeLedgers({ ...EMPTY_LEDGER, alerts }, { ...EMPTY_LEDGER, alerts: sent }, 1e9).alerts
+    return due.map(({ alert, state }) => `${round}:${alert.id}:${state}`)
+  })
+}
+
+const PLAYS: Readonly<Record<string, readonly [string, ...string[]]>> = {
+  'a short problem sends no alert': ['www......www......'],
+  'a lasting problem sends one alert and one recovery': ['wwwwwwww......', '4:a0:firing', '11:a0:resolved'],
+  'a problem that flickers sends one alert': ['w.w.w.w.w.w.w.w.w.', '8:a0:firing'],
+  'a warning that becomes critical is sent again, once': ['wwwwwCwCw', '4:a0:firing', '5:a0:firing'],
+  'an alert stays open while another problem hides its own': ['wwwww?????????w', '4:a0:firing'],
+  'a restart does not repeat an alert': ['wwwww!wwwwwww', '4:a0:firing'],
+  'a problem that returns must be gone four times as long': [
+    `wwwww....wwwww${'.'.repeat(16)}`,
+    ...['4:a0:firing', '8:a0:resolved', '13:a1:firing', '29:a1:resolved'],
+  ],
+}
+
+for (const [name, [rounds, ...expected]] of Object.entries(PLAYS))
+  test(name, () => assert.deepEqual(play(rounds), expected))
+
+test('a problem that comes and goes for a day sends few alerts', () => {
+  assert.ok(play(`${'w'.repeat(8)}${'.'.repeat(8)}`.repeat(360)).length <= 3)
+})
+
+test('a target that was unreachable gets the alert before its recovery, and a later target gets neither', () => {
+  const ended = [{ ...ALERT, endedMs: 5 }]
+  const states = (createdAtMs: number) => listDueMessages(ended, { ...TARGET, createdAtMs }).map(({ state }) => state)
+  assert.deepEqual([states(0), states(9)], [['firing', 'resolved'], []])
+})
+
+test('two ledgers of alerts merge to the same result in both orders, and lose nothing', () => {
+  const left = { alerts: [{ ...ALERT, sent: ['x'] }], attempts: { t: { atMs: 1, error: 'refused' } } }
+  const right = { alerts: [{ ...ALERT, endedMs: 7, sent: ['y'] }], attempts: { t: { atMs: 2, error: '' } } }
+  const expected = { alerts: [{ ...ALERT, endedMs: 7, sent: ['x', 'y'] }], attempts: right.attempts }
+  assert.deepEqual([mergeLedgers(left, right, 9), mergeLedgers(right, left, 9)], [expected, expected])
+})
