@@ -56,6 +56,8 @@ export class VolumeMember {
   // As the owner.
   #leaseUntilMs = -Infinity
   #enforcedVersion = 0
+  /** This process has closed the volume, and sends its last changes. */
+  #isClosing = false
   readonly #copies = new Map<string, CopyState>()
   // As a copy.
   readonly #promises: Grants
@@ -169,6 +171,7 @@ export class VolumeMember {
 
   /** Ends the service for a shutdown of the machine. It resumes only after the leader has dropped all standbys. */
   close(): void {
+    this.#isClosing = true
     if (listStandbys(this.record).length > 0) this.#change({ closedVersion: this.record.version })
   }
 
@@ -199,7 +202,8 @@ export class VolumeMember {
   reportAsOwner(nowMs: number): Omit<OwnerReport, 'volumeId' | 'problem'> {
     const { record, closedVersion } = this.#stored
     const lagsMs: Record<string, number> = {}
-    if (closedVersion === 0)
+    // Without lags, the leader drops the standbys. That is due after the shutdown: during it, none could take over.
+    if (closedVersion === 0 || this.#isClosing)
       for (const [nodeId, { has }] of this.#copies) if (has) lagsMs[nodeId] = Math.ceil(nowMs - has.equalAtMs)
     return {
       epoch: record.epoch,

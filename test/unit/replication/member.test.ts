@@ -44,3 +44,13 @@ test('an owner does not serve longer than it asked for, whatever a copy promises
   owner.promised('b', owner.askPromise('b', false), { promiseMs: 1e12, run: 'b', nowMs: 0 }, 1_000, 2_000)
   assert.equal(owner.deadlineMs(), 25_000)
 })
+
+test('an owner reports its copies as current while it shuts down, and not after its next start', () => {
+  const owner = createMember('a')
+  owner.markSent('b', SNAPSHOT, 0)
+  owner.close()
+  assert.deepEqual(owner.reportAsOwner(100).lagsMs, { b: 100 })
+  const restarted = new VolumeMember({ nodeId: 'a', run: 'next' }, owner.stored, 0)
+  restarted.markSent('b', SNAPSHOT, 0)
+  assert.deepEqual(restarted.reportAsOwner(100).lagsMs, {})
+})
