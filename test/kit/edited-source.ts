@@ -24,7 +24,7 @@ export function edited(text: string, { file, find, put }: SourceEdit): string {
 /** Builds an edited copy of the checkout in the folder, which must not exist. */
 export function buildEdited(folder: string, edits: readonly SourceEdit[]): void {
   mkdirSync(folder)
-  for (const part of ['src', 'proto', 'scripts', 'bin', 'package.json', 'tsconfig.json'])
+  for (const part of ['src', 'dashboard', 'proto', 'scripts', 'bin', 'package.json', 'tsconfig.json'])
     cpSync(join(ROOT, part), join(folder, part), { recursive: true })
   symlinkSync(join(ROOT, 'node_modules'), join(folder, 'node_modules'))
   for (const edit of edits) {
