@@ -57,7 +57,7 @@ export function ReviewDialog({ draft, onDeployed }: { readonly draft: Draft; rea
     >
       <Loaded live={live}>{(data) => <Changes {...data} />}</Loaded>
       <p role="status" class="muted">
-        {step}
+        {step && `${step}…`}
       </p>
     </ActionDialog>
   )
