@@ -3,13 +3,14 @@ import type { NodeEvent, NodeForecast, TaskForecast, VolumeForecast } from '../a
 import { formatSize } from '../base/units.ts'
 import type { Cli } from './command.ts'
 import { renderTable } from './output/table.ts'
+import { toTerminalLine } from './output/terminal-text.ts'
 import type { NodeObject } from './swarm-types.ts'
 
 /** Returns the exit status: 1 if a task would have to wait. */
 export async function showForecast(cli: Cli, { ID, Description }: NodeObject, event: NodeEvent): Promise<number> {
   const forecast = await cli.client().json<NodeForecast>('GET', `/nodes/${ID}/forecast`, { query: { event } })
   const { Tasks, Volumes, KeepsMajority } = forecast
-  const waiting = Tasks.filter(({ Outcome }) => Outcome === 'waits').map(({ Name }) => toPrintable(Name))
+  const waiting = Tasks.filter(({ Outcome }) => Outcome === 'waits').map(({ Name }) => toTerminalLine(Name))
   const parts = [
     formatTable(['TASK', 'WOULD'], Tasks, (task) => [task.Name, formatOutcome(task)]),
     formatTable(['VOLUME', 'SIZE', 'WOULD'], Volumes, (volume) => [
@@ -17,18 +18,15 @@ export async function showForecast(cli: Cli, { ID, Description }: NodeObject, ev
       volume.Size < 0 ? '' : formatSize(volume.Size),
       formatOutcome(volume),
     ]),
-    KeepsMajority ? '' : `While ${toPrintable(Description.Hostname)} is off, the managers have no majority.\n`,
+    KeepsMajority ? '' : `While ${toTerminalLine(Description.Hostname)} is off, the managers have no majority.\n`,
     `${waiting.length === 0 ? 'No task would have to wait' : `These would be down: ${waiting.join(', ')}`}. Nothing was changed.\n`,
   ]
   cli.stdout.write(parts.filter((part) => part !== '').join('\n'))
   return waiting.length === 0 ? 0 : 1
 }
 
-/** Workers choose their hostnames and report the names of volumes. A terminal would obey escape sequences in them. */
-const toPrintable = (text: string): string => text.replace(/\p{Cc}+/gu, ' ')
-
 function formatTable<T>(head: readonly string[], items: readonly T[], toRow: (item: T) => readonly string[]): string {
-  return items.length === 0 ? '' : renderTable([head, ...items.map((item) => toRow(item).map(toPrintable))])
+  return items.length === 0 ? '' : renderTable([head, ...items.map((item) => toRow(item).map(toTerminalLine))])
 }
 
 const VERBS = { moves: 'move to', 'fails-over': 'fail over to', waits: 'wait:', ends: 'end:', stays: 'stay:' }

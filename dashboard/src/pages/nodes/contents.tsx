@@ -24,16 +24,25 @@ import {
   Table,
   type Column,
 } from '../../ui/index.ts'
+import { MajorityWarning, useForecast } from './forecast.tsx'
 
 interface Row {
   readonly name: string
   readonly service: string
   readonly task: Task
+  readonly isNodeDown: boolean
   readonly usage: TaskUsage | undefined
 }
 
 const formatKnown = (amount: number | undefined, format: (amount: number) => string): string =>
   amount === undefined ? '–' : format(amount)
+
+function showState({ task: { Status, DesiredState }, isNodeDown }: Row) {
+  // The last report of a node that is down says nothing about the present.
+  if (isNodeDown) return <State tone="warning">Unknown</State>
+  if (DesiredState === 'shutdown' || DesiredState === 'remove') return <State tone="busy">Stopping</State>
+  return Status.State === 'running' ? <State tone="ok">Running</State> : <State tone="busy">Starting</State>
+}
 
 const TASK_COLUMNS: readonly Column<Row>[] = [
   {
@@ -41,17 +50,7 @@ const TASK_COLUMNS: readonly Column<Row>[] = [
     sortBy: ({ name }) => name,
     cell: ({ name, service }) => <a href={href('services', service)}>{name}</a>,
   },
-  {
-    title: 'State',
-    cell: ({ task: { Status, DesiredState } }) =>
-      Status.State === 'running' && DesiredState === 'running' ? (
-        <State tone="ok">Running</State>
-      ) : (
-        <State tone="busy">
-          {['shutdown', 'remove'].includes(DesiredState) ? 'Stopping' : formatSentence(Status.State).slice(0, -1)}
-        </State>
-      ),
-  },
+  { title: 'State', cell: showState },
   { title: 'Since', wideOnly: true, cell: ({ task }) => <Ago at={task.Status.Timestamp} /> },
   {
     title: 'CPU',
@@ -91,7 +90,13 @@ export function NodeTasks({ node }: { readonly node: Node }) {
   const volumes = useVolumes().data?.filter(({ NodeID }) => NodeID === node.ID) ?? []
   const toRow = (task: Task): Row => {
     const service = names.get(task.ServiceID ?? '') ?? task.ServiceID ?? ''
-    return { task, service, name: task.Slot ? `${service}.${task.Slot}` : service, usage: usage.get(task.ID) }
+    return {
+      task,
+      isNodeDown: node.Status.State === 'down',
+      service,
+      name: task.Slot ? `${service}.${task.Slot}` : service,
+      usage: usage.get(task.ID),
+    }
   }
   const toRows = (all: readonly Task[]) =>
     listLiving(all, node)
@@ -127,13 +132,14 @@ export function NodeTasks({ node }: { readonly node: Node }) {
 /** Says whether a drained node may be switched off. It needs a user who sees all stacks. */
 export function DrainProgress({ node }: { readonly node: Node }) {
   const [tasks, volumes] = [useTasks().data, useVolumes().data?.filter(({ NodeID }) => NodeID === node.ID)]
-  if (tasks === undefined || volumes === undefined) return null
+  const forecast = useForecast(node, 'drain').data
+  if (tasks === undefined || volumes === undefined || forecast === undefined) return null
   const left = listLiving(tasks, node).length
   const leaving = volumes.filter(({ MustMove, Unmovable, Operation }) => Operation !== null || (MustMove && !Unmovable))
   const stuck = volumes.filter(({ Unmovable }) => Unmovable !== '')
   const isDone = left === 0 && leaving.length === 0
   return (
-    <div role="status">
+    <div role="status" class="column">
       <Notice tone={stuck.length > 0 ? 'warning' : isDone ? 'ok' : 'busy'}>
         <p>
           <strong>
@@ -149,6 +155,7 @@ export function DrainProgress({ node }: { readonly node: Node }) {
           </p>
         ))}
       </Notice>
+      {!forecast.KeepsMajority && <MajorityWarning />}
     </div>
   )
 }

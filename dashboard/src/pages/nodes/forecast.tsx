@@ -71,25 +71,29 @@ function summarize(forecast: NodeForecast, event: NodeEvent): string {
   return `Everything fits: ${formatCount(moving, 'task')} would ${event === 'drain' ? 'move to' : 'start again on'} other nodes${volumes}.`
 }
 
+export function MajorityWarning() {
+  return (
+    <Notice tone="warning">
+      <strong>While this machine is off, the managers have no majority.</strong> Other tasks keep running, but nothing
+      can be changed or restarted.
+    </Notice>
+  )
+}
+
 export function ForecastView({ forecast, event }: { readonly forecast: NodeForecast; readonly event: NodeEvent }) {
   const { Tasks, Volumes, KeepsMajority } = forecast
   const has = (outcome: VolumeForecast['Outcome']): boolean => Volumes.some(({ Outcome }) => Outcome === outcome)
   const tasks = Tasks.toSorted((a, b) => Number(b.Outcome === 'waits') - Number(a.Outcome === 'waits'))
   return (
     <div class="column forecast">
-      <Notice tone={listWaiting(forecast).length === 0 && KeepsMajority ? 'ok' : 'warning'}>
+      <Notice tone={listWaiting(forecast).length === 0 ? 'ok' : 'warning'}>
         <p>
           <strong>{summarize(forecast, event)}</strong>
         </p>
-        {!KeepsMajority && (
-          <p>
-            While this machine is off, the managers have no majority. Other tasks keep running, but nothing can be
-            changed or restarted.
-          </p>
-        )}
         {has('moves') && <p>A task keeps running while its volume is copied, and pauses for the last changes.</p>}
         {has('fails-over') && <p>A failover can lose the newest changes of a volume.</p>}
       </Notice>
+      {!KeepsMajority && <MajorityWarning />}
       {tasks.length > 0 && (
         <Table label={`Tasks after a ${event}`} columns={TASK_COLUMNS} rows={tasks} rowKey={({ Name }) => Name} />
       )}

@@ -47,7 +47,7 @@ function createColumns(usage: ReadonlyMap<string, NodeUsage>): readonly Column<N
     { title: 'Node', sortBy: nodeNameOf, cell: (node) => <a href={href('nodes', node.ID)}>{nodeNameOf(node)}</a> },
     { title: 'State', cell: (node) => <State tone={describeNode(node).tone}>{describeNode(node).text}</State> },
     { title: 'Role', cell: formatRole, sortBy: formatRole },
-    { title: 'Tasks', number: true, cell: countTasks, sortBy: countTasks },
+    { title: 'Tasks', number: true, cell: ({ ID }) => usage.get(ID)?.Tasks ?? '–', sortBy: countTasks },
     { title: 'CPU', wideOnly: true, cell: (node) => <CpuMeter node={node} usage={usage.get(node.ID)} /> },
     { title: 'Memory', wideOnly: true, cell: (node) => <MemoryMeter node={node} usage={usage.get(node.ID)} /> },
   ]

@@ -104,7 +104,7 @@ function Settings({ draft, isNew, change, add }: SettingsProps) {
       ) : (
         <p class="muted">The cluster does not keep Compose files. Paste the whole file, with your changes.</p>
       )}
-      <Field label="Choose files" hint={added || 'The Compose file, and the files of its secrets and configs.'}>
+      <Field label="Files" hint={added || 'The Compose file, and the files of its secrets and configs.'}>
         <input type="file" multiple onChange={(event) => add(event.currentTarget.files)} />
       </Field>
       <Field label="Variables" hint="For ${NAME} in the file. One NAME=value on each line.">

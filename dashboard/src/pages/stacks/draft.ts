@@ -29,9 +29,19 @@ export interface Mistake {
 /** @throws EssaimError if the file is invalid */
 function parseStack({ name, text, variables, files }: Draft): Stack {
   const encode = (content: string): Uint8Array => new TextEncoder().encode(content)
+  const paths = new Map<string, string>()
   const read = (path: string): Uint8Array | undefined => {
     if (path === `${FOLDER}/${FILE_NAME}`) return encode(text)
-    return path === `${FOLDER}/.env` ? encode(variables) : files.get(path.replace(/.*\//, ''))
+    if (path === `${FOLDER}/.env`) return encode(variables)
+    const fileName = path.replace(/.*\//, '')
+    // Otherwise two secrets would silently get the same content.
+    if (files.has(fileName) && (paths.get(fileName) ?? path) !== path)
+      throw invalidArgument(
+        'compose-file',
+        `two files are named ${fileName}, and the browser does not tell their folders; rename one`,
+      )
+    paths.set(fileName, path)
+    return files.get(fileName)
   }
   const folder = { workingDir: FOLDER, home: FOLDER, read }
   const stack = toStack(loadComposeFiles([FILE_NAME], { folder, environment: {} }), { namespace: name })
@@ -58,7 +68,7 @@ export function findMistake(draft: Draft): Mistake | undefined {
     const whole = messageOf(error).replaceAll(`${FOLDER}/`, '')
     const message = whole
       .replace(/^(yaml: )?compose\.yml(:\d+)?: | at line \d+, column \d+:[^]*/g, '')
-      .replace(/open (.*): no such file or directory/, 'the file $1 is missing; add it with “Choose files”')
+      .replace(/open (.*): no such file or directory/, 'the file $1 is missing; add it under “Files”')
     return { message, line: findLine(whole, draft.text) }
   }
 }

@@ -83,8 +83,8 @@ const listDomains = (service: Service): readonly Part[] =>
 const listRoutes = (service: Service): readonly Part[] =>
   listRouters(service).map(({ key, name, rule }) => ({
     key,
-    title: listArguments(rule, 'Path(?:Prefix)?').join(', ') || '/',
-    detail: `Route ${name}`,
+    title: name,
+    detail: listArguments(rule, 'Path(?:Prefix)?').join(', ') || 'All paths',
     url: href('routes'),
     next: [service.ID],
   }))
