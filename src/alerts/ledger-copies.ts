@@ -1,5 +1,5 @@
 /** Keeps the ledger in a file, and equal on all managers. No majority is needed for this. */
-import { mkdir, readFile } from 'node:fs/promises'
+import { mkdir, readFile, rm } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { checkedJson, parseCheckedJson } from '../base/checked-file.ts'
 import type { Clock } from '../base/clock.ts'
@@ -45,6 +45,10 @@ export class LedgerCopies {
     } catch (error) {
       if (systemErrorCode(error) !== 'ENOENT') logger.warn({ file, reason: messageOf(error) }, 'cannot read the alerts')
     }
+  }
+
+  removeFile(): Promise<void> {
+    return this.#writing.run(() => rm(this.#components.file, { force: true }))
   }
 
   add(changes: Partial<Ledger>): void {

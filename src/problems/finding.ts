@@ -27,7 +27,7 @@ export function createFinding(
   { causes = [], ...fields }: FindingFields,
 ): ProblemFinding {
   const [message = '', detail = '', advice = ''] = [fields.message, fields.detail ?? '', fields.advice].map(toPlainText)
-  return { ...Problem.create({ ...fields, id, kind, message, detail, advice }), causes }
+  return { ...Problem.create({ ...fields, id: toPlainText(id), kind, message, detail, advice }), causes }
 }
 
 export const CLUSTER: Subject = { type: 'cluster', id: '', name: 'cluster', stack: '' }

@@ -48,11 +48,13 @@ function findOutage({ managers }: StatusFacts, node: Node): readonly ProblemFind
   const manager = managers.find(({ nodeId }) => nodeId === node.id)
   const spare = managers.filter(({ reachable }) => reachable).length - (Math.floor(managers.length / 2) + 1)
   const risk = manager?.reachable === false && spare === 0 ? '; if one more manager fails, the majority is lost' : ''
-  // A drained worker may be switched off. A manager is needed all the same.
-  if (isDown(node) && (manager !== undefined || node.spec?.availability !== NodeAvailability.DRAIN))
+  // A drained node may be switched off, as long as the managers can spare it.
+  const isPlanned = isDown(node) && node.spec?.availability === NodeAvailability.DRAIN
+  if (isPlanned && risk === '') return []
+  if (isDown(node))
     return [
       createFinding('node-down', `node/${node.id}`, {
-        critical: true,
+        critical: !isPlanned,
         subject,
         message: `Node ${name} is down: it has stopped sending heartbeats${risk}`,
         advice: `Check the machine, its network and essaimd on it; if it is gone for good, run "docker node ${manager ? `demote ${name}" and "docker node ` : ''}rm ${name}"`,

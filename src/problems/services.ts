@@ -10,6 +10,7 @@ const LOOP_ENDS = 3
 const LOOP_WINDOW_MS = 30 * 60_000
 /** A loop is over when a task has run twice as long as those before it, and at least this long. */
 const MIN_STABLE_MS = 15_000
+const PERIODIC_DELAY_NS = 30e9
 /** Pulling an image and passing a health check may take this long without being a problem. */
 const SLOW_START_MS = 10 * 60_000
 
@@ -92,8 +93,10 @@ function findPausedUpdate(facts: StatusFacts, { service, slots }: CheckedService
 }
 
 function findCrashLoop(facts: StatusFacts, { service, slots }: CheckedService): Diagnosis | undefined {
+  // With a long restart delay, a command that succeeds is meant to be repeated.
+  const isPeriodic = (service.spec?.task?.restart?.delayNs ?? 0) >= PERIODIC_DELAY_NS
   const isRecentEnd = (task: Task): boolean =>
-    (toState(task) === TaskState.FAILED || hasCompleted(task)) &&
+    (toState(task) === TaskState.FAILED || (hasCompleted(task) && !isPeriodic)) &&
     task.specVersion === service.specVersion &&
     facts.nowMs - toChangedMs(task) < LOOP_WINDOW_MS
   for (const tasks of slots) {
@@ -167,7 +170,7 @@ function explain(facts: StatusFacts, task: Task): string {
     .replace(/^task: non-zero exit \((\d+)\)/, 'it exits with code $1')
     .replace(/^killed: out of memory/, 'it runs out of memory')
     .replace('dockerexec: unhealthy container', 'its health check fails')
-  const fallback = hasCompleted(task) ? 'its command ends at once, with code 0' : `a task is still ${message}`
+  const fallback = hasCompleted(task) ? 'its command ends with code 0' : `a task is still ${message}`
   return `${reason || fallback}${task.nodeId === '' ? '' : ` (on ${node})`}`
 }
 

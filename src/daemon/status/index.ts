@@ -5,7 +5,7 @@ import type { NodeReport, ProblemList } from '../../../proto/gen/status.ts'
 import type { Alerts } from '../../alerts/index.ts'
 import type { ControlClient } from '../../api/control-client.ts'
 import { statusRoutes } from '../../api/routes/status.ts'
-import { unavailable } from '../../base/errors.ts'
+import { messageOf, unavailable } from '../../base/errors.ts'
 import { ReconcileLoop } from '../../base/reconcile-loop.ts'
 import type { HttpProxy } from '../../ingress/index.ts'
 import type { Peers } from '../../peer/index.ts'
@@ -36,12 +36,16 @@ const ROUNDS_PER_DELAY = 4
 export function createStatusPart(basics: Basics, needs: StatusNeeds): NodePart {
   const { control, peers, swarm } = needs
   const status = new ClusterStatus(basics, needs)
+  let hadTargets = false
   const loop = new ReconcileLoop(basics, {
     failed: 'cannot check for alerts',
     periodMs: basics.configuration.alertDelayMs / ROUNDS_PER_DELAY,
     async round(signal) {
       const targets = await status.peekTargets(signal)
       if (targets.length > 0) await (await status.alerts()).round(targets, signal)
+      // A manager that starts may not have applied the targets yet, so only their removal counts.
+      else if (hadTargets && swarm.status().manager) await status.forgetAlerts()
+      hadTargets = targets.length > 0
     },
   })
   peers.onCall('node.report', async () =>
@@ -87,9 +91,16 @@ class ClusterStatus {
   /** Asks the leader, because only it knows which managers answer. Without one, asks this manager. */
   async read(signal: AbortSignal): Promise<ProblemList> {
     const { control } = this.#needs
-    const own = await control.peekProblems({ reports: [], undelivered: {} }, signal)
-    if (!own.hasMajority) return own
-    const [reports, undelivered] = await Promise.all([this.#collectReports(), this.#findUndelivered(signal)])
+    const undelivered = await this.#findUndelivered(signal)
+    let reports: readonly NodeReport[]
+    try {
+      reports = await this.#collectReports()
+    } catch (error) {
+      // The nodes are listed by the leader. With a majority, a list without their reports would be a false all-clear.
+      const own = await control.peekProblems({ reports: [], undelivered }, signal)
+      if (own.hasMajority) throw unavailable('status-unknown', `cannot ask the nodes: ${messageOf(error)}; try again`)
+      return own
+    }
     const limit = AbortSignal.any([signal, AbortSignal.timeout(LEADER_TIMEOUT_MS)])
     const request = { reports, undelivered }
     return control.getProblems(request, limit).catch(() => control.peekProblems(request, signal))
@@ -107,6 +118,13 @@ class ClusterStatus {
       throw unavailable('not-a-manager', 'only managers send alerts: ask one of them')
     if (this.#alerts?.nodeId !== nodeId) this.#alerts = { nodeId, value: this.#loadAlerts(nodeId, clusterId) }
     return this.#alerts.value
+  }
+
+  /** Without targets, nobody ends the open alerts. A later target must not get them. */
+  async forgetAlerts(): Promise<void> {
+    const loaded = this.#alerts
+    this.#alerts = undefined
+    await (await loaded?.value)?.copies.removeFile()
   }
 
   async #loadAlerts(nodeId: string, clusterId: string): Promise<Alerts> {
@@ -133,8 +151,7 @@ class ClusterStatus {
   #collectReports(): Promise<readonly NodeReport[]> {
     const nowMs = this.#basics.clock.monotonicMs()
     if (this.#reports === undefined || nowMs >= this.#reports.untilMs)
-      // It fails if the majority is lost meanwhile. That is then the only problem.
-      this.#reports = { untilMs: nowMs + REPORTS_VALID_MS, value: collectReports(this.#needs.peers).catch(() => []) }
+      this.#reports = { untilMs: nowMs + REPORTS_VALID_MS, value: collectReports(this.#needs.peers) }
     return this.#reports.value
   }
 

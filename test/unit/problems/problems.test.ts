@@ -34,6 +34,7 @@ const DOWN = { status: { state: NodeState.DOWN } }
 const running: TaskSketch = { state: TaskState.RUNNING }
 const starting: TaskSketch = { state: TaskState.PREPARING }
 const failed: TaskSketch = { state: TaskState.FAILED, error: 'task: non-zero exit (3)' }
+const completed: TaskSketch = { state: TaskState.COMPLETE }
 const unplaced: TaskSketch = { state: TaskState.PENDING, nodeId: '', error: 'no suitable node (insufficient memory)' }
 const lost: TaskSketch = { state: TaskState.RUNNING, desiredState: TaskState.SHUTDOWN }
 const JOB = { $case: 'replicatedJob', value: { totalCompletions: 1 } } as const
@@ -107,6 +108,10 @@ const HEALTHY: Readonly<Record<string, Scene>> = {
   },
   'a few errors on a busy route': { request: { reports: [{ nodeId: 'm1', routes: [route(0.2)] }] } },
   'a large disk with 5% free': { request: { reports: [{ nodeId: 'm1', freeBytes: 50e9, totalBytes: 1e12 }] } },
+  'a command that is repeated with a long restart delay': {
+    services: [service('web', { spec: { task: { restart: { delayNs: 60e9 } } } })],
+    tasks: [completed, completed, completed, starting],
+  },
   'a single manager': { managers: ['m1'] },
 }
 
@@ -148,6 +153,10 @@ const TROUBLED: Readonly<Record<string, readonly [Scene, RegExp]>> = {
   ],
   'a dead manager of three': [{ nodes: { m3: DOWN }, unreachable: ['m3'] }, /m3 is down.*the majority is lost/],
   'a locked manager on a ready node': [{ unreachable: ['m3'] }, /cannot reach the manager on m3; if one more/],
+  'a drained manager of three that is switched off': [
+    { nodes: { m3: { ...DOWN, spec: { availability: NodeAvailability.DRAIN } } }, unreachable: ['m3'] },
+    /the majority is lost/,
+  ],
   'two managers': [{ managers: ['m1', 'm2'] }, /has two managers/],
   'a lost majority, whatever the store says': [
     { hasLeader: false, unreachable: ['m2', 'm3'], tasks: [failed] },
