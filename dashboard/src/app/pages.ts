@@ -35,5 +35,5 @@ export const PAGES: readonly PageEntry[] = [
 
   entry('History', 'history', async () => (await import('../pages/history/index.tsx')).HistoryPage),
 
-  // status: entry('Settings', 'settings', …)
+  entry('Settings', 'settings', async () => (await import('../pages/settings/index.tsx')).SettingsPage),
 ]

@@ -1,0 +1,152 @@
+/** Lists networks, images, secrets and configs, with the services that use them. No content of a secret is loaded. */
+import type { ImageSummary } from '../../../../src/api-types/images.ts'
+import type { NetworkResource } from '../../../../src/api-types/networks.ts'
+import type { Config, Secret, TaskSpec } from '../../../../src/api-types/swarm.ts'
+import { api } from '../../api.ts'
+import { href, useParam } from '../../app/router.ts'
+import { useServices } from '../../data/cluster.ts'
+import { useLive } from '../../data/live.ts'
+import { ActionButton, ActionDialog, Ago, compareNames, Empty, formatBytes, Loaded } from '../../ui/index.ts'
+import { Section, Table, type Column } from '../../ui/index.ts'
+
+const LISTED_USERS = 4
+
+/** Returns a function that returns the names of the services whose tasks refer to one of the given ids. */
+function useUsers(listIds: (task: TaskSpec) => readonly (string | undefined)[]) {
+  const services = useServices().data ?? []
+  return (...ids: readonly string[]): readonly string[] =>
+    services
+      .filter(({ Spec }) => listIds(Spec.TaskTemplate ?? {}).some((id) => id !== undefined && ids.includes(id)))
+      .map(({ Spec }) => Spec.Name ?? '')
+      .sort(compareNames)
+}
+
+function UsedBy({ names }: { readonly names: readonly string[] }) {
+  if (names.length === 0) return <span class="muted">No service</span>
+  return (
+    <div class="row">
+      {names.slice(0, LISTED_USERS).map((name) => (
+        <a href={href('services', name)}>{name}</a>
+      ))}
+      {names.length > LISTED_USERS && `and ${names.length - LISTED_USERS} more`}
+    </div>
+  )
+}
+
+const sortByName = <Row,>(rows: readonly Row[], toName: (row: Row) => string): readonly Row[] =>
+  rows.toSorted((a, b) => compareNames(toName(a), toName(b)))
+
+export function Networks() {
+  const networks = useLive<readonly NetworkResource[]>('/networks', { on: ['network'] })
+  const findUsers = useUsers(({ Networks }) => Networks?.map(({ Target }) => Target) ?? [])
+  const formatKind = ({ Driver, Ingress, Internal, Options }: NetworkResource): string =>
+    [Driver, Ingress && 'for published ports', Internal && 'internal', 'encrypted' in (Options ?? {}) && 'encrypted']
+      .filter(Boolean)
+      .join(', ')
+  const columns: readonly Column<NetworkResource>[] = [
+    { title: 'Name', cell: ({ Name }) => Name },
+    { title: 'Kind', cell: formatKind, wideOnly: true },
+    { title: 'Subnet', cell: ({ IPAM }) => IPAM.Config?.map(({ Subnet }) => Subnet).join(', '), wideOnly: true },
+    { title: 'Used by', cell: ({ Id, Ingress }) => !Ingress && <UsedBy names={findUsers(Id)} /> },
+  ]
+  const empty = <Empty title="No networks">Each stack gets one when it is deployed.</Empty>
+  return (
+    <Section title="Networks" summary="Services on the same network reach each other by name.">
+      <Loaded live={networks}>
+        {(all) => {
+          const rows = sortByName(all.filter(({ Scope }) => Scope === 'swarm'), ({ Name }) => Name)
+          return <Table label="Networks" columns={columns} rows={rows} rowKey={({ Id }) => Id} empty={empty} />
+        }}
+      </Loaded>
+    </Section>
+  )
+}
+
+const formatImageName = ({ RepoTags, RepoDigests, Id }: ImageSummary): string =>
+  RepoTags?.join(', ') || (RepoDigests?.[0] ?? Id).replace(/(sha256:.{12}).*/, '$1')
+
+export function Images() {
+  const images = useLive<readonly ImageSummary[]>('/images/json', { on: ['image'], everyMs: 60_000 })
+  const findUsers = useUsers(({ ContainerSpec }) => ContainerSpec?.Image?.split('@') ?? [])
+  const listNames = ({ Id, RepoTags, RepoDigests }: ImageSummary): readonly string[] =>
+    [Id, ...(RepoTags ?? []), ...(RepoDigests ?? [])].map((name) => name.replace(/.*@/, ''))
+  const columns: readonly Column<ImageSummary>[] = [
+    { title: 'Name', cell: formatImageName, sortBy: formatImageName },
+    { title: 'Used by', cell: (image) => <UsedBy names={findUsers(...listNames(image))} />, wideOnly: true },
+    { title: 'Built', cell: ({ Created }) => <Ago at={Created * 1_000} />, sortBy: (row) => row.Created, wideOnly: true },
+    { title: 'Size', cell: ({ Size }) => formatBytes(Size), sortBy: ({ Size }) => Size, number: true },
+  ]
+  const empty = <Empty title="This manager has no images">Each node pulls an image when a task needs it.</Empty>
+  return (
+    <Section title="Images" summary="The images on the manager that answers. Other nodes have their own.">
+      <Loaded live={images}>
+        {(all) => {
+          const rows = sortByName(all, formatImageName)
+          return <Table label="Images" columns={columns} rows={rows} rowKey={({ Id }) => Id} empty={empty} />
+        }}
+      </Loaded>
+    </Section>
+  )
+}
+
+export function SecretsAndConfigs() {
+  return (
+    <>
+      <Payloads kind="secret" title="Secrets" summary="Only the tasks that use a secret can read it." />
+      <Payloads kind="config" title="Configs" summary="Files that the cluster puts into containers." />
+    </>
+  )
+}
+
+interface PayloadProps {
+  readonly kind: 'secret' | 'config'
+  readonly title: string
+  readonly summary: string
+}
+
+function Payloads({ kind, title, summary }: PayloadProps) {
+  const payloads = useLive<readonly (Secret | Config)[]>(`/${kind}s`, { on: [kind], everyMs: 60_000 })
+  const findUsers = useUsers(({ ContainerSpec: container }) => [
+    ...(container?.Secrets?.map(({ SecretID }) => SecretID) ?? []),
+    ...(container?.Configs?.map(({ ConfigID }) => ConfigID) ?? []),
+  ])
+  const toName = ({ Spec }: Secret | Config): string => Spec.Name ?? ''
+  const columns: readonly Column<Secret | Config>[] = [
+    { title: 'Name', cell: toName },
+    { title: 'Used by', cell: ({ ID }) => <UsedBy names={findUsers(ID)} /> },
+    { title: 'Created', cell: ({ CreatedAt }) => <Ago at={CreatedAt} />, wideOnly: true },
+    {
+      title: '',
+      cell: (row) =>
+        findUsers(row.ID).length === 0 && (
+          <ActionButton action={`remove-${kind}`} target={toName(row)} role="deployer" class="quiet small">
+            Remove
+          </ActionButton>
+        ),
+    },
+  ]
+  const empty = <Empty title={`No ${kind}s`} command={`docker ${kind} create NAME FILE`} />
+  return (
+    <Section title={title} summary={summary}>
+      <Loaded live={payloads}>
+        {(all) => <Table label={title} columns={columns} rows={sortByName(all, toName)} rowKey={toName} empty={empty} />}
+      </Loaded>
+      <RemovePayload kind={kind} />
+    </Section>
+  )
+}
+
+function RemovePayload({ kind }: Pick<PayloadProps, 'kind'>) {
+  const [action] = useParam('action')
+  const [name] = useParam('target')
+  if (action !== `remove-${kind}`) return null
+  return (
+    <ActionDialog
+      title={`Remove the ${kind} ${name}`}
+      confirm="Remove"
+      command={['docker', kind, 'rm', name]}
+      loses="Its content is deleted, and versions of services that used it can no longer be restored."
+      run={() => api.delete(`/${kind}s/${encodeURIComponent(name)}`)}
+    />
+  )
+}

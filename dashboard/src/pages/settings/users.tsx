@@ -1,0 +1,154 @@
+import { ALL_STACKS, ROLES, type ApiStatus, type UserJson, type UserRole } from '../../../../src/api-types/users.ts'
+import { api } from '../../api.ts'
+import { useParam } from '../../app/router.ts'
+import { useLive } from '../../data/live.ts'
+import { useMay, useUser } from '../../data/user.ts'
+import { ActionButton, ActionDialog, Ago, Command, Empty, Facts, Field, Loaded } from '../../ui/index.ts'
+import { Section, Table, type Column } from '../../ui/index.ts'
+import { parseWords, toFlags, useForm } from './form.ts'
+
+const RIGHTS: Readonly<Record<UserRole, string>> = {
+  viewer: 'Sees state and logs, but no environment values.',
+  deployer: 'Deploys and changes its own stacks.',
+  admin: 'May do everything, and is root on all nodes.',
+}
+
+function formatStacks({ Role, Grants }: UserJson['Spec']): string {
+  return Role === 'admin' || Grants.Stacks?.includes(ALL_STACKS) ? 'All' : (Grants.Stacks?.join(', ') ?? '')
+}
+
+function KeyExpiry({ user }: { readonly user: UserJson }) {
+  const last = user.Certificates.map(({ Expires }) => Expires).sort().at(-1)
+  return last ? <Ago at={last} /> : <span class="muted">No key</span>
+}
+
+const COLUMNS: readonly Column<UserJson>[] = [
+  { title: 'Name', cell: ({ Spec }) => Spec.Name, sortBy: ({ Spec }) => Spec.Name },
+  { title: 'Role', cell: ({ Spec }) => Spec.Role, sortBy: ({ Spec }) => Spec.Role },
+  { title: 'Stacks', cell: ({ Spec }) => formatStacks(Spec), wideOnly: true },
+  { title: 'Key expires', cell: (user) => <KeyExpiry user={user} />, wideOnly: true },
+  {
+    title: '',
+    cell: ({ Spec }) => (
+      <div class="row">
+        <ActionButton action="change" target={Spec.Name} role="admin" class="small">
+          Change
+        </ActionButton>
+        <ActionButton action="remove" target={Spec.Name} role="admin" class="quiet small">
+          Remove
+        </ActionButton>
+      </div>
+    ),
+  },
+]
+
+export function Users() {
+  return useMay('admin') ? <AllUsers /> : <OwnUser />
+}
+
+function OwnUser() {
+  const { Name = '', Role = 'viewer', Grants = {}, Limits = {} } = useUser() ?? {}
+  return (
+    <Section title="Your user" summary={RIGHTS[Role as UserRole]}>
+      <Facts facts={{ Name, Role, Stacks: formatStacks({ Name, Role, Grants, Limits }) }} />
+    </Section>
+  )
+}
+
+function AllUsers() {
+  const isOn = useLive<ApiStatus>('/api').data?.Enabled
+  const users = useLive<readonly UserJson[]>('/users')
+  const [action] = useParam('action')
+  const [name] = useParam('target')
+  const chosen = users.data?.find(({ Spec }) => Spec.Name === name)
+  const add = isOn && (
+    <ActionButton action="add" role="admin" class="primary">
+      Add a user
+    </ActionButton>
+  )
+  const off = (
+    <Empty title="Only root on a manager can use this cluster" command="essaim api enable">
+      Open the API for users, to give colleagues and CI jobs a role.
+    </Empty>
+  )
+  const empty = <Empty title="No users yet">Add one for each colleague and CI job.</Empty>
+  return (
+    <Section title="Users" summary="Who may see and change what." actions={add}>
+      {isOn === false ? (
+        off
+      ) : (
+        <Loaded live={users}>
+          {(rows) => <Table label="Users" columns={COLUMNS} rows={rows} rowKey={({ ID }) => ID} empty={empty} />}
+        </Loaded>
+      )}
+      {users.data?.some(({ Certificates }) => Certificates.length === 0) && <KeyAdvice />}
+      {action === 'add' && <EditUser user={undefined} />}
+      {action === 'change' && chosen && <EditUser user={chosen} />}
+      {action === 'remove' && chosen && <RemoveUser user={chosen} />}
+    </Section>
+  )
+}
+
+function KeyAdvice() {
+  return (
+    <>
+      <p class="muted">To use the docker command, a user needs a key. This writes one to a file:</p>
+      <Command command="essaim user renew NAME" />
+    </>
+  )
+}
+
+/** Adds a user, or changes its role and stacks. Its other grants and its limits stay. */
+function EditUser({ user }: { readonly user: UserJson | undefined }) {
+  const { Name = '', Role = 'viewer', Grants = {}, Limits = {} } = user?.Spec ?? {}
+  const before = Grants.Stacks ?? []
+  const [{ name, role, stacks }, bind] = useForm({ name: Name, role: Role, stacks: before.join(', ') })
+  const named = role === 'admin' ? [] : parseWords(stacks)
+  const Stacks = role === 'viewer' && named.length === 0 ? [ALL_STACKS] : named
+  const body = { Name: name, Role: role, Grants: { ...Grants, Stacks }, Limits }
+  const flags = user
+    ? [
+        ...toFlags('--stack-add', ...Stacks.filter((stack) => !before.includes(stack))),
+        ...toFlags('--stack-rm', ...before.filter((stack) => !Stacks.includes(stack))),
+      ]
+    : toFlags('--stack', ...named)
+  const path = user ? `/users/${user.ID}/update` : '/users/create'
+  return (
+    <ActionDialog
+      title={user ? `Change ${Name}` : 'Add a user'}
+      confirm={user ? 'Save' : 'Add'}
+      command={['essaim', 'user', user ? 'update' : 'add', '--role', role, ...flags, name || 'NAME']}
+      run={() => api.post(path, { body, query: { version: user?.Version.Index } })}
+    >
+      {!user && (
+        <Field label="Name">
+          <input required {...bind('name')} />
+        </Field>
+      )}
+      <Field label="Role" hint={RIGHTS[role as UserRole]}>
+        <select {...bind('role')}>
+          {ROLES.map((each) => (
+            <option>{each}</option>
+          ))}
+        </select>
+      </Field>
+      {role !== 'admin' && (
+        <Field label="Stacks" hint={role === 'viewer' ? 'Leave it empty for all stacks.' : 'Names, with commas between.'}>
+          <input required={role === 'deployer'} {...bind('stacks')} />
+        </Field>
+      )}
+    </ActionDialog>
+  )
+}
+
+function RemoveUser({ user: { ID, Spec } }: { readonly user: UserJson }) {
+  return (
+    <ActionDialog
+      title={`Remove ${Spec.Name}`}
+      confirm="Remove"
+      command={['essaim', 'user', 'rm', Spec.Name]}
+      loses="Its keys and sessions stop working at once. Its stacks keep running."
+      run={() => api.delete(`/users/${ID}`)}
+    />
+  )
+}
