@@ -28,6 +28,14 @@ const INCIDENTS: Readonly<Record<string, RegExp>> = {
   m1: /^Node m1 is down.*if one more manager fails, the majority is lost/,
 }
 
+/** The rollback is over when it has succeeded, so only the history names it. */
+const HAPPENINGS = [
+  /greedy.* failed: it ran out of memory/,
+  /crasher.* failed: it exited with status 3[^]*cannot reach the database/,
+  /released was rolled back/,
+  /w1 has a nearly full disk/,
+]
+
 let cluster: TestCluster
 let [m1, m2, m3, w1] = [] as unknown as [TestHost, TestHost, TestHost, TestHost]
 let receiverLog: string
@@ -61,6 +69,15 @@ function waitForIncidents(): Promise<readonly Problem[]> {
     },
     TIMEOUT_MS,
   )
+}
+
+async function waitForHistory(patterns: readonly RegExp[]): Promise<void> {
+  const check = async (): Promise<string> => {
+    const history = await shell(m3, 'essaim history')
+    for (const pattern of patterns) assert.match(history, pattern)
+    return history
+  }
+  await eventually('the history to name each cause', check, TIMEOUT_MS)
 }
 
 function waitForMessages(state: AlertMessage['State']): Promise<boolean> {
@@ -135,6 +152,7 @@ test('status names the cause of each incident in words, and each sends an alert'
   await w1.host.run(['fallocate', '-l', '96M', join(w1.dataRoot, 'ballast')])
   // m1 has led so far. It sends the first alerts, and the next leader must not send them under new ids.
   await eventually('the first alert', async () => listMessages().some(({ Text }) => Text.includes('Backups are off')))
+  await waitForHistory(HAPPENINGS)
   await m1.host.kill()
   incidents = await waitForIncidents()
   await waitForMessages('firing')
@@ -150,14 +168,15 @@ test('after a restart of all daemons, status and history still name each cause',
   await Promise.all([m2, m3, w1].map((host) => host.killDaemon('SIGTERM')))
   await Promise.all([m2, m3, w1].map((host) => host.startDaemon()))
   await waitForIncidents()
+  await waitForHistory([...HAPPENINGS, /m1 went down/])
 })
 
 test('when the causes are removed, each incident has had one alert and one recovery with the same id', async () => {
   await cluster.startAgain(m1)
   await w1.host.run(['rm', join(w1.dataRoot, 'ballast')])
   for (const line of [
-    'docker service rm greedy report huge site',
-    'docker service rollback -d paused',
+    ...['greedy', 'report', 'huge', 'site'].map((name) => `docker service rm ${name} || ! docker service ps ${name}`),
+    'docker service update -dq --env-rm BAD --update-monitor 1s paused',
     'docker service scale -d crasher=0',
     'docker service update -dq --label-add essaim.backup=false db',
   ])

@@ -79,7 +79,16 @@ function AddTarget() {
     return `Added ${(await api.post<AlertTarget>('/alerts/create', { body })).Name}. Test it now.`
   }
   // The URL is a password, so the command does not show it.
-  const command = ['essaim', 'alert', 'add', '--type', type, ...toFlags('--name', name), ...toFlags('--to', ...To), 'URL']
+  const command = [
+    'essaim',
+    'alert',
+    'add',
+    '--type',
+    type,
+    ...toFlags('--name', name),
+    ...toFlags('--to', ...To),
+    'URL',
+  ]
   return (
     <ActionDialog title="Add a target for alerts" confirm="Add" command={command} run={run}>
       <Field label="Type">
@@ -111,7 +120,12 @@ function TestTarget({ name }: { readonly name: string }) {
     return `${name} has accepted the message.`
   }
   return (
-    <ActionDialog title={`Send a test to ${name}`} confirm="Send" command={['essaim', 'alert', 'test', name]} run={run} />
+    <ActionDialog
+      title={`Send a test to ${name}`}
+      confirm="Send"
+      command={['essaim', 'alert', 'test', name]}
+      run={run}
+    />
   )
 }
 

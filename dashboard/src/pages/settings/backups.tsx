@@ -54,7 +54,11 @@ export function Backups() {
 
 function Settings({ status: { Enabled, URL, Schedule, Keep, Items } }: { readonly status: BackupStatus }) {
   if (!Enabled)
-    return <Empty title="The cluster makes no backups">Name a place outside the cluster, and it makes them every night.</Empty>
+    return (
+      <Empty title="The cluster makes no backups">
+        Name a place outside the cluster, and it makes them every night.
+      </Empty>
+    )
   const state = Items.find(({ Repository }) => Repository === 'cluster')
   const last = state?.Backups.at(-1)?.Time
   return (
@@ -96,7 +100,10 @@ function Enable({ status, onKey }: { readonly status: BackupStatus; readonly onK
       loses={to !== '' && status.URL !== '' && 'The backups at the old target are not deleted, but no longer listed.'}
       run={run}
     >
-      <Field label="Target" hint="s3:https://HOST/BUCKET, rest:https://HOST/PATH or /FOLDER. For SFTP, use the terminal.">
+      <Field
+        label="Target"
+        hint="s3:https://HOST/BUCKET, rest:https://HOST/PATH or /FOLDER. For SFTP, use the terminal."
+      >
         <input required {...bind('url')} />
       </Field>
       <Field label="User or access key">

@@ -54,7 +54,10 @@ export function Networks() {
     <Section title="Networks" summary="Services on the same network reach each other by name.">
       <Loaded live={networks}>
         {(all) => {
-          const rows = sortByName(all.filter(({ Scope }) => Scope === 'swarm'), ({ Name }) => Name)
+          const rows = sortByName(
+            all.filter(({ Scope }) => Scope === 'swarm'),
+            ({ Name }) => Name,
+          )
           return <Table label="Networks" columns={columns} rows={rows} rowKey={({ Id }) => Id} empty={empty} />
         }}
       </Loaded>
@@ -73,7 +76,12 @@ export function Images() {
   const columns: readonly Column<ImageSummary>[] = [
     { title: 'Name', cell: formatImageName, sortBy: formatImageName },
     { title: 'Used by', cell: (image) => <UsedBy names={findUsers(...listNames(image))} />, wideOnly: true },
-    { title: 'Built', cell: ({ Created }) => <Ago at={Created * 1_000} />, sortBy: (row) => row.Created, wideOnly: true },
+    {
+      title: 'Built',
+      cell: ({ Created }) => <Ago at={Created * 1_000} />,
+      sortBy: (row) => row.Created,
+      wideOnly: true,
+    },
     { title: 'Size', cell: ({ Size }) => formatBytes(Size), sortBy: ({ Size }) => Size, number: true },
   ]
   const empty = <Empty title="This manager has no images">Each node pulls an image when a task needs it.</Empty>
@@ -129,7 +137,9 @@ function Payloads({ kind, title, summary }: PayloadProps) {
   return (
     <Section title={title} summary={summary}>
       <Loaded live={payloads}>
-        {(all) => <Table label={title} columns={columns} rows={sortByName(all, toName)} rowKey={toName} empty={empty} />}
+        {(all) => (
+          <Table label={title} columns={columns} rows={sortByName(all, toName)} rowKey={toName} empty={empty} />
+        )}
       </Loaded>
       <RemovePayload kind={kind} />
     </Section>

@@ -18,7 +18,9 @@ function formatStacks({ Role, Grants }: UserJson['Spec']): string {
 }
 
 function KeyExpiry({ user }: { readonly user: UserJson }) {
-  const last = user.Certificates.map(({ Expires }) => Expires).sort().at(-1)
+  const last = user.Certificates.map(({ Expires }) => Expires)
+    .sort()
+    .at(-1)
   return last ? <Ago at={last} /> : <span class="muted">No key</span>
 }
 
@@ -133,7 +135,10 @@ function EditUser({ user }: { readonly user: UserJson | undefined }) {
         </select>
       </Field>
       {role !== 'admin' && (
-        <Field label="Stacks" hint={role === 'viewer' ? 'Leave it empty for all stacks.' : 'Names, with commas between.'}>
+        <Field
+          label="Stacks"
+          hint={role === 'viewer' ? 'Leave it empty for all stacks.' : 'Names, with commas between.'}
+        >
           <input required={role === 'deployer'} {...bind('stacks')} />
         </Field>
       )}
