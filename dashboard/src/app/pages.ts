@@ -22,7 +22,7 @@ const entry = (title: string, icon: IconName, load: Load): PageEntry => ({ page:
 export const PAGES: readonly PageEntry[] = [
   { page: '', title: 'Overview', icon: 'overview', load: async () => Overview },
 
-  // metrics: entry('Services', 'services', …), with <ServiceList /> of pages/overview/service-list.tsx for name ''
+  entry('Services', 'services', async () => (await import('../pages/services/index.tsx')).ServicesPage),
 
   entry('Stacks', 'stacks', async () => (await import('../pages/stacks/index.tsx')).StacksPage),
   entry('Nodes', 'nodes', async () => (await import('../pages/nodes/index.tsx')).NodesPage),

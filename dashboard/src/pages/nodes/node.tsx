@@ -4,6 +4,7 @@ import type { NodeUsage } from '../../../../src/api-types/metrics.ts'
 import { href, useRoute } from '../../app/router.ts'
 import { useStatus, useUsage } from '../../data/cluster.ts'
 import { useMay } from '../../data/user.ts'
+import { UsagePlots } from '../../plots/usage-plots.tsx'
 import {
   ActionButton,
   Ago,
@@ -107,6 +108,12 @@ function Present({ node }: { readonly node: Node }) {
         </div>
       </Section>
       <NodeTasks node={node} />
+      <UsagePlots
+        by="node"
+        name={node.ID}
+        historyName={nodeNameOf(node)}
+        levels={{ reserved: usage?.Reserved, capacity: usage?.Capacity }}
+      />
       <Details node={node} />
     </>
   )

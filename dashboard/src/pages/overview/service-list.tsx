@@ -1,6 +1,7 @@
 import type { Service } from '../../../../src/api-types/swarm.ts'
 import { href } from '../../app/router.ts'
 import { useServices, useStatus, useUsage } from '../../data/cluster.ts'
+import { Sparkline, useShapes } from '../../plots/sparkline.tsx'
 import {
   compareNames,
   describeService,
@@ -19,6 +20,7 @@ import {
 function useColumns(): readonly Column<Service>[] {
   const problems = useStatus().data?.Problems
   const usage = new Map(useUsage().data?.Services.map(({ ID, Used }) => [ID, Used]))
+  const shapes = new Map(useShapes({ by: 'service' }).map(({ ID, Values }) => [ID, Values]))
   const measure = (title: string, metric: 'Cpu' | 'Memory', format: (value: number) => string): Column<Service> => ({
     title,
     number: true,
@@ -26,7 +28,7 @@ function useColumns(): readonly Column<Service>[] {
     sortBy: ({ ID }) => usage.get(ID)?.[metric] ?? -1,
     cell({ ID }) {
       const value = usage.get(ID)?.[metric]
-      return value === undefined ? '' : format(value)
+      return value !== undefined && <Sparkline values={shapes.get(ID)?.[metric]}>{format(value)}</Sparkline>
     },
   })
   const state = (service: Service) => {

@@ -1,0 +1,169 @@
+/** What users can do with a service: scale, change the image, restart, roll back, and open a shell. */
+import { useState } from 'preact/hooks'
+import type { Service, ServiceSpec } from '../../../../src/api-types/swarm.ts'
+import { api } from '../../api.ts'
+import { useParam } from '../../app/router.ts'
+import {
+  ActionButton,
+  ActionDialog,
+  Field,
+  formatCount,
+  formatImage,
+  formatTime,
+  Loaded,
+  serviceNameOf,
+} from '../../ui/index.ts'
+import { ShellDialog } from './shell.tsx'
+import { useVersions } from './versions.tsx'
+
+interface Props {
+  readonly service: Service
+}
+
+const CONTAINER_FILES = 'Files that the replaced tasks have written outside volumes are lost.'
+
+export function ServiceButtons({ service }: Props) {
+  const actions = { scale: 'Scale', image: 'Change image', restart: 'Restart', rollback: 'Roll back', shell: 'Shell' }
+  return (
+    <>
+      {Object.entries(actions)
+        .filter(([action]) => action !== 'scale' || service.Spec.Mode?.Replicated)
+        .map(([action, title]) => (
+          <ActionButton action={action} role="deployer">
+            {title}
+          </ActionButton>
+        ))}
+    </>
+  )
+}
+
+export function ServiceDialogs({ service }: Props) {
+  const [action] = useParam('action')
+  if (action === 'scale') return <ScaleDialog service={service} />
+  if (action === 'image') return <ImageDialog service={service} />
+  if (action === 'restart') return <RestartDialog service={service} />
+  if (action === 'rollback') return <RollbackDialog service={service} />
+  return action === 'shell' ? <ShellDialog service={service} /> : null
+}
+
+/** Changes the newest spec, so that a colleague's change since the page was loaded is kept. Returns the warnings. */
+async function update(
+  { ID }: Service,
+  change: (spec: ServiceSpec) => ServiceSpec,
+  rollback?: number,
+): Promise<string | undefined> {
+  const path = `/services/${encodeURIComponent(ID)}`
+  const { Spec, Version } = await api.get<Service>(path)
+  const query = { version: Version.Index, rollback }
+  const reply = await api.post<{ Warnings?: readonly string[] | null }>(`${path}/update`, { query, body: change(Spec) })
+  return reply.Warnings?.join(' ') || undefined
+}
+
+function ScaleDialog({ service }: Props) {
+  const name = serviceNameOf(service)
+  const current = service.Spec.Mode?.Replicated?.Replicas ?? 0
+  const [text, setText] = useState(String(current))
+  const Replicas = Number(text)
+  const stops = text !== '' && Replicas === 0 && current > 0
+  return (
+    <ActionDialog
+      title={`Scale ${name}`}
+      command={['essaim', 'service', 'scale', `${name}=${text}`]}
+      confirm="Scale"
+      loses={stops && 'The service stops. Its volumes are kept.'}
+      disabled={!service.Spec.Mode?.Replicated}
+      run={() => update(service, (spec) => ({ ...spec, Mode: { Replicated: { Replicas } } }))}
+    >
+      <Field
+        label="Number of tasks"
+        hint={
+          service.ScalingStatus
+            ? 'This service scales by itself, so the number may change again.'
+            : `It has ${formatCount(current, 'task')} now.`
+        }
+      >
+        <input
+          type="number"
+          min={0}
+          required
+          value={text}
+          onInput={({ currentTarget }) => setText(currentTarget.value)}
+        />
+      </Field>
+    </ActionDialog>
+  )
+}
+
+function ImageDialog({ service }: Props) {
+  const name = serviceNameOf(service)
+  const [text, setText] = useState(
+    service.Spec.TaskTemplate?.ContainerSpec?.Image?.replace(/(:[^/:@]+)@.*/, '$1') ?? '',
+  )
+  const Image = text.trim()
+  const change = ({ TaskTemplate: task, ...spec }: ServiceSpec): ServiceSpec => ({
+    ...spec,
+    TaskTemplate: { ...task, ContainerSpec: { ...task?.ContainerSpec, Image } },
+  })
+  return (
+    <ActionDialog
+      title={`Change the image of ${name}`}
+      command={['essaim', 'service', 'update', '--image', Image, name]}
+      confirm="Update"
+      run={() => update(service, change)}
+    >
+      <Field label="Image" hint={`The same tag gets its newest image. ${CONTAINER_FILES}`}>
+        <input required spellcheck={false} value={text} onInput={({ currentTarget }) => setText(currentTarget.value)} />
+      </Field>
+    </ActionDialog>
+  )
+}
+
+function RestartDialog({ service }: Props) {
+  const name = serviceNameOf(service)
+  const change = ({ TaskTemplate: task, ...spec }: ServiceSpec): ServiceSpec => ({
+    ...spec,
+    TaskTemplate: { ...task, ForceUpdate: (task?.ForceUpdate ?? 0) + 1 },
+  })
+  return (
+    <ActionDialog
+      title={`Restart ${name}`}
+      command={['essaim', 'service', 'update', '--force', name]}
+      confirm="Restart"
+      run={() => update(service, change)}
+    >
+      <p>Its tasks are replaced as in an update. {CONTAINER_FILES}</p>
+    </ActionDialog>
+  )
+}
+
+function RollbackDialog({ service }: Props) {
+  const name = serviceNameOf(service)
+  const [target, setTarget] = useParam('target')
+  const versions = useVersions(service)
+  const earlier = versions.data?.filter(({ Current }) => !Current).reverse() ?? []
+  const chosen = (earlier.find(({ Number }) => String(Number) === target) ?? earlier[0])?.Number
+  const choice = (
+    <Field label="Version" hint={`Data in volumes is not rolled back. ${CONTAINER_FILES}`}>
+      <select value={String(chosen)} onChange={({ currentTarget }) => setTarget(currentTarget.value)}>
+        {earlier.map(({ Number, Image, Time }) => (
+          <option value={String(Number)}>
+            {Number}: {formatImage(Image)}, {formatTime(Time)}
+          </option>
+        ))}
+      </select>
+    </Field>
+  )
+  return (
+    <ActionDialog
+      title={`Roll back ${name}`}
+      command={['essaim', 'service', 'rollback', ...(chosen === undefined ? [] : ['--to', String(chosen)]), name]}
+      confirm="Roll back"
+      disabled={chosen === undefined}
+      run={() => update(service, (spec) => spec, chosen)}
+    >
+      <Loaded live={versions}>
+        {() => (chosen === undefined ? <p>This service has no earlier version.</p> : choice)}
+      </Loaded>
+    </ActionDialog>
+  )
+}

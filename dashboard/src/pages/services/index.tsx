@@ -1,0 +1,131 @@
+/** The list of services, and the page of one: what is it doing, and what has changed? */
+import type { History } from '../../../../src/api-types/history.ts'
+import type { Service } from '../../../../src/api-types/swarm.ts'
+import type { PageProps } from '../../app/pages.ts'
+import { href, navigate, useParam } from '../../app/router.ts'
+import { useServices, useStatus, useTasks, useUsage } from '../../data/cluster.ts'
+import { useLive } from '../../data/live.ts'
+import { UsagePlots } from '../../plots/usage-plots.tsx'
+import {
+  affectsService,
+  describeService,
+  Empty,
+  formatCount,
+  formatImage,
+  Loaded,
+  Page,
+  Problems,
+  Section,
+  serviceNameOf,
+  serviceStackOf,
+  State,
+  Tabs,
+} from '../../ui/index.ts'
+import { HistoryList } from '../history/list.tsx'
+import { LogViewer } from '../logs/viewer.tsx'
+import { ServiceList } from '../overview/service-list.tsx'
+import { ServiceButtons, ServiceDialogs } from './actions.tsx'
+import { Settings } from './settings.tsx'
+import { Tasks, UpdateProgress } from './tasks.tsx'
+import { Versions } from './versions.tsx'
+import './services.css'
+
+const TABS = { '': 'Overview', logs: 'Logs', history: 'History', versions: 'Versions', settings: 'Settings' }
+const PARENTS = [['Services', href('services')]] as const
+/** The overview shows only the newest entries of the history. */
+const RECENT_ENTRIES = 5
+
+export function ServicesPage({ name }: PageProps) {
+  const services = useServices()
+  if (name === '')
+    return (
+      <Page title="Services">
+        <ServiceList />
+      </Page>
+    )
+  const service = services.data?.find((each) => serviceNameOf(each) === name || each.ID === name)
+  if (service !== undefined) return <ServicePage key={service.ID} service={service} />
+  const history = (
+    <a class="button" href={href('history', '', { name })}>
+      See its history
+    </a>
+  )
+  return (
+    <Page title={name} parents={PARENTS}>
+      <Loaded live={services}>
+        {() => (
+          <Empty title="There is no such service" action={history}>
+            It may have been removed, or belong to a stack that you may not see.
+          </Empty>
+        )}
+      </Loaded>
+    </Page>
+  )
+}
+
+function ServicePage({ service }: { readonly service: Service }) {
+  const [tab] = useParam('tab')
+  const [name, stack] = [serviceNameOf(service), serviceStackOf(service)]
+  const problems = useStatus().data?.Problems.filter((problem) => affectsService(problem, name)) ?? []
+  const { tone, text } = describeService(service, problems)
+  const { RunningTasks: running = 0, DesiredTasks: desired = 0 } = service.ServiceStatus ?? {}
+  const summary = (
+    <span class="service-summary">
+      <State tone={tone}>{text}</State>
+      <span>
+        {running} of {formatCount(desired, 'task')}
+      </span>
+      <code>{formatImage(service.Spec.TaskTemplate?.ContainerSpec?.Image ?? '')}</code>
+    </span>
+  )
+  const parents = stack === '' ? PARENTS : [...PARENTS, [stack, href('stacks', stack)] as const]
+  return (
+    <Page title={name} parents={parents} summary={summary} actions={<ServiceButtons service={service} />}>
+      <Problems problems={problems} />
+      <Tabs tabs={TABS} />
+      {tab === '' && <Overview service={service} />}
+      {tab === 'logs' && <LogViewer services={[name]} />}
+      {tab === 'history' && <Happenings name={name} title="The last 30 days" tail={200} />}
+      {tab === 'versions' && <Versions service={service} />}
+      {tab === 'settings' && <Settings service={service} />}
+      <ServiceDialogs service={service} />
+    </Page>
+  )
+}
+
+function Overview({ service }: { readonly service: Service }) {
+  const name = serviceNameOf(service)
+  const usage = useUsage().data?.Services.find(({ ID }) => ID === service.ID)
+  const tasks = useTasks().data?.filter(({ ServiceID }) => ServiceID === service.ID)
+  return (
+    <>
+      {tasks && <UpdateProgress service={service} tasks={tasks} />}
+      <Tasks service={service} />
+      <UsagePlots
+        by="service"
+        name={name}
+        levels={{ reserved: usage?.Reserved, limit: usage?.Limit }}
+        onPick={(atMs) => navigate(href('services', name, { tab: 'logs', at: atMs }))}
+      />
+      <Happenings name={name} title="What changed last" tail={RECENT_ENTRIES} />
+    </>
+  )
+}
+
+function Happenings({ name, title, tail }: { readonly name: string; readonly title: string; readonly tail: number }) {
+  const query = new URLSearchParams({ service: name, since: '30d', tail: String(tail) })
+  const history = useLive<History>(`/history?${query}`, { on: ['service'] })
+  return (
+    <Section title={title}>
+      <Loaded live={history}>
+        {({ Entries }) =>
+          Entries.length === 0 ? (
+            <p class="muted">Nothing has happened for 30 days.</p>
+          ) : (
+            <HistoryList entries={Entries} />
+          )
+        }
+      </Loaded>
+    </Section>
+  )
+}

@@ -1,0 +1,47 @@
+/** The main settings of a service. The values of variables are never shown: somebody may be looking at the screen. */
+import type { Service } from '../../../../src/api-types/swarm.ts'
+import { Command, Facts, formatBytes, formatCores, formatTime, Section, serviceNameOf } from '../../ui/index.ts'
+
+const list = (lines: readonly string[] | null | undefined) =>
+  lines?.length ? lines.map((line) => <div class="mono service-reason">{line}</div>) : undefined
+
+function formatResources(
+  amounts: { readonly NanoCPUs?: number; readonly MemoryBytes?: number } | null | undefined,
+): string {
+  const { NanoCPUs = 0, MemoryBytes = 0 } = amounts ?? {}
+  return (
+    [NanoCPUs && formatCores(NanoCPUs / 1e9), MemoryBytes && formatBytes(MemoryBytes)].filter(Boolean).join(', ') ||
+    'None'
+  )
+}
+
+export function Settings({ service }: { readonly service: Service }) {
+  const { ContainerSpec: container, Resources, Placement } = service.Spec.TaskTemplate ?? {}
+  const facts = {
+    Image: list([container?.Image ?? '']),
+    'Reserved for each task': formatResources(Resources?.Reservations),
+    'Limit of each task': formatResources(Resources?.Limits),
+    Constraints: list(Placement?.Constraints),
+    Ports: list(
+      service.Endpoint.Ports?.map(
+        (port) => `${port.PublishedPort ?? ''} → ${port.TargetPort ?? ''}/${port.Protocol ?? 'tcp'}`,
+      ),
+    ),
+    Mounts: list(container?.Mounts?.map(({ Source, Type, Target }) => `${Source || (Type ?? '')} → ${Target ?? ''}`)),
+    Variables: list(container?.Env?.map((line) => line.replace(/=.*/s, ''))),
+    Secrets: list(container?.Secrets?.map(({ SecretName }) => SecretName ?? '')),
+    Configs: list(container?.Configs?.map(({ ConfigName }) => ConfigName ?? '')),
+    Schedule: service.ScheduleStatus?.Schedule,
+    'Last automatic scaling': service.ScalingStatus?.Reason,
+    'Automatic updates': service.ImageUpdateStatus?.Message,
+    Created: formatTime(service.CreatedAt),
+    Id: list([service.ID]),
+  }
+  return (
+    <Section title="Settings">
+      <Facts facts={facts} />
+      <p class="muted">This command shows all of them:</p>
+      <Command command={['essaim', 'service', 'inspect', '--pretty', serviceNameOf(service)]} />
+    </Section>
+  )
+}

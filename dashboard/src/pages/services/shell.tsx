@@ -1,0 +1,59 @@
+import { useEffect, useRef, useState } from 'preact/hooks'
+import type { Service } from '../../../../src/api-types/swarm.ts'
+import { messageOf } from '../../../../src/base/errors.ts'
+import { setParams, useParam } from '../../app/router.ts'
+import { useTasks } from '../../data/cluster.ts'
+import { Command, Dialog, formatSentence, Loaded, Notice, serviceNameOf } from '../../ui/index.ts'
+import { findShownTasks, toSlotName } from './explain.ts'
+
+/** Opens a shell in the task that the parameter `target` names, or else in the first one that runs. */
+export function ShellDialog({ service }: { readonly service: Service }) {
+  const [target] = useParam('target')
+  const tasks = useTasks()
+  const running = findShownTasks(tasks.data ?? [], service).filter(({ Status }) => Status.State === 'running')
+  // The shell must not jump to another task when this one ends.
+  const task = (useRef<(typeof running)[number]>(null).current ??=
+    running.find(({ ID }) => [ID, ''].includes(target)) ?? null)
+  const name = task ? toSlotName(task, service) : serviceNameOf(service)
+  return (
+    <Dialog title={`Shell in ${name}`} wide>
+      <Loaded live={tasks}>
+        {() =>
+          task ? (
+            <Terminal containerId={task.Status.ContainerStatus?.ContainerID ?? ''} />
+          ) : (
+            <p>No such task is running.</p>
+          )
+        }
+      </Loaded>
+      <Command command={['essaim', 'exec', '-it', name, 'sh']} />
+      <div class="row dialog-buttons">
+        <span class="muted small">Shift+Tab leaves the terminal.</span>
+        <button type="button" class="button" onClick={() => setParams({ action: '', target: '' })}>
+          Close
+        </button>
+      </div>
+    </Dialog>
+  )
+}
+
+function Terminal({ containerId }: { readonly containerId: string }) {
+  const element = useRef<HTMLDivElement>(null)
+  const [end, setEnd] = useState<{ readonly tone: 'idle' | 'danger'; readonly text: string }>()
+  useEffect(() => {
+    const closing = new AbortController()
+    import('./terminal.ts')
+      .then(({ runShell }) => element.current && runShell(element.current, containerId, closing.signal))
+      .then(
+        () => setEnd({ tone: 'idle', text: 'The shell has ended.' }),
+        (error: unknown) => setEnd({ tone: 'danger', text: formatSentence(messageOf(error)) }),
+      )
+    return () => closing.abort()
+  }, [containerId])
+  return (
+    <>
+      <div ref={element} class="service-terminal" />
+      <div role="status">{end && <Notice tone={end.tone}>{end.text}</Notice>}</div>
+    </>
+  )
+}

@@ -1,0 +1,64 @@
+/** Connects xterm.js with a shell in a container. It is large, so it is loaded only for a shell. */
+import { FitAddon } from '@xterm/addon-fit'
+import { Terminal } from '@xterm/xterm'
+import '@xterm/xterm/css/xterm.css'
+import { api } from '../../api.ts'
+import { readToken } from '../../app/theme.ts'
+
+const SHELL = ['sh', '-c', 'command -v bash >/dev/null && exec bash; exec sh']
+/** Output beyond this much that waits to be drawn is dropped, so that a flood cannot freeze the page. */
+const MAX_UNDRAWN_BYTES = 4 * 2 ** 20
+
+function openTerminal(element: HTMLElement, signal: AbortSignal): Terminal {
+  const [background, foreground] = [readToken('--sunken'), readToken('--ink')]
+  const terminal = new Terminal({
+    fontFamily: readToken('--mono'),
+    fontSize: 13,
+    minimumContrastRatio: 4.5,
+    screenReaderMode: true,
+    // The container writes the links, so they must not open anything.
+    linkHandler: { activate: () => undefined },
+    theme: { background, foreground, cursor: foreground, selectionBackground: readToken('--line-strong') },
+  })
+  const fit = new FitAddon()
+  terminal.loadAddon(fit)
+  terminal.attachCustomKeyEventHandler(({ key, shiftKey }) => !(key === 'Tab' && shiftKey))
+  terminal.open(element)
+  fit.fit()
+  const observer = new ResizeObserver(() => fit.fit())
+  observer.observe(element)
+  signal.addEventListener('abort', () => {
+    observer.disconnect()
+    terminal.dispose()
+  })
+  return terminal
+}
+
+/** Resolves when the shell has ended. The signal ends it. @throws ApiError if it cannot be created */
+export async function runShell(element: HTMLElement, containerId: string, signal: AbortSignal): Promise<void> {
+  signal.throwIfAborted()
+  const terminal = openTerminal(element, signal)
+  const streams = { AttachStdin: true, AttachStdout: true, AttachStderr: true, Tty: true }
+  const body = { ...streams, Cmd: SHELL, Env: ['TERM=xterm-256color'], ConsoleSize: [terminal.rows, terminal.cols] }
+  const { Id } = await api.post<{ Id: string }>(`/containers/${encodeURIComponent(containerId)}/exec`, { body, signal })
+  const socket = api.startShell(Id)
+  signal.addEventListener('abort', () => socket.close())
+  let undrawnBytes = 0
+  socket.onmessage = ({ data }: MessageEvent<ArrayBuffer>) => {
+    if (undrawnBytes > MAX_UNDRAWN_BYTES) return
+    undrawnBytes += data.byteLength
+    terminal.write(new Uint8Array(data), () => (undrawnBytes -= data.byteLength))
+  }
+  socket.onopen = () => {
+    terminal.onData((text) => socket.send(new TextEncoder().encode(text)))
+    terminal.onResize(({ rows: h, cols: w }) => {
+      // It fails only after the shell has ended.
+      api.post(`/exec/${encodeURIComponent(Id)}/resize`, { query: { h, w } }).catch(() => undefined)
+    })
+    terminal.focus()
+  }
+  await new Promise((resolve, reject) => {
+    socket.onclose = resolve
+    socket.onerror = () => reject(new Error('the connection to the shell has failed. Does the image have "sh"?'))
+  })
+}

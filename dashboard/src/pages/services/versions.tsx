@@ -1,0 +1,59 @@
+/** The earlier versions of a service, and the way back to each. */
+import type { FieldChange, ServiceVersion } from '../../../../src/api-types/history.ts'
+import type { Service } from '../../../../src/api-types/swarm.ts'
+import { useLive, type Live } from '../../data/live.ts'
+import { ActionButton, Ago, formatImage, formatSentence, Loaded, Section, Table, type Column } from '../../ui/index.ts'
+
+export const useVersions = ({ ID }: Service): Live<readonly ServiceVersion[]> =>
+  useLive(`/services/${encodeURIComponent(ID)}/versions`, { on: ['service'], everyMs: 60_000 })
+
+function formatChange({ Field, Action, Old, New }: FieldChange): string {
+  if (Old === undefined && New === undefined) return `${Field} ${Action}`
+  return `${Field}: ${formatImage(Old ?? '') || 'none'} → ${formatImage(New ?? '') || 'none'}`
+}
+
+const COLUMNS: readonly Column<ServiceVersion>[] = [
+  { title: 'Version', cell: ({ Number }) => Number },
+  { title: 'When', wideOnly: true, cell: ({ Time }) => <Ago at={Time} /> },
+  {
+    title: 'What changed',
+    cell: ({ Cause, User, Changes }) => (
+      <>
+        {formatSentence(User ? `${Cause} by ${User}` : Cause)}
+        {Changes.map((change) => (
+          <p class="service-reason muted small">{formatChange(change)}</p>
+        ))}
+      </>
+    ),
+  },
+  { title: 'Image', wideOnly: true, cell: ({ Image }) => <code class="muted">{formatImage(Image)}</code> },
+  {
+    title: '',
+    number: true,
+    cell: ({ Current, Number }) =>
+      Current ? (
+        <span class="muted">Current</span>
+      ) : (
+        <ActionButton action="rollback" target={String(Number)} role="deployer" class="small">
+          Roll back to {Number}
+        </ActionButton>
+      ),
+  },
+]
+
+export function Versions({ service }: { readonly service: Service }) {
+  return (
+    <Section title="Versions" summary="The cluster keeps the last ten. Scaling and restarts do not make a version.">
+      <Loaded live={useVersions(service)}>
+        {(versions) => (
+          <Table
+            label="Versions"
+            columns={COLUMNS}
+            rows={versions.toReversed()}
+            rowKey={({ Number }) => String(Number)}
+          />
+        )}
+      </Loaded>
+    </Section>
+  )
+}
