@@ -4,6 +4,7 @@ import type { CurrentUsage, NodeUsage, ServiceUsage, TaskUsage, Usage } from '..
 import { invalidArgument, messageOf } from '../../base/errors.ts'
 import type { Cli, CommandSpec, ExitStatus, OptionValues } from '../command.ts'
 import { renderTable } from '../output/table.ts'
+import { toTerminalLine } from '../output/terminal-text.ts'
 import { binarySize } from '../output/units.ts'
 
 /** Nodes measure every 10 s. */
@@ -52,10 +53,8 @@ async function show(cli: Cli, options: OptionValues): Promise<ExitStatus> {
   }
 }
 
-/** Nodes choose their hostnames and error texts, and control characters are commands to a terminal. */
-const printable = (text: string): string => text.replaceAll(/\p{Cc}/gu, '?')
 const formatWarnings = (warnings: readonly string[]): string =>
-  warnings.map((text) => `WARNING: ${printable(text)}\n`).join('')
+  warnings.map((text) => `WARNING: ${toTerminalLine(text)}\n`).join('')
 
 /** Cuts the text to the terminal's size, and draws it over the previous one. */
 function formatScreen(text: string, { rows, columns }: NodeJS.WriteStream): string {
@@ -81,7 +80,7 @@ const NODE_COLUMNS = ['NODE', 'TASKS', 'CPU', 'RESERVED', 'OF', 'MEMORY', 'RESER
 const RESOURCE_COLUMNS = ['CPU', 'RESERVED', 'MEMORY', 'RESERVED', 'LIMIT', 'RESTARTS/H']
 
 const formatNode = ({ Name, Tasks, Used, Reserved, Capacity }: NodeUsage): readonly string[] => [
-  printable(Name),
+  toTerminalLine(Name),
   Used.Cpu === undefined ? '-' : String(Tasks),
   ...[Used.Cpu, Reserved.Cpu || undefined, Capacity.Cpu].map(formatCpus),
   ...[Used.Memory, Reserved.Memory || undefined, Capacity.Memory].map(formatBytes),
@@ -101,7 +100,7 @@ export function formatTop(usage: CurrentUsage, view: { tasks: boolean; sort: key
     a.Name.localeCompare(b.Name, 'en', { numeric: true })
   const order = (a: ServiceUsage | TaskUsage, b: ServiceUsage | TaskUsage): number =>
     (metric === undefined ? 0 : (b.Used[metric] ?? 0) - (a.Used[metric] ?? 0)) || byName(a, b)
-  const hostnames = new Map(usage.Nodes.map(({ ID, Name }) => [ID, printable(Name)]))
+  const hostnames = new Map(usage.Nodes.map(({ ID, Name }) => [ID, toTerminalLine(Name)]))
   const formatTask = (task: TaskUsage): readonly string[] => [
     task.Name,
     hostnames.get(task.NodeID) ?? '',

@@ -2,8 +2,8 @@
 import { SERIES_KINDS } from '../../api-types/metrics.ts'
 import { invalidArgument } from '../../base/errors.ts'
 import { isObject, isText, listOf, type TypeCheck } from '../../base/json-shape.ts'
-import { COLUMNS, SAMPLE_MS, type Measurement, type NodeReport } from './samples.ts'
-import type { SeriesLayer, SeriesQuery } from './tiers.ts'
+import { COLUMNS, SAMPLE_MS, type Amounts, type Measurement, type NodeReport } from './samples.ts'
+import { TIERS, type SeriesLayer, type SeriesQuery } from './tiers.ts'
 
 /** Far more than the tasks and routes of a real node. */
 const MAX_MEASUREMENTS = 10_000
@@ -47,6 +47,16 @@ const isLayer = hasFields({
   steps: listOf(atMost(2, isAmount)),
   series: listOf(hasFields({ name: isName, serviceId: isName, rows: listOf(atMost(COLUMNS.length + 1, isAmount)) })),
 })
+
+/** Repeated or overlapping rows would let a small answer cause much work. */
+function isOrdered({ stepMs, steps, series }: SeriesLayer): boolean {
+  const ascends = (rows: readonly Amounts[]): boolean =>
+    rows.every(([startMs = 0], index) => startMs >= (rows[index - 1]?.[0] ?? -Infinity) + stepMs)
+  const hasUniqueNames = new Set(series.map(({ name }) => name)).size === series.length
+  return hasUniqueNames && ascends(steps) && series.every(({ rows }) => ascends(rows))
+}
+
+const isLayers = atMost(TIERS.own.length, (value) => isLayer(value) && isOrdered(value as SeriesLayer))
 const isReport = hasFields({ latest: isMeasurements, totals: isMeasurements, restarts: isMeasurements })
 const isQuery = hasFields({
   by: isOneOf(SERIES_KINDS),
@@ -64,5 +74,5 @@ function checked(value: unknown, check: TypeCheck): unknown {
 
 export const parseMeasurements = (reply: unknown) => checked(reply, isMeasurements) as readonly Measurement[]
 export const parseReport = (reply: unknown) => checked(reply, isReport) as NodeReport
-export const parseLayers = (reply: unknown) => checked(reply, atMost(3, isLayer)) as readonly SeriesLayer[]
+export const parseLayers = (reply: unknown) => checked(reply, isLayers) as readonly SeriesLayer[]
 export const parseQuery = (request: unknown) => checked(request, isQuery) as SeriesQuery

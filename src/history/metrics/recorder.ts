@@ -28,6 +28,10 @@ const LINGER_MS = 25_000
 const COPY_AT = 1
 /** While the disk hangs, older samples are dropped. */
 const MAX_UNSAVED = 5 * SAMPLES_PER_MINUTE
+/** Further queries are refused, so that they cannot crowd out the writes. */
+const MAX_READS = 30
+/** `docker info` warns after so many failures in a row. */
+const LASTING_FAILURES = 3
 /** Part of the daemon's time to stop. */
 const LAST_SAVE_MS = 1_000
 
@@ -42,7 +46,9 @@ export class MetricsRecorder {
   #unsaved: readonly Sample[] = []
   #lastSave: Promise<void> = Promise.resolve()
   #lingerUntilMs = 0
-  #failure = ''
+  #reads = 0
+  /** The reasons of the failures since the last successful write. */
+  #failures: readonly string[] = []
 
   constructor(components: RecorderComponents, options: { readonly folder: string; readonly threadUrl: URL }) {
     this.#components = components
@@ -70,6 +76,7 @@ export class MetricsRecorder {
     this.#timer = undefined
     this.sampler = new Sampler()
     this.#recent = []
+    this.#failures = []
     const limit = this.#components.clock.after(LAST_SAVE_MS, () => void this.#database?.stop())
     await this.#save()
     limit.clear()
@@ -85,13 +92,18 @@ export class MetricsRecorder {
   }
 
   warnings(): readonly string[] {
-    return this.#failure === '' ? [] : [`Metrics are not recorded: ${this.#failure}`]
+    const reason = this.#failures[LASTING_FAILURES - 1]
+    return reason === undefined ? [] : [`Metrics are not recorded: ${reason}`]
   }
 
-  /** @throws unavailable `metrics-failed` */
-  read(source: Source, nodeId: string, query: SeriesQuery): Promise<readonly SeriesLayer[]> {
+  /** @throws unavailable `metrics-failed`, `metrics-busy` */
+  async read(source: Source, nodeId: string, query: SeriesQuery): Promise<readonly SeriesLayer[]> {
     this.#lingerUntilMs = this.#components.clock.monotonicMs() + LINGER_MS
-    return this.#open().call('read', source, nodeId, query)
+    if (this.#reads >= MAX_READS) throw unavailable('metrics-busy', 'too many queries of metrics are waiting')
+    this.#reads += 1
+    return this.#open()
+      .call('read', source, nodeId, query)
+      .finally(() => (this.#reads -= 1))
   }
 
   /** All nodes measure at the same times of the clock, so that their samples can be added. */
@@ -166,15 +178,18 @@ export class MetricsRecorder {
     if (samples.length === 0 || this.#components.node() === undefined) return
     try {
       await this.#open().call('add', source, samples, this.#components.room())
-      if (source === 'own') this.#failure = ''
+      if (source === 'own') this.#failures = []
     } catch (error) {
       this.#fail(error)
     }
   }
 
   #fail(error: unknown): void {
-    if (this.#failure === '') this.#components.logger.warn({ reason: messageOf(error) }, 'metrics are not recorded')
-    this.#failure = messageOf(error)
+    const { logger, room } = this.#components
+    const reason = messageOf(error)
+    if (this.#failures.length === 0) logger.warn({ reason }, 'metrics are not recorded')
+    // A full disk has its own warning.
+    this.#failures = room() === 'none' ? [reason] : [...this.#failures, reason].slice(-LASTING_FAILURES)
   }
 
   #node(): { readonly nodeId: string } {

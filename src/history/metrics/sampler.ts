@@ -12,6 +12,7 @@ import {
   toKey,
 } from './samples.ts'
 import type { Amounts, Measurement, NodeReport, Subject, TaskResources } from './samples.ts'
+import { HOUR_MS } from './tiers.ts'
 
 export interface TaskReading {
   readonly subject: Subject
@@ -38,7 +39,9 @@ export interface MeasuredRequest {
   readonly latencyMs: number
 }
 
-const HOUR_MS = 3_600_000
+/** More restarts in an hour are shown as this many by `essaim top`. The stored metrics have them all. */
+const MAX_RECENT_RESTARTS = 2_000
+const ONE_RESTART: Amounts = toAmounts({ restarts: 1 })
 
 export class Sampler {
   #previous: NodeReading | undefined
@@ -102,10 +105,6 @@ export class Sampler {
     this.#restarts = [...earlier, ...restarts.map((restart) => ({ atMs, restart }))].slice(-MAX_RECENT_RESTARTS)
   }
 }
-
-/** More restarts in an hour are shown as this many by `essaim top`. The stored metrics have them all. */
-const MAX_RECENT_RESTARTS = 2_000
-const ONE_RESTART: Amounts = toAmounts({ restarts: 1 })
 
 function findRestarts(previous: NodeReading, { tasks }: NodeReading): readonly Measurement[] {
   const counted = new Set(previous.tasks.filter(({ hasCrashed }) => hasCrashed).map(({ resources }) => resources.id))

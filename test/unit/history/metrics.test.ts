@@ -258,5 +258,10 @@ test('a manager refuses metrics with control characters, impossible numbers or m
   ]
   for (const change of changes)
     assert.throws(() => parseMeasurements([{ ...good, ...change }]), { code: 'bad-metrics' })
+  const twice = [
+    [T0, 1],
+    [T0, 1],
+  ]
+  assert.throws(() => parseLayers([{ stepMs: HOUR_MS, steps: twice, series: [] }]), { code: 'bad-metrics' })
   assert.throws(() => parseLayers([{ stepMs: 0, steps: [], series: [] }]), { code: 'bad-metrics' })
 })
