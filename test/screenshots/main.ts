@@ -1,9 +1,10 @@
 /**
  * Takes pictures of the dashboard on a real cluster: light and dark, desktop and phone, healthy and in trouble.
  *
- *     npm run screenshots -- [--out FOLDER] [--only REGEXP] [--wait SECONDS]
+ *     npm run screenshots -- [--out FOLDER] [--only REGEXP] [--scale PIXEL-RATIO] [--wait SECONDS]
  *
  * `--only` chooses among names such as `overview-healthy-light-desktop`. `--wait` lets the plots grow first.
+ * The README's pictures come from `--out docs/images --only 'overview-healthy-.*-desktop'`.
  */
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
@@ -13,7 +14,7 @@ import type { Page } from 'playwright-core'
 import type { Node } from '../../src/api-types/cluster.ts'
 import { LocalDashboard, TestBrowser } from '../kit/browser.ts'
 import { ROOT, TestCluster } from '../kit/cluster.ts'
-import { causeTrouble, deployStacks, HOSTS, sendTraffic, work } from './scene.ts'
+import { causeTrouble, deployStacks, HOSTS, sendTraffic, serveBackups, work } from './scene.ts'
 import { VIEWS, type View } from './views.ts'
 
 const SCREENS = { desktop: { width: 1440, height: 900 }, phone: { width: 390, height: 844 } }
@@ -27,6 +28,7 @@ const { values: options } = parseArgs({
   options: {
     out: { type: 'string', default: join(ROOT, 'out/screenshots') },
     only: { type: 'string', default: '' },
+    scale: { type: 'string', default: '2' },
     wait: { type: 'string', default: '120' },
   },
 })
@@ -44,7 +46,7 @@ async function takePictures(page: Page, view: View, state: string): Promise<void
   await page.goto(`${dashboard.origin}/#/${url}`)
   await view.prepare?.(page)
   await delay(SETTLE_MS)
-  await page.waitForFunction('!document.querySelector(".loading")')
+  await page.locator('.loading').first().waitFor({ state: 'detached' })
   const fullPage = (await page.locator('dialog').count()) === 0
   for (const { name, screen, theme } of looks) {
     await page.setViewportSize(SCREENS[screen])
@@ -58,6 +60,7 @@ async function takePictures(page: Page, view: View, state: string): Promise<void
 
 mkdirSync(options.out, { recursive: true })
 await using cluster = await TestCluster.start({ name: 'shots', hosts: HOSTS })
+using _backups = serveBackups(cluster)
 await deployStacks(cluster)
 using _traffic = sendTraffic(cluster)
 await delay(Number(options.wait) * 500)
@@ -68,7 +71,7 @@ const manager = cluster.host('paris-1')
 const nodes = (await manager.api('GET', '/nodes')).body as Node[]
 await using browser = await TestBrowser.start()
 using dashboard = await LocalDashboard.start(['-H', `unix://${manager.socket}`])
-const page = await browser.open(await dashboard.link())
+const page = await browser.open(await dashboard.link(), { deviceScaleFactor: Number(options.scale) })
 for (const view of VIEWS) await takePictures(page, view, 'healthy')
 const troubled = VIEWS.filter((view) => view.inTrouble && listLooks(view, 'trouble').length > 0)
 if (troubled.length > 0) await causeTrouble(cluster)

@@ -1,4 +1,5 @@
 /** The cluster in the pictures: a shop, a blog and some tools on four machines. */
+import { spawn } from 'node:child_process'
 import { join } from 'node:path'
 import type { ClusterStatus } from '../../src/api-types/status.ts'
 import type { Service } from '../../src/api-types/swarm.ts'
@@ -9,7 +10,16 @@ import { protectedVolume } from '../kit/replicated.ts'
 
 export const HOSTS = ['paris-1', 'paris-2', 'paris-3', 'lyon-1']
 const IMAGES = ['shop/web:1.8.2', 'shop/web:1.9.0', 'shop/app:2.4.0', 'blog/site:5.2', 'ops/agent:0.9']
+const BACKUP_PORT = 8_000
 const TIMEOUT_MS = 240_000
+
+/** Serves a backup target outside the cluster, until the result is disposed. */
+export function serveBackups({ network }: TestCluster): Disposable {
+  const folder = join(network.options.stateDir, 'backups')
+  const [program, ...args] = network.enterOutside(['rclone', 'serve', 'restic', '--addr', `:${BACKUP_PORT}`, folder])
+  const server = spawn(program, args, { stdio: 'ignore' })
+  return { [Symbol.dispose]: () => void server.kill() }
+}
 
 /** Forms the swarm, deploys the stacks, and waits until their tasks run. */
 export async function deployStacks(cluster: TestCluster): Promise<void> {
@@ -24,7 +34,7 @@ export async function deployStacks(cluster: TestCluster): Promise<void> {
     // Four nodes on one machine may be slow, and only the one that is switched off shall count as down.
     'docker swarm update --dispatcher-heartbeat 5s',
     'essaim http enable',
-    `essaim backup enable --to ${join(manager.host.stateDir, 'backups')}`,
+    `essaim backup enable --to rest:http://${cluster.network.gateway}:${BACKUP_PORT}/shop`,
     ...['shop', 'blog', 'ops'].map(
       (name) => `docker stack deploy -d -c ${import.meta.dirname}/stacks/${name}.yml ${name}`,
     ),
@@ -40,7 +50,9 @@ export async function work(cluster: TestCluster): Promise<void> {
   const manager = cluster.host('paris-1')
   await Promise.all([
     manager.docker('service', 'update', '--image', 'shop/web:1.9.0', 'shop_web'),
-    protectedVolume(manager, 'blog_uploads', TIMEOUT_MS).then(() => shell(manager, 'essaim backup now')),
+    protectedVolume(manager, 'blog_uploads', TIMEOUT_MS).then(() =>
+      shell(manager, 'essaim backup now shop_db shop_cache blog_uploads'),
+    ),
   ])
 }
 

@@ -8,7 +8,7 @@ import { messageOf } from '../../../src/base/errors.ts'
 import { useStatus } from '../data/cluster.ts'
 import { connection, keepConnected } from '../data/connection.ts'
 import { useStore } from '../data/store.ts'
-import { Ago, Empty, Notice, Page, Toast } from '../ui/index.ts'
+import { Empty, formatTime, Notice, Page, Toast } from '../ui/index.ts'
 import { PAGES, type PageEntry, type PageProps } from './pages.ts'
 import { Palette } from './palette.tsx'
 import { href, useRoute } from './router.ts'
@@ -55,8 +55,8 @@ function Banner() {
     <div class="banner" role="status">
       {current.state === 'lost' ? (
         <Notice tone="warning">
-          <strong>The connection to the cluster is lost.</strong> What you see is old: the last contact was{' '}
-          <Ago at={current.sinceMs} />. Trying again…
+          <strong>The connection to the cluster is lost.</strong> What you see is the state of{' '}
+          {formatTime(current.sinceMs)}. Trying again…
         </Notice>
       ) : (
         !hasMajority && (

@@ -1,10 +1,19 @@
 /** The dialog of Ctrl+K. It follows the combobox pattern of WAI-ARIA. */
 import { useEffect, useState } from 'preact/hooks'
+import type { UserRole } from '../../../src/api-types/users.ts'
 import { useNodes, useServices, useVolumes } from '../data/cluster.ts'
-import { hasRole, useUser } from '../data/user.ts'
+import { useLive } from '../data/live.ts'
+import { hasRole, useMay, useUser } from '../data/user.ts'
 import { Icon, useModal } from '../ui/index.ts'
 import { navigate } from './router.ts'
 import { listEntries, search, type Entry } from './search.ts'
+
+type Named = readonly { readonly Name?: string; readonly Spec?: { readonly Name?: string } }[]
+
+function useNames(path: string, role: UserRole): readonly string[] {
+  const objects = useLive<Named>(useMay(role) ? path : undefined).data ?? []
+  return objects.map(({ Name, Spec }) => Name ?? Spec?.Name ?? '')
+}
 
 function useResults(query: string): readonly Entry[] {
   const user = useUser()
@@ -12,6 +21,12 @@ function useResults(query: string): readonly Entry[] {
     services: useServices().data ?? [],
     nodes: useNodes().data ?? [],
     volumes: useVolumes().data ?? [],
+    listed: {
+      Network: useNames('/networks', 'viewer'),
+      Secret: useNames('/secrets', 'deployer'),
+      Config: useNames('/configs', 'deployer'),
+      User: useNames('/users', 'admin'),
+    },
   })
   return search(
     entries.filter(({ role = 'viewer' }) => hasRole(user, role)),

@@ -22,6 +22,8 @@ export interface Searched {
   readonly services: readonly Service[]
   readonly nodes: readonly Node[]
   readonly volumes: readonly SwarmVolume[]
+  /** The names of the objects that have no page of their own. */
+  readonly listed: Readonly<Record<keyof typeof LISTED, readonly string[]>>
 }
 
 /** The actions of the objects of each page: their title, their parameters, and who may use them. */
@@ -52,7 +54,29 @@ const GENERAL: readonly Entry[] = [
     role: 'deployer',
   },
   { title: 'Add a node', kind: 'Action', icon: 'plus', url: href('settings', '', { tab: 'nodes' }), role: 'admin' },
+  {
+    title: 'Set up alerts',
+    kind: 'Action',
+    icon: 'settings',
+    url: href('settings', '', { tab: 'alerts' }),
+    role: 'admin',
+  },
+  {
+    title: 'Set up backups',
+    kind: 'Action',
+    icon: 'settings',
+    url: href('settings', '', { tab: 'backups' }),
+    role: 'admin',
+  },
 ]
+
+/** The tab of the settings that lists each kind of object. */
+const LISTED = { Network: 'networks', Secret: 'secrets', Config: 'secrets', User: '' } as const
+
+const listDomains = ({ Spec }: Service): readonly string[] =>
+  Object.values(Spec.Labels ?? {}).flatMap((rule) =>
+    [...rule.matchAll(/Host\(`([^`]+)`/g)].map(([, domain = '']) => domain),
+  )
 
 function toEntries(page: keyof typeof ACTIONS, kind: string, title: string, name = title): Entry[] {
   const actions = ACTIONS[page].map(([verb, params, role]): Entry => ({
@@ -65,7 +89,7 @@ function toEntries(page: keyof typeof ACTIONS, kind: string, title: string, name
   return [{ title, kind, icon: page, url: href(page, name) }, ...actions]
 }
 
-export function listEntries({ services, nodes, volumes }: Searched): readonly Entry[] {
+export function listEntries({ services, nodes, volumes, listed }: Searched): readonly Entry[] {
   const stacks = new Set(services.map(serviceStackOf).filter(Boolean))
   return [
     ...PAGES.map(({ page, title, icon }) => ({ title, kind: 'Page', icon, url: href(page) })),
@@ -74,6 +98,20 @@ export function listEntries({ services, nodes, volumes }: Searched): readonly En
     ...[...stacks].flatMap((stack) => toEntries('stacks', 'Stack', stack)),
     ...nodes.flatMap((node) => toEntries('nodes', 'Node', nodeNameOf(node), node.ID)),
     ...volumes.flatMap(({ ID, Name, Node }) => toEntries('volumes', `Volume on ${Node}`, Name, ID)),
+    ...[...new Set(services.flatMap(listDomains))].map((title): Entry => ({
+      title,
+      kind: 'Domain',
+      icon: 'routes',
+      url: href('routes', '', { url: title }),
+    })),
+    ...Object.entries(LISTED).flatMap(([kind, tab]) =>
+      listed[kind as keyof typeof LISTED].map((title): Entry => ({
+        title,
+        kind,
+        icon: 'settings',
+        url: href('settings', '', { tab }),
+      })),
+    ),
   ]
 }
 

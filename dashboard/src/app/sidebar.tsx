@@ -26,7 +26,7 @@ export function Sidebar({ onSearch }: { readonly onSearch: () => void }) {
         <Icon name={isOpen ? 'close' : 'menu'} />
         Menu
       </button>
-      <nav aria-label="Pages">
+      <nav aria-label="Pages" onClick={() => setOpen(false)}>
         {PAGES.map(({ page, title, icon }) => (
           <a href={href(page)} aria-current={page === route.page ? 'page' : undefined}>
             <Icon name={icon} />

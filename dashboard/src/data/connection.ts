@@ -6,7 +6,7 @@ const EVENT_TYPES = ['node', 'service', 'task', 'network', 'secret', 'config']
 const RETRY_MS = 1_000
 /** A cut network ends no stream, and a quiet cluster sends no event. Only a request tells them apart. */
 const PING_EVERY_MS = 5_000
-const PING_TIMEOUT_MS = 10_000
+const PING_TIMEOUT_MS = 8_000
 
 export interface ClusterEvent {
   readonly Type: string
@@ -42,7 +42,7 @@ async function readEvents(signal: AbortSignal): Promise<void> {
 /** Rejects when the cluster does not answer. */
 async function keepPinging(signal: AbortSignal): Promise<void> {
   for (await sleep(PING_EVERY_MS); !signal.aborted; await sleep(PING_EVERY_MS)) {
-    await api.raw('HEAD', '/_ping', { signal: AbortSignal.timeout(PING_TIMEOUT_MS) })
+    await (await api.raw('GET', '/_ping', { signal: AbortSignal.timeout(PING_TIMEOUT_MS) })).text()
     lastContactMs = Date.now()
   }
 }
@@ -58,7 +58,9 @@ async function reconnectUntil(stop: AbortSignal): Promise<void> {
     )
     attempt.abort()
     if (stop.aborted) return
-    connection.set(isLost ? { state: 'lost', sinceMs: lastContactMs } : { state: 'connecting' })
+    // A change of the browser's network breaks the stream too, so only a second failure in a row is worth a warning.
+    const isFirstFailure = connection.value.state === 'live'
+    connection.set(isLost && !isFirstFailure ? { state: 'lost', sinceMs: lastContactMs } : { state: 'connecting' })
     await sleep(RETRY_MS)
   }
 }

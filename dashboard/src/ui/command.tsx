@@ -1,20 +1,31 @@
 /** Text that people copy. */
+import { useState } from 'preact/hooks'
 import { formatCommand } from './format.ts'
 import { Icon } from './icon.tsx'
 import { showToast } from './toast.tsx'
 
+const CONFIRMED_MS = 2_000
+
 export function CopyButton({ text, label }: { readonly text: string; readonly label: string }) {
+  const [isCopied, setCopied] = useState(false)
   const copy = async (): Promise<void> => {
     try {
       await navigator.clipboard.writeText(text)
-      showToast('Copied.')
+      setCopied(true)
+      setTimeout(() => setCopied(false), CONFIRMED_MS)
     } catch {
       showToast('The browser does not allow copying. Select the text instead.')
     }
   }
   return (
-    <button type="button" class="button quiet small" aria-label={label} title={label} onClick={() => void copy()}>
-      <Icon name="copy" />
+    <button
+      type="button"
+      class="button quiet small"
+      aria-label={isCopied ? 'Copied' : label}
+      title={label}
+      onClick={() => void copy()}
+    >
+      <Icon name={isCopied ? 'check' : 'copy'} />
     </button>
   )
 }

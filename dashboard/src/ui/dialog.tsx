@@ -48,6 +48,8 @@ export function useModal() {
   useLayoutEffect(() => {
     const element = dialog.current
     element?.showModal()
+    // Without a field, the browser would choose the first button, which copies the command.
+    if (element?.querySelector('input, select, textarea') === null) element.focus()
     return () => element?.close()
   }, [])
   return dialog
@@ -55,7 +57,7 @@ export function useModal() {
 
 export function Dialog({ title, wide, onClose = clearAction, children }: DialogProps) {
   return (
-    <dialog ref={useModal()} class={`dialog ${wide ? 'wide' : ''}`} aria-label={title} onCancel={onClose}>
+    <dialog ref={useModal()} tabIndex={-1} class={`dialog ${wide ? 'wide' : ''}`} aria-label={title} onCancel={onClose}>
       <div class="column">
         <h2>{title}</h2>
         {children}

@@ -1,3 +1,5 @@
+import { formatBytes } from './format.ts'
+
 /** From this share of the total on, a resource counts as nearly full. */
 const NEARLY_FULL = 0.9
 
@@ -16,9 +18,11 @@ export function Meter({ label, used, reserved = 0, total, format }: MeterProps) 
   const toShare = (amount: number): number => (total > 0 ? amount / total : 0)
   const toWidth = (amount: number) => ({ width: `${Math.min(100, 100 * toShare(amount))}%` })
   const toPercent = (amount: number): string => `${Math.round(100 * toShare(amount))}%`
+  // Busy processors are no trouble.
+  const isNearlyFull = format === formatBytes && toShare(used ?? 0) > NEARLY_FULL
   const amounts = `${used === undefined ? 'Unknown' : format(used)} used, ${format(reserved)} reserved`
   return (
-    <div class={`meter ${toShare(used ?? 0) > NEARLY_FULL ? 'full' : ''}`} title={amounts}>
+    <div class={`meter ${isNearlyFull ? 'full' : ''}`} title={amounts}>
       <p>
         <span>
           {label} {used !== undefined && <strong>{toPercent(used)} </strong>}

@@ -1,8 +1,12 @@
+import { useState } from 'preact/hooks'
 import type { Problem } from '../../../src/api-types/status.ts'
 import { href, useRoute } from '../app/router.ts'
 import { toTone } from './describe.ts'
 import { formatSpan } from './format.ts'
 import { Notice, useNow } from './state.tsx'
+
+/** More would push the rest of the page out of sight. */
+const FIRST_PROBLEMS = 5
 
 /** Returns the text and the URL of the view that helps with a problem. */
 function findHelp({ Kind, Subject: { Type, ID, Name } }: Problem): readonly [string, string] | undefined {
@@ -25,10 +29,11 @@ export function Advice({ text }: { readonly text: string }) {
 export function Problems({ problems }: { readonly problems: readonly Problem[] }) {
   const nowMs = useNow()
   const { page, name, params } = useRoute()
+  const [limit, setLimit] = useState(FIRST_PROBLEMS)
   if (problems.length === 0) return null
   return (
     <ul class="problems" aria-label="Problems">
-      {problems.map((problem) => {
+      {problems.slice(0, limit).map((problem) => {
         const [text, url] = findHelp(problem) ?? []
         const link = url && url !== href(page, name, { tab: params['tab'] }) && (
           <a class="button" href={url}>
@@ -50,6 +55,13 @@ export function Problems({ problems }: { readonly problems: readonly Problem[] }
           </li>
         )
       })}
+      {problems.length > limit && (
+        <li>
+          <button type="button" class="button quiet small" onClick={() => setLimit(Infinity)}>
+            Show all {problems.length} problems
+          </button>
+        </li>
+      )}
     </ul>
   )
 }

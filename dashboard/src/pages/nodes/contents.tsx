@@ -51,7 +51,7 @@ const TASK_COLUMNS: readonly Column<Row>[] = [
     cell: ({ name, service }) => <a href={href('services', service)}>{name}</a>,
   },
   { title: 'State', cell: showState },
-  { title: 'Since', wideOnly: true, cell: ({ task }) => <Ago at={task.Status.Timestamp} /> },
+  { title: 'Last change', wideOnly: true, cell: ({ task }) => <Ago at={task.Status.Timestamp} /> },
   {
     title: 'CPU',
     number: true,
@@ -76,7 +76,11 @@ const TASK_COLUMNS: readonly Column<Row>[] = [
 const VOLUME_COLUMNS: readonly Column<SwarmVolume>[] = [
   { title: 'Volume', cell: ({ ID, Name }) => <a href={href('volumes', ID)}>{Name}</a> },
   { title: 'Used by', cell: ({ Users }) => formatList(Users) || 'No service' },
-  { title: 'State', wideOnly: true, cell: ({ Status }) => formatSentence(Status) },
+  {
+    title: 'State',
+    wideOnly: true,
+    cell: ({ Status, InUse }) => formatSentence(Status) || (InUse ? 'In use' : 'Unused'),
+  },
   { title: 'Size', number: true, cell: ({ Size }) => (Size < 0 ? '–' : formatBytes(Size)) },
 ]
 

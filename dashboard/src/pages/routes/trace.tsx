@@ -4,6 +4,9 @@ import { useParam } from '../../app/router.ts'
 import { refresh, useLive } from '../../data/live.ts'
 import { Advice, Command, Loaded, Section, State } from '../../ui/index.ts'
 
+/** The end of a task's name. Its slot identifies it well enough. */
+const TASK_ID = /(?<=^\S+\.\d+)\.[a-z0-9]{25}\b/
+
 const TONES = { ok: 'ok', warning: 'warning', failed: 'danger' } as const
 
 /** Explains step by step what the proxy would do with a request. No application gets the request. */
@@ -44,7 +47,7 @@ export function Trace() {
                       <span class="visually-hidden">: {Result}</span>
                     </State>
                     <span class="routes-text">
-                      <Advice text={Detail} />
+                      <Advice text={Detail.replace(TASK_ID, '')} />
                     </span>
                   </li>
                 ))}

@@ -20,7 +20,7 @@ import {
   Table,
   type Column,
 } from '../../ui/index.ts'
-import { describeVolume, formatCopies, formatSafety } from './safety.ts'
+import { describeVolume, formatCopies, formatLastBackup, formatSafety } from './safety.ts'
 import { RemovedVolumePage, Users, VolumePage } from './volume.tsx'
 
 /** No event tells how far a move has come. */
@@ -79,7 +79,7 @@ const toColumns = (problems: readonly Problem[]): readonly Column<SwarmVolume>[]
     cell: ({ NodeID, Node }) => <a href={href('nodes', NodeID)}>{Node}</a>,
   },
   { title: 'Copies', wideOnly: true, cell: (volume) => formatCopies(volume) || NONE },
-  { title: 'Last backup', cell: ({ Backup }) => Backup.replace(/\b0m ago/, 'just now') || NONE },
+  { title: 'Last backup', cell: ({ Backup }) => formatLastBackup(Backup) || NONE },
   {
     title: 'Size',
     number: true,

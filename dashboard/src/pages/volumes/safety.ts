@@ -2,7 +2,7 @@
 import type { Problem } from '../../../../src/api-types/status.ts'
 import type { SwarmVolume } from '../../../../src/api-types/volumes.ts'
 import { toTone, type Description } from '../../ui/describe.ts'
-import { formatCount, formatList, formatSentence } from '../../ui/format.ts'
+import { formatAgo, formatCount, formatList, formatSentence } from '../../ui/format.ts'
 
 export const concernsVolume = ({ Subject }: Problem, { ID }: SwarmVolume): boolean => Subject.ID === ID
 
@@ -20,6 +20,14 @@ export function describeVolume(volume: SwarmVolume, problems: readonly Problem[]
   if (text !== '') return { tone: 'warning', text }
   return volume.InUse ? { tone: 'ok', text: 'In use' } : { tone: 'idle', text: 'Unused' }
 }
+
+const UNIT_MS = { m: 60_000, h: 3_600_000, d: 86_400_000 }
+
+/** Spells out the age in the manager's summary, such as `overdue, last 3d ago`. */
+export const formatLastBackup = (summary: string): string =>
+  summary.replace(/(\d+)([mhd]) ago$/, (_, count: string, unit: keyof typeof UNIT_MS) =>
+    formatAgo(0, Number(count) * UNIT_MS[unit]),
+  )
 
 export function formatCopies(volume: SwarmVolume): string {
   const copies = volume.Replication?.Copies.filter(({ NodeID }) => NodeID !== volume.NodeID) ?? []

@@ -21,7 +21,7 @@ import {
   type Column,
 } from '../../ui/index.ts'
 import { BackupDialog, CancelDialog, MoveDialog, RestoreDialog } from './actions.tsx'
-import { concernsVolume, describeVolume, formatRisk } from './safety.ts'
+import { concernsVolume, describeVolume, formatLastBackup, formatRisk } from './safety.ts'
 
 const PARENTS = [['Volumes', href('volumes')]] as const
 
@@ -53,7 +53,7 @@ export function VolumePage({ volume, backups }: VolumeProps) {
     Size: volume.Size >= 0 && formatBytes(volume.Size),
     Driver: volume.Driver,
     Created: <Ago at={volume.CreatedAt} />,
-    'Last backup': subject === undefined && volume.Backup,
+    'Last backup': subject === undefined && formatLastBackup(volume.Backup),
   }
   return (
     <Page
