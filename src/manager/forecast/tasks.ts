@@ -25,10 +25,16 @@ export function forecastTasks(scenario: Scenario): readonly TaskFate[] {
   }
   const scheduled = schedule(scenario)
   return [...slots].map(([name, { serviceName, next }]) => {
-    const outcome = 'id' in next ? (scheduled.get(next.id) ?? { hostname: hostnameOf(draft, next.nodeId) }) : next
+    const outcome = 'id' in next ? (scheduled.get(next.id) ?? locate(scenario, next)) : next
     return { name, serviceName, hostname: '', reason: '', ends: false, ...outcome }
   })
 }
+
+/** Describes a replacement that exists already, and that the scheduler has nothing to decide about. */
+const locate = ({ draft }: Scenario, { nodeId, status }: Task): Outcome =>
+  nodeId === ''
+    ? { reason: status?.error || 'its replacement has no addresses yet' }
+    : { hostname: hostnameOf(draft, nodeId) }
 
 const isPerNode = (service: Service): boolean => effectiveMode(service)?.$case.startsWith('global') === true
 

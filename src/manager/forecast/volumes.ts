@@ -2,8 +2,8 @@
 import type { VolumeFate } from '../../../proto/gen/forecast.ts'
 import { Takeover, type Volume } from '../../../proto/gen/objects.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
+import { REPLICATED } from '../../replication/protocol/index.ts'
 import { belongsOn, takesTasks } from '../placement/index.ts'
-import { isReplicated } from '../replication/groups.ts'
 import { volumeKeys } from '../store/index.ts'
 import { hostnameOf } from '../volumes/binding.ts'
 import { servicesUsing } from '../volumes/mounts.ts'
@@ -52,8 +52,9 @@ function move({ draft, nowMs, random }: Scenario, volume: Volume): string | unde
  * cluster chooses the newest one, which only the moment of the failure decides.
  */
 function failOver({ draft, random }: Scenario, volume: Volume): string | undefined {
-  if (!isReplicated(volume)) return 'this node has the only copy'
-  const { volumes, services } = groupOf(draft, volume)
+  if (volume.driver?.name !== REPLICATED) return 'this node has the only copy'
+  const { volumes: members, services } = groupOf(draft, volume)
+  const volumes = members.filter(({ removing }) => !removing)
   const mayTakeOver = (nodeId: string): boolean => {
     const node = draft.get('node', nodeId)
     return (

@@ -53,11 +53,18 @@ export function Deploy({ name }: PageProps) {
   const mistake = useMistake(draft)
   drafts.set(name, draft)
   const change: Change = (fields) => setDraft((before) => ({ ...before, ...fields }))
-  const add = (files: FileList | null | undefined): void =>
+  const add = (files: FileList | null): void =>
     void readFiles(draft, [...(files ?? [])]).then(change, (error: unknown) => showToast(messageOf(error)))
   const isComplete = draft.text.trim() !== ''
-  const onDrop = (event: DragEvent): void => (event.preventDefault(), add(event.dataTransfer?.files))
-  const onSubmit = (event: Event): void => (event.preventDefault(), setAction('review'))
+  const onDrop = (event: DragEvent): void => {
+    if (!event.dataTransfer?.files.length) return
+    event.preventDefault()
+    add(event.dataTransfer.files)
+  }
+  const onSubmit = (event: Event): void => {
+    event.preventDefault()
+    setAction('review')
+  }
   const keepDraft = (): void => void (drafts.delete(name), drafts.set(draft.name, draft))
   return (
     <>
