@@ -33,6 +33,7 @@ const ALLOWED = {
   api: [
     'access',
     'problems',
+    'dashboard/secrets.ts',
     'history',
     'peer',
     'plugins',

@@ -4,6 +4,7 @@
  * Paths have no version: `api.get('/services')`. Pass every name that is part of a path through `encodeURIComponent`.
  * A browser opens only six connections to `essaim dashboard`, for all tabs together, so end streams in a hidden tab.
  */
+import { ALLOW_STALE_HEADER } from '../../src/api-types/dashboard.ts'
 import { endSession, readToken } from './login/session.ts'
 
 const PREFIX = '/v1.55'
@@ -48,7 +49,7 @@ async function raw(method: string, path: string, { query, body, signal }: CallOp
   const token = readToken()
   const response = await fetch(`${PREFIX}${path}${formatQuery(query)}`, {
     method,
-    headers: { Authorization: `Bearer ${token}`, 'Content-Type': 'application/json' },
+    headers: { Authorization: `Bearer ${token}`, 'Content-Type': 'application/json', [ALLOW_STALE_HEADER]: '1' },
     body: body === undefined ? null : JSON.stringify(body),
     signal: signal ?? null,
   }).catch(() => failConnection(signal))

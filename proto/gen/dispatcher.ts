@@ -183,6 +183,8 @@ export interface HttpListeners {
   readonly trustedProxies: readonly string[];
   /** See HttpSettings. */
   readonly redirectsToHttps: boolean;
+  /** Requests for this host go to essaimd, whatever the routes say. */
+  readonly dashboardDomain?: string | undefined;
 }
 
 /**
@@ -1771,7 +1773,7 @@ export const OverlaySubnets = {
 };
 
 function createBaseHttpListeners(): HttpListeners {
-  return { httpPort: 0, httpsPort: 0, trustedProxies: [], redirectsToHttps: false };
+  return { httpPort: 0, httpsPort: 0, trustedProxies: [], redirectsToHttps: false, dashboardDomain: undefined };
 }
 
 export const HttpListeners = {
@@ -1787,6 +1789,9 @@ export const HttpListeners = {
     }
     if (message.redirectsToHttps !== false) {
       writer.uint32(32).bool(message.redirectsToHttps);
+    }
+    if (message.dashboardDomain !== undefined) {
+      writer.uint32(42).string(message.dashboardDomain);
     }
     return writer;
   },
@@ -1826,6 +1831,13 @@ export const HttpListeners = {
 
           message.redirectsToHttps = reader.bool();
           continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.dashboardDomain = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -1844,6 +1856,7 @@ export const HttpListeners = {
     message.httpsPort = object.httpsPort ?? 0;
     message.trustedProxies = object.trustedProxies?.map((e) => e) || [];
     message.redirectsToHttps = object.redirectsToHttps ?? false;
+    message.dashboardDomain = object.dashboardDomain ?? undefined;
     return message;
   },
 };

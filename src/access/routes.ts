@@ -61,7 +61,7 @@ function judgeAdoption({ user, facts }: Deployer, stack: string, service: Servic
   if (missing !== undefined) throw refusal(user, 'Labels', `use the middleware ${missing}`, ['Middlewares', missing])
 }
 
-function judgeRouter({ user }: Deployer, router: Router, hostsOfOthers: () => readonly string[]): void {
+function judgeRouter({ user, facts }: Deployer, router: Router, hostsOfOthers: () => readonly string[]): void {
   const field = `Labels: router ${router.name}`
   if (router.terms.length === 0) throw refusal(user, field, 'use an invalid rule', { advice: router.problem })
   const domains = grantsOf(user, 'Domains')
@@ -69,6 +69,7 @@ function judgeRouter({ user }: Deployer, router: Router, hostsOfOthers: () => re
     if (host === undefined)
       throw refusal(user, field, 'take requests for any host', { advice: 'start each part of the rule with Host(…)' })
     const refused = (action: string): Error => refusal(user, field, action, ['Domains', host])
+    if (host === facts.cluster()?.api?.dashboardDomain) throw refusal(user, field, `use the dashboard's domain ${host}`)
     if (!host.startsWith('*.') && domains.includes(host)) continue
     if (!domains.some((domain) => covers(domain, host))) throw refused(`use the domain ${host}`)
     if (hostsOfOthers().some((other) => other === host || covers(host, other) || covers(other, host)))

@@ -30,7 +30,7 @@ export async function authorize(
   // Plugins do not see the bodies of `/auth`: the request has a password, and the response has a token.
   const shown = (body: string): string | undefined => (body === '' || route === '/auth' ? undefined : base64(body))
   const description = {
-    ...userOf(request),
+    ...userOf(request, exchange),
     RequestMethod: request.method,
     RequestUri: request.url,
     RequestHeaders: headersOf(request),
@@ -46,10 +46,10 @@ export async function authorize(
     })
 }
 
-/** The user is the common name of a verified client certificate. */
-function userOf({ socket }: IncomingMessage): object {
+/** The user is the common name of a verified client certificate, or the owner of a session of the dashboard. */
+function userOf({ socket }: IncomingMessage, { user }: Exchange): object {
   const certificate = socket instanceof TLSSocket && socket.authorized ? socket.getPeerX509Certificate() : undefined
-  if (!certificate) return {}
+  if (!certificate) return user ? { User: user.spec?.annotations?.name, UserAuthNMethod: 'session' } : {}
   const User = [certificate.toLegacyObject().subject.CN].flat().at(-1)
   return { User, UserAuthNMethod: 'TLS', RequestPeerCertificates: [base64(certificate.toString())] }
 }

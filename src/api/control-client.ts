@@ -9,7 +9,7 @@ import { Metadata, type Client, type ServiceError } from '@grpc/grpc-js'
 import { ControlService } from '../../proto/gen/control.ts'
 import type { Clock } from '../base/clock.ts'
 import { EssaimError, type ErrorClass } from '../base/errors.ts'
-import { FORWARDED_CALLER_KEY } from '../peer/authorisation.ts'
+import { ALLOW_STALE_KEY, FORWARDED_CALLER_KEY } from '../peer/authorisation.ts'
 
 type Definition = typeof ControlService
 type Name = keyof Definition
@@ -43,6 +43,13 @@ export interface ControlClientOptions {
 
 const DEFAULT_CONTROL_TIMEOUT_MS = 20_000
 
+const allowingStale = new WeakSet<AbortSignal>()
+
+/** Lets this node's manager answer the reads that are made with a request's signal, also without a majority. */
+export function allowStaleReads(signal: AbortSignal): void {
+  allowingStale.add(signal)
+}
+
 export function createControlClient(
   components: ControlClientComponents,
   options: ControlClientOptions = { timeoutMs: DEFAULT_CONTROL_TIMEOUT_MS },
@@ -70,8 +77,9 @@ function channelOf({ channel }: ControlClientComponents): Client {
   return client
 }
 
-function metadataFor({ user }: ControlClientComponents): Metadata {
+function metadataFor({ user }: ControlClientComponents, signal?: AbortSignal): Metadata {
   const metadata = new Metadata()
+  if (signal !== undefined && allowingStale.has(signal)) metadata.set(ALLOW_STALE_KEY, '1')
   if (user !== undefined) metadata.set(FORWARDED_CALLER_KEY, JSON.stringify({ kind: 'user', ...user }))
   return metadata
 }
@@ -92,7 +100,7 @@ async function unary(
       method.requestSerialize as (value: unknown) => Buffer,
       method.responseDeserialize,
       request,
-      metadataFor(components),
+      metadataFor(components, signal),
       { deadline: components.clock.wallMs() + options.timeoutMs },
       (error: ServiceError | null, reply: unknown) => {
         signal?.removeEventListener('abort', onAbort)

@@ -8,11 +8,13 @@
 import { IncomingMessage, ServerResponse, type Server, type ServerOptions } from 'node:http'
 import { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
+import { ALLOW_STALE_HEADER } from '../api-types/dashboard.ts'
 import { systemClock, type Clock } from '../base/clock.ts'
 import { EssaimError, invalidArgument, notFound, systemErrorCode, unavailable, notImplemented } from '../base/errors.ts'
 import type { Logger } from '../base/logger.ts'
 import { authorize, type Authorization } from './authorization.ts'
 import { ConnectionLimit } from './connections.ts'
+import { allowStaleReads } from './control-client.ts'
 import { Exchange } from './exchange.ts'
 import { KNOWN_ROUTES } from './known-routes.ts'
 import type { Query, ApiRoute, Method } from './route.ts'
@@ -226,6 +228,7 @@ async function handle(
     limits,
     clock,
   })
+  if (request.method === 'GET' && request.headers[ALLOW_STALE_HEADER] === '1') allowStaleReads(exchange.signal)
   const incoming = { message: request, exchange, route: found?.route }
   const observer = observe?.(incoming)
   try {

@@ -6,7 +6,7 @@ import { createInterface } from 'node:readline'
 import { LOGIN_FRAGMENT } from '../api-types/dashboard.ts'
 import type { SystemInfo } from '../api-types/system.ts'
 import { failedPrecondition, messageOf, unauthenticated } from '../base/errors.ts'
-import { createDashboardServer, createSecret, hashSecret, type DashboardBackend } from '../dashboard/index.ts'
+import { createDashboardServer, createCode, createToken, hashSecret, type DashboardBackend } from '../dashboard/index.ts'
 import type { Cli } from './command.ts'
 import type { EngineEndpoint } from './endpoint.ts'
 import { dialForReuse } from './transport.ts'
@@ -25,7 +25,7 @@ export class LocalBackend implements DashboardBackend {
   }
 
   createCode(): string {
-    const code = createSecret()
+    const code = createCode()
     this.#codes.add(hashSecret(code))
     return code
   }
@@ -37,7 +37,7 @@ export class LocalBackend implements DashboardBackend {
 
   async logIn(code: string): Promise<string> {
     if (!this.#codes.delete(hashSecret(code))) throw unauthenticated('link-used', 'this link was already used')
-    const token = createSecret()
+    const token = createToken()
     this.#tokens.add(hashSecret(token))
     return token
   }

@@ -4,9 +4,10 @@ import { Agent, request, type IncomingHttpHeaders, type IncomingMessage, type Se
 import type { ClientRequest, OutgoingHttpHeaders } from 'node:http'
 import type { Duplex } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
+import { ALLOW_STALE_HEADER } from '../api-types/dashboard.ts'
 import { messageOf, permissionDenied, unavailable } from '../base/errors.ts'
 
-const REQUEST_HEADERS = ['content-type', 'content-length', 'transfer-encoding']
+const REQUEST_HEADERS = ['content-type', 'content-length', 'transfer-encoding', ALLOW_STALE_HEADER]
 const RESPONSE_HEADERS = ['content-type', 'content-length', 'warning', 'www-authenticate']
 /** As many as a browser uses. */
 const MAX_IDLE_CONNECTIONS = 6

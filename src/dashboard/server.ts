@@ -11,6 +11,7 @@ import { upgradeToWebSocket } from '../api/web-socket.ts'
 import { invalidArgument, notFound, permissionDenied } from '../base/errors.ts'
 import { ApiProxy } from './api-proxy.ts'
 import { serveFile } from './files.ts'
+import { readBearer } from './secrets.ts'
 
 /** What differs between `essaim dashboard` and a manager. */
 export interface DashboardBackend {
@@ -22,7 +23,7 @@ export interface DashboardBackend {
   isOwnHost(host: string): boolean
   /** Uses up a code, and returns the token of a new session. @throws unauthenticated */
   logIn(code: string, request: IncomingMessage): Promise<string>
-  logOut(token: string, request: IncomingMessage): Promise<void>
+  logOut(token: string): Promise<void>
   /** Returns the headers that tell the API who calls. @throws unauthenticated, unless the API checks the token */
   identify(token: string, request: IncomingMessage): OutgoingHttpHeaders
   /** Opens a connection to the API. */
@@ -73,10 +74,10 @@ export function createDashboardServer(backend: DashboardBackend): Server {
     checkSender(backend, request, isCall)
     if (!isCall) return serveFile(backend.folder, request, response)
     if (method === 'POST' && url === '/login') return logIn(backend, request, response)
-    const token = joinToken(backend, request, /^Bearer (\S+)$/.exec(headers.authorization ?? '')?.[1])
+    const token = joinToken(backend, request, readBearer(headers))
     if (API_PATH.test(url)) return proxy.forward(request, response, backend.identify(token, request))
     if (method !== 'POST' || url !== '/logout') throw notFound('page-not-found', 'page not found')
-    await backend.logOut(token, request)
+    await backend.logOut(token)
     response.writeHead(204).end()
   }
   return createServer({ noDelay: true }, (request, response) => {

@@ -7,6 +7,9 @@
  * loop makes HAProxy match both. HAProxy keeps serving while essaimd is down. A new essaimd leaves it alone until the
  * first assignment, because private keys are never stored on a node's disk.
  */
+import { once } from 'node:events'
+import { existsSync, rmSync } from 'node:fs'
+import type { Server } from 'node:http'
 import { join } from 'node:path'
 import type { ServiceTraffic } from '../../proto/gen/usage.ts'
 import type { Clock } from '../base/clock.ts'
@@ -63,6 +66,7 @@ export class HttpProxy implements AssignedProxy {
   /** Resolves after the next round. */
   #applied: PromiseWithResolvers<void> | undefined
   #checkDueMs = 0
+  #dashboard: Server | undefined
   #onWaiting: (() => void) | undefined
   #onRequest: ((route: Route, request: LoggedRequest) => void) | undefined
 
@@ -114,7 +118,7 @@ export class HttpProxy implements AssignedProxy {
     this.#outsideHosts.stop()
     await Promise.all([this.#loop.stop(), this.#logCleaning.stop()])
     this.#applied?.resolve()
-    this.#webhooks.close()
+    this.#closeServers()
     if (withMachine) await this.#haproxy.remove()
     else this.#haproxy.disconnect()
   }
@@ -130,6 +134,17 @@ export class HttpProxy implements AssignedProxy {
     const ids = new Set(this.#assignment?.services.filter(({ autoscaled }) => autoscaled).map(({ id }) => id))
     const loads = await this.#haproxy.load(({ targets }) => targets.some(({ id }) => ids.has(id)))
     return this.#serviceMeter.traffic(loads, this.#components.clock.monotonicMs())
+  }
+
+  /** Sets the server for the dashboard's requests. The proxy opens and closes its socket. */
+  serveDashboard(server: Server | undefined): void {
+    if (server === this.#dashboard) return
+    this.#dashboard?.close().closeAllConnections()
+    this.#dashboard = server
+    // Without an assignment, a round would end the HAProxy of an earlier essaimd.
+    if (this.#assignment === undefined) return
+    this.#isStale = true
+    this.#loop.kick()
   }
 
   /** Sets the function to call when a request starts to wait for a task. */
@@ -205,7 +220,7 @@ export class HttpProxy implements AssignedProxy {
     this.#isStale = false
     if (this.#assignment === undefined) {
       this.#outsideHosts.follow([])
-      this.#webhooks.close()
+      this.#closeServers()
       await this.#haproxy.remove()
       return
     }
@@ -218,7 +233,12 @@ export class HttpProxy implements AssignedProxy {
       return { route, servers: [...new Set(servers)] }
     })
     await this.#haproxy.apply({ ...this.#assignment, routes })
-    await this.#webhooks.listen(this.#haproxy.webhookSocket)
+    await listen(this.#webhooks.server, this.#haproxy.webhookSocket)
+    if (this.#dashboard !== undefined) await listen(this.#dashboard, this.#haproxy.dashboardSocket)
+  }
+
+  #closeServers(): void {
+    for (const server of [this.#webhooks.server, this.#dashboard]) server?.close().closeAllConnections()
   }
 
   async #maybeCheck(): Promise<void> {
@@ -273,4 +293,12 @@ export class HttpProxy implements AssignedProxy {
       Task: server,
     })
   }
+}
+
+/** Does nothing if the server is already listening. Only root and HAProxy can reach the socket's folder. */
+async function listen(server: Server, path: string): Promise<void> {
+  if (server.listening && existsSync(path)) return
+  server.close().closeAllConnections()
+  rmSync(path, { force: true })
+  await once(server.listen({ path, writableAll: true }), 'listening')
 }

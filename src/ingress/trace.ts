@@ -26,6 +26,8 @@ export async function trace(proxy: TracedProxy, { url, ...request }: TraceReques
   const headers = { ...request.headers, host: url.host }
   const probe: Probe = { ...request, scheme, headers, path: url.pathname + url.search }
   const entry = [portStep(proxy, url), ...(scheme === 'https' ? [certificateStep(proxy, url.hostname)] : [])]
+  if (url.hostname === proxy.assignment.listeners.dashboardDomain)
+    return [...entry, step('router', 'ok', 'this is the domain of the dashboard, which the managers serve')]
   const route = await proxy.haproxy.match(probe)
   if (route === undefined) return [...entry, ...(await unroutedSteps(proxy, probe, url.hostname))]
   const router = step(

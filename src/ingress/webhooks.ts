@@ -1,6 +1,4 @@
 /** Answers the webhooks for image updates, which HAProxy passes to essaimd. Only the leader can check their tokens. */
-import { once } from 'node:events'
-import { existsSync, rmSync } from 'node:fs'
 import { createServer, type IncomingMessage, type Server } from 'node:http'
 import type { Webhook } from '../../proto/gen/control.ts'
 import type { Clock } from '../base/clock.ts'
@@ -34,31 +32,18 @@ export class WebhookServer {
   readonly #components: WebhookComponents
   readonly #perClient: RateLimit
   readonly #perNode: RateLimit
-  #server: Server | undefined
+  readonly server: Server
 
   constructor(components: WebhookComponents) {
     this.#components = components
     this.#perClient = new RateLimit(components, PER_CLIENT)
     this.#perNode = new RateLimit(components, PER_NODE)
-  }
-
-  /** Does nothing if the server is already listening. Only root and HAProxy can reach the socket's folder. */
-  async listen(path: string): Promise<void> {
-    if (this.#server?.listening === true && existsSync(path)) return
-    this.close()
-    rmSync(path, { force: true })
-    this.#server = createServer((request, response) => {
+    this.server = createServer((request, response) => {
       void this.#handle(request).then((status) => {
         response.writeHead(status, { 'Content-Type': 'text/plain', Allow: 'POST' }).end(`${ANSWERS[status]}\n`)
       })
     })
-    this.#server.on('error', (error) => this.#components.logger.warn({ error }, 'webhooks cannot be accepted'))
-    await once(this.#server.listen({ path, writableAll: true }), 'listening')
-  }
-
-  close(): void {
-    this.#server?.close().closeAllConnections()
-    this.#server = undefined
+    this.server.on('error', (error) => components.logger.warn({ error }, 'webhooks cannot be accepted'))
   }
 
   async #handle({ method, url = '', headers }: IncomingMessage): Promise<keyof typeof ANSWERS> {

@@ -73,6 +73,7 @@ export function httpListeners(view: ReadView): HttpListeners | undefined {
     httpsPort: unlessPublished(settings.httpsPort),
     trustedProxies: [...new Set([...settings.trustedProxies, ...importedProxies(view)])],
     redirectsToHttps: settings.redirectsToHttps,
+    dashboardDomain: view.cluster()?.api?.dashboardDomain || undefined,
   }
 }
 

@@ -8,6 +8,9 @@ import { permissionDenied, unauthenticated, type EssaimError } from '../base/err
 /** The gRPC metadata in which a manager, or essaimd on the local socket, names the client that it calls for. */
 export const FORWARDED_CALLER_KEY = 'essaim-forwarded-caller'
 
+/** The gRPC metadata with which essaimd accepts an answer from its own manager's copy of the state. */
+export const ALLOW_STALE_KEY = 'essaim-allow-stale'
+
 /** `user` is a viewer or deployer. Admins call as `local`. */
 export type CallerKind = 'user' | 'local' | 'manager' | 'worker' | 'anonymous'
 
@@ -107,6 +110,10 @@ const SERVICES: Readonly<Record<string, Readonly<Record<string, MethodRule>>>> =
     PutUser: CONTROL,
     RemoveUser: CONTROL,
     IssueApiCertificate: CONTROL,
+    UpdateDashboard: CONTROL,
+    CreateLink: CONTROL,
+    StartSession: CONTROL,
+    EndSession: CONTROL,
     FindContainer: forUsers(reading(CONTROL)),
     Watch: reading(CONTROL_STREAM),
     WatchHappenings: LOCAL,

@@ -139,6 +139,7 @@ service.remove()`,
 /** Written by hand. Every other route is only for admins. */
 const FOR_VIEWERS = `
   GET /_ping | HEAD /_ping | GET /version | GET /info | GET /events | GET /whoami
+  GET /dashboard | POST /dashboard/links | GET /dashboard/sessions | DELETE /dashboard/sessions/{id}
   GET /nodes | GET /nodes/{id}
   GET /services | GET /services/{id} | GET /services/{id}/logs
   GET /services/{id}/versions | GET /history

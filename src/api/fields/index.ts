@@ -26,7 +26,7 @@ import {
   SWARM_SPEC_FIELDS,
   SWARM_UNLOCK_FIELDS,
 } from './swarm.ts'
-import { API_ENABLE_FIELDS, USER_CERTIFICATE_FIELDS, USER_FIELDS } from './users.ts'
+import { API_ENABLE_FIELDS, DASHBOARD_ENABLE_FIELDS, DASHBOARD_LINK_FIELDS, USER_CERTIFICATE_FIELDS, USER_FIELDS } from './users.ts'
 
 export interface RequestTable {
   readonly fields: readonly Field[]
@@ -162,6 +162,8 @@ export const REQUESTS = {
   'POST /http/import': { fields: HTTP_IMPORT_FIELDS, test: 'test/e2e/http.test.ts: moving from Traefik' },
   'POST /alerts/create': { fields: ALERT_CREATE_FIELDS, test: 'test/e2e/incidents.test.ts' },
   'POST /api/enable': { fields: API_ENABLE_FIELDS, test: USERS },
+  'POST /dashboard/enable': { fields: DASHBOARD_ENABLE_FIELDS, test: 'test/e2e/dashboard-access.test.ts' },
+  'POST /dashboard/links': { fields: DASHBOARD_LINK_FIELDS, test: 'test/e2e/dashboard-access.test.ts' },
   'POST /users/create': { fields: USER_FIELDS, test: USERS },
   'POST /users/{id}/update': { fields: USER_FIELDS, test: USERS },
   'POST /users/{id}/certificate': { fields: USER_CERTIFICATE_FIELDS, test: USERS },

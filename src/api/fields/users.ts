@@ -25,3 +25,11 @@ export const USER_CERTIFICATE_FIELDS: readonly Field[] = fieldsUnder('', [
   ['ValidSeconds', 'integer', 'life of the certificate; default 365 days'],
   ['KeepOld', 'flag', "the user's earlier certificates stay valid"],
 ])
+
+export const DASHBOARD_ENABLE_FIELDS: readonly Field[] = fieldsUnder('', [
+  ['Domain', 'text', 'host name under which the managers serve the dashboard'],
+])
+
+export const DASHBOARD_LINK_FIELDS: readonly Field[] = fieldsUnder('', [
+  ['User', 'text', 'user whom the link logs in; default: the caller'],
+])

@@ -66,6 +66,7 @@ const LOCAL: StoredUser = {
   meta: undefined,
   spec: UserSpec.create({ annotations: { name: 'local' }, role: 'admin' }),
   certificates: [],
+  sessions: [],
 }
 
 async function read(ctx: RouteContext, { control }: UserRouteDeps) {

@@ -1,6 +1,9 @@
 /** The command `essaim dashboard`, which docker does not have. */
+import type { DashboardLink, DashboardSession, DashboardStatus } from '../../api-types/dashboard.ts'
 import { invalidArgument } from '../../base/errors.ts'
-import type { CommandSpec, GroupSpec } from '../command.ts'
+import type { Cli, CommandSpec, GroupSpec } from '../command.ts'
+import { forEach } from '../each.ts'
+import { renderListing, type Fields } from '../output/listing.ts'
 
 const serve: CommandSpec = {
   name: 'serve',
@@ -15,11 +18,108 @@ const serve: CommandSpec = {
   },
 }
 
+function printStatus(cli: Cli, { URL, Warnings }: DashboardStatus): number {
+  cli.stdout.write(`Dashboard: ${URL || 'disabled'}\n`)
+  for (const warning of Warnings) cli.stderr.write(`WARNING: ${warning}\n`)
+  return 0
+}
+
+const enable: CommandSpec = {
+  name: 'enable',
+  help: 'Let the managers serve the dashboard through the HTTP ingress',
+  options: [{ flags: '--domain <string>', help: 'Host name whose DNS records lead to the managers' }],
+  async run(cli, _args, { domain: Domain }) {
+    if (Domain === undefined)
+      throw invalidArgument('bad-option', '"--domain" is required: use a host name such as cluster.example.org')
+    printStatus(cli, await cli.client().json('POST', '/dashboard/enable', { body: { Domain } }))
+    cli.stdout.write(
+      'Its DNS records must lead to the managers, and to no worker. "essaim http status" shows its certificate.\n' +
+        'To log in, run "essaim dashboard link USER". To create a user, run "essaim user add USER --role admin".\n',
+    )
+    return 0
+  },
+}
+
+const disable: CommandSpec = {
+  name: 'disable',
+  help: 'Stop serving the dashboard on the managers, and end all sessions',
+  run: async (cli) => printStatus(cli, await cli.client().json('POST', '/dashboard/disable')),
+}
+
+const status: CommandSpec = {
+  name: 'status',
+  help: 'Show where the managers serve the dashboard',
+  run: async (cli) => printStatus(cli, await cli.client().json('GET', '/dashboard')),
+}
+
+const link: CommandSpec = {
+  name: 'link',
+  arguments: '[user]',
+  help: 'Print a link that logs you or another user in, once',
+  options: [{ flags: '-q, --quiet', help: 'Only display the link, without a QR code' }],
+  async run(cli, [User], { quiet }) {
+    const reply = await cli.client().json<DashboardLink>('POST', '/dashboard/links', { body: { User } })
+    if (quiet !== true) {
+      const { renderUnicodeCompact } = await import('uqr')
+      // White on black in every terminal: not every camera reads an inverted code.
+      const paint = (line: string): string => (cli.stdout.isTTY ? `\u001b[97;40m${line}\u001b[0m` : line)
+      cli.stdout.write(`${renderUnicodeCompact(reply.URL, { border: 2 }).split('\n').map(paint).join('\n')}\n\n`)
+      cli.stdout.write(`This link logs in ${reply.User}. It works once, until ${formatTime(reply.Expires)}:\n`)
+    }
+    cli.stdout.write(`${reply.URL}\n`)
+    return 0
+  },
+}
+
+const formatTime = (time: string): string => `${time.slice(0, 10)} ${time.slice(11, 16)} UTC`
+
+const SESSION_FIELDS: Fields<DashboardSession> = {
+  ID: ['ID', ({ ID }) => ID],
+  User: ['USER', ({ User }) => User],
+  Browser: ['BROWSER', ({ Started, Browser }) => (Started ? Browser : '(unused link)')],
+  Address: ['ADDRESS', ({ Address }) => Address],
+  Created: ['CREATED', ({ Created }) => formatTime(Created)],
+  Expires: ['EXPIRES', ({ Expires }) => formatTime(Expires)],
+}
+
+const sessions: CommandSpec = {
+  name: 'sessions',
+  help: 'List sessions and unused links',
+  options: [
+    {
+      flags: '--format <string>',
+      help: "Format output using a custom template ('table', 'table TEMPLATE', 'json', 'TEMPLATE')",
+    },
+    { flags: '-q, --quiet', help: 'Only display IDs' },
+  ],
+  async run(cli, _args, { format, quiet }) {
+    const listing = renderListing(await cli.client().json<DashboardSession[]>('GET', '/dashboard/sessions'), {
+      fields: SESSION_FIELDS,
+      columns: '{{.ID}}\t{{.User}}\t{{.Browser}}\t{{.Address}}\t{{.Created}}\t{{.Expires}}',
+      format: format as string | undefined,
+      quiet: quiet === true ? ({ ID }) => ID : undefined,
+    })
+    cli.stdout.write(listing)
+    return 0
+  },
+}
+
+const logout: CommandSpec = {
+  name: 'logout',
+  arguments: '<session...>',
+  help: 'End sessions, or take back unused links',
+  run: (cli, ids) =>
+    forEach(cli, ids, async (id) => {
+      await cli.client().json('DELETE', `/dashboard/sessions/${encodeURIComponent(id)}`)
+      cli.stdout.write(`${id}\n`)
+    }),
+}
+
 const dashboard: GroupSpec = {
   name: 'dashboard',
   help: 'See and manage the cluster in a browser',
   defaultCommand: 'serve',
-  commands: [serve],
+  commands: [disable, enable, link, logout, serve, sessions, status],
 }
 
 export default [dashboard]

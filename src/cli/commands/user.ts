@@ -54,7 +54,7 @@ const api: GroupSpec = {
   commands: [
     {
       name: 'disable',
-      help: 'Close the API for users; the users are kept',
+      help: 'Close the API and the dashboard for users; the users are kept',
       run: async (cli) => printStatus(cli, await cli.client().json('POST', '/api/disable')),
     },
     {

@@ -28,7 +28,8 @@ const LOOKUP_TIMEOUT_MS = 1_000
 const SENSITIVE = /^GET \/(swarm(\/unlockkey)?|containers\/\{id\}\/(archive|export|attach\/ws)|images\/(.*\/)?get)$/
 /** These only belong to a request that has its own entry. */
 const UNINTERESTING = /^POST .*\/(resize|wait)$|^POST \/exec\//
-const REFUSALS = /^(not-granted|user-removed|users-unconfirmed|certificate-(required|unknown|expired))$/
+const REFUSALS = /^(not-granted|user-removed|users-unconfirmed|session-unknown|certificate-(required|unknown|expired))$/
+const ENABLING = ['/api/enable', '/dashboard/enable']
 const VERBS: Readonly<Record<string, string>> = { GET: 'read', HEAD: 'read', PUT: 'write', DELETE: 'remove' }
 
 export class AuditLog {
@@ -52,7 +53,7 @@ export class AuditLog {
   /** See `RequestObserver`. */
   observe(request: ApiRequest): ReturnType<RequestObserver> {
     const { exchange, route } = request
-    if (!this.#needs.isEnabled() && route?.path !== '/api/enable') return undefined
+    if (!this.#needs.isEnabled() && !ENABLING.includes(route?.path ?? '')) return undefined
     const key = `${exchange.method} ${route?.path ?? ''}`
     const isChange = route !== undefined && !['GET', 'HEAD'].includes(route.method) && !UNINTERESTING.test(key)
     const isRecorded = isChange || SENSITIVE.test(key)
@@ -112,7 +113,9 @@ type Facts = Pick<AuditEntry, 'Action' | 'Object' | 'Result' | 'Detail'>
 
 const mayHaveEffect = (result: Facts['Result']): boolean => result === 'ok' || result === 'unknown'
 
-const addressOf = ({ message }: ApiRequest): string => message.socket.remoteAddress?.replace(/^::ffff:/, '') ?? ''
+/** The dashboard's server calls on a unix socket, which has no address, and names its client in a header. */
+const addressOf = ({ message: { socket, headers } }: ApiRequest): string =>
+  clean(socket.remoteAddress?.replace(/^::ffff:/, '') ?? String(headers['x-real-ip'] ?? ''))
 
 /** The text is the client's, and is shown on an admin's terminal. */
 const clean = (text: string): string => text.slice(0, MAX_TEXT_LENGTH).replaceAll(/[\p{C}\p{Zl}\p{Zp}]/gu, '?')
@@ -139,6 +142,7 @@ function sentNames({ exchange }: ApiRequest, key: string): { readonly name: stri
   }
   // Only what the route reads counts. Otherwise a client could choose what the log says.
   const findDetail = (): string => {
+    if (key === 'POST /dashboard/links') return text('User')
     if (key.endsWith('/exec')) return /^[\w./-]{2,}$/.exec(text('Cmd', '0'))?.[0] ?? ''
     const rollback = key === 'POST /services/{id}/update' ? (exchange.query.text('rollback') ?? '') : ''
     if (rollback === 'previous') return 'rollback'

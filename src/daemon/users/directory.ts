@@ -20,6 +20,12 @@ export interface DirectoryNeeds {
   onChange(): void
 }
 
+export interface UserCredential {
+  readonly kind: 'certificate' | 'session' | 'link'
+  /** The fingerprint of a certificate, or the hash of a secret. '' if the client has shown none. */
+  readonly id: string
+}
+
 export interface Login {
   readonly user: StoredUser
   readonly notAfterMs: number
@@ -61,8 +67,8 @@ export class UserDirectory {
     return this.#watching.stop()
   }
 
-  find(fingerprint: string): Login | undefined {
-    return this.settings?.enabled === true ? this.#logins.get(fingerprint) : undefined
+  find({ kind, id }: UserCredential): Login | undefined {
+    return this.#logins.get(`${kind} ${id}`)
   }
 
   /** Time since the leader has confirmed the copy. */
@@ -109,9 +115,15 @@ export class UserDirectory {
   #replace(settings: ApiSettings | undefined, users: readonly StoredUser[]): void {
     this.settings = settings
     this.#logins = new Map(
-      users.flatMap((user) =>
-        user.certificates.map(({ fingerprint, notAfterMs }) => [fingerprint, { user, notAfterMs }]),
-      ),
+      users.flatMap((user) => [
+        ...(settings?.enabled === true ? user.certificates : []).map(
+          ({ fingerprint, notAfterMs }) => [`certificate ${fingerprint}`, { user, notAfterMs }] as const,
+        ),
+        ...user.sessions.map(
+          ({ started, secretHash, notAfterMs }) =>
+            [`${started ? 'session' : 'link'} ${secretHash}`, { user, notAfterMs }] as const,
+        ),
+      ]),
     )
     this.#needs.onChange()
   }

@@ -1,6 +1,5 @@
 /** Identifies the user of each request, checks the route's role, and ends requests whose user has lost its rights. */
 import type { IncomingMessage } from 'node:http'
-import { TLSSocket } from 'node:tls'
 import { isDeepStrictEqual } from 'node:util'
 import type { StoredUser } from '../../../proto/gen/objects.ts'
 import { hasRole, nameOf, refusal, roleOf } from '../../access/index.ts'
@@ -11,7 +10,7 @@ import { resourceExhausted, unauthenticated, unavailable } from '../../base/erro
 import type { Logger } from '../../base/logger.ts'
 import { RateLimit } from '../../base/rate-limit.ts'
 import type { AuditLog } from './audit.ts'
-import type { UserDirectory } from './directory.ts'
+import type { UserCredential, UserDirectory } from './directory.ts'
 import type { UserNeeds } from './contract.ts'
 import { ScopedRoutes } from './scoped-routes.ts'
 
@@ -24,7 +23,7 @@ export interface GateNeeds extends UserNeeds {
 
 interface OpenRequest {
   readonly message: IncomingMessage
-  readonly fingerprint: string
+  readonly credential: UserCredential
   readonly user: StoredUser
   readonly onlyReads: boolean
 }
@@ -44,7 +43,6 @@ export class Gate {
   readonly #needs: GateNeeds
   readonly #scoped: ScopedRoutes
   readonly #open = new Set<OpenRequest>()
-  readonly #fingerprints = new WeakMap<object, string>()
   readonly #changes: RateLimit
   #timer: Timer | undefined
 
@@ -59,14 +57,13 @@ export class Gate {
    *
    * @throws unauthenticated; permission-denied `not-granted`; unavailable `users-unconfirmed`
    */
-  async enter(request: ApiRequest): Promise<ApiRoute | undefined> {
+  async enter(request: ApiRequest, credential: UserCredential): Promise<ApiRoute | undefined> {
     const { message, exchange, route } = request
-    const fingerprint = this.#fingerprintOf(message)
     const onlyReads = route === undefined || (route.role === 'viewer' && ['GET', 'HEAD'].includes(route.method))
     // A stranger must not make this manager wait for the leader.
-    this.#identify(request, fingerprint)
+    this.#identify(request, credential)
     const isCurrent = await this.#needs.directory.isCurrent(!onlyReads)
-    const user = this.#identify(request, fingerprint)
+    const user = this.#identify(request, credential)
     this.#needs.audit.noteLogin(request)
     if (!isCurrent && !onlyReads)
       throw unavailable('users-unconfirmed', `${NO_LEADER}; it allows only reads. Use another manager`)
@@ -76,7 +73,7 @@ export class Gate {
       const advice = `that needs the role ${route.role}, and its role is ${roleOf(user)}`
       throw refusal(user, '', `call ${route.method} ${route.path}`, { advice })
     }
-    this.#track({ message, fingerprint, user, onlyReads }, exchange.signal)
+    this.#track({ message, credential, user, onlyReads }, exchange.signal)
     if (hasRole(user, 'admin')) return route
     exchange.maxJsonBytes = MAX_JSON_BYTES
     if (route.method !== 'GET' && !this.#changes.take(user.id)) throw tooMany('too many changes; try again in a minute')
@@ -86,30 +83,26 @@ export class Gate {
   /** Closes the connections of requests that began with other rights than their user has now. */
   endRevoked(): void {
     const { clock, directory } = this.#needs
-    for (const { message, fingerprint, user, onlyReads } of this.#open) {
-      const login = directory.find(fingerprint)
+    for (const { message, credential, user, onlyReads } of this.#open) {
+      const login = directory.find(credential)
       const isValid = login !== undefined && login.notAfterMs > clock.wallMs() && isSameSpec(login.user, user)
       if (isValid && (onlyReads || directory.ageMs < MAX_UNCONFIRMED_MS)) continue
-      // An admin who renews its own certificate needs the answer.
-      if (message.complete && /^(\/v[\d.]+)?\/users\//.test(message.url ?? '')) continue
+      // A user who renews its own certificate, or ends its own session, needs the answer.
+      if (message.complete && /^(\/v[\d.]+)?\/(users|dashboard)\//.test(message.url ?? '')) continue
       message.socket.destroy()
     }
   }
 
-  /** TLS has proven that the client has the key of the certificate. */
-  #fingerprintOf({ socket }: IncomingMessage): string {
-    if (!(socket instanceof TLSSocket)) return ''
-    const known = this.#fingerprints.get(socket) ?? socket.getPeerX509Certificate()?.fingerprint256
-    this.#fingerprints.set(socket, known ?? '')
-    return known ?? ''
-  }
-
-  #identify({ exchange }: ApiRequest, fingerprint: string): StoredUser {
-    const login = this.#needs.directory.find(fingerprint)
+  #identify({ exchange }: ApiRequest, credential: UserCredential): StoredUser {
+    const login = this.#needs.directory.find(credential)
     exchange.user = login?.user
     if (login !== undefined && login.notAfterMs > this.#needs.clock.wallMs()) return login.user
+    if (credential.kind === 'session') {
+      exchange.setHeader('WWW-Authenticate', 'Bearer')
+      throw unauthenticated('session-unknown', 'your session has ended')
+    }
     exchange.setHeader('Connection', 'close')
-    if (fingerprint === '')
+    if (credential.id === '')
       throw unauthenticated('certificate-required', 'this port needs the certificate of a user: see "essaim user add"')
     if (login === undefined)
       throw unauthenticated('certificate-unknown', 'the certificate belongs to no user: it was removed or replaced')

@@ -3,6 +3,7 @@
  *
  * While the API is not enabled, only `UserDirectory` runs, and it waits for a change of the cluster's object.
  */
+import { dashboardRoutes } from '../../api/routes/dashboard.ts'
 import { userRoutes } from '../../api/routes/users.ts'
 import type { RequestObserver } from '../../api/server.ts'
 import { messageOf } from '../../base/errors.ts'
@@ -11,7 +12,7 @@ import type { Basics, NodePart } from '../node-part.ts'
 import { AuditLog } from './audit.ts'
 import type { UserNeeds } from './contract.ts'
 import { UserDirectory } from './directory.ts'
-import type { UserListener } from './listener.ts'
+import type { Entrances } from './entrances.ts'
 
 /** How soon a new address of the machine gets into the server's certificate. */
 const ADDRESS_CHECK_MS = 60_000
@@ -23,16 +24,15 @@ export function createUsers(basics: Basics, needs: UserNeeds): NodePart & { read
   const isManager = (): boolean => parts.swarm.status().manager
   const directory = new UserDirectory({ clock, logger, control, isManager, onChange: () => listening.kick() })
   const audit = new AuditLog({ clock, control, timeline, isEnabled: () => directory.settings !== undefined })
-  let listener: UserListener | undefined
+  let entrances: Entrances | undefined
   let lastRound: Promise<void> = Promise.resolve()
   const reconcile = (): Promise<void> => {
     const round = async (): Promise<void> => {
-      const wanted = directory.settings?.enabled === true ? directory.settings : undefined
-      if (wanted !== undefined && listener === undefined) {
-        const { UserListener } = await import('./listener.ts')
-        listener = new UserListener({ ...needs, clock, logger, directory, audit })
+      if (directory.settings !== undefined && entrances === undefined) {
+        const { Entrances } = await import('./entrances.ts')
+        entrances = new Entrances({ ...needs, clock, logger, directory, audit }, basics.configuration.execRoot)
       }
-      await listener?.apply(wanted)
+      await entrances?.apply(directory.settings)
     }
     return (lastRound = lastRound.then(round, round))
   }
@@ -47,14 +47,10 @@ export function createUsers(basics: Basics, needs: UserNeeds): NodePart & { read
       (error: unknown) => messageOf(error),
     )
   }
+  const address = (): string => parts.swarm.identity()?.advertiseAddress ?? ''
+  const routeDeps = { control, timeline, settle, address, now: () => clock.wallMs() }
   return {
-    routes: userRoutes({
-      control,
-      timeline,
-      settle,
-      now: () => clock.wallMs(),
-      address: () => parts.swarm.identity()?.advertiseAddress ?? '',
-    }),
+    routes: [...userRoutes(routeDeps), ...dashboardRoutes(routeDeps)],
     observe: (request) => audit.observe(request),
     warnings: () => (listening.failure === '' ? [] : [`Users cannot reach this manager: ${listening.failure}`]),
     start() {
@@ -63,7 +59,7 @@ export function createUsers(basics: Basics, needs: UserNeeds): NodePart & { read
     },
     async stop() {
       await Promise.all([directory.stop(), listening.stop()])
-      await listener?.apply(undefined)
+      await entrances?.apply(undefined)
     },
   }
 }

@@ -4,13 +4,15 @@ import { once } from 'node:events'
 import { createServer, type Server } from 'node:https'
 import { hostname, networkInterfaces } from 'node:os'
 import type { Duplex } from 'node:stream'
+import type { TLSSocket } from 'node:tls'
 import ipaddr from 'ipaddr.js'
 import type { ApiSettings } from '../../../proto/gen/objects.ts'
-import type { ApiServer } from '../../api/server.ts'
+import type { ApiRequest, ApiServer } from '../../api/server.ts'
 import { failedPrecondition, messageOf } from '../../base/errors.ts'
 import { answerPlainHttp } from '../serve-api/listeners.ts'
 import { refuseOtherSites } from '../serve-api/web-pages.ts'
-import { Gate, type GateNeeds } from './gate.ts'
+import type { UserCredential } from './directory.ts'
+import type { Gate, GateNeeds } from './gate.ts'
 
 const MAX_CONNECTIONS = 1_024
 const HANDSHAKE_TIMEOUT_MS = 10_000
@@ -20,19 +22,19 @@ export class UserListener {
   readonly #gate: Gate
   readonly #api: ApiServer
   readonly #sockets = new Set<Duplex>()
+  readonly #fingerprints = new WeakMap<object, string>()
   #open: { readonly server: Server; readonly port: number } | undefined
   /** What the server's certificate was issued for. */
   #certified = ''
 
-  constructor(needs: GateNeeds) {
+  constructor(needs: GateNeeds, gate: Gate) {
     this.#needs = needs
-    this.#gate = new Gate(needs)
+    this.#gate = gate
     this.#api = needs.createServer(MAX_CONNECTIONS)
   }
 
   /** Opens, changes or closes the port. Calls must not overlap. */
   async apply(settings: ApiSettings | undefined): Promise<void> {
-    this.#gate.endRevoked()
     if (settings?.port !== this.#open?.port) this.#close()
     if (settings === undefined) return
     const serverNames = this.#serverNames(settings)
@@ -69,7 +71,7 @@ export class UserListener {
     const server = answerPlainHttp(
       createServer({ ...this.#api.httpOptions, ...tls, ...options, keepAlive: true, noDelay: true }),
     )
-    this.#api.serve(server, { admit: refuseOtherSites, enter: (request) => this.#gate.enter(request) })
+    this.#api.serve(server, { admit: refuseOtherSites, enter: (request) => this.#gate.enter(request, this.#readCredential(request)) })
     server.on('connection', (socket: Duplex) => {
       this.#sockets.add(socket.once('close', () => this.#sockets.delete(socket)))
     })
@@ -79,6 +81,13 @@ export class UserListener {
     this.#needs.logger.info({ port }, 'API listens for users')
     // Later errors, such as ENFILE when a connection is accepted, must not end essaimd.
     return server.on('error', () => undefined)
+  }
+
+  /** TLS has proven that the client has the key of the certificate. */
+  #readCredential({ message: { socket } }: ApiRequest): UserCredential {
+    const id = this.#fingerprints.get(socket) ?? (socket as TLSSocket).getPeerX509Certificate()?.fingerprint256 ?? ''
+    this.#fingerprints.set(socket, id)
+    return { kind: 'certificate', id }
   }
 
   #close(): void {

@@ -13,7 +13,7 @@ import {
 } from './matching.ts'
 import { redirect, urlWith } from './middlewares.ts'
 import { IS_PLAIN_PATH, READ_LOOSELY, READ_TARGET } from './readings.ts'
-import { socketFile, word } from './syntax.ts'
+import { matches, socketFile, word } from './syntax.ts'
 
 export interface Listeners {
   /** 0 if the proxy must not listen for the scheme. */
@@ -21,11 +21,13 @@ export interface Listeners {
   readonly hasIpv6: boolean
   readonly trustedProxies: readonly string[]
   readonly redirectsToHttps: boolean
+  readonly dashboardDomain?: string | undefined
 }
 
 export const CERTIFICATE_LIST = '../certificates.list'
 export const CHALLENGE_PATH = '/.well-known/acme-challenge/'
 export const WEBHOOK_SOCKET = 'webhooks.sock'
+export const DASHBOARD_SOCKET = 'dashboard.sock'
 
 /** Prevents tunnels by an upgrade to HTTP or TLS. Requests in a tunnel would bypass the routers. */
 const CHECK_UPGRADE = [
@@ -69,6 +71,7 @@ export function frontendSections(listeners: Listeners, routes: readonly PlacedRo
     // The path is a secret.
     'http-request set-log-level silent',
     `server essaimd unix@${WEBHOOK_SOCKET} maxconn 32`,
+    ...dashboardBackend(listeners),
     // The script fetches error pages and asks login services here. Waiting requests of a replaced process arrive here.
     'frontend internal',
     `bind unix@${socketFile('internal')} mode 666`,
@@ -108,7 +111,28 @@ function frontendRules(scheme: Scheme, listeners: Listeners, routes: readonly Pl
     'http-request allow if webhook',
     ...READ_LOOSELY,
     ...ambiguityRules(routes, scheme),
+    ...chooseDashboard(listeners),
     `use_backend %[var(txn.route,successor-${scheme}),field(1,:)]`,
+  ]
+}
+
+/** No route can take the dashboard's requests, whatever its priority. In a replaced process, `txn.key` is not set. */
+function chooseDashboard({ dashboardDomain }: Listeners): readonly string[] {
+  if (dashboardDomain === undefined) return []
+  return [`use_backend dashboard if ${matches(ROUTED_HOST, 'str', dashboardDomain)} !{ var(txn.route) -m str webhooks }`]
+}
+
+const NO_DASHBOARD = 'This node does not serve the dashboard: it is a worker, or its essaimd is not running.'
+
+function dashboardBackend({ dashboardDomain, ports }: Listeners): readonly string[] {
+  if (dashboardDomain === undefined) return []
+  return [
+    'backend dashboard',
+    'http-request set-log-level silent',
+    ...redirect(urlWith('https', ports.https || undefined), false, '!{ req.hdr(x-forwarded-proto) -m str https }'),
+    `http-error status 503 content-type text/plain string ${word(NO_DASHBOARD)}`,
+    'retries 0',
+    `server essaimd unix@${DASHBOARD_SOCKET} maxconn 512`,
   ]
 }
 

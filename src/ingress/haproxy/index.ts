@@ -15,7 +15,7 @@ import type { Clock } from '../../base/clock.ts'
 import { messageOf, unavailable } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { Route, Scheme } from '../routes/index.ts'
-import { WEBHOOK_SOCKET } from './frontends.ts'
+import { DASHBOARD_SOCKET, WEBHOOK_SOCKET } from './frontends.ts'
 import { Launcher, type MemoryFolders } from './launcher.ts'
 import { listEntry, formatPem, planChange, planStart } from './layout.ts'
 import type { Backend, Wanted, WantedRoute } from './layout.ts'
@@ -75,6 +75,11 @@ export class Haproxy {
   /** The socket to which HAProxy passes webhooks. Its folder exists after `apply`. */
   get webhookSocket(): string {
     return this.#launcher.path(WEBHOOK_SOCKET)
+  }
+
+  /** The same for the requests of the dashboard. */
+  get dashboardSocket(): string {
+    return this.#launcher.path(DASHBOARD_SOCKET)
   }
 
   get isRunning(): boolean {
@@ -187,13 +192,13 @@ export class Haproxy {
   }
 
   #wanted({ listeners, routes, certificates, challenges }: ProxyState): Wanted {
-    const { httpPort, httpsPort, trustedProxies, redirectsToHttps } = listeners
+    const { httpPort, httpsPort, trustedProxies, redirectsToHttps, dashboardDomain } = listeners
     for (const port of this.busyPorts) if (port !== httpPort && port !== httpsPort) this.busyPorts.delete(port)
     const usable = (port: number): number => (this.busyPorts.has(port) ? 0 : port)
     const ports = { http: usable(httpPort), https: usable(httpsPort) }
     const files = certificates.map((certificate) => [this.#fileOf(certificate), certificate] as const)
     return {
-      listeners: { ports, trustedProxies, redirectsToHttps, hasIpv6: existsSync('/proc/net/if_inet6') },
+      listeners: { ports, trustedProxies, redirectsToHttps, dashboardDomain, hasIpv6: existsSync('/proc/net/if_inet6') },
       routes: this.#quarantine.filter(
         routes.map(({ route, servers }) => ({ route, servers, profile: toProfile(route) })),
       ),

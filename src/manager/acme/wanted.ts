@@ -44,6 +44,8 @@ export function wantedNames(view: ReadView): ReadonlyMap<string, CertificateSour
     const source: CertificateSource = certificate ? { from: 'secret', certificate } : orderFor(domain, settings)
     sources.set(domain, source.from === 'authority' ? restrict(source) : source)
   }
+  const dashboardDomain = view.cluster()?.api?.dashboardDomain
+  if (dashboardDomain) add(dashboardDomain)
   for (const { declarations } of sourcesOfServices(httpServices(view))) {
     for (const domain of certificateRequests(declarations).flat()) add(domain)
   }

@@ -34,7 +34,8 @@ export function withUsers(store: Store, createService: (store: Store) => Mounted
 /** Reads the user in each transaction, so that no write follows its removal. */
 function toDeployer(view: ReadView, { userId, images }: UserCaller): Deployer {
   const user = view.get('user', userId)
-  if (user !== undefined && view.cluster()?.api?.enabled === true) return { user, facts: view, images }
+  const { enabled = false, dashboardDomain = '' } = view.cluster()?.api ?? {}
+  if (user !== undefined && (enabled || dashboardDomain !== '')) return { user, facts: view, images }
   throw permissionDenied('user-removed', 'the user was removed, or the API was disabled')
 }
 

@@ -26,6 +26,7 @@ import type { StatusHandlers } from './status.ts'
 import { streamHandlers } from './streams.ts'
 import { taskHandlers } from './tasks.ts'
 import { volumeHandlers } from './volumes.ts'
+import { dashboardHandlers } from './dashboard.ts'
 import { userHandlers } from './users.ts'
 import { webhookHandlers } from './webhooks.ts'
 import { versionHandlers } from './versions.ts'
@@ -68,6 +69,7 @@ export function createControlHandlers(
     ...httpHandlers(parts),
     ...backupHandlers({ ...parts, findNode: (view, reference) => find(view, 'node', reference) }),
     ...userHandlers(parts),
+    ...dashboardHandlers(parts),
     ...streamHandlers(parts),
   }
 }

@@ -10,6 +10,9 @@ import { onlyReads } from '../../peer/authorisation.ts'
 import type { CallContext, MountedService, UnaryHandler } from '../rpc/contract.ts'
 import { noLeader } from '../rpc/leader-proxy.ts'
 
+/** How long a read that allows stale data waits for a majority. While there is one, it sees the client's own changes. */
+const STALE_AFTER_MS = 1_000
+
 /**
  * Wraps the read methods of a service. `confirm` resolves when the local state contains every change that was
  * acknowledged before the call.
@@ -23,7 +26,8 @@ export function linearizable(
     const handler = handlers[name] as UnaryHandler<unknown, unknown> | undefined
     if (handler === undefined || method.requestStream || method.responseStream || !onlyReads(method.path)) continue
     handlers[name] = async (request: unknown, call: CallContext) => {
-      await confirmed(confirm, call.signal)
+      if (call.allowsStale) await confirm(AbortSignal.timeout(STALE_AFTER_MS)).catch(() => undefined)
+      else await confirmed(confirm, call.signal)
       return handler(request, call)
     }
   }

@@ -42,7 +42,7 @@ export function userHandlers(parts: ControlParts) {
         if (reference === '') {
           if (view.byName('user', name).length > 0) throw nameTaken('user', `user ${name} already exists`)
           if (view.count('user') >= MAX_USERS) throw badField('Name', `a swarm can have ${MAX_USERS} users`)
-          view.create('user', { id, meta: undefined, spec, certificates: [] })
+          view.create('user', { id, meta: undefined, spec, certificates: [], sessions: [] })
           return
         }
         const user = findUser(view, reference)
@@ -66,7 +66,7 @@ export function userHandlers(parts: ControlParts) {
 }
 
 /** An id prefix is not accepted: a typo must not give another user's rights to somebody. */
-function findUser(view: ReadView, reference: string): StoredUser {
+export function findUser(view: ReadView, reference: string): StoredUser {
   const user = view.byName('user', reference)[0] ?? view.get('user', reference)
   if (user === undefined) throw missing('user', reference)
   return user
@@ -74,35 +74,50 @@ function findUser(view: ReadView, reference: string): StoredUser {
 
 function requireSettings(view: ReadView): ApiSettings {
   const api = view.cluster()?.api
-  if (api === undefined) throw failedPrecondition('api-disabled', 'users need the API: run "essaim api enable" first')
+  if (api === undefined) throw failedPrecondition('api-disabled', 'users need a way in: run "essaim api enable" or "essaim dashboard enable" first')
   return api
 }
 
 /** The new revision makes every manager read the users again. */
-function changeSettings(view: WriteView, api = requireSettings(view)): void {
+export function changeSettings(view: WriteView, api = requireSettings(view)): void {
   const cluster = view.cluster()
   if (cluster !== undefined) view.update('cluster', { ...cluster, api: { ...api, revision: api.revision + 1 } })
 }
 
-async function updateApi({ store, random, clock }: ControlParts, request: UpdateApiRequest): Promise<Empty> {
+async function updateApi(parts: ControlParts, request: UpdateApiRequest): Promise<Empty> {
   const { enabled, port, names } = request
   if (port !== undefined && (port < 1 || port > 65_535))
     throw badField('Port', `Port must be from 1 to 65535, not ${port}`)
   const invalid = names?.names.find((name) => isIP(name) === 0 && !/^[a-z\d][a-z\d.-]{0,252}$/i.test(name))
   if (invalid !== undefined) throw badField('Names', `Names must be host names or IP addresses, not "${invalid}"`)
-  const root = await createRoot({ random }, clock.wallMs(), 'essaim-users')
-  await store.update((view) => {
+  const initial = await createSettings(parts)
+  await parts.store.update((view) => {
     const known = view.cluster()?.api
     if (enabled) requireCurrentNodes(view)
     else if (known === undefined) return
-    const api = known ?? ApiSettings.create({ port: DEFAULT_PORT, caPem: root.certificatePem, caKeyPem: root.keyPem })
+    const api = known ?? initial
     changeSettings(view, { ...api, enabled, port: port ?? api.port, names: names?.names ?? api.names })
+    // An admin who shuts the users out must not have to remember a second door.
+    if (!enabled) setDashboardDomain(view, '')
   })
   return {}
 }
 
+/** Returns the settings for a cluster that has none yet. They open nothing. */
+export async function createSettings({ random, clock }: ControlParts): Promise<ApiSettings> {
+  const root = await createRoot({ random }, clock.wallMs(), 'essaim-users')
+  return ApiSettings.create({ port: DEFAULT_PORT, caPem: root.certificatePem, caKeyPem: root.keyPem })
+}
+
+/** A change ends all sessions, because the old domain, to which browsers send them, may get another owner. */
+export function setDashboardDomain(view: WriteView, dashboardDomain: string, api = requireSettings(view)): void {
+  if (api.dashboardDomain === dashboardDomain) return
+  for (const user of [...view.list('user')]) if (user.sessions.length > 0) view.update('user', { ...user, sessions: [] })
+  changeSettings(view, { ...api, dashboardDomain })
+}
+
 /** A node of an earlier build would not keep a deployer's routes and volumes apart from those of others. */
-function requireCurrentNodes(view: ReadView): void {
+export function requireCurrentNodes(view: ReadView): void {
   requireLevel(view.cluster()?.featureLevel ?? 0, USERS_LEVEL, 'users are available')
   for (const { description } of view.list('node')) {
     if (description === undefined || description.featureLevel >= USERS_LEVEL) continue
@@ -133,7 +148,9 @@ async function issueCertificate(parts: ControlParts, request: ApiCertificateRequ
       const current = findUser(view, user.id)
       const kept = request.keepOld ? current.certificates.filter(({ notAfterMs }) => notAfterMs > nowMs) : []
       if (kept.length >= MAX_CERTIFICATES) throw badField('KeepOld', `a user can have ${MAX_CERTIFICATES} certificates`)
-      view.update('user', { ...current, certificates: [...kept, issued] })
+      // Whoever had the old key may have made links with it.
+      const sessions = request.keepOld ? current.sessions : []
+      view.update('user', { ...current, certificates: [...kept, issued], sessions })
       changeSettings(view)
     })
   return { certificatePem, caPem, notAfterMs: leaf.notAfterMs }

@@ -22,6 +22,8 @@ export interface CallContext {
   readonly caller: Caller
   /** The manager that forwarded the call. */
   readonly forwardedBy?: string
+  /** True for a read whose client prefers an old answer to none. This manager serves it, also without a majority. */
+  readonly allowsStale?: boolean
   /** Aborts when the client disconnects or its deadline passes. */
   readonly signal: AbortSignal
 }

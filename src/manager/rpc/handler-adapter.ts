@@ -12,7 +12,7 @@ import type {
 } from '@grpc/grpc-js'
 import { EssaimError, messageOf, resourceExhausted } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
-import { refusal, ruleOf } from '../../peer/authorisation.ts'
+import { ALLOW_STALE_KEY, onlyReads, refusal, ruleOf } from '../../peer/authorisation.ts'
 import type {
   CallContext,
   Caller,
@@ -85,7 +85,7 @@ function adaptUnary(
     const serve = async (): Promise<unknown> => {
       const context = authorise(method, call, components, createAbort(call))
       const serveHere = (): Promise<unknown> => handler(call.request, context)
-      if (!components.onLeader || ruleOf(method.path)?.servedBy !== 'leader') return serveHere()
+      if (!components.onLeader || context.allowsStale || ruleOf(method.path)?.servedBy !== 'leader') return serveHere()
       return components.onLeader(method, call.request, context, serveHere)
     }
     serve().then(
@@ -159,7 +159,9 @@ function authorise(
       },
     )
   }
-  return { caller, signal, ...(forwardedBy === undefined ? {} : { forwardedBy }) }
+  const isLocal = forwardedBy === undefined && (caller.kind === 'local' || caller.kind === 'user')
+  const allowsStale = isLocal && call.metadata.get(ALLOW_STALE_KEY).length > 0 && onlyReads(method.path)
+  return { caller, signal, ...(allowsStale && { allowsStale }), ...(forwardedBy === undefined ? {} : { forwardedBy }) }
 }
 
 /** Returns the address without its port, so that a new connection does not count as a new client. */

@@ -1,0 +1,96 @@
+/** The routes `/dashboard`, which Docker does not have. */
+import type { StoredUser } from '../../../proto/gen/objects.ts'
+import { hasRole, nameOf, refusal } from '../../access/index.ts'
+import { LOGIN_FRAGMENT } from '../../api-types/dashboard.ts'
+import type { DashboardLink, DashboardSession, DashboardStatus } from '../../api-types/dashboard.ts'
+import { invalidArgument, notFound } from '../../base/errors.ts'
+import { createCode, hashSecret, readBearer } from '../../dashboard/secrets.ts'
+import { readBody } from '../fields/index.ts'
+import type { ApiRoute, RouteContext } from '../route.ts'
+import type { UserRouteDeps } from './users.ts'
+
+type Deps = Pick<UserRouteDeps, 'control' | 'settle' | 'now'>
+
+export function dashboardRoutes(deps: Deps): readonly ApiRoute[] {
+  const route = (
+    role: ApiRoute['role'],
+    method: ApiRoute['method'],
+    path: string,
+    answer: (ctx: RouteContext, deps: Deps) => Promise<unknown>,
+  ): ApiRoute => ({ role, method, path, handle: async (ctx) => ctx.json(200, await answer(ctx, deps)) })
+  return [
+    route('viewer', 'GET', '/dashboard', readStatus),
+    route('admin', 'POST', '/dashboard/enable', enable),
+    route('admin', 'POST', '/dashboard/disable', (ctx) => setDomain(ctx, deps, '')),
+    route('viewer', 'POST', '/dashboard/links', createLink),
+    route('viewer', 'GET', '/dashboard/sessions', listSessions),
+    route('viewer', 'DELETE', '/dashboard/sessions/{id}', endSession),
+  ]
+}
+
+/** Returns the caller if it may manage only its own links and sessions. */
+const findLimited = ({ user }: RouteContext): StoredUser | undefined =>
+  user !== undefined && !hasRole(user, 'admin') ? user : undefined
+
+async function readStatus({ signal }: RouteContext, { control }: Deps): Promise<DashboardStatus> {
+  const [access, http] = await Promise.all([control.getAccess({ knownRevision: -1 }, signal), control.getHttp({}, signal)])
+  const domain = access.settings?.dashboardDomain ?? ''
+  if (domain === '') return { URL: '', Warnings: [] }
+  const { enabled = false, httpsPort = 443 } = http.settings ?? {}
+  const Warnings = enabled ? [] : ['the HTTP ingress is disabled: run "essaim http enable"']
+  return { URL: new URL(`https://${domain}:${httpsPort}`).origin, Warnings }
+}
+
+async function enable(ctx: RouteContext, deps: Deps): Promise<DashboardStatus> {
+  const { Domain }: { readonly Domain?: string } = await readBody(ctx, 'POST /dashboard/enable')
+  if (!Domain) throw invalidArgument('bad-field', 'Domain is required: use a host name such as cluster.example.org')
+  return setDomain(ctx, deps, Domain.toLowerCase())
+}
+
+async function setDomain(ctx: RouteContext, deps: Deps, domain: string): Promise<DashboardStatus> {
+  await deps.control.updateDashboard({ domain }, ctx.signal)
+  const problem = await deps.settle()
+  const { URL, Warnings } = await readStatus(ctx, deps)
+  return { URL, Warnings: problem === '' ? Warnings : [...Warnings, problem] }
+}
+
+async function createLink(ctx: RouteContext, deps: Deps): Promise<DashboardLink> {
+  const body: { readonly User?: string } = await readBody(ctx, 'POST /dashboard/links')
+  const [User, limited] = [body.User || (ctx.user && nameOf(ctx.user)), findLimited(ctx)]
+  if (User === undefined)
+    throw invalidArgument('bad-field', 'User is required: name one of "essaim user ls", or create one with "essaim user add"')
+  if (limited !== undefined && User !== nameOf(limited)) throw refusal(limited, 'User', 'create links for other users')
+  const code = createCode()
+  const link = await deps.control.createLink({ user: User, codeHash: hashSecret(code) }, ctx.signal)
+  const { URL } = await readStatus(ctx, deps)
+  return { User, URL: `${URL}/${LOGIN_FRAGMENT}${code}`, Expires: new Date(link.notAfterMs).toISOString() }
+}
+
+async function listSessions(ctx: RouteContext, { control, now }: Deps): Promise<readonly DashboardSession[]> {
+  const { users } = await control.getAccess({ knownRevision: -1 }, ctx.signal)
+  const [limited, ownHash] = [findLimited(ctx), hashSecret(readBearer(ctx.headers))]
+  return users
+    .filter(({ id }) => limited === undefined || id === limited.id)
+    .flatMap((user) => user.sessions.map((session) => ({ ...session, user })))
+    .filter(({ notAfterMs }) => notAfterMs > now())
+    .sort((a, b) => b.createdAtMs - a.createdAtMs)
+    .map((session) => ({
+      ID: session.id,
+      User: nameOf(session.user),
+      Started: session.started,
+      Created: new Date(session.createdAtMs).toISOString(),
+      Expires: new Date(session.notAfterMs).toISOString(),
+      Address: session.address,
+      Browser: session.browser,
+      Current: session.secretHash === ownHash,
+    }))
+}
+
+async function endSession(ctx: RouteContext, deps: Deps): Promise<object> {
+  const reference = ctx.params['id'] ?? ''
+  if (!(await listSessions(ctx, deps)).some(({ ID }) => ID === reference))
+    throw notFound('session-not-found', `session ${reference} not found`)
+  await deps.control.endSession({ reference, force: false }, ctx.signal)
+  await deps.settle()
+  return {}
+}

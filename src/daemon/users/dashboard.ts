@@ -1,0 +1,114 @@
+/**
+ * Serves the dashboard on a manager.
+ *
+ *     browser ──TLS──► HAProxy ──► the dashboard's server ──► a socket of the API that admits only sessions
+ */
+import { once } from 'node:events'
+import { rmSync } from 'node:fs'
+import { createServer, type IncomingMessage, type Server } from 'node:http'
+import { connect, isIP } from 'node:net'
+import { join } from 'node:path'
+import type { ApiRequest } from '../../api/server.ts'
+import { resourceExhausted, unavailable } from '../../base/errors.ts'
+import { RateLimit } from '../../base/rate-limit.ts'
+import { createDashboardServer, createToken, hashSecret, readBearer } from '../../dashboard/index.ts'
+import type { DashboardBackend } from '../../dashboard/index.ts'
+import { PRODUCT_ROOT } from '../paths.ts'
+import type { Gate, GateNeeds } from './gate.ts'
+
+/** More than HAProxy passes on at once. */
+const MAX_CONNECTIONS = 1_024
+/** Anybody can send a code. One that this manager does not know may be very new, so a few go to the leader. */
+const UNKNOWN_CODES = { perSecond: 2, burst: 50, maxKeys: 1 }
+
+export class TeamDashboard implements DashboardBackend {
+  readonly folder = join(PRODUCT_ROOT, 'dist/dashboard')
+  readonly scheme = 'https'
+  readonly #needs: GateNeeds
+  readonly #gate: Gate
+  readonly #socketPath: string
+  readonly #unknownCodes: RateLimit
+  readonly #api: Server
+  readonly #web = createDashboardServer(this)
+
+  constructor(needs: GateNeeds, gate: Gate, execRoot: string) {
+    this.#needs = needs
+    this.#gate = gate
+    this.#socketPath = join(execRoot, 'sessions.sock')
+    this.#unknownCodes = new RateLimit(needs, UNKNOWN_CODES)
+    const api = needs.createServer(MAX_CONNECTIONS)
+    this.#api = createServer(api.httpOptions)
+    api.serve(this.#api, { admit: () => undefined, enter: (request) => this.#enter(request) })
+    for (const server of [this.#api, this.#web])
+      server.on('error', (error) => needs.logger.warn({ error }, 'the dashboard cannot accept connections'))
+  }
+
+  async open(): Promise<void> {
+    if (this.#api.listening) return
+    rmSync(this.#socketPath, { force: true })
+    await once(this.#api.listen(this.#socketPath), 'listening')
+    this.#needs.parts.proxy.serveDashboard(this.#web)
+  }
+
+  close(): void {
+    this.#needs.parts.proxy.serveDashboard(undefined)
+    this.#api.close()
+  }
+
+  isOwnHost(host: string): boolean {
+    return host.replace(/:\d+$/, '') === this.#needs.directory.settings?.dashboardDomain
+  }
+
+  async logIn(code: string, request: IncomingMessage): Promise<string> {
+    const { control, directory } = this.#needs
+    const [codeHash, token] = [hashSecret(code), createToken()]
+    if (directory.find({ kind: 'link', id: codeHash }) === undefined && !this.#unknownCodes.take(''))
+      throw resourceExhausted('too-many-requests', 'too many wrong links; try again later', { facts: { status: 429 } })
+    const browser = formatBrowser(request.headers['user-agent'] ?? '')
+    await control.startSession({ codeHash, tokenHash: hashSecret(token), address: readAddress(request), browser })
+    await directory.confirm()
+    return token
+  }
+
+  async logOut(token: string): Promise<void> {
+    const { control, directory } = this.#needs
+    const id = hashSecret(token)
+    const session = directory.find({ kind: 'session', id })?.user.sessions.find(({ secretHash }) => secretHash === id)
+    if (session === undefined) return
+    await control.endSession({ reference: session.id, force: false })
+    await directory.confirm()
+  }
+
+  identify(token: string, request: IncomingMessage) {
+    return { Authorization: `Bearer ${token}`, 'X-Real-Ip': readAddress(request) }
+  }
+
+  async connect() {
+    return connect({ path: this.#socketPath, allowHalfOpen: true })
+  }
+
+  async #enter(request: ApiRequest) {
+    const { directory } = this.#needs
+    const credential = { kind: 'session', id: hashSecret(readBearer(request.message.headers)) } as const
+    // The session may have begun on another manager, and the page forgets its token after a refusal.
+    if (directory.find(credential) === undefined && !(await directory.isCurrent(false)))
+      throw unavailable('sessions-unconfirmed', 'this manager cannot reach the leader, so it cannot check your session')
+    return this.#gate.enter(request, credential)
+  }
+}
+
+/** HAProxy sets this header. */
+function readAddress({ headers }: IncomingMessage): string {
+  const address = String(headers['x-real-ip'])
+  return isIP(address) === 0 ? '' : address
+}
+
+/** In this order, because browsers also name those that they descend from. */
+const BROWSERS = Object.entries({ Edge: /Edg/, Firefox: /Firefox|FxiOS/, Chrome: /Chrome|CriOS/, Safari: /Safari/ })
+const SYSTEMS = Object.entries({ Android: /Android/, iOS: /iP(hone|ad)/, macOS: /Mac/, Windows: /Win/, Linux: /Linux/ })
+
+/** Returns only our own words, because an admin's terminal shows them. */
+function formatBrowser(userAgent: string): string {
+  const names = [BROWSERS, SYSTEMS].flatMap((known) => known.find(([, pattern]) => pattern.test(userAgent))?.[0] ?? [])
+  return names.join(' on ') || 'unknown'
+}
