@@ -24,10 +24,10 @@ export interface TlsFiles {
   readonly key: Buffer
 }
 
-/** Copies connections from a unix socket to port 2376 of a host. */
-const RELAY = `const net = require('node:net'), [path, host] = process.argv.slice(1)
+/** Copies connections from a unix socket to a port of a host. */
+const RELAY = `const net = require('node:net'), [path, host, port] = process.argv.slice(1)
 net.createServer({ allowHalfOpen: true }, (near) => {
-  const far = net.connect({ host, port: 2376, allowHalfOpen: true, noDelay: true })
+  const far = net.connect({ host, port, allowHalfOpen: true, noDelay: true })
   for (const [a, b] of [[near, far], [far, near]]) a.on('error', () => b.destroy()).pipe(b)
 }).listen(path, () => console.log('ready'))`
 
@@ -36,7 +36,7 @@ export class TestUsers implements Disposable {
   readonly folder = mkdtempSync(join(tmpdir(), 'users-'))
   readonly #cluster: TestCluster
   readonly #admin: TestHost
-  readonly #ports = new Map<TestHost, Promise<number>>()
+  readonly #ports = new Map<string, Promise<number>>()
   readonly #relays: { readonly child: ChildProcess; readonly server: Server }[] = []
 
   constructor(cluster: TestCluster, admin: TestHost) {
@@ -75,10 +75,10 @@ export class TestUsers implements Disposable {
     return { ca: read('ca'), cert: read('cert'), key: read('key') }
   }
 
-  /** Returns a port on 127.0.0.1 that leads to the manager's API for users. */
-  port(host = this.#admin): Promise<number> {
-    const port = this.#ports.get(host) ?? this.#relay(host)
-    this.#ports.set(host, port)
+  /** Returns a port on 127.0.0.1 that leads to the manager's API for users, or to another of its ports. */
+  port(host = this.#admin, target = 2376): Promise<number> {
+    const port = this.#ports.get(`${host.name} ${target}`) ?? this.#relay(host, target)
+    this.#ports.set(`${host.name} ${target}`, port)
     return port
   }
 
@@ -86,9 +86,9 @@ export class TestUsers implements Disposable {
     return new UserClient(typeof user === 'string' ? this.tls(user) : user, this.port(host))
   }
 
-  async #relay(host: TestHost): Promise<number> {
-    const path = join(this.folder, `${host.name}.sock`)
-    const [file, ...args] = this.#cluster.network.enterOutside([process.execPath, '-e', RELAY, path, host.address])
+  async #relay(host: TestHost, target: number): Promise<number> {
+    const path = join(this.folder, `${host.name}-${target}.sock`)
+    const [file, ...args] = this.#cluster.network.enterOutside([process.execPath, '-e', RELAY, path, host.address, `${target}`])
     const child = spawn(file, args, { stdio: ['ignore', 'pipe', 'inherit'] })
     const server = createServer({ allowHalfOpen: true, noDelay: true }, (near) => {
       const far = connect({ path, allowHalfOpen: true })
