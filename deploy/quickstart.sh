@@ -45,7 +45,7 @@ case "${1:-up}" in
 usage: deploy/quickstart.sh [up|down|status|stop NODE|start NODE]
 
   up      install what is missing, start the cluster and the demo services (the default)
-  status  show the nodes and the services
+  status  show the nodes, the services and a new link to the dashboard
   stop    switch off one node, as if its power failed
   start   switch it on again
   down    stop the cluster and remove all its data

@@ -12,6 +12,10 @@ services:
     networks: [front]
     deploy:
       replicas: 3
+      # After `essaim http enable`, port 80 of every node serves this host name.
+      labels:
+        traefik.enable: 'true'
+        traefik.http.routers.demo.rule: Host(`demo.example.org`)
       update_config:
         order: start-first
         parallelism: 1

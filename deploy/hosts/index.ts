@@ -125,6 +125,13 @@ export class HostNetwork {
     return host
   }
 
+  /** Starts a program outside all hosts. It outlives this process, and ends when the hosts are removed. */
+  spawnOnMachine(command: readonly string[]): void {
+    const cgroup = `/${this.options.name}/machine`
+    createCgroup(cgroup)
+    spawn('sh', ['-c', `${joinCgroup(cgroup)}; exec "$@"`, 'sh', ...command], { detached: true, stdio: 'ignore' }).unref()
+  }
+
   /** Ends all processes of a host, which another process may have added. Its state folder stays. */
   async killHost(name: string, lastOctet: number): Promise<void> {
     await killCgroup(`/${this.options.name}/${name}`)

@@ -11,6 +11,7 @@ import { promisify } from 'node:util'
 import { messageOf } from '../../src/base/errors.ts'
 import { examine, thisMachine } from '../../src/preflight/index.ts'
 import { HostNetwork, removeLeftovers, type Host } from '../hosts/index.ts'
+import { requestLink } from './dashboard.ts'
 import { DEMO_IMAGE_CHANGES, writeDemoRootfs } from './demo-image.ts'
 
 const run = promisify(execFile)
@@ -30,11 +31,11 @@ const HOSTS = [
   ['worker2', 22],
 ] as const
 const PORT = 8080
-/** Three web servers and the counter. */
-const TASKS = 4
+/** Three web servers, the counter and the visitors. */
+const TASKS = 5
 const COUNTER_PORT = 8081
 /** Each is deployed from deploy/examples/<name>.yaml. */
-const STACKS = ['demo', 'counter']
+const STACKS = ['demo', 'counter', 'visitors']
 /** This file is created when everything has started. If it is missing, an earlier start did not finish. */
 const FINISHED = join(STATE_DIR, 'finished')
 /**
@@ -88,6 +89,8 @@ async function up(): Promise<void> {
   await formCluster()
   step('building a demo image from this machine’s busybox')
   await importImage()
+  step('essaim http enable')
+  await essaim('manager1', 'http', 'enable')
   for (const stack of STACKS) {
     step(`deploying deploy/examples/${stack}.yaml`)
     say(
@@ -265,6 +268,7 @@ async function show(): Promise<void> {
     say(
       `  curl http://${PREFIX}.${octet}:${PORT}/  # ${name.padEnd(8)} → ${(await ask(`${PREFIX}.${octet}`)) ?? 'no answer'}`,
     )
+  const link = await requestLink(network, [join(ROOT, 'bin/essaim'), '-H', `unix://${socketOf(manager)}`])
   say(`
 Use the cluster with docker, or with bin/essaim:
   export DOCKER_HOST=unix://${socketOf(manager)}
@@ -282,7 +286,10 @@ Open a shell in a new container on the stack’s network:
 
 Each host’s Engine API is at ${RUN_DIR}/<host>.sock, its log in ${STATE_DIR}/<host>/essaimd.log.
 Stop the cluster and remove all its data:
-  deploy/quickstart.sh down`)
+  deploy/quickstart.sh down
+
+Open the dashboard. The link works once, and \`deploy/quickstart.sh status\` prints another:
+  ${link}`)
 }
 
 async function clean(): Promise<void> {

@@ -1,6 +1,6 @@
 /** Serves the dashboard on this machine's loopback, with the rights of the current context. */
 import { once } from 'node:events'
-import type { AddressInfo } from 'node:net'
+import type { AddressInfo, Socket } from 'node:net'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { LOGIN_FRAGMENT } from '../api-types/dashboard.ts'
@@ -67,6 +67,9 @@ export async function serveLocalDashboard(cli: Cli, port: number): Promise<void>
     )
   const backend = new LocalBackend(join(import.meta.dirname, 'dashboard'), client.endpoint)
   const server = createDashboardServer(backend)
+  // `closeAllConnections` would leave the shells open.
+  const sockets = new Set<Socket>()
+  server.on('connection', (socket) => sockets.add(socket.once('close', () => sockets.delete(socket))))
   await once(server.listen(port, '127.0.0.1'), 'listening').catch((error: unknown) => {
     throw failedPrecondition('listen', `cannot listen on port ${port}: ${messageOf(error)}`)
   })
@@ -76,5 +79,6 @@ export async function serveLocalDashboard(cli: Cli, port: number): Promise<void>
   printLink()
   createInterface({ input: cli.stdin, terminal: false, signal: cli.signal }).on('line', printLink)
   if (!cli.signal.aborted) await once(cli.signal, 'abort')
-  server.close().closeAllConnections()
+  server.close()
+  for (const socket of sockets) socket.destroy()
 }

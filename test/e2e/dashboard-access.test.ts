@@ -49,7 +49,9 @@ before(async () => {
     `--host-resolver-rules=MAP *.example.org 127.0.0.1:${(network.address() as AddressInfo).port}`,
   ])
   await Promise.all([cluster.formSwarm(['m1', 'm2', 'm3']), cluster.importDemoImage(IMAGE, [m1, w1]), pebble.start()])
-  await createService('shop_web', ['--label=com.docker.stack.namespace=shop', '--constraint=node.role==worker', IMAGE])
+  const stack = '--label=com.docker.stack.namespace=shop'
+  await m1.docker('network', 'create', '--driver=overlay', stack, 'shop_default')
+  await createService('shop_web', [stack, '--network=shop_default', '--constraint=node.role==worker', IMAGE])
 })
 afterEach(() => Promise.all(pages.splice(0).map((page) => page.context().close())))
 after(async () => {
@@ -110,6 +112,11 @@ const tryShell = (page: Page, site: string, execId: string, token: string): Prom
     shell.onmessage = async ({ data }) => { const text = await data.text(); (output += text).includes('42') && resolve(true) }
     shell.onclose = () => resolve(false)
   })`)
+
+async function findOwnSession(page: Page): Promise<DashboardSession> {
+  const sessions = JSON.parse((await call(page, 'GET /dashboard/sessions')).text) as DashboardSession[]
+  return sessions.find(({ Current }) => Current)!
+}
 
 const listSessions = async () => (await m1.api('GET', '/dashboard/sessions')).body as DashboardSession[]
 
@@ -184,7 +191,7 @@ test("a link logs in once, with its user's rights, and no log or answer has its 
     assert.equal((await call(page, route)).status, 403, route)
   assert.equal((await call(page, 'POST /dashboard/links', { User: 'boss' })).status, 403)
   const Labels = { 'traefik.enable': 'true', 'traefik.http.routers.a.rule': 'Host(`cluster.example.org`)' }
-  const spec = { Name: 'shop_fake', Labels, TaskTemplate: { ContainerSpec: { Image: IMAGE } } }
+  const spec = { Name: 'shop_fake', Labels, TaskTemplate: { ContainerSpec: { Image: IMAGE }, Networks: [{ Target: 'shop_default' }] } }
   await essaim(`user update ana --domain-add cluster.example.org --image-add ${IMAGE}`)
   entry = m1
   assert.match((await call(await logIn('ana'), 'POST /services/create', spec)).text, /the dashboard's domain/)
@@ -216,9 +223,7 @@ test('neither the cookie nor the token alone is a session, and a sibling domain 
 test('an ended session loses its page and its shell, and users see only their own sessions', async () => {
   await essaim('user add eye --role viewer')
   const [page, viewer] = [await logIn('ana'), await logIn('eye')]
-  const own = (JSON.parse((await call(page, 'GET /dashboard/sessions')).text) as DashboardSession[]).find(
-    ({ Current }) => Current,
-  )!
+  const own = await findOwnSession(page)
   assert.doesNotMatch((await call(viewer, 'GET /dashboard/sessions')).text, /"ana"/)
   assert.equal((await call(viewer, `DELETE /dashboard/sessions/${own.ID}`)).status, 404)
   assert.ok(await tryShell(page, SITE, await createExec(page), await readToken(page)))
@@ -231,9 +236,10 @@ test('an ended session loses its page and its shell, and users see only their ow
 
 test('logging out ends the session on the managers', async () => {
   const page = await logIn('eye')
+  const { ID } = await findOwnSession(page)
   await page.getByRole('button', { name: 'Log out' }).click()
   await untilLoggedOut(page)
-  assert.ok((await listSessions()).every(({ User }) => User !== 'eye'))
+  assert.ok((await listSessions()).every((session) => session.ID !== ID))
 })
 
 test('disabling the dashboard ends all sessions for good', async () => {

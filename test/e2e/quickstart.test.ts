@@ -47,6 +47,12 @@ async function assertCounterKeepsItsData(): Promise<void> {
   assert.match(stdout, /visit 1 on node (\w+)$.*switched off.*visit 2 on node \1$.*visit 3 on node (?!\1)/ms)
 }
 
+async function assertEndsWithLink(output: string): Promise<void> {
+  const [, origin = '', Code] = /(http:\S+)\/#login=(\S+)\n$/.exec(output) ?? assert.fail(output)
+  const reply = await fetch(`${origin}/login`, { method: 'POST', headers: { origin }, body: JSON.stringify({ Code }) })
+  assert.match(await reply.text(), /"Token"/)
+}
+
 /** Interrupts the quick start when its first daemon answers, so that it leaves an incomplete cluster. */
 async function startHalfway(): Promise<void> {
   const run = spawn(SCRIPT, [], { stdio: 'ignore' })
@@ -77,6 +83,8 @@ test(
       const again = await runCommand(SCRIPT, [])
       assert.equal(again.status, 0, again.stderr)
       assert.match(again.stdout, /the cluster is already running/)
+      for (const { stdout } of [up, again]) await assertEndsWithLink(stdout)
+      await eventually('the visitors', async () => (await essaim('service', 'logs', 'demo_web')).includes('url:/missing'))
       await essaim('run', '--detach', '--cgroup-parent', PARENT, 'essaim/demo:1')
       assert.notDeepEqual(cgroupsIn(PARENT), [])
       await eventually('the requests in the service’s log', async () =>

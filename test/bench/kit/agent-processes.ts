@@ -13,15 +13,16 @@ export class AgentProcesses {
   readonly #waiting = new Set<() => void>()
   #failed: Error | undefined
 
-  constructor(token: string, count: number, managers: readonly string[]) {
+  /** @param node the command that starts Node.js, for agents in another network namespace */
+  constructor(token: string, count: number, managers: readonly string[], node: readonly string[] = [process.execPath]) {
     const sizes = Array.from({ length: Math.ceil(count / AGENTS_PER_PROCESS) }, (_, at) =>
       Math.min(AGENTS_PER_PROCESS, count - at * AGENTS_PER_PROCESS),
     )
-    this.#processes = sizes.map((size) => this.#fork([token, String(size), ...managers]))
+    this.#processes = sizes.map((size) => this.#fork([token, String(size), ...managers], node))
   }
 
-  #fork(parameters: readonly string[]): ChildProcess {
-    const child = fork(join(import.meta.dirname, 'fleet.ts'), parameters)
+  #fork(parameters: readonly string[], [execPath, ...execArgv]: readonly string[]): ChildProcess {
+    const child = fork(join(import.meta.dirname, 'fleet.ts'), parameters, { execPath, execArgv })
     const wake = (): void => this.#waiting.forEach((look) => look())
     child.on('message', (message: FleetMessage) => {
       this.#lastMessages.set(child, message)

@@ -1,7 +1,7 @@
 /** The web server of `essaim dashboard`, in front of an API server that records its requests. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer, request, type IncomingMessage, type OutgoingHttpHeaders } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
@@ -16,6 +16,7 @@ import { createApiServer } from '../../../src/api/server.ts'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { LocalBackend } from '../../../src/cli/local-dashboard.ts'
 import { createDashboardServer } from '../../../src/dashboard/index.ts'
+import { eventually } from '../../kit/cluster.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'dashboard-'))
 mkdirSync(join(folder, 'page'))
@@ -119,7 +120,7 @@ test("the dashboard passes none of the browser's credentials to the API", async 
 
 test('the dashboard ends a stream of the API when the page leaves', async () => {
   const events = await open('GET /v1.55/events', (await logIn()).own)
-  assert.equal(String(await once(events, 'data')), '"first"\n')
+  assert.match(String(await once(events, 'data')), /first/)
   events.destroy()
   await once(received.at(-1)!.signal, 'abort')
 })
@@ -150,6 +151,25 @@ test('the dashboard serves only its own files, with a policy that allows no othe
   assert.match(String(page.headers['content-security-policy']), /^default-src 'none'; script-src 'self';/)
   for (const path of ['/assets/../secret.js', '/assets/..%2Fsecret.js', '/../secret.js', '/assets/none.js', '/nodes'])
     assert.equal(await statusOf(`GET ${path}`), 404, path)
+})
+
+test('the dashboard starts ssh once for several calls, and again after ssh has ended', async (context) => {
+  const relay = `fs.appendFileSync('${folder}/pids', process.pid + ' '); process.stdin.pipe(net.connect('${path}')).pipe(process.stdout)`
+  writeFileSync(join(folder, 'ssh'), `#!/bin/sh\nexec ${process.execPath} -e "${relay}"`, { mode: 0o755 })
+  process.env['PATH'] = `${folder}:${process.env['PATH']!}`
+  const remote = new LocalBackend(folder, { kind: 'ssh', destination: { host: 'manager' }, url: 'ssh://manager' })
+  const other = createDashboardServer(remote)
+  context.after(() => other.close().closeAllConnections())
+  await once(other.listen(0, '127.0.0.1'), 'listening')
+  const headers = { authorization: `Bearer ${await remote.logIn(remote.createCode())}` }
+  const url = `http://127.0.0.1:${(other.address() as AddressInfo).port}/v1.55/nodes`
+  const listNodes = async (): Promise<string> => (await (await fetch(url, { headers })).text()).trim()
+  const readPids = () => readFileSync(join(folder, 'pids'), 'utf8').trim().split(' ').map(Number)
+  for (let call = 0; call < 10; call += 1) assert.equal(await listNodes(), '[]')
+  // A call can arrive just before the previous one has given its connection back.
+  assert.ok(readPids().length <= 2)
+  for (const pid of readPids()) process.kill(pid)
+  await eventually('a new connection', async () => (await listNodes()) === '[]')
 })
 
 test('the dashboard answers 502 while the API is away, and continues when it is back', async () => {

@@ -1,0 +1,43 @@
+/** Keeps `essaim dashboard` running in the background, and asks it for links. */
+import { execFileSync } from 'node:child_process'
+import { closeSync, constants, openSync, readFileSync, rmSync, writeFileSync, writeSync } from 'node:fs'
+import { join } from 'node:path'
+import { setTimeout as delay } from 'node:timers/promises'
+import type { HostNetwork } from '../hosts/index.ts'
+
+const LINK_DEADLINE_MS = 60_000
+
+/**
+ * Returns a new one-time link. Starts the command if it is not running.
+ *
+ * @param essaim the program, with the flags that choose a manager
+ */
+export async function requestLink(network: HostNetwork, essaim: readonly string[]): Promise<string> {
+  const [keys, output] = [join(network.options.stateDir, 'dashboard.in'), join(network.options.stateDir, 'dashboard.out')]
+  // A link gives the rights of root. The command appends, so this also removes the earlier links.
+  writeFileSync(output, '', { mode: 0o600 })
+  if (!pressEnter(keys)) {
+    rmSync(keys, { force: true })
+    execFileSync('mkfifo', ['--mode=600', keys])
+    // The command also holds the pipe's other end, so that its input never ends.
+    const script = 'keys=$1 output=$2; shift 2; exec "$@" dashboard <>"$keys" >>"$output" 2>&1'
+    network.spawnOnMachine(['sh', '-c', script, 'sh', keys, output, ...essaim])
+  }
+  for (const deadline = performance.now() + LINK_DEADLINE_MS; performance.now() < deadline; await delay(50)) {
+    const link = /^http:.*(?=\n)/m.exec(readFileSync(output, 'utf8'))?.[0]
+    if (link !== undefined) return link
+  }
+  throw new Error(`essaim dashboard prints no link: ${readFileSync(output, 'utf8')}`)
+}
+
+/** Returns false if no process reads the pipe. */
+function pressEnter(pipe: string): boolean {
+  try {
+    const file = openSync(pipe, constants.O_WRONLY | constants.O_NONBLOCK)
+    writeSync(file, '\n')
+    closeSync(file)
+    return true
+  } catch {
+    return false
+  }
+}
