@@ -55,6 +55,7 @@ import {
   StoredUser,
   Task,
   TaskSpec,
+  UserSession,
   UserSpec,
   Volume,
 } from "./objects.ts";
@@ -490,6 +491,23 @@ export interface ApiCertificate {
   readonly certificatePem: string;
   readonly caPem: string;
   readonly notAfterMs: number;
+}
+
+export interface UpdateDashboardRequest {
+  /** Empty to disable the dashboard. */
+  readonly domain: string;
+}
+
+export interface CreateLinkRequest {
+  readonly user: string;
+  readonly codeHash: string;
+}
+
+export interface StartSessionRequest {
+  readonly codeHash: string;
+  readonly tokenHash: string;
+  readonly address: string;
+  readonly browser: string;
 }
 
 /** Only for users. Finds the task of a container among those that the caller may see. */
@@ -4620,6 +4638,185 @@ export const ApiCertificate = {
   },
 };
 
+function createBaseUpdateDashboardRequest(): UpdateDashboardRequest {
+  return { domain: "" };
+}
+
+export const UpdateDashboardRequest = {
+  encode(message: UpdateDashboardRequest, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.domain !== "") {
+      writer.uint32(10).string(message.domain);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): UpdateDashboardRequest {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseUpdateDashboardRequest() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.domain = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<UpdateDashboardRequest>): UpdateDashboardRequest {
+    return UpdateDashboardRequest.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<UpdateDashboardRequest>): UpdateDashboardRequest {
+    const message = createBaseUpdateDashboardRequest() as any;
+    message.domain = object.domain ?? "";
+    return message;
+  },
+};
+
+function createBaseCreateLinkRequest(): CreateLinkRequest {
+  return { user: "", codeHash: "" };
+}
+
+export const CreateLinkRequest = {
+  encode(message: CreateLinkRequest, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.user !== "") {
+      writer.uint32(10).string(message.user);
+    }
+    if (message.codeHash !== "") {
+      writer.uint32(18).string(message.codeHash);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): CreateLinkRequest {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseCreateLinkRequest() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.user = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.codeHash = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<CreateLinkRequest>): CreateLinkRequest {
+    return CreateLinkRequest.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<CreateLinkRequest>): CreateLinkRequest {
+    const message = createBaseCreateLinkRequest() as any;
+    message.user = object.user ?? "";
+    message.codeHash = object.codeHash ?? "";
+    return message;
+  },
+};
+
+function createBaseStartSessionRequest(): StartSessionRequest {
+  return { codeHash: "", tokenHash: "", address: "", browser: "" };
+}
+
+export const StartSessionRequest = {
+  encode(message: StartSessionRequest, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.codeHash !== "") {
+      writer.uint32(10).string(message.codeHash);
+    }
+    if (message.tokenHash !== "") {
+      writer.uint32(18).string(message.tokenHash);
+    }
+    if (message.address !== "") {
+      writer.uint32(26).string(message.address);
+    }
+    if (message.browser !== "") {
+      writer.uint32(34).string(message.browser);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): StartSessionRequest {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseStartSessionRequest() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.codeHash = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.tokenHash = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.address = reader.string();
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.browser = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<StartSessionRequest>): StartSessionRequest {
+    return StartSessionRequest.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<StartSessionRequest>): StartSessionRequest {
+    const message = createBaseStartSessionRequest() as any;
+    message.codeHash = object.codeHash ?? "";
+    message.tokenHash = object.tokenHash ?? "";
+    message.address = object.address ?? "";
+    message.browser = object.browser ?? "";
+    return message;
+  },
+};
+
 function createBaseFindContainerRequest(): FindContainerRequest {
   return { reference: "", enters: false };
 }
@@ -5733,6 +5930,42 @@ export const ControlService = {
     responseSerialize: (value: ApiCertificate) => Buffer.from(ApiCertificate.encode(value).finish()),
     responseDeserialize: (value: Buffer) => ApiCertificate.decode(value),
   },
+  updateDashboard: {
+    path: "/essaim.v1.Control/UpdateDashboard",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: UpdateDashboardRequest) => Buffer.from(UpdateDashboardRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => UpdateDashboardRequest.decode(value),
+    responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => Empty.decode(value),
+  },
+  createLink: {
+    path: "/essaim.v1.Control/CreateLink",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: CreateLinkRequest) => Buffer.from(CreateLinkRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => CreateLinkRequest.decode(value),
+    responseSerialize: (value: UserSession) => Buffer.from(UserSession.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => UserSession.decode(value),
+  },
+  startSession: {
+    path: "/essaim.v1.Control/StartSession",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: StartSessionRequest) => Buffer.from(StartSessionRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => StartSessionRequest.decode(value),
+    responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => Empty.decode(value),
+  },
+  endSession: {
+    path: "/essaim.v1.Control/EndSession",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: RemoveRequest) => Buffer.from(RemoveRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => RemoveRequest.decode(value),
+    responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => Empty.decode(value),
+  },
   findContainer: {
     path: "/essaim.v1.Control/FindContainer",
     requestStream: false,
@@ -5850,6 +6083,10 @@ export interface ControlServer extends UntypedServiceImplementation {
   putUser: handleUnaryCall<PutUserRequest, StoredUser>;
   removeUser: handleUnaryCall<RemoveRequest, Empty>;
   issueApiCertificate: handleUnaryCall<ApiCertificateRequest, ApiCertificate>;
+  updateDashboard: handleUnaryCall<UpdateDashboardRequest, Empty>;
+  createLink: handleUnaryCall<CreateLinkRequest, UserSession>;
+  startSession: handleUnaryCall<StartSessionRequest, Empty>;
+  endSession: handleUnaryCall<RemoveRequest, Empty>;
   findContainer: handleUnaryCall<FindContainerRequest, Task>;
   watch: handleServerStreamingCall<WatchRequest, WatchEvent>;
   /** Only for the essaimd of this manager's machine. */
@@ -6808,6 +7045,63 @@ export interface ControlClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: ApiCertificate) => void,
+  ): ClientUnaryCall;
+  updateDashboard(
+    request: UpdateDashboardRequest,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  updateDashboard(
+    request: UpdateDashboardRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  updateDashboard(
+    request: UpdateDashboardRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  createLink(
+    request: CreateLinkRequest,
+    callback: (error: ServiceError | null, response: UserSession) => void,
+  ): ClientUnaryCall;
+  createLink(
+    request: CreateLinkRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: UserSession) => void,
+  ): ClientUnaryCall;
+  createLink(
+    request: CreateLinkRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: UserSession) => void,
+  ): ClientUnaryCall;
+  startSession(
+    request: StartSessionRequest,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  startSession(
+    request: StartSessionRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  startSession(
+    request: StartSessionRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  endSession(request: RemoveRequest, callback: (error: ServiceError | null, response: Empty) => void): ClientUnaryCall;
+  endSession(
+    request: RemoveRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  endSession(
+    request: RemoveRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Empty) => void,
   ): ClientUnaryCall;
   findContainer(
     request: FindContainerRequest,

@@ -1488,6 +1488,8 @@ export interface ApiSettings {
   readonly caKeyPem: string;
   /** Counts the changes of these settings and of users. */
   readonly revision: number;
+  /** The name under which the managers serve the dashboard. Empty if they do not. It does not depend on `enabled`. */
+  readonly dashboardDomain: string;
 }
 
 export interface UserSpec {
@@ -1522,12 +1524,25 @@ export interface StoredUser {
     | undefined;
   /** Only these certificates identify the user. A signature of the CA is not enough. */
   readonly certificates: readonly StoredUser_Certificate[];
+  readonly sessions: readonly UserSession[];
 }
 
 export interface StoredUser_Certificate {
   /** SHA-256, as OpenSSL shows it. */
   readonly fingerprint: string;
   readonly notAfterMs: number;
+}
+
+/** A login at the dashboard. It begins as a link. Opening the link starts it, and replaces its secret. */
+export interface UserSession {
+  readonly id: string;
+  /** SHA-256 of the link's code, and later of the session's token. */
+  readonly secretHash: string;
+  readonly started: boolean;
+  readonly createdAtMs: number;
+  readonly notAfterMs: number;
+  readonly address: string;
+  readonly browser: string;
 }
 
 /**
@@ -12840,7 +12855,7 @@ export const AlertTarget = {
 };
 
 function createBaseApiSettings(): ApiSettings {
-  return { enabled: false, port: 0, names: [], caPem: "", caKeyPem: "", revision: 0 };
+  return { enabled: false, port: 0, names: [], caPem: "", caKeyPem: "", revision: 0, dashboardDomain: "" };
 }
 
 export const ApiSettings = {
@@ -12862,6 +12877,9 @@ export const ApiSettings = {
     }
     if (message.revision !== 0) {
       writer.uint32(48).int64(message.revision);
+    }
+    if (message.dashboardDomain !== "") {
+      writer.uint32(58).string(message.dashboardDomain);
     }
     return writer;
   },
@@ -12915,6 +12933,13 @@ export const ApiSettings = {
 
           message.revision = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 7:
+          if (tag !== 58) {
+            break;
+          }
+
+          message.dashboardDomain = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -12935,6 +12960,7 @@ export const ApiSettings = {
     message.caPem = object.caPem ?? "";
     message.caKeyPem = object.caKeyPem ?? "";
     message.revision = object.revision ?? 0;
+    message.dashboardDomain = object.dashboardDomain ?? "";
     return message;
   },
 };
@@ -13167,7 +13193,7 @@ export const UserSpec_Grant = {
 };
 
 function createBaseStoredUser(): StoredUser {
-  return { id: "", meta: undefined, spec: undefined, certificates: [] };
+  return { id: "", meta: undefined, spec: undefined, certificates: [], sessions: [] };
 }
 
 export const StoredUser = {
@@ -13183,6 +13209,9 @@ export const StoredUser = {
     }
     for (const v of message.certificates) {
       StoredUser_Certificate.encode(v!, writer.uint32(34).fork()).ldelim();
+    }
+    for (const v of message.sessions) {
+      UserSession.encode(v!, writer.uint32(42).fork()).ldelim();
     }
     return writer;
   },
@@ -13222,6 +13251,13 @@ export const StoredUser = {
 
           message.certificates.push(StoredUser_Certificate.decode(reader, reader.uint32()));
           continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.sessions.push(UserSession.decode(reader, reader.uint32()));
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -13240,6 +13276,7 @@ export const StoredUser = {
     message.meta = (object.meta !== undefined && object.meta !== null) ? Meta.fromPartial(object.meta) : undefined;
     message.spec = (object.spec !== undefined && object.spec !== null) ? UserSpec.fromPartial(object.spec) : undefined;
     message.certificates = object.certificates?.map((e) => StoredUser_Certificate.fromPartial(e)) || [];
+    message.sessions = object.sessions?.map((e) => UserSession.fromPartial(e)) || [];
     return message;
   },
 };
@@ -13296,6 +13333,117 @@ export const StoredUser_Certificate = {
     const message = createBaseStoredUser_Certificate() as any;
     message.fingerprint = object.fingerprint ?? "";
     message.notAfterMs = object.notAfterMs ?? 0;
+    return message;
+  },
+};
+
+function createBaseUserSession(): UserSession {
+  return { id: "", secretHash: "", started: false, createdAtMs: 0, notAfterMs: 0, address: "", browser: "" };
+}
+
+export const UserSession = {
+  encode(message: UserSession, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    if (message.secretHash !== "") {
+      writer.uint32(18).string(message.secretHash);
+    }
+    if (message.started !== false) {
+      writer.uint32(24).bool(message.started);
+    }
+    if (message.createdAtMs !== 0) {
+      writer.uint32(32).int64(message.createdAtMs);
+    }
+    if (message.notAfterMs !== 0) {
+      writer.uint32(40).int64(message.notAfterMs);
+    }
+    if (message.address !== "") {
+      writer.uint32(50).string(message.address);
+    }
+    if (message.browser !== "") {
+      writer.uint32(58).string(message.browser);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): UserSession {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseUserSession() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.id = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.secretHash = reader.string();
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.started = reader.bool();
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.createdAtMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 5:
+          if (tag !== 40) {
+            break;
+          }
+
+          message.notAfterMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 6:
+          if (tag !== 50) {
+            break;
+          }
+
+          message.address = reader.string();
+          continue;
+        case 7:
+          if (tag !== 58) {
+            break;
+          }
+
+          message.browser = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<UserSession>): UserSession {
+    return UserSession.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<UserSession>): UserSession {
+    const message = createBaseUserSession() as any;
+    message.id = object.id ?? "";
+    message.secretHash = object.secretHash ?? "";
+    message.started = object.started ?? false;
+    message.createdAtMs = object.createdAtMs ?? 0;
+    message.notAfterMs = object.notAfterMs ?? 0;
+    message.address = object.address ?? "";
+    message.browser = object.browser ?? "";
     return message;
   },
 };

@@ -20,7 +20,7 @@ export class ApiProxy extends Agent {
   readonly #connect: () => Promise<Duplex>
 
   constructor(connect: () => Promise<Duplex>) {
-    super({ keepAlive: true, maxFreeSockets: MAX_IDLE_CONNECTIONS })
+    super({ keepAlive: true, keepAliveMsecs: 5_000, maxFreeSockets: MAX_IDLE_CONNECTIONS })
     this.#connect = connect
   }
 

@@ -60,6 +60,8 @@ const HEADERS = new Map([
 const COOKIE = '__Host-essaim'
 /** Longer than any session. The server decides when that ends. */
 const COOKIE_SECONDS = 400 * 86_400
+/** Longer than the pauses of an open page, so that no call meets a connection that is being closed. */
+const IDLE_CONNECTION_MS = 120_000
 const MAX_LOGIN_BYTES = 1_024
 const API_PATH = /^\/v1\.\d+\//
 const EXEC_PATH = /^\/v1\.\d+\/exec\/[\w.-]+\/start$/
@@ -80,7 +82,7 @@ export function createDashboardServer(backend: DashboardBackend): Server {
     await backend.logOut(token)
     response.writeHead(204).end()
   }
-  return createServer({ noDelay: true }, (request, response) => {
+  return createServer({ noDelay: true, keepAliveTimeout: IDLE_CONNECTION_MS }, (request, response) => {
     answer(request, response).catch((error: unknown) => refuse(response, error))
   })
     .on('upgrade', (request: IncomingMessage, socket: Socket) => {

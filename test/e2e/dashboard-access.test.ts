@@ -242,12 +242,15 @@ test('logging out ends the session on the managers', async () => {
   assert.ok((await listSessions()).every((session) => session.ID !== ID))
 })
 
-test('disabling the dashboard ends all sessions for good', async () => {
+test('disabling the dashboard or the API ends all sessions for good', async () => {
   assert.notDeepEqual(await listSessions(), [])
   assert.equal(await follow('Turn it off'), 'Dashboard: disabled')
   assert.match(await refusalOf('dashboard link ana'), /run "essaim dashboard enable" first/)
   await follow('Serve it to a team')
   assert.deepEqual(await listSessions(), [])
+  await essaim('api disable')
+  assert.equal(await essaim('dashboard status'), 'Dashboard: disabled')
+  await follow('Serve it to a team')
 })
 
 test('a session outlives its manager, and both dashboards stay readable without a majority', async () => {
