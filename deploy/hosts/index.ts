@@ -129,7 +129,10 @@ export class HostNetwork {
   spawnOnMachine(command: readonly string[]): void {
     const cgroup = `/${this.options.name}/machine`
     createCgroup(cgroup)
-    spawn('sh', ['-c', `${joinCgroup(cgroup)}; exec "$@"`, 'sh', ...command], { detached: true, stdio: 'ignore' }).unref()
+    spawn('sh', ['-c', `${joinCgroup(cgroup)}; exec "$@"`, 'sh', ...command], {
+      detached: true,
+      stdio: 'ignore',
+    }).unref()
   }
 
   /** Ends all processes of a host, which another process may have added. Its state folder stays. */

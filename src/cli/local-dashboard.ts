@@ -6,7 +6,13 @@ import { createInterface } from 'node:readline'
 import { LOGIN_FRAGMENT } from '../api-types/dashboard.ts'
 import type { SystemInfo } from '../api-types/system.ts'
 import { failedPrecondition, messageOf, unauthenticated } from '../base/errors.ts'
-import { createDashboardServer, createCode, createToken, hashSecret, type DashboardBackend } from '../dashboard/index.ts'
+import {
+  createDashboardServer,
+  createCode,
+  createToken,
+  hashSecret,
+  type DashboardBackend,
+} from '../dashboard/index.ts'
 import type { Cli } from './command.ts'
 import type { EngineEndpoint } from './endpoint.ts'
 import { dialForReuse } from './transport.ts'

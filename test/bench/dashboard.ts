@@ -73,7 +73,9 @@ async function visit(): Promise<{ readonly page: Page; readonly shownMs: number;
 /** Returns the times between frames while the pointer crosses the map and a service gets new tasks. */
 async function measureFrames(page: Page, name: string, role: string): Promise<readonly number[]> {
   await page.locator('[data-task]').first().scrollIntoViewIfNeeded()
-  await page.evaluate(`times = []; void (function note() { requestAnimationFrame((at) => { times.push(at); note() }) })()`)
+  await page.evaluate(
+    `times = []; void (function note() { requestAnimationFrame((at) => { times.push(at); note() }) })()`,
+  )
   await createService(name, role === 'worker' ? 50 : 2, role)
   for (let step = 0; step < 50; step += 1) await Promise.all([page.mouse.move(300 + step * 20, 450), sleep(100)])
   return page.evaluate('times.slice(1).map((at, index) => at - times[index]).sort((a, b) => a - b)')

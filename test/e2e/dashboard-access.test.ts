@@ -32,7 +32,10 @@ const network = createServer((near) => {
   connections.add(near.on('error', () => undefined))
   void users.port(entry, 443).then((port) => {
     const far = connect(port, '127.0.0.1').on('error', () => near.destroy())
-    near.once('close', () => far.destroy()).pipe(far).pipe(near)
+    near
+      .once('close', () => far.destroy())
+      .pipe(far)
+      .pipe(near)
   })
 })
 
@@ -92,7 +95,9 @@ async function call(page: Page, route: string, body?: object): Promise<{ status:
   const [method, path] = route.split(' ')
   const headers = { Authorization: `Bearer ${await readToken(page)}`, 'Content-Type': 'application/json' }
   const request = JSON.stringify({ method, headers, body: JSON.stringify(body) })
-  return page.evaluate(`fetch('/v1.55${path!}', ${request}).then(async (r) => ({ status: r.status, text: await r.text() }))`)
+  return page.evaluate(
+    `fetch('/v1.55${path!}', ${request}).then(async (r) => ({ status: r.status, text: await r.text() }))`,
+  )
 }
 
 async function createExec(page: Page): Promise<string> {
@@ -135,7 +140,11 @@ test('essaim dashboard needs no set-up, its link works once, and a shell reaches
 
 test('hostile hostnames, labels, commands and log lines are only text on every page', async () => {
   const fields = ['--label', '--container-label', '--env'].map((flag) => `${flag}=x=${HOSTILE}`)
-  const print = ['sh', '-c', 'printf "%s\\n{\\"a\\":\\"<b id=x>\\"}\\n\\033]8;;javascript:pwned=1\\007x\\n" "$0"; exit 1']
+  const print = [
+    'sh',
+    '-c',
+    'printf "%s\\n{\\"a\\":\\"<b id=x>\\"}\\n\\033]8;;javascript:pwned=1\\007x\\n" "$0"; exit 1',
+  ]
   const stack = `--label=com.docker.stack.namespace=${HOSTILE}`
   await createService('hostile', [...fields, stack, '--restart-condition=none', IMAGE, ...print, HOSTILE])
   await eventually('the log', async () => (await m1.docker('service', 'logs', 'hostile')).includes('<b id=x>'))
@@ -163,7 +172,11 @@ test('the managers serve the dashboard with an ordered certificate, and a worker
   assert.match(await refusalOf('dashboard enable --domain cluster.example.org'), /needs the HTTP ingress/)
   await essaim(`http enable --acme-directory ${pebble.directoryUrl} --acme-ca ${pebble.folder}/ca.pem`)
   const router = ['rule=Host(`evil.example.org`) || PathPrefix(`/`)', 'priority=1000000', 'tls=true']
-  const labels = ['enable=true', 'http.services.e.loadbalancer.server.port=80', ...router.map((each) => `http.routers.e.${each}`)]
+  const labels = [
+    'enable=true',
+    'http.services.e.loadbalancer.server.port=80',
+    ...router.map((each) => `http.routers.e.${each}`),
+  ]
   await createService('evil', [...labels.map((label) => `--label=traefik.${label}`), IMAGE])
   assert.match(await refusalOf('dashboard enable --domain evil.example.org'), /evil serves evil.example.org/)
   assert.match(await refusalOf('dashboard enable --domain "*.example.org"'), /Domain must be a host name/)
@@ -191,8 +204,12 @@ test("a link logs in once, with its user's rights, and no log or answer has its 
     assert.equal((await call(page, route)).status, 403, route)
   assert.equal((await call(page, 'POST /dashboard/links', { User: 'boss' })).status, 403)
   const Labels = { 'traefik.enable': 'true', 'traefik.http.routers.a.rule': 'Host(`cluster.example.org`)' }
-  const spec = { Name: 'shop_fake', Labels, TaskTemplate: { ContainerSpec: { Image: IMAGE }, Networks: [{ Target: 'shop_default' }] } }
-  await essaim(`user update ana --domain-add cluster.example.org --image-add ${IMAGE}`)
+  const spec = {
+    Name: 'shop_fake',
+    Labels,
+    TaskTemplate: { ContainerSpec: { Image: IMAGE }, Networks: [{ Target: 'shop_default' }] },
+  }
+  await essaim(`user update ana --domain-add cluster.example.org --image-add essaim/demo`)
   entry = m1
   assert.match((await call(await logIn('ana'), 'POST /services/create', spec)).text, /the dashboard's domain/)
   entry = m2
@@ -200,7 +217,13 @@ test("a link logs in once, with its user's rights, and no log or answer has its 
     const text = await essaim('audit')
     return /ana +198\.18\.60\.1 +dashboard disable +refused/.test(text) && text
   })
-  const written = [audit, await essaim('user inspect ana'), await essaim('dashboard sessions'), m1.log(), m2.log()].join()
+  const written = [
+    audit,
+    await essaim('user inspect ana'),
+    await essaim('dashboard sessions'),
+    m1.log(),
+    m2.log(),
+  ].join()
   for (const secret of [link.split('=')[1]!, value, await readToken(page)]) assert.ok(!written.includes(secret))
 })
 
@@ -215,7 +238,9 @@ test('neither the cookie nor the token alone is a session, and a sibling domain 
   await eventually('the sibling', async () => (await sibling.goto('https://evil.example.org/'))?.ok())
   assert.equal(await tryShell(sibling, SITE, execId, token), false)
   const refused = sibling.waitForResponse(`${SITE}/logout`)
-  await sibling.evaluate(`document.body.innerHTML = '<form method=post action=${SITE}/logout>'; document.forms[0].submit()`)
+  await sibling.evaluate(
+    `document.body.innerHTML = '<form method=post action=${SITE}/logout>'; document.forms[0].submit()`,
+  )
   assert.equal((await refused).status(), 403)
   assert.ok(await tryShell(page, SITE, execId, token))
 })
@@ -263,7 +288,10 @@ test('a session outlives its manager, and both dashboards stay readable without 
   await m3.host.kill()
   // The relay does not notice a dead machine.
   for (const near of connections) near.destroy()
-  await eventually('a change on the other manager', async () => (await call(team, 'POST /dashboard/links', {})).status === 200)
+  await eventually(
+    'a change on the other manager',
+    async () => (await call(team, 'POST /dashboard/links', {})).status === 200,
+  )
   await m2.host.kill()
   for (const page of [team, own]) {
     await page.getByText('The managers have no majority.').first().waitFor()

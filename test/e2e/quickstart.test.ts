@@ -84,7 +84,9 @@ test(
       assert.equal(again.status, 0, again.stderr)
       assert.match(again.stdout, /the cluster is already running/)
       for (const { stdout } of [up, again]) await assertEndsWithLink(stdout)
-      await eventually('the visitors', async () => (await essaim('service', 'logs', 'demo_web')).includes('url:/missing'))
+      await eventually('the visitors', async () =>
+        (await essaim('service', 'logs', 'demo_web')).includes('url:/missing'),
+      )
       await essaim('run', '--detach', '--cgroup-parent', PARENT, 'essaim/demo:1')
       assert.notDeepEqual(cgroupsIn(PARENT), [])
       await eventually('the requests in the service’s log', async () =>

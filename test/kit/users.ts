@@ -88,7 +88,14 @@ export class TestUsers implements Disposable {
 
   async #relay(host: TestHost, target: number): Promise<number> {
     const path = join(this.folder, `${host.name}-${target}.sock`)
-    const [file, ...args] = this.#cluster.network.enterOutside([process.execPath, '-e', RELAY, path, host.address, `${target}`])
+    const [file, ...args] = this.#cluster.network.enterOutside([
+      process.execPath,
+      '-e',
+      RELAY,
+      path,
+      host.address,
+      `${target}`,
+    ])
     const child = spawn(file, args, { stdio: ['ignore', 'pipe', 'inherit'] })
     const server = createServer({ allowHalfOpen: true, noDelay: true }, (near) => {
       const far = connect({ path, allowHalfOpen: true })

@@ -36,7 +36,10 @@ export function DashboardSessions() {
   const ending = action === 'end-session' ? sessions.data?.find(({ ID }) => ID === target) : undefined
   if (URL === '')
     return (
-      <Section title="Sessions" summary="The managers do not serve the dashboard yet. To open it to a team, an admin runs:">
+      <Section
+        title="Sessions"
+        summary="The managers do not serve the dashboard yet. To open it to a team, an admin runs:"
+      >
         <Command command="essaim dashboard enable --domain cluster.example.org" />
       </Section>
     )
@@ -85,7 +88,10 @@ function LinkDialog({ isOpen }: { readonly isOpen: boolean }) {
       disabled={User === ''}
       run={() => api.post<DashboardLink>('/dashboard/links', { body: { User } }).then(setLink)}
     >
-      <Field label="User" hint={User === '' ? 'Add a user first.' : 'Whoever opens the link first is logged in as this user.'}>
+      <Field
+        label="User"
+        hint={User === '' ? 'Add a user first.' : 'Whoever opens the link first is logged in as this user.'}
+      >
         <select value={User} onChange={({ currentTarget }) => choose(currentTarget.value)}>
           {names.map((name) => (
             <option>{name}</option>

@@ -26,7 +26,13 @@ import {
   SWARM_SPEC_FIELDS,
   SWARM_UNLOCK_FIELDS,
 } from './swarm.ts'
-import { API_ENABLE_FIELDS, DASHBOARD_ENABLE_FIELDS, DASHBOARD_LINK_FIELDS, USER_CERTIFICATE_FIELDS, USER_FIELDS } from './users.ts'
+import {
+  API_ENABLE_FIELDS,
+  DASHBOARD_ENABLE_FIELDS,
+  DASHBOARD_LINK_FIELDS,
+  USER_CERTIFICATE_FIELDS,
+  USER_FIELDS,
+} from './users.ts'
 
 export interface RequestTable {
   readonly fields: readonly Field[]

@@ -33,7 +33,10 @@ const findLimited = ({ user }: RouteContext): StoredUser | undefined =>
   user !== undefined && !hasRole(user, 'admin') ? user : undefined
 
 async function readStatus({ signal }: RouteContext, { control }: Deps): Promise<DashboardStatus> {
-  const [access, http] = await Promise.all([control.getAccess({ knownRevision: -1 }, signal), control.getHttp({}, signal)])
+  const [access, http] = await Promise.all([
+    control.getAccess({ knownRevision: -1 }, signal),
+    control.getHttp({}, signal),
+  ])
   const domain = access.settings?.dashboardDomain ?? ''
   if (domain === '') return { URL: '', Warnings: [] }
   const { enabled = false, httpsPort = 443 } = http.settings ?? {}
@@ -58,7 +61,10 @@ async function createLink(ctx: RouteContext, deps: Deps): Promise<DashboardLink>
   const body: { readonly User?: string } = await readBody(ctx, 'POST /dashboard/links')
   const [User, limited] = [body.User || (ctx.user && nameOf(ctx.user)), findLimited(ctx)]
   if (User === undefined)
-    throw invalidArgument('bad-field', 'User is required: name one of "essaim user ls", or create one with "essaim user add"')
+    throw invalidArgument(
+      'bad-field',
+      'User is required: name one of "essaim user ls", or create one with "essaim user add"',
+    )
   if (limited !== undefined && User !== nameOf(limited)) throw refusal(limited, 'User', 'create links for other users')
   const code = createCode()
   const link = await deps.control.createLink({ user: User, codeHash: hashSecret(code) }, ctx.signal)

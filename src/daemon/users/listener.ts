@@ -71,7 +71,10 @@ export class UserListener {
     const server = answerPlainHttp(
       createServer({ ...this.#api.httpOptions, ...tls, ...options, keepAlive: true, noDelay: true }),
     )
-    this.#api.serve(server, { admit: refuseOtherSites, enter: (request) => this.#gate.enter(request, this.#readCredential(request)) })
+    this.#api.serve(server, {
+      admit: refuseOtherSites,
+      enter: (request) => this.#gate.enter(request, this.#readCredential(request)),
+    })
     server.on('connection', (socket: Duplex) => {
       this.#sockets.add(socket.once('close', () => this.#sockets.delete(socket)))
     })

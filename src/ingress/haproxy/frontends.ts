@@ -119,7 +119,9 @@ function frontendRules(scheme: Scheme, listeners: Listeners, routes: readonly Pl
 /** No route can take the dashboard's requests, whatever its priority. In a replaced process, `txn.key` is not set. */
 function chooseDashboard({ dashboardDomain }: Listeners): readonly string[] {
   if (dashboardDomain === undefined) return []
-  return [`use_backend dashboard if ${matches(ROUTED_HOST, 'str', dashboardDomain)} !{ var(txn.route) -m str webhooks }`]
+  return [
+    `use_backend dashboard if ${matches(ROUTED_HOST, 'str', dashboardDomain)} !{ var(txn.route) -m str webhooks }`,
+  ]
 }
 
 const NO_DASHBOARD = 'This node does not serve the dashboard: it is a worker, or its essaimd is not running.'

@@ -198,7 +198,13 @@ export class Haproxy {
     const ports = { http: usable(httpPort), https: usable(httpsPort) }
     const files = certificates.map((certificate) => [this.#fileOf(certificate), certificate] as const)
     return {
-      listeners: { ports, trustedProxies, redirectsToHttps, dashboardDomain, hasIpv6: existsSync('/proc/net/if_inet6') },
+      listeners: {
+        ports,
+        trustedProxies,
+        redirectsToHttps,
+        dashboardDomain,
+        hasIpv6: existsSync('/proc/net/if_inet6'),
+      },
       routes: this.#quarantine.filter(
         routes.map(({ route, servers }) => ({ route, servers, profile: toProfile(route) })),
       ),

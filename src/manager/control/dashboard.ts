@@ -47,7 +47,12 @@ export function dashboardHandlers(parts: ControlParts) {
         const found = findSession(view, ({ started, secretHash }) => !started && secretHash === codeHash)
         if (found === undefined || found.session.notAfterMs <= nowMs)
           throw unauthenticated('link-used', 'this link was already used, or has expired')
-        putSession(view, found.user, { ...found.session, started: true, secretHash: tokenHash, address, browser }, nowMs)
+        putSession(
+          view,
+          found.user,
+          { ...found.session, started: true, secretHash: tokenHash, address, browser },
+          nowMs,
+        )
       })
       return {}
     },
@@ -69,11 +74,15 @@ function checkDomain(view: ReadView, domain: string): void {
     throw badField('Domain', `Domain must be a host name such as cluster.example.org, not ${JSON.stringify(domain)}`)
   requireCurrentNodes(view)
   if (view.cluster()?.http?.enabled !== true)
-    throw failedPrecondition('http-disabled', 'the dashboard needs the HTTP ingress: run "essaim http enable --email ADDRESS"')
+    throw failedPrecondition(
+      'http-disabled',
+      'the dashboard needs the HTTP ingress: run "essaim http enable --email ADDRESS"',
+    )
   const owner = sourcesOfServices(httpServices(view)).find(({ declarations }) =>
     declarations.routers.some(({ terms }) => hostsOf(terms).includes(domain)),
   )
-  if (owner !== undefined) throw badField('Domain', `${owner.name} serves ${domain}; the dashboard needs a domain of its own`)
+  if (owner !== undefined)
+    throw badField('Domain', `${owner.name} serves ${domain}; the dashboard needs a domain of its own`)
 }
 
 function findSession(view: ReadView, isWanted: (session: UserSession) => boolean) {
@@ -86,9 +95,13 @@ function findSession(view: ReadView, isWanted: (session: UserSession) => boolean
 
 /** Adds or replaces a session, and drops expired ones. It ends no later than the user's last certificate. */
 function putSession(view: WriteView, user: StoredUser, draft: UserSession, nowMs: number): UserSession {
-  const lastMs = user.certificates.length === 0 ? Infinity : Math.max(...user.certificates.map((each) => each.notAfterMs))
+  const lastMs =
+    user.certificates.length === 0 ? Infinity : Math.max(...user.certificates.map((each) => each.notAfterMs))
   if (lastMs <= nowMs)
-    throw failedPrecondition('user-expired', `user ${nameOf(user)} has expired: run "essaim user renew ${nameOf(user)}"`)
+    throw failedPrecondition(
+      'user-expired',
+      `user ${nameOf(user)} has expired: run "essaim user renew ${nameOf(user)}"`,
+    )
   const notAfterMs = Math.min(lastMs, nowMs + (draft.started ? SESSION_MS : LINK_MS))
   const session = { ...draft, createdAtMs: nowMs, notAfterMs }
   const all = [...user.sessions.filter((each) => each.id !== session.id && each.notAfterMs > nowMs), session]

@@ -74,7 +74,11 @@ export function findUser(view: ReadView, reference: string): StoredUser {
 
 function requireSettings(view: ReadView): ApiSettings {
   const api = view.cluster()?.api
-  if (api === undefined) throw failedPrecondition('api-disabled', 'users need a way in: run "essaim api enable" or "essaim dashboard enable" first')
+  if (api === undefined)
+    throw failedPrecondition(
+      'api-disabled',
+      'users need a way in: run "essaim api enable" or "essaim dashboard enable" first',
+    )
   return api
 }
 
@@ -112,7 +116,8 @@ export async function createSettings({ random, clock }: ControlParts): Promise<A
 /** A change ends all sessions, because the old domain, to which browsers send them, may get another owner. */
 export function setDashboardDomain(view: WriteView, dashboardDomain: string, api = requireSettings(view)): void {
   if (api.dashboardDomain === dashboardDomain) return
-  for (const user of [...view.list('user')]) if (user.sessions.length > 0) view.update('user', { ...user, sessions: [] })
+  for (const user of [...view.list('user')])
+    if (user.sessions.length > 0) view.update('user', { ...user, sessions: [] })
   changeSettings(view, { ...api, dashboardDomain })
 }
 
