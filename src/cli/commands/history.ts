@@ -18,6 +18,7 @@ const history: CommandSpec = {
   name: 'history',
   arguments: '[name]',
   usage: '[SERVICE|STACK|NODE|VOLUME|IMAGE]',
+  knownAs: ['image history', 'history'],
   help: 'Show what happened in the cluster, or the history of an image',
   options: [...OWN_OPTIONS, ...(imageHistory.options ?? [])],
   async run(cli, [name], options) {

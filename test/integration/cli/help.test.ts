@@ -94,7 +94,8 @@ test('every docker command exists, with its flags, arguments and aliases', { ski
       const located = locate('essaim', specs, name.split(' '))
       assert.equal(located?.path, `essaim ${name}`, 'there is no such command')
       const own = formatHelp('essaim', located)
-      assert.equal(usageOf(own), usageOf(help))
+      // `essaim history` also takes services, stacks, nodes and volumes.
+      if (name !== 'history') assert.equal(usageOf(own), usageOf(help))
       // Only essaim has `service tasks`, which early versions of Docker had.
       assert.deepEqual(name === 'service ps' ? [''] : aliasesOf(own), aliasesOf(help))
       const mine = new Map(

@@ -15,7 +15,7 @@ const RESULTS = {
 } as const
 
 const COLUMNS: readonly Column<AuditEntry>[] = [
-  { title: 'Time', cell: ({ Time }) => <time dateTime={Time}>{formatTime(Time)}</time> },
+  { title: 'Time', cell: ({ Time }) => <time class="history-time" dateTime={Time}>{formatTime(Time)}</time> },
   { title: 'User', sortBy: ({ User }) => User, cell: ({ User }) => User },
   { title: 'Action', cell: (entry) => `${entry.Action} ${entry.Object}` },
   {

@@ -39,7 +39,7 @@ export function HistoryList({ entries }: { readonly entries: readonly HistoryEnt
 function Entry({ entry, hasService }: { readonly entry: HistoryEntry; readonly hasService: boolean }) {
   const { Time, Kind, Level, Text, Service = '', Changes = [], Logs = [] } = entry
   const tone = ({ info: 'ok', warning: 'warning', error: 'danger' } as const)[Level]
-  const at = hasService ? Text.indexOf(Service) : -1
+  const at = hasService ? `${Text} `.search(new RegExp(`(?<=^|of |job )${Service.replaceAll(/\W/g, '.')} `)) : -1
   const notes = formatNotes(entry)
   return (
     <li class={`history-entry tone-${tone}`}>

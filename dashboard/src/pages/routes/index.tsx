@@ -2,16 +2,22 @@
 import type { DomainCertificate, HttpRoute, HttpStatus } from '../../../../src/api-types/http.ts'
 import type { MetricsHistory, Series } from '../../../../src/api-types/metrics.ts'
 import { href } from '../../app/router.ts'
+import { useServices } from '../../data/cluster.ts'
 import { useLive } from '../../data/live.ts'
 import { hasRole, useUser } from '../../data/user.ts'
-import { Ago, Empty, formatCount, formatPercent, formatSentence, Loaded, Notice, Page } from '../../ui/index.ts'
-import { Section, State, Table, type Column, type Description } from '../../ui/index.ts'
+import { Advice, Ago, Empty, formatCount, formatPercent, formatSentence, Loaded, Notice, Page } from '../../ui/index.ts'
+import { Section, serviceNameOf, State, Table, type Column, type Description } from '../../ui/index.ts'
 import { Trace } from './trace.tsx'
 import './routes.css'
 
 /** A route counts as failing from this share of errors on. */
 const MANY_ERRORS = 0.05
 const ADD_ROUTE = 'essaim service update --route-add shop.example.org=80 SERVICE'
+
+interface RouteRow extends HttpRoute {
+  /** Undefined for the routes of containers and imported ones. */
+  readonly wantedTasks: number | undefined
+}
 
 export function RoutesPage() {
   const user = useUser()
@@ -21,12 +27,14 @@ export function RoutesPage() {
 
 function AllRoutes() {
   const live = useLive<HttpStatus>('/http', { on: ['service'], everyMs: 5_000 })
+  const wanted = new Map(useServices().data?.map((each) => [serviceNameOf(each), each.ServiceStatus?.DesiredTasks]))
+  const routes = live.data?.Routes.map((route) => ({ ...route, wantedTasks: wanted.get(route.Service) })) ?? []
   return (
-    <Page title="Routes" summary={live.data?.Enabled && formatSummary(live.data.Routes)}>
+    <Page title="Routes" summary={live.data?.Enabled && formatSummary(routes)}>
       <Loaded live={live}>
         {(status) =>
           status.Enabled ? (
-            <Ingress status={status} />
+            <Ingress status={status} routes={routes} />
           ) : (
             <Empty title="The HTTP ingress is off" command="essaim http enable --email you@example.org">
               With it, every node sends the requests for your domains to their services, and gets certificates for them.
@@ -38,7 +46,8 @@ function AllRoutes() {
   )
 }
 
-function Ingress({ status: { Nodes, Warnings, Routes, Certificates } }: { readonly status: HttpStatus }) {
+function Ingress({ status, routes }: { readonly status: HttpStatus; readonly routes: readonly RouteRow[] }) {
+  const { Nodes, Warnings, Certificates } = status
   const faults = Nodes.filter(({ Problem }) => Problem !== '').map(
     ({ Hostname, Problem }) => `Node ${Hostname}: ${Problem}`,
   )
@@ -54,7 +63,7 @@ function Ingress({ status: { Nodes, Warnings, Routes, Certificates } }: { readon
       ))}
       <Trace />
       <Section title="Traffic" summary="During the last minute, on all nodes.">
-        <Table label="Routes" columns={ROUTE_COLUMNS} rows={Routes} rowKey={({ ID }) => ID} empty={empty} />
+        <Table label="Routes" columns={ROUTE_COLUMNS} rows={routes} rowKey={({ ID }) => ID} empty={empty} />
       </Section>
       {Certificates.length > 0 && (
         <Section title="Certificates">
@@ -70,10 +79,11 @@ function Ingress({ status: { Nodes, Warnings, Routes, Certificates } }: { readon
   )
 }
 
-function describeRoute({ Problem, Tasks, HealthyTasks, RequestsPerSecond, ErrorsPerSecond }: HttpRoute): Description {
+function describeRoute(route: RouteRow): Description {
+  const { Problem, Tasks, HealthyTasks, RequestsPerSecond, ErrorsPerSecond, wantedTasks } = route
   if (Problem !== '') return { tone: 'danger', text: formatSentence(Problem) }
   if (ErrorsPerSecond > MANY_ERRORS * RequestsPerSecond) return { tone: 'danger', text: 'Answers with errors' }
-  if (Tasks === 0) return { tone: 'idle', text: 'No tasks' }
+  if (Tasks === 0) return wantedTasks ? { tone: 'danger', text: 'No task is ready' } : { tone: 'idle', text: 'No tasks' }
   if (HealthyTasks === Tasks) return { tone: 'ok', text: formatCount(Tasks, 'task') }
   return {
     tone: HealthyTasks === 0 ? 'danger' : 'warning',
@@ -81,7 +91,7 @@ function describeRoute({ Problem, Tasks, HealthyTasks, RequestsPerSecond, Errors
   }
 }
 
-function formatSummary(routes: readonly HttpRoute[]): string {
+function formatSummary(routes: readonly RouteRow[]): string {
   if (routes.length === 0) return ''
   const failing = routes.filter((route) => describeRoute(route).tone === 'danger').length
   if (failing > 0) return `${failing} of ${formatCount(routes.length, 'route')} ${failing === 1 ? 'fails' : 'fail'}.`
@@ -101,7 +111,7 @@ function toExampleUrl({ Rule, Schemes }: HttpRoute): string | undefined {
   return host && `${Schemes.includes('https') ? 'https' : 'http'}://${host}${path}`
 }
 
-const ROUTE_COLUMNS: readonly Column<HttpRoute>[] = [
+const ROUTE_COLUMNS: readonly Column<RouteRow>[] = [
   {
     title: 'Route',
     sortBy: ({ Rule }) => Rule,
@@ -119,7 +129,7 @@ const ROUTE_COLUMNS: readonly Column<HttpRoute>[] = [
     title: 'Service',
     wideOnly: true,
     sortBy: ({ Service }) => Service,
-    cell: ({ Service }) => (Service.startsWith('@') ? Service : <a href={href('services', Service)}>{Service}</a>),
+    cell: ({ Service, wantedTasks }) => (wantedTasks === undefined ? Service : <a href={href('services', Service)}>{Service}</a>),
   },
   {
     title: 'State',
@@ -168,7 +178,7 @@ const CERTIFICATE_COLUMNS: readonly Column<DomainCertificate>[] = [
         <>
           <State tone={tone}>{text}</State>
           <p class="muted small routes-text">
-            {formatSentence(Reason)}{' '}
+            <Advice text={formatSentence(Reason)} />{' '}
             {NextAttempt && (
               <>
                 Next attempt <Ago at={NextAttempt} />.
