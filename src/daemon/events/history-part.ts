@@ -1,4 +1,4 @@
-/** Stores what this node's manager reports while it leads (`src/manager/history`), and serves `GET /history`. */
+/** Stores what this node's manager reports while it leads (`src/manager/happenings`), and serves `GET /history`. */
 import { stripVTControlCharacters } from 'node:util'
 import type { Happening } from '../../api-types/history.ts'
 import type { ControlClient } from '../../api/control-client.ts'

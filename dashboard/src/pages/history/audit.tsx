@@ -15,7 +15,14 @@ const RESULTS = {
 } as const
 
 const COLUMNS: readonly Column<AuditEntry>[] = [
-  { title: 'Time', cell: ({ Time }) => <time class="history-time" dateTime={Time}>{formatTime(Time)}</time> },
+  {
+    title: 'Time',
+    cell: ({ Time }) => (
+      <time class="history-time" dateTime={Time}>
+        {formatTime(Time)}
+      </time>
+    ),
+  },
   { title: 'User', sortBy: ({ User }) => User, cell: ({ User }) => User },
   { title: 'Action', cell: (entry) => `${entry.Action} ${entry.Object}` },
   {
@@ -30,7 +37,7 @@ const COLUMNS: readonly Column<AuditEntry>[] = [
 /** Shows every change, shell, login and refusal. `children` are further filters. */
 export function AuditLog({ since, children }: { readonly since: string; readonly children: ComponentChildren }) {
   const [user, setUser] = useParam('user')
-  const names = useLive<UserJson[]>('/users', { everyMs: 60_000 }).data?.map(({ Spec }) => Spec.Name ?? '') ?? []
+  const names = useLive<UserJson[]>('/users', { everyMs: 60_000 }).data?.map(({ Spec }) => Spec.Name) ?? []
   const query = { since, user, tail: MAX_ENTRIES }
   const live = useLoader(`audit ${since} ${user}`, (signal) => api.get<AuditEntry[]>('/audit', { query, signal }))
   const empty = (

@@ -83,7 +83,8 @@ function describeRoute(route: RouteRow): Description {
   const { Problem, Tasks, HealthyTasks, RequestsPerSecond, ErrorsPerSecond, wantedTasks } = route
   if (Problem !== '') return { tone: 'danger', text: formatSentence(Problem) }
   if (ErrorsPerSecond > MANY_ERRORS * RequestsPerSecond) return { tone: 'danger', text: 'Answers with errors' }
-  if (Tasks === 0) return wantedTasks ? { tone: 'danger', text: 'No task is ready' } : { tone: 'idle', text: 'No tasks' }
+  if (Tasks === 0)
+    return wantedTasks ? { tone: 'danger', text: 'No task is ready' } : { tone: 'idle', text: 'No tasks' }
   if (HealthyTasks === Tasks) return { tone: 'ok', text: formatCount(Tasks, 'task') }
   return {
     tone: HealthyTasks === 0 ? 'danger' : 'warning',
@@ -129,7 +130,8 @@ const ROUTE_COLUMNS: readonly Column<RouteRow>[] = [
     title: 'Service',
     wideOnly: true,
     sortBy: ({ Service }) => Service,
-    cell: ({ Service, wantedTasks }) => (wantedTasks === undefined ? Service : <a href={href('services', Service)}>{Service}</a>),
+    cell: ({ Service, wantedTasks }) =>
+      wantedTasks === undefined ? Service : <a href={href('services', Service)}>{Service}</a>,
   },
   {
     title: 'State',
