@@ -19,7 +19,7 @@ export interface LogQuery {
   readonly task?: string
   /** Seconds since the Unix epoch, a time in RFC 3339, or a duration before now. */
   readonly since?: string
-  /** As `since`. Lines of exactly this time are left out, so the `Time` of a line gives the page before it. */
+  /** As `since`. Lines of exactly this time are left out. Lines that were written at once have the same time. */
   readonly until?: string
   /** A regular expression of JavaScript, which the text must match. */
   readonly grep?: string

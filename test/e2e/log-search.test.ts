@@ -162,6 +162,8 @@ test("the dashboard's Logs page follows, searches, and shows JSON and colours bu
   await page.goto(`${dashboard.origin}/#/logs?service=talk_app`)
   await page.getByRole('button', { name: 'Show earlier lines' }).click()
   await list.getByText('59500', { exact: true }).waitFor()
+  const numbers = Array.from({ length: 599 }, (_, index) => String(59_405 + index))
+  assert.deepEqual(await list.locator('.logs-text').allTextContents(), [...numbers, 'other'])
   const at = await list.locator('time').first().getAttribute('datetime')
   await page.goto(`${dashboard.origin}/#/logs?service=talk_app&at=${Date.parse(at ?? '')}`)
   await list.locator('.logs-moment').waitFor()

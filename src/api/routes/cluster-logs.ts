@@ -60,20 +60,25 @@ async function* readLines(
   const stream = options.stdout === options.stderr ? undefined : options.stdout ? 'stdout' : 'stderr'
   const logs = options.tail < 0 ? await deps.clusterLogs?.() : undefined
   const archived = await logs?.archived(serviceId, { task: taskId, since, stream }, signal)
-  let last: FoundLine | undefined
+  let last: LogLine | undefined
   const reasons: string[] = []
+  // Docker's client looks up the task of each line, so a warning has to wait for a line whose task it can name.
+  const takeWarnings = (): readonly LogLine[] =>
+    last && reasons.length > 0 ? [toWarning(last, reasons.splice(0).join('; '))] : []
   for await (const { Lines = [], Missing } of archived?.messages ?? []) {
     if (Missing) reasons.push(`node ${Missing.NodeID}: ${Missing.Reason}`)
-    last = Lines.at(-1) ?? last
-    yield Lines.map(fromFoundLine)
+    const lines = Lines.map(fromFoundLine)
+    last = lines.at(-1) ?? last
+    yield [...lines, ...takeWarnings()]
   }
-  // Docker's client looks up the task of each line, so a warning needs one.
-  if (last && reasons.length > 0) yield [toWarning(fromFoundLine(last), reasons.join('; '))]
   const request =
     taskId === undefined ? { serviceIds: [serviceId], taskIds: [] } : { serviceIds: [], taskIds: [taskId] }
-  const later = { ...options, sinceMs: archived?.untilMs ?? options.sinceMs }
-  for await (const { lines, missing } of deps.control.logs({ ...request, options: later }, signal))
-    yield [...lines, ...missing.map((task) => toWarning({ ...task, serviceId }, task.reason))]
+  // If the search has returned nothing, perhaps because the nodes are busy, the broker returns all that it has.
+  const later = archived && last ? { ...options, sinceMs: archived.untilMs } : options
+  for await (const { lines, missing } of deps.control.logs({ ...request, options: later }, signal)) {
+    last ??= lines[0]
+    yield [...lines, ...takeWarnings(), ...missing.map((task) => toWarning({ ...task, serviceId }, task.reason))]
+  }
 }
 
 function fromFoundLine({ Time, TaskID, ServiceID, NodeID, Stream, Text, Attributes = {} }: FoundLine): LogLine {

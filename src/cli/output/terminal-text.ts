@@ -1,9 +1,7 @@
 /** Makes text that a container wrote harmless for a terminal. Pure. */
 
-/* eslint-disable no-control-regex -- control characters are the subject */
 /** A colour or style (ECMA-48, 8.3.117), another control sequence, or a single control character. */
 const CONTROLS = /(\x1b\[[\d;:]*m)|(\x1b\[[0-?]*[ -/]*[@-~])|[\x00-\x08\x0a-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]/g
-/* eslint-enable no-control-regex */
 const RESET = '\x1b[0m'
 
 /**

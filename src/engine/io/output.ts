@@ -3,11 +3,11 @@ import { Duplex } from 'node:stream'
 import { conflict, EssaimError, invalidArgument, messageOf } from '../../base/errors.ts'
 import { ownerOf } from '../../base/stack-labels.ts'
 import type { Subscription, StreamHub } from '../../runtime/container/index.ts'
-import { listLogFiles, logAttributes, maybeRotate, planLog, readLog } from '../../runtime/log/index.ts'
+import { listLogFiles, logAttributes, maybeRotate, planLog, readLog, type LogPlan } from '../../runtime/log/index.ts'
 import type { Container } from '../container.ts'
 import { bundleFolder, logPath, type EngineContext } from '../context.ts'
 import type { AttachedStreams, AttachOptions, LogEntry, LogOptions, LogStream, TaskLog } from '../contract.ts'
-import type { ContainerConfig } from '../../api-types/containers.ts'
+import type { ContainerConfig, HostConfig } from '../../api-types/containers.ts'
 import { tagValues, type LogForwarding } from './log-forwarding.ts'
 
 /** @throws invalid-argument `no-stream`; not-implemented `no-log` */
@@ -45,8 +45,8 @@ function createAttributes(container: Container): LogStream['attributes'] {
 export function toTaskLog(context: EngineContext, container: Container): TaskLog | undefined {
   const { task, config, hostConfig } = container.facts
   if (task === undefined) return undefined
-  const { readable, maxFiles } = planLog(hostConfig.LogConfig.Type, hostConfig.LogConfig.Config ?? {})
-  if (!readable) return undefined
+  const plan = findPlan(hostConfig.LogConfig)
+  if (!plan?.readable) return undefined
   return {
     taskId: task.taskId,
     slot: Number(/\.(\d+)\.[^.]+$/.exec(config.Labels['com.docker.swarm.task.name'] ?? '')?.[1] ?? 0),
@@ -54,8 +54,17 @@ export function toTaskLog(context: EngineContext, container: Container): TaskLog
     serviceName: config.Labels['com.docker.swarm.service.name'] ?? '',
     stack: ownerOf(config.Labels),
     path: logPath(context, container.id),
-    maxFiles,
+    maxFiles: plan.maxFiles,
     attributes: createAttributes(container),
+  }
+}
+
+/** Returns undefined for options that only an earlier version accepted. Such a container must still be removable. */
+function findPlan({ Type, Config }: HostConfig['LogConfig']): LogPlan | undefined {
+  try {
+    return planLog(Type, Config ?? {})
+  } catch {
+    return undefined
   }
 }
 

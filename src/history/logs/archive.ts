@@ -72,7 +72,12 @@ export class LogArchive {
   /** Deletes all files, and keeps no more until `reopen`. The next cluster of this node must not see them. */
   async erase(): Promise<void> {
     this.#isClosed = true
-    await rm(this.folder, { recursive: true, force: true, maxRetries: 3 })
+    await rm(this.folder, { recursive: true, force: true, maxRetries: 3 }).catch((error: unknown) =>
+      this.#components.logger.warn(
+        { folder: this.folder, reason: messageOf(error) },
+        'cannot delete the archived logs',
+      ),
+    )
   }
 
   reopen(): void {

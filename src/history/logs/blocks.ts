@@ -12,9 +12,11 @@ import type { Encoding } from './layout.ts'
 import { joinParts } from './scan.ts'
 
 /** A search holds a few blocks of each task that it merges. */
-const BLOCK_BYTES = 256 * 1_024
+const BLOCK_BYTES = 512 * 1_024
 /** A block grows by up to this much to end with a whole line. A longer line may be divided. */
 const SLACK_BYTES = 64 * 1_024
+/** V8 takes new pages from the kernel for each string above 128 kB, which is five times slower. */
+const PIECE_BYTES = 48 * 1_024
 /** The engine's gzip files are read at once. Their default size is 20 MB. */
 const MAX_GZIP_BYTES = 256 * 2 ** 20
 const SKIPPABLE_MAGIC = 0x184d2a5e
@@ -63,6 +65,16 @@ export function* compressFile(fd: number, encoding: Encoding): Generator<Buffer>
     header.writeDoubleLE(parseTimeMs(block, block.lastIndexOf(NEWLINE, -2) + 1), 20)
     yield Buffer.concat([header, frame])
   }
+}
+
+/** Divides a block at the ends of lines. */
+export function splitBlock(block: Buffer): Buffer[] {
+  const pieces: Buffer[] = []
+  for (let start = 0, end; start < block.length; start = end) {
+    end = block.indexOf(NEWLINE, start + PIECE_BYTES) + 1 || block.length
+    pieces.push(block.subarray(start, end))
+  }
+  return pieces
 }
 
 const parseTimeMs = (block: Buffer, start: number): number =>

@@ -157,7 +157,9 @@ export class ClusterSearch implements ClusterLogs {
       if (answer.reply === undefined || services.size === 0) return []
       const until = endsNow ? formatTime(answer.reply.nowMs) : filter.until
       let reasons = 0
-      const report = (reason: MissingLogs): void => void (reasons++ < MAX_REASONS_PER_NODE && missing.push(reason))
+      const report = (reason: MissingLogs): void => {
+        if (reasons++ < MAX_REASONS_PER_NODE) missing.push(reason)
+      }
       const question = { node: toNodeName(answer), services, filter: { ...filter, until }, report }
       const batches = searchNode(this.#components, question, AbortSignal.any([signal, ended.signal]))
       // Each node is read from the start. These two texts sort before and after all times.

@@ -3,10 +3,11 @@ import { isAscii } from 'node:buffer'
 import { statSync } from 'node:fs'
 import { open, type FileHandle } from 'node:fs/promises'
 import { join } from 'node:path'
+import { setImmediate } from 'node:timers/promises'
 import { deadlineExceeded, systemErrorCode } from '../../base/errors.ts'
 import type { TaskLog } from '../../engine/contract.ts'
 import { openLogFiles } from '../../runtime/log/files.ts'
-import { listBlocks } from './blocks.ts'
+import { listBlocks, splitBlock } from './blocks.ts'
 import type { JobReport, LogJob, NodeSearch, StoredLine } from './contract.ts'
 import * as layout from './layout.ts'
 import { formatTime, mergeByTime, takeLines } from './merge.ts'
@@ -16,7 +17,10 @@ import { withTimeLimit } from './time-limit.ts'
 /** Enough to search tens of gigabytes. */
 const MAX_CPU_SECONDS = 60
 /** Other threads decompress so many blocks while one is scanned. */
-const BLOCKS_AHEAD = 3
+const BLOCKS_AHEAD = 2
+
+/** The time limit starts a thread for each block. Patterns without repetitions and groups need none. */
+const MAY_BACKTRACK = /[*+?{(]/
 
 interface LogFile extends layout.LogSegment {
   readonly serviceId: string
@@ -42,7 +46,7 @@ export async function searchFiles({ folder, live, search }: LogJob & { kind: 'se
       startsAt: formatTime(newestFirst ? file.lastMs : firstMs),
       batches: reader.read(file, newestFirst),
     }))
-  for (const { batches } of sources) opened.defer(async () => void (await batches.return(undefined)))
+  for (const { batches } of sources) opened.defer(() => batches.return(undefined).then(() => undefined))
   for await (const lines of takeLines(mergeByTime(sources, newestFirst), search.tail ?? Infinity)) await send({ lines })
 }
 
@@ -126,17 +130,22 @@ class FileReader {
   }
 
   async *read(file: LogFile, newestFirst: boolean): AsyncGenerator<readonly StoredLine[]> {
-    const { exact } = this.#search
+    const { exact, grep = '' } = this.#search
     const Attributes = exact ? file.attributes : undefined
     const origin = { ServiceID: file.serviceId, TaskID: file.taskId, Slot: file.slot, Attributes }
+    const scan = (piece: Buffer): readonly StoredLine[] => {
+      const lines = this.#scanner.scan(piece.toString(exact || isAscii(piece) ? 'latin1' : 'utf8'), origin)
+      return newestFirst ? lines.reverse() : lines
+    }
     let isDamaged = false
     for await (const block of this.#readBlocks(file, newestFirst)) {
       isDamaged ||= block === undefined
       if (block === undefined) continue
-      const text = block.toString(exact || isAscii(block) ? 'latin1' : 'utf8')
-      const lines = withTimeLimit(() => this.#scanner.scan(text, origin))
+      const pieces = newestFirst ? splitBlock(block).reverse() : splitBlock(block)
+      yield* MAY_BACKTRACK.test(grep) ? [withTimeLimit(() => pieces.flatMap(scan))] : pieces.values().map(scan)
       checkCpuTime()
-      if (lines.length > 0) yield newestFirst ? lines.reverse() : lines
+      // Plain files are read synchronously, and the process must still report that it is alive.
+      await setImmediate()
     }
     if (isDamaged) await this.#send({ problem: `a log file of task ${file.taskId} is damaged` })
   }

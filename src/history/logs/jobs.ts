@@ -10,8 +10,10 @@ const MAX_PROCESSES = 8
 const MAX_HEAP_MB = 256
 /** Ends a search whose client does not read, so that it does not keep its place. */
 const MAX_SEARCH_MS = 10 * 60_000
-/** A report has at most some 600,000 characters of text, and JSON needs up to six bytes for one. */
+/** A report has at most some 900,000 characters of text, and JSON needs up to six bytes for one. */
 const MAX_REPORT_BYTES = 8 * 2 ** 20
+/** Otherwise glibc returns each block to the kernel, and the page faults take a quarter of a search. */
+const KEEP_FREED_MEMORY = { MALLOC_MMAP_THRESHOLD_: String(2 ** 21), MALLOC_TRIM_THRESHOLD_: String(2 ** 25) }
 const NEWLINE = 0x0a
 
 export interface RunningJob {
@@ -33,12 +35,17 @@ export class LogJobs {
   start(job: LogJob, signal: AbortSignal): RunningJob {
     if (this.#running[job.kind] >= MAX_PROCESSES)
       throw resourceExhausted('logs-busy', `the node already runs ${MAX_PROCESSES} searches in logs; try again later`)
-    const child = spawn(process.execPath, [`--max-old-space-size=${MAX_HEAP_MB}`, this.#program], {
-      stdio: ['pipe', 'pipe', 'ignore'],
-      killSignal: 'SIGKILL',
-      timeout: job.kind === 'match' ? undefined : MAX_SEARCH_MS,
-      signal,
-    })
+    const child = spawn(
+      process.execPath,
+      ['--single-threaded-gc', `--max-old-space-size=${MAX_HEAP_MB}`, this.#program],
+      {
+        stdio: ['pipe', 'pipe', 'ignore'],
+        env: { ...process.env, ...KEEP_FREED_MEMORY },
+        killSignal: 'SIGKILL',
+        timeout: job.kind === 'match' ? undefined : MAX_SEARCH_MS,
+        signal,
+      },
+    )
     // The reader notices each failure, because the report `done` is missing.
     for (const emitter of [child, child.stdin]) emitter.on('error', () => undefined)
     this.#running[job.kind] += 1

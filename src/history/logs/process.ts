@@ -1,6 +1,6 @@
 /** The program that performs one `LogJob` for `jobs.ts`. It ends after the job, or when essaimd ends. */
 import { writeFileSync } from 'node:fs'
-import { constants, setPriority } from 'node:os'
+import { constants, getPriority, setPriority } from 'node:os'
 import { systemClock } from '../../base/clock.ts'
 import { messageOf } from '../../base/errors.ts'
 import { drained } from '../../base/streams.ts'
@@ -26,7 +26,9 @@ async function perform(job: LogJob, input: AsyncIterable<unknown>): Promise<void
     return
   }
   // If essaimd has ended, this write fails and ends the process.
-  clock.every(ALIVE_MS, () => void (process.stdout.writableNeedDrain || send({})))
+  clock.every(ALIVE_MS, () => {
+    if (!process.stdout.writableNeedDrain) void send({})
+  })
   if (job.kind === 'search') await searchFiles(job, send)
   else await send({ postponed: await tidy(job.folder, job.limits, clock) })
 }
@@ -35,7 +37,7 @@ const input = readJsonLines<unknown>(process.stdin)
 const { value: job } = await input.next()
 if (job !== undefined) {
   // Containers come first, for the processor and for memory.
-  setPriority(constants.priority.PRIORITY_BELOW_NORMAL)
+  setPriority(Math.max(getPriority(), constants.priority.PRIORITY_BELOW_NORMAL))
   writeFileSync('/proc/self/oom_score_adj', '1000')
   await perform(job as LogJob, input).catch((error: unknown) => send({ problem: messageOf(error) }))
   process.stdout.write(`${JSON.stringify({ done: true })}\n`, () => process.exit(0))

@@ -76,7 +76,8 @@ async function deleteFiles(archive: string, { maxBytes, maxAgeMs }: ArchiveLimit
     maxBytes: Math.min(maxBytes, usedBytes + (await measureRoom(archive))),
     oldestMs: clock.wallMs() - maxAgeMs,
   }
-  for (const { path } of planDeletions(files, limits)) await rm(path, { force: true, recursive: true })
-  // This fails for each folder that still has files.
-  for (const { folder } of await listServices(archive)) await rmdir(folder).catch(() => undefined)
+  const deleted = planDeletions(files, limits)
+  for (const { path } of deleted) await rm(path, { force: true, recursive: true })
+  // This fails for a folder that still has files. Another empty one may be about to get its first.
+  for (const folder of new Set(deleted.map((file) => file.folder))) await rmdir(folder).catch(() => undefined)
 }

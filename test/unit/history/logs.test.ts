@@ -73,7 +73,7 @@ class Node {
 
 test('a search agrees with a plain filter over all lines, before and after compression', async (t) => {
   const node = new Node(t)
-  const all = range(24_000).map((ms) => ({
+  const all = range(45_000).map((ms) => ({
     ms,
     text: `${ms % 7 === 0 ? 'Érror' : 'fine'} ${ms}`,
     isError: ms % 5 === 0,
@@ -112,7 +112,7 @@ test('a search agrees with a plain filter over all lines, before and after compr
     const inTime = all.filter(({ ms, isError }) => isError && ms >= 9_000 && ms < 20_000).map(({ text }) => text)
     assert.deepEqual((await node.search(filter)).texts, inTime)
     assert.deepEqual((await node.search({ ...filter, tail: 1_500 })).texts, inTime.slice(-1_500).reverse())
-    assert.deepEqual((await node.search({ task: 'gz', tail: 1 })).texts, ['fine 23998'])
+    assert.deepEqual((await node.search({ task: 'gz', tail: 1 })).texts, ['fine 44998'])
   }
   await check()
   await tidy(node.folder, LIMITS, clock)

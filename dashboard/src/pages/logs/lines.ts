@@ -30,6 +30,13 @@ async function* search(query: LogQuery, signal: AbortSignal): AsyncGenerator<Log
   }
 }
 
+/** Lines that were written at once have the same time, and a page may end among them. */
+const countAt = (lines: readonly LogLineJson[], time: string): number =>
+  lines.filter(({ Time }) => Time === time).length
+
+const addNanosecond = (time: string): string =>
+  time.replace(/\d{9}(?=Z)/, (nanos) => String(Math.min(Number(nanos) + 1, 999_999_999)).padStart(9, '0'))
+
 class LogFeed {
   readonly page = new Store<LogPage>({ lines: [], missing: [], isLoading: true, hasEarlier: false, hasLater: false })
   readonly #query: LogQuery
@@ -76,7 +83,12 @@ class LogFeed {
   loadEarlier(): Promise<void> {
     return this.#run(async (signal) => {
       const { lines, hasLater } = this.page.value
-      const found = await this.#read({ until: lines[0]?.Time ?? '', tail: PAGE_LINES }, signal)
+      const time = lines[0]?.Time ?? ''
+      const shown = countAt(lines, time)
+      const found = (await this.#read({ until: addNanosecond(time), tail: PAGE_LINES + shown }, signal)).slice(
+        0,
+        -shown,
+      )
       const all = [...found, ...lines]
       const hasEarlier = found.length >= PAGE_LINES
       this.#change({ lines: all.slice(0, MAX_LINES), hasEarlier, hasLater: hasLater || all.length > MAX_LINES })
@@ -86,8 +98,9 @@ class LogFeed {
   loadLater(): Promise<void> {
     return this.#run(async (signal) => {
       const since = this.page.value.lines.at(-1)?.Time ?? ''
-      const found = await this.#read({ since }, signal)
-      this.#append(found.filter(({ Time }) => Time > since))
+      const shown = countAt(this.page.value.lines, since)
+      const found = (await this.#read({ since }, signal, PAGE_LINES + shown)).slice(shown)
+      this.#append(found)
       this.#change({ hasLater: found.length >= PAGE_LINES })
     })
   }
@@ -117,15 +130,15 @@ class LogFeed {
     }
   }
 
-  async #read(range: LogQuery, signal: AbortSignal): Promise<readonly LogLineJson[]> {
+  async #read(range: LogQuery, signal: AbortSignal, count = range.tail ?? PAGE_LINES): Promise<readonly LogLineJson[]> {
     const lines: LogLineJson[] = []
     for await (const { Lines = [], Missing } of search({ ...this.#query, ...range }, signal)) {
       lines.push(...Lines)
       if (Missing) this.#addMissing(Missing)
-      if (range.tail === undefined && lines.length >= PAGE_LINES) break
+      if (range.tail === undefined && lines.length >= count) break
     }
     signal.throwIfAborted()
-    return lines.slice(0, PAGE_LINES)
+    return lines.slice(0, count)
   }
 
   /** Ends what runs, so that only one request changes the page. */

@@ -1,4 +1,7 @@
-/** Searches and follows logs. Its filters are parameters of the URL, so each view can be shared. */
+/**
+ * Searches and follows logs. Its filters are parameters of the URL, so each view can be shared. With the parameter `at`,
+ * in milliseconds since the epoch, it shows the lines around that moment.
+ */
 import type { ComponentChildren, VNode } from 'preact'
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks'
 import type { LogLineJson, LogQuery } from '../../../../src/api-types/logs.ts'
@@ -27,16 +30,13 @@ export interface LogViewerProps {
   /** Names of services. Without them and without `stack`, all services are shown. */
   readonly services?: readonly string[]
   readonly stack?: string
-  /** Shows the lines of this moment instead of the newest. The parameter `at` of the URL does the same. */
-  readonly aroundMs?: number | undefined
   /** Further filters. */
   readonly children?: ComponentChildren
 }
 
-export function LogViewer({ services = [], stack = '', aroundMs, children }: LogViewerProps) {
+export function LogViewer({ services = [], stack = '', children }: LogViewerProps) {
   const { grep = '', regex, task = '', stream, from = '', at } = useRoute().params
   const [isPaused, setPaused] = useState(false)
-  useEffect(() => void (aroundMs !== undefined && setParams({ at: Math.round(aroundMs) })), [aroundMs])
   const atMs = at && /^\d{1,13}$/.test(at) ? Number(at) : undefined
   const query: LogQuery = {
     service: services,

@@ -1,0 +1,40 @@
+/** The log archive on a small disk. */
+import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
+import { existsSync, mkdtempSync, readdirSync, rmdirSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { silentLogger } from '../../../src/base/logger.ts'
+import { LogArchive, LogJobs } from '../../../src/history/logs/index.ts'
+import { eventually, ROOT } from '../../kit/cluster.ts'
+import { ManualClock } from '../../kit/manual-clock.ts'
+
+test('when its disk fills, the log archive takes no new file and deletes those that it has', async (t) => {
+  const disk = mkdtempSync(join(tmpdir(), 'log-disk-'))
+  execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=10m', 'disk', disk])
+  const [clock, folder, path] = [new ManualClock(), join(disk, 'archive'), join(disk, 'container.log')]
+  const jobs = new LogJobs(join(ROOT, 'dist/log-job.js'))
+  const archive = new LogArchive({ clock, jobs, logger: silentLogger }, { folder, maxBytes: 2 ** 30, maxAgeMs: 1e9 })
+  t.after(async () => {
+    await archive.stop()
+    execFileSync('umount', ['--lazy', disk])
+    rmdirSync(disk)
+  })
+  const isKept = async (taskId: string): Promise<boolean> => {
+    writeFileSync(path, '2026-01-01T00:00:00Z stdout F hello\n')
+    await archive.keep(
+      { taskId, slot: 1, serviceId: 's', serviceName: 'web', stack: '', path, maxFiles: 1, attributes: {} },
+      path,
+    )
+    return !existsSync(path)
+  }
+  assert.equal(await isKept('first'), true)
+  writeFileSync(join(disk, 'data'), Buffer.alloc(9 * 2 ** 20))
+  assert.equal(await isKept('second'), false)
+  archive.start()
+  await eventually('an empty archive', async () => {
+    await clock.advance(5_000)
+    return readdirSync(folder).length === 0
+  })
+})
