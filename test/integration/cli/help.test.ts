@@ -94,8 +94,8 @@ test('every docker command exists, with its flags, arguments and aliases', { ski
       const located = locate('essaim', specs, name.split(' '))
       assert.equal(located?.path, `essaim ${name}`, 'there is no such command')
       const own = formatHelp('essaim', located)
-      // `essaim history` also takes services, stacks, nodes and volumes.
-      if (name !== 'history') assert.equal(usageOf(own), usageOf(help))
+      // In essaim, these two also show the whole cluster.
+      if (name !== 'history' && name !== 'top') assert.equal(usageOf(own), usageOf(help))
       // Only essaim has `service tasks`, which early versions of Docker had.
       assert.deepEqual(name === 'service ps' ? [''] : aliasesOf(own), aliasesOf(help))
       const mine = new Map(
