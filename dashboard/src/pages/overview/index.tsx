@@ -1,10 +1,13 @@
 /** The first page. It answers: is everything all right? */
 import './overview.css'
 import type { Node } from '../../../../src/api-types/cluster.ts'
-import type { ClusterStatus, Problem } from '../../../../src/api-types/status.ts'
+import type { Problem } from '../../../../src/api-types/status.ts'
 import type { Service } from '../../../../src/api-types/swarm.ts'
 import { useNodes, useServices, useStatus, useTasks } from '../../data/cluster.ts'
+import { connection } from '../../data/connection.ts'
+import { useStore } from '../../data/store.ts'
 import {
+  describeNode,
   describeService,
   formatCount,
   formatList,
@@ -19,10 +22,15 @@ import { ServiceList } from './service-list.tsx'
 
 const NONE: readonly never[] = []
 
-function formatHeadline(status: ClusterStatus | undefined): string {
-  if (status === undefined) return 'Overview'
+/** Gives no all-clear from old data. */
+function useHeadline(): string {
+  const { data: status, error } = useStatus()
+  const hasDeadNode = useNodes().data?.some((node) => describeNode(node).tone === 'danger')
+  const isLost = useStore(connection).state === 'lost'
+  if (status === undefined || error !== undefined || isLost) return 'Overview'
   const { length } = status.Problems
-  if (length === 0) return 'Everything is all right'
+  // The map learns of a dead node some seconds before the status does.
+  if (length === 0) return hasDeadNode ? 'A node is down' : 'Everything is all right'
   if (status.Problems.every(({ Severity }) => Severity === 'warning'))
     return `Everything runs, with ${formatCount(length, 'warning')}`
   return `${formatCount(length, 'problem needs', 'problems need')} your attention`
@@ -43,7 +51,7 @@ export function Overview() {
   const problems = status.data?.Problems ?? NONE
   return (
     <Page
-      title={formatHeadline(status.data)}
+      title={useHeadline()}
       summary={nodes.data && services && formatSummary(nodes.data, services, problems)}
     >
       {status.error && <Loaded live={status}>{() => null}</Loaded>}

@@ -1,6 +1,7 @@
 import type { Service } from '../../../../src/api-types/swarm.ts'
 import { href } from '../../app/router.ts'
 import { useServices, useStatus, useUsage } from '../../data/cluster.ts'
+import { useMay } from '../../data/user.ts'
 import { Sparkline, useShapes } from '../../plots/sparkline.tsx'
 import {
   compareNames,
@@ -60,14 +61,14 @@ function useColumns(): readonly Column<Service>[] {
 /** Shows the table of all services, or of those of one stack. */
 export function ServiceList({ stack }: { readonly stack?: string }) {
   const columns = useColumns()
-  const deploy = (
+  const deploy = useMay('deployer') && (
     <a class="button primary" href={href('stacks', '', { tab: 'deploy' })}>
       Deploy a stack
     </a>
   )
   const empty = (
     <Empty title="No services yet" action={deploy} command="essaim stack deploy -c compose.yml shop">
-      Paste a Compose file here, or deploy it from a terminal.
+      Services come from a Compose file, which is deployed as a stack.
     </Empty>
   )
   return (

@@ -46,7 +46,7 @@ export function ServicesPage({ name }: PageProps) {
   const service = services.data?.find((each) => serviceNameOf(each) === name || each.ID === name)
   if (service !== undefined) return <ServicePage key={service.ID} service={service} />
   const history = (
-    <a class="button" href={href('history', '', { name })}>
+    <a class="button" href={href('history', '', { about: name })}>
       See its history
     </a>
   )
