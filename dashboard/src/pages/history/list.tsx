@@ -37,7 +37,9 @@ export function HistoryList({ entries }: { readonly entries: readonly HistoryEnt
 }
 
 function Entry({ entry, hasService }: { readonly entry: HistoryEntry; readonly hasService: boolean }) {
-  const { Time, Kind, Level, Text, Service = '', Changes = [], Logs = [] } = entry
+  const { Time, Kind, Level, Service = '', Changes = [], Logs = [] } = entry
+  // In a sentence, the tag names an image well enough.
+  const Text = entry.Text.replace(/(:[\w.-]+)@sha256:\w+/, '$1')
   const tone = ({ info: 'ok', warning: 'warning', error: 'danger' } as const)[Level]
   const at = hasService ? `${Text} `.search(new RegExp(`(?<=^|of |job )${Service.replaceAll(/\W/g, '.')} `)) : -1
   const notes = formatNotes(entry)

@@ -55,8 +55,13 @@ function useMeasures(service: Service): readonly ui.Column<Task>[] {
   return [measure('CPU', 'Cpu', ui.formatCores), measure('Memory', 'Memory', ui.formatBytes)]
 }
 
+/** The last report of a dead node still says that its tasks run. */
+const useIsLost = (task: Task): boolean =>
+  useNodes().data?.some(({ ID, Status }) => ID === task.NodeID && Status.State === 'down') === true && !ui.hasEnded(task)
+
 function TaskState({ task, service }: { readonly task: Task; readonly service: Service }) {
   const { tone, text, reason } = describeTask(task, service)
+  if (useIsLost(task)) return <ui.State tone="warning">Its node is down</ui.State>
   return (
     <>
       <ui.State tone={tone}>{text}</ui.State>
@@ -66,7 +71,7 @@ function TaskState({ task, service }: { readonly task: Task; readonly service: S
 }
 
 function ShellButton({ task }: { readonly task: Task }) {
-  if (task.Status.State !== 'running') return null
+  if (useIsLost(task) || task.Status.State !== 'running') return null
   return (
     <ui.ActionButton action="shell" target={task.ID} role="deployer" class="quiet small">
       Shell

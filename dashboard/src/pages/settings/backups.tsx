@@ -52,6 +52,16 @@ export function Backups() {
   )
 }
 
+/** Says a daily schedule in words. Others stay cron expressions. */
+function formatSchedule(cron: string): string {
+  const [, minute, hour = ''] = /^(\d+) (\d+) \* \* \*$/.exec(cron) ?? []
+  return minute === undefined ? cron : `every day at ${hour.padStart(2, '0')}:${minute.padStart(2, '0')} UTC`
+}
+
+/** Turns `last=3,daily=7` into `the last 3, 7 daily`. */
+const formatKeep = (keep: string): string =>
+  keep.replace(/last=(\d+)/, 'the last $1').replace(/(\w+)=(\d+)/g, '$2 $1').replace(/, */g, ', ')
+
 function Settings({ status: { Enabled, URL, Schedule, Keep, Items } }: { readonly status: BackupStatus }) {
   if (!Enabled)
     return (
@@ -66,8 +76,8 @@ function Settings({ status: { Enabled, URL, Schedule, Keep, Items } }: { readonl
       <Facts
         facts={{
           Target: <code>{URL}</code>,
-          Schedule: <code>{Schedule}</code>,
-          Keep: <code>{Keep}</code>,
+          Schedule: formatSchedule(Schedule),
+          Keep: formatKeep(Keep),
           'Last backup': last ? <Ago at={last} /> : 'None yet',
           'Next backup': state?.Next && <Ago at={state.Next} />,
         }}
