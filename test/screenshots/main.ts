@@ -21,6 +21,8 @@ const SCREENS = { desktop: { width: 1440, height: 900 }, phone: { width: 390, he
 const LOOKS = (['desktop', 'phone'] as const).flatMap((screen) =>
   (['light', 'dark'] as const).map((theme) => ({ screen, theme })),
 )
+/** These pictures show only the first screen. */
+const FOR_README = /overview-healthy-.*-desktop/
 /** Time for requests that begin after the first ones, and for transitions. */
 const SETTLE_MS = 1_000
 
@@ -47,11 +49,12 @@ async function takePictures(page: Page, view: View, state: string): Promise<void
   await view.prepare?.(page)
   await delay(SETTLE_MS)
   await page.locator('.loading').first().waitFor({ state: 'detached' })
-  const fullPage = (await page.locator('dialog').count()) === 0
+  const hasDialog = (await page.locator('dialog').count()) > 0
   for (const { name, screen, theme } of looks) {
     await page.setViewportSize(SCREENS[screen])
     await page.emulateMedia({ colorScheme: theme })
     await delay(SETTLE_MS / 4)
+    const fullPage = !hasDialog && !FOR_README.test(name)
     await page.screenshot({ path: join(options.out, `${name}.png`), fullPage, animations: 'disabled' })
     console.log(name)
   }
