@@ -37,7 +37,7 @@ function useResults(query: string): readonly Entry[] {
 export function Palette({ onClose }: { readonly onClose: () => void }) {
   const [{ query, index }, setState] = useState({ query: '', index: 0 })
   const results = useResults(query)
-  useEffect(() => void document.getElementById(`result-${index}`)?.scrollIntoView({ block: 'nearest' }), [index])
+  useEffect(() => document.getElementById(`result-${index}`)?.scrollIntoView({ block: 'nearest' }), [index])
   const open = (entry: Entry | undefined): void => {
     onClose()
     if (entry) navigate(entry.url)
@@ -49,7 +49,9 @@ export function Palette({ onClose }: { readonly onClose: () => void }) {
     else return
     event.preventDefault()
   }
-  const onClick = ({ target, currentTarget }: Event): void => void (target === currentTarget && onClose())
+  const onClick = ({ target, currentTarget }: Event): void => {
+    if (target === currentTarget) onClose()
+  }
   return (
     <dialog ref={useModal()} class="dialog palette" aria-label="Search" onCancel={onClose} onClick={onClick}>
       <input

@@ -41,7 +41,9 @@ async function readEvents(signal: AbortSignal): Promise<void> {
 
 /** Rejects when the cluster does not answer. */
 async function keepPinging(signal: AbortSignal): Promise<void> {
-  for (await sleep(PING_EVERY_MS); !signal.aborted; await sleep(PING_EVERY_MS)) {
+  for (;;) {
+    await sleep(PING_EVERY_MS)
+    if (signal.aborted) return
     await (await api.raw('GET', '/_ping', { signal: AbortSignal.timeout(PING_TIMEOUT_MS) })).text()
     lastContactMs = Date.now()
   }

@@ -50,10 +50,7 @@ export function Overview() {
   const [status, nodes, services, tasks] = [useStatus(), useNodes(), useServices().data, useTasks()]
   const problems = status.data?.Problems ?? NONE
   return (
-    <Page
-      title={useHeadline()}
-      summary={nodes.data && services && formatSummary(nodes.data, services, problems)}
-    >
+    <Page title={useHeadline()} summary={nodes.data && services && formatSummary(nodes.data, services, problems)}>
       {status.error && <Loaded live={status}>{() => null}</Loaded>}
       <Problems problems={problems} />
       <Section title="Nodes" actions={<Legend />}>

@@ -57,7 +57,8 @@ function useMeasures(service: Service): readonly ui.Column<Task>[] {
 
 /** The last report of a dead node still says that its tasks run. */
 const useIsLost = (task: Task): boolean =>
-  useNodes().data?.some(({ ID, Status }) => ID === task.NodeID && Status.State === 'down') === true && !ui.hasEnded(task)
+  useNodes().data?.some(({ ID, Status }) => ID === task.NodeID && Status.State === 'down') === true &&
+  !ui.hasEnded(task)
 
 function TaskState({ task, service }: { readonly task: Task; readonly service: Service }) {
   const { tone, text, reason } = describeTask(task, service)

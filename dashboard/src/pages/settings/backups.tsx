@@ -60,7 +60,10 @@ function formatSchedule(cron: string): string {
 
 /** Turns `last=3,daily=7` into `the last 3, 7 daily`. */
 const formatKeep = (keep: string): string =>
-  keep.replace(/last=(\d+)/, 'the last $1').replace(/(\w+)=(\d+)/g, '$2 $1').replace(/, */g, ', ')
+  keep
+    .replace(/last=(\d+)/, 'the last $1')
+    .replace(/(\w+)=(\d+)/g, '$2 $1')
+    .replace(/, */g, ', ')
 
 function Settings({ status: { Enabled, URL, Schedule, Keep, Items } }: { readonly status: BackupStatus }) {
   if (!Enabled)
