@@ -38,6 +38,7 @@ export function toPanels({ Values }: Series, levels: Levels): readonly Panel[] {
     ...line('Requests', 'all', '--series-1'),
     ...line('Errors', 'errors', hasErrors ? '--danger' : '--muted'),
   ]
+  const restarts = Values.Restarts?.some(Boolean) ? line('Restarts', 'ended tasks', '--danger') : []
   const flow = { format: formatFlow, minTop: 4_096, isBytes: true }
   const space = line('DiskSize', 'size', '--muted').map((size) => ({ ...size, isLevel: true }))
   const panels: readonly Panel[] = [
@@ -50,6 +51,7 @@ export function toPanels({ Values }: Series, levels: Levels): readonly Panel[] {
     },
     { title: 'CPU', lines: resource('Cpu'), format: formatCores, minTop: 0.1 },
     { title: 'Memory', lines: resource('Memory'), format: formatBytes, minTop: 2 ** 20, isBytes: true },
+    { title: 'Restarts', lines: restarts, format: round, minTop: 2 },
     { title: 'Network', lines: pair(['NetworkIn', 'in'], ['NetworkOut', 'out']), ...flow },
     { title: 'Disk', lines: pair(['DiskWrite', 'written'], ['DiskRead', 'read']), ...flow },
     { title: 'Disk space', lines: [...line('DiskUsed', 'used', '--series-1'), ...space], ...flow, format: formatBytes },

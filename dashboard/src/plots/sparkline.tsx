@@ -18,8 +18,9 @@ interface SparklineProps {
   readonly children: ComponentChildren
 }
 
-/** Shows the shape of a series beside its number. It starts at zero, and has gaps where values are null. */
-export function Sparkline({ values = [], children }: SparklineProps) {
+/** Shows the shape of a series since its first value, beside its number. It starts at zero, and has gaps where values are null. */
+export function Sparkline({ values: all = [], children }: SparklineProps) {
+  const values = all.slice(all.findIndex((value) => value !== null))
   const top = Math.max(...values.map((value) => value ?? 0)) || 1
   const path = values.map((value, index) => {
     if (value === null) return ''
@@ -28,10 +29,10 @@ export function Sparkline({ values = [], children }: SparklineProps) {
   })
   return (
     <span class="sparkline">
-      {children}
       <svg width={WIDTH} height={HEIGHT} aria-hidden="true">
-        <path d={path.join('')} />
+  {values.length > 1 && <path d={path.join('')} />}
       </svg>
+<span>{children}</span>
     </span>
   )
 }

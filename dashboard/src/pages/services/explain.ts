@@ -40,7 +40,7 @@ const STEPS: Readonly<Record<string, string>> = {
 
 export function describeTask(task: Task, service: Service): Description & { readonly reason: string } {
   const { State: state, Err = '', Message = '' } = task.Status
-  const reason = formatSentence(Err)
+  const reason = formatSentence(Err.replace(/^task: non-zero exit \((\d+)\)/, 'it exited with status $1'))
   if (state === 'failed') return { tone: 'danger', text: 'Failed', reason }
   if (state === 'rejected') return { tone: 'danger', text: 'Could not start', reason }
   if (hasEnded(task)) return { tone: 'idle', text: state === 'complete' ? 'Completed' : 'Stopped', reason }
