@@ -152,7 +152,8 @@ export class PeerLayer implements Peers, HttpPeers {
     options: AskOptions = {},
   ): Promise<readonly NodeAnswer<Reply>[]> {
     const signal = withTimeLimit(options)
-    const nodes = await this.#components.membership.list(signal)
+    // The caller's own signal says whether the list may be stale.
+    const nodes = await untilAborted(this.#components.membership.list(options.signal), signal)
     const limit = pLimit(NODES_AT_ONCE)
     const chosen = nodes.filter(({ nodeId }) => options.onlyManagers !== true || this.managers().includes(nodeId))
     const answers = chosen.map(async ({ nodeId, hostname, isDown }): Promise<NodeAnswer<Reply>> => {

@@ -9,7 +9,7 @@
  *     npm run bench -- history [--json] [--only cost,metrics,logs] [--tasks 100] [--seconds 120] [--log-mb 1000] [--previous FOLDER]
  */
 import assert from 'node:assert/strict'
-import { readdirSync, readFileSync, statSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
@@ -34,7 +34,7 @@ const { values: options } = parseArgs({
   },
 })
 const TASKS = Number(options.tasks)
-const SETTLE_MS = 20_000
+const SETTLE_MS = 16_000
 const TICKS_PER_SECOND = 100
 
 /** Includes ended threads and child processes. */
@@ -51,6 +51,10 @@ async function measureIdle(host: TestHost, product: string) {
   host.product = product
   await host.startDaemon()
   await delay(SETTLE_MS)
+  // Creating the files writes more than a usual minute.
+  if (product === PRODUCT)
+    await eventually('files', async () => existsSync(join(host.dataRoot, 'metrics/copy-1h.sqlite')), 150_000)
+  await delay(SETTLE_MS / 4)
   const pid = await host.daemonPid()
   const [before, startedMs] = [readSpent(pid), performance.now()]
   const megabytes: number[] = []

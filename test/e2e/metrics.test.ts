@@ -8,6 +8,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import type { CurrentUsage, MetricName, MetricsHistory } from '../../src/api-types/metrics.ts'
 import { eventually, ROOT, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { commandsOf } from '../kit/page.ts'
+import { Terminal } from '../kit/terminal.ts'
 import { TestUsers } from '../kit/users.ts'
 
 const MIB = 2 ** 20
@@ -116,6 +117,15 @@ test("the guide's commands for metrics show used beside reserved resources", asy
   assert.match(output, /^shop_web\.1 +w1 /m)
   assert.match(output, /"Name":"shop_web","Values":\{"Memory":\[/)
   assert.match(await users.run('local', 'essaim top shop_web.1'), /httpd/)
+})
+
+test('essaim top redraws itself within the size of a terminal until Ctrl+C', async () => {
+  const args = ['-H', `unix://${m1.socket}`, 'top']
+  using terminal = Terminal.run(join(ROOT, 'bin/essaim'), args, { env: process.env, rows: 6, columns: 40 })
+  await terminal.until(/NODE[^]*shop_web[^]*NODE/)
+  assert.doesNotMatch(terminal.shown, /crash|LIMIT/)
+  terminal.signal('SIGINT')
+  await terminal.ended
 })
 
 test('a viewer gets the metrics of the nodes and of its own stack only', async () => {

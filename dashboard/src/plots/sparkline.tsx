@@ -30,9 +30,9 @@ export function Sparkline({ values: all = [], children }: SparklineProps) {
   return (
     <span class="sparkline">
       <svg width={WIDTH} height={HEIGHT} aria-hidden="true">
-  {values.length > 1 && <path d={path.join('')} />}
+        {values.length > 1 && <path d={path.join('')} />}
       </svg>
-<span>{children}</span>
+      <span>{children}</span>
     </span>
   )
 }

@@ -9,7 +9,14 @@ import { toPanels, type Levels } from './panels.ts'
 import { Plot } from './plot.tsx'
 import './plots.css'
 
-const RANGES = { '15m': '15 minutes', '1h': 'hour', '6h': '6 hours', '24h': '24 hours', '7d': '7 days', '30d': '30 days' }
+const RANGES = {
+  '15m': '15 minutes',
+  '1h': 'hour',
+  '6h': '6 hours',
+  '24h': '24 hours',
+  '7d': '7 days',
+  '30d': '30 days',
+}
 const DEFAULT_RANGE = '1h'
 /** A young series fills the plot, instead of being a speck at its right edge. */
 const MIN_POINTS = 30

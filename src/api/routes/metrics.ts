@@ -13,7 +13,7 @@ import { formatPrometheus, PROMETHEUS_TYPE } from '../../history/metrics/prometh
 import { combineSeries, countPoints, MAX_VALUES, planRange } from '../../history/metrics/series.ts'
 import type { SeriesQuery, TimeRange } from '../../history/metrics/tiers.ts'
 import type { NodeAnswer, Peers } from '../../peer/index.ts'
-import type { ControlClient } from '../control-client.ts'
+import { allowStaleReads, type ControlClient } from '../control-client.ts'
 import type { Query, RouteContext } from '../route.ts'
 
 export interface MetricsRouteDeps {
@@ -120,15 +120,15 @@ export class ClusterMetrics {
 
   async #ask(detail: 'latest' | 'totals'): Promise<ClusterView> {
     const { control, peers } = this.#deps
+    // People need the figures also without a majority. Prometheus must notice that it is lost.
+    const { signal } = new AbortController()
+    if (detail === 'latest') allowStaleReads(signal)
+    const ask = async (nodeId: string, signal: AbortSignal) =>
+      parseReport(await peers.call(nodeId, 'metrics.current', detail, { signal }))
     const [{ nodes }, { services, counts }, answers] = await Promise.all([
-      control.listNodes({ filters: {} }),
-      control.listServices({ filters: {} }),
-      peers.askEach(
-        async (nodeId, signal) => parseReport(await peers.call(nodeId, 'metrics.current', detail, { signal })),
-        {
-          timeoutMs: ASK_TIMEOUT_MS,
-        },
-      ),
+      control.listNodes({ filters: {} }, signal),
+      control.listServices({ filters: {} }, signal),
+      peers.askEach(ask, { signal, timeoutMs: ASK_TIMEOUT_MS }),
     ])
     const reports = new Map(answers.map(({ nodeId, reply }) => [nodeId, reply]))
     return {

@@ -12,6 +12,7 @@ import { HOUR_MS, RETENTION_MS, TIERS, type SeriesLayer, type SeriesQuery, type 
 /** Rows are ordered by time, so that a write touches few pages. `step` is the time divided by the tier's step. */
 const SCHEMA = `
   PRAGMA auto_vacuum = FULL;
+  BEGIN;
   CREATE TABLE IF NOT EXISTS nodes (id INTEGER PRIMARY KEY, nodeId TEXT NOT NULL UNIQUE);
   CREATE TABLE IF NOT EXISTS steps (node INTEGER, step INTEGER, ms INTEGER NOT NULL, PRIMARY KEY (node, step)) WITHOUT ROWID;
   CREATE TABLE IF NOT EXISTS series (
@@ -19,7 +20,8 @@ const SCHEMA = `
     UNIQUE (node, kind, name, service, stack));
   CREATE TABLE IF NOT EXISTS amounts (
     node INTEGER, step INTEGER, series INTEGER, ${COLUMNS.map((name) => `${name} INTEGER`).join()},
-    PRIMARY KEY (node, step, series)) WITHOUT ROWID;`
+    PRIMARY KEY (node, step, series)) WITHOUT ROWID;
+  COMMIT;`
 const ADD_NODE = 'INSERT INTO nodes (nodeId) VALUES (?) ON CONFLICT DO UPDATE SET id = id RETURNING id'
 const ADD_STEP = 'INSERT INTO steps VALUES (?,?,?) ON CONFLICT DO UPDATE SET ms = ms + excluded.ms'
 const RENEW_SERIES = `UPDATE series SET serviceId = :serviceId, lastStep = max(lastStep, :step)
