@@ -37,7 +37,7 @@ export interface LogViewerProps {
 export function LogViewer({ services = [], stack = '', children }: LogViewerProps) {
   const { grep = '', regex, task = '', stream, from = '', at } = useRoute().params
   const [isPaused, setPaused] = useState(false)
-  const atMs = at && /^\d{1,13}$/.test(at) ? Number(at) : undefined
+  const atMs = at && /^\d{1,13}(\.\d+)?$/.test(at) ? Number(at) : undefined
   const query: LogQuery = {
     service: services,
     stack: stack ? [stack] : [],
