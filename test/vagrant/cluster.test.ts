@@ -97,6 +97,16 @@ test('limits are enforced', async () => {
   assert.match(greedy.stdout, /true 137/, greedy.stdout + greedy.stderr)
 })
 
+test("with cgroup version 2, a task without a limit cannot take the system's memory", async () => {
+  const greedy = 'essaim/demo:1 busybox dd if=/dev/zero of=/dev/null count=1 bs=400M'
+  await machines.run(
+    'manager1',
+    `essaim service create --detach --name greedy --restart-condition none --constraint node.hostname==worker1 ${greedy}`,
+  )
+  await machines.until('manager1', 'essaim service ps --no-trunc greedy', /the node has no memory left for containers/)
+  await machines.run('manager1', 'essaim service rm greedy')
+})
+
 test('a machine is lost, comes back, and is made again', async () => {
   const moved = /^(?![^]*worker2)([^]*demo_web\.\d.*Running[^]*){3}/
   await section('Lose a machine', [undefined, /worker2 +Down/, moved, undefined, undefined, undefined, READY])
