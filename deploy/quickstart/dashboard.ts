@@ -26,9 +26,11 @@ export async function requestLink(network: HostNetwork, essaim: readonly string[
     const script = 'keys=$1 output=$2; shift 2; exec "$@" dashboard <>"$keys" >>"$output" 2>&1'
     network.spawnOnMachine(['sh', '-c', script, 'sh', keys, output, ...essaim])
   }
-  for (const deadline = performance.now() + LINK_DEADLINE_MS; performance.now() < deadline; await delay(50)) {
+  const deadline = performance.now() + LINK_DEADLINE_MS
+  while (performance.now() < deadline) {
     const link = /^http:.*(?=\n)/m.exec(readFileSync(output, 'utf8'))?.[0]
     if (link !== undefined) return link
+    await delay(50)
   }
   throw new Error(`essaim dashboard prints no link: ${readFileSync(output, 'utf8')}`)
 }

@@ -99,14 +99,15 @@ export function createDashboardServer(backend: DashboardBackend): Server {
 
 /**
  * Refuses other pages, also those of sibling domains and other ports, which `SameSite` does not stop. A browser names
- * the origin in every request but the GET of a page to its own server.
+ * the origin in every request but a page's reads from its own server.
  *
  * @param isCall false for the page's files, to which any page may link
  */
 function checkSender(backend: DashboardBackend, { method, headers }: IncomingMessage, isCall: boolean): void {
   const { host = '', origin, upgrade, 'sec-fetch-site': site = 'same-origin' } = headers
   if (!backend.isOwnHost(host)) throw permissionDenied('foreign-host', 'the dashboard has another address')
-  const isOwn = origin === undefined ? method === 'GET' && !upgrade : origin === `${backend.scheme}://${host}`
+  const onlyReads = (method === 'GET' || method === 'HEAD') && upgrade === undefined
+  const isOwn = origin === undefined ? onlyReads : origin === `${backend.scheme}://${host}`
   if (isCall && (!isOwn || site !== 'same-origin'))
     throw permissionDenied('foreign-origin', 'requests from other pages are refused')
 }

@@ -259,6 +259,20 @@ test('an ended session loses its page and its shell, and users see only their ow
   await untilLoggedOut(viewer)
 })
 
+test('a user creates a link for a phone in the settings, and ends its session there', async () => {
+  const page = await logIn('ana')
+  await page.goto(`${SITE}/#/settings`)
+  await page.getByRole('button', { name: 'Create a link' }).click()
+  await page.getByRole('button', { name: 'Create', exact: true }).click()
+  await page.getByRole('img', { name: 'The link as a QR code' }).waitFor()
+  const link = await page.getByRole('dialog').getByText('#login=').innerText()
+  await page.getByRole('button', { name: 'Done' }).click()
+  pages.push(await browser.open(link, { ignoreHTTPSErrors: true, userAgent: 'Android Firefox' }))
+  await page.getByRole('row', { name: 'Firefox on Android' }).getByRole('button', { name: 'End' }).click()
+  await page.getByRole('dialog').getByRole('button', { name: 'End' }).click()
+  await untilLoggedOut(pages.at(-1)!)
+})
+
 test('logging out ends the session on the managers', async () => {
   const page = await logIn('eye')
   const { ID } = await findOwnSession(page)

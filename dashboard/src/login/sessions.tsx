@@ -4,7 +4,7 @@ import { encode } from 'uqr'
 import type { DashboardLink, DashboardSession, DashboardStatus } from '../../../src/api-types/dashboard.ts'
 import type { UserJson } from '../../../src/api-types/users.ts'
 import { api } from '../api.ts'
-import { useParam } from '../app/router.ts'
+import { setParams, useParam } from '../app/router.ts'
 import { useLive } from '../data/live.ts'
 import { useMay, useUser } from '../data/user.ts'
 import { ActionButton, ActionDialog, Ago, Command, Dialog, Empty, Field, Loaded } from '../ui/index.ts'
@@ -78,7 +78,11 @@ function LinkDialog({ isOpen }: { readonly isOpen: boolean }) {
   const users = useLive<readonly UserJson[]>(isOpen && isAdmin ? '/users' : undefined).data
   const names = users?.map(({ Spec }) => Spec.Name).sort() ?? [own]
   const User = chosen ?? (names.includes(own) ? own : (names[0] ?? ''))
-  if (link !== undefined) return <CreatedLink link={link} onClose={() => setLink(undefined)} />
+  const close = (): void => {
+    setLink(undefined)
+    setParams({ action: '' })
+  }
+  if (link !== undefined) return <CreatedLink link={link} onClose={close} />
   if (!isOpen) return null
   return (
     <ActionDialog
@@ -111,7 +115,7 @@ function CreatedLink({ link, onClose }: { readonly link: DashboardLink; readonly
         <path d={squares.join('')} />
       </svg>
       <p>Scan it with a phone, or send it as you would send a password. It works once, within an hour.</p>
-      <div class="command">
+      <div class="login-link">
         <code>{link.URL}</code>
         <CopyButton text={link.URL} label="Copy the link" />
       </div>

@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import { createServer, type Server } from 'node:https'
 import { hostname, networkInterfaces } from 'node:os'
 import type { Duplex } from 'node:stream'
-import type { TLSSocket } from 'node:tls'
+import { TLSSocket } from 'node:tls'
 import ipaddr from 'ipaddr.js'
 import type { ApiSettings } from '../../../proto/gen/objects.ts'
 import type { ApiRequest, ApiServer } from '../../api/server.ts'
@@ -88,7 +88,8 @@ export class UserListener {
 
   /** TLS has proven that the client has the key of the certificate. */
   #readCredential({ message: { socket } }: ApiRequest): UserCredential {
-    const id = this.#fingerprints.get(socket) ?? (socket as TLSSocket).getPeerX509Certificate()?.fingerprint256 ?? ''
+    if (!(socket instanceof TLSSocket)) return { kind: 'certificate', id: '' }
+    const id = this.#fingerprints.get(socket) ?? socket.getPeerX509Certificate()?.fingerprint256 ?? ''
     this.#fingerprints.set(socket, id)
     return { kind: 'certificate', id }
   }

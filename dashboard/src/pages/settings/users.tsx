@@ -1,8 +1,10 @@
+import type { DashboardStatus } from '../../../../src/api-types/dashboard.ts'
 import { ALL_STACKS, ROLES, type ApiStatus, type UserJson, type UserRole } from '../../../../src/api-types/users.ts'
 import { api } from '../../api.ts'
 import { useParam } from '../../app/router.ts'
 import { useLive } from '../../data/live.ts'
 import { useMay, useUser } from '../../data/user.ts'
+import { DashboardSessions } from '../../login/sessions.tsx'
 import { ActionButton, ActionDialog, Ago, Command, Empty, Facts, Field, Loaded } from '../../ui/index.ts'
 import { Section, Table, type Column } from '../../ui/index.ts'
 import { parseWords, toFlags, useForm } from './form.ts'
@@ -45,7 +47,12 @@ const COLUMNS: readonly Column<UserJson>[] = [
 ]
 
 export function Users() {
-  return useMay('admin') ? <AllUsers /> : <OwnUser />
+  return (
+    <>
+      {useMay('admin') ? <AllUsers /> : <OwnUser />}
+      <DashboardSessions />
+    </>
+  )
 }
 
 function OwnUser() {
@@ -58,7 +65,8 @@ function OwnUser() {
 }
 
 function AllUsers() {
-  const isOn = useLive<ApiStatus>('/api').data?.Enabled
+  const [hasApi, dashboard] = [useLive<ApiStatus>('/api').data?.Enabled, useLive<DashboardStatus>('/dashboard').data]
+  const isOn = dashboard && (hasApi || dashboard.URL !== '')
   const users = useLive<readonly UserJson[]>('/users')
   const [action] = useParam('action')
   const [name] = useParam('target')
