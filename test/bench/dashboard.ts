@@ -103,6 +103,7 @@ async function measure(size: string, role: string): Promise<readonly Row[]> {
     row(`${size}: from a new service to its cell, median (goal 1000)`, median(changed), 'ms'),
     row(`${size}: frame, median`, median(frames), 'ms'),
     row(`${size}: frame, 95th percentile`, frames[Math.floor(frames.length * 0.95)]!, 'ms'),
+    row(`${size}: frame, longest`, frames.at(-1)!, 'ms'),
     row(`${size}: manager before a page was open`, closed, '% core'),
     row(`${size}: manager with an open page (goal: 2 more)`, open, '% core'),
     row(`${size}: manager after the page was closed`, await measureLoad(), '% core'),
