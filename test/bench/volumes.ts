@@ -1,7 +1,7 @@
 /**
  * The goals for volumes. Each part describes its method in its own file.
  *
- *     npm run bench -- volumes [--json] [--only=PART] [--files=N]
+ *     npm run bench -- volumes [--json] [--only=PART] [--files=N] [--rounds=N]
  */
 import { parseArgs } from 'node:util'
 import {
@@ -14,14 +14,20 @@ import { print, type Row } from './kit/rows.ts'
 import { measureLocalMove } from './kit/volume-move.ts'
 
 const { values } = parseArgs({
-  options: { json: { type: 'boolean' }, only: { type: 'string' }, files: { type: 'string', default: '50000' } },
+  options: {
+    json: { type: 'boolean' },
+    only: { type: 'string' },
+    files: { type: 'string', default: '50000' },
+    rounds: { type: 'string', default: '3' },
+  },
 })
+const rounds = Number(values.rounds)
 
 const PARTS: Readonly<Record<string, () => Promise<readonly Row[]>>> = {
   move: () => measureLocalMove(Number(values.files)),
-  'replicated-move': measureReplicatedMove,
-  'power-cut': measurePowerCuts,
-  pgbench: measurePgbench,
+  'replicated-move': () => measureReplicatedMove(rounds),
+  'power-cut': () => measurePowerCuts(rounds),
+  pgbench: () => measurePgbench(rounds),
   idle: measureIdleVolumes,
 }
 

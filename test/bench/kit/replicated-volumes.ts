@@ -12,7 +12,6 @@ import { cpuSecondsOf } from './managers.ts'
 import { median, ratioOf, row, type Row } from './rows.ts'
 
 const IMAGE = 'essaim/demo:1'
-const ROUNDS = 3
 const PGBENCH_SECONDS = 15
 const IDLE_VOLUMES = 100
 const IDLE_SECONDS = 48
@@ -31,7 +30,7 @@ function createService(manager: TestHost, name: string, mount: string, ...rest: 
 const ON_WORKERS = '--constraint=node.role==worker'
 
 /** From the end of the old container to the start of the new one. The volume has 1 GB, and 10 MB change at the stop. */
-export async function measureReplicatedMove(): Promise<readonly Row[]> {
+export async function measureReplicatedMove(rounds: number): Promise<readonly Row[]> {
   await using cluster = await startCluster()
   const manager = cluster.host('m1')
   const write = (file: string, bytes: number): string => `busybox head -c ${bytes} /dev/urandom >/data/${file}`
@@ -42,7 +41,7 @@ export async function measureReplicatedMove(): Promise<readonly Row[]> {
   const timeOf = async ({ host, container }: RunningTask, field: string): Promise<number> =>
     Date.parse(await host.docker('inspect', '--format', `{{.State.${field}}}`, container))
   const pauses: number[] = []
-  for (let round = 0; round < ROUNDS; round += 1) {
+  for (let round = 0; round < rounds; round += 1) {
     const old = task
     await essaim(manager, 'volume', 'move', 'big', old.host.name === 'w1' ? 'w2' : 'w1')
     task = await runningTask(cluster, manager, 'big')
@@ -53,23 +52,31 @@ export async function measureReplicatedMove(): Promise<readonly Row[]> {
 }
 
 /** PostgreSQL writes about 40 rows a second. The loss is the time from the first lost row to the power cut. */
-export async function measurePowerCuts(): Promise<readonly Row[]> {
+export async function measurePowerCuts(rounds: number): Promise<readonly Row[]> {
   await using cluster = await startCluster()
   const manager = cluster.host('m1')
   const options = { engine: 'postgres', name: 'pg', mount: DATABASE_MOUNT, flags: [ON_WORKERS] } as const
   const database = await Database.create(cluster, manager, options)
   await database.startWriter()
   const losses = []
-  for (let round = 0; round < ROUNDS; round += 1)
+  for (let round = 0; round < rounds; round += 1)
     losses.push(...(await cutPower({ cluster, manager, databases: [database] })))
   return [
-    row('data lost at a power cut, every=1s, most of 3', Math.max(...losses.map(({ lostMs }) => lostMs)) / 1_000, 's'),
-    row('loss that Essaim reported, most of 3', Math.max(...losses.map(({ reportedMs }) => reportedMs)) / 1_000, 's'),
+    row(
+      `data lost at a power cut, every=1s, most of ${rounds}`,
+      Math.max(...losses.map(({ lostMs }) => lostMs)) / 1_000,
+      's',
+    ),
+    row(
+      `loss that Essaim reported, most of ${rounds}`,
+      Math.max(...losses.map(({ reportedMs }) => reportedMs)) / 1_000,
+      's',
+    ),
   ]
 }
 
 /** pgbench with 4 clients and scale 10, on three servers in turn. The copy's node shares the disk and the processors. */
-export async function measurePgbench(): Promise<readonly Row[]> {
+export async function measurePgbench(rounds: number): Promise<readonly Row[]> {
   await using cluster = await startCluster()
   const manager = cluster.host('m1')
   await loadImages(cluster.hosts, 'postgres')
@@ -86,7 +93,7 @@ export async function measurePgbench(): Promise<readonly Row[]> {
     await eventually(`the tables of ${name}`, () => pgbench(name, '--initialize', '--scale=10'), 300_000)
   }
   await protectedVolume(manager, 'copied', 300_000)
-  for (let round = 0; round < ROUNDS; round += 1)
+  for (let round = 0; round < rounds; round += 1)
     for (const name of names) {
       const output = await pgbench(name, '--client=4', `--time=${PGBENCH_SECONDS}`)
       results[name].push(Number(/^tps = ([\d.]+)/m.exec(output)?.[1]))
