@@ -4,6 +4,9 @@ import type { Happening, HistoryLevel } from '../../api-types/history.ts'
 import { ownerOf } from '../../base/stack-labels.ts'
 import type { Change, ReadView } from '../store/index.ts'
 
+/** For one change of a node. A hostile worker can report 100,000, and the leader describes them while it commits. */
+const MAX_NETWORK_PROBLEMS = 10
+
 type Sentence = readonly [level: HistoryLevel, text: string]
 
 const toHappenings = (sentences: Iterable<Sentence>, about: Omit<Happening, 'Level' | 'Text'>): readonly Happening[] =>
@@ -46,8 +49,9 @@ function* describeNodeHealth({ description: before }: Node, { description: after
   if (before === undefined || after === undefined) return
   if (after.diskNearlyFull !== before.diskNearlyFull)
     yield after.diskNearlyFull ? ['error', 'has a nearly full disk'] : ['info', 'has enough disk space again']
-  for (const problem of after.networkProblems)
-    if (!before.networkProblems.includes(problem)) yield ['warning', `reports: ${problem}`]
+  const known = new Set(before.networkProblems)
+  for (const problem of after.networkProblems.filter((each) => !known.has(each)).slice(0, MAX_NETWORK_PROBLEMS))
+    yield ['warning', `reports: ${problem}`]
   if (before.networkProblems.length > 0 && after.networkProblems.length === 0)
     yield ['info', 'reaches the other nodes again']
   if (after.engine && after.engine.version !== before.engine?.version)

@@ -155,3 +155,14 @@ test('the history tells of a full disk, a lost node, a moved volume and a failed
     'The backup of the volume data failed: no space',
   ])
 })
+
+test('a node that reports thousands of network problems adds only ten to the history', async (t) => {
+  const { store, told } = await setUp(t)
+  const toNode = (networkProblems: readonly string[]): Node =>
+    Node.fromPartial({ id: 'n', description: { hostname: 'w1', networkProblems } })
+  const problems = Array.from({ length: 50_000 }, (_, index) => String(index))
+  await store.update((view) => view.create('node', toNode(problems.slice(0, 25_000))))
+  await store.update((view) => view.update('node', { ...toNode(problems), meta: view.get('node', 'n')?.meta }))
+  const reports = problems.slice(25_000, 25_010).map((problem) => `The node w1 reports: ${problem}`)
+  assert.deepEqual(await told(), ['The node w1 joined', ...reports])
+})
