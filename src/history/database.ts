@@ -3,6 +3,7 @@ import { randomBytes } from 'node:crypto'
 import { mkdirSync, renameSync, rmSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
+import TinyQueue from 'tinyqueue'
 import {
   MAX_QUERY_RECORDS,
   MAX_RECORD_BYTES,
@@ -152,22 +153,43 @@ export class TimelineDatabase {
     }
   }
 
-  /** Deletes the oldest records of the largest share, so that one user or service cannot push out those of the others. */
+  /**
+   * Deletes the oldest records of the largest share, so that one user or service cannot push out those of the others.
+   * A node or a deployer gets a new share with each new name. So the subjects of one type first count together.
+   */
   #shrink(): void {
-    const largest = this.#db.prepare(
-      'SELECT share, count(*) AS count, sum(sum(bytes)) OVER () AS total FROM records GROUP BY share ORDER BY sum(bytes) DESC, min(atMs) LIMIT 1',
-    )
+    const shares = this.#db
+      .prepare('SELECT share, count(*) AS count, sum(bytes) AS bytes, min(atMs) AS firstMs FROM records GROUP BY share')
+      .all() as unknown as Share[]
     const remove = this.#db.prepare(
-      'DELETE FROM records WHERE rowid IN (SELECT rowid FROM records WHERE share = ? ORDER BY atMs LIMIT ?)',
+      'DELETE FROM records WHERE rowid IN (SELECT rowid FROM records WHERE share = ? ORDER BY atMs LIMIT ?) RETURNING bytes',
     )
-    for (;;) {
-      const row = largest.get() as { share: string; count: number; total: number } | undefined
-      if (row === undefined || row.total <= this.#maxBytes) break
-      remove.run(row.share, Math.ceil(row.count / 10))
+    const groups = [...Map.groupBy(shares, ({ share }) => share.split('/')[0]).values()].map((members) => ({
+      bytes: sumBytes(members),
+      largestFirst: new TinyQueue(members, (a, b) => b.bytes - a.bytes || a.firstMs - b.firstMs),
+    }))
+    while (sumBytes(groups) > this.#maxBytes) {
+      const group = groups.reduce((a, b) => (b.bytes > a.bytes ? b : a))
+      const largest = group.largestFirst.pop()
+      if (largest === undefined) break
+      const removed = remove.all(largest.share, Math.ceil(largest.count / 10)) as { bytes: number }[]
+      const [count, bytes] = [largest.count - removed.length, largest.bytes - sumBytes(removed)]
+      group.bytes -= largest.bytes - bytes
+      if (count > 0 && removed.length > 0) group.largestFirst.push({ ...largest, count, bytes })
     }
     this.#uncheckedBytes = 0
   }
 }
+
+interface Share {
+  /** The kind of its records, and their user or subject: `history service/web`. */
+  readonly share: string
+  readonly count: number
+  readonly bytes: number
+  readonly firstMs: number
+}
+
+const sumBytes = (items: readonly Pick<Share, 'bytes'>[]): number => items.reduce((sum, { bytes }) => sum + bytes, 0)
 
 export function isDamage(error: unknown): boolean {
   const code = ((error as { errcode?: number }).errcode ?? 0) & 0xff

@@ -104,6 +104,17 @@ test('a noisy user cannot push the records of others out of a full timeline', (t
   assert.deepEqual([kept[0]?.user, kept.at(-1)?.atMs], ['quiet', 2_001])
 })
 
+test('a node that keeps changing its name pushes neither the audit log nor a service out of a full timeline', (t) => {
+  const database = new TimelineDatabase(join(setUp(t).root, 'file'), 50_000)
+  const repeat = (length: number, fields: (index: number) => object) =>
+    Array.from({ length }, (_, index) => ({ ...RECORD, atMs: 1 + index, ...fields(index) }))
+  database.add([...repeat(20, () => ({ kind: 'audit', user: 'ann' })), ...repeat(20, () => ({}))])
+  database.add(repeat(2_000, (index) => ({ subject: `node/w${index}` })))
+  const count = (query: object): number => database.query({ limit: 10_000, ...query }).length
+  assert.deepEqual([count({ kinds: ['audit'] }), count({ kinds: ['note'], subjects: ['service/web'] })], [20, 20])
+  assert.ok(JSON.stringify(database.query({ limit: 10_000 })).length < 51_000)
+})
+
 test('a flood of one kind of record does not make the timeline lose a record of another kind', async (t) => {
   const { cluster, start } = setUp(t)
   const timeline = start('a', await cluster.add('a', 'manager'))
