@@ -14,6 +14,8 @@ const KINDS = { first: 'history', repeated: 'history-repeat' } as const
 const MAX_PAUSE_MS = 90 * 60_000
 /** Further failures are stored without their lines. */
 const MAX_LOG_READS = 16
+/** An entry names no further nodes. A hostile worker can take a new name for each failure. */
+const MAX_NODES = 100
 
 type Stored = Happening & { readonly Count: number }
 
@@ -152,7 +154,7 @@ function fold(records: readonly TimelineRecord[]): readonly HistoryEntry[] {
     const mayFold = RECURRING.includes(stored.Kind) || (lastOfSubject.get(subject) === index && !stored.Changes)
     if (entry !== undefined && mayFold && atMs - Date.parse(entry.LastTime) <= MAX_PAUSE_MS) {
       const first = !entry.Logs && stored.Logs ? { ...entry, ...stored } : entry
-      const Nodes = [...new Set([...entry.Nodes, ...nodes])]
+      const Nodes = entry.Nodes.length < MAX_NODES ? [...new Set([...entry.Nodes, ...nodes])] : entry.Nodes
       entries[index] = { ...first, LastTime: time, Count: entry.Count + stored.Count, Nodes }
       continue
     }

@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
-import type { Happening } from '../../../src/api-types/history.ts'
+import type { Happening, HistoryEntry } from '../../../src/api-types/history.ts'
 import { systemClock } from '../../../src/base/clock.ts'
 import { TimelineDatabase } from '../../../src/history/database.ts'
 import { HistoryWriter, readHistory, type HistoryQuery } from '../../../src/history/happenings.ts'
@@ -21,6 +21,8 @@ const failure = (Task: string, Node = 'w1'): Happening => ({
   Node,
 })
 const node = (Text: string): Happening => ({ Kind: 'node', Level: 'info', Text, Node: 'w1' })
+
+const formatEntry = ({ Text, Count, Logs = [] }: HistoryEntry): string => [`${Count} ${Text}`, ...Logs].join(': ')
 
 /** Stores the happenings one second apart. A number is a pause in milliseconds. */
 async function record(t: TestContext, happenings: readonly (Happening | number)[]) {
@@ -52,10 +54,9 @@ async function record(t: TestContext, happenings: readonly (Happening | number)[
     isAdmin: true,
     maySee: () => true,
   }
-  return async (query: Partial<HistoryQuery> = {}): Promise<string> => {
+  return async (query: Partial<HistoryQuery> = {}, format = formatEntry): Promise<string> => {
     const { Entries, Truncated } = await readHistory(timeline, { ...all, ...query })
-    const lines = Entries.map(({ Text, Count, Logs = [] }) => [`${Count} ${Text}`, ...Logs].join(': '))
-    return [...(Truncated ? ['…'] : []), ...lines].join(', ')
+    return [...(Truncated ? ['…'] : []), ...Entries.map(format)].join(', ')
   }
 }
 
@@ -92,4 +93,12 @@ test('only admins learn why a backup failed', async (t) => {
   const read = await record(t, [{ Kind: 'backup', Level: 'error', Text: 'failed: cannot reach nas.internal' }])
   assert.equal(await read(), '1 failed: cannot reach nas.internal')
   assert.equal(await read({ isAdmin: false }), '1 failed')
+})
+
+test('failures on a node that keeps changing its name are one entry with at most 100 nodes', async (t) => {
+  const read = await record(
+    t,
+    Array.from({ length: 300 }, (_, index) => failure('a', `w${index}`)),
+  )
+  assert.equal(await read({}, ({ Count, Nodes }) => `${Count} on ${Nodes.length}`), '300 on 100')
 })
