@@ -22,6 +22,12 @@ const WRITE_DELAY_MS = 250
 const MAX_UNWRITTEN = 2_000
 /** As many as dockerd keeps of all events. */
 const MAX_EXEC_EVENTS = 256
+/** An event has all labels of its container, and a deployer or an image can make those a megabyte. */
+const MAX_ATTRIBUTES_LENGTH = 16_000
+/** What is kept of larger attributes. They say what has happened, and who may see it. */
+const MAIN_ATTRIBUTE =
+  /^(name|image|exitCode|signal|com\.docker\.(stack\.namespace|swarm\.(node|service|task)\.(id|name)))$/
+const MAX_MAIN_LENGTH = 1_000
 
 interface EventFile {
   readonly number: number
@@ -69,7 +75,7 @@ export class EventLog {
   add(event: EngineEvent): void {
     const isExec = event.Action.startsWith('exec_')
     const list = isExec ? this.#execs : this.#unwritten
-    if (list.push(event) > (isExec ? MAX_EXEC_EVENTS : MAX_UNWRITTEN)) list.shift()
+    if (list.push(shorten(event)) > (isExec ? MAX_EXEC_EVENTS : MAX_UNWRITTEN)) list.shift()
     if (!isExec && !this.#isStopped) this.#timer ??= this.#clock.after(WRITE_DELAY_MS, () => void this.flush())
   }
 
@@ -128,6 +134,13 @@ export class EventLog {
     }
     yield* unwritten
   }
+}
+
+function shorten(event: EngineEvent): EngineEvent {
+  const all = Object.entries(event.Actor.Attributes)
+  if (all.reduce((sum, [key, value]) => sum + key.length + value.length, 0) <= MAX_ATTRIBUTES_LENGTH) return event
+  const main = all.filter(([key, value]) => MAIN_ATTRIBUTE.test(key) && value.length <= MAX_MAIN_LENGTH)
+  return { ...event, Actor: { ...event.Actor, Attributes: Object.fromEntries(main) } }
 }
 
 /** Returns no event for a damaged line. */

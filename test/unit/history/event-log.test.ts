@@ -90,3 +90,14 @@ test('events that cannot be written stay readable, and are written later', async
   await log.flush()
   assert.deepEqual(await actions(await open()), ['create'])
 })
+
+test('an event with huge labels is kept without them, and with its name and its stack', async (t) => {
+  const log = await setUp(t).open()
+  const main = { name: 'web', exitCode: '1', 'com.docker.stack.namespace': 'shop', 'com.docker.swarm.task.id': 't' }
+  for (const label of ['small', 'x'.repeat(1e6)]) log.add(createEvent(1, 'container', 'die', 'id', { ...main, label }))
+  await log.flush()
+  assert.deepEqual(
+    (await toList(log.read(0))).map(({ Actor }) => Actor.Attributes),
+    [{ ...main, label: 'small' }, main],
+  )
+})
