@@ -54,7 +54,8 @@ export function combineSeries(
     for (const layer of layers) {
       const steps = new Map(layer.steps)
       for (const startMs of steps.keys()) for (const index of toIndexes(startMs, layer, query)) measured.add(index)
-      for (const { name, serviceId, rows } of layer.series) {
+      // A node has one series of itself. Further ones would share its key, and so escape `MAX_VALUES`.
+      for (const { name, serviceId, rows } of query.by === 'node' ? layer.series.slice(0, 1) : layer.series) {
         const key = query.by === 'node' ? nodeId : name
         const ID = query.by === 'service' ? serviceId : key
         const sum = sums.get(key) ?? { ID, Name: query.by === 'node' ? hostname : name, amounts: new Map() }

@@ -265,3 +265,13 @@ test('a manager refuses metrics with control characters, impossible numbers or m
   assert.throws(() => parseLayers([{ stepMs: HOUR_MS, steps: twice, series: [] }]), { code: 'bad-metrics' })
   assert.throws(() => parseLayers([{ stepMs: 0, steps: [], series: [] }]), { code: 'bad-metrics' })
 })
+
+test('a node that answers with many series of itself gets only the first one computed', () => {
+  const rows = [[T0, ...toAmounts({ ms: HOUR_MS, cpuUs: HOUR_MS * 1_000 })]]
+  const series = Array.from({ length: 1_000 }, (_, index) => ({ name: String(index), serviceId: '', rows }))
+  const layers = parseLayers([{ stepMs: HOUR_MS, steps: [[T0, HOUR_MS]], series }])
+  const combined = combineSeries([{ nodeId: 'n1', hostname: 'one', layers }], toQuery(10_000, 2, { by: 'node' }), [
+    'Cpu',
+  ])
+  assert.deepEqual(combined?.[0]?.Values, { Cpu: [1, 1] })
+})
