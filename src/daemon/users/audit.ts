@@ -113,9 +113,13 @@ type Facts = Pick<AuditEntry, 'Action' | 'Object' | 'Result' | 'Detail'>
 
 const mayHaveEffect = (result: Facts['Result']): boolean => result === 'ok' || result === 'unknown'
 
-/** The dashboard's server calls on a unix socket, which has no address, and names its client in a header. */
+/**
+ * The dashboard's server calls on a unix socket, which has no address, and names its client in a header. A client of the
+ * TLS port has no address either once it has reset its connection, but must not choose one.
+ */
 const addressOf = ({ message: { socket, headers } }: ApiRequest): string =>
-  clean(socket.remoteAddress?.replace(/^::ffff:/, '') ?? String(headers['x-real-ip'] ?? ''))
+  socket.remoteAddress?.replace(/^::ffff:/, '') ??
+  ('encrypted' in socket ? '' : clean(String(headers['x-real-ip'] ?? '')))
 
 /** The text is the client's, and is shown on an admin's terminal. */
 const clean = (text: string): string => text.slice(0, MAX_TEXT_LENGTH).replaceAll(/[\p{C}\p{Zl}\p{Zp}]/gu, '?')

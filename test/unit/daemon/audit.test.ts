@@ -19,7 +19,7 @@ async function record(
   const audit = new AuditLog({ clock: systemClock(), control: {} as ControlClient, timeline, isEnabled: () => true })
   const query = { text: () => undefined }
   const exchange = { method: 'POST', params: {}, query, received, signal: new AbortController().signal, ...more }
-  const request = { message: { socket: {} }, exchange, route: { method: 'POST', path } }
+  const request = { message: { socket: {}, headers: {} }, exchange, route: { method: 'POST', path } }
   const observer = audit.observe(request as unknown as ApiRequest)
   await observer?.admitted()
   observer?.ended({ status: error ? 500 : 201, error })
@@ -39,4 +39,15 @@ test('a change whose client has left is not recorded as failed', async () => {
   const left = await record('/services/create', sent, { signal: AbortSignal.abort() }, new Error('cancelled'))
   assert.deepEqual([left?.Result, left?.Detail], ['unknown', 'evil'])
   assert.equal((await record('/services/create', sent, {}, new Error('invalid')))?.Result, 'failed')
+})
+
+test('only the dashboard can name the address of its client in the audit log', () => {
+  const addresses: string[] = []
+  const timeline = { add: ({ data }: { data: AuditEntry }) => addresses.push(data.Address) } as unknown as Timeline
+  const audit = new AuditLog({ clock: systemClock(), control: {} as ControlClient, timeline, isEnabled: () => true })
+  for (const socket of [{}, { encrypted: true }, { encrypted: true, remoteAddress: '10.0.0.2' }]) {
+    const request = { message: { socket, headers: { 'x-real-ip': '10.0.0.1' } }, exchange: { user: { id: 'ann' } } }
+    audit.noteLogin(request as unknown as ApiRequest)
+  }
+  assert.deepEqual(addresses, ['10.0.0.1', '', '10.0.0.2'])
 })
