@@ -98,6 +98,8 @@ export interface AttachedStreams {
 export interface TaskExtras {
   readonly taskId: string
   readonly serviceId: string
+  /** The stack that owns the service. The container's labels cannot say that, because its image can set them. */
+  readonly stack?: string | undefined
   /** Addresses on overlay networks that the cluster assigned, as CIDR by network id. */
   readonly addresses: ReadonlyMap<string, string>
 }

@@ -71,6 +71,8 @@ export interface ContainerFacts {
   readonly task?: {
     readonly taskId: string
     readonly serviceId: string
+    /** Absent in records of older versions. */
+    readonly stack?: string | undefined
     readonly addresses: Readonly<Record<string, string>>
   }
 }

@@ -27,8 +27,10 @@ const archived = (host: TestHost): readonly string[] => {
 
 async function create(name: string, node: string, script: string, ...flags: readonly string[]): Promise<void> {
   const stack = `com.docker.stack.namespace=${name.split('_')[0] ?? ''}`
+  // An image can have this label too. Only the service's label may decide who reads the logs.
+  const decoy = `com.docker.stack.namespace=${name.startsWith('shop') ? 'bank' : 'shop'}`
   await m1.docker(
-    ...['service', 'create', '--detach', '--name', name, '--label', stack, '--container-label', stack],
+    ...['service', 'create', '--detach', '--name', name, '--label', stack, '--container-label', decoy],
     ...['--constraint', `node.hostname==${node}`, '--stop-signal', 'KILL', ...flags, IMAGE, 'sh', '-c', script],
   )
 }

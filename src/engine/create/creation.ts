@@ -244,6 +244,7 @@ async function build(
               task: {
                 taskId: options.task.taskId,
                 serviceId: options.task.serviceId,
+                stack: options.task.stack,
                 addresses: Object.fromEntries(options.task.addresses),
               },
             }

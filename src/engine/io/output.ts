@@ -1,7 +1,6 @@
 /** Reads and rotates the logs of containers, and attaches clients to their streams. */
 import { Duplex } from 'node:stream'
 import { conflict, EssaimError, invalidArgument, messageOf } from '../../base/errors.ts'
-import { ownerOf } from '../../base/stack-labels.ts'
 import type { Subscription, StreamHub } from '../../runtime/container/index.ts'
 import { listLogFiles, logAttributes, maybeRotate, planLog, readLog, type LogPlan } from '../../runtime/log/index.ts'
 import type { Container } from '../container.ts'
@@ -52,7 +51,7 @@ export function toTaskLog(context: EngineContext, container: Container): TaskLog
     slot: Number(/\.(\d+)\.[^.]+$/.exec(config.Labels['com.docker.swarm.task.name'] ?? '')?.[1] ?? 0),
     serviceId: task.serviceId,
     serviceName: config.Labels['com.docker.swarm.service.name'] ?? '',
-    stack: ownerOf(config.Labels),
+    stack: task.stack ?? '',
     path: logPath(context, container.id),
     maxFiles: plan.maxFiles,
     attributes: createAttributes(container),

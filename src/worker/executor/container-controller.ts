@@ -4,6 +4,7 @@ import type { LogOptions } from '../../../proto/gen/dispatcher.ts'
 import { TaskState, type PortConfig, type Task, type Volume } from '../../../proto/gen/objects.ts'
 import { EssaimError, messageOf, notFound, unavailable } from '../../base/errors.ts'
 import { untilAborted } from '../../base/lifecycle.ts'
+import { ownerOf } from '../../base/stack-labels.ts'
 import type { ContainerEngine, BriefInspect, CreateOptions } from '../../engine/contract.ts'
 import { memoryUsed, type ContainerInspect } from '../../api-types/containers.ts'
 import type { AuthConfig } from '../../api-types/images.ts'
@@ -204,7 +205,12 @@ class ContainerController {
   ): Pick<CreateOptions, 'task' | 'memoryFiles'> {
     const context = templateContext(task, this.#components.node())
     return {
-      task: { taskId: task.id, serviceId: task.serviceId, addresses: clusterAddresses(task) },
+      task: {
+        taskId: task.id,
+        serviceId: task.serviceId,
+        stack: ownerOf(task.serviceAnnotations?.labels),
+        addresses: clusterAddresses(task),
+      },
       memoryFiles: memoryFiles(containerSpec(task), dependencies, context, environment),
     }
   }
