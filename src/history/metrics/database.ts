@@ -36,7 +36,7 @@ const ADD_AMOUNTS = `INSERT INTO amounts VALUES (?,?,?,${COLUMNS.map(() => '?').
 /** So many rows still fit into a reply between nodes. */
 const MAX_ROWS = 100_000
 
-/** `scarce` keeps only an hour of the finest samples, and `none` deletes them. */
+/** `scarce` keeps only an hour of the finest samples and of the copy, whose size workers decide. `none` deletes both. */
 export type DiskRoom = 'enough' | 'scarce' | 'none'
 
 export class MetricsDatabase {
@@ -51,7 +51,7 @@ export class MetricsDatabase {
     mkdirSync(this.#folder, { recursive: true, mode: 0o700 })
     const errors: unknown[] = []
     for (const tier of TIERS[source]) {
-      const givesWay = tier === TIERS.own[0] && room !== 'enough'
+      const givesWay = (source === 'copy' || tier === TIERS.own[0]) && room !== 'enough'
       try {
         if (givesWay && room === 'none') this.#remove(tier)
         else this.#use(tier, (db) => write(db, givesWay ? { ...tier, keepMs: HOUR_MS } : tier, samples))

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict'
-import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
@@ -117,6 +117,18 @@ test('the finest metrics give way when the disk fills, and the coarse ones stay'
   )
   database.add('own', [toSample(T0 + 3 * HOUR_MS, {})], 'none')
   assert.deepEqual([existsSync(join(folder, '10s.sqlite')), read(T0 + 90 * MINUTE_MS)], [false, [0.5, 0.5]])
+})
+
+test("a manager's copy of the nodes' metrics gives way when its disk fills", () => {
+  const { folder, database } = createDatabase()
+  const hour = (index: number) => toSample(T0 + index * HOUR_MS, { 'web.1': 1 }, { ms: HOUR_MS })
+  const read = () => readCpus([database], toQuery(HOUR_MS, 3), 'copy')['web']
+  database.add('copy', [hour(0), hour(1)], 'enough')
+  assert.deepEqual(read(), [1, 1, null])
+  database.add('copy', [hour(2)], 'scarce')
+  assert.deepEqual(read(), [null, null, 1])
+  database.add('copy', [hour(3)], 'none')
+  assert.deepEqual(readdirSync(folder), [])
 })
 
 test('metrics expire after 30 days of measuring, but not when the clock jumps', () => {
