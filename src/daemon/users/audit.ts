@@ -28,7 +28,8 @@ const LOOKUP_TIMEOUT_MS = 1_000
 const SENSITIVE = /^GET \/(swarm(\/unlockkey)?|containers\/\{id\}\/(archive|export|attach\/ws)|images\/(.*\/)?get)$/
 /** These only belong to a request that has its own entry. */
 const UNINTERESTING = /^POST .*\/(resize|wait)$|^POST \/exec\//
-const REFUSALS = /^(not-granted|user-removed|users-unconfirmed|session-unknown|certificate-(required|unknown|expired))$/
+const REFUSALS =
+  /^(not-granted|user-removed|(users|sessions)-unconfirmed|session-unknown|certificate-(required|unknown|expired))$/
 const ENABLING = ['/api/enable', '/dashboard/enable']
 const VERBS: Readonly<Record<string, string>> = { GET: 'read', HEAD: 'read', PUT: 'write', DELETE: 'remove' }
 

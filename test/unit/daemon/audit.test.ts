@@ -5,6 +5,7 @@ import type { AuditEntry } from '../../../src/api-types/users.ts'
 import type { ControlClient } from '../../../src/api/control-client.ts'
 import type { ApiRequest } from '../../../src/api/server.ts'
 import { systemClock } from '../../../src/base/clock.ts'
+import { unavailable } from '../../../src/base/errors.ts'
 import { AuditLog } from '../../../src/daemon/users/audit.ts'
 import type { Timeline } from '../../../src/history/index.ts'
 
@@ -50,4 +51,9 @@ test('only the dashboard can name the address of its client in the audit log', (
     audit.noteLogin(request as unknown as ApiRequest)
   }
   assert.deepEqual(addresses, ['10.0.0.1', '', '10.0.0.2'])
+})
+
+test("a stranger's call to a dashboard without a leader is recorded as refused, not as a local change", async () => {
+  const error = unavailable('sessions-unconfirmed', 'no leader')
+  assert.equal((await record('/services/create', {}, {}, error))?.Result, 'refused')
 })
