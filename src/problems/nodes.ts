@@ -39,7 +39,7 @@ export function findNodeProblems(facts: StatusFacts): readonly ProblemFinding[] 
     ...findOutage(facts, node),
     ...(isDown(node) ? [] : findFaults(node, reports.get(node.id))),
   ])
-  return [...ofNodes, ...findNetworkProblem(facts), ...findWeakMajority(facts)]
+  return [...ofNodes, ...findSilence(facts), ...findNetworkProblem(facts), ...findWeakMajority(facts)]
 }
 
 function findOutage({ managers }: StatusFacts, node: Node): readonly ProblemFinding[] {
@@ -89,15 +89,7 @@ function findFaults(node: Node, report: NodeReport | undefined): readonly Proble
   const subject = toNodeSubject(node)
   const { name } = subject
   const disk = findDiskProblem(subject, node.description?.diskNearlyFull ?? false, report) ?? []
-  const { error = '', warnings = [], proxyProblem = '' } = report ?? {}
-  const silence = createFinding('node-fault', `fault/${node.id}`, {
-    subject,
-    message: `Node ${name} does not answer calls of the managers`,
-    detail: error,
-    advice: 'Check that essaimd runs there, and that TCP port 2378 is open',
-    causes: [`node/${node.id}`],
-    covers: listReported(node.id),
-  })
+  const { warnings = [], proxyProblem = '' } = report ?? {}
   const fault = createFinding('node-fault', `fault/${node.id}`, {
     subject,
     message: `Node ${name} reports ${formatCount(warnings.length, 'fault')}`,
@@ -112,7 +104,26 @@ function findFaults(node: Node, report: NodeReport | undefined): readonly Proble
     detail: proxyProblem,
     advice: 'See "essaim http status"',
   })
-  return [disk, error ? silence : [], warnings.length > 0 ? fault : [], proxyProblem ? proxy : []].flat()
+  return [disk, warnings.length > 0 ? fault : [], proxyProblem ? proxy : []].flat()
+}
+
+/** When several nodes do not answer, the cause is usually a firewall or the manager that asks. So they are one problem. */
+function findSilence(facts: StatusFacts): readonly ProblemFinding[] {
+  // A node that is not ready is restarting, or is reported as down.
+  const isReady = (nodeId: string): boolean => facts.nodes.get(nodeId)?.status?.state === NodeState.READY
+  const failed = facts.reports.filter(({ error }) => error !== '')
+  const silent = failed.filter(({ nodeId }) => isReady(nodeId))
+  if (silent.length === 0) return []
+  const names = silent.map(({ nodeId }) => formatHostname(facts, nodeId)).join(', ')
+  return [
+    createFinding('node-fault', 'silence', {
+      subject: CLUSTER,
+      message: `${silent.length === 1 ? `Node ${names} sends` : `The nodes ${names} send`} heartbeats, but no answers to calls`,
+      detail: silent[0]?.error ?? '',
+      advice: 'Check that the machines are not overloaded, and that TCP port 2378 is open',
+      covers: failed.flatMap(({ nodeId }) => listReported(nodeId)),
+    }),
+  ]
 }
 
 /** @param isNearlyFull the scheduler avoids the node */

@@ -27,6 +27,9 @@ interface StatusNeeds {
 
 /** Open dashboards ask often. They share the nodes' reports for this time. */
 const REPORTS_VALID_MS = 5_000
+const REPORTS_TIMEOUT_MS = 8_000
+/** Without a leader, an election may end within this time. Otherwise the majority is reported as lost. */
+const ELECTION_WAIT_MS = 3_000
 /** After this time without an answer of the leader, this manager answers by itself. */
 const LEADER_TIMEOUT_MS = 8_000
 /** `docker info` must answer also when the manager does not. */
@@ -149,9 +152,11 @@ class ClusterStatus {
   }
 
   #collectReports(): Promise<readonly NodeReport[]> {
+    const { peers, swarm } = this.#needs
     const nowMs = this.#basics.clock.monotonicMs()
+    const timeoutMs = swarm.status().managerState?.leaderNodeId ? REPORTS_TIMEOUT_MS : ELECTION_WAIT_MS
     if (this.#reports === undefined || nowMs >= this.#reports.untilMs)
-      this.#reports = { untilMs: nowMs + REPORTS_VALID_MS, value: collectReports(this.#needs.peers) }
+      this.#reports = { untilMs: nowMs + REPORTS_VALID_MS, value: collectReports(peers, timeoutMs) }
     return this.#reports.value
   }
 

@@ -5,7 +5,6 @@ import type { HttpProxy } from '../../ingress/index.ts'
 import type { NodeAnswer, Peers } from '../../peer/index.ts'
 import { diskSpace } from '../disk/watch.ts'
 
-const TIMEOUT_MS = 4_000
 /** A hostile worker must not fill the request to the manager. Routes without requests or problems are not reported. */
 const MAX_ITEMS = 100
 const MAX_TEXT_LENGTH = 300
@@ -23,8 +22,8 @@ export async function createReport(dataRoot: string, proxy: HttpProxy, warnings:
   return parseReport({ ...(await diskSpace(dataRoot)), warnings, proxyProblem: Problem, routes })
 }
 
-export async function collectReports(peers: Pick<Peers, 'askAll'>): Promise<readonly NodeReport[]> {
-  return (await peers.askAll('node.report', {}, { timeoutMs: TIMEOUT_MS })).map(toReport)
+export async function collectReports(peers: Pick<Peers, 'askAll'>, timeoutMs: number): Promise<readonly NodeReport[]> {
+  return (await peers.askAll('node.report', {}, { timeoutMs })).map(toReport)
 }
 
 function toReport({ nodeId, reply, error }: NodeAnswer): NodeReport {

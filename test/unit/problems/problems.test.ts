@@ -178,6 +178,10 @@ const TROUBLED: Readonly<Record<string, readonly [Scene, RegExp]>> = {
     },
     /^The disk of node w1 is nearly full/,
   ],
+  'several nodes that do not answer': [
+    { request: { reports: ['m1', 'w1'].map((nodeId) => ({ nodeId, error: 'too late' })) } },
+    /^The nodes m1, w1 send heartbeats, but no answers to calls: too late/,
+  ],
   'a disk that fills': [
     { request: { reports: [{ nodeId: 'm1', freeBytes: 1e9, totalBytes: 20e9 }] } },
     /m1 is filling up: 1GB of 20GB are free/,
