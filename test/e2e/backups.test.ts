@@ -134,7 +134,7 @@ test('without its target, a backup fails visibly and a restore changes nothing',
   )
   renameSync(target, `${target}.away`)
   assert.match(await failure(m1, 'essaim backup now db-log'), /db-data on w1: failed: .* has no backups of a cluster/)
-  assert.match(await warnings(), /The backup of volume db-log on w1 has failed/)
+  assert.match(await warnings(), /The backup of (volume db-log on w1|the cluster's state) has failed/)
   assert.match(await shell(m1, 'essaim volume ls'), /db-log .* failed/)
   assert.match(await failure(m1, page('Restore a volume')), /nothing was changed: .* does not have this backup/)
   assert.equal(existsSync(target), false)

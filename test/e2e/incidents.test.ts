@@ -126,6 +126,17 @@ test('a healthy cluster has no problems, and alert test reaches a webhook and a 
   assert.equal(await shell(m2, 'essaim alert rm slack'), 'slack')
 })
 
+test('status and http status name a route whose requests fail', async () => {
+  const labels = ['enable=true', 'http.routers.deaf.rule=Host(`deaf`)', 'http.services.deaf.loadbalancer.server.port=80']
+  await shell(m2, create('deaf', labels.map((label) => `-l 'traefik.${label}'`).join(' ')))
+  const pattern = /Route deaf\/deaf has answered \d+% of the last minute's requests with a server error/
+  await eventually('the errors', async () => {
+    await cluster.curl(m2.address, '--header', 'Host: deaf').catch(() => undefined)
+    return (await readStatus(m3)).Problems.some(({ Message }) => pattern.test(Message))
+  })
+  assert.match(await shell(m2, 'essaim http status', 'docker service rm deaf'), pattern)
+})
+
 test('status names the cause of each incident in words, and each sends an alert', async () => {
   await shell(
     m2,
