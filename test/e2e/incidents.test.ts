@@ -127,7 +127,11 @@ test('a healthy cluster has no problems, and alert test reaches a webhook and a 
 })
 
 test('status and http status name a route whose requests fail', async () => {
-  const labels = ['enable=true', 'http.routers.deaf.rule=Host(`deaf`)', 'http.services.deaf.loadbalancer.server.port=80']
+  const labels = [
+    'enable=true',
+    'http.routers.deaf.rule=Host(`deaf`)',
+    'http.services.deaf.loadbalancer.server.port=80',
+  ]
   await shell(m2, create('deaf', labels.map((label) => `-l 'traefik.${label}'`).join(' ')))
   const pattern = /Route deaf\/deaf has answered \d+% of the last minute's requests with a server error/
   await eventually('the errors', async () => {
