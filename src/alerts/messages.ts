@@ -1,5 +1,6 @@
 /** Writes an alert in the form that each kind of target expects. Pure. Its text may quote a hostile container. */
 import type { AlertMessage } from '../api-types/status.ts'
+import { formatRfc3339 } from '../base/units.ts'
 import type { DueMessage } from './ledger.ts'
 
 const DISCORD_MAX_LENGTH = 2_000
@@ -20,14 +21,14 @@ export function toMessage({ alert, state }: DueMessage, clusterId: string): Aler
     State: state,
     Cluster: clusterId,
     Text: lines.join('\n'),
-    StartedAt: new Date(startedMs).toISOString(),
-    EndedAt: state === 'firing' ? null : new Date(endedMs).toISOString(),
+    StartedAt: formatRfc3339(startedMs),
+    EndedAt: state === 'firing' ? null : formatRfc3339(endedMs),
     Problem: problem,
   }
 }
 
 export function createTestMessage(id: string, clusterId: string, nowMs: number): AlertMessage {
-  const [Text, StartedAt] = ['Test: alerts of your Essaim cluster arrive here.', new Date(nowMs).toISOString()]
+  const [Text, StartedAt] = ['Test: alerts of your Essaim cluster arrive here.', formatRfc3339(nowMs)]
   return { ID: id, State: 'test', Cluster: clusterId, Text, StartedAt, EndedAt: null, Problem: null }
 }
 

@@ -60,3 +60,6 @@ export function formatSize(bytes: number): string {
   const power = Math.min(Math.floor(Math.log10(Math.max(bytes, 1)) / 3), units.length - 1)
   return `${Number((bytes / 1_000 ** power).toPrecision(3))}${units[power] ?? ''}`
 }
+
+/** Formats milliseconds since the epoch in RFC 3339: `2027-01-31T03:00:00.000Z`. */
+export const formatRfc3339 = (ms: number): string => new Date(ms).toISOString()

@@ -1,5 +1,6 @@
 /** Finds backups that fail or are late, and data that has none. */
 import type { BackupItem } from '../../proto/gen/backup.ts'
+import { formatRfc3339 } from '../base/units.ts'
 import type { BackupFacts, UncoveredData } from './facts.ts'
 import {
   CLUSTER,
@@ -40,7 +41,7 @@ function findItemProblem({ repository, state, problem }: BackupItem): readonly P
     : `the cluster's ${id === 'images' ? id : 'state'}`
   const lastMs = backups.at(-1)?.timeMs
   const last =
-    lastMs === undefined ? 'there is none yet' : `the last one is from ${new Date(lastMs).toISOString().slice(0, 16)}Z`
+    lastMs === undefined ? 'there is none yet' : `the last one is from ${formatRfc3339(lastMs).slice(0, 16)}Z`
   const named = volume ? ` ${volume.name}` : ''
   const retry = `Remove the cause, and run "essaim backup now${named}"`
   // If even the state cannot be saved, the target is at fault.

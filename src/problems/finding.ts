@@ -3,6 +3,7 @@ import type { Node, Service, Volume } from '../../proto/gen/objects.ts'
 import { Problem, type Problem_Subject as Subject } from '../../proto/gen/status.ts'
 import type { Problem as ApiProblem, ProblemKind, ProblemSubject } from '../api-types/status.ts'
 import { ownerOf } from '../base/stack-labels.ts'
+import { formatRfc3339 } from '../base/units.ts'
 
 export interface ProblemFinding extends Problem {
   /** The ids of findings that would explain this one. They need not exist. */
@@ -66,6 +67,6 @@ export function toApiProblem(problem: Problem): ApiProblem {
     Message: formatMessage(problem),
     Advice: `${problem.advice}.`,
     Services: problem.services.map((service) => service.name),
-    Since: problem.sinceMs === 0 ? null : new Date(problem.sinceMs).toISOString(),
+    Since: problem.sinceMs === 0 ? null : formatRfc3339(problem.sinceMs),
   }
 }

@@ -1,6 +1,7 @@
 /** Finds routes that fail, and certificates that are not renewed. */
 import type { CertificateState, Service } from '../../proto/gen/objects.ts'
 import type { RouteReport } from '../../proto/gen/status.ts'
+import { formatRfc3339 } from '../base/units.ts'
 import type { StatusFacts } from './facts.ts'
 import { CLUSTER, createFinding, toServiceSubject, type ProblemFinding } from './finding.ts'
 
@@ -57,7 +58,7 @@ export function findCertificateProblems({ certificates, dateMs }: StatusFacts): 
   const troubled = certificates.filter((each) => each.state === 'expired' || each.retryAtMs > 0 || endsSoon(each))
   return troubled.map((certificate) => {
     const { domain, state, reason, notAfterMs } = certificate
-    const day = new Date(notAfterMs).toISOString().slice(0, 10)
+    const day = formatRfc3339(notAfterMs).slice(0, 10)
     const text = { expired: `has expired on ${day}`, valid: `is not renewed, and expires on ${day}` }[state]
     // An authority that cannot be reached gives the same reason for all names.
     const first = troubled.find((other) => reason !== '' && other.reason === reason)
