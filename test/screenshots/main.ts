@@ -68,13 +68,14 @@ await deployStacks(cluster)
 using _traffic = sendTraffic(cluster)
 await delay(Number(options.wait) * 500)
 await work(cluster)
-await delay(Number(options.wait) * 500)
 
 const manager = cluster.host('paris-1')
 const nodes = (await manager.api('GET', '/nodes')).body as Node[]
 await using browser = await TestBrowser.start()
 using dashboard = await LocalDashboard.start(['-H', `unix://${manager.socket}`])
 const page = await browser.open(await dashboard.link(), { deviceScaleFactor: Number(options.scale) })
+// The start of the browser must not show in the pictures as the nodes' load.
+await delay(Number(options.wait) * 500)
 for (const view of VIEWS) await takePictures(page, view, 'healthy')
 const troubled = VIEWS.filter((view) => view.inTrouble && listLooks(view, 'trouble').length > 0)
 if (troubled.length > 0) await causeTrouble(cluster)

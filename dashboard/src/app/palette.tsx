@@ -37,7 +37,9 @@ function useResults(query: string): readonly Entry[] {
 export function Palette({ onClose }: { readonly onClose: () => void }) {
   const [{ query, index }, setState] = useState({ query: '', index: 0 })
   const results = useResults(query)
-  useEffect(() => document.getElementById(`result-${index}`)?.scrollIntoView({ block: 'nearest' }), [index])
+  useEffect(() => {
+    document.getElementById(`result-${index}`)?.scrollIntoView({ block: 'nearest' })
+  }, [index])
   const open = (entry: Entry | undefined): void => {
     onClose()
     if (entry) navigate(entry.url)
