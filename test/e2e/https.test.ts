@@ -88,6 +88,9 @@ test('while the authority is unreachable, the nodes present a self-signed certif
     await shell('essaim http status'),
     /app.example.org: self-signed; cannot reach https:.*; next attempt at/,
   )
+  await eventually('the problem', async () =>
+    /The certificate of \S+ cannot be ordered: cannot reach https:/.test(await shell('essaim status || true')),
+  )
   await assert.rejects(shell('docker secret rm eab-key'), /in use for ordering certificates/)
   await assert.rejects(shell('essaim http enable --challenge tls'), /--challenge must be "http" or "dns"/)
 })
