@@ -1,5 +1,5 @@
 /** Bundles dashboard/ for browsers. `src/dashboard/files.ts` serves the result. */
-import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { gzipSync } from 'node:zlib'
 import { build, type Metafile } from 'esbuild'
@@ -7,7 +7,7 @@ import { build, type Metafile } from 'esbuild'
 const SOURCE = join(import.meta.dirname, '../dashboard')
 const MAIN = 'src/main.tsx'
 
-/** Writes every file compressed, as NAME.gz. The names of all but index.html contain a hash of their content. */
+/** Writes every file compressed, as NAME.gz. The names of the assets contain a hash of their content. */
 export async function buildDashboard(target: string): Promise<void> {
   const { outputFiles, metafile } = await build({
     absWorkingDir: SOURCE,
@@ -34,6 +34,19 @@ export async function buildDashboard(target: string): Promise<void> {
   for (const { path, contents } of outputFiles)
     if (!path.endsWith('.css') || tags.includes(basename(path))) write(basename(path), contents)
   write('index.html', readFileSync(join(SOURCE, 'index.html'), 'utf8').replace('<!-- assets -->', tags))
+  write('licences.txt', formatLicences(metafile))
+}
+
+/** The licences of the bundled packages, and that of the font, ask to be distributed with them. */
+function formatLicences({ inputs }: Metafile): string {
+  const folders = Object.keys(inputs).flatMap((path) => /^.*node_modules\/(?:@[^/]+\/)?[^/]+/.exec(path) ?? [])
+  const texts = [...new Set(folders)].sort().map((folder) => {
+    const name = folder.replace(/^.*node_modules\//, '')
+    const file = readdirSync(join(SOURCE, folder)).find((each) => /^licen[cs]e/i.test(each))
+    if (file === undefined) throw new Error(`the dashboard contains ${name}, which has no licence file`)
+    return `${name}\n\n${readFileSync(join(SOURCE, folder, file), 'utf8')}`
+  })
+  return texts.join('\n\n')
 }
 
 function formatTags({ outputs }: Metafile): string {
