@@ -15,7 +15,7 @@ import { isWanted, newestFirst } from '../orchestrator/task-life.ts'
 import type { RaftNode } from '../raft/contract.ts'
 import { effectiveMode } from '../service-state.ts'
 import type { ReadView, Store, WriteView } from '../store/contract.ts'
-import { computeOverview, toBackupFacts } from '../volume-backups/index.ts'
+import { computeOverview, isReadOnly, toBackupFacts } from '../volume-backups/index.ts'
 
 interface StatusComponents {
   readonly store: Store
@@ -36,12 +36,11 @@ export function createStatusHandlers(components: StatusComponents) {
     const stacks = services.map(({ service }) => ownerOf(service.spec?.annotations?.labels))
     return { problems: findProblems(facts), hasMajority, nodes: nodes.size, stacks }
   }
-  const getAlertSettings = async (): Promise<AlertSettings> => ({ targets: store.view(listTargets) })
   return {
     getProblems,
     peekProblems: getProblems,
-    getAlertSettings,
-    peekAlertSettings: getAlertSettings,
+    getAlertSettings: async (): Promise<AlertSettings> => ({ targets: store.view(listTargets) }),
+    peekAlertSettings: async (): Promise<AlertSettings> => ({ targets: store.view(listActiveTargets) }),
 
     addAlertTarget: (request: AlertTarget): Promise<AlertTarget> =>
       store.update((view) => {
@@ -64,6 +63,10 @@ export function createStatusHandlers(components: StatusComponents) {
 }
 
 const listTargets = (view: ReadView): readonly AlertTarget[] => view.cluster()?.alerts?.targets ?? []
+
+/** A restored cluster may be a drill. Its heartbeat would hide that the real cluster is dead. */
+const listActiveTargets = (view: ReadView): readonly AlertTarget[] =>
+  listTargets(view).filter(({ format }) => format !== 'heartbeat' || !isReadOnly(view))
 
 function writeTargets(view: WriteView, targets: readonly AlertTarget[]): void {
   const cluster = view.cluster()

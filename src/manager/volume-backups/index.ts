@@ -26,7 +26,7 @@ import { findDumpReader, planRecovery, startRestore } from './restores.ts'
 import { applyResult } from './results.ts'
 import { parseRetention, RETENTION } from './retention.ts'
 
-export { computeOverview, summarizeBackups, toBackupFacts } from './overview.ts'
+export { computeOverview, isReadOnly, summarizeBackups, toBackupFacts } from './overview.ts'
 export { checkBackupLabels } from './policy.ts'
 
 interface HandlerComponents {

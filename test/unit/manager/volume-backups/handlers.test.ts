@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { StartRestoreRequest, UpdateBackupsRequest, type BackupResult } from '../../../../proto/gen/backup.ts'
 import {
+  AlertTarget,
   Replication,
   Backup,
   Cluster,
@@ -16,6 +17,7 @@ import {
   type Mount,
 } from '../../../../proto/gen/objects.ts'
 import { systemRandom } from '../../../../src/base/ids.ts'
+import { createStatusHandlers } from '../../../../src/manager/control/status.ts'
 import { createStore } from '../../../../src/manager/store/index.ts'
 import { backupHandlers, checkBackupLabels } from '../../../../src/manager/volume-backups/index.ts'
 import { ManualClock } from '../../../kit/manual-clock.ts'
@@ -291,3 +293,18 @@ for (const [labels, message] of [
     const { spec } = service('db', [named('v'), named('w')], labels)
     assert.throws(() => checkBackupLabels(spec!, true), { code: 'bad-label', message })
   })
+
+test('a restored cluster sends alerts, but calls no heartbeat until it has taken over', async () => {
+  const { store, clock, update } = await scene([], [])
+  const raft = { status: () => assert.fail('the targets do not depend on Raft') }
+  const alerts = createStatusHandlers({ store, clock, raft, random: systemRandom })
+  for (const format of ['heartbeat', 'slack']) await alerts.addAlertTarget(AlertTarget.fromPartial({ format }))
+  const active = async (): Promise<string[]> => (await alerts.peekAlertSettings()).targets.map(({ format }) => format)
+  await store.update((view) => {
+    const cluster = view.cluster()!
+    view.update('cluster', { ...cluster, backup: { ...cluster.backup!, restores: 1 } })
+  })
+  assert.deepEqual(await active(), ['slack'])
+  await update({ enabled: true, takeOver: true })
+  assert.deepEqual(await active(), ['heartbeat', 'slack'])
+})
