@@ -7,6 +7,7 @@ import type { AddressBook } from './address-book.ts'
 import type { NetworkDefinition } from './contract.ts'
 import { cidrTextsOverlap, formatCidr, parseCidr } from './ipam/index.ts'
 import type { Kernel } from './linux/kernel.ts'
+import type { ObservedLink } from './model/links.ts'
 import type { Observation } from './model/steps.ts'
 import { planDefaultBridge, type BridgeSettings } from './plan/default-bridge.ts'
 import {
@@ -17,7 +18,7 @@ import {
   type NetworkRequest,
 } from './plan/local-network.ts'
 import { OPTION_BRIDGE_NAME, type SandboxRecord } from './plan/model.ts'
-import { ALIAS_PREFIX } from './model/names.ts'
+import { ALIAS_PREFIX, isOverlayBridge } from './model/names.ts'
 import type { LocalPool } from './plan/subnets.ts'
 import type { PlaneState } from './plane-state.ts'
 
@@ -97,7 +98,7 @@ export class LocalNetworks {
   async #context(): Promise<LocalContext> {
     const { kernel, state, pools, owner } = this.#o
     const host = await kernel.observe('', 'host')
-    const routed = foreignSubnets(host, (alias) => alias.startsWith(`${ALIAS_PREFIX} ${owner} `))
+    const routed = foreignSubnets(host, ({ alias }) => alias.startsWith(`${ALIAS_PREFIX} ${owner} `))
     return { existing: state.allNetworks(), pools, host, routed, overlaySubnets: state.cluster?.overlaySubnets ?? [] }
   }
 
@@ -167,11 +168,20 @@ export class LocalNetworks {
   }
 }
 
-/** Returns the subnets on links of other programs, without the default route and the loopback. */
-export function foreignSubnets(observation: Observation, isOurs: (alias: string) => boolean): readonly string[] {
-  const ours = new Set(
-    observation.links.filter((link) => isOurs(link.alias) || link.name === 'lo').map((link) => link.index),
+/**
+ * Returns the host's subnets without those of the plane's overlays. Their bridges are recognised by name and not by the
+ * cluster's state, because a bridge is deleted only some time after its network has left that state.
+ */
+export function subnetsOutsideOverlays(observation: Observation, owner: string): readonly string[] {
+  return foreignSubnets(
+    observation,
+    ({ name, alias }) => isOverlayBridge(name) && alias.startsWith(`${ALIAS_PREFIX} ${owner} `),
   )
+}
+
+/** Returns the subnets on links of other programs, without the default route and the loopback. */
+function foreignSubnets(observation: Observation, isOurs: (link: ObservedLink) => boolean): readonly string[] {
+  const ours = new Set(observation.links.filter((link) => isOurs(link) || link.name === 'lo').map((link) => link.index))
   const found = new Set<string>()
   for (const address of observation.addresses)
     if (!ours.has(address.index)) found.add(`${address.address}/${address.prefixLength}`)

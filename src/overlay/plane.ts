@@ -37,7 +37,7 @@ import { prepareHost } from './host-settings.ts'
 import { Ipv6Relay } from './ipv6-relay.ts'
 import { addressPart } from './ipam/cidr.ts'
 import { Kernel } from './linux/kernel.ts'
-import { foreignSubnets, LocalNetworks } from './local-networks.ts'
+import { LocalNetworks, subnetsOutsideOverlays } from './local-networks.ts'
 import { largestEcho, reportPathMtu } from './linux/icmp.ts'
 import { answersOnDataPath } from './node-probe.ts'
 import { PathMtus, pathTo } from './path-mtu.ts'
@@ -394,12 +394,7 @@ export class Plane implements NetworkPlane {
   }
 
   localSubnets(): Promise<readonly string[]> {
-    return this.#run(async (parts) => {
-      const overlays = new Set((this.#state.cluster?.networks ?? []).map((network) => network.id))
-      const isOverlay = (alias: string): boolean =>
-        alias.startsWith(`${ALIAS_PREFIX} ${this.#owner} `) && overlays.has(alias.split(' ')[2] ?? '')
-      return foreignSubnets(await parts.kernel.observe('', 'host'), isOverlay)
-    })
+    return this.#run(async (parts) => subnetsOutsideOverlays(await parts.kernel.observe('', 'host'), this.#owner))
   }
 
   #hostResolver(path = this.#options.resolvConfPath ?? '/etc/resolv.conf'): ResolvConf {

@@ -15,7 +15,7 @@ import { linksOf } from './plan/observed-links.ts'
 import { bridgeRulesInput } from './plan/ports.ts'
 import { NO_LINKS, planLinks, type HostLinks, type LinkProgramme } from './plan/links.ts'
 import { neighbourLimitOf, type Model, type SandboxRecord } from './plan/model.ts'
-import { ALIAS_PREFIX, isOfTunnel } from './model/names.ts'
+import { ALIAS_PREFIX, isOfTunnel, isOverlayBridge } from './model/names.ts'
 import { meshRouteSteps } from './plan/sandbox.ts'
 import { VipTable } from './plan/vips.ts'
 import { containerRuleset, containerRuleset6 } from './rules/container.ts'
@@ -497,7 +497,6 @@ function changeDeduplicator(): (step: KernelStep) => KernelStep {
   }
 }
 
-const isOverlayBridge = (name: string): boolean => /^ov\d+$/.test(name)
 const isTunnel = (name: string): boolean => /^vx\d+$/.test(name)
 
 function mayReachTasks(record: SandboxRecord): boolean {

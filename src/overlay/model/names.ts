@@ -21,6 +21,8 @@ export function bridgeNameOfOverlay(vni: number): string {
   return `ov${vni}`
 }
 
+export const isOverlayBridge = (name: string): boolean => /^ov\d+$/.test(name)
+
 export function tunnelName(vni: number): string {
   return `vx${vni}`
 }
