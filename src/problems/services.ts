@@ -83,7 +83,9 @@ function findPausedUpdate(facts: StatusFacts, { service, slots }: CheckedService
       state === UpdateState.PAUSED ? ['update', `, or run "docker service rollback ${name}"`] : ['rollback', '']
     const tasks = slots.flat()
     const task = tasks.find(({ id }) => message.endsWith(id)) ?? tasks.find(hasFailed)
-    const advice = `Read "docker service logs ${name}"; then deploy a version that works${undo}`
+    // A task that could not start has no logs, and those of a task without enough memory do not show the cause.
+    const showsCause = task && (toState(task) === TaskState.REJECTED || task.status?.error.includes('out of memory'))
+    const advice = `${showsCause ? 'Deploy' : `Read "docker service logs ${name}"; then deploy`} a version that works${undo}`
     return { ...paused, text: `has paused its ${what}, because a task has failed`, task, advice }
   }
   // With start-first, the old task keeps running, so no replica is missing.

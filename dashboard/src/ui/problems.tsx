@@ -35,7 +35,8 @@ export function Problems({ problems }: { readonly problems: readonly Problem[] }
     <ul class="problems" aria-label="Problems">
       {problems.slice(0, limit).map((problem) => {
         const [text, url] = findHelp(problem) ?? []
-        const link = url && url !== href(page, name, { tab: params['tab'] }) && (
+        const isOpen = url === href(page, name, { tab: params['tab'] }) || (name !== '' && url === href(page, name))
+        const link = url && !isOpen && (
           <a class="button" href={url}>
             {text}
           </a>
@@ -48,6 +49,9 @@ export function Problems({ problems }: { readonly problems: readonly Problem[] }
                 <strong>{problem.Message}</strong>
               </p>
               <p class="muted">
+                {problem.Subject.Type !== 'service' &&
+                  problem.Services.length > 0 &&
+                  `Affected: ${problem.Services.join(', ')}. `}
                 <Advice text={problem.Advice} />
                 {problem.Since && ` It began ${formatSpan(nowMs - Date.parse(problem.Since))} ago.`}
               </p>
