@@ -1,4 +1,5 @@
-# WordPress with MariaDB, on port 8080 of every node.
+# WordPress with MariaDB, on port 8080 of every node. In the quick start, demo_web has this port: free it first with
+# `docker stack rm demo visitors`.
 #
 #   openssl rand -hex 20 | docker secret create wordpress_password -
 #   docker stack deploy -c wordpress.yaml blog
