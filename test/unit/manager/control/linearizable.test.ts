@@ -27,7 +27,7 @@ const serve = (service: MountedService, name: string): Promise<unknown> =>
   (service.handlers[name] as unknown as Plain)({}, call)
 
 describe('reads of the control API', () => {
-  test('each Get and List waits until the leader is confirmed, and nothing else does', async () => {
+  test('each call that only reads waits until the leader is confirmed, and nothing else does', async () => {
     const events: string[] = []
     const service = linearizable(traced(events), () => {
       events.push('confirmed')
@@ -36,7 +36,7 @@ describe('reads of the control API', () => {
     for (const name of Object.keys(ControlService)) {
       events.length = 0
       assert.equal(await serve(service, name), name)
-      assert.deepEqual(events, /^(get|list|find)/.test(name) ? ['confirmed', name] : [name], name)
+      assert.deepEqual(events, /^(get|list|find|forecast|compare)/.test(name) ? ['confirmed', name] : [name], name)
     }
   })
 
