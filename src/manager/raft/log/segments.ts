@@ -75,6 +75,8 @@ export class SegmentSupply {
   #next: number
   #ready: Segment | undefined
   #making = false
+  /** Resolves when the last creation of a segment has ended. */
+  #made: Promise<void> | undefined
   #stopped = false
   #isFull = false
   #retry: Timer | undefined
@@ -89,7 +91,7 @@ export class SegmentSupply {
   prepare(): void {
     if (this.#making || this.#stopped || this.#ready !== undefined) return
     this.#making = true
-    void this.#make()
+    this.#made = this.#make()
   }
 
   async #make(): Promise<void> {
@@ -132,8 +134,6 @@ export class SegmentSupply {
       const waiter = this.#waiter
       this.#waiter = undefined
       waiter.resolve(segment)
-    } else if (this.#stopped) {
-      void segment.file.close().catch(() => undefined)
     } else {
       this.#ready = segment
     }
@@ -165,11 +165,13 @@ export class SegmentSupply {
     this.#next = old.sequence
   }
 
+  /** Afterwards, no file is open or being written, so another log may open the folder. */
   async stop(): Promise<void> {
     this.#stopped = true
     this.#retry?.clear()
     this.#waiter?.reject(new Error('the raft log was closed while it waited for another segment'))
     this.#waiter = undefined
+    await this.#made
     const ready = this.#ready
     this.#ready = undefined
     await ready?.file.close()
