@@ -32,7 +32,7 @@ function useHeadline(): string {
   // The map learns of a dead node some seconds before the status does.
   if (length === 0) return hasDeadNode ? 'A node is down' : 'Everything is all right'
   if (status.Problems.every(({ Severity }) => Severity === 'warning'))
-    return `Everything runs, with ${formatCount(length, 'warning')}`
+    return `${formatCount(length, 'warning needs', 'warnings need')} your attention`
   return `${formatCount(length, 'problem needs', 'problems need')} your attention`
 }
 
