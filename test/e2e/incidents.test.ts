@@ -135,11 +135,17 @@ test('status and http status name a route whose requests fail', async () => {
   ]
   await shell(m2, create('deaf', labels.map((label) => `-l 'traefik.${label}'`).join(' ')))
   const pattern = /Route deaf\/deaf has answered \d+% of the last minute's requests with a server error/
-  await eventually('the errors', async () => {
-    await cluster.curl(m2.address, '--header', 'Host: deaf').catch(() => undefined)
+  // The rate of errors sinks without requests, so they continue while each command is asked.
+  const visit = (): Promise<unknown> => cluster.curl(m2.address, '--header', 'Host: deaf').catch(() => undefined)
+  await eventually('status to name the route', async () => {
+    await visit()
     return (await readStatus(m3)).Problems.some(({ Message }) => pattern.test(Message))
   })
-  assert.match(await shell(m2, 'essaim http status', 'docker service rm deaf'), pattern)
+  await eventually('http status to name the route', async () => {
+    await visit()
+    return pattern.test(await shell(m2, 'essaim http status'))
+  })
+  await shell(m2, 'docker service rm deaf')
 })
 
 test('status names the cause of each incident in words, and each sends an alert', async () => {
