@@ -85,7 +85,7 @@ export async function measurePgbench(rounds: number): Promise<readonly Row[]> {
   const names = Object.keys(mounts) as (keyof typeof mounts)[]
   const pgbench = async (name: string, ...flags: readonly string[]): Promise<string> => {
     const { host, container } = await runningTask(cluster, manager, name)
-    return await host.docker('exec', container, 'pgbench', '-h', '127.0.0.1', '-U', 'postgres', ...flags)
+    return await host.docker('exec', container, 'pgbench', '-h', '127.0.0.1', '-U', 'postgres', ...flags, 'postgres')
   }
   for (const name of names) {
     const mount = `target=/var/lib/postgresql/data${mounts[name]}`
