@@ -24,10 +24,7 @@ const history: CommandSpec = {
   async run(cli, [name], options) {
     const isForCluster = ['level', 'since', 'tail', 'until'].some((flag) => options[flag] !== undefined)
     if (name !== undefined && !isForCluster && !(await hasHistory(cli, name)))
-      return imageHistory.run(cli, [name], options).catch((error: unknown) => {
-        if (!(error instanceof EssaimError) || error.class !== 'not-found' || /[:/]/.test(name)) throw error
-        throw notFound('no-history', `${error.message}, and no service, stack, node or volume ${name} has a history`)
-      })
+      return imageHistory.run(cli, [name], options)
     const [since, until] = ['since', 'until'].map((flag) => {
       const text = options[flag] as string | undefined
       return parseInstant(text, cli.now()) ?? text

@@ -20,7 +20,7 @@ const FIELDS: Fields<ServiceVersion> = {
 export const historyCommand: CommandSpec = {
   name: 'history',
   arguments: '<service>',
-  help: 'List the last ten versions of a service',
+  help: 'List the last ten versions of a service (Essaim only)',
   options: [
     {
       flags: '--format <string>',
