@@ -33,7 +33,9 @@ async function docker(socket: string, ...args: readonly string[]): Promise<strin
 const SURVEY = String.raw`
 env | sed 's/^/env /'
 echo "id $(id) umask $(umask) folder $PWD"
-grep -E '^(Sig(Blk|Ign)|Cap|NoNewPrivs|Seccomp:|Groups)' /proc/$$/status
+# The shell reads this itself, because it blocks signals while it starts or awaits another process.
+read -rd '' status </proc/$$/status
+echo "$status" | grep -E '^(Sig(Blk|Ign)|Cap|NoNewPrivs|Seccomp:|Groups)'
 tr -s ' ' </proc/$$/limits
 echo "oom $(cat /proc/$$/oom_score_adj) descriptors $(ls /proc/self/fd | xargs)"
 echo "session $(cut -d ' ' -f 5,6 /proc/$$/stat | sed "s/\b$$\b/own/g")"

@@ -7,6 +7,7 @@ import { mkdtempSync, readFileSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
+import type { CurrentUsage } from '../../src/api-types/metrics.ts'
 import { ROOT, eventually, runCommand } from '../kit/cluster.ts'
 import { Machines, TIMEOUT_MS } from './machines.ts'
 import { commandsOf } from '../kit/page.ts'
@@ -95,6 +96,26 @@ test('limits are enforced', async () => {
     `essaim run --name greedy --memory 16M ${FETCHED} sh -c 'x=x; while :; do x=$x$x; done'; essaim inspect --format '{{.State.OOMKilled}} {{.State.ExitCode}}' greedy; essaim rm greedy`,
   )
   assert.match(greedy.stdout, /true 137/, greedy.stdout + greedy.stderr)
+})
+
+test("with cgroup version 2, a task's processor time and memory are measured", async () => {
+  const busy = "--limit-cpu 0.3 essaim/demo:1 sh -c 'busybox head -c 20m /dev/zero >/dev/shm/x; while :; do :; done'"
+  await machines.run(
+    'manager1',
+    `essaim service create --detach --name busy --constraint node.hostname==worker1 ${busy}`,
+  )
+  await eventually(
+    'the usage of the task',
+    async () => {
+      const current = 'curl --silent --unix-socket /run/essaim.sock http://essaim/metrics/current'
+      const { Services } = JSON.parse(await machines.run('manager1', current)) as CurrentUsage
+      const { Cpu = 0, Memory = 0 } = Services.find(({ Name }) => Name === 'busy')?.Used ?? {}
+      assert.ok(Cpu > 0.1 && Cpu < 0.4 && Memory > 20e6 && Memory < 40e6, `${Cpu} processors and ${Memory} bytes`)
+      return true
+    },
+    TIMEOUT_MS,
+  )
+  await machines.run('manager1', 'essaim service rm busy')
 })
 
 test("with cgroup version 2, a task without a limit cannot take the system's memory", async () => {
