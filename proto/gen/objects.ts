@@ -978,6 +978,13 @@ export interface Volume {
   readonly unmovable: string;
   /** An existing service claims and mounts it. Its node does not prune it, even while it has no container. */
   readonly needed: boolean;
+  /**
+   * The highest generation that the owner has reported for the current data. The owner raises the one on its disk when the
+   * files have changed. So data with the right secret and a lower generation is from a disk that was set back.
+   */
+  readonly generation: number;
+  /** With `missing`: the owner has only such older data. */
+  readonly setBack: boolean;
   /** Only with the driver `replicated`. */
   readonly replication: Replication | undefined;
 }
@@ -8406,6 +8413,8 @@ function createBaseVolume(): Volume {
     failures: [],
     unmovable: "",
     needed: false,
+    generation: 0,
+    setBack: false,
     replication: undefined,
   };
 }
@@ -8468,6 +8477,12 @@ export const Volume = {
     }
     if (message.needed !== false) {
       writer.uint32(152).bool(message.needed);
+    }
+    if (message.generation !== 0) {
+      writer.uint32(160).int64(message.generation);
+    }
+    if (message.setBack !== false) {
+      writer.uint32(168).bool(message.setBack);
     }
     if (message.replication !== undefined) {
       Replication.encode(message.replication, writer.uint32(322).fork()).ldelim();
@@ -8618,6 +8633,20 @@ export const Volume = {
 
           message.needed = reader.bool();
           continue;
+        case 20:
+          if (tag !== 160) {
+            break;
+          }
+
+          message.generation = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 21:
+          if (tag !== 168) {
+            break;
+          }
+
+          message.setBack = reader.bool();
+          continue;
         case 40:
           if (tag !== 322) {
             break;
@@ -8667,6 +8696,8 @@ export const Volume = {
     message.failures = object.failures?.map((e) => VolumeFailure.fromPartial(e)) || [];
     message.unmovable = object.unmovable ?? "";
     message.needed = object.needed ?? false;
+    message.generation = object.generation ?? 0;
+    message.setBack = object.setBack ?? false;
     message.replication = (object.replication !== undefined && object.replication !== null)
       ? Replication.fromPartial(object.replication)
       : undefined;

@@ -86,9 +86,10 @@ export interface Renewal {
     | undefined;
   /** Counted from when the owner sent its request. 0 if there is no lease. */
   readonly leaseMs: number;
-  /** `Volume.name` and `Volume.secret_hash` in the record's epoch. With them, the owner finds its data. */
+  /** `Volume.name`, `Volume.secret_hash` and `Volume.generation` in the record's epoch. With them, the owner finds its data. */
   readonly name: string;
   readonly dataId: string;
+  readonly generation: number;
 }
 
 export interface UpdateVolumeRequest {
@@ -98,6 +99,8 @@ export interface UpdateVolumeRequest {
   readonly driver: string;
   /** These options change. An empty value brings back the default. */
   readonly options: { [key: string]: string };
+  /** Lets the tasks continue with the data of a disk that was set back. */
+  readonly acceptOlderData: boolean;
 }
 
 export interface UpdateVolumeRequest_OptionsEntry {
@@ -575,7 +578,7 @@ export const RenewResponse = {
 };
 
 function createBaseRenewal(): Renewal {
-  return { volumeId: "", record: undefined, leaseMs: 0, name: "", dataId: "" };
+  return { volumeId: "", record: undefined, leaseMs: 0, name: "", dataId: "", generation: 0 };
 }
 
 export const Renewal = {
@@ -594,6 +597,9 @@ export const Renewal = {
     }
     if (message.dataId !== "") {
       writer.uint32(42).string(message.dataId);
+    }
+    if (message.generation !== 0) {
+      writer.uint32(48).int64(message.generation);
     }
     return writer;
   },
@@ -640,6 +646,13 @@ export const Renewal = {
 
           message.dataId = reader.string();
           continue;
+        case 6:
+          if (tag !== 48) {
+            break;
+          }
+
+          message.generation = safeInteger(reader.int64() as unknown as number);
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -661,12 +674,13 @@ export const Renewal = {
     message.leaseMs = object.leaseMs ?? 0;
     message.name = object.name ?? "";
     message.dataId = object.dataId ?? "";
+    message.generation = object.generation ?? 0;
     return message;
   },
 };
 
 function createBaseUpdateVolumeRequest(): UpdateVolumeRequest {
-  return { volume: "", driver: "", options: {} };
+  return { volume: "", driver: "", options: {}, acceptOlderData: false };
 }
 
 export const UpdateVolumeRequest = {
@@ -680,6 +694,9 @@ export const UpdateVolumeRequest = {
     Object.entries(message.options).forEach(([key, value]) => {
       UpdateVolumeRequest_OptionsEntry.encode({ key: key as any, value }, writer.uint32(26).fork()).ldelim();
     });
+    if (message.acceptOlderData !== false) {
+      writer.uint32(32).bool(message.acceptOlderData);
+    }
     return writer;
   },
 
@@ -714,6 +731,13 @@ export const UpdateVolumeRequest = {
             message.options[entry3.key] = entry3.value;
           }
           continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.acceptOlderData = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -736,6 +760,7 @@ export const UpdateVolumeRequest = {
       }
       return acc;
     }, {});
+    message.acceptOlderData = object.acceptOlderData ?? false;
     return message;
   },
 };

@@ -41,6 +41,8 @@ export interface FoundVolume {
   /** -1 if it was not measured yet. */
   readonly sizeBytes: number;
   readonly hasContainers: boolean;
+  /** See `Volume.generation`. */
+  readonly generation: number;
 }
 
 export interface FoundVolume_LabelsEntry {
@@ -56,6 +58,8 @@ export interface AbsentVolume {
   readonly removed: boolean;
   /** The node was to create it, but has a volume of that name whose data is elsewhere, as with NFS or a plugin. */
   readonly foreign: boolean;
+  /** If the node has older data with this secret: the generation that it lacks. Otherwise 0. */
+  readonly lackedGeneration: number;
 }
 
 export interface OperationReport {
@@ -137,7 +141,7 @@ export const VolumeReport = {
 };
 
 function createBaseFoundVolume(): FoundVolume {
-  return { name: "", secret: "", driver: undefined, labels: {}, sizeBytes: 0, hasContainers: false };
+  return { name: "", secret: "", driver: undefined, labels: {}, sizeBytes: 0, hasContainers: false, generation: 0 };
 }
 
 export const FoundVolume = {
@@ -159,6 +163,9 @@ export const FoundVolume = {
     }
     if (message.hasContainers !== false) {
       writer.uint32(48).bool(message.hasContainers);
+    }
+    if (message.generation !== 0) {
+      writer.uint32(56).int64(message.generation);
     }
     return writer;
   },
@@ -215,6 +222,13 @@ export const FoundVolume = {
 
           message.hasContainers = reader.bool();
           continue;
+        case 7:
+          if (tag !== 56) {
+            break;
+          }
+
+          message.generation = safeInteger(reader.int64() as unknown as number);
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -242,6 +256,7 @@ export const FoundVolume = {
     }, {});
     message.sizeBytes = object.sizeBytes ?? 0;
     message.hasContainers = object.hasContainers ?? false;
+    message.generation = object.generation ?? 0;
     return message;
   },
 };
@@ -303,7 +318,7 @@ export const FoundVolume_LabelsEntry = {
 };
 
 function createBaseAbsentVolume(): AbsentVolume {
-  return { volumeId: "", secretHash: "", removed: false, foreign: false };
+  return { volumeId: "", secretHash: "", removed: false, foreign: false, lackedGeneration: 0 };
 }
 
 export const AbsentVolume = {
@@ -319,6 +334,9 @@ export const AbsentVolume = {
     }
     if (message.foreign !== false) {
       writer.uint32(32).bool(message.foreign);
+    }
+    if (message.lackedGeneration !== 0) {
+      writer.uint32(40).int64(message.lackedGeneration);
     }
     return writer;
   },
@@ -358,6 +376,13 @@ export const AbsentVolume = {
 
           message.foreign = reader.bool();
           continue;
+        case 5:
+          if (tag !== 40) {
+            break;
+          }
+
+          message.lackedGeneration = safeInteger(reader.int64() as unknown as number);
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -376,6 +401,7 @@ export const AbsentVolume = {
     message.secretHash = object.secretHash ?? "";
     message.removed = object.removed ?? false;
     message.foreign = object.foreign ?? false;
+    message.lackedGeneration = object.lackedGeneration ?? 0;
     return message;
   },
 };

@@ -46,6 +46,8 @@ export interface SwarmVolume {
   readonly Node: string
   /** Disk space in bytes, as last measured. -1 when it is not known. */
   readonly Size: number
+  /** Rises when the node has seen changed files. A disk that is set back to a lower one is noticed. */
+  readonly Generation: number
   /** The slots whose data it is, such as `db.1`. */
   readonly Users: readonly string[]
   /** False if no service and no container needs it. */

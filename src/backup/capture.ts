@@ -34,6 +34,7 @@ export interface CaptureComponents {
 export interface WantedVolume {
   readonly name: string
   readonly dataId: string
+  readonly generation: number
 }
 
 /** A shorter pass leaves so few changes that another one would not shorten the pause. */
@@ -41,8 +42,11 @@ const SHORT_PASS_MS = 2_000
 const LIVE_PASSES = 3
 
 /** @throws failed-precondition `volume-changed` unless the node has exactly this data, and tasks may use it */
-export function requireVolume(disk: Pick<ClusterDisk, 'find'>, { name, dataId }: WantedVolume): LiveVolume {
+export function requireVolume(disk: Pick<ClusterDisk, 'find'>, wanted: WantedVolume): LiveVolume {
+  const { name, dataId, generation } = wanted
   const volume = disk.find(name)
+  if (volume?.dataId === dataId && volume.generation < generation)
+    throw failedPrecondition('volume-changed', `volume ${name} has older data, because its disk was set back`)
   if (volume?.dataId === dataId && volume.lock === undefined) return volume
   throw failedPrecondition('volume-changed', `volume ${name} was moved, replaced or removed`)
 }

@@ -98,6 +98,7 @@ export async function saveGroup(job: BackupJob, items: readonly BackupItem[]): P
     volumes: parts.map(({ source, permit }) => ({
       name: source?.volume?.name ?? '',
       dataId: source?.volume?.secretHash ?? '',
+      generation: source?.volume?.generation ?? 0,
       permit,
       ...(source?.dumpCommand && { dump: { containerId: source.containerId, command: source.dumpCommand } }),
     })),

@@ -16,6 +16,8 @@ export const SAVE_REQUEST = z.object({
       name: z.string(),
       /** `Volume.secretHash`. It tells the current data from an old copy of the same name. */
       dataId: z.string(),
+      /** `Volume.generation`. Older data must not become the newest backup. */
+      generation: z.number(),
       dump: z.object({ containerId: z.string(), command: z.string() }).optional(),
       permit: PERMIT,
     }),

@@ -12,12 +12,21 @@ export function findVolumeProblems(facts: StatusFacts): readonly ProblemFinding[
 function findVolumeProblem({ nodes }: StatusFacts, volume: Volume): ProblemFinding | undefined {
   const { id, name, nodeId, hostname, replication } = volume
   const subject = toVolumeSubject(volume)
+  if (volume.setBack)
+    return createFinding('volume', `volume/${id}`, {
+      critical: true,
+      subject,
+      message: `Volume ${name} has older data, because the disk of node ${hostname} was set back`,
+      advice:
+        `Bring the newer disk back, ${replication?.copies.length ? `run "essaim volume failover ${name} NODE", ` : ''}` +
+        `restore a backup, or run "essaim volume update --accept-older-data ${name}"`,
+    })
   if (volume.missing || !nodes.has(nodeId))
     return createFinding('volume', `volume/${id}`, {
       critical: true,
       subject,
       message: `The data of volume ${name} is missing: node ${hostname} ${volume.missing ? 'does not find it' : 'was removed'}`,
-      advice: `Bring its disk back, or run "essaim volume restore ${name}"`,
+      advice: `Bring its disk back, or run "essaim backup restore ${name}"`,
     })
   if (volume.unmovable !== '')
     return createFinding('volume', `volume/${id}`, {

@@ -109,6 +109,8 @@ export class GroupSender {
     const { snapshots } = this.#parts
     const names = this.#moment?.names ?? protocol.findCommonMoment(this.volumes.map(({ id }) => snapshots.list(id)))
     const isUnchanged = (name: string, index: number): boolean => {
+      // Older data that a user has accepted stays in its subvolume. Its snapshots must not look older than the copies'.
+      if (protocol.parseSnapshotName(name).epoch !== this.#epochs[index]) return false
       const live = readSubvolume(data[index]?.path ?? '')
       const snapshot = readSubvolume(snapshots.path(this.volumes[index]?.id ?? '', name))
       return snapshot.parentUuid === live.uuid && snapshot.changedIn === live.changedIn

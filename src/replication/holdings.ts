@@ -17,6 +17,8 @@ export interface HeldVolume {
   name: string
   /** The owner's data in the epoch of the member's record. */
   dataId: string
+  /** The owner's data has at least this generation, unless its disk was set back. 0 until a leader has answered. */
+  generation: number
   /** A leader that vouches for the record has sent it to this process. */
   isConfirmed: boolean
   /** Why a container of the volume is not fenced, so that no new standby may take over. '' if all are. */
@@ -67,7 +69,7 @@ export class Holdings {
       stored,
       this.#components.clock.monotonicMs(),
     )
-    const holding = { ...fields, member, isConfirmed: false, fenceProblem: '', problem: '' }
+    const holding = { ...fields, member, generation: 0, isConfirmed: false, fenceProblem: '', problem: '' }
     this.#byId.set(holding.id, holding)
     return holding
   }
@@ -85,9 +87,9 @@ export class Holdings {
   }
 
   /** Returns the volume on this node's disk, if the node owns it and has the data of the record's epoch. */
-  findData({ member, name, dataId }: HeldVolume): LiveVolume | undefined {
+  findData({ member, name, dataId, generation }: HeldVolume): LiveVolume | undefined {
     const live = member.isOwner ? this.#components.disk.find(name) : undefined
-    return live?.dataId === dataId ? live : undefined
+    return live?.dataId === dataId && live.generation >= generation ? live : undefined
   }
 
   join({ volumeId: id, name, dataId }: Renewal, record: Replication, hasSnapshots: boolean): HeldVolume {
@@ -95,10 +97,11 @@ export class Holdings {
   }
 
   /** Records which data the member's record is about. */
-  identify(holding: HeldVolume, { name, dataId }: Renewal): void {
+  identify(holding: HeldVolume, { name, dataId, generation }: Renewal): void {
     this.#isDirty ||= holding.name !== name || holding.dataId !== dataId
     holding.name = name
     holding.dataId = dataId
+    holding.generation = generation
   }
 
   drop(volumeId: string): void {

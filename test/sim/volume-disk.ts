@@ -9,6 +9,10 @@ export type Marks = Map<string, number>
 
 export interface SimVolume extends DiskVolume {
   marks: Marks
+  generation: number
+  fingerprint: number
+  /** A snapshot of the disk from just before the generation last rose. */
+  earlier?: Pick<SimVolume, 'marks' | 'generation' | 'fingerprint'>
   lock: VolumeLock | undefined
   /** Ids of the tasks whose containers have it mounted. */
   readonly users: Set<string>
@@ -70,7 +74,14 @@ export class SimVolumeDisk {
       protect: () => undefined,
       forgetRemoved: nothing,
       removed: () => [],
-      measure: () => Promise.resolve(0),
+      measure: (name) =>
+        later(() => ({
+          bytes: 0,
+          fingerprint: this.#need(name)
+            .marks.values()
+            .reduce((a, b) => a + b, 0),
+        })),
+      advance: (name, fingerprint) => later(() => this.#advance(this.#need(name), fingerprint)),
       find,
       live: () => [...this.live.keys()].flatMap((name) => find(name) ?? []),
       create: (fields) => later(() => this.provide(fields)),
@@ -92,7 +103,14 @@ export class SimVolumeDisk {
   #make({ name, labels, driver }: NewVolume): SimVolume {
     const secret = `${this.#random.below(2 ** 31)}-${this.#random.below(2 ** 31)}`
     const dataId = hash('sha256', secret)
-    return { name, labels, driver, secret, dataId, path: '', marks: new Map(), lock: undefined, users: new Set() }
+    const content = { marks: new Map(), generation: 0, fingerprint: 0 }
+    return { name, labels, driver, secret, dataId, path: '', ...content, lock: undefined, users: new Set() }
+  }
+
+  #advance(volume: SimVolume, fingerprint: number): void {
+    volume.earlier = { marks: new Map(volume.marks), generation: volume.generation, fingerprint: volume.fingerprint }
+    volume.generation += 1
+    volume.fingerprint = fingerprint
   }
 
   #stage(fields: NewVolume, operationId: string): SimStaged {

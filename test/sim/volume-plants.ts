@@ -12,6 +12,8 @@ export const VOLUME_PLANTS: Readonly<Record<string, readonly SourceEdit[]>> = {
   'start-before-data': [
     { file: 'src/worker/volumes/index.ts', find: 'volumeIds.length && areUsable', put: 'volumeIds.length' },
   ],
+  /** A node does not notice that its disk was set back. */
+  'ignored-generation': [{ file: 'src/worker/volumes/plan.ts', find: 'live.generation < generation', put: 'false' }],
   /** A container starts while another one of its slot still stops. */
   'start-beside-rival': [
     { file: 'src/worker/volumes/gate.ts', find: '(await controller.hasRival?.()) === true', put: 'false' },

@@ -131,6 +131,7 @@ class VolumesRun implements DataObserver {
           scene.leader()?.crash(true)
           return this.#restartAll()
         }),
+      diskSetBack: () => this.#setBack(),
       drained: () => scene.respecify(worker?.nodeId ?? '', { availability: NodeAvailability.DRAIN }),
       activated: () => this.#activateWorkers(),
       restarted: () => this.#restartAll(),
@@ -208,6 +209,25 @@ class VolumesRun implements DataObserver {
     worker.crash(this.scene.random.below(2) === 0)
     await this.scene.clock.run(this.scene.random.below(4_000))
     return await this.scene.drive(worker.start())
+  }
+
+  /** Runs a machine for a while on a snapshot of its disk, if the store knows a later one. Then it gets the right disk. */
+  async #setBack(): Promise<boolean> {
+    const { scene } = this
+    const stored = scene.pick(this.#read((view) => [...view.list('volume')]) ?? [])
+    const worker = this.workerOf(stored?.nodeId ?? '')
+    const volume = worker?.disk.live.get(stored?.name ?? '')
+    if (worker?.place.isUp !== true || volume?.earlier === undefined || volume.dataId !== stored?.secretHash)
+      return false
+    if (volume.earlier.generation >= stored.generation) return false
+    const { marks, generation, fingerprint, earlier } = volume
+    worker.crash(true)
+    Object.assign(volume, earlier, { marks: new Map(earlier.marks) })
+    await scene.drive(worker.start())
+    await scene.clock.run(scene.random.below(20_000))
+    worker.crash(true)
+    Object.assign(volume, { marks, generation, fingerprint })
+    return await scene.drive(worker.start())
   }
 
   async #activateWorkers(): Promise<boolean> {

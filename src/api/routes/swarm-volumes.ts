@@ -4,7 +4,7 @@ import { Volume } from '../../../proto/gen/objects.ts'
 import type { SwarmVolume, VolumeReplication } from '../../api-types/volumes.ts'
 import { sleep, type Clock } from '../../base/clock.ts'
 import { deadlineExceeded, hasCode, invalidArgument } from '../../base/errors.ts'
-import { createShape, isText, mapOf } from '../../base/json-shape.ts'
+import { createShape, isFlag, isText, mapOf } from '../../base/json-shape.ts'
 import type { ControlClient } from '../control-client.ts'
 import { timeToJson } from '../convert/json.ts'
 import type { ApiRoute, RouteContext } from '../route.ts'
@@ -111,10 +111,22 @@ async function move(ctx: RouteContext, control: ControlClient, cancel: boolean):
 }
 
 async function update(ctx: RouteContext, control: ControlClient): Promise<void> {
-  const body = (await ctx.body()) as { Driver?: string | null; Options?: Record<string, string> | null }
-  if (!createShape({ Driver: isText, Options: mapOf(isText) })(body))
-    throw invalidArgument('bad-parameter', 'the body must be an object with the text Driver, or a map of texts Options')
-  const request = { volume: referenceOf(ctx), driver: body.Driver ?? '', options: body.Options ?? {} }
+  const body = (await ctx.body()) as {
+    Driver?: string | null
+    Options?: Record<string, string> | null
+    AcceptOlderData?: boolean | null
+  }
+  if (!createShape({ Driver: isText, Options: mapOf(isText), AcceptOlderData: isFlag })(body))
+    throw invalidArgument(
+      'bad-parameter',
+      'the body must be an object with the text Driver, a map of texts Options, or the boolean AcceptOlderData',
+    )
+  const request = {
+    volume: referenceOf(ctx),
+    driver: body.Driver ?? '',
+    options: body.Options ?? {},
+    acceptOlderData: body.AcceptOlderData ?? false,
+  }
   ctx.json(200, toJson(await control.updateVolume(request, ctx.signal)))
 }
 
@@ -159,6 +171,7 @@ function toJson({ volume = Volume.create(), ...details }: VolumeDetails): SwarmV
     NodeID: volume.nodeId,
     Node: volume.hostname,
     Size: volume.sizeBytes,
+    Generation: volume.generation,
     Users: details.users,
     InUse: details.inUse,
     Status: details.status,

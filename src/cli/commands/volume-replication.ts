@@ -29,12 +29,20 @@ export const update: CommandSpec = {
   options: [
     { flags: '-d, --driver <string>', help: 'Convert the volume to this driver: local or replicated' },
     { flags: '-o, --opt <map>', list: true, help: 'Set an option of the driver; an empty value resets it' },
+    {
+      flags: '--accept-older-data',
+      help: 'Continue with the data of a disk that was set back, and lose later changes',
+    },
     DETACH,
   ],
   async run(cli, [reference = ''], options) {
-    const body = { Driver: options['driver'], Options: parsePairs(options['opt'] as string[] | undefined) }
-    if (body.Driver === undefined && options['opt'] === undefined)
-      throw invalidArgument('nothing-to-update', 'name a new --driver, or an option with --opt')
+    const body = {
+      Driver: options['driver'],
+      Options: parsePairs(options['opt'] as string[] | undefined),
+      AcceptOlderData: options['acceptOlderData'] === true,
+    }
+    if (body.Driver === undefined && options['opt'] === undefined && !body.AcceptOlderData)
+      throw invalidArgument('nothing-to-update', 'name a new --driver, an option with --opt, or --accept-older-data')
     const started = await cli.client().json<SwarmVolume>('POST', `${swarmVolumePath(reference)}/update`, { body })
     const id = started.Operation?.ID
     if (id !== undefined && options['detach'] !== true) {

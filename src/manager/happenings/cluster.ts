@@ -70,7 +70,11 @@ export function describeVolume({ type, object: volume, previous }: Change<'volum
       takeover: ['warning', `The volume ${name} failed over to ${hostname}: ${replication?.takeover?.message ?? ''}`],
     } as const
     if (operation !== undefined) sentences.push(results[operation])
-    if (missing && !previous.missing) sentences.push(['error', `The data of the volume ${name} is missing`])
+    else if (previous.setBack && epoch !== previous.epoch)
+      sentences.push(['warning', `The volume ${name} continues with the older data on ${hostname}`])
+    if (volume.setBack && !previous.setBack)
+      sentences.push(['error', `The volume ${name} has older data, because the disk of ${hostname} was set back`])
+    else if (missing && !previous.missing) sentences.push(['error', `The data of the volume ${name} is missing`])
     for (const { operationId, reason, cancelled } of failures)
       if (!cancelled && !previous.failures.some((known) => known.operationId === operationId))
         sentences.push(['error', `An operation on the volume ${name} failed: ${reason}`])

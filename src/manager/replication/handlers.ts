@@ -11,7 +11,7 @@ import { toDetails } from '../control/volumes.ts'
 import { mount, type Handlers, type MountedService } from '../rpc/index.ts'
 import type { Store, WriteView } from '../store/index.ts'
 import { findVolume } from '../volumes/find.ts'
-import { startOperation } from '../volumes/operations.ts'
+import { acceptOlderData, startOperation } from '../volumes/operations.ts'
 import { hasBtrfs, isReplicated } from './groups.ts'
 import type { ReplicationLoop } from './loop.ts'
 
@@ -48,6 +48,8 @@ export function createReplicationHandlers(
 
 function updateVolume(view: WriteView, request: UpdateVolumeRequest, random: Random): string {
   const volume = findVolume(view, request.volume)
+  if (request.acceptOlderData && (request.driver !== '' || Object.keys(request.options).length > 0))
+    throw invalidArgument('bad-parameter', 'AcceptOlderData cannot be combined with Driver or Options')
   const name = request.driver || (volume.driver?.name ?? '')
   const isConversion = name !== volume.driver?.name
   const changed = Object.entries({ ...(isConversion ? {} : volume.driver.options), ...request.options })
@@ -58,7 +60,8 @@ function updateVolume(view: WriteView, request: UpdateVolumeRequest, random: Ran
   else if (changed.length > 0) throw invalidArgument('bad-volume-option', 'a local volume cannot get options')
   if (volume.operation !== undefined || volume.removing)
     throw conflict('volume-busy', `volume ${volume.name} is being moved, replaced or removed`)
-  if (!isConversion) view.update('volume', { ...volume, driver })
+  if (request.acceptOlderData) acceptOlderData(view, volume)
+  else if (!isConversion) view.update('volume', { ...volume, driver })
   else {
     requireConvertible(view, volume, name)
     const kind = { $case: 'convert', value: {} } as const

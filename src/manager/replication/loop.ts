@@ -101,7 +101,8 @@ export class ReplicationLoop extends RoundLoop {
       const record = findRecord(volume)
       if (record === undefined || !takesPart(record, nodeId)) return []
       const leaseMs = reign.arbiter.grant(hearing, volume.id, record)
-      return [{ volumeId: volume.id, record, leaseMs, name: volume.name, dataId: volume.secretHash }]
+      const { id: volumeId, name, secretHash: dataId, generation } = volume
+      return [{ volumeId, record, leaseMs, name, dataId, generation }]
     })
     const isDropped = (volume: Volume | undefined): boolean => {
       const record = findRecord(volume)

@@ -88,6 +88,11 @@ function obstacleOf(view: ReadView, volume: Volume): string | undefined {
   if (volume.removing) return `volume ${name} is being removed`
   // Removing the volume also deletes its copies.
   const failover = volume.replication?.copies.length ? `continue with a copy (essaim volume failover ${id} NODE), ` : ''
+  if (volume.setBack)
+    return (
+      `the disk of node ${hostname} was set back, so volume ${name} has older data; bring the newer disk back, ` +
+      `${failover}restore a backup, or continue with the older data: essaim volume update --accept-older-data ${id}`
+    )
   const remedy = `${failover}restore a backup, or start with an empty volume: essaim volume rm --force ${id}`
   if (view.get('node', volume.nodeId) === undefined)
     return `volume ${name} is on node ${hostname}, which was removed from the swarm; let that machine join again, ${remedy}`

@@ -3,7 +3,7 @@
  * All volumes of an operation take each step in one transaction. docs/design/volumes.md describes the phases.
  */
 import { OperationPhase, Volume, VolumeOperation, type Node } from '../../../proto/gen/objects.ts'
-import { conflict } from '../../base/errors.ts'
+import { conflict, failedPrecondition } from '../../base/errors.ts'
 import { followRestore } from '../../replication/protocol/index.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
 
@@ -74,9 +74,25 @@ export function commitOperation(view: WriteView, operationId: string): void {
       former: old.secretHash === '' ? volume.former : [...volume.former, old].slice(-FORMER_KEPT),
       operation: undefined,
       failures: [],
+      generation: 0,
       missing: false,
+      setBack: false,
     })
   }
+}
+
+/**
+ * Makes the data of a disk that was set back the current data. The new epoch makes it replace the newer data of copies.
+ *
+ * @throws failed-precondition `volume-not-set-back`
+ */
+export function acceptOlderData(view: WriteView, volume: Volume): void {
+  const { name, hostname, nodeId, replication: record } = volume
+  if (!volume.setBack)
+    throw failedPrecondition('volume-not-set-back', `node ${hostname} has not reported older data of volume ${name}`)
+  const epoch = volume.epoch + 1
+  const replication = record?.ownerId ? followRestore(record, epoch, nodeId) : record
+  view.update('volume', { ...volume, epoch, replication, generation: 0, missing: false, setBack: false })
 }
 
 /** Ends an operation without a change. The owner unlocks its data, and the working node deletes the staged volumes. */

@@ -66,6 +66,8 @@ export function writeFound(view: WriteView, node: Node, found: FoundVolume, newI
   const current = named.find((volume) => volume.secretHash === secretHash)
   const superseded = named.find(({ former }) => former.some((data) => data.secretHash === secretHash))
   const here = named.find((volume) => [volume.nodeId, destinationOf(volume)].includes(node.id))
+  // The report is late, or comes from a disk that was set back. Only the node can tell which: see `writeAbsent`.
+  if (current !== undefined && found.generation < current.generation) return
   if (current?.nodeId === node.id) refresh(view, current, node, found)
   else if (current) takeOver(view, current, node, here)
   else if (superseded) relocateFormer(view, superseded, node, secretHash)
@@ -83,13 +85,16 @@ function describe({ driver, labels }: FoundVolume): Pick<Volume, 'driver' | 'lab
   }
 }
 
-function refresh(view: WriteView, volume: Volume, node: Node, { sizeBytes, hasContainers }: FoundVolume): void {
+function refresh(view: WriteView, volume: Volume, node: Node, found: FoundVolume): void {
+  const { sizeBytes, hasContainers, generation } = found
   const next = {
     ...volume,
     ...nameOfNode(node),
     sizeBytes: sizeBytes < 0 ? volume.sizeBytes : sizeBytes,
     hasContainers,
+    generation,
     missing: false,
+    setBack: false,
     former: volume.former.map((data) => ({ ...data, released: true })),
   }
   if (!isDeepStrictEqual(next, view.get('volume', volume.id))) view.update('volume', next)
@@ -104,7 +109,7 @@ function hasLeft(view: WriteView, nodeId: string): boolean {
 /** Gives a volume to the node that has its secret: the old owner has joined again with a new id. */
 function takeOver(view: WriteView, volume: Volume, node: Node, here: Volume | undefined): void {
   if (!hasLeft(view, volume.nodeId) || volume.operation || (here && !isUncreated(here))) return
-  let next: Volume = { ...volume, ...nameOfNode(node), missing: false, unmovable: '' }
+  let next: Volume = { ...volume, ...nameOfNode(node), missing: false, setBack: false, unmovable: '' }
   // A task was assigned to the node before this report. Its slot gets the volume that it would have found there.
   for (const { serviceName, slots } of here?.claims ?? [])
     for (const slot of slots)
@@ -122,7 +127,7 @@ function relocateFormer(view: WriteView, volume: Volume, node: Node, secretHash:
 
 function adopt(view: WriteView, node: Node, found: FoundVolume, identity: Pick<Volume, 'id' | 'secretHash'>): void {
   if (view.byName('volume', volumeKeys.node(node.id)).length >= MAX_ADOPTED_PER_NODE) return
-  const { name, sizeBytes, hasContainers } = found
+  const { name, sizeBytes, hasContainers, generation } = found
   const isTaken = (volume: Volume): boolean => traitsOf(volume.driver)?.oneForCluster === true
   if (traitsOf(found.driver)?.oneForCluster === true && view.byName('volume', name).some(isTaken)) return
   const volume = {
@@ -130,6 +135,7 @@ function adopt(view: WriteView, node: Node, found: FoundVolume, identity: Pick<V
     ...identity,
     sizeBytes,
     hasContainers,
+    generation,
   }
   view.create('volume', volume)
   claimForEarlierUsers(view, volume)
@@ -159,16 +165,19 @@ function earlierUsers(view: WriteView, volume: Volume): readonly Task[] {
 export function writeAbsent(
   view: WriteView,
   node: Node,
-  { volumeId, secretHash, removed, foreign }: AbsentVolume,
+  { volumeId, secretHash, removed, foreign, lackedGeneration }: AbsentVolume,
 ): void {
   const volume = view.get('volume', volumeId)
   if (volume === undefined) return
+  const setBack = lackedGeneration > 0
+  // A user has accepted the older data, or removed the volume, since the report was sent.
+  if (setBack && (lackedGeneration !== volume.generation || volume.removing)) return
   const former = volume.former.filter((data) => data.nodeId !== node.id || data.secretHash !== secretHash)
   if (former.length < volume.former.length) view.update('volume', { ...volume, former })
   else if (volume.nodeId !== node.id || volume.secretHash !== secretHash) return
   else if (foreign && isUncreated(volume)) forget(view, volume)
   else if (volume.removing || (removed && !volume.operation)) view.remove('volume', volume.id)
-  else if (!volume.missing) view.update('volume', { ...volume, missing: true })
+  else if (!volume.missing || setBack !== volume.setBack) view.update('volume', { ...volume, missing: true, setBack })
 }
 
 /** Lets the tasks use a volume that is not the cluster's concern. */

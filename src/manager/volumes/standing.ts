@@ -27,11 +27,11 @@ export type VolumeStanding =
 export function standingOf(view: ReadView, task: Task): VolumeStanding {
   if (task.volumeIds.length === 0) return 'free'
   const volumes = task.volumeIds.flatMap((id) => view.get('volume', id) ?? [])
-  // A running container keeps its mounts, even if its node no longer finds the volume.
+  // A running container keeps its mounts, even if its node no longer finds the volume. But it must not go on with older data.
   const isRunning = task.status?.state === TaskState.RUNNING
   const isUsable = (volume: Volume): boolean =>
     volume.nodeId === task.nodeId
-      ? !isHeld(volume) && (isRunning || !volume.missing)
+      ? !isHeld(volume) && !volume.setBack && (isRunning || !volume.missing)
       : destinationOf(volume) === task.nodeId
   if (volumes.length < task.volumeIds.length || !volumes.every(isUsable)) return 'evicted'
   if (volumes.some((volume) => destinationOf(volume) !== task.nodeId)) return 'moving'
@@ -56,6 +56,14 @@ export function tasksUsing(view: ReadView, volume: Volume): readonly Task[] {
 /** Returns false for changes that no binding and no standing depends on, such as a new size. */
 export function affectsTasks({ type, object, previous }: Change<'volume'>): boolean {
   const facts = (volume: Volume): string =>
-    [volume.nodeId, destinationOf(volume), isHeld(volume), volume.missing, volume.removing, volume.unmovable].join()
+    [
+      volume.nodeId,
+      destinationOf(volume),
+      isHeld(volume),
+      volume.missing,
+      volume.setBack,
+      volume.removing,
+      volume.unmovable,
+    ].join()
   return type !== 'update' || previous === undefined || facts(object) !== facts(previous)
 }

@@ -27,6 +27,7 @@ export function formatStatus(view: ReadView, volume: Volume): string {
   if (volume.operation) return formatOperation(view, volume)
   if (view.get('node', volume.nodeId) === undefined) return 'its node was removed'
   if (volume.removing) return 'being removed'
+  if (volume.setBack) return 'its disk was set back to older data'
   if (volume.missing) return 'its data is missing'
   if (volume.unmovable !== '') return `cannot move: ${volume.unmovable}`
   const notice = traitsOf(volume.driver)?.notice?.(volume) ?? ''

@@ -32,6 +32,8 @@ const MARGIN_MS = 2_000
 /** The modification time of an outdated copy, in seconds. Unlike 0, no real file is likely to have it. */
 const OUTDATED_TIME = 86_400.123
 const BLOCK_BYTES = 512
+/** Keeps a sum of times exact. */
+const FINGERPRINTS = 2 ** 52
 
 function readClock(clock: Clock): PassMark {
   const wallMs = clock.wallMs()
@@ -98,12 +100,24 @@ function openExisting(root: number, path: string): number | undefined {
   }
 }
 
-/** Returns the disk space that a copy of the folder needs, in bytes. Holes and further hard links need none. */
-export async function usedSpace(folder: string, signal?: AbortSignal): Promise<number> {
-  let bytes = 0
+export interface FolderSurvey {
+  /** The disk space that a copy of the folder needs. Holes and further hard links need none. */
+  readonly bytes: number
+  /** The sum of the files' change times. It differs after a write, also if the clock was set back. */
+  readonly fingerprint: number
+}
+
+export async function surveyFolder(folder: string, signal?: AbortSignal): Promise<FolderSurvey> {
+  let [bytes, fingerprint] = [0, 0]
   await walk(folder, (_path, stats) => {
     signal?.throwIfAborted()
     bytes += (stats.blocks * BLOCK_BYTES) / (stats.isFile() ? Math.max(1, stats.nlink) : 1)
+    fingerprint = (fingerprint + Math.round(stats.ctimeMs)) % FINGERPRINTS
   })
-  return Math.ceil(bytes)
+  return { bytes: Math.ceil(bytes), fingerprint }
+}
+
+/** Returns `FolderSurvey.bytes`. */
+export async function usedSpace(folder: string, signal?: AbortSignal): Promise<number> {
+  return (await surveyFolder(folder, signal)).bytes
 }

@@ -3,7 +3,7 @@ import type { Clock } from '../../base/clock.ts'
 import { conflict, notFound } from '../../base/errors.ts'
 import { newLocalId } from '../../base/ids.ts'
 import { syncFilesystem } from '../layers/linux/syscalls.ts'
-import { usedSpace } from './changed-files.ts'
+import { surveyFolder, type FolderSurvey } from './changed-files.ts'
 import type {
   ClusterDisk,
   DiskVolume,
@@ -70,8 +70,9 @@ class FolderDisk implements ClusterDisk {
   find(name: string): LiveVolume | undefined {
     const volume = this.#table.get(name)
     if (volume?.secret === undefined || !this.#table.isTracked(volume)) return undefined
-    const { lock, users, referrers } = volume
-    return { ...this.#describe(volume), lock, isMounted: users.size > 0, referrers: [...referrers] }
+    const { lock, users, referrers, generation = 0, fingerprint = 0 } = volume
+    const isMounted = users.size > 0
+    return { ...this.#describe(volume), generation, fingerprint, lock, isMounted, referrers: [...referrers] }
   }
 
   #describe(record: PlacedRecord): DiskVolume {
@@ -91,8 +92,15 @@ class FolderDisk implements ClusterDisk {
     await this.#service.remove(name, { force: false })
   }
 
-  async measure(name: string, signal: AbortSignal): Promise<number> {
-    return await usedSpace(this.#describe(this.#need(name)).path, signal)
+  async measure(name: string, signal: AbortSignal): Promise<FolderSurvey> {
+    return await surveyFolder(this.#describe(this.#need(name)).path, signal)
+  }
+
+  advance(name: string, fingerprint: number): Promise<void> {
+    return this.#table.changes.run(name, async () => {
+      const volume = this.#need(name)
+      await this.#table.update(volume, { generation: (volume.generation ?? 0) + 1, fingerprint })
+    })
   }
 
   removed(): readonly string[] {

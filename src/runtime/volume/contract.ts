@@ -5,6 +5,7 @@
  * References and mounts are kept in memory. After a start, the engine reports again what its containers use (`refer`,
  * `mount`). This is harmless when the volume is still mounted.
  */
+import type { FolderSurvey } from './changed-files.ts'
 import type { Volume, VolumeCreateRequest, VolumeUsage, VolumesPruneReport } from '../../api-types/volumes.ts'
 import type { BindSource } from '../file-jobs/index.ts'
 
@@ -151,6 +152,10 @@ export interface DiskVolume {
 }
 
 export interface LiveVolume extends DiskVolume {
+  /** Rises when the files have changed. It is stored with the data, so a disk that was set back has a lower one. */
+  readonly generation: number
+  /** The `FolderSurvey.fingerprint` for which the generation was last raised. */
+  readonly fingerprint: number
   readonly lock: VolumeLock | undefined
   readonly isMounted: boolean
   /** Ids of the containers that refer to the volume. */
@@ -178,8 +183,10 @@ export interface ClusterDisk {
   create(volume: NewVolume): Promise<void>
   /** Also removes a volume that stopped containers refer to. @throws conflict `volume-in-use` if one has it mounted */
   remove(name: string): Promise<void>
-  /** Returns the disk space of the data in bytes. This reads all folders. */
-  measure(name: string, signal: AbortSignal): Promise<number>
+  /** This reads all folders of the volume. */
+  measure(name: string, signal: AbortSignal): Promise<FolderSurvey>
+  /** Raises the generation by one. */
+  advance(name: string, fingerprint: number): Promise<void>
   /** Returns the data ids of volumes that users have removed, until they are forgotten. */
   removed(): readonly string[]
   forgetRemoved(dataId: string): Promise<void>

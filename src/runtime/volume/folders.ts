@@ -37,6 +37,9 @@ export interface VolumeRecord {
   readonly driver?: string
   /** Proves to the cluster that this node has the data. Volumes of earlier versions get one when they are reported. */
   readonly secret?: string
+  /** See `LiveVolume`. */
+  readonly generation?: number
+  readonly fingerprint?: number
   /** While set, no container can mount the volume. */
   readonly lock?: VolumeLock | undefined
   /** Only for a staged volume. A sealed one is complete and on the disk. */

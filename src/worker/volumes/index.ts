@@ -46,9 +46,9 @@ export class NodeVolumes implements VolumeAccess {
   readonly #measures: ReconcileLoop
   /** The volumes of tasks that are starting. */
   readonly #holds = new Set<readonly Volume[]>()
-  /** For volumes that this node was to create, by id: the error, or `foreign`. */
   /** The last failure to lock a volume, by its name. */
   readonly #unlocked = new Map<string, { readonly operationId: string; readonly reason: string }>()
+  /** For volumes that this node was to create, by id: the error, or `foreign`. */
   readonly #uncreated = new Map<string, Error | 'foreign'>()
   /** Whether a container belongs to a task, by its id. */
   #isTask = new Map<string, boolean>()
@@ -65,7 +65,7 @@ export class NodeVolumes implements VolumeAccess {
     this.#disk = loop("cannot update the node's volumes; retrying", () => this.#reconcile())
     this.#reports = loop("cannot report the node's volumes; retrying", (signal) => this.#report(signal))
     this.#measures = loop("cannot measure the node's volumes", async (signal) => {
-      if (await this.#sizes.measure(signal)) this.#reports.kick()
+      if (await this.#sizes.measure(signal)) this.#disk.kick()
     })
   }
 
@@ -102,7 +102,9 @@ export class NodeVolumes implements VolumeAccess {
 
   usable({ volumeIds }: Task): readonly Volume[] | undefined {
     const { nodeId, disk } = this.#components
-    const assigned = this.#components.assigned().volumes
+    const { volumes: assigned, confirmed } = this.#components.assigned()
+    // If the disk was set back, so were the stored assignments.
+    if (!confirmed && volumeIds.length > 0) return undefined
     for (const id of volumeIds) {
       const failure = this.#uncreated.get(id)
       if (failure instanceof Error) throw failure
@@ -152,6 +154,7 @@ export class NodeVolumes implements VolumeAccess {
       live: new Map(disk.live().map((volume) => [volume.name, volume])),
       staged: disk.staged(),
       removed: disk.removed(),
+      fingerprint: (volume) => this.#sizes.fingerprint(volume),
       isInUse: ({ name, isMounted }) =>
         isMounted || this.#holds.values().some((held) => held.some((volume) => volume.name === name)),
     }
@@ -194,6 +197,8 @@ export class NodeVolumes implements VolumeAccess {
         return disk.remove(step.name)
       case 'lock':
         return this.#lock(step)
+      case 'advance':
+        return disk.advance(step.name, step.fingerprint)
       case 'retire':
         return disk.retire(step.name, step.keepAs)
       case 'install':

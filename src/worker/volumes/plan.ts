@@ -15,12 +15,15 @@ export interface VolumeView {
   readonly removed: readonly string[]
   /** Returns true while a container has the volume mounted, or is about to. */
   isInUse(volume: LiveVolume): boolean
+  /** Returns the fingerprint that its files had when they were last measured. */
+  fingerprint(volume: LiveVolume): number | undefined
 }
 
 export type DiskStep =
   | { readonly type: 'create'; readonly volume: Volume }
   | { readonly type: 'remove'; readonly name: string }
   | { readonly type: 'lock'; readonly name: string; readonly lock: VolumeLock | undefined }
+  | { readonly type: 'advance'; readonly name: string; readonly fingerprint: number }
   | { readonly type: 'retire'; readonly name: string; readonly keepAs: string }
   | { readonly type: 'install' | 'discard' | 'forget'; readonly dataId: string }
 
@@ -67,14 +70,24 @@ const newLock = ({ nodeId, storeIndex }: VolumeView, operationId: string): Volum
 
 const isUncreated = ({ secretHash, missing, operation }: Volume): boolean => secretHash === '' && !missing && !operation
 
-function stepForOwn(view: VolumeView, { name, removing, operation }: Volume, live: LiveVolume): DiskStep | undefined {
+/** Returns true if the node has the volume's data, but from before changes that it has reported. */
+const isSetBack = ({ secretHash, generation, removing }: Volume, live: LiveVolume | undefined): boolean =>
+  live?.dataId === secretHash && live.generation < generation && !removing
+
+function stepForOwn(view: VolumeView, volume: Volume, live: LiveVolume): DiskStep | undefined {
+  const { name, removing, operation } = volume
   if (removing) return view.isInUse(live) ? undefined : { type: 'remove', name }
+  if (isSetBack(volume, live)) return undefined
   if (operation !== undefined && operation.phase !== OperationPhase.PREPARING) {
     const isSettled = live.lock?.operationId === operation.id || view.isInUse(live)
     return isSettled ? undefined : { type: 'lock', name, lock: newLock(view, operation.id) }
   }
   const isOutdated = live.lock && (live.lock.nodeId !== view.nodeId || live.lock.storeIndex < view.storeIndex)
-  return isOutdated === true ? { type: 'lock', name, lock: undefined } : undefined
+  if (isOutdated === true) return { type: 'lock', name, lock: undefined }
+  const fingerprint = view.fingerprint(live) ?? live.fingerprint
+  // The disk stays at most one step ahead of the store. Otherwise older data could overtake it while the node is cut off.
+  const isDue = fingerprint !== live.fingerprint && live.generation === volume.generation
+  return isDue ? { type: 'advance', name, fingerprint } : undefined
 }
 
 /** What only the node knows about its volumes. */
@@ -96,23 +109,26 @@ export function listFound(view: VolumeView, facts: VolumeFacts): readonly FoundV
   )
   const former = new Set(view.assigned.flatMap((volume) => formerHere(view, volume)))
   return [...view.live.values()].flatMap((live) => {
-    const { name, secret, driver, labels, dataId } = live
+    const { name, secret, driver, labels, dataId, generation } = live
     const found = {
       name,
       secret,
       driver,
       labels,
+      generation,
       sizeBytes: facts.sizeOf(live),
       hasContainers: facts.hasContainers(live),
     }
     const stored = owned.get(dataId)
-    return former.has(dataId) || (stored !== undefined && agrees(stored, found)) ? [] : found
+    const isKnown = stored !== undefined && (agrees(stored, found) || isSetBack(stored, live))
+    return former.has(dataId) || isKnown ? [] : found
   })
 }
 
-function agrees(stored: Volume, { sizeBytes, hasContainers }: FoundVolume): boolean {
+function agrees(stored: Volume, { sizeBytes, hasContainers, generation }: FoundVolume): boolean {
   return (
     !stored.missing &&
+    stored.generation >= generation &&
     stored.hasContainers === hasContainers &&
     (sizeBytes < 0 || sizeBytes === stored.sizeBytes) &&
     stored.former.every(({ released }) => released)
@@ -133,11 +149,16 @@ export function listAbsent(view: VolumeView, facts: VolumeFacts): readonly Absen
       secretHash: dataId,
       removed: view.removed.includes(dataId),
       foreign: dataId === '',
+      lackedGeneration: 0,
     })
+    const former = formerHere(view, volume).flatMap((dataId) => (isHere(dataId) ? [] : absent(dataId)))
+    if (volume.nodeId !== view.nodeId) return former
     const own = absent(secretHash)
-    const isNews = secretHash === '' ? facts.isForeign(volume) : !volume.missing || volume.removing || own.removed
-    const former = formerHere(view, volume).filter((dataId) => !isHere(dataId))
-    return [...former.map(absent), ...(volume.nodeId === view.nodeId && isNews && !isHere(secretHash) ? [own] : [])]
+    if (isSetBack(volume, view.live.get(volume.name)))
+      return volume.setBack ? former : [...former, { ...own, lackedGeneration: volume.generation }]
+    const isNews =
+      secretHash === '' ? facts.isForeign(volume) : !volume.missing || volume.setBack || volume.removing || own.removed
+    return isNews && !isHere(secretHash) ? [...former, own] : former
   })
 }
 
@@ -161,5 +182,6 @@ export function listLocked(view: VolumeView, facts: VolumeFacts): readonly Opera
 export function isUsable(nodeId: string, volume: Volume, live: LiveVolume | undefined): boolean {
   const { operation, removing, secretHash } = volume
   const isHeld = operation !== undefined && operation.phase !== OperationPhase.PREPARING
-  return volume.nodeId === nodeId && !isHeld && !removing && live?.dataId === secretHash && live.lock === undefined
+  const isCurrent = live?.dataId === secretHash && !isSetBack(volume, live)
+  return volume.nodeId === nodeId && !isHeld && !removing && isCurrent && live.lock === undefined
 }

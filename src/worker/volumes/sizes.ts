@@ -1,6 +1,6 @@
 /** Measures volumes from time to time, one after another. Only a volume that was mounted since is measured again. */
 import type { Clock } from '../../base/clock.ts'
-import type { ClusterDisk, LiveVolume } from '../../runtime/volume/index.ts'
+import type { ClusterDisk, FolderSurvey, LiveVolume } from '../../runtime/volume/index.ts'
 
 /** The pause between two measurements doubles from the first value to the second. */
 const FIRST_PAUSE_MS = 5_000
@@ -12,6 +12,8 @@ const NOTABLE_CHANGE = 0.01
 
 interface Measurement {
   readonly bytes: number
+  /** Undefined if the volume could not be read. */
+  readonly fingerprint: FolderSurvey['fingerprint'] | undefined
   readonly pauseMs: number
   readonly dueMs: number
   /** A container has had the volume mounted since. */
@@ -34,6 +36,11 @@ export class VolumeSizes {
     return this.#known.get(dataId)?.bytes ?? -1
   }
 
+  /** Returns the fingerprint of the volume's files at the last measurement, if there was one. */
+  fingerprint({ dataId }: LiveVolume): number | undefined {
+    return this.#known.get(dataId)?.fingerprint
+  }
+
   /** Call this whenever a container may have mounted a volume. */
   noteMounts(volumes: Iterable<LiveVolume>): void {
     for (const { dataId, isMounted } of volumes) {
@@ -42,7 +49,7 @@ export class VolumeSizes {
     }
   }
 
-  /** Measures the volumes that are due. Returns true if a size has changed. */
+  /** Measures the volumes that are due. Returns true if a size or a fingerprint has changed. */
   async measure(signal: AbortSignal): Promise<boolean> {
     const volumes = this.#disk.live()
     const dataIds = new Set(volumes.map(({ dataId }) => dataId))
@@ -53,7 +60,8 @@ export class VolumeSizes {
       const startMs = this.#clock.monotonicMs()
       if (before !== undefined && (!before.isStale || startMs < before.dueMs)) continue
       // A volume that vanishes meanwhile needs no size.
-      const measured = await this.#disk.measure(volume.name, signal).catch(() => before?.bytes ?? -1)
+      const survey = await this.#disk.measure(volume.name, signal).catch(() => before)
+      const { bytes: measured = -1, fingerprint } = survey ?? {}
       signal.throwIfAborted()
       const isNotable = before === undefined || Math.abs(measured - before.bytes) > before.bytes * NOTABLE_CHANGE
       const endMs = this.#clock.monotonicMs()
@@ -61,11 +69,12 @@ export class VolumeSizes {
       const dueMs = endMs + Math.max(pauseMs, (endMs - startMs) * PAUSE_FACTOR)
       this.#known.set(volume.dataId, {
         bytes: isNotable ? measured : before.bytes,
+        fingerprint,
         pauseMs,
         dueMs,
         isStale: volume.isMounted,
       })
-      hasChanged ||= isNotable
+      hasChanged ||= isNotable || fingerprint !== before.fingerprint
     }
     return hasChanged
   }

@@ -22,16 +22,25 @@ after(() => {
 interface Scene {
   readonly content?: Buffer | string
   readonly dataId?: string
+  readonly generation?: number
   readonly maxPauseMs?: number
   /** Runs just before the containers are frozen. */
   readonly meanwhile?: (file: string, emit: (event: VolumeEvent) => void) => void
 }
 
-function capture({ content = 'old', dataId = 'current', maxPauseMs = 60_000, meanwhile }: Scene) {
+function capture({ content = 'old', dataId = 'current', generation = 1, maxPauseMs = 60_000, meanwhile }: Scene) {
   const path = mkdtempSync(join(root, 'volume'))
   writeFileSync(join(path, 'file'), content)
   const described = { name: 'v', driver: { name: 'local', options: {} }, labels: {}, secret: '', dataId: 'current' }
-  const volume = { ...described, path, lock: undefined, isMounted: true, referrers: ['task'] }
+  const volume = {
+    ...described,
+    generation: 1,
+    fingerprint: 0,
+    path,
+    lock: undefined,
+    isMounted: true,
+    referrers: ['task'],
+  }
   const listeners = new Set<(event: VolumeEvent) => void>()
   const whileFrozen = <T>(_ids: readonly string[], work: () => Promise<T>): Promise<T> => {
     meanwhile?.(join(path, 'file'), (event) => listeners.forEach((listener) => listener(event)))
@@ -43,8 +52,15 @@ function capture({ content = 'old', dataId = 'current', maxPauseMs = 60_000, mea
   }
   const node = { engine: { whileFrozen }, disk: { find: () => volume }, volumes: { onEvent } }
   const components = { ...node, clock: systemClock(), workspace: new Workspace(disk) }
-  return captureVolumes(components, [{ name: 'v', dataId }], { maxPauseMs, signal: new AbortController().signal })
+  return captureVolumes(components, [{ name: 'v', dataId, generation }], {
+    maxPauseMs,
+    signal: new AbortController().signal,
+  })
 }
+
+test('the data of a disk that was set back is not captured', async () => {
+  await assert.rejects(capture({ generation: 2 }), { code: 'volume-changed', message: /its disk was set back/ })
+})
 
 test('a capture has a last change that keeps the size and the modification time of its file', async () => {
   const meanwhile = (file: string) =>

@@ -16,7 +16,7 @@ import { ManualClock } from '../../kit/manual-clock.ts'
 const VERSION = 7
 const copies = [{ nodeId: 'b', current: true, standbySince: VERSION }]
 const record = Replication.fromPartial({ version: VERSION, ownerId: 'a', copies, terms: { leaseMs: 24_000 } })
-const renewal = { volumeId: 'v', name: 'v', dataId: 'd', record, leaseMs: 24_000 }
+const renewal = { volumeId: 'v', name: 'v', generation: 0, dataId: 'd', record, leaseMs: 24_000 }
 const ignore = (): void => undefined
 
 /** The volume has a running container, and one that has ended. */
@@ -28,7 +28,7 @@ function createOwner(context: TestContext) {
   const components = {
     clock: new ManualClock(),
     logger: { warn: ignore, error: ignore },
-    disk: { find: () => ({ dataId: 'd', path: folder, referrers: ['running', 'ended'] }) },
+    disk: { find: () => ({ dataId: 'd', generation: 0, path: folder, referrers: ['running', 'ended'] }) },
     plane: {
       sandbox: (id: string) => (id === 'running' ? {} : undefined),
       changeFences: async (changes: readonly FenceChange[]) => changes.map(() => kernel.error),

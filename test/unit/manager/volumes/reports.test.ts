@@ -4,6 +4,7 @@ import { test } from 'node:test'
 import { NodeState, OperationPhase, type Volume } from '../../../../proto/gen/objects.ts'
 import { AbsentVolume, FoundVolume, OperationReport } from '../../../../proto/gen/volumes.ts'
 import type { WriteView } from '../../../../src/manager/store/index.ts'
+import { acceptOlderData } from '../../../../src/manager/volumes/operations.ts'
 import { writeAbsent, writeFound, writeProgress } from '../../../../src/manager/volumes/reports.ts'
 import { node, service, storeWith, task, volume, type World } from './world.ts'
 
@@ -43,6 +44,23 @@ test('a node with the secret takes over the volume of a node that is down', asyn
     summary(await after({ nodes: A_IS_DOWN, volumes: [own] }, found('b', 'data@a'))),
     'data@a on b for [db.1]',
   )
+})
+
+test('an older clone of a node that is down does not take over its volume', async () => {
+  const world = { nodes: A_IS_DOWN, volumes: [{ ...own, generation: 1 }] }
+  assert.equal(summary(await after(world, found('b', 'data@a'))), 'data@a on a for [db.1]')
+})
+
+test('a late report neither ends a set-back nor brings back one that the user has accepted', async () => {
+  const lacks = (view: WriteView) =>
+    writeAbsent(view, node('a'), AbsentVolume.fromPartial({ volumeId: own.id, ...own, lackedGeneration: 2 }))
+  const [setBack = own] = await after({ volumes: [{ ...own, generation: 2 }] }, lacks)
+  assert.deepEqual([setBack.missing, setBack.setBack], [true, true])
+  assert.equal((await after({ volumes: [setBack] }, found('a', 'data@a')))[0]?.setBack, true)
+  const [accepted = own] = await after({ volumes: [setBack] }, (view) =>
+    acceptOlderData(view, view.get('volume', own.id)!),
+  )
+  assert.equal((await after({ volumes: [accepted] }, lacks))[0]?.missing, false)
 })
 
 test('a node cannot take over a volume without its secret, or while its owner is up', async () => {
