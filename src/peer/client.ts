@@ -4,6 +4,7 @@ import type { Socket } from 'node:net'
 import type { TLSSocket } from 'node:tls'
 import { sleep, type Clock } from '../base/clock.ts'
 import { messageOf, notImplemented } from '../base/errors.ts'
+import { untilAborted } from '../base/lifecycle.ts'
 import type { NodeContact, OwnNode } from './contract.ts'
 import {
   CALL_PROTOCOL,
@@ -18,7 +19,7 @@ import {
 import { KEEP_ALIVE_MS } from './limits.ts'
 import { connectTls } from './tls.ts'
 
-/** How long only the direct way is tried. Enough for a handshake between continents. */
+/** Relays are tried if the direct way has no TCP connection after this time. Enough between continents. */
 const HEAD_START_MS = 1_000
 /** Time limit for one way to a node, including its handshakes. */
 const WAY_TIMEOUT_MS = 5_000
@@ -48,11 +49,18 @@ export class Dialer {
     const { nodeId } = node
     const decided = new AbortController()
     const racing = AbortSignal.any([signal, decided.signal])
-    const direct = this.connectDirectly(node, protocol, racing)
-    const headStart = sleep(this.#components.clock, this.#relayed.has(nodeId) ? 0 : HEAD_START_MS, racing)
-    const relaysMayStart = Promise.race([headStart, direct.then(() => headStart, noop)])
+    let isAccepted = false
+    const wasRelayed = this.#relayed.has(nodeId)
+    const direct = this.connectDirectly(node, protocol, racing, () => (isAccepted = true))
+    const headStart = sleep(this.#components.clock, wasRelayed ? 0 : HEAD_START_MS, racing)
+    // The kernel accepts a connection however busy its machine is. Relays would only add handshakes to that load.
+    const hasFailed = new Promise<void>((resolve) => void direct.catch(() => resolve()))
+    const relaysMayStart = Promise.race([
+      hasFailed,
+      headStart.then(() => (isAccepted && !wasRelayed ? hasFailed : undefined)),
+    ])
     const relayed = this.#components.tunnels(nodeId).map(async (tunnel) => {
-      await relaysMayStart
+      await untilAborted(relaysMayStart, racing)
       const limit = AbortSignal.any([racing, AbortSignal.timeout(WAY_TIMEOUT_MS)])
       return this.#handshake({ socket: await tunnel(limit) }, nodeId, protocol, limit)
     })
@@ -70,12 +78,13 @@ export class Dialer {
     { nodeId, peerAddress }: NodeContact,
     protocol: Protocol,
     signal: AbortSignal,
+    onAccepted: () => void = noop,
   ): Promise<TLSSocket> {
     const [, host, port] = /^\[?(.+?)\]?:(\d+)$/.exec(peerAddress) ?? []
     if (host === undefined) throw new Error('it has not reported the address of its node port')
     const limit = AbortSignal.any([signal, AbortSignal.timeout(WAY_TIMEOUT_MS)])
     try {
-      return await this.#handshake({ host, port: Number(port) }, nodeId, protocol, limit)
+      return await this.#handshake({ host, port: Number(port) }, nodeId, protocol, limit, onAccepted)
     } catch (error) {
       throw new Error(`${peerAddress}: ${limit.aborted ? 'no answer' : messageOf(error)}`, { cause: error })
     }
@@ -86,11 +95,13 @@ export class Dialer {
     nodeId: string,
     protocol: Protocol,
     signal: AbortSignal,
+    onAccepted: () => void = noop,
   ): Promise<TLSSocket> {
     const { credentials, clusterId } = this.#components.own()
     // An older node fails the handshake unless HTTP is offered too.
     const ALPNProtocols = [...new Set([protocol, HTTP_PROTOCOL])]
     const socket = connectTls({ ...to, ALPNProtocols }, credentials, { clusterId, nodeId }).on('error', noop)
+    socket.once('connect', onAccepted)
     // A relayed connection inherits the setting of its tunnel.
     socket.allowHalfOpen = false
     try {

@@ -24,8 +24,6 @@ import {
 } from '../../runtime/registry/index.ts'
 import type { NodePart } from '../node-part.ts'
 
-/** Short, so that an unreachable node does not delay the next source of an image. */
-const CONNECT_TIMEOUT_MS = 3_000
 const ANSWER_TIMEOUT_MS = 10_000
 
 export interface NodeRoutesComponents {
@@ -116,7 +114,7 @@ async function createAgent(peers: Pick<HttpPeers, 'connectHttp'>, clock: Clock):
   const undici = await import('../../runtime/registry/undici.ts')
   return new undici.Agent({
     connect({ hostname }, done) {
-      peers.connectHttp(hostname.replace(/\.node$/, ''), { timeoutMs: CONNECT_TIMEOUT_MS }).then(
+      peers.connectHttp(hostname.replace(/\.node$/, '')).then(
         (socket) => done(null, socket),
         (error: unknown) => done(error as Error, null),
       )

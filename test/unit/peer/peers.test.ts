@@ -3,7 +3,8 @@ import assert from 'node:assert/strict'
 import { createHash, randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { createServer as createHttpsServer } from 'node:https'
-import { createServer, type AddressInfo, type Server, type Socket } from 'node:net'
+import { connect, createServer, type AddressInfo, type Server, type Socket } from 'node:net'
+import { pipeline } from 'node:stream'
 import { buffer, text } from 'node:stream/consumers'
 import { describe, test, type TestContext } from 'node:test'
 import { sleep, systemClock } from '../../../src/base/clock.ts'
@@ -235,6 +236,21 @@ test('a node that cannot be dialled stays reachable after one manager stops', as
   await m1.stop()
   await whenReachable(w2, 'w1')
   assert.equal(await w2.call('w1', ANY, {}), 'here')
+})
+
+test('a node that is slow with its handshake gets no second one through a relay', async (t) => {
+  const { cluster, w1, w2 } = await start(t)
+  await whenReachable(w2, 'w1')
+  let hasReplied = false
+  const slow = createServer((socket) => {
+    void sleep(systemClock(), 1_500).then(() => {
+      const node = connect(Number(w1.address.split(':').at(-1)), '127.0.0.1').once('data', () => (hasReplied = true))
+      pipeline(socket, node, socket, () => undefined)
+    })
+  })
+  await cluster.change('w1', { peerAddress: await listen(t, slow) })
+  w1.onCall(ANY, async () => hasReplied)
+  assert.equal(await w2.call('w1', ANY, {}), true)
 })
 
 test("the kernel's round trip can be read from a TLS connection, and is 0 after it has closed", async (t) => {
