@@ -31,26 +31,37 @@ export interface TimelineQuery {
   readonly users?: readonly string[] | undefined
   /** Compared with the field `Node` of `data`. */
   readonly nodes?: readonly string[] | undefined
+  /** Leaves out the records of other stacks. Those about nodes stay. */
+  readonly visibleStacks?: readonly string[] | undefined
   readonly sinceMs?: number | undefined
   readonly untilMs?: number | undefined
-  /** The newest records are returned, at most `MAX_QUERY_RECORDS`. */
+  /** The newest records are returned, at most `MAX_QUERY_RECORDS` and `MAX_QUERY_BYTES`. */
   readonly limit: number
+}
+
+export interface TimelineAnswer {
+  /** Oldest first. */
+  readonly records: readonly TimelineRecord[]
+  /** Whether a limit has left out older records. */
+  readonly isTruncated: boolean
 }
 
 export interface Timeline {
   /** Stores a record soon. Never throws. Does nothing unless this node is a manager. */
   add(record: NewRecord): void
   /**
-   * Returns records, oldest first. They include all that were added on this node.
+   * Returns the matching records. They include all that were added on this node.
    *
    * @throws unavailable `not-a-manager`, `timeline-failed`
    */
-  query(query: TimelineQuery): Promise<readonly TimelineRecord[]>
+  query(query: TimelineQuery): Promise<TimelineAnswer>
 }
 
 /** Half of what fits into one call between nodes. */
 export const MAX_RECORD_BYTES = 30_000
 export const MAX_QUERY_RECORDS = 10_000
+/** An answer is copied into the event loop. 10,000 usual records fit, but only some 200 of the largest. */
+export const MAX_QUERY_BYTES = 6_000_000
 
 /** What a file has received: the highest sequence number of each origin. Deleting a record does not lower it. */
 export interface CopyProgress {

@@ -5,16 +5,18 @@ import { dirname } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
 import TinyQueue from 'tinyqueue'
 import {
+  MAX_QUERY_BYTES,
   MAX_QUERY_RECORDS,
   MAX_RECORD_BYTES,
   type NewRecord,
   type CopyProgress,
+  type TimelineAnswer,
   type TimelineQuery,
   type TimelineRecord,
 } from './contract.ts'
+import { enableShrinking } from './sqlite.ts'
 
 const SCHEMA = `
-  PRAGMA auto_vacuum = FULL;
   PRAGMA journal_mode = WAL;
   PRAGMA journal_size_limit = 1000000;
   CREATE TABLE IF NOT EXISTS own (origin TEXT NOT NULL, expired_until_ms INTEGER NOT NULL);
@@ -34,8 +36,8 @@ const COLUMNS = 'origin, sequence, atMs, keepMs, kind, subject, stack, user, dat
 const MAX_EXPIRY_STEP_MS = 24 * 3_600_000
 /** The size is checked whenever this part of the limit has been added. */
 const SIZE_CHECKS = 100
-const SQLITE_CORRUPT = 11
-const SQLITE_NOTADB = 26
+/** The previous thread may still be closing the file. */
+const LOCK_TIMEOUT_MS = 5_000
 
 type Row = Omit<TimelineRecord, 'data'> & { readonly data: string }
 const toRecord = (row: Row): TimelineRecord => ({ ...row, data: JSON.parse(row.data) as unknown })
@@ -56,8 +58,11 @@ export class TimelineDatabase {
   constructor(path: string, maxBytes: number) {
     mkdirSync(dirname(path), { recursive: true, mode: 0o700 })
     this.#maxBytes = maxBytes
-    this.#db = new DatabaseSync(path)
+    this.#db = new DatabaseSync(path, { timeout: LOCK_TIMEOUT_MS })
     try {
+      // Otherwise SQLite needs a further file for shared memory, which it cannot create on a full disk.
+      this.#db.exec('PRAGMA locking_mode = EXCLUSIVE')
+      enableShrinking(this.#db)
       this.#db.exec(SCHEMA)
       this.#db
         .prepare('INSERT INTO own SELECT ?, 0 WHERE NOT EXISTS (SELECT 1 FROM own)')
@@ -102,21 +107,31 @@ export class TimelineDatabase {
     return records
   }
 
-  query({ kinds, subjects, stacks, users, nodes, sinceMs, untilMs, limit }: TimelineQuery): readonly TimelineRecord[] {
-    const columns = { kind: kinds, subject: subjects, stack: stacks, user: users, "data ->> 'Node'": nodes }
-    const lists = Object.entries(columns).filter(([, values]) => values !== undefined)
-    const conditions = lists.map(([column]) => `AND ${column} IN (SELECT value FROM json_each(?))`).join(' ')
-    const rows = this.#db
-      .prepare(
-        `SELECT ${COLUMNS} FROM records WHERE atMs BETWEEN ? AND ? ${conditions} ORDER BY atMs DESC, sequence DESC LIMIT ?`,
-      )
-      .all(
-        sinceMs ?? 0,
-        untilMs ?? Number.MAX_SAFE_INTEGER,
-        ...lists.map(([, values]) => JSON.stringify(values)),
-        Math.max(0, Math.min(limit, MAX_QUERY_RECORDS)),
-      )
-    return (rows as unknown as Row[]).map(toRecord).reverse()
+  query(query: TimelineQuery): TimelineAnswer {
+    const { kinds, subjects, stacks, users, nodes, visibleStacks, sinceMs, untilMs, limit } = query
+    const isListed = 'IN (SELECT value FROM json_each(?))'
+    const lists = Object.entries({
+      [`kind ${isListed}`]: kinds,
+      [`subject ${isListed}`]: subjects,
+      [`stack ${isListed}`]: stacks,
+      [`user ${isListed}`]: users,
+      [`(stack ${isListed} OR subject GLOB 'node/*')`]: visibleStacks,
+      [`data ->> 'Node' ${isListed}`]: nodes,
+    }).filter(([, values]) => values !== undefined)
+    const conditions = ['atMs BETWEEN ? AND ?', ...lists.map(([condition]) => condition)].join(' AND ')
+    const select = this.#db.prepare(
+      `SELECT ${COLUMNS}, bytes FROM records WHERE ${conditions} ORDER BY atMs DESC, sequence DESC`,
+    )
+    const parameters = lists.map(([, values]) => JSON.stringify(values))
+    const records: TimelineRecord[] = []
+    let total = 0
+    for (const { bytes, ...row } of select.iterate(sinceMs ?? 0, untilMs ?? Number.MAX_SAFE_INTEGER, ...parameters)) {
+      total += Number(bytes)
+      if (records.length >= Math.min(limit, MAX_QUERY_RECORDS) || total > MAX_QUERY_BYTES)
+        return { records: records.reverse(), isTruncated: true }
+      records.push(toRecord(row as unknown as Row))
+    }
+    return { records: records.reverse(), isTruncated: false }
   }
 
   /** Deletes the records whose time is over. */
@@ -190,11 +205,6 @@ interface Share {
 }
 
 const sumBytes = (items: readonly Pick<Share, 'bytes'>[]): number => items.reduce((sum, { bytes }) => sum + bytes, 0)
-
-export function isDamage(error: unknown): boolean {
-  const code = ((error as { errcode?: number }).errcode ?? 0) & 0xff
-  return code === SQLITE_CORRUPT || code === SQLITE_NOTADB || error instanceof SyntaxError
-}
 
 /** Makes room for a new file, which the other managers fill. The last damaged file is kept for repairs by hand. */
 export function setAside(path: string): void {

@@ -94,24 +94,24 @@ export interface HistoryQuery {
   readonly level: HistoryLevel
   readonly tail: number
   readonly isAdmin: boolean
-  /** Whether the client may see a stack. '' stands for what belongs to no stack. */
-  maySee(stack: string): boolean
+  /** The stacks that the client may see. Undefined stands for all, and for what belongs to no stack. */
+  readonly visibleStacks: readonly string[] | undefined
 }
 
 /** @throws the errors of `Timeline.query` */
 export async function readHistory(timeline: Pick<Timeline, 'query'>, query: HistoryQuery): Promise<History> {
-  const { sinceMs, untilMs, level, tail, maySee } = query
-  const range = { sinceMs, untilMs, limit: MAX_QUERY_RECORDS }
+  const { sinceMs, untilMs, level, tail, visibleStacks } = query
+  const range = { sinceMs, untilMs, visibleStacks, limit: MAX_QUERY_RECORDS }
   const parts = await Promise.all(
     toSelections(query.about).flatMap((selection) =>
       Object.values(KINDS).map((kind) => timeline.query({ ...range, ...selection, kinds: [kind] })),
     ),
   )
-  const records = [...new Map(parts.flat().map((record) => [`${record.origin} ${record.sequence}`, record])).values()]
-    .filter(({ subject, stack }) => subject.startsWith('node/') || maySee(stack))
+  const found = parts.flatMap((part) => part.records)
+  const records = [...new Map(found.map((record) => [`${record.origin} ${record.sequence}`, record])).values()]
     .sort((a, b) => a.atMs - b.atMs || a.sequence - b.sequence)
   const entries = fold(records).filter(({ Level }) => HISTORY_LEVELS.indexOf(Level) >= HISTORY_LEVELS.indexOf(level))
-  const Truncated = entries.length > tail || parts.some(({ length }) => length === MAX_QUERY_RECORDS)
+  const Truncated = entries.length > tail || parts.some(({ isTruncated }) => isTruncated)
   // A crash loop that began long ago and still goes on is among the newest entries.
   const newest = new Set(entries.toSorted((a, b) => Date.parse(a.LastTime) - Date.parse(b.LastTime)).slice(-tail))
   const Entries = entries
@@ -180,7 +180,7 @@ async function withRemovers(
   const sinceMs = Date.parse(removals[0].Time) - MAX_REMOVAL_SKEW_MS
   const subjects = removals.map(toSubject)
   const audit = await timeline.query({ kinds: ['audit'], subjects, sinceMs, limit: MAX_QUERY_RECORDS })
-  const requests = audit.filter(({ data }) => (data as { Action?: string }).Action === 'service remove')
+  const requests = audit.records.filter(({ data }) => (data as { Action?: string }).Action === 'service remove')
   return entries.map((entry) => {
     if (!isRemoval(entry)) return entry
     const [request, another] = requests.filter(

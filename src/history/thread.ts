@@ -2,7 +2,8 @@
 import { parentPort, workerData } from 'node:worker_threads'
 import { messageOf } from '../base/errors.ts'
 import type { DatabaseCall, DatabaseReply } from './database-thread.ts'
-import { isDamage, setAside, TimelineDatabase, type TimelineSettings } from './database.ts'
+import { setAside, TimelineDatabase, type TimelineSettings } from './database.ts'
+import { isDamage } from './sqlite.ts'
 
 let database: TimelineDatabase | undefined
 

@@ -12,6 +12,7 @@ import {
   type NewRecord,
   type CopyProgress,
   type Timeline,
+  type TimelineAnswer,
   type TimelineQuery,
   type TimelineRecord,
 } from './contract.ts'
@@ -108,7 +109,7 @@ export class ManagerTimeline implements Timeline {
     this.#saving.kick()
   }
 
-  async query(query: TimelineQuery): Promise<readonly TimelineRecord[]> {
+  async query(query: TimelineQuery): Promise<TimelineAnswer> {
     // On a full disk, the older records can still be read.
     await this.#save().catch(() => undefined)
     try {

@@ -1,5 +1,5 @@
 /** The route `/history`, which Docker does not have. See `api-types/history.ts`. */
-import { hasRole, maySee } from '../../access/index.ts'
+import { hasRole, visibleStacks } from '../../access/index.ts'
 import { HISTORY_LEVELS } from '../../api-types/history.ts'
 import { invalidArgument } from '../../base/errors.ts'
 import { MAX_QUERY_RECORDS } from '../../history/contract.ts'
@@ -32,7 +32,7 @@ function parseQuery({ query, user }: RouteContext, nowMs: number): HistoryQuery 
   const sinceMs = query.text('since') ? (since ?? 0) : (untilMs ?? nowMs) - DEFAULT_RANGE_MS
   if (untilMs !== undefined && untilMs < sinceMs) throw badParameter('`since` time must be before `until` time')
   const isAdmin = user === undefined || hasRole(user, 'admin')
-  return { about: parseAbout(query), sinceMs, untilMs, level, tail, isAdmin, maySee: (stack) => maySee(user, stack) }
+  return { about: parseAbout(query), sinceMs, untilMs, level, tail, isAdmin, visibleStacks: visibleStacks(user) }
 }
 
 function parseAbout(query: Query): HistoryQuery['about'] {

@@ -150,7 +150,7 @@ async function audit({ query }: RouteContext, { timeline, now }: UserRouteDeps):
     return instantNs && instantNs / 1e6
   })
   const users = query.has('user') ? query.all('user') : undefined
-  const records = await timeline.query({ kinds: ['audit', 'audit-failure'], users, sinceMs, untilMs, limit })
+  const { records } = await timeline.query({ kinds: ['audit', 'audit-failure'], users, sinceMs, untilMs, limit })
   return records.map(({ atMs, user, data }) => ({
     ...(data as AuditEntry),
     Time: new Date(atMs).toISOString(),

@@ -5,13 +5,12 @@
 import { existsSync, mkdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
-import { isDamage } from '../database.ts'
+import { enableShrinking, isDamage } from '../sqlite.ts'
 import { AT, COLUMNS, type Sample } from './samples.ts'
 import { HOUR_MS, RETENTION_MS, TIERS, type SeriesLayer, type SeriesQuery, type Source, type Tier } from './tiers.ts'
 
 /** Rows are ordered by time, so that a write touches few pages. `step` is the time divided by the tier's step. */
 const SCHEMA = `
-  PRAGMA auto_vacuum = FULL;
   BEGIN;
   CREATE TABLE IF NOT EXISTS nodes (id INTEGER PRIMARY KEY, nodeId TEXT NOT NULL UNIQUE);
   CREATE TABLE IF NOT EXISTS steps (node INTEGER, step INTEGER, ms INTEGER NOT NULL, PRIMARY KEY (node, step)) WITHOUT ROWID;
@@ -84,6 +83,7 @@ export class MetricsDatabase {
   #use<T>(tier: Tier, work: (db: DatabaseSync) => T): T | undefined {
     const db = new DatabaseSync(join(this.#folder, tier.file))
     try {
+      enableShrinking(db)
       db.exec(SCHEMA)
       return work(db)
     } catch (error) {

@@ -52,7 +52,7 @@ async function record(t: TestContext, happenings: readonly (Happening | number)[
     level: 'info',
     tail: 100,
     isAdmin: true,
-    maySee: () => true,
+    visibleStacks: undefined,
   }
   return async (query: Partial<HistoryQuery> = {}, format = formatEntry): Promise<string> => {
     const { Entries, Truncated } = await readHistory(timeline, { ...all, ...query })
@@ -85,8 +85,14 @@ test('the history is selected by service, stack, node, level and the stacks that
   assert.equal(await read({ about: { service: 'web', stack: 'shop' } }), '1 deployed, 2 failed: log of a')
   assert.equal(await read({ about: { node: 'w1' } }), '1 failed: log of a, 1 down')
   assert.equal(await read({ level: 'warning' }), '2 failed: log of a')
-  assert.equal(await read({ maySee: (stack) => stack === 'bank' }), '1 down')
+  assert.equal(await read({ visibleStacks: ['bank'] }), '1 down')
   assert.equal(await read({ tail: 1 }), '…, 1 down')
+})
+
+test("a noisy stack does not hide another stack's history from its viewer", async (t) => {
+  const noise = Array.from({ length: 10_100 }, () => ({ ...DEPLOY, Service: 'other', Stack: 'bank' }))
+  const read = await record(t, [DEPLOY, ...noise])
+  assert.equal(await read({ visibleStacks: ['shop'] }), '1 deployed')
 })
 
 test('only admins learn why a backup failed', async (t) => {

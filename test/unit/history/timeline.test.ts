@@ -7,6 +7,7 @@ import { test, type TestContext } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
 import { systemClock } from '../../../src/base/clock.ts'
 import { silentLogger } from '../../../src/base/logger.ts'
+import { DatabaseThread } from '../../../src/history/database-thread.ts'
 import { TimelineDatabase } from '../../../src/history/database.ts'
 import { ManagerTimeline, type Timeline } from '../../../src/history/index.ts'
 import type { Peers } from '../../../src/peer/index.ts'
@@ -40,7 +41,7 @@ function setUp(t: TestContext) {
 
 async function untilCount(timeline: Timeline, count: number): Promise<void> {
   for (const deadline = Date.now() + 30_000; Date.now() < deadline;) {
-    const records = await timeline.query({ limit: 10_000 }).catch(() => [])
+    const { records } = await timeline.query({ limit: 10_000 }).catch(() => ({ records: [] }))
     if (records.length === count) return
     await delay(20)
   }
@@ -89,17 +90,38 @@ test('timeline queries filter, return the newest records, and survive a restart'
   before.add([1, 2, 3, 4, 5].map((atMs) => ({ ...RECORD, atMs, stack: atMs === 4 ? 'bank' : 'shop' })))
   before.close()
   const database = new TimelineDatabase(path, 1e6)
-  const times = (query: object): number[] => database.query({ limit: 10, ...query }).map(({ atMs }) => atMs)
+  const times = (query: object): number[] => database.query({ limit: 10, ...query }).records.map(({ atMs }) => atMs)
   assert.deepEqual(times({ stacks: ['shop'], limit: 2 }), [3, 5])
   assert.deepEqual(times({ sinceMs: 2, untilMs: 3 }), [2, 3])
   assert.deepEqual(times({ stacks: [] }), [])
+})
+
+test('a timeline query of large records returns only the newest megabytes, and says so', (t) => {
+  const database = new TimelineDatabase(join(setUp(t).root, 'file'), 1e8)
+  database.add(Array.from({ length: 300 }, (_, index) => ({ ...RECORD, atMs: 1 + index, data: 'x'.repeat(29_000) })))
+  const { records, isTruncated } = database.query({ limit: 10_000 })
+  assert.deepEqual([isTruncated, records.at(-1)?.atMs], [true, 300])
+  assert.ok(JSON.stringify(records).length < 6_100_000)
+  assert.equal(database.query({ sinceMs: 291, limit: 10 }).isTruncated, false)
+})
+
+test('a thread that is ended in the middle of a write leaves the timeline unlocked for the next one', async (t) => {
+  const settings = { path: join(setUp(t).root, 'file'), maxBytes: 1e8 }
+  const url = new URL('../../../src/history/thread.ts', import.meta.url)
+  const thread = new DatabaseThread<TimelineDatabase, typeof settings>('timeline', url, settings)
+  t.after(() => thread.stop())
+  await thread.call('add', [{ ...RECORD, kind: 'first' }])
+  const writing = thread.call('add', Array.from({ length: 5_000 }, () => RECORD)).catch(() => undefined)
+  const stopping = thread.stop()
+  assert.equal((await thread.call('query', { kinds: ['first'], limit: 10 })).records.length, 1)
+  await Promise.all([writing, stopping])
 })
 
 test('a noisy user cannot push the records of others out of a full timeline', (t) => {
   const database = new TimelineDatabase(join(setUp(t).root, 'file'), 50_000)
   database.add([{ ...RECORD, user: 'quiet' }])
   database.add(Array.from({ length: 2_000 }, (_, index) => ({ ...RECORD, user: 'noisy', atMs: 2 + index })))
-  const kept = database.query({ limit: 10_000 })
+  const kept = database.query({ limit: 10_000 }).records
   assert.ok(JSON.stringify(kept).length < 51_000)
   assert.deepEqual([kept[0]?.user, kept.at(-1)?.atMs], ['quiet', 2_001])
 })
@@ -110,9 +132,9 @@ test('a node that keeps changing its name pushes neither the audit log nor a ser
     Array.from({ length }, (_, index) => ({ ...RECORD, atMs: 1 + index, ...fields(index) }))
   database.add([...repeat(20, () => ({ kind: 'audit', user: 'ann' })), ...repeat(20, () => ({}))])
   database.add(repeat(2_000, (index) => ({ subject: `node/w${index}` })))
-  const count = (query: object): number => database.query({ limit: 10_000, ...query }).length
+  const count = (query: object): number => database.query({ limit: 10_000, ...query }).records.length
   assert.deepEqual([count({ kinds: ['audit'] }), count({ kinds: ['note'], subjects: ['service/web'] })], [20, 20])
-  assert.ok(JSON.stringify(database.query({ limit: 10_000 })).length < 51_000)
+  assert.ok(JSON.stringify(database.query({ limit: 10_000 }).records).length < 51_000)
 })
 
 test('a flood of one kind of record does not make the timeline lose a record of another kind', async (t) => {
@@ -120,7 +142,7 @@ test('a flood of one kind of record does not make the timeline lose a record of 
   const timeline = start('a', await cluster.add('a', 'manager'))
   for (let index = 0; index < 2_100; index++) timeline.add({ kind: 'refusal', subject: 'x', data: index })
   timeline.add({ kind: 'change', subject: 'x', data: 0 })
-  assert.equal((await timeline.query({ kinds: ['change'], limit: 10 })).length, 1)
+  assert.equal((await timeline.query({ kinds: ['change'], limit: 10 })).records.length, 1)
 })
 
 test('timeline records expire, but not all at once when the clock jumps', (t) => {
@@ -129,7 +151,7 @@ test('timeline records expire, but not all at once when the clock jumps', (t) =>
   database.expire(10)
   database.expire(1_000 * DAY_MS)
   assert.deepEqual(
-    database.query({ limit: 10 }).map(({ keepMs }) => keepMs),
+    database.query({ limit: 10 }).records.map(({ keepMs }) => keepMs),
     [30 * DAY_MS],
   )
 })
