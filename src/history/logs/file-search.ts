@@ -7,7 +7,7 @@ import { setImmediate } from 'node:timers/promises'
 import { deadlineExceeded, systemErrorCode } from '../../base/errors.ts'
 import type { TaskLog } from '../../engine/contract.ts'
 import { openLogFiles } from '../../runtime/log/files.ts'
-import { listBlocks, splitBlock } from './blocks.ts'
+import { listBlocks, releaseBlock, splitBlock } from './blocks.ts'
 import type { JobReport, LogJob, NodeSearch, StoredLine } from './contract.ts'
 import * as layout from './layout.ts'
 import { formatTime, mergeByTime, takeLines } from './merge.ts'
@@ -143,6 +143,7 @@ class FileReader {
       if (block === undefined) continue
       const pieces = newestFirst ? splitBlock(block).reverse() : splitBlock(block)
       yield* MAY_BACKTRACK.test(grep) ? [withTimeLimit(() => pieces.flatMap(scan))] : pieces.values().map(scan)
+      releaseBlock(block)
       checkCpuTime()
       // Plain files are read synchronously, and the process must still report that it is alive.
       await setImmediate()
