@@ -2,7 +2,7 @@
 import { ContainerSpec, TaskSpec } from '../../proto/gen/objects.ts'
 import type { Annotations, Network, Service, StoredUser, Task, Volume } from '../../proto/gen/objects.ts'
 import { EVENT_STACK, type EngineEvent } from '../api-types/events.ts'
-import { OWNER_LABEL, ownerOf, STACK_LABEL } from '../base/stack-labels.ts'
+import { OWNER_LABEL, ownerOf } from '../base/stack-labels.ts'
 import { hasRole, maySee, mayUse, stackOwning, type Annotated } from './users.ts'
 
 /** Returns the object as the user may see it, or undefined if the user must not know of it. */
@@ -90,9 +90,10 @@ export function toVisibleEvent(user: StoredUser, event: EngineEvent): EngineEven
     return !isHidden && maySee(user, event[EVENT_STACK] ?? '') ? event : undefined
   }
   const { Attributes: all } = Actor
-  const isTask = Type === 'container' && 'com.docker.swarm.task.id' in all
+  // Of a node's own events, only those of tasks have a stack.
+  const stack = event[EVENT_STACK]
   // The action of an `exec` has its command line.
-  if (!isTask || !maySee(user, all[STACK_LABEL] ?? '') || Action.startsWith('exec_')) return undefined
+  if (stack === undefined || !maySee(user, stack) || Action.startsWith('exec_')) return undefined
   const named = Object.entries(all).filter(([key]) => CONTAINER_ATTRIBUTES.includes(key))
   return { ...event, Actor: { ...Actor, Attributes: { ...harmlessLabels(all), ...Object.fromEntries(named) } } }
 }

@@ -1,6 +1,6 @@
 /** Sends this node's events to all listeners, in Docker's format. */
 import type { Clock } from '../base/clock.ts'
-import type { EngineEvent } from '../api-types/events.ts'
+import { EVENT_STACK, type EngineEvent } from '../api-types/events.ts'
 import type { Container } from './container.ts'
 
 export class EventHub {
@@ -18,12 +18,14 @@ export class EventHub {
 
   container(container: Container, action: string, attributes: Readonly<Record<string, string>> = {}): void {
     const { facts } = container
+    // An image can set any label, so only the task says who may see the event.
+    const owner = facts.task && { [EVENT_STACK]: facts.task.stack ?? '' }
     this.emit(
       'container',
       action,
       container.id,
       { ...facts.config.Labels, ...attributes, image: facts.config.Image, name: facts.name },
-      { status: action, id: container.id, from: facts.config.Image },
+      { status: action, id: container.id, from: facts.config.Image, ...owner },
     )
   }
 
@@ -32,12 +34,12 @@ export class EventHub {
     action: string,
     id: string,
     attributes: Readonly<Record<string, string>>,
-    legacyFields: Pick<EngineEvent, 'status' | 'id' | 'from'> = {},
+    moreFields: Pick<EngineEvent, 'status' | 'id' | 'from' | typeof EVENT_STACK> = {},
   ): void {
     if (this.#listeners.size === 0) return
     const ms = this.#clock.wallMs()
     const event: EngineEvent = {
-      ...legacyFields,
+      ...moreFields,
       Type: type,
       Action: action,
       Actor: { ID: id, Attributes: attributes },
