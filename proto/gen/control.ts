@@ -542,7 +542,21 @@ export interface WatchEvent {
 export interface LogsRequest {
   readonly serviceIds: readonly string[];
   readonly taskIds: readonly string[];
-  readonly options: LogOptions | undefined;
+  readonly options:
+    | LogOptions
+    | undefined;
+  /** Selects further services, also those that are created while the logs are followed. */
+  readonly selector?: ServiceSelector | undefined;
+}
+
+/** A service is selected if it has all fields that are set in one of the patterns. */
+export interface ServiceSelector {
+  readonly patterns: readonly ServiceSelector_Pattern[];
+}
+
+export interface ServiceSelector_Pattern {
+  readonly name?: string | undefined;
+  readonly stack?: string | undefined;
 }
 
 export interface LogsReply {
@@ -5023,7 +5037,7 @@ export const WatchEvent = {
 };
 
 function createBaseLogsRequest(): LogsRequest {
-  return { serviceIds: [], taskIds: [], options: undefined };
+  return { serviceIds: [], taskIds: [], options: undefined, selector: undefined };
 }
 
 export const LogsRequest = {
@@ -5036,6 +5050,9 @@ export const LogsRequest = {
     }
     if (message.options !== undefined) {
       LogOptions.encode(message.options, writer.uint32(26).fork()).ldelim();
+    }
+    if (message.selector !== undefined) {
+      ServiceSelector.encode(message.selector, writer.uint32(34).fork()).ldelim();
     }
     return writer;
   },
@@ -5068,6 +5085,13 @@ export const LogsRequest = {
 
           message.options = LogOptions.decode(reader, reader.uint32());
           continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.selector = ServiceSelector.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -5087,6 +5111,110 @@ export const LogsRequest = {
     message.options = (object.options !== undefined && object.options !== null)
       ? LogOptions.fromPartial(object.options)
       : undefined;
+    message.selector = (object.selector !== undefined && object.selector !== null)
+      ? ServiceSelector.fromPartial(object.selector)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseServiceSelector(): ServiceSelector {
+  return { patterns: [] };
+}
+
+export const ServiceSelector = {
+  encode(message: ServiceSelector, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.patterns) {
+      ServiceSelector_Pattern.encode(v!, writer.uint32(10).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ServiceSelector {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseServiceSelector() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.patterns.push(ServiceSelector_Pattern.decode(reader, reader.uint32()));
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ServiceSelector>): ServiceSelector {
+    return ServiceSelector.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ServiceSelector>): ServiceSelector {
+    const message = createBaseServiceSelector() as any;
+    message.patterns = object.patterns?.map((e) => ServiceSelector_Pattern.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseServiceSelector_Pattern(): ServiceSelector_Pattern {
+  return { name: undefined, stack: undefined };
+}
+
+export const ServiceSelector_Pattern = {
+  encode(message: ServiceSelector_Pattern, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.name !== undefined) {
+      writer.uint32(10).string(message.name);
+    }
+    if (message.stack !== undefined) {
+      writer.uint32(18).string(message.stack);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ServiceSelector_Pattern {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseServiceSelector_Pattern() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.name = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.stack = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ServiceSelector_Pattern>): ServiceSelector_Pattern {
+    return ServiceSelector_Pattern.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ServiceSelector_Pattern>): ServiceSelector_Pattern {
+    const message = createBaseServiceSelector_Pattern() as any;
+    message.name = object.name ?? undefined;
+    message.stack = object.stack ?? undefined;
     return message;
   },
 };

@@ -146,6 +146,29 @@ test('a viewer finds only the lines of its stacks, also after a service was remo
   )
 })
 
+test("a viewer gets the events of its services' containers, whatever labels a container has", async () => {
+  const labels = ['com.docker.stack.namespace=shop', 'com.docker.swarm.task.id=forged'].map((each) => `--label=${each}`)
+  await m1.docker('create', '--name', 'impostor', ...labels, IMAGE)
+  const query = `since=1&until=${Date.now() / 1_000}&filters={"type":["container"]}`
+  const { text } = await users.client('eye').ok(`GET /events?${query}`)
+  assert.match(text, /"name":"shop_db\.1/)
+  assert.doesNotMatch(text, /bank_db|impostor/)
+})
+
+test('following a stack includes a service that is added later, and no other', async (t) => {
+  const args = ['-H', `unix://${m1.socket}`, 'stack', 'logs', '--follow', 'shop']
+  const follower = spawn(join(PRODUCT, 'bin/essaim'), args)
+  t.after(() => follower.kill())
+  let followed = ''
+  follower.stdout.on('data', (chunk: Buffer) => (followed += chunk.toString()))
+  await eventually('the stored lines', async () => followed.includes('ERROR: disk'))
+  await create('bank_late', 'm1', `echo stranger; ${IDLE}`)
+  await eventually('the other service', async () => (await run('docker service logs bank_late')).includes('stranger'))
+  await create('shop_late', 'm1', `echo newcomer; ${IDLE}`)
+  await eventually('the new line', async () => /^shop_late\.1\.\w+@m1 +\| newcomer$/m.test(followed))
+  assert.doesNotMatch(followed, /stranger/)
+})
+
 test("the dashboard's Logs page follows, searches, and shows JSON and colours but no markup", async () => {
   await using browser = await TestBrowser.start()
   using dashboard = await LocalDashboard.start(['-H', `unix://${m1.socket}`])
@@ -156,7 +179,7 @@ test("the dashboard's Logs page follows, searches, and shows JSON and colours bu
   const written = String.raw`\033[32mgreen\033[0m <img src=x>\n{"level":"error","msg":"no stock","order":7}\n`
   await m1.docker('exec', 'shop_web', 'sh', '-c', `echo -ne '${written}' >/proc/1/fd/1`)
   await list.getByText('error no stock order=7').waitFor()
-  assert.equal(await list.locator('.logs-green').textContent(), 'green')
+  assert.equal(await list.locator('.logs-text .logs-green').textContent(), 'green')
   await list.getByText('<img src=x>').waitFor()
   assert.doesNotMatch((await findViolations(page)).join(), /logs/i)
   await page.getByRole('searchbox', { name: 'Search the logs' }).fill('RUN 2')
@@ -176,7 +199,7 @@ test('a search names a node that does not answer, and finds its lines again afte
   await w1.killDaemon('SIGKILL')
   const { status, stdout, stderr } = await users.try('local', 'essaim stack logs --raw shop')
   await w1.startDaemon()
-  assert.deepEqual([status, stdout], [1, 'ERROR: disk\n'])
+  assert.deepEqual([status, stdout.replace('newcomer\n', '')], [1, 'ERROR: disk\n'])
   assert.match(stderr, /lines of node w1 are missing/)
   await eventually('the lines of w1', async () => (await run('essaim stack logs shop')).includes('run 1'))
 })

@@ -1,5 +1,5 @@
 /** The routes `/logs`, which Docker does not have. `src/api-types/logs.ts` describes them. */
-import { maySee } from '../../access/index.ts'
+import { visibleStacks } from '../../access/index.ts'
 import { MAX_LOG_TAIL } from '../../api-types/logs.ts'
 import { invalidArgument, messageOf } from '../../base/errors.ts'
 import { instantMs } from '../../base/units.ts'
@@ -26,7 +26,7 @@ export function logRoutes(deps: LogRouteDeps): readonly ApiRoute[] {
       path: '/logs/services',
       role: 'viewer',
       async handle(ctx) {
-        ctx.json(200, await (await deps.logs()).services((stack) => maySee(ctx.user, stack), ctx.signal))
+        ctx.json(200, await (await deps.logs()).services(visibleStacks(ctx.user), ctx.signal))
       },
     },
   ]
@@ -37,7 +37,7 @@ async function search(ctx: RouteContext, deps: LogRouteDeps): Promise<void> {
   const ended = new AbortController()
   try {
     const signal = AbortSignal.any([ctx.signal, ended.signal])
-    const messages = await (await deps.logs()).search(request, (stack) => maySee(ctx.user, stack), signal)
+    const messages = await (await deps.logs()).search(request, visibleStacks(ctx.user), signal)
     const output = ctx.jsonStream()
     for await (const message of messages) await output.write(message)
     output.end()

@@ -12,7 +12,7 @@ import type {
   ClusterLogs,
   LineFilter,
   LogSearch,
-  MaySee,
+  VisibleStacks,
   NodeInventory,
   RemovedTask,
   StoredService,
@@ -20,7 +20,7 @@ import type {
 import { followLines, type FollowComponents } from './follow.ts'
 import { formatTime, mergeByTime, takeLines } from './merge.ts'
 import { askInventories, searchNode, toMissing, type NodeCalls, type NamedNode } from './node-client.ts'
-import { listVisible, selectServices } from './selection.ts'
+import { listVisible, selectServices, toSelector } from './selection.ts'
 
 /** The last lines are held in memory, because they arrive newest first. With more text, the search fails. */
 const MAX_TAIL_CHARACTERS = 16 * 2 ** 20
@@ -52,8 +52,8 @@ export class ClusterSearch implements ClusterLogs {
     this.#components = components
   }
 
-  async services(maySee: MaySee, signal: AbortSignal): Promise<LogServices> {
-    const { nodes, visible } = await this.#survey(maySee, signal)
+  async services(visibleStacks: VisibleStacks, signal: AbortSignal): Promise<LogServices> {
+    const { nodes, visible } = await this.#survey(visibleStacks, signal)
     const Services = visible.map(({ id, name, stack, isRemoved }) => ({
       ID: id,
       Name: name,
@@ -63,14 +63,15 @@ export class ClusterSearch implements ClusterLogs {
     return { Services, Missing: listMissing(nodes) }
   }
 
-  async search(search: LogSearch, maySee: MaySee, signal: AbortSignal): Promise<AsyncIterable<LogSearchMessage>> {
+  async search(search: LogSearch, visibleStacks: VisibleStacks, signal: AbortSignal): Promise<AsyncIterable<LogSearchMessage>> {
     const { services: _services, stacks: _stacks, follow, ...filter } = search
     const nowMs = this.#components.clock.wallMs()
-    const { nodes, visible } = await this.#survey(maySee, signal)
+    const { nodes, visible } = await this.#survey(visibleStacks, signal)
     const services = selectServices(visible, search)
     const stored = this.#read(nodes, services, { filter, endsNow: follow }, signal)
     const following = {
       services: services.filter(({ isRemoved }) => !isRemoved),
+      selector: toSelector(search, visibleStacks),
       filter,
       nowMs,
       searchedUntilMs: new Map(nodes.flatMap(({ nodeId, reply }) => (reply ? [[nodeId, reply.nowMs] as const] : []))),
@@ -123,7 +124,7 @@ export class ClusterSearch implements ClusterLogs {
     }
   }
 
-  async #survey(maySee: MaySee, signal: AbortSignal) {
+  async #survey(visibleStacks: VisibleStacks, signal: AbortSignal) {
     const { services } = await this.#components.control.listServices({ filters: {} }, signal)
     const nodes = await askInventories(this.#components, signal)
     const existing = services.map(({ id, spec }) => ({
@@ -136,7 +137,7 @@ export class ClusterSearch implements ClusterLogs {
       visible: listVisible(
         existing,
         nodes.flatMap(({ reply }) => reply?.services ?? []),
-        maySee,
+        visibleStacks,
       ),
     }
   }

@@ -24,8 +24,8 @@ export interface LogSearch extends LineFilter {
   readonly follow: boolean
 }
 
-/** Returns whether the caller may see the services of a stack. '' stands for those without one. */
-export type MaySee = (stack: string) => boolean
+/** The stacks whose services the caller may see. Undefined stands for all services, also those without a stack. */
+export type VisibleStacks = readonly string[] | undefined
 
 /** `Attributes` are those of `logs --details`. The archive has none, because they may have values of the environment. */
 export type FoundLine = LogLineJson & { readonly Attributes?: TaskLog['attributes'] | undefined }
@@ -42,9 +42,9 @@ export interface RemovedTask {
 
 /** The logs of all nodes. Works only on a manager. */
 export interface ClusterLogs {
-  services(maySee: MaySee, signal: AbortSignal): Promise<LogServices>
+  services(visibleStacks: VisibleStacks, signal: AbortSignal): Promise<LogServices>
   /** @throws not-found `service-not-found`, `stack-not-found` */
-  search(search: LogSearch, maySee: MaySee, signal: AbortSignal): Promise<AsyncIterable<LogSearchMessage>>
+  search(search: LogSearch, visibleStacks: VisibleStacks, signal: AbortSignal): Promise<AsyncIterable<LogSearchMessage>>
   /**
    * Returns all lines of a service up to the end of its archives, which is `untilMs`. Later lines are in containers.
    * Returns undefined if no archive has a line in the filter's time, or if a node is too old to search.

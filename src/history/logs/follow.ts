@@ -1,5 +1,5 @@
 /** Continues a search with new lines. They come from the log broker, which follows tasks as they start and move. */
-import type { LogsReply, LogsRequest } from '../../../proto/gen/control.ts'
+import type { LogsReply, LogsRequest, ServiceSelector } from '../../../proto/gen/control.ts'
 import type { LogLine } from '../../../proto/gen/dispatcher.ts'
 import type { Task } from '../../../proto/gen/objects.ts'
 import type { LogLineJson, LogSearchMessage } from '../../api-types/logs.ts'
@@ -11,7 +11,7 @@ import { formatTime } from './merge.ts'
 import { toMissing, type NamedNode } from './node-client.ts'
 
 const STDERR = 2
-/** A crash loop adds tasks for ever. At this number, their slots are looked up again. */
+/** A crash loop adds tasks for ever. At this number, their names are looked up again. */
 const MAX_KNOWN_TASKS = 10_000
 /** Keeps a list of texts below the limit of a process's input. */
 const TEXTS_AT_ONCE = 64
@@ -26,6 +26,8 @@ export interface FollowComponents {
 
 export interface Following {
   readonly services: readonly StoredService[]
+  /** Adds the services that are created later. */
+  readonly selector: ServiceSelector
   readonly filter: LineFilter
   /** Where the search of each node has ended, by that node's clock. Other nodes start at `nowMs`. */
   readonly searchedUntilMs: ReadonlyMap<string, number>
@@ -38,9 +40,10 @@ export async function* followLines(
   following: Following,
   signal: AbortSignal,
 ): AsyncGenerator<LogSearchMessage> {
-  const { services, filter, searchedUntilMs, nowMs, nameNode } = following
+  const { services, selector, filter, searchedUntilMs, nowMs, nameNode } = following
+  const serviceIds = services.map(({ id }) => id)
   const names = new Map(services.map(({ id, name }) => [id, name]))
-  const slots = new Map<string, number>()
+  const tasks = new Map<string, TaskName>()
   const grep = filter.grep ? startGrep(jobs, filter, signal) : undefined
   const sinceMs = Math.min(nowMs, ...searchedUntilMs.values())
   const streams = { stdout: filter.stream !== 'stderr', stderr: filter.stream !== 'stdout' }
@@ -49,27 +52,30 @@ export async function* followLines(
     Time >= formatTime(searchedUntilMs.get(NodeID) ?? nowMs) &&
     Time >= (filter.since ?? '') &&
     TaskID.startsWith(filter.task ?? '')
-  for await (const reply of control.logs({ serviceIds: [...names.keys()], taskIds: [], options }, signal)) {
+  for await (const reply of control.logs({ serviceIds, selector, taskIds: [], options }, signal)) {
     for (const { nodeId, reason } of reply.missing) yield { Missing: toMissing(nameNode(nodeId), reason) }
-    if (slots.size > MAX_KNOWN_TASKS) slots.clear()
-    for (const { taskId: reference } of reply.lines)
-      if (!slots.has(reference))
-        slots.set(reference, (await control.getTask({ reference }, signal).catch(() => undefined))?.slot ?? 0)
-    const lines = reply.lines
-      .map((line) => toJson(line, names.get(line.serviceId) ?? '', slots.get(line.taskId) ?? 0, nameNode(line.nodeId)))
-      .filter(isNew)
+    if (tasks.size > MAX_KNOWN_TASKS) tasks.clear()
+    for (const { taskId: reference, serviceId } of reply.lines) {
+      if (tasks.has(reference)) continue
+      const task = await control.getTask({ reference }, signal).catch(() => undefined)
+      const Service = task?.serviceAnnotations?.name ?? names.get(serviceId) ?? serviceId
+      tasks.set(reference, { Service, Slot: task?.slot ?? 0 })
+    }
+    const lines = reply.lines.map((line) => toJson(line, tasks.get(line.taskId), nameNode(line.nodeId))).filter(isNew)
     const Lines = grep ? await grep(lines) : lines
     if (Lines.length > 0) yield { Lines }
   }
 }
 
-function toJson(line: LogLine, Service: string, Slot: number, node: NamedNode): LogLineJson {
+type TaskName = Pick<LogLineJson, 'Service' | 'Slot'>
+
+function toJson(line: LogLine, task: TaskName | undefined, node: NamedNode): LogLineJson {
   return {
     Time: formatTimestampNs(BigInt(line.timestampS) * 1_000_000_000n + BigInt(line.timestampNanos)),
     ServiceID: line.serviceId,
-    Service,
+    Service: task?.Service ?? '',
     TaskID: line.taskId,
-    Slot,
+    Slot: task?.Slot ?? 0,
     ...node,
     Stream: line.stream === STDERR ? 'stderr' : 'stdout',
     Text: Buffer.from(line.data).toString().replace(/\n$/, ''),

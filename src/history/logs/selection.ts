@@ -1,6 +1,7 @@
 /** Decides which services a search covers. Pure. */
+import type { ServiceSelector } from '../../../proto/gen/control.ts'
 import { notFound } from '../../base/errors.ts'
-import type { LogSearch, MaySee, StoredService } from './contract.ts'
+import type { LogSearch, VisibleStacks, StoredService } from './contract.ts'
 
 export interface KnownService extends StoredService {
   readonly isRemoved: boolean
@@ -13,8 +14,9 @@ export interface KnownService extends StoredService {
 export function listVisible(
   existing: readonly StoredService[],
   stored: readonly StoredService[],
-  maySee: MaySee,
+  visibleStacks: VisibleStacks,
 ): readonly KnownService[] {
+  const maySee = (stack: string): boolean => visibleStacks?.includes(stack) ?? true
   const ids = new Set(existing.map(({ id }) => id))
   const removed = [...Map.groupBy(stored, ({ id }) => id).values()]
     .filter((claims) => claims.every(({ id, stack }) => !ids.has(id) && maySee(stack)))
@@ -42,4 +44,16 @@ export function selectServices(
       ...stacks.flatMap((reference) => find('stack', reference, ({ stack }) => [stack])),
     ]),
   ]
+}
+
+/** Describes the same selection for services that do not exist yet. */
+export function toSelector(
+  { services, stacks }: Pick<LogSearch, 'services' | 'stacks'>,
+  visibleStacks: VisibleStacks,
+): ServiceSelector {
+  const visible = visibleStacks?.map((stack) => ({ stack })) ?? [{}]
+  if (services.length + stacks.length === 0) return { patterns: visible }
+  const ofNames = [...new Set(services)].flatMap((name) => visible.map((pattern) => ({ ...pattern, name })))
+  const ofStacks = [...new Set(stacks)].filter((stack) => visibleStacks?.includes(stack) ?? true)
+  return { patterns: [...ofNames, ...ofStacks.map((stack) => ({ stack }))] }
 }

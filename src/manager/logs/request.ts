@@ -4,8 +4,9 @@ import type { LogBatch, LogLine, LogOptions, LogSubscription } from '../../../pr
 import { TaskState, type Task } from '../../../proto/gen/objects.ts'
 import { resourceExhausted } from '../../base/errors.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
+import { ownerOf } from '../../base/stack-labels.ts'
 import type { Channel } from '../dispatcher/channel.ts'
-import type { Store } from '../store/contract.ts'
+import type { ReadView, Store } from '../store/contract.ts'
 import { bytesOfLine, HOLD_MS, LineOrder, timeNsOf } from './line-order.ts'
 
 export interface LogManagers {
@@ -130,14 +131,14 @@ export class LogRequest {
 
   #done(): boolean {
     // A service that is followed may get new tasks at any time.
-    if (this.#options.follow && this.#request.serviceIds.length > 0) return false
+    if (this.#options.follow && (this.#request.serviceIds.length > 0 || this.#request.selector)) return false
     return [...this.#wanted.keys()].every((taskId) => this.#finished.has(taskId))
   }
 
   #tasks(): readonly Task[] {
-    const { serviceIds, taskIds } = this.#request
+    const { taskIds } = this.#request
     return this.#components.store.view((view) => [
-      ...serviceIds.flatMap((serviceId) => [...view.tasks({ serviceId })]),
+      ...listServiceIds(view, this.#request).flatMap((serviceId) => [...view.tasks({ serviceId })]),
       ...taskIds.flatMap((id) => view.get('task', id) ?? []),
     ])
   }
@@ -221,4 +222,13 @@ function countBytes(reply: LogsReply): number {
   let bytes = 0
   for (const line of reply.lines) bytes += bytesOfLine(line)
   return bytes
+}
+
+function listServiceIds(view: ReadView, { serviceIds, selector }: LogsRequest): readonly string[] {
+  if (selector === undefined) return serviceIds
+  const selected = [...view.list('service')].filter(({ spec }) => {
+    const [name, stack] = [spec?.annotations?.name, ownerOf(spec?.annotations?.labels)]
+    return selector.patterns.some((pattern) => (pattern.name ?? name) === name && (pattern.stack ?? stack) === stack)
+  })
+  return [...new Set([...serviceIds, ...selected.map(({ id }) => id)])]
 }

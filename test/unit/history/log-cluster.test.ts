@@ -56,7 +56,7 @@ function createCluster(reports: Readonly<Record<string, readonly unknown[] | und
   const cluster = new ClusterSearch({ clock, peers, control, jobs: new LogJobs('/dev/null') })
   const search = async (): Promise<readonly string[]> => {
     const messages: LogSearchMessage[] = []
-    for await (const message of await cluster.search({ services: [], stacks: [], follow: false }, () => true, signal))
+    for await (const message of await cluster.search({ services: [], stacks: [], follow: false }, undefined, signal))
       messages.push(message)
     return messages.flatMap(({ Lines = [], Missing }) =>
       Missing ? `${Missing.Node}! ${Missing.Reason}` : Lines.map(({ Node, Text }) => `${Node}: ${Text}`),

@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import { toOutputText, toTerminalLine } from '../../../src/cli/output/terminal-text.ts'
 import { MIN_FILE_BYTES, planDeletions } from '../../../src/history/logs/retention.ts'
-import { listVisible, selectServices } from '../../../src/history/logs/selection.ts'
+import { listVisible, selectServices, toSelector } from '../../../src/history/logs/selection.ts'
 
 test('the archive fits its limit, and a service within an equal share loses nothing to a noisy one', () => {
   const file = fc.record({
@@ -31,13 +31,13 @@ const service = (id: string, name: string, stack: string) => ({ id, name, stack 
 test("a node's claim about a service's stack does not show that service to another stack", () => {
   const stored = [service('1', 'db', 'shop'), service('2', 'gone', 'shop'), service('2', 'gone', 'bank')]
   assert.deepEqual(
-    listVisible([service('1', 'db', 'bank')], stored, (stack) => stack === 'shop'),
+    listVisible([service('1', 'db', 'bank')], stored, ['shop']),
     [],
   )
 })
 
 test("a service's name also selects the removed services of that name", () => {
-  const visible = listVisible([service('1', 'web', ''), service('3', 'db', '')], [service('2', 'web', '')], () => true)
+  const visible = listVisible([service('1', 'web', ''), service('3', 'db', '')], [service('2', 'web', '')], undefined)
   const selected = selectServices(visible, { services: ['web', '1'], stacks: [] })
   assert.deepEqual(
     selected.map(({ id, isRemoved }) => [id, isRemoved]),
@@ -60,3 +60,9 @@ for (const [name, line, expected] of [
   test(`a log line on a terminal ${name}`, () => assert.equal(toTerminalLine(line), expected))
 
 test('a pipe gets log lines unchanged', () => assert.equal(toOutputText({}, '\x1b[2J\r\n'), '\x1b[2J\r\n'))
+
+test('a viewer follows no future service of another stack, whatever it asks for', () => {
+  const patterns = (services: string[], stacks: string[]) => toSelector({ services, stacks }, ['shop']).patterns
+  assert.deepEqual(patterns([], []), [{ stack: 'shop' }])
+  assert.deepEqual(patterns(['db'], ['bank']), [{ stack: 'shop', name: 'db' }])
+})
