@@ -12,7 +12,7 @@ import { newClusterObjectId } from '../base/ids.ts'
 import { toApiProblem } from '../problems/index.ts'
 import { deliver } from './deliver.ts'
 import { LedgerCopies, type CopyComponents } from './ledger-copies.ts'
-import { listDueMessages, observe, type Alert, type Sightings } from './ledger.ts'
+import { listDueMessages, observe, type Alert, type DueMessage, type Sightings } from './ledger.ts'
 import { createTestMessage, toMessage } from './messages.ts'
 
 export interface AlertComponents extends CopyComponents {
@@ -32,6 +32,11 @@ export class Alerts {
   readonly #components: AlertComponents
   /** When each heartbeat has last arrived, by the monotonic clock. */
   readonly #beats = new Map<string, number>()
+  /**
+   * For each target, the problems whose messages have failed, the latest last. They wait behind the others, because a
+   * spam filter may refuse one text for ever.
+   */
+  readonly #failed = new Map<string, readonly string[]>()
   #sightings: Sightings = new Map()
   #observedMs = 0
 
@@ -85,8 +90,15 @@ export class Alerts {
     const { clusterId, nodeId } = this.#components
     if (target.format === 'heartbeat') return hasMajority ? this.#beat(target, signal) : undefined
     const maySend = ({ problem }: Alert): boolean => hasMajority || problem.ID === `node/${nodeId}`
-    for (const due of listDueMessages(this.copies.ledger.alerts.filter(maySend), target).slice(0, MESSAGES_PER_ROUND)) {
-      if ((await this.#send(target, toMessage(due, clusterId), signal)) !== '') return
+    const messages = listDueMessages(this.copies.ledger.alerts.filter(maySend), target)
+    const failed = (this.#failed.get(target.id) ?? []).filter((id) => messages.some(({ alert }) => alert.problem.ID === id))
+    const rank = ({ alert }: DueMessage): number => failed.indexOf(alert.problem.ID)
+    for (const due of messages.toSorted((a, b) => rank(a) - rank(b)).slice(0, MESSAGES_PER_ROUND)) {
+      const { ID } = due.alert.problem
+      if ((await this.#send(target, toMessage(due, clusterId), signal)) !== '') {
+        this.#failed.set(target.id, [...failed.filter((id) => id !== ID), ID])
+        return
+      }
       this.copies.add({ alerts: [{ ...due.alert, sent: [due.key] }] })
     }
   }

@@ -7,6 +7,7 @@ import { createServer as createHttpServer, type IncomingHttpHeaders } from 'node
 import { createServer, type AddressInfo, type Socket } from 'node:net'
 import { createInterface } from 'node:readline'
 import { text } from 'node:stream/consumers'
+import { TLSSocket } from 'node:tls'
 
 export interface Received {
   /** `GET /path`, `POST /path`, or `mail`. */
@@ -20,13 +21,22 @@ export class AlertReceiver implements Disposable {
   readonly received: Received[] = []
   /** The status of its answers. Only requests that are answered with 200 count as received. */
   status = 200
+  /** Requests that match this are refused. */
+  spam: RegExp | undefined
+  /** With a key and a certificate, the mail server uses TLS: from the start, or after the command STARTTLS. */
+  tls: { readonly pem: string; readonly isImplicit: boolean } | undefined
   onMessage: (message: Received) => void = (message) => void this.received.push(message)
-  readonly #mail = createServer((socket) => this.#converse(socket))
+  readonly #mail = createServer((plain) => {
+    const socket = this.tls?.isImplicit ? this.#encrypt(plain) : plain
+    socket.write('220 ready\r\n')
+    this.#converse(socket)
+  })
   readonly #http = createHttpServer((request, response) => {
     const { method = '', url = '', headers } = request
     void text(request).then((body) => {
-      if (this.status === 200) this.onMessage({ to: `${method} ${url}`, headers, body })
-      response.writeHead(this.status).end()
+      const status = this.spam?.test(body) ? 400 : this.status
+      if (status === 200) this.onMessage({ to: `${method} ${url}`, headers, body })
+      response.writeHead(status).end()
     })
   })
 
@@ -50,23 +60,31 @@ export class AlertReceiver implements Disposable {
     this.#mail.close()
   }
 
+  #encrypt(socket: Socket): Socket {
+    return new TLSSocket(socket, { isServer: true, key: this.tls?.pem, cert: this.tls?.pem }).on('error', () => undefined)
+  }
+
   #converse(socket: Socket): void {
+    const offersTls = this.tls !== undefined && !(socket instanceof TLSSocket)
     const lines: string[] = []
     let isInData = false
     const answer = (line: string): string => {
-      if (isInData && line !== '.') return ''
       if (isInData) this.onMessage({ to: 'mail', headers: {}, body: lines.join('\n') })
       isInData = line === 'DATA'
-      const known = { EHLO: '250-hello\r\n250 AUTH PLAIN', AUTH: '235 ok', DATA: '354 go on', STAR: '502 no TLS' }
+      const EHLO = `250-hello\r\n250 ${offersTls ? 'STARTTLS' : 'AUTH PLAIN'}`
+      if (offersTls && line.startsWith('MAIL')) return '530 use STARTTLS first\r\n'
+      const known = { EHLO, AUTH: '235 ok', DATA: '354 go on', STAR: '502 no TLS' }
       return `${Object.entries(known).find(([verb]) => line.startsWith(verb))?.[1] ?? '250 ok'}\r\n`
     }
-    socket.write('220 ready\r\n')
-    createInterface({ input: socket })
-      .on('error', () => undefined)
-      .on('line', (line) => {
-        lines.push(line)
-        socket.write(answer(line))
-      })
+    const reader = createInterface({ input: socket }).on('error', () => undefined)
+    reader.on('line', (line) => {
+      lines.push(line)
+      if (isInData && line !== '.') return
+      if (!offersTls || line !== 'STARTTLS') return void socket.write(answer(line))
+      reader.close()
+      socket.write('220 go on\r\n')
+      this.#converse(this.#encrypt(socket))
+    })
   }
 }
 

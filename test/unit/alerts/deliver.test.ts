@@ -4,6 +4,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
+import { getCACertificates, setDefaultCACertificates } from 'node:tls'
 import { Problem, ProblemList } from '../../../proto/gen/status.ts'
 import { deliver } from '../../../src/alerts/deliver.ts'
 import { Alerts } from '../../../src/alerts/index.ts'
@@ -13,6 +14,7 @@ import type { AlertCreateRequest, AlertMessage } from '../../../src/api-types/st
 import { silentLogger } from '../../../src/base/logger.ts'
 import { AlertReceiver } from '../../kit/alert-receiver.ts'
 import { ManualClock } from '../../kit/manual-clock.ts'
+import { selfSigned } from '../../kit/pebble.ts'
 
 const { signal } = new AbortController()
 const MESSAGE = { ...createTestMessage('id', 'cluster', 0), Text: '<!channel> @everyone [a](http://evil) é' }
@@ -51,6 +53,20 @@ test('a mail server gets the password without TLS only if it is on this machine'
   assert.ok(receiver.received[0]!.body.includes(`AUTH PLAIN ${btoa('\0me\0p@ss')}`))
 })
 
+for (const scheme of ['smtp', 'smtps'])
+  test(`a mail for an ${scheme} URL is sent over TLS, and only to a server with a trusted certificate`, async (t) => {
+    using receiver = await AlertReceiver.start()
+    const [pem, trusted] = [selfSigned('IP:0.0.0.0'), getCACertificates()]
+    receiver.tls = { pem, isImplicit: scheme === 'smtps' }
+    const mail = () => send({ URL: `${scheme}://me:pw@0.0.0.0:${receiver.mailPort}`, To: ['you@example.org'] })
+    assert.match(await mail(), /self.signed certificate/)
+    t.after(() => setDefaultCACertificates(trusted))
+    setDefaultCACertificates([pem.slice(pem.indexOf('-----BEGIN CERT'))])
+    assert.equal(await mail(), '')
+    assert.equal(receiver.received.length, 1)
+    assert.match(receiver.received[0]!.body, /AUTH PLAIN[^]*Message-ID: <id.test/)
+  })
+
 test('an invalid alert target is refused with the name of the field', () => {
   const requests: readonly (readonly [string, AlertCreateRequest])[] = [
     ['URL', { URL: 'file:///etc/passwd' }],
@@ -65,13 +81,13 @@ test('an invalid alert target is refused with the name of the field', () => {
     assert.throws(() => parseTarget(request), { code: 'bad-alert-target', facts: { field } })
 })
 
-/** Returns a function that starts a single manager with one lasting problem, and runs rounds. */
-function createManager(t: TestContext, receiver: AlertReceiver) {
+/** Returns a function that starts a single manager with lasting problems, and runs rounds. */
+function createManager(t: TestContext, receiver: AlertReceiver, ids = ['p']) {
   const folder = mkdtempSync(join(tmpdir(), 'alerts-'))
   t.after(() => rmSync(folder, { recursive: true }))
   const [clock, file] = [new ManualClock(), join(folder, 'ledger.json')]
   const target = parseTarget({ URL: `http://127.0.0.1:${receiver.httpPort}` })
-  const list = ProblemList.create({ hasMajority: true, problems: [Problem.create({ id: 'p' })] })
+  const list = ProblemList.create({ hasMajority: true, problems: ids.map((id) => Problem.create({ id })) })
   const peers = { managers: () => [], call: () => Promise.reject(new Error('there is one manager')) }
   const components = { clock, file, peers, logger: silentLogger, nodeId: 'm1', clusterId: 'c', delayMs: 4_000 }
   async function restartAndRun(rounds: number): Promise<string> {
@@ -106,4 +122,12 @@ test('a damaged file of alerts does not keep an alert from being sent', async (t
   writeFileSync(file, '{"alerts":[{"id"')
   await restartAndRun(6)
   assert.equal(receiver.received.length, 1)
+})
+
+test('messages that a target always refuses do not hold back the other alerts', async (t) => {
+  using receiver = await AlertReceiver.start()
+  receiver.spam = /spam\d/
+  const ids = ['spam1', 'spam2', 'spam3', 'a', 'b', 'c', 'd', 'e', 'f']
+  assert.match(await createManager(t, receiver, ids).restartAndRun(12), /status 400/)
+  assert.equal(receiver.received.length, 6)
 })
