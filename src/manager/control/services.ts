@@ -84,7 +84,7 @@ export function serviceHandlers({ store, wholeStore = store, clock, random }: Co
       const { id, warnings } = await store.update((view) => {
         const service = find(view, 'service', request.reference)
         requireSpecSeen(service.meta, request.version)
-        const next = request.rollback ? rolledBack(view, service, clock.wallMs()) : withNewSpec(view, service, request)
+        const next = request.rollback ? rolledBack(view, service, clock.wallMs()) : withNewSpec(view, service, request, clock.wallMs())
         requireIngress(view, next)
         checkHttpPorts(view, next)
         const warnings = request.rollback
@@ -187,7 +187,7 @@ function requireIngress(view: ReadView, service: Service): void {
   }
 }
 
-function withNewSpec(view: ReadView, service: Service, request: UpdateServiceRequest): Service {
+function withNewSpec(view: ReadView, service: Service, request: UpdateServiceRequest, nowMs: number): Service {
   const wanted = request.toVersion === undefined ? request.spec : restoreVersion(view, service, request.toVersion)
   validateServiceSpec(wanted)
   const spec = withRegistryAuth(
@@ -202,16 +202,22 @@ function withNewSpec(view: ReadView, service: Service, request: UpdateServiceReq
     throw notImplemented('rename', 'renaming services is not supported', { facts: { field: 'Name' } })
   }
   // Deploying an unchanged stack again must not replace the spec to which a rollback returns.
-  const previous = isSameService(spec, service.spec)
-    ? {}
-    : { previousSpec: service.spec, previousSpecVersion: service.specVersion }
+  const isSame = isSameService(spec, service.spec)
+  const previous = isSame ? {} : { previousSpec: service.spec, previousSpecVersion: service.specVersion }
   return {
     ...service,
     ...previous,
     spec,
     specVersion: nextSpecVersion(service, view.index),
-    updateStatus: undefined,
+    updateStatus: request.toVersion === undefined || isSame ? undefined : toRollbackStatus(service, nowMs),
   }
+}
+
+/** A job starts again at once, so it has no update whose progress could be reported. */
+function toRollbackStatus({ jobStatus }: Service, nowMs: number): Service['updateStatus'] {
+  if (jobStatus !== undefined) return undefined
+  const message = 'manually requested rollback'
+  return { state: UpdateState.ROLLBACK_STARTED, startedAtMs: nowMs, completedAtMs: 0, message }
 }
 
 function rolledBack(view: ReadView, service: Service, nowMs: number): Service {
@@ -227,16 +233,7 @@ function rolledBack(view: ReadView, service: Service, nowMs: number): Service {
     specVersion: service.previousSpecVersion,
     previousSpec: service.spec,
     previousSpecVersion: service.specVersion,
-    // A job starts again at once, so there is no update whose progress could be reported.
-    updateStatus:
-      service.jobStatus === undefined
-        ? {
-            state: UpdateState.ROLLBACK_STARTED,
-            startedAtMs: nowMs,
-            completedAtMs: 0,
-            message: 'manually requested rollback',
-          }
-        : undefined,
+    updateStatus: toRollbackStatus(service, nowMs),
   }
 }
 
