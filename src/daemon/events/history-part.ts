@@ -12,8 +12,8 @@ import { answerLoop } from '../queries/answer-loop.ts'
 
 const LAST_LINES = 10
 const MAX_LINE_BYTES = 300
-/** Then the failure is stored with the lines that have arrived. */
-const LOG_TIMEOUT_MS = 5_000
+/** Then the failure is stored with the lines that have arrived. A node whose tasks fail is often overloaded. */
+const LOG_TIMEOUT_MS = 15_000
 
 interface HistoryNeeds {
   readonly control: ControlClient

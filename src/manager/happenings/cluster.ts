@@ -67,7 +67,7 @@ export function describeVolume({ type, object: volume, previous }: Change<'volum
       move: ['info', `The volume ${name} moved from ${previous.hostname} to ${hostname}`],
       restore: ['warning', `The volume ${name} was restored from a backup, on ${hostname}`],
       convert: ['info', `The volume ${name} got the driver ${volume.driver?.name || 'local'}`],
-      takeover: ['warning', `The volume ${name} failed over to ${hostname}: ${replication?.takeover?.message ?? ''}`],
+      takeover: ['warning', `The volume ${name} ${replication?.takeover?.message ?? `failed over to ${hostname}`}`],
     } as const
     if (operation !== undefined) sentences.push(results[operation])
     else if (previous.setBack && epoch !== previous.epoch)

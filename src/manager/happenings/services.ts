@@ -38,8 +38,12 @@ function describeSpec(before: Service, after: Service, view: ReadView): Happenin
     return { ...byUser(after, 'rollback', text), Level: 'warning', Changes }
   }
   if (from !== to) return byUser(after, 'scale', `${name} was scaled from ${from} to ${to}`)
-  if (before.spec.task?.forceUpdate === after.spec.task?.forceUpdate) return undefined
-  const isScheduled = before.schedule?.lastRunMs !== after.schedule?.lastRunMs
+  const forced = (after.spec.task?.forceUpdate ?? 0) - (before.spec.task?.forceUpdate ?? 0)
+  if (forced === 0) return undefined
+  const hasRun = before.schedule?.lastRunMs !== after.schedule?.lastRunMs
+  if (hasRun && after.jobStatus) return byUser(after, 'deploy', `The job ${name} was started by hand`)
+  // A run that a user forces counts twice: once for the user, and once for the schedule.
+  const isScheduled = hasRun && forced === 1
   return byUser(after, 'deploy', `${name} was restarted${isScheduled ? ' by its schedule' : ''}`)
 }
 

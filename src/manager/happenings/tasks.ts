@@ -15,7 +15,8 @@ export function hasJustEnded({ type, object: task, previous }: Change<'task'>): 
 /** The sentences name neither the task nor its node, so that repetitions are equal. */
 export function describeTask(change: Change<'task'>, view: ReadView): readonly Happening[] {
   const { type, object: task, previous } = change
-  if (type !== 'update' || task.serviceId === '' || task.status === undefined) return []
+  // The last tasks of a removed service may still fail, which concerns nobody.
+  if (type !== 'update' || task.status === undefined || view.get('service', task.serviceId) === undefined) return []
   const { state, error } = task.status
   let happening: Happening | undefined
   if (hasJustEnded(change)) happening = { ...describeEnd(task), Node: findHostname(view, task.nodeId) }

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 import { UpdateServiceRequest } from '../../../../proto/gen/control.ts'
 import { BackupRepository, Node, NodeState, ServiceSpec, TaskState, Volume } from '../../../../proto/gen/objects.ts'
+import { UpdateState } from '../../../../proto/gen/objects.ts'
 import type { Happening, ServiceVersion } from '../../../../src/api-types/history.ts'
 import { FEATURE_LEVEL } from '../../../../src/base/feature-level.ts'
 import { silentLogger } from '../../../../src/base/logger.ts'
@@ -79,6 +80,26 @@ test('versions hold no registry login, and a rollback to one keeps the current l
   assert.match(JSON.stringify((await service()).spec), /app:1/)
   assert.equal((await control.getRegistryLogin({ reference: 'web', image: 'app:1' }, call)).registryAuth, 'sesame')
   assert.doesNotMatch(JSON.stringify(store.view((view) => [...view.list('serviceVersions')])), /sesame/)
+})
+
+test('restoring an earlier version is a rollback, so the settings for rollbacks apply', async (t) => {
+  const { update, service } = await setUp(t)
+  await update({ toVersion: 1 })
+  assert.equal((await service()).updateStatus, undefined, 'nothing has changed')
+  await update({ spec: specWith({ image: 'app:2' }) })
+  await update({ toVersion: 1 })
+  assert.equal((await service()).updateStatus?.state, UpdateState.ROLLBACK_STARTED)
+})
+
+test('a task that fails after the removal of its service is not told', async (t) => {
+  const { addTask, service, control, store, told } = await setUp(t)
+  const { id } = await addTask(await service(), 1)
+  await control.removeService({ reference: 'web', force: false }, call)
+  await store.update((view) => {
+    const task = view.get('task', id) ?? assert.fail()
+    view.update('task', { ...task, status: task.status && { ...task.status, state: TaskState.FAILED } })
+  })
+  assert.deepEqual(await told(), ['web was removed'])
 })
 
 test('a service with a very large spec can still be updated, and keeps fewer versions', async (t) => {
