@@ -73,6 +73,7 @@ export interface HttpStatus extends Required<HttpEnableRequest> {
   readonly Nodes: readonly { readonly ID: string; readonly Hostname: string; readonly Problem: string }[]
   readonly Routes: readonly HttpRoute[]
   readonly Certificates: readonly DomainCertificate[]
+  /** The problems of `GET /status` that concern proxies, routes and certificates, and then mistakes in labels. */
   readonly Warnings: readonly string[]
 }
 

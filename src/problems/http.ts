@@ -1,6 +1,7 @@
 /** Finds routes that fail, and certificates that are not renewed. */
 import type { CertificateState, Service } from '../../proto/gen/objects.ts'
-import type { RouteReport } from '../../proto/gen/status.ts'
+import type { Problem, RouteReport } from '../../proto/gen/status.ts'
+import type { NodeRoute } from '../api-types/http.ts'
 import { formatRfc3339 } from '../base/units.ts'
 import type { StatusFacts } from './facts.ts'
 import { CLUSTER, createFinding, toServiceSubject, type ProblemFinding } from './finding.ts'
@@ -10,6 +11,23 @@ const MIN_ERRORS_PER_MINUTE = 10
 const MIN_ERROR_SHARE = 0.05
 /** Nobody renews a certificate from a secret, so its owner is told this long before it expires. */
 const EXPIRY_NOTICE_MS = 14 * 86_400_000
+
+/** Returns whether a problem is about a proxy, a route or a certificate, or is the cause of such a problem. */
+export const concernsHttp = ({ id, covers }: Problem): boolean =>
+  [id, ...covers].some((each) => /^(proxy|route|certificate)\//.test(each))
+
+/** Returns the routes of a node that are invalid or have requests, the worst first. */
+export function toRouteReports(routes: readonly NodeRoute[]): readonly RouteReport[] {
+  return routes
+    .filter((route) => route.Problem !== '' || route.RequestsPerSecond > 0)
+    .sort((a, b) => Number(b.Problem !== '') - Number(a.Problem !== '') || b.ErrorsPerSecond - a.ErrorsPerSecond)
+    .map((route) => ({
+      id: route.ID,
+      problem: route.Problem,
+      requestsPerSecond: route.RequestsPerSecond,
+      errorsPerSecond: route.ErrorsPerSecond,
+    }))
+}
 
 export function findRouteProblems({ reports, services }: StatusFacts): readonly ProblemFinding[] {
   const byName = new Map(services.map(({ service }) => [toServiceSubject(service).name, service]))
@@ -40,7 +58,7 @@ function toInvalidRoute({ id, problem }: RouteReport, service: Service | undefin
 }
 
 /** @param route with the traffic of all nodes */
-export function findRouteErrors(route: Omit<RouteReport, 'problem'>, service?: Service): ProblemFinding | undefined {
+function findRouteErrors(route: RouteReport, service: Service | undefined): ProblemFinding | undefined {
   const share = Math.min(1, route.errorsPerSecond / route.requestsPerSecond)
   if (route.errorsPerSecond * 60 < MIN_ERRORS_PER_MINUTE || share < MIN_ERROR_SHARE) return undefined
   return createFinding('route-errors', `route/${route.id}`, {
@@ -69,7 +87,7 @@ export function findCertificateProblems({ certificates, dateMs }: StatusFacts): 
       detail: reason,
       advice: endsSoon(certificate)
         ? 'Create a secret with a new certificate'
-        : 'Check that the name points to this cluster, and see "essaim http status"',
+        : 'Check that the name points to this cluster, and the settings that "essaim http status" shows',
       causes: first ? [`certificate/${first.domain}`] : [],
     })
   })

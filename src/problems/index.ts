@@ -17,7 +17,8 @@ import { findVolumeProblems } from './volumes.ts'
 export { findBackupProblems } from './backups.ts'
 export type { BackupFacts, StatusFacts, CheckedService, UncoveredData } from './facts.ts'
 export { formatMessage, formatProblem, toApiProblem } from './finding.ts'
-export { findRouteErrors } from './http.ts'
+export { concernsHttp, toRouteReports } from './http.ts'
+export { parseNodeReport } from './reports.ts'
 
 /** Returns the cluster's problems: the critical ones first, and then by id. */
 export function findProblems(facts: StatusFacts): readonly Problem[] {

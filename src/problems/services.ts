@@ -152,6 +152,8 @@ function findObstacle({ nodes, nowMs }: StatusFacts, tasks: Slot): Task | undefi
   if (current === undefined)
     return previous && (hasFailed(previous) || isDown(nodes.get(previous.nodeId))) ? previous : undefined
   if (isStuck(current) || isDown(nodes.get(current.nodeId))) return current
+  // Until the scheduler has looked at the replacement, only the task before it shows that a node was lost.
+  if (previous && current.nodeId === '' && isDown(nodes.get(previous.nodeId))) return previous
   if (previous && hasFailed(previous) && previous.specVersion === current.specVersion) return previous
   return nowMs - Math.max(toCreatedMs(current), current.startAfterMs) > SLOW_START_MS ? current : undefined
 }

@@ -1,5 +1,5 @@
 /** Finds problems of the volumes that services need. */
-import type { Volume } from '../../proto/gen/objects.ts'
+import { NodeAvailability, type Volume } from '../../proto/gen/objects.ts'
 import type { StatusFacts } from './facts.ts'
 import { createFinding, toVolumeSubject, type ProblemFinding } from './finding.ts'
 
@@ -36,6 +36,9 @@ function findVolumeProblem({ nodes }: StatusFacts, volume: Volume): ProblemFindi
       causes: [`node/${nodeId}`],
     })
   if (replication?.epoch !== volume.epoch || replication.notice === '') return undefined
+  // A copy on a drained node stays current until another node has one, but it may not take over. That is planned.
+  const isDrained = replication.copies.some(({ nodeId }) => nodes.get(nodeId)?.spec?.availability === NodeAvailability.DRAIN)
+  if (isDrained && replication.notice.startsWith('no automatic failover')) return undefined
   return createFinding('copy-lags', `volume/${id}`, {
     subject,
     message: `Volume ${name} is not protected as it should be: ${replication.notice}`,

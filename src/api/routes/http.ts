@@ -15,11 +15,12 @@ import type {
   HttpRoute,
   HttpStatus,
   ImportedItem,
+  NodeHttpReport,
   NodeRoute,
 } from '../../api-types/http.ts'
 import { percentile, type HttpProxy } from '../../ingress/index.ts'
 import type { NodeAnswer, Peers } from '../../peer/index.ts'
-import { findRouteErrors, formatProblem } from '../../problems/index.ts'
+import { concernsHttp, formatProblem, parseNodeReport, toRouteReports } from '../../problems/index.ts'
 import type { ControlClient } from '../control-client.ts'
 import { readBody } from '../fields/index.ts'
 import type { ApiRoute, RouteContext } from '../route.ts'
@@ -127,10 +128,7 @@ async function status(ctx: RouteContext, deps: HttpRouteDeps): Promise<void> {
   const answers = settings?.enabled === true ? await askNodes(ctx, deps, parseReport) : []
   const reports = answers.flatMap(({ reply }) => reply ?? [])
   const routes = mergeRoutes(reports.flatMap(({ Routes }) => Routes))
-  const failing = routes.flatMap(
-    ({ ID: id, RequestsPerSecond: requestsPerSecond, ErrorsPerSecond: errorsPerSecond }) =>
-      findRouteErrors({ id, requestsPerSecond, errorsPerSecond }) ?? [],
-  )
+  const ofNodes = answers.length === 0 ? [] : await listWarnings(ctx, deps, answers)
   const reply: HttpStatus = {
     Enabled: settings?.enabled ?? false,
     HttpPort: settings?.httpPort ?? 0,
@@ -153,11 +151,26 @@ async function status(ctx: RouteContext, deps: HttpRouteDeps): Promise<void> {
       Problem: error ? error.message : reply.Problem,
     })),
     Routes: routes,
-    Warnings: [
-      ...new Set([...warnings, ...reports.flatMap(({ Warnings }) => Warnings), ...failing.map(formatProblem)]),
-    ],
+    Warnings: [...new Set([...ofNodes, ...warnings])],
   }
   ctx.json(200, reply)
+}
+
+/** Returns the problems of `essaim status` that concern HTTP, and then what else the proxies say about labels. */
+async function listWarnings(
+  ctx: RouteContext,
+  { control }: HttpRouteDeps,
+  answers: readonly NodeAnswer<NodeHttpReport>[],
+): Promise<readonly string[]> {
+  const reports = answers.map(({ nodeId, reply, error }) => {
+    const facts = { error: error?.message, proxyProblem: reply?.Problem, routes: toRouteReports(reply?.Routes ?? []) }
+    return { ...parseNodeReport(facts), nodeId }
+  })
+  const problems = (await control.peekProblems({ reports, undelivered: {} }, ctx.signal)).problems.filter(concernsHttp)
+  const isTold = (text: string): boolean =>
+    problems.some(({ kind, detail }) => kind === 'route-invalid' && text.endsWith(`serves no requests: ${detail}`))
+  const others = new Set(answers.flatMap(({ reply }) => reply?.Warnings ?? []))
+  return [...problems.map(formatProblem), ...[...others].filter((text) => !isTold(text))]
 }
 
 function toCertificate({ domain, state, source, notAfterMs, reason, retryAtMs }: CertificateState): DomainCertificate {

@@ -23,9 +23,6 @@ function warn(cli: Cli, warnings: readonly string[]): void {
   for (const warning of warnings) cli.stderr.write(`WARNING: ${warning}\n`)
 }
 
-const nodeProblems = ({ Nodes }: HttpStatus): readonly string[] =>
-  Nodes.flatMap(({ Hostname, Problem }) => (Problem === '' ? [] : `node ${Hostname}: ${Problem}`))
-
 function parsePort(flag: string, value: OptionValues[string]): number | undefined {
   if (value === undefined) return undefined
   if (/^\d{1,5}$/.test(String(value))) return Number(value)
@@ -90,14 +87,13 @@ const status: CommandSpec = {
 
 function renderStatus(state: HttpStatus): string {
   if (!state.Enabled) return 'HTTP ingress: disabled\nStart it with "essaim http enable --email you@example.org".\n'
-  const problems = nodeProblems(state)
-  const warnings = [...problems, ...state.Warnings]
+  const { Warnings: warnings } = state
   return [
     'HTTP ingress: enabled',
     `Ports: ${state.HttpPort} (HTTP), ${state.HttpsPort} (HTTPS)`,
     ...(state.TrustedProxies.length === 0 ? [] : [`Trusted proxies: ${state.TrustedProxies.join(', ')}`]),
     `Redirect to HTTPS: ${state.RedirectToHttps ? 'for hosts that have a certificate' : 'for routers that take only HTTPS'}`,
-    `Nodes: ${state.Nodes.length - problems.length} of ${state.Nodes.length} ready`,
+    `Nodes: ${state.Nodes.filter(({ Problem }) => Problem === '').length} of ${state.Nodes.length} ready`,
     `Routes: ${state.Routes.length}`,
     ...certificateLines(state),
     ...(warnings.length === 0 ? [] : ['Warnings:', ...warnings.map((warning) => ` ${warning}`)]),
@@ -138,7 +134,7 @@ const ls: CommandSpec = {
     const format = options['format'] as string | undefined
     const fields: Fields<HttpRoute> = { ...ROUTE_FIELDS, Certificate: ['CERTIFICATE', expiryIn(state)] }
     cli.stdout.write(renderListing(state.Routes, { fields, columns: allColumns(fields), format, quiet: undefined }))
-    warn(cli, [...nodeProblems(state), ...state.Warnings])
+    warn(cli, state.Warnings)
     return 0
   },
 }

@@ -98,6 +98,10 @@ const HEALTHY: Readonly<Record<string, Scene>> = {
     nodes: { w1: { ...DOWN, spec: { availability: NodeAvailability.DRAIN } } },
     tasks: [lost, { ...running, nodeId: 'm1' }],
   },
+  'a current copy on a drained node': {
+    nodes: { m2: { spec: { availability: NodeAvailability.DRAIN } } },
+    volumes: [{ needed: true, replication: { copies: [{ nodeId: 'm2' }], notice: 'no automatic failover, because…' } }],
+  },
   'a task that waits for the move of its volume': {
     tasks: [unplaced],
     volumes: [{ claims, operation: { id: 'move' } }],
@@ -237,4 +241,12 @@ test("a viewer sees the problems of nodes and of its stacks, without details or 
   const visible = problems.flatMap((problem) => toVisibleProblem(viewer, problem) ?? [])
   assert.deepEqual([problems.length, ...visible.map(({ id }) => id)], [5, 'node/w1', 'route/web/site'])
   assert.doesNotMatch(JSON.stringify(visible), /bank|hash/)
+})
+
+test('a dead node names its service also before the scheduler has refused the replacement', async () => {
+  const problems = await findProblems({ nodes: { w1: DOWN }, tasks: [lost, { state: TaskState.NEW, nodeId: '' }] })
+  assert.deepEqual(
+    problems.map(({ id, services }) => [id, ...services.map(({ name }) => name)]),
+    [['node/w1', 'web']],
+  )
 })

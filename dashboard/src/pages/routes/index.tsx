@@ -47,10 +47,7 @@ function AllRoutes() {
 }
 
 function Ingress({ status, routes }: { readonly status: HttpStatus; readonly routes: readonly RouteRow[] }) {
-  const { Nodes, Warnings, Certificates } = status
-  const faults = Nodes.filter(({ Problem }) => Problem !== '').map(
-    ({ Hostname, Problem }) => `Node ${Hostname}: ${Problem}`,
-  )
+  const { Warnings, Certificates } = status
   const empty = (
     <Empty title="No routes yet" command={ADD_ROUTE}>
       A route sends the requests for a domain to a port of a service.
@@ -58,7 +55,7 @@ function Ingress({ status, routes }: { readonly status: HttpStatus; readonly rou
   )
   return (
     <>
-      {[...faults, ...Warnings].map((text) => (
+      {Warnings.map((text) => (
         <Notice tone="warning">{formatSentence(text)}</Notice>
       ))}
       <Trace />
