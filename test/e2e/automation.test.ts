@@ -8,6 +8,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import type { Service } from '../../src/api-types/swarm.ts'
 import { DOCKER, eventually, PRODUCT, ROOT, runCommand, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { startRegistries } from '../kit/command-fixture.ts'
+import { historySays } from '../kit/monitoring.ts'
 import { commandsOf } from '../kit/page.ts'
 import { runningTasksOf, tasksOf } from '../kit/service-tasks.ts'
 
@@ -72,6 +73,7 @@ test('a scheduled job shows its next run, and runs at once with --force', async 
   assert.match(await sh(list), /NEXT RUN\n.*backup.* 0[12]:00:00 UTC/)
   await sh(force)
   await completed('backup', 1)
+  await historySays(m1, /^The job backup was started by hand$/m, /^A task of the job backup has completed$/m)
   assert.match(
     await sh('essaim service ps backup'),
     /backup: schedule 0 3 \* \* \* \(Europe\/Paris\): last run .* ago, next run/,
@@ -85,6 +87,7 @@ test('a stack for swarm-cronjob runs unchanged, and keeps the logs of earlier ru
   await completed('app_report', 2)
   assert.match(await m1.docker('service', 'logs', '--raw', 'app_report'), /sent\nsent/)
   assert.match(await events('app_report'), /schedule=started/)
+  await historySays(m1, /^A task of the job app_report has completed$/m)
   await m1.docker('service', 'rm', 'app_report')
 })
 
@@ -101,6 +104,7 @@ test('a busy task gets a second one when the labels are added, and another deplo
   await deploy('scaling.md', busy)
   await running('app_worker', 2)
   assert.match(await events('app_worker'), /replicas.new=2, replicas.old=1, scale.reason=[\d.]+ CPUs/)
+  await historySays(m1, /^app_worker was scaled from 1 to 2: [\d.]+ CPUs/m)
   await deploy('scaling.md', busy)
   assert.equal((await inspect('app_worker')).Spec.Mode?.Replicated?.Replicas, 2)
   await m1.docker('service', 'rm', 'app_worker')
@@ -155,6 +159,7 @@ test('requests add tasks, which are removed after the quiet period', async () =>
   assert.match(await sh(ps), /api: scaled from \d to 4, .* ago: [\d.]+ requests\/s, target 0.5/)
   await sh('essaim service update -d --scale-quiet 1s api')
   await running('api', 1)
+  await historySays(m1, /^api was scaled from \d to 4: [\d.]+ requests\/s/m, /^api was scaled from \d to 1: ./m)
 })
 
 test('open requests add tasks', async () => {

@@ -15,6 +15,7 @@ import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { BACKUP_PAGE, backupsOf, failure, inTask, shell } from '../kit/backup-cluster.ts'
 import { eventually, runCommand, TestCluster, type TestHost } from '../kit/cluster.ts'
+import { historySays } from '../kit/monitoring.ts'
 
 /** Writes each number to one volume and then to the other, in place, so that the files keep their size. */
 const COUNTER = `trap exit TERM; n=100000000; while :; do n=$((n+1)); echo $n 1<>/data/count; echo $n 1<>/log/count; usleep 2000; done`
@@ -136,6 +137,7 @@ test('without its target, a backup fails visibly and a restore changes nothing',
   assert.match(await failure(m1, 'essaim backup now db-log'), /db-data on w1: failed: .* has no backups of a cluster/)
   assert.match(await warnings(), /The backup of (volume db-log on w1|the cluster's state) has failed/)
   assert.match(await shell(m1, 'essaim volume ls'), /db-log .* failed/)
+  await historySays(m1, /^The backup of the volume db-log failed: .* has no backups of a cluster/m)
   assert.match(await failure(m1, page('Restore a volume')), /nothing was changed: .* does not have this backup/)
   assert.equal(existsSync(target), false)
   assert.equal(await inTask(w1, 'db', 'cat /data/note'), 'first')

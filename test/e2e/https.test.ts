@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import type { HttpStatus } from '../../src/api-types/http.ts'
 import { eventually, ROOT, runCommand, TestCluster, type TestHost } from '../kit/cluster.ts'
+import { historySays } from '../kit/monitoring.ts'
 import { commandsOf } from '../kit/page.ts'
 import { BINDING, Pebble, selfSigned, TSIG_KEY } from '../kit/pebble.ts'
 
@@ -91,6 +92,9 @@ test('while the authority is unreachable, the nodes present a self-signed certif
   await eventually('the problem', async () =>
     /The certificate of \S+ cannot be ordered: cannot reach https:/.test(await shell('essaim status || true')),
   )
+  await eventually('the same problem in http status', async () =>
+    /The certificate of \S+ cannot be ordered: /.test(await shell('essaim http status')),
+  )
   await assert.rejects(shell('docker secret rm eab-key'), /in use for ordering certificates/)
   await assert.rejects(shell('essaim http enable --challenge tls'), /--challenge must be "http" or "dns"/)
 })
@@ -101,6 +105,11 @@ test('every node presents the ordered certificate, and a refusal is explained', 
   await shell('essaim http enable')
   await untilServed('app.example.org')
   await untilReason('blocked.test', /forbidden by policy/)
+  await historySays(
+    living[0]!,
+    /^The certificate for app.example.org was issued$/m,
+    /^The order of a certificate for blocked.test failed: .*forbidden by policy/m,
+  )
   const listed = await shell('essaim http ls --format "{{.Name}} {{.Certificate}}" | sort')
   assert.match(listed, /^app until \d{4}-\d\d-\d\d\nblocked self-signed\n$/)
 })

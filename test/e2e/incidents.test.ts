@@ -178,11 +178,10 @@ test('status names the cause of each incident in words, and each sends an alert'
   await m1.host.kill()
   await waitForAlerts(['m1'])
   assert.deepEqual(alerted.keys().find(({ Kind }) => Kind === 'node-down')?.Services, ['db'])
-  assert.match(
-    await failure(m2, 'essaim status >&2'),
-    /CRITICAL +Node m1 is down.*\n +Affected: db\n +Check the machine/,
-  )
-  assert.match((await m2.tryDocker('info')).stderr, /WARNING: Job report has failed/)
+  const deadNode = /CRITICAL +Node m1 is down.*\n +Affected: db\n +Check the machine/
+  await eventually('the text of status', async () => deadNode.test(await failure(m2, 'essaim status >&2')))
+  // `docker info` does not wait long for the manager.
+  await eventually('docker info', async () => /WARNING: Job report has failed/.test((await m2.tryDocker('info')).stderr))
 })
 
 test('after a restart of all daemons, status and history still name each cause', async () => {

@@ -100,6 +100,9 @@ test('the current metrics of a service show its processor limit, its memory and 
     const worker = Nodes.find(({ Name }) => Name === 'w1') ?? assert.fail()
     assert.deepEqual([worker.Reserved, worker.Tasks, Tasks[0]?.NodeID], [Reserved, 1, worker.ID])
     assert.ok((worker.Used.Memory ?? 0) > Memory && (worker.Used.DiskUsed ?? 0) > 0)
+    // A sample appears in the series a moment later. The following tests need it there.
+    assert.ok(sum(values(await history('by=route&service=shop_web'), 'Requests')) > 0)
+    assert.ok(sum(values(await history('by=task&service=shop_web'), 'Memory')) > 0)
   }))
 
 test('the metrics count each crash of a task once', () =>

@@ -10,6 +10,7 @@ import { after, before, test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
 import { PRODUCT, TestCluster, eventually, runCommand, type TestHost } from '../kit/cluster.ts'
 import { addDelay, limitMtu, privateAddress, putBehindNat } from '../kit/internet.ts'
+import { historySays, statusSays } from '../kit/monitoring.ts'
 
 const IMAGE = 'cloud:1'
 const words = (text: string): string[] => text.split(' ')
@@ -101,6 +102,8 @@ test('a node that overlays cannot reach is named with the cause, and load balanc
     const { stderr } = await runCommand(join(PRODUCT, 'bin/essaim'), ['-H', `unix://${m1.socket}`, 'node', 'ls'])
     return warning.test(stderr) && cause.test(stderr)
   })
+  await statusSays(m1, /^network: Node \w+ cannot reach the tasks on \w+: .*more broken path/m)
+  await historySays(m1, warning, cause)
   for (const host of [m1, home])
     for (let count = 0; count < 20; count += 1)
       await host.host.run(words(`curl -sf --max-time 20 http://127.0.0.1:8080/`))

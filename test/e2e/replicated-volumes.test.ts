@@ -5,6 +5,7 @@
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
+import { historySays, statusSays } from '../kit/monitoring.ts'
 import { prepareShutdowns, protectedVolume, replicated, shutDown, volumeWhere, withLogs } from '../kit/replicated.ts'
 import { essaim, runningTask, taskSays, tryEssaim, type RunningTask } from '../kit/volumes.ts'
 
@@ -94,6 +95,7 @@ scenario('a replicated volume moves to its copy without loss, and an idle one is
   await essaim(m1, 'volume', 'move', 'first', otherWorker(old.host).name)
   const task = await taskOn(otherWorker(old.host))
   assert.deepEqual(await foundAtStart(task), [last, last])
+  await historySays(m1, new RegExp(`^The volume first moved from ${old.host.name} to ${task.host.name}$`, 'm'))
 
   await rest(task)
   await protectedTask()
@@ -120,6 +122,7 @@ scenario('the kernel pauses a task whose essaimd is stopped, before a copy takes
   await taskSays(m1, 'count', /failed over from w\d to w\d: up to \d+ s of changes may be lost/)
   const events = await m1.docker('events', '--since', since, '--until', '0s', '--filter', 'event=failover')
   assert.match(events, /volume failover first .*lost\.seconds=\d+/)
+  await historySays(m1, /^The volume first failed over from w\d to w\d: up to \d+ s of changes may be lost/m)
 })
 
 scenario('what a lost node wrote after its last copy becomes a volume of its own', async () => {
@@ -197,6 +200,7 @@ scenario('a local volume becomes a replicated one, which with failover=manual wa
 
   await old.host.host.kill()
   await taskSays(m1, 'files', /waiting for w\d, because failover is manual/)
+  await statusSays(m1, /^node-down: Node w\d is down[^\n]*$/)
   assert.match(await essaim(m1, 'volume', 'failover', '--force', 'files', copy.name), /files: failed over from/)
   assert.equal(await shell(await taskOn(copy, 'files'), 'cat /a/page'), 'paid')
 })
@@ -216,6 +220,7 @@ scenario('a subvolume that a container creates in a replicated volume is reporte
   const { host } = await runningTask(cluster, m1, 'files')
   await host.host.run(['btrfs', 'subvolume', 'create', `${host.dataRoot}/volumes/files/_data/inner`])
   await taskSays(m1, 'files', /changes are not copied: volume files contains a btrfs subvolume/)
+  await statusSays(m1, /^copy-lags: Volume files is not protected as it should be: .*btrfs subvolume/m)
 })
 
 scenario('a task that the kernel cannot pause does not start on a volume that fails over by itself', async () => {
