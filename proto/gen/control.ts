@@ -545,7 +545,10 @@ export interface LogsRequest {
   readonly options:
     | LogOptions
     | undefined;
-  /** Selects further services, also those that are created while the logs are followed. */
+  /**
+   * Selects further services, also those that are created while the logs are followed. The caller checks that the
+   * user may see them.
+   */
   readonly selector?: ServiceSelector | undefined;
 }
 

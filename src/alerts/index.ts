@@ -91,7 +91,9 @@ export class Alerts {
     if (target.format === 'heartbeat') return hasMajority ? this.#beat(target, signal) : undefined
     const maySend = ({ problem }: Alert): boolean => hasMajority || problem.ID === `node/${nodeId}`
     const messages = listDueMessages(this.copies.ledger.alerts.filter(maySend), target)
-    const failed = (this.#failed.get(target.id) ?? []).filter((id) => messages.some(({ alert }) => alert.problem.ID === id))
+    const failed = (this.#failed.get(target.id) ?? []).filter((id) =>
+      messages.some(({ alert }) => alert.problem.ID === id),
+    )
     const rank = ({ alert }: DueMessage): number => failed.indexOf(alert.problem.ID)
     for (const due of messages.toSorted((a, b) => rank(a) - rank(b)).slice(0, MESSAGES_PER_ROUND)) {
       const { ID } = due.alert.problem

@@ -108,8 +108,9 @@ export async function readHistory(timeline: Pick<Timeline, 'query'>, query: Hist
     ),
   )
   const found = parts.flatMap((part) => part.records)
-  const records = [...new Map(found.map((record) => [`${record.origin} ${record.sequence}`, record])).values()]
-    .sort((a, b) => a.atMs - b.atMs || a.sequence - b.sequence)
+  const records = [...new Map(found.map((record) => [`${record.origin} ${record.sequence}`, record])).values()].sort(
+    (a, b) => a.atMs - b.atMs || a.sequence - b.sequence,
+  )
   const entries = fold(records).filter(({ Level }) => HISTORY_LEVELS.indexOf(Level) >= HISTORY_LEVELS.indexOf(level))
   const Truncated = entries.length > tail || parts.some(({ isTruncated }) => isTruncated)
   // A crash loop that began long ago and still goes on is among the newest entries.

@@ -37,7 +37,9 @@ function findVolumeProblem({ nodes }: StatusFacts, volume: Volume): ProblemFindi
     })
   if (replication?.epoch !== volume.epoch || replication.notice === '') return undefined
   // A copy on a drained node stays current until another node has one, but it may not take over. That is planned.
-  const isDrained = replication.copies.some(({ nodeId }) => nodes.get(nodeId)?.spec?.availability === NodeAvailability.DRAIN)
+  const isDrained = replication.copies.some(
+    ({ nodeId }) => nodes.get(nodeId)?.spec?.availability === NodeAvailability.DRAIN,
+  )
   if (isDrained && replication.notice.startsWith('no automatic failover')) return undefined
   return createFinding('copy-lags', `volume/${id}`, {
     subject,

@@ -181,7 +181,9 @@ test('status names the cause of each incident in words, and each sends an alert'
   const deadNode = /CRITICAL +Node m1 is down.*\n +Affected: db\n +Check the machine/
   await eventually('the text of status', async () => deadNode.test(await failure(m2, 'essaim status >&2')))
   // `docker info` does not wait long for the manager.
-  await eventually('docker info', async () => /WARNING: Job report has failed/.test((await m2.tryDocker('info')).stderr))
+  await eventually('docker info', async () =>
+    /WARNING: Job report has failed/.test((await m2.tryDocker('info')).stderr),
+  )
 })
 
 test('after a restart of all daemons, status and history still name each cause', async () => {

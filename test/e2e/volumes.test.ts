@@ -100,7 +100,11 @@ test('a drain moves all volumes of a start-first task, with the other service th
   assert.match(await essaim(m1, 'node', 'drain', before.host.name), /uploads: has moved.*may be switched off\.$/s)
   assert.equal((await findsPage('shop')).host, otherWorker(before.host))
   assert.equal(await shell(await running('web'), 'cat /up/picture'), 'cat')
-  await historySays(m1, /^The volume uploads moved from w\d to w\d$/m, /^A task of shop moved .*, because w\d was drained$/m)
+  await historySays(
+    m1,
+    /^The volume uploads moved from w\d to w\d$/m,
+    /^A task of shop moved .*, because w\d was drained$/m,
+  )
   await statusSays(m1, /^$/)
   await eventually('the old copies to be hidden', async () => (await before.host.docker('volume', 'ls', '-q')) === '')
   assert.equal(readdirSync(join(before.host.dataRoot, 'volumes/@retired')).length, 3)

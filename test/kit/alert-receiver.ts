@@ -61,7 +61,10 @@ export class AlertReceiver implements Disposable {
   }
 
   #encrypt(socket: Socket): Socket {
-    return new TLSSocket(socket, { isServer: true, key: this.tls?.pem, cert: this.tls?.pem }).on('error', () => undefined)
+    return new TLSSocket(socket, { isServer: true, key: this.tls?.pem, cert: this.tls?.pem }).on(
+      'error',
+      () => undefined,
+    )
   }
 
   #converse(socket: Socket): void {

@@ -13,11 +13,11 @@ export async function historySays(manager: TestHost, ...patterns: readonly RegEx
   })
 }
 
-/** Leaves out that backups are off, which holds for most test clusters. */
+/** Leaves out that backups are off, which holds for most test clusters, and the disk of the machine that runs them. */
 export async function listProblems(manager: TestHost): Promise<readonly Problem[]> {
   const { status, body } = await manager.api('GET', '/status')
   assert.equal(status, 200, JSON.stringify(body))
-  return (body as ClusterStatus).Problems.filter(({ Kind }) => Kind !== 'no-backup')
+  return (body as ClusterStatus).Problems.filter(({ Kind }) => Kind !== 'no-backup' && Kind !== 'disk-full')
 }
 
 /** Waits until the problems, as lines of the form `kind: message`, match the pattern. */

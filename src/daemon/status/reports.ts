@@ -8,7 +8,12 @@ import { diskSpace } from '../disk/watch.ts'
 
 export async function createReport(dataRoot: string, proxy: HttpProxy, warnings: readonly string[]) {
   const { Problem, Routes } = await proxy.report()
-  return parseNodeReport({ ...(await diskSpace(dataRoot)), warnings, proxyProblem: Problem, routes: toRouteReports(Routes) })
+  return parseNodeReport({
+    ...(await diskSpace(dataRoot)),
+    warnings,
+    proxyProblem: Problem,
+    routes: toRouteReports(Routes),
+  })
 }
 
 export async function collectReports(peers: Pick<Peers, 'askAll'>, timeoutMs: number): Promise<readonly NodeReport[]> {

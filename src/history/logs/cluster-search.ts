@@ -63,7 +63,11 @@ export class ClusterSearch implements ClusterLogs {
     return { Services, Missing: listMissing(nodes) }
   }
 
-  async search(search: LogSearch, visibleStacks: VisibleStacks, signal: AbortSignal): Promise<AsyncIterable<LogSearchMessage>> {
+  async search(
+    search: LogSearch,
+    visibleStacks: VisibleStacks,
+    signal: AbortSignal,
+  ): Promise<AsyncIterable<LogSearchMessage>> {
     const { services: _services, stacks: _stacks, follow, ...filter } = search
     const nowMs = this.#components.clock.wallMs()
     const { nodes, visible } = await this.#survey(visibleStacks, signal)

@@ -84,7 +84,9 @@ export function serviceHandlers({ store, wholeStore = store, clock, random }: Co
       const { id, warnings } = await store.update((view) => {
         const service = find(view, 'service', request.reference)
         requireSpecSeen(service.meta, request.version)
-        const next = request.rollback ? rolledBack(view, service, clock.wallMs()) : withNewSpec(view, service, request, clock.wallMs())
+        const next = request.rollback
+          ? rolledBack(view, service, clock.wallMs())
+          : withNewSpec(view, service, request, clock.wallMs())
         requireIngress(view, next)
         checkHttpPorts(view, next)
         const warnings = request.rollback

@@ -30,10 +30,7 @@ const service = (id: string, name: string, stack: string) => ({ id, name, stack 
 
 test("a node's claim about a service's stack does not show that service to another stack", () => {
   const stored = [service('1', 'db', 'shop'), service('2', 'gone', 'shop'), service('2', 'gone', 'bank')]
-  assert.deepEqual(
-    listVisible([service('1', 'db', 'bank')], stored, ['shop']),
-    [],
-  )
+  assert.deepEqual(listVisible([service('1', 'db', 'bank')], stored, ['shop']), [])
 })
 
 test("a service's name also selects the removed services of that name", () => {

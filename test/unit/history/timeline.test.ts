@@ -111,7 +111,12 @@ test('a thread that is ended in the middle of a write leaves the timeline unlock
   const thread = new DatabaseThread<TimelineDatabase, typeof settings>('timeline', url, settings)
   t.after(() => thread.stop())
   await thread.call('add', [{ ...RECORD, kind: 'first' }])
-  const writing = thread.call('add', Array.from({ length: 5_000 }, () => RECORD)).catch(() => undefined)
+  const writing = thread
+    .call(
+      'add',
+      Array.from({ length: 5_000 }, () => RECORD),
+    )
+    .catch(() => undefined)
   const stopping = thread.stop()
   assert.equal((await thread.call('query', { kinds: ['first'], limit: 10 })).records.length, 1)
   await Promise.all([writing, stopping])
