@@ -880,6 +880,8 @@ export interface Node {
   readonly role: NodeRole;
   /** Small number unique among nodes: conntrack zone, mark and routing table of the mesh. */
   readonly ordinal: number;
+  /** `VolumeReport.store_index` of the node's last report that data is gone. Earlier reports must not bring it back. */
+  readonly volumesReportedAt: number;
 }
 
 export interface IpamConfig {
@@ -7748,6 +7750,7 @@ function createBaseNode(): Node {
     certificate: undefined,
     role: 0,
     ordinal: 0,
+    volumesReportedAt: 0,
   };
 }
 
@@ -7782,6 +7785,9 @@ export const Node = {
     }
     if (message.ordinal !== 0) {
       writer.uint32(80).int64(message.ordinal);
+    }
+    if (message.volumesReportedAt !== 0) {
+      writer.uint32(88).int64(message.volumesReportedAt);
     }
     return writer;
   },
@@ -7863,6 +7869,13 @@ export const Node = {
 
           message.ordinal = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 11:
+          if (tag !== 88) {
+            break;
+          }
+
+          message.volumesReportedAt = safeInteger(reader.int64() as unknown as number);
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -7895,6 +7908,7 @@ export const Node = {
       : undefined;
     message.role = object.role ?? 0;
     message.ordinal = object.ordinal ?? 0;
+    message.volumesReportedAt = object.volumesReportedAt ?? 0;
     return message;
   },
 };

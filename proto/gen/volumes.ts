@@ -29,6 +29,8 @@ export interface VolumeReport {
   readonly found: readonly FoundVolume[];
   readonly absent: readonly AbsentVolume[];
   readonly operations: readonly OperationReport[];
+  /** Store index of the assignments that the node has compared with its disk. */
+  readonly storeIndex: number;
 }
 
 /** A volume on the node's disk. */
@@ -74,7 +76,7 @@ export interface OperationReport {
 }
 
 function createBaseVolumeReport(): VolumeReport {
-  return { found: [], absent: [], operations: [] };
+  return { found: [], absent: [], operations: [], storeIndex: 0 };
 }
 
 export const VolumeReport = {
@@ -87,6 +89,9 @@ export const VolumeReport = {
     }
     for (const v of message.operations) {
       OperationReport.encode(v!, writer.uint32(26).fork()).ldelim();
+    }
+    if (message.storeIndex !== 0) {
+      writer.uint32(32).int64(message.storeIndex);
     }
     return writer;
   },
@@ -119,6 +124,13 @@ export const VolumeReport = {
 
           message.operations.push(OperationReport.decode(reader, reader.uint32()));
           continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.storeIndex = safeInteger(reader.int64() as unknown as number);
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -136,6 +148,7 @@ export const VolumeReport = {
     message.found = object.found?.map((e) => FoundVolume.fromPartial(e)) || [];
     message.absent = object.absent?.map((e) => AbsentVolume.fromPartial(e)) || [];
     message.operations = object.operations?.map((e) => OperationReport.fromPartial(e)) || [];
+    message.storeIndex = object.storeIndex ?? 0;
     return message;
   },
 };

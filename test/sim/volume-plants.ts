@@ -1,4 +1,4 @@
-/** Bugs that break one of the two rules for volumes. `--plant NAME` shows that the simulator finds each. */
+/** Bugs in the handling of volumes. `--plant NAME` shows that the simulator finds each. */
 import type { SourceEdit } from '../kit/edited-source.ts'
 
 export const VOLUME_PLANTS: Readonly<Record<string, readonly SourceEdit[]>> = {
@@ -14,6 +14,10 @@ export const VOLUME_PLANTS: Readonly<Record<string, readonly SourceEdit[]>> = {
   ],
   /** A node does not notice that its disk was set back. */
   'ignored-generation': [{ file: 'src/worker/volumes/plan.ts', find: 'live.generation < generation', put: 'false' }],
+  /** A late report brings back a volume that has moved away, and a slot waits for it for ever. */
+  'late-adoption': [
+    { file: 'src/manager/volumes/reports.ts', find: 'storeIndex >= node.volumesReportedAt', put: 'true' },
+  ],
   /** A container starts while another one of its slot still stops. */
   'start-beside-rival': [
     { file: 'src/worker/volumes/gate.ts', find: '(await controller.hasRival?.()) === true', put: 'false' },

@@ -38,7 +38,7 @@ export function createReportHandlers(components: {
 }): Handlers<typeof VolumesService> {
   const { store, clock, random } = components
   return {
-    async report({ found, absent, operations }, { caller, signal }) {
+    async report({ found, absent, operations, storeIndex }, { caller, signal }) {
       if (caller.kind !== 'node') throw permissionDenied('role-not-authorized', 'only a node can report volumes')
       if (found.length + absent.length + operations.length > MAX_REPORT_ITEMS)
         throw invalidArgument('report-too-large', `a report has at most ${MAX_REPORT_ITEMS} items`)
@@ -50,8 +50,19 @@ export function createReportHandlers(components: {
           if (node !== undefined) change(view, node)
         }, signal)
       await Promise.all([
-        ...absent.map((item) => write((view, node) => writeAbsent(view, node, item))),
-        ...found.map((item) => write((view, node) => writeFound(view, node, item, () => newClusterObjectId(random)))),
+        ...absent.map((item) =>
+          write((view, node) => {
+            writeAbsent(view, node, item)
+            const volumesReportedAt = Math.min(storeIndex, view.index)
+            if (volumesReportedAt > node.volumesReportedAt) view.update('node', { ...node, volumesReportedAt })
+          }),
+        ),
+        ...found.map((item) =>
+          write((view, node) => {
+            // A late report may list data that has since moved away or was removed. It would be adopted again.
+            if (storeIndex >= node.volumesReportedAt) writeFound(view, node, item, () => newClusterObjectId(random))
+          }),
+        ),
         ...operations.map((item) => write((view, node) => writeProgress(view, node, item, clock.wallMs()))),
       ])
       return {}

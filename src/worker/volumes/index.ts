@@ -253,8 +253,13 @@ export class NodeVolumes implements VolumeAccess {
     const operations = [...listLocked(view, facts), ...this.#jobs.reports(view.assigned)]
     const { clock, logger } = this.#components
     try {
-      for (const report of split({ operations, absent: listAbsent(view, facts), found: listFound(view, facts) }))
-        await this.#components.report(report, signal)
+      const all = {
+        operations,
+        absent: listAbsent(view, facts),
+        found: listFound(view, facts),
+        storeIndex: view.storeIndex,
+      }
+      for (const report of split(all)) await this.#components.report(report, signal)
     } catch (error) {
       // This is normal without a leader, and while a manager of an earlier version is in the cluster.
       logger.debug({ error: messageOf(error) }, "cannot report the node's volumes")
@@ -276,11 +281,11 @@ export class NodeVolumes implements VolumeAccess {
 }
 
 /** Returns reports within the leader's limit; none if there is nothing to say. */
-function split({ operations, absent, found }: VolumeReport): readonly VolumeReport[] {
+function split({ operations, absent, found, storeIndex }: VolumeReport): readonly VolumeReport[] {
   const size = Math.floor(MAX_REPORT_ITEMS / 3)
   const count = Math.ceil(Math.max(operations.length, absent.length, found.length) / size)
   return Array.from({ length: count }, (_, index) => {
     const part = <T>(items: readonly T[]): readonly T[] => items.slice(index * size, (index + 1) * size)
-    return { operations: part(operations), absent: part(absent), found: part(found) }
+    return { operations: part(operations), absent: part(absent), found: part(found), storeIndex }
   })
 }
