@@ -86,12 +86,12 @@ export class Coordinator {
   async execute({ command, repositories }: BackupCommand, signal: AbortSignal): Promise<JobErrors> {
     const { control } = this.#components
     const overview = await control.getBackups({}, signal)
-    if (command === 'remove') {
-      const results = repositories.map((repository) => ({
-        repository,
-        outcome: { $case: 'removed', value: true } as const,
-      }))
-      await control.recordBackups({ targetUrl: overview.settings?.target?.url ?? '', results }, signal)
+    const targetUrl = overview.settings?.target?.url ?? ''
+    for (const repository of command === 'remove' ? repositories : []) {
+      const results = [{ repository, outcome: { $case: 'removed', value: true } as const }]
+      // A save that is still running would list its backup after the removal.
+      const removed = this.#queues.run(repository, () => control.recordBackups({ targetUrl, results }, signal))
+      await untilAborted(removed, signal)
     }
     const plans: readonly Plan[] =
       command === 'save'
