@@ -107,7 +107,8 @@ test('a backup has both volumes of a busy task at the same moment, and can be re
 
 test('the worker has neither the recovery key nor the address of the target, and keeps no copy', async () => {
   assert.deepEqual(readdirSync(join(w1.dataRoot, 'backup')), [])
-  assert.equal((await runCommand('grep', ['-rlF', '-D', 'skip', '-e', 'db-data', w1.dataRoot])).status, 0)
+  // Without -q, grep fails if the daemon removes a file meanwhile.
+  assert.equal((await runCommand('grep', ['-rqF', '-D', 'skip', '-e', 'db-data', w1.dataRoot])).status, 0)
   assert.equal(
     (await runCommand('grep', ['-rlF', '-D', 'skip', '-e', key, '-e', target, w1.dataRoot, w1.logFile])).stdout,
     '',

@@ -93,7 +93,8 @@ test('a deployment that waits ends with 0 after a one-shot service, and with 1 a
   const quick = `${once}, update_config: { monitor: 1s }`
   const [migration, ...failed] = await Promise.all([
     deploy('once', 'echo 1', quick).then(async (first) => [first, await deploy('once', 'echo 2', quick)]),
-    deploy('broken', 'false', quick),
+    // The default period of monitoring: a busy node may report the end more than a second after the start.
+    deploy('broken', 'false', once),
     deploy('job', 'false', `mode: replicated-job, ${once}`),
     deploy('tries', 'false', 'mode: global-job, restart_policy: { max_attempts: 1, delay: 0s }'),
   ])

@@ -11,6 +11,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { PRODUCT, TestCluster, eventually, runCommand, type TestHost } from '../kit/cluster.ts'
 import { addDelay, limitMtu, privateAddress, putBehindNat } from '../kit/internet.ts'
 import { historySays, statusSays } from '../kit/monitoring.ts'
+import { settledTasks } from '../kit/service-tasks.ts'
 
 const IMAGE = 'cloud:1'
 const words = (text: string): string[] => text.split(' ')
@@ -132,13 +133,18 @@ test('with a round trip of 110 ms, a worker stays up during outages of 2 s', asy
         ?.at(-1),
     )
   await eventually('the round trip to be measured', async () => estimateMs() > 70)
+  const runOnFar = async (name: string): Promise<void> => {
+    await m1.docker(...words(`service create --detach --name ${name} --constraint node.hostname==far ${IMAGE}`))
+    await settledTasks(m1, name, 1)
+  }
+  // The estimate must reach the manager before the link fails. The status of this task follows it in the session.
+  await runOnFar('before')
   const id = await taskOn(far, 'web')
   for (let outage = 0; outage < 2; outage += 1) {
     await far.host.setLink(false)
     await delay(2_000)
     await far.host.setLink(true)
-    await m1.docker(...words(`service create --detach --name after${outage} --constraint node.hostname==far ${IMAGE}`))
-    await taskOn(far, `after${outage}`)
+    await runOnFar(`after${outage}`)
   }
   assert.doesNotMatch(readFileSync(join(m1.dataRoot, 'manager.log'), 'utf8'), /node is down/)
   assert.equal(await taskOn(far, 'web'), id)

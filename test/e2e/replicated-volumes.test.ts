@@ -11,10 +11,11 @@ import { essaim, runningTask, taskSays, tryEssaim, type RunningTask } from '../k
 
 const IMAGE = 'essaim/demo:1'
 const OPTIONS = replicated('every=1s', 'wait=12s')
-/** Appends each number to the first volume and then to the second, unless the file `idle` exists. */
+/** Appends each number to the first volume and then to the second, or answers the file `idle` with `resting`. */
 const COUNT =
   'trap "exit 0" TERM; httpd -p 80 -h /a; n=$(cat /a/log | busybox wc -l); echo "$n $(cat /b/log | busybox wc -l)"; ' +
-  'while sleep 0.05; do [ -e /idle ] && continue; n=$((n + 1)); echo $n >>/a/log; echo $n >>/b/log; done'
+  'while sleep 0.05; do [ -e /idle ] && echo >/resting && continue; ' +
+  'n=$((n + 1)); echo $n >>/a/log; echo $n >>/b/log; done'
 let cluster: TestCluster
 let m1: TestHost
 
@@ -66,7 +67,8 @@ async function foundAtStart({ host, container }: RunningTask): Promise<readonly 
 
 /** Stops the counting, and returns the last number. */
 async function rest(task: RunningTask): Promise<number> {
-  return Number(await shell(task, 'echo >/idle; sleep 0.5; cat /b/log | busybox wc -l'))
+  const stop = 'busybox rm -f /resting; echo >/idle; until [ -e /resting ]; do sleep 0.05; done'
+  return Number(await shell(task, `${stop}; cat /b/log | busybox wc -l`))
 }
 
 /** Returns a function that asks the task's server from its own machine, without the help of essaimd. */
@@ -77,8 +79,9 @@ async function createProbe({ host, container }: RunningTask): Promise<() => Prom
     '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}',
     container,
   )
+  // A fence drops the connection. A snapshot only delays the answer, for as long as the disk needs.
   const answers = (): Promise<boolean> =>
-    host.host.run(['curl', '-fsS', '--max-time', '2', `http://${address}/log`]).then(
+    host.host.run(['curl', '-fsS', '--connect-timeout', '2', '--max-time', '20', `http://${address}/log`]).then(
       () => true,
       () => false,
     )

@@ -246,7 +246,7 @@ test('the audit log names user, address, object and result, has no secrets, and 
     /volume remove +shop_data +ok/,
   ]
   const onM1 = `export DOCKER_HOST=unix://${m1.socket}\n`
-  await eventually('m1 to have the log', async () => (await users.run('local', onM1 + command)).includes('shop_data'))
+  await eventually('m1 to have the log', async () => /shop_data +ok/.test(await users.run('local', onM1 + command)))
   await Promise.all([m2.killDaemon('SIGKILL'), m1.killDaemon('SIGTERM')])
   await m1.startDaemon()
   const log = await eventually('m1 to answer', () => users.run('local', `${onM1}essaim audit --tail 10000`))

@@ -180,7 +180,8 @@ test('a new container does not start while the old one of its slot still runs, e
   const script = 'trap "sleep 3; echo stop >> /data/log; exit" TERM; echo start >> /data/log; sleep 600 & wait'
   const flags = ['--stop-grace-period', '60s', '--entrypoint', `sh -c '${script}'`, '--no-healthcheck']
   await create('slow', ...flags)
-  await running('slow')
+  // The first process ignores the stop signal until it has set its trap.
+  await shell(await running('slow'), 'until [ -s /data/log ]; do sleep 0.05; done')
   await m1.docker('service', 'rm', 'slow')
   await create('slow', ...flags)
   const task = await running('slow')
