@@ -28,6 +28,8 @@ export interface CallOptions {
   /** Sent as JSON. */
   readonly body?: unknown
   readonly signal?: AbortSignal | undefined
+  /** Asks the leader, and fails without one. By default, the manager that gets a read answers it. */
+  readonly fromLeader?: boolean
   /** `messages` calls it when the stream has begun. */
   readonly onOpen?: () => void
 }
@@ -45,11 +47,19 @@ export const api = {
 }
 
 /** Resolves when the headers of a successful answer have arrived. */
-async function raw(method: string, path: string, { query, body, signal }: CallOptions = {}): Promise<Response> {
+async function raw(
+  method: string,
+  path: string,
+  { query, body, signal, fromLeader }: CallOptions = {},
+): Promise<Response> {
   const token = readToken()
   const response = await fetch(`${PREFIX}${path}${formatQuery(query)}`, {
     method,
-    headers: { Authorization: `Bearer ${token}`, 'Content-Type': 'application/json', [ALLOW_STALE_HEADER]: '1' },
+    headers: {
+      Authorization: `Bearer ${token}`,
+      'Content-Type': 'application/json',
+      ...(!fromLeader && { [ALLOW_STALE_HEADER]: '1' }),
+    },
     body: body === undefined ? null : JSON.stringify(body),
     signal: signal ?? null,
   }).catch(() => failConnection(signal))

@@ -119,11 +119,18 @@ export interface VolumeDetails {
   readonly backup: string;
   /** Of the nodes with copies, by id. */
   readonly hostnames: { [key: string]: string };
+  /** How far each copy is behind, by node id. Only the leader knows it, and only while the owner reports. */
+  readonly lagsMs: { [key: string]: number };
 }
 
 export interface VolumeDetails_HostnamesEntry {
   readonly key: string;
   readonly value: string;
+}
+
+export interface VolumeDetails_LagsMsEntry {
+  readonly key: string;
+  readonly value: number;
 }
 
 export interface VolumeList {
@@ -971,7 +978,16 @@ export const UpdateClusterRequest = {
 };
 
 function createBaseVolumeDetails(): VolumeDetails {
-  return { volume: undefined, status: "", users: [], inUse: false, mustMove: false, backup: "", hostnames: {} };
+  return {
+    volume: undefined,
+    status: "",
+    users: [],
+    inUse: false,
+    mustMove: false,
+    backup: "",
+    hostnames: {},
+    lagsMs: {},
+  };
 }
 
 export const VolumeDetails = {
@@ -996,6 +1012,9 @@ export const VolumeDetails = {
     }
     Object.entries(message.hostnames).forEach(([key, value]) => {
       VolumeDetails_HostnamesEntry.encode({ key: key as any, value }, writer.uint32(322).fork()).ldelim();
+    });
+    Object.entries(message.lagsMs).forEach(([key, value]) => {
+      VolumeDetails_LagsMsEntry.encode({ key: key as any, value }, writer.uint32(330).fork()).ldelim();
     });
     return writer;
   },
@@ -1059,6 +1078,16 @@ export const VolumeDetails = {
             message.hostnames[entry40.key] = entry40.value;
           }
           continue;
+        case 41:
+          if (tag !== 330) {
+            break;
+          }
+
+          const entry41 = VolumeDetails_LagsMsEntry.decode(reader, reader.uint32());
+          if (entry41.value !== undefined) {
+            message.lagsMs[entry41.key] = entry41.value;
+          }
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -1090,6 +1119,12 @@ export const VolumeDetails = {
       },
       {},
     );
+    message.lagsMs = Object.entries(object.lagsMs ?? {}).reduce<{ [key: string]: number }>((acc, [key, value]) => {
+      if (value !== undefined) {
+        acc[key] = globalThis.Number(value);
+      }
+      return acc;
+    }, {});
     return message;
   },
 };
@@ -1146,6 +1181,62 @@ export const VolumeDetails_HostnamesEntry = {
     const message = createBaseVolumeDetails_HostnamesEntry() as any;
     message.key = object.key ?? "";
     message.value = object.value ?? "";
+    return message;
+  },
+};
+
+function createBaseVolumeDetails_LagsMsEntry(): VolumeDetails_LagsMsEntry {
+  return { key: "", value: 0 };
+}
+
+export const VolumeDetails_LagsMsEntry = {
+  encode(message: VolumeDetails_LagsMsEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== 0) {
+      writer.uint32(16).int64(message.value);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): VolumeDetails_LagsMsEntry {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseVolumeDetails_LagsMsEntry() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.value = safeInteger(reader.int64() as unknown as number);
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<VolumeDetails_LagsMsEntry>): VolumeDetails_LagsMsEntry {
+    return VolumeDetails_LagsMsEntry.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<VolumeDetails_LagsMsEntry>): VolumeDetails_LagsMsEntry {
+    const message = createBaseVolumeDetails_LagsMsEntry() as any;
+    message.key = object.key ?? "";
+    message.value = object.value ?? 0;
     return message;
   },
 };

@@ -95,4 +95,6 @@ export interface ServiceVersion {
   readonly Current: boolean
   /** Compared with the version before. Empty for the oldest one. */
   readonly Changes: readonly FieldChange[]
+  /** What a rollback to this version would change now. */
+  readonly RollbackChanges: readonly FieldChange[]
 }

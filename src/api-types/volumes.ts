@@ -74,6 +74,8 @@ export interface VolumeReplication {
     readonly Node: string
     /** It is at most `max-lag` behind. */
     readonly Current: boolean
+    /** How far it is behind. -1 if that is unknown, also in a stale read that a follower answers. */
+    readonly LagSeconds: number
     /** It takes over by itself if the volume's node fails. */
     readonly MayTakeOver: boolean
   }[]

@@ -185,6 +185,7 @@ class ComposedManager implements Manager {
           clock: store.clock,
           random,
           logBroker: this.#logBroker,
+          replication: this.#replication,
         }),
         watchHappenings: this.#history.watch,
         ...this.#tagQueries.handlers,

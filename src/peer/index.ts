@@ -9,4 +9,5 @@
  */
 export type { CallName } from './authorisation.ts'
 export type * from './contract.ts'
+export { toShareMs } from './limits.ts'
 export { PeerLayer } from './peer-layer.ts'

@@ -39,3 +39,9 @@ export const MAX_NODE_PORT_CONNECTIONS = 1_024
  * router, and closes it about 10 s later if the other machine is gone.
  */
 export const KEEP_ALIVE_MS = 10_000
+
+/**
+ * Asking all nodes costs a manager a TLS handshake for each. So callers that repeat a question share its answers for
+ * longer in a larger cluster: 0.3 seconds per node, but at most half a minute.
+ */
+export const toShareMs = (nodes: number, leastMs: number): number => Math.max(leastMs, Math.min(300 * nodes, 30_000))

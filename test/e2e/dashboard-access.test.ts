@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { after, afterEach, before, test } from 'node:test'
 import type { Page } from 'playwright-core'
 import type { DashboardSession } from '../../src/api-types/dashboard.ts'
+import { hashSecret } from '../../src/dashboard/index.ts'
 import { findViolations, LocalDashboard, TestBrowser } from '../kit/browser.ts'
 import { eventually, ROOT, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { commandsOf } from '../kit/page.ts'
@@ -243,6 +244,18 @@ test('neither the cookie nor the token alone is a session, and a sibling domain 
   )
   assert.equal((await refused).status(), 403)
   assert.ok(await tryShell(page, SITE, execId, token))
+})
+
+test('no key can sign a token: a stored hash, a changed token and that of another dashboard are refused', async () => {
+  using local = await LocalDashboard.start(['-H', `unix://${m2.socket}`])
+  const [page, other] = [await logIn('ana'), await open(await local.link())]
+  const token = (await readToken(page)) + (await readCookie(page)).value
+  const whoami = (bearer: string) => curl(m2, `${SITE}/v1.55/whoami`, '-H', `Authorization: Bearer ${bearer}`)
+  assert.match(await whoami(token), /"Name":"ana"/)
+  for (const forged of [hashSecret(token), (await findOwnSession(page)).ID, `${token}A`, await readToken(other)])
+    assert.match(await whoami(forged), /session has ended/)
+  const refused = await fetch(`${local.origin}/v1.55/whoami`, { headers: { Authorization: `Bearer ${token}` } })
+  assert.equal(refused.status, 401)
 })
 
 test('an ended session loses its page and its shell, and users see only their own sessions', async () => {

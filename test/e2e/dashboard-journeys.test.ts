@@ -10,12 +10,11 @@ import { backupsOf, inTask } from '../kit/backup-cluster.ts'
 import { findViolations, LocalDashboard, TestBrowser } from '../kit/browser.ts'
 import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { TestUsers } from '../kit/users.ts'
-import { runningTask } from '../kit/volumes.ts'
+import { runningTask, volumesNamed } from '../kit/volumes.ts'
 
 const ROLES = ['admin', 'deployer', 'viewer'] as const
 type Role = (typeof ROLES)[number]
 const GRANTS = { admin: '', deployer: '--stack shop --domain shop.example.org', viewer: '--stack shop' }
-const AXE_RUNS = 3
 
 const SHOP = `services:
   web:
@@ -102,20 +101,26 @@ async function see(within: Page | Locator, text: string | RegExp): Promise<void>
   }
 }
 
-/** Pages are live, so axe may catch one in the middle of a change. A real violation is there in every run. */
 async function checkAccessibility(page: Page): Promise<void> {
-  let found: readonly string[] = []
-  for (let run = 0; run < AXE_RUNS; run += 1) {
-    await page.getByRole('heading', { level: 1, includeHidden: true }).waitFor()
-    await page.locator('.loading').first().waitFor({ state: 'detached' })
-    found = await findViolations(page)
-    if (found.length === 0) return
-  }
-  violations.push(...found.map((text) => `${page.url()}: ${text}`))
+  violations.push(...(await findViolations(page)).map((text) => `${page.url()}: ${text}`))
 }
 
 async function enterShop(page: Page, text: string): Promise<void> {
   await page.getByRole('textbox', { name: 'Compose file', exact: true }).fill(text)
+}
+
+/** Drops files on the editor as the desktop would, so that the browser's own handling takes part. */
+async function dropFiles(page: Page, contents: Readonly<Record<string, string>>): Promise<void> {
+  for (const [name, content] of Object.entries(contents)) users.write(name, content)
+  const data = {
+    items: [],
+    files: Object.keys(contents).map((name) => join(users.folder, name)),
+    dragOperationsMask: 1,
+  }
+  const { x, y } = (await page.locator('.editor').boundingBox())!
+  const devtools = await page.context().newCDPSession(page)
+  for (const type of ['dragEnter', 'dragOver', 'drop'] as const)
+    await devtools.send('Input.dispatchDragEvent', { type, x: x + 200, y: y + 100, data })
 }
 
 test('a deployer pastes a Compose file, corrects its mistakes, sees what would change, and deploys it', async () => {
@@ -148,13 +153,15 @@ test('a deployer pastes a Compose file, corrects its mistakes, sees what would c
   )
 })
 
-test("the diff of a deployer's stack is empty for the same file, and names the field that was edited", async () => {
+test("the diff of a deployer's stack is empty for the same file, and names the field that a dropped file changes", async () => {
   const page = await visit('deployer', 'stacks/shop?tab=deploy')
   await click(page, 'button', 'Show what would change')
   await see(page, 'Nothing would change')
   await click(page, 'button', 'Cancel')
-  await enterShop(page, SHOP.replace('replicas: 2', 'replicas: 3'))
-  await page.getByLabel('Variables').fill('TOKEN=hunter3')
+  await page.getByRole('dialog').waitFor({ state: 'detached' })
+  await dropFiles(page, { 'compose.yml': SHOP.replace('replicas: 2', 'replicas: 3'), '.env': 'TOKEN=hunter3' })
+  await see(page.locator('.editor'), 'replicas: 3')
+  assert.equal(await page.getByLabel('Variables').inputValue(), 'TOKEN=hunter3')
   await click(page, 'button', 'Show what would change')
   await see(page, /deploy\.replicas\s*2 → 3/)
   await see(page, 'replaces its tasks')
@@ -177,6 +184,8 @@ test('a viewer watches the update that a deployer starts, and its rollback', asy
   await checkAccessibility(watcher)
   assert.equal(await watcher.getByRole('button', { name: 'Roll back' }).count(), 0)
   await click(page, 'button', 'Roll back')
+  await see(page.getByRole('dialog'), 'Image shop:2 → shop:1')
+  await checkAccessibility(page)
   await click(page.getByRole('dialog'), 'button', 'Roll back')
   await see(watcher.getByRole('main').locator('header'), /shop:1$/)
   await m2.docker('service', 'update', '--detach', '--update-delay', '0s', 'shop_web')
@@ -224,9 +233,14 @@ test('a deployer opens a shell in a task on another node', async () => {
   assert.equal(await m2.docker('exec', 'shop_db.1', 'cat', '/data/answer'), '42')
 })
 
-test('an admin sees what the loss of a node would cost', async () => {
+test('an admin sees the plots of a node, and what its loss would cost', async () => {
   const page = await visit('admin', 'nodes')
   await click(page, 'link', 'm3')
+  await page
+    .getByRole('img', { name: /^Memory: used at most [1-9]/ })
+    .locator('canvas')
+    .waitFor()
+  await checkAccessibility(page)
   await click(page, 'link', 'If it fails')
   await see(page, 'shop_db.1 would be down.')
   await see(page, 'This node has the only copy.')
@@ -270,14 +284,53 @@ test('an admin backs up a volume, and restores it', async () => {
   await click(page.getByRole('dialog'), 'button', 'Back up')
   await page.getByRole('dialog').waitFor({ state: 'detached' })
   await inTask(m2, 'shop_db', 'echo damaged > /data/orders')
-  await page
-    .getByRole('button', { name: /^Restore/ })
-    .first()
-    .click()
+  // The first button may still be that of an earlier backup.
+  await eventually('the page to list all backups', async () => {
+    const { Backups } = await backupsOf(m2, 'shop_data')
+    return (
+      (await page.locator('tbody time').first().getAttribute('datetime')) === new Date(Backups.at(-1)!.Time).toJSON()
+    )
+  })
+  await click(page, 'button', 'Restore')
   await see(page.getByRole('dialog'), 'no longer see what was written after')
   await checkAccessibility(page)
   await click(page.getByRole('dialog'), 'button', 'Restore')
   await eventually('the old data', async () => (await inTask(m2, 'shop_db', 'cat /data/orders')) === 'good', 120_000)
+})
+
+test('an admin moves a volume, and cancels the move', async () => {
+  // The task ignores SIGTERM, so the move cannot finish.
+  const flags = '--name notes --mount src=notes,dst=/data --stop-grace-period 1h --no-healthcheck'
+  await users.run('local', `docker service create -d ${flags} bank:1 sleep 100000`)
+  await inTask(m2, 'notes', 'echo kept > /data/note')
+  await m2.docker('node', 'update', '--availability', 'active', 'm3')
+  const page = await visit('admin', 'volumes/notes')
+  await click(page, 'button', 'Move')
+  await click(page.getByRole('dialog'), 'button', 'Move')
+  await click(page, 'button', 'Stop it')
+  await checkAccessibility(page)
+  await click(page.getByRole('dialog'), 'button', 'Stop it')
+  await eventually('the end of the move', async () => (await volumesNamed(m2, 'notes'))[0]?.Operation === null)
+  assert.deepEqual(
+    (await volumesNamed(m2, 'notes')).map(({ Node }) => Node),
+    ['m2'],
+  )
+})
+
+test('an admin restores a volume that was removed', async () => {
+  const container = await m2.docker('ps', '--quiet', '--filter', 'name=notes')
+  await users.run('local', `essaim backup now notes\ndocker service rm notes\ndocker kill ${container}`)
+  await eventually('the removal', () => users.run('local', 'essaim volume rm notes'))
+  const page = await visit('admin', 'volumes')
+  await click(page.getByRole('table', { name: 'Removed volumes' }), 'link', 'notes')
+  await click(page, 'button', 'Restore')
+  await checkAccessibility(page)
+  await click(page.getByRole('dialog'), 'button', 'Restore')
+  await see(page.getByRole('table', { name: 'Volumes', exact: true }), 'notes')
+  const [restored] = await volumesNamed(m2, 'notes')
+  const read = ['run', '--rm', '--volume', 'notes:/data', 'bank:1', 'cat', '/data/note']
+  await page.getByRole('dialog').waitFor({ state: 'detached' })
+  assert.equal(await cluster.host(restored!.Node).docker(...read), 'kept')
 })
 
 /** Views that no link of the navigation leads to. */

@@ -1,4 +1,4 @@
-/** The dashboard's frame in Chromium: the live map, Ctrl+K, and a lost connection. */
+/** The dashboard's frame in Chromium: the live map, Ctrl+K, a repair, and a lost connection. */
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import type { Page } from 'playwright-core'
@@ -30,9 +30,14 @@ test('the map shows tasks that start and stop, and pointing at a cell marks the 
   await awaitCells(page, '.running[data-service=mail]', 1)
   await manager.docker('service', 'scale', '--detach', 'web=3')
   await awaitCells(page, '.running[data-service=web]', 3)
-  await page.locator('.cell[data-service=web]').first().hover()
-  await awaitCells(page, '[data-kin]', 3)
-  assert.equal(await page.locator('.cell[data-kin][data-service=web]').count(), 3)
+  // A problem that comes or goes moves the map away under the pointer.
+  await eventually('the marks', async () => {
+    await page.locator('.cell[data-service=web]').first().hover()
+    const marked = await page.evaluate(
+      '[...document.querySelectorAll("[data-kin]")].map((cell) => cell.dataset.service)',
+    )
+    return String(marked) === 'web,web,web'
+  })
   await manager.docker('service', 'scale', '--detach', 'web=1')
   await awaitCells(page, '[data-service=web]', 1)
 })
@@ -46,6 +51,35 @@ test('Ctrl+K leads to an action of a service with the keyboard alone', async () 
   assert.deepEqual(await findViolations(page), [])
   await page.keyboard.press('Enter')
   await page.getByRole('dialog', { name: 'Scale mail' }).waitFor()
+})
+
+test('Ctrl+K finds images, and tasks by their name or id', async () => {
+  await using page = await browser.open(await dashboard.link())
+  const taskId = await page.locator('.cell[data-service=mail]').first().getAttribute('data-task')
+  await page.keyboard.press('Control+k')
+  for (const [query, name] of [
+    ['demo:1', 'demo:1 Image'],
+    ['web.', /^web\.\d Task on m1/],
+    [taskId!, 'mail.1 Task on m1'],
+  ] as const) {
+    await page.getByRole('combobox', { name: 'Search' }).fill(query)
+    await page.getByRole('option', { name, selected: true }).waitFor()
+  }
+})
+
+test('a service that runs out of memory is repaired from the overview', async (context) => {
+  // dd reads 40 MiB, and then waits for a reader of the pipe.
+  const command = ['sh', '-c', 'mkfifo /pipe; exec 3<>/pipe; exec dd if=/dev/zero of=/pipe bs=40M count=1']
+  const flags = '--detach --name greedy --limit-memory 16M --restart-delay 1s --stop-grace-period 0s --no-healthcheck'
+  await manager.docker('service', 'create', ...flags.split(' '), 'demo:1', ...command)
+  context.after(() => manager.docker('service', 'rm', 'greedy'))
+  await using page = await browser.open(await dashboard.link())
+  await page.getByRole('link', { name: 'Raise the limit' }).click()
+  await page.getByLabel('Memory limit').fill('128')
+  await page.getByText('essaim service update --limit-memory 128M greedy').waitFor()
+  assert.deepEqual(await findViolations(page), [])
+  await page.getByRole('button', { name: 'Update' }).click()
+  await eventually('dd to write', () => manager.docker('exec', 'greedy.1', 'timeout', '2', 'head', '-c', '1', '/pipe'))
 })
 
 test('the page says that its connection is lost, keeps the old data, and follows the cluster again afterwards', async () => {

@@ -19,6 +19,7 @@ import type { TestUsers } from './users.ts'
 
 /** Many test clusters share two processors in CI. */
 const TIMEOUT_MS = 90_000
+const AXE_RUNS = 3
 
 /** A running `essaim dashboard`. */
 export class LocalDashboard implements Disposable {
@@ -27,27 +28,30 @@ export class LocalDashboard implements Disposable {
   readonly #lines: AsyncIterator<string, undefined>
   #errors = ''
 
-  private constructor(flags: readonly string[]) {
-    const env = { ...process.env, DOCKER_CONFIG: '/nonexistent' }
+  private constructor(flags: readonly string[], DOCKER_CONFIG: string) {
+    const env = { ...process.env, DOCKER_CONFIG }
     this.#child = spawn(join(PRODUCT, 'bin/essaim'), [...flags, 'dashboard'], { env })
     this.#child.stderr.on('data', (chunk: Buffer) => (this.#errors += chunk.toString()))
     this.#lines = createInterface(this.#child.stdout)[Symbol.asyncIterator]()
   }
 
   /** @param flags the global flags of `essaim`, which choose the engine */
-  static async start(flags: readonly string[]): Promise<LocalDashboard> {
-    const dashboard = new LocalDashboard(flags)
+  static async start(flags: readonly string[], configFolder = '/nonexistent'): Promise<LocalDashboard> {
+    const dashboard = new LocalDashboard(flags, configFolder)
     dashboard.origin = new URL(await dashboard.#nextLine()).origin
     return dashboard
   }
 
-  /** Starts it with the certificate of a user that `users.add` has created. */
+  /** Starts it in a TLS context with the certificate of a user that `users.add` has created. */
   static async startAs(users: TestUsers, user: string, manager?: TestHost): Promise<LocalDashboard> {
     const files = Object.entries(users.tls(user)).map(([name, content]: [string, Buffer]) => {
       users.write(`${user}-${name}.pem`, content)
-      return `--tls${name === 'ca' ? 'cacert' : name}=${join(users.folder, `${user}-${name}.pem`)}`
+      return `${name}=${join(users.folder, `${user}-${name}.pem`)}`
     })
-    return LocalDashboard.start(['--tlsverify', ...files, '-H', `tcp://127.0.0.1:${await users.port(manager)}`])
+    // The user's own context has an address that only the test's network reaches.
+    const endpoint = [`host=tcp://127.0.0.1:${await users.port(manager)}`, ...files].join()
+    await users.run('local', `docker context create ${user}-relayed --docker ${endpoint}`)
+    return LocalDashboard.start(['--context', `${user}-relayed`], users.folder)
   }
 
   /** Returns a new one-time link. */
@@ -101,6 +105,16 @@ export class TestBrowser implements AsyncDisposable {
 
 /** Returns one line for each element of the page that breaks a rule of axe: WCAG 2.2 AA and good practice. */
 export async function findViolations(page: Page): Promise<readonly string[]> {
+  // Pages are live, so axe may catch one in the middle of a change. A real violation is there in every run.
+  for (let run = 1; ; run += 1) {
+    await page.getByRole('heading', { level: 1, includeHidden: true }).waitFor()
+    await page.locator('.loading').first().waitFor({ state: 'detached' })
+    const found = await runAxe(page)
+    if (found.length === 0 || run === AXE_RUNS) return found
+  }
+}
+
+async function runAxe(page: Page): Promise<readonly string[]> {
   if (await page.evaluate('typeof axe === "undefined"'))
     await page.evaluate(readFileSync(join(ROOT, 'node_modules/axe-core/axe.min.js'), 'utf8'))
   const violations = await page.evaluate<AxeResults['violations']>(

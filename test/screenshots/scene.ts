@@ -34,6 +34,11 @@ export async function deployStacks(cluster: TestCluster): Promise<void> {
     // Four nodes on one machine may be slow, and only the one that is switched off shall count as down.
     'docker swarm update --dispatcher-heartbeat 5s',
     'essaim http enable',
+    'echo "worker_processes 2;" | docker config create web.conf -',
+    'essaim api enable',
+    `essaim user add ana --role deployer --stack shop --output ${manager.host.stateDir}/ana`,
+    `essaim user add support --role viewer --output ${manager.host.stateDir}/support`,
+    'essaim alert add https://hooks.slack.com/services/T0/B0/KEY',
     `essaim backup enable --to rest:http://${cluster.network.gateway}:${BACKUP_PORT}/shop`,
     ...['shop', 'blog', 'ops'].map(
       (name) => `docker stack deploy -d -c ${import.meta.dirname}/stacks/${name}.yml ${name}`,
@@ -51,7 +56,11 @@ export async function work(cluster: TestCluster): Promise<void> {
   await Promise.all([
     manager.docker('service', 'update', '--image', 'shop/web:1.9.0', 'shop_web'),
     protectedVolume(manager, 'blog_uploads', TIMEOUT_MS).then(() =>
-      shell(manager, 'essaim backup now shop_db shop_cache blog_uploads'),
+      shell(
+        manager,
+        `docker exec blog_media.1 sh -c 'head -c 9000000 /dev/urandom >/data/photos'`,
+        'essaim backup now shop_db shop_cache blog_uploads ops_spool',
+      ),
     ),
   ])
 }
@@ -64,12 +73,13 @@ export function sendTraffic(cluster: TestCluster): Disposable {
   return { [Symbol.dispose]: () => void child.kill() }
 }
 
-/** Releases a version that crashes, and switches a machine off. */
+/** Releases a version that crashes and one that needs too much memory, and switches a machine off. */
 export async function causeTrouble(cluster: TestCluster): Promise<void> {
   const manager = cluster.host('paris-1')
   const crash = `echo '{"level":"error","msg":"cannot connect to payments.example.org: connection refused"}' >&2; exit 1`
   const flags = '--detach --update-parallelism 0 --update-failure-action continue --restart-delay 2s'.split(' ')
   await manager.docker('service', 'update', ...flags, '--args', `sh -c ${JSON.stringify(crash)}`, 'shop_orders')
+  await manager.docker('service', 'update', ...flags, '--limit-memory=32M', '--args=tail /dev/zero', 'blog_search')
   await cluster.host('lyon-1').host.kill()
   await eventually('the problems to be reported', async () => {
     const kinds = ((await manager.api('GET', '/status')).body as ClusterStatus).Problems.map(({ Kind }) => Kind)

@@ -1,30 +1,37 @@
 /** The dialog of Ctrl+K. It follows the combobox pattern of WAI-ARIA. */
 import { useEffect, useState } from 'preact/hooks'
 import type { UserRole } from '../../../src/api-types/users.ts'
-import { useNodes, useServices, useVolumes } from '../data/cluster.ts'
+import { useNodes, useServices, useTasks, useVolumes } from '../data/cluster.ts'
 import { useLive } from '../data/live.ts'
 import { hasRole, useMay, useUser } from '../data/user.ts'
 import { Icon, useModal } from '../ui/index.ts'
 import { navigate } from './router.ts'
 import { listEntries, search, type Entry } from './search.ts'
 
-type Named = readonly { readonly Name?: string; readonly Spec?: { readonly Name?: string } }[]
+type Named = readonly {
+  readonly Name?: string
+  readonly Spec?: { readonly Name?: string }
+  readonly RepoTags?: readonly string[] | null
+}[]
 
 function useNames(path: string, role: UserRole): readonly string[] {
   const objects = useLive<Named>(useMay(role) ? path : undefined).data ?? []
-  return objects.map(({ Name, Spec }) => Name ?? Spec?.Name ?? '')
+  return objects.flatMap(({ Name, Spec, RepoTags }) => Name ?? Spec?.Name ?? RepoTags ?? [])
 }
 
 function useResults(query: string): readonly Entry[] {
   const user = useUser()
   const entries = listEntries({
     services: useServices().data ?? [],
+    tasks: useTasks().data ?? [],
     nodes: useNodes().data ?? [],
     volumes: useVolumes().data ?? [],
     listed: {
       Network: useNames('/networks', 'viewer'),
+      Image: useNames('/images/json', 'deployer'),
       Secret: useNames('/secrets', 'deployer'),
       Config: useNames('/configs', 'deployer'),
+      'Alert target': useNames('/alerts', 'admin'),
       User: useNames('/users', 'admin'),
     },
   })
@@ -62,7 +69,7 @@ export function Palette({ onClose }: { readonly onClose: () => void }) {
         aria-expanded
         aria-controls="results"
         aria-activedescendant={`result-${index}`}
-        placeholder="Find a service, node, volume or action…"
+        placeholder="Find any object or action…"
         value={query}
         onInput={({ currentTarget }) => setState({ query: currentTarget.value, index: 0 })}
         onKeyDown={onKeyDown}

@@ -25,6 +25,7 @@ export function Sidebar({ onSearch }: { readonly onSearch: () => void }) {
       <button type="button" class="button menu" aria-expanded={isOpen} onClick={() => setOpen(!isOpen)}>
         <Icon name={isOpen ? 'close' : 'menu'} />
         Menu
+        {!isOpen && <ProblemCount />}
       </button>
       <nav aria-label="Pages" onClick={() => setOpen(false)}>
         {PAGES.map(({ page, title, icon }) => (

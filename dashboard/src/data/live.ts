@@ -13,8 +13,10 @@ const DEFAULT_EVERY_MS = 10_000
 const REQUEST_TIMEOUT_MS = 30_000
 /** Events come in bursts. One request serves all that arrive within this time. */
 const BURST_MS = 200
-/** Resources that nobody shows are kept, so that going back is instant. Beyond this number, they are dropped. */
-const MAX_UNUSED = 30
+/** What is loaded before the stream of events begins must be loaded again. So the first requests wait for it. */
+const FIRST_STREAM_MS = 500
+/** Resources that nobody shows are kept for this time, so that going back is instant. Older data would mislead. */
+const KEEP_UNUSED_MS = 20_000
 
 export interface Live<T> {
   /** The last answer. Undefined until the first one has come. */
@@ -35,9 +37,12 @@ export interface LiveOptions {
 /** Loads a resource. `events` are those since `previous` was loaded; undefined asks for everything. */
 export type Loader<T> = (signal: AbortSignal, previous?: T, events?: readonly ClusterEvent[]) => Promise<T>
 
+let hasBegun = false
+
 class Resource<T> {
   readonly state = new Store<Live<T>>({})
   users = 0
+  unusedSinceMs = Date.now()
   readonly #load: Loader<T>
   readonly #options: LiveOptions
   /** Events that the data does not reflect yet. Undefined if some may have been missed. */
@@ -70,7 +75,7 @@ class Resource<T> {
   }
 
   async #run(): Promise<void> {
-    if (this.#isLoading || this.users === 0 || document.hidden) return
+    if (!hasBegun || this.#isLoading || this.users === 0 || document.hidden) return
     const events = this.#events
     this.#events = []
     this.#isLoading = true
@@ -110,16 +115,23 @@ export function refresh(): void {
   for (const resource of resources.values()) resource.reload()
 }
 
+function begin(): void {
+  hasBegun = true
+  refresh()
+}
+
 onEvent((event) => resources.forEach((resource) => resource.notify(event)))
 // Events may have been missed before a connection.
-connection.subscribe(() => connection.value.state === 'live' && refresh())
+connection.subscribe(() => connection.value.state === 'live' && begin())
 document.addEventListener('visibilitychange', refresh)
 
 function findResource<T>(key: string, load: Loader<T>, options: LiveOptions): Resource<T> {
+  // Without a connection, old data is all there is, and the frame marks it.
+  if (connection.value.state === 'live')
+    for (const [name, { users, unusedSinceMs }] of resources)
+      if (users === 0 && Date.now() - unusedSinceMs > KEEP_UNUSED_MS) resources.delete(name)
   const known = resources.get(key)
   if (known) return known as Resource<T>
-  const unused = [...resources].filter(([, { users }]) => users === 0)
-  for (const [old] of unused.slice(0, -MAX_UNUSED)) resources.delete(old)
   const resource = new Resource(load, options)
   resources.set(key, resource as Resource<unknown>)
   return resource
@@ -132,8 +144,13 @@ export function useLoader<T>(key: string | undefined, load: Loader<T>, options: 
     if (resource === undefined) return undefined
     resource.users += 1
     if (resource.users === 1) resource.reload()
+    if (!hasBegun) setTimeout(() => hasBegun || begin(), FIRST_STREAM_MS)
     // The next page often needs the same data, and must not find it unused in between.
-    return () => void setTimeout(() => (resource.users -= 1), BURST_MS)
+    return () =>
+      void setTimeout(() => {
+        resource.users -= 1
+        resource.unusedSinceMs = Date.now()
+      }, BURST_MS)
   }, [resource])
   return useStore<Live<T>>(resource?.state ?? NOTHING)
 }

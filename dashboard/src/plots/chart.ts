@@ -51,7 +51,7 @@ function toAxes({ format, isBytes }: Panel): uPlot.Axis[] {
     {
       ...shared,
       size: 24,
-      space: 70,
+      space: 52,
       grid: { show: false },
       values: (_chart, ticks, _axis, _space, stepS) => ticks.map((tick) => formatTick(tick, stepS)),
     },

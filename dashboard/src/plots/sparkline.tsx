@@ -1,10 +1,10 @@
-import type { ComponentChildren } from 'preact'
-import type { MetricsHistory, Series } from '../../../src/api-types/metrics.ts'
+import type { MetricsHistory, Series, Usage } from '../../../src/api-types/metrics.ts'
 import { useLive } from '../data/live.ts'
+import { formatBytes, formatCores, type Column } from '../ui/index.ts'
 import './plots.css'
 
 const WIDTH = 72
-const HEIGHT = 20
+const HEIGHT = 16
 
 /** Returns the last half hour of processors and memory, for sparklines. */
 export function useShapes(subject: Readonly<Record<string, string>>): readonly Series[] {
@@ -12,27 +12,58 @@ export function useShapes(subject: Readonly<Record<string, string>>): readonly S
   return useLive<MetricsHistory>(`/metrics/series?${query}`, { everyMs: 60_000 }).data?.Series ?? []
 }
 
-interface SparklineProps {
-  readonly values: readonly (number | null)[] | undefined
-  /** The current value, with its unit. */
-  readonly children: ComponentChildren
+/** `minTop` is the least height of the scale, so that noise does not look like load. */
+const MEASURES = [
+  { title: 'CPU', metric: 'Cpu', format: formatCores, minTop: 0.02 },
+  { title: 'Memory', metric: 'Memory', format: formatBytes, minTop: 4 * 2 ** 20 },
+] as const
+
+/** Returns the columns CPU and Memory, each with the current value and its sparkline. */
+export function createUsageColumns<Row>(
+  findUsage: (row: Row) => Usage | undefined,
+  findShape: (row: Row) => Series['Values'] | undefined,
+): readonly Column<Row>[] {
+  return MEASURES.map(({ title, metric, format, minTop }) => ({
+    title,
+    number: true,
+    wideOnly: true,
+    sortBy: (row) => findUsage(row)?.[metric] ?? -1,
+    cell(row) {
+      const value = findUsage(row)?.[metric]
+      return (
+        <span class={`sparkline ${metric}`}>
+          <Sparkline values={(value !== undefined && findShape(row)?.[metric]) || []} minTop={minTop} />
+          <span>{value === undefined ? '–' : format(value)}</span>
+        </span>
+      )
+    },
+  }))
 }
 
-/** Shows the shape of a series since its first value, beside its number. It starts at zero, and has gaps where values are null. */
-export function Sparkline({ values: all = [], children }: SparklineProps) {
-  const values = all.slice(all.findIndex((value) => value !== null))
-  const top = Math.max(...values.map((value) => value ?? 0)) || 1
-  const path = values.map((value, index) => {
-    if (value === null) return ''
-    const point = `${((index / Math.max(values.length - 1, 1)) * WIDTH).toFixed(1)} ${(HEIGHT - 1 - (value / top) * (HEIGHT - 2)).toFixed(1)}`
-    return (values[index - 1] ?? null) === null ? `M${point}h0` : `L${point}`
-  })
+/** Shows the shape of a series since its first value. It starts at zero, and has gaps where values are null. */
+function Sparkline({ values: all, minTop }: { readonly values: readonly (number | null)[]; readonly minTop: number }) {
+  const values = all.slice(
+    all.findIndex((value) => value !== null),
+    all.findLastIndex((value) => value !== null) + 1,
+  )
+  const top = Math.max(minTop, ...values.map((value) => 1.2 * (value ?? 0)))
+  const points = values.map((value, index) =>
+    value === null
+      ? '|'
+      : `${((index / (values.length - 1)) * WIDTH).toFixed(1)},${(HEIGHT * (1 - value / top)).toFixed(1)}`,
+  )
+  const runs =
+    values.length < 2
+      ? []
+      : points
+          .join(' ')
+          .split('|')
+          .map((run) => run.trim())
+          .filter(Boolean)
   return (
-    <span class="sparkline">
-      <svg width={WIDTH} height={HEIGHT} aria-hidden="true">
-        {values.length > 1 && <path d={path.join('')} />}
-      </svg>
-      <span>{children}</span>
-    </span>
+    <svg width={WIDTH} height={HEIGHT} aria-hidden="true">
+      <path class="sparkline-area" d={runs.map((run) => `M${run}V${HEIGHT}H${parseFloat(run)}z`).join('')} />
+      <path d={runs.map((run) => `M${run}h0`).join('')} />
+    </svg>
   )
 }

@@ -3,7 +3,7 @@ import type { History, HistoryEntry } from '../../../src/api-types/history.ts'
 import type { MetricsHistory, Series } from '../../../src/api-types/metrics.ts'
 import { useParam } from '../app/router.ts'
 import { useLive } from '../data/live.ts'
-import { Empty, formatSentence, formatSpan, formatTime, Loaded, Notice, Section } from '../ui/index.ts'
+import { Empty, formatSentence, formatSpan, formatTime, Loaded, Section, State } from '../ui/index.ts'
 import type { Marker } from './chart.ts'
 import { toPanels, type Levels } from './panels.ts'
 import { Plot } from './plot.tsx'
@@ -52,9 +52,11 @@ export function UsagePlots({ by, name, historyName = name, levels = {}, onPick }
         {(data) => (
           <>
             {data.Warnings.length > 0 && (
-              <Notice tone="warning">
-                {data.Warnings.map(formatSentence).join(' ')} The plots use the manager's copy.
-              </Notice>
+              <p class="small">
+                <State tone="warning">
+                  {data.Warnings.map(formatSentence).join(' ')} The plots use the manager's copy.
+                </State>
+              </p>
             )}
             <Plots metrics={data} levels={levels} markers={markers} onPick={onPick} />
           </>

@@ -30,12 +30,21 @@ export function CopyButton({ text, label }: { readonly text: string; readonly la
   )
 }
 
+/** Shows code whose lines break between words. A browser would also break them within `--flag`. */
+export function Words({ text }: { readonly text: string }) {
+  return (
+    <code>
+      {text.split(/(--?\w[\w-]{0,24})/).map((part, index) => (index % 2 ? <span class="number">{part}</span> : part))}
+    </code>
+  )
+}
+
 /** Shows a command line. Pass a list of words if it contains a name: they are quoted for the shell. */
 export function Command({ command }: { readonly command: string | readonly string[] }) {
   const text = typeof command === 'string' ? command : formatCommand(command)
   return (
     <div class="command">
-      <code>{text}</code>
+      <Words text={text} />
       <CopyButton text={text} label="Copy the command" />
     </div>
   )

@@ -25,7 +25,8 @@ export function Meter({ label, used, reserved = 0, total, format }: MeterProps) 
     <div class={`meter ${isNearlyFull ? 'full' : ''}`} title={amounts}>
       <p>
         <span>
-          {label} {used !== undefined && <strong>{toPercent(used)} </strong>}
+          <span class="meter-label">{label} </span>
+          {used !== undefined && <strong>{toPercent(used)} </strong>}
           <span class="meter-total muted">
             {used !== undefined && 'of '}
             {format(total)}

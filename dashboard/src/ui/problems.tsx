@@ -1,6 +1,8 @@
 import { useState } from 'preact/hooks'
 import type { Problem } from '../../../src/api-types/status.ts'
 import { href, useRoute } from '../app/router.ts'
+import { useMay } from '../data/user.ts'
+import { Words } from './command.tsx'
 import { toTone } from './describe.ts'
 import { formatSpan } from './format.ts'
 import { Notice, useNow } from './state.tsx'
@@ -9,7 +11,12 @@ import { Notice, useNow } from './state.tsx'
 const FIRST_PROBLEMS = 5
 
 /** Returns the text and the URL of the view that helps with a problem. */
-function findHelp({ Kind, Subject: { Type, ID, Name } }: Problem): readonly [string, string] | undefined {
+function findHelp(
+  { Kind, Message, Subject: { Type, ID, Name } }: Problem,
+  mayDeploy: boolean,
+): readonly [string, string] | undefined {
+  if (Type === 'service' && mayDeploy && Message.includes('runs out of memory'))
+    return ['Raise the limit', href('services', Name, { action: 'resources' })]
   if (Kind === 'crash-loop' || Kind === 'job-failed') return ['Read the logs', href('services', Name, { tab: 'logs' })]
   if (Type === 'service') return ['Open the service', href('services', Name)]
   if (Type === 'node') return ['Open the node', href('nodes', ID)]
@@ -22,19 +29,22 @@ function findHelp({ Kind, Subject: { Type, ID, Name } }: Problem): readonly [str
 
 /** Shows a sentence of the API, with its quoted commands as code. */
 export function Advice({ text }: { readonly text: string }) {
-  return <>{text.split(/"((?:essaim|docker) [^"]*)"/).map((part, index) => (index % 2 ? <code>{part}</code> : part))}</>
+  return (
+    <>{text.split(/"((?:essaim|docker) [^"]*)"/).map((part, index) => (index % 2 ? <Words text={part} /> : part))}</>
+  )
 }
 
 /** Shows problems of `useStatus`, each with its advice and a link to the view that helps. */
 export function Problems({ problems }: { readonly problems: readonly Problem[] }) {
   const nowMs = useNow()
   const { page, name, params } = useRoute()
+  const mayDeploy = useMay('deployer')
   const [limit, setLimit] = useState(FIRST_PROBLEMS)
   if (problems.length === 0) return null
   return (
     <ul class="problems" aria-label="Problems">
       {problems.slice(0, limit).map((problem) => {
-        const [text, url] = findHelp(problem) ?? []
+        const [text, url] = findHelp(problem, mayDeploy) ?? []
         const isOpen = url === href(page, name, { tab: params['tab'] }) || (name !== '' && url === href(page, name))
         const link = url && !isOpen && (
           <a class="button" href={url}>

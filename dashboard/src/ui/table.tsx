@@ -23,6 +23,8 @@ interface TableProps<Row> {
   readonly columns: readonly Column<Row>[]
   readonly rows: readonly Row[]
   readonly rowKey: (row: Row) => string
+  /** How many rows are shown before the user asks for more. Default: 100. */
+  readonly firstRows?: number
   /** Shown instead of a table without rows. */
   readonly empty?: ComponentChildren
 }
@@ -44,10 +46,10 @@ function sortRows<Row>(rows: readonly Row[], sortBy: Column<Row>['sortBy'], sign
 }
 
 /** Shows rows. While the pointer is on them, they keep their order, and new ones come last. */
-export function Table<Row>({ label, columns, rows, rowKey, empty }: TableProps<Row>) {
+export function Table<Row>({ label, columns, rows, rowKey, firstRows = PAGE_ROWS, empty }: TableProps<Row>) {
   const [order, setOrder] = useState<Order>()
   const [held, setHeld] = useState<ReadonlyMap<string, number>>()
-  const [limit, setLimit] = useState(PAGE_ROWS)
+  const [limit, setLimit] = useState(firstRows)
   if (rows.length === 0 && empty !== undefined) return <>{empty}</>
   const sorted = sortRows(rows, columns.find(({ title }) => title === order?.title)?.sortBy, order?.sign)
   const shown = sortRows(sorted, held && ((row) => held.get(rowKey(row)) ?? held.size)).slice(0, limit)

@@ -12,7 +12,7 @@ import { parseLayers, parseReport } from '../../history/metrics/messages.ts'
 import { formatPrometheus, PROMETHEUS_TYPE } from '../../history/metrics/prometheus.ts'
 import { combineSeries, countPoints, MAX_VALUES, planRange } from '../../history/metrics/series.ts'
 import type { SeriesQuery, TimeRange } from '../../history/metrics/tiers.ts'
-import type { NodeAnswer, Peers } from '../../peer/index.ts'
+import { toShareMs, type NodeAnswer, type Peers } from '../../peer/index.ts'
 import { allowStaleReads, type ControlClient } from '../control-client.ts'
 import type { Query, RouteContext } from '../route.ts'
 
@@ -26,7 +26,7 @@ export interface MetricsRouteDeps {
 
 /** Shorter than Prometheus's default limit for a scrape, so that one silent node does not fail it. */
 const ASK_TIMEOUT_MS = 5_000
-/** All clients share one round of questions for this long. */
+/** All clients share one round of questions for this long. In a large cluster, people share it longer. */
 const SHARE_MS = 2_000
 const MAX_POINTS = 2_000
 const DEFAULT_POINTS = 360
@@ -111,8 +111,12 @@ export class ClusterMetrics {
   async #view(user: StoredUser | undefined, detail: 'latest' | 'totals'): Promise<ClusterView> {
     let shared = this.#views.get(detail)
     if (shared === undefined) {
-      shared = this.#ask(detail).finally(() => this.#deps.clock.after(SHARE_MS, () => this.#views.delete(detail)))
-      this.#views.set(detail, shared)
+      const forgetAfter = (ms: number) => this.#deps.clock.after(ms, () => this.#views.delete(detail))
+      this.#views.set(detail, (shared = this.#ask(detail)))
+      shared.then(
+        ({ nodes }) => forgetAfter(detail === 'latest' ? toShareMs(nodes.length, SHARE_MS) : SHARE_MS),
+        () => forgetAfter(SHARE_MS),
+      )
     }
     const view = await shared
     return { ...view, services: view.services.filter(({ stack }) => maySee(user, stack)) }

@@ -136,7 +136,10 @@ async function failOver(ctx: RouteContext, control: ControlClient): Promise<void
   ctx.json(200, toJson(await control.forceTakeover({ volume: referenceOf(ctx), node }, ctx.signal)))
 }
 
-function replicationToJson({ replication, epoch }: Volume, hostnames: VolumeDetails['hostnames']): VolumeReplication {
+function replicationToJson(
+  { replication, epoch }: Volume,
+  { hostnames, lagsMs }: Omit<VolumeDetails, 'volume'>,
+): VolumeReplication {
   const toSeconds = (ms: number): number => (ms < 0 ? -1 : Math.ceil(ms / 1_000))
   // The record follows the commit of an operation a moment later.
   const { copies = [], forcedNodeId = '' } = replication?.epoch === epoch ? replication : {}
@@ -146,6 +149,7 @@ function replicationToJson({ replication, epoch }: Volume, hostnames: VolumeDeta
       NodeID: nodeId,
       Node: hostnames[nodeId] ?? '',
       Current: current,
+      LagSeconds: toSeconds(lagsMs[nodeId] ?? -1),
       MayTakeOver: acknowledged,
     })),
     ForcedNodeID: forcedNodeId,
@@ -180,6 +184,6 @@ function toJson({ volume = Volume.create(), ...details }: VolumeDetails): SwarmV
     Unmovable: volume.unmovable,
     Operation: operation ? { ID: operation.id, NodeID: operation.nodeId } : null,
     Failures: volume.failures.map(({ operationId, reason }) => ({ OperationID: operationId, Reason: reason })),
-    ...(volume.driver?.name === 'replicated' && { Replication: replicationToJson(volume, details.hostnames) }),
+    ...(volume.driver?.name === 'replicated' && { Replication: replicationToJson(volume, details) }),
   }
 }

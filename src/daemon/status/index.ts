@@ -8,7 +8,7 @@ import { statusRoutes } from '../../api/routes/status.ts'
 import { messageOf, unavailable } from '../../base/errors.ts'
 import { ReconcileLoop } from '../../base/reconcile-loop.ts'
 import type { HttpProxy } from '../../ingress/index.ts'
-import type { Peers } from '../../peer/index.ts'
+import { toShareMs, type Peers } from '../../peer/index.ts'
 import { formatProblem } from '../../problems/index.ts'
 import type { Basics, NodePart } from '../node-part.ts'
 import type { SwarmNode } from '../node/swarm.ts'
@@ -25,7 +25,7 @@ interface StatusNeeds {
   networkProblems(): readonly string[]
 }
 
-/** Open dashboards ask often. They share the nodes' reports for this time. */
+/** Open dashboards ask often. They share the nodes' reports for this time, and longer in a large cluster. */
 const REPORTS_VALID_MS = 5_000
 const REPORTS_TIMEOUT_MS = 8_000
 /** Without a leader, an election may end within this time. Otherwise the majority is reported as lost. */
@@ -83,7 +83,7 @@ export function createStatusPart(basics: Basics, needs: StatusNeeds): NodePart {
 class ClusterStatus {
   readonly #basics: Basics
   readonly #needs: StatusNeeds
-  #reports: { readonly untilMs: number; readonly value: Promise<readonly NodeReport[]> } | undefined
+  #reports: { untilMs: number; readonly value: Promise<readonly NodeReport[]> } | undefined
   #alerts: { readonly nodeId: string; readonly value: Promise<Alerts> } | undefined
 
   constructor(basics: Basics, needs: StatusNeeds) {
@@ -155,9 +155,12 @@ class ClusterStatus {
     const { peers, swarm } = this.#needs
     const nowMs = this.#basics.clock.monotonicMs()
     const timeoutMs = swarm.status().managerState?.leaderNodeId ? REPORTS_TIMEOUT_MS : ELECTION_WAIT_MS
-    if (this.#reports === undefined || nowMs >= this.#reports.untilMs)
-      this.#reports = { untilMs: nowMs + REPORTS_VALID_MS, value: collectReports(peers, timeoutMs) }
-    return this.#reports.value
+    if (this.#reports !== undefined && nowMs < this.#reports.untilMs) return this.#reports.value
+    const round = (this.#reports = { untilMs: nowMs + REPORTS_VALID_MS, value: collectReports(peers, timeoutMs) })
+    return round.value.then((reports) => {
+      round.untilMs = nowMs + toShareMs(reports.length, REPORTS_VALID_MS)
+      return reports
+    })
   }
 
   async #findUndelivered(signal: AbortSignal): Promise<Readonly<Record<string, string>>> {

@@ -60,9 +60,13 @@ export function askInventories(
   return peers.askEach(ask, { signal, timeoutMs: LIST_TIMEOUT_MS })
 }
 
+/** The result names the node, so its reason needs no id. */
 export const toMissing = (node: NamedNode, reason: unknown): MissingLogs => ({
   ...node,
-  Reason: messageOf(reason).slice(0, MAX_REASON_LENGTH),
+  Reason: messageOf(reason)
+    .replace(` (${node.NodeID})`, '')
+    .replace(`node ${node.NodeID}`, 'the node')
+    .slice(0, MAX_REASON_LENGTH),
 })
 
 export interface NodeQuestion {

@@ -1,4 +1,5 @@
 import type { LogsReply, LogsRequest } from '../../../proto/gen/control.ts'
+import type { Volume } from '../../../proto/gen/objects.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { Random } from '../../base/random.ts'
 import type { ServerStreamHandler } from '../rpc/contract.ts'
@@ -15,4 +16,6 @@ export interface ControlParts {
   readonly random: Random
   /** Collects log lines of tasks from their nodes. Expects full ids. */
   readonly logBroker: { readonly logs: ServerStreamHandler<LogsRequest, LogsReply> }
+  /** Knows how far the copies of a volume are behind. Without it, that is unknown. */
+  readonly replication?: { readLagsMs(volume: Volume): Readonly<Record<string, number>> }
 }

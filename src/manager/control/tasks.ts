@@ -59,7 +59,11 @@ function* matchingTasks(view: ReadView, filters: ListFilters): Generator<Task> {
   const [container, another] = filters.values('_container')
   // Each value can cost the leader a pass over all tasks, and viewers may send this filter.
   if (another !== undefined) throw invalidArgument('bad-filter', 'the filter _container takes one value')
-  for (const task of container === undefined ? candidates(view, services, nodes) : tasksOfContainer(view, container)) {
+  const found =
+    container === undefined
+      ? candidates(view, services, nodes, filters.values('id'))
+      : tasksOfContainer(view, container)
+  for (const task of found) {
     if (services.length > 0 && !services.includes(task.serviceId)) continue
     if (nodes.length > 0 && !nodes.includes(task.nodeId)) continue
     if (states.length > 0 && !states.includes(task.desiredState)) continue
@@ -96,8 +100,16 @@ function isAlive(task: Task): boolean {
 }
 
 /** Yields the tasks from the index with the fewest candidates for the filters. */
-function* candidates(view: ReadView, services: readonly string[], nodes: readonly string[]): Generator<Task> {
-  if (services.length > 0) for (const serviceId of new Set(services)) yield* view.tasks({ serviceId })
+function* candidates(
+  view: ReadView,
+  services: readonly string[],
+  nodes: readonly string[],
+  ids: readonly string[],
+): Generator<Task> {
+  const named = [...new Set(ids)].sort().flatMap((id) => view.get('task', id) ?? [])
+  // The dashboard asks for whole ids after each event. Shorter ones may match many tasks.
+  if (ids.length > 0 && named.length === ids.length) yield* named
+  else if (services.length > 0) for (const serviceId of new Set(services)) yield* view.tasks({ serviceId })
   else if (nodes.length > 0) for (const nodeId of new Set(nodes)) yield* view.tasks({ nodeId })
   else yield* view.list('task')
 }

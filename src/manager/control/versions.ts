@@ -16,6 +16,7 @@ export function versionHandlers({ store, wholeStore = store }: ControlParts) {
     async listServiceVersions({ reference }: GetRequest): Promise<VersionSummaries> {
       const service = store.view((view) => find(view, 'service', reference))
       const versions = wholeStore.view((view) => listVersions(view, service))
+      const now = service.spec
       const summaries = versions.map(({ number, atMs, user, cause, spec }, index): ServiceVersion => {
         const before = versions[index - 1]?.spec
         return {
@@ -26,6 +27,7 @@ export function versionHandlers({ store, wholeStore = store }: ControlParts) {
           Image: containerOf(spec)?.image ?? '',
           Current: index === versions.length - 1,
           Changes: before && spec ? listChanges(withRunningState(before, spec), spec) : [],
+          RollbackChanges: now && spec ? listChanges(now, withRunningState(spec, now)) : [],
         }
       })
       return { json: JSON.stringify(summaries) }

@@ -25,19 +25,23 @@ import { find } from './references.ts'
 
 const FILTER_KEYS = ['name', 'node', 'label', 'driver', 'dangling']
 
-export function volumeHandlers({ store, clock, random }: ControlParts) {
-  const withBackups = (view: ReadView): ((details: VolumeDetails) => VolumeDetails) => {
+export function volumeHandlers({ store, clock, random, replication }: ControlParts) {
+  const withSafety = (view: ReadView): ((details: VolumeDetails) => VolumeDetails) => {
     const summaries = summarizeBackups(view, clock.wallMs())
-    return (details) => ({ ...details, backup: summaries.get(details.volume?.id ?? '') ?? '' })
+    return (details) => ({
+      ...details,
+      backup: summaries.get(details.volume?.id ?? '') ?? '',
+      lagsMs: (details.volume && replication?.readLagsMs(details.volume)) ?? {},
+    })
   }
   return {
     async listVolumes(request: ListRequest): Promise<VolumeList> {
       const filters = new ListFilters(request, FILTER_KEYS)
-      return store.view((view) => ({ volumes: listVolumes(known(view), filters).map(withBackups(view)) }))
+      return store.view((view) => ({ volumes: listVolumes(known(view), filters).map(withSafety(view)) }))
     },
 
     async getVolume({ reference }: GetRequest): Promise<VolumeDetails> {
-      return store.view((view) => withBackups(view)(toDetails(view, findVolume(known(view), reference))))
+      return store.view((view) => withSafety(view)(toDetails(view, findVolume(known(view), reference))))
     },
 
     /** Resolves when the removal is recorded. The volume is listed until its node has deleted the data. */
@@ -94,6 +98,7 @@ export function toDetails(view: ReadView, volume: Volume): VolumeDetails {
     users,
     inUse: users.length > 0 || volume.hasContainers || volume.operation !== undefined,
     backup: '',
+    lagsMs: {},
     mustMove: needsMove(view, volume),
     hostnames: Object.fromEntries(
       volume.replication?.copies.map(({ nodeId }) => [nodeId, hostnameOf(view, nodeId)]) ?? [],

@@ -123,6 +123,12 @@ export class ReplicationLoop extends RoundLoop {
     return group && { group, sightings: this.#need().arbiter.sight(group, this.#components.clock.monotonicMs()) }
   }
 
+  /** Returns how far each copy is behind, by node id. Empty unless this manager is the leader. */
+  readLagsMs(volume: Volume): Readonly<Record<string, number>> {
+    const record = findRecord(volume)
+    return (record && this.#reign?.arbiter.readLagsMs(volume.id, record, this.#components.clock.monotonicMs())) ?? {}
+  }
+
   #need(): { readonly term: number; readonly arbiter: Arbiter } {
     if (this.#reign === undefined) throw notLeader()
     return this.#reign

@@ -106,6 +106,15 @@ export class Arbiter {
     })
   }
 
+  /** Returns how far each copy was behind at the owner's last report. Empty if that report is old. */
+  readLagsMs(volumeId: string, record: Replication, nowMs: number): Readonly<Record<string, number>> {
+    const { report, atMs = 0 } = this.#ledgers.get(volumeId)?.owner ?? {}
+    const freshMs = REPORT_PERIODS * renewalPeriodMs(record.terms?.leaseMs ?? 0)
+    if (report?.epoch !== record.epoch || nowMs - atMs > freshMs) return {}
+    const isCopy = ([id]: readonly [string, number]): boolean => record.copies.some(({ nodeId }) => nodeId === id)
+    return Object.fromEntries(Object.entries(report.lagsMs).filter(isCopy))
+  }
+
   /** Returns `Renewal.leaseMs` for one volume. */
   grant(hearing: Hearing, volumeId: string, record: Replication): number {
     const asked = hearing.get(volumeId)

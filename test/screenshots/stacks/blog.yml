@@ -8,6 +8,8 @@ services:
       labels:
         traefik.http.routers.blog.rule: Host(`blog.example.org`)
         traefik.http.services.blog.loadbalancer.server.port: 80
+  search:
+    image: blog/site:5.2
   media:
     image: blog/site:5.2
     volumes: ['uploads:/data']

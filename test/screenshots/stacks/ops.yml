@@ -5,5 +5,9 @@ services:
       mode: global
   mail:
     image: ops/agent:0.9
+    volumes: ['spool:/data']
     deploy:
-      replicas: 2
+      placement: { constraints: [node.hostname == lyon-1] }
+
+volumes:
+  spool:

@@ -31,7 +31,7 @@ test('each kind of webhook gets its own form, in which a hostile text notifies n
   assert.deepEqual([ntfy!.body, heartbeat!.to], [MESSAGE.Text, 'GET /'])
 })
 
-test('the error of an alert target does not show the secret parts of its URL', async () => {
+test('the error of an alert target shows neither the body of its answer nor the secret parts of its URL', async () => {
   using receiver = await AlertReceiver.start()
   receiver.status = 403
   const origin = `http://127.0.0.1:${receiver.httpPort}`

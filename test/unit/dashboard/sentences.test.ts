@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { test } from 'node:test'
-import { formatRisk, formatSafety } from '../../../dashboard/src/pages/volumes/safety.ts'
+import { formatBackupResult, formatLag, formatRisk, formatSafety } from '../../../dashboard/src/pages/volumes/safety.ts'
 import { formatAgo, formatBytes, formatCommand, formatImage, formatList } from '../../../dashboard/src/ui/format.ts'
 import type { SwarmVolume } from '../../../src/api-types/volumes.ts'
 
@@ -27,7 +27,8 @@ test('the dashboard formats sizes, times, lists and images for people', () => {
 })
 
 function createVolume(Backup: string, Current?: boolean): SwarmVolume {
-  const Copies = Current === undefined ? [] : [{ NodeID: '2', Node: 'two', Current, MayTakeOver: Current }]
+  const Copies =
+    Current === undefined ? [] : [{ NodeID: '2', Node: 'two', Current, LagSeconds: -1, MayTakeOver: Current }]
   const Replication: SwarmVolume['Replication'] = { Copies, ForcedNodeID: '', LastFailover: null }
   return { Name: 'db', NodeID: '1', Node: 'one', InUse: true, Backup, Replication } as SwarmVolume
 }
@@ -44,4 +45,22 @@ test('the page of a volume promises only the copies and backups that exist', () 
 test('the list of volumes does not count an overdue backup as current', () => {
   assert.equal(formatSafety([createVolume('5m ago')]), 'Every volume in use has a current backup.')
   assert.equal(formatSafety([createVolume('overdue, last 3d ago')]), 'db has no current backup.')
+})
+
+test('the lag of a copy is a time if the leader knows it', () => {
+  const lags = [0, 125, -1].map((LagSeconds) => formatLag({ Current: true, LagSeconds }))
+  assert.deepEqual(lags, ['1 second behind', '2 minutes behind', 'within the limit'])
+})
+
+test('the backup of a volume has failed only if that volume was not saved', () => {
+  const [volume, images] = [
+    { Name: 'db', Node: 'one' },
+    { Name: '(images)', Node: '', Error: 'no such image' },
+  ]
+  assert.match(
+    formatBackupResult(volume, [images, { ...volume, Error: '' }]),
+    /^db is backed up\. Saving the images has failed/,
+  )
+  assert.throws(() => formatBackupResult(volume, [images, { ...volume, Error: 'disk full' }]), /disk full/)
+  assert.throws(() => formatBackupResult(volume, []), /not reported/)
 })

@@ -1,13 +1,13 @@
 /** The web server of `essaim dashboard`, in front of an API server that records its requests. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer, request, type IncomingMessage, type OutgoingHttpHeaders } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
-import { after, test } from 'node:test'
+import { after, test, type TestContext } from 'node:test'
 import { gzipSync } from 'node:zlib'
 import { WebSocket } from 'ws'
 import type { LoginReply } from '../../../src/api-types/dashboard.ts'
@@ -153,9 +153,14 @@ test('the dashboard serves only its own files, with a policy that allows no othe
     assert.equal(await statusOf(`GET ${path}`), 404, path)
 })
 
-test('the dashboard starts ssh once for several calls, and again after ssh has ended', async (context) => {
+/** Starts a dashboard whose `ssh` notes its arguments and its pid, and leads to the API. */
+async function serveOverSsh(context: TestContext) {
   const relay = `fs.appendFileSync('${folder}/pids', process.pid + ' '); process.stdin.pipe(net.connect('${path}')).pipe(process.stdout)`
-  writeFileSync(join(folder, 'ssh'), `#!/bin/sh\nexec ${process.execPath} -e "${relay}"`, { mode: 0o755 })
+  writeFileSync(
+    join(folder, 'ssh'),
+    `#!/bin/sh\necho "$@" >>${folder}/arguments\nexec ${process.execPath} -e "${relay}"`,
+    { mode: 0o755 },
+  )
   process.env['PATH'] = `${folder}:${process.env['PATH']!}`
   const remote = new LocalBackend(folder, { kind: 'ssh', destination: { host: 'manager' }, url: 'ssh://manager' })
   const other = createDashboardServer(remote)
@@ -163,6 +168,11 @@ test('the dashboard starts ssh once for several calls, and again after ssh has e
   await once(other.listen(0, '127.0.0.1'), 'listening')
   const headers = { authorization: `Bearer ${await remote.logIn(remote.createCode())}` }
   const url = `http://127.0.0.1:${(other.address() as AddressInfo).port}/v1.55/nodes`
+  return { url, headers }
+}
+
+test('the dashboard starts ssh once for several calls, and again after ssh has ended', async (context) => {
+  const { url, headers } = await serveOverSsh(context)
   const listNodes = async (): Promise<string> => (await (await fetch(url, { headers })).text()).trim()
   const readPids = () => readFileSync(join(folder, 'pids'), 'utf8').trim().split(' ').map(Number)
   for (let call = 0; call < 10; call += 1) assert.equal(await listNodes(), '[]')
@@ -170,6 +180,33 @@ test('the dashboard starts ssh once for several calls, and again after ssh has e
   assert.ok(readPids().length <= 2)
   for (const pid of readPids()) process.kill(pid)
   await eventually('a new connection', async () => (await listNodes()) === '[]')
+})
+
+test("the dashboard has no terminal for the host: a WebSocket leads only to the API's exec", async () => {
+  const { token } = await logIn()
+  const count = received.length
+  for (const path of [
+    '/',
+    '/shell',
+    '/v1.55/containers/a/attach',
+    '/v1.55/exec/a;id/start',
+    '/v1.55/exec/a/start?c=id',
+  ]) {
+    const socket = new WebSocket(`ws://127.0.0.1:${port}${path}`, ['essaim', token], { origin })
+    await assert.rejects(once(socket, 'open'), /404/, path)
+  }
+  assert.equal(received.length, count)
+})
+
+test('no part of a request reaches a shell on the host, not even with ssh', async (context) => {
+  const { url, headers } = await serveOverSsh(context)
+  const attack = `$(touch\${IFS}${folder}/pwned);touch\${IFS}${folder}/pwned`
+  const hostile = { ...headers, 'content-type': attack, 'user-agent': attack }
+  assert.equal((await fetch(`${url}?filters=${attack}`, { headers: hostile })).status, 200)
+  assert.equal(received.at(-1)?.headers['content-type'], attack)
+  assert.equal((await fetch(`${url}/${attack}`, { headers: hostile })).status, 404)
+  assert.match(readFileSync(join(folder, 'arguments'), 'utf8'), /^(?![^]*pwned).*manager/)
+  assert.ok(!existsSync(join(folder, 'pwned')))
 })
 
 test('the dashboard answers 502 while the API is away, and continues when it is back', async () => {

@@ -32,6 +32,10 @@ class Scene {
     return this.record!.copies.map(({ nodeId }) => nodeId)
   }
 
+  get lagsMs(): Readonly<Record<string, number>> {
+    return this.#arbiter.readLagsMs('v', this.record!, this.nowMs)
+  }
+
   review(): Review {
     const { nodes, obstacle, record } = this
     const volumes = [{ id: 'v', epoch: 0, sizeBytes: 0, record }]
@@ -94,6 +98,14 @@ function protect(options: Record<string, string> = {}): Scene {
   scene.renew(Object.fromEntries(scene.copies.map((nodeId) => [nodeId, 0])))
   return scene
 }
+
+test('the leader tells the lags of real copies, and only while their owner reports', () => {
+  const scene = protect()
+  scene.renew({ [scene.copies[0]!]: 1_500, stranger: 1 })
+  assert.deepEqual(scene.lagsMs, { [scene.copies[0]!]: 1_500 })
+  scene.nowMs += 30_000
+  assert.deepEqual(scene.lagsMs, {})
+})
 
 test('the status warns for as long as a current copy may not take over', () => {
   const scene = new Scene()

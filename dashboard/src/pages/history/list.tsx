@@ -1,7 +1,7 @@
 import type { FieldChange, HistoryEntry, HistoryKind } from '../../../../src/api-types/history.ts'
 import { href } from '../../app/router.ts'
 import { useServices } from '../../data/cluster.ts'
-import { formatCount, formatList, formatTime, Icon, serviceNameOf, type IconName } from '../../ui/index.ts'
+import { formatCount, formatImage, formatList, formatTime, Icon, serviceNameOf, type IconName } from '../../ui/index.ts'
 import './history.css'
 
 const ICONS: Partial<Record<HistoryKind, IconName>> = {
@@ -56,13 +56,7 @@ function Entry({ entry, hasService }: { readonly entry: HistoryEntry; readonly h
           {at >= 0 && <a href={href('services', Service)}>{Service}</a>}
           {at >= 0 ? Text.slice(at + Service.length) : Text}.{notes && <span class="muted"> {notes}</span>}
         </p>
-        {Changes.length > 0 && (
-          <ul class="history-changes">
-            {Changes.map((change) => (
-              <Change change={change} />
-            ))}
-          </ul>
-        )}
+        <FieldChanges changes={Changes} />
         {Logs.length > 0 && <pre class="history-logs">{Logs.join('\n')}</pre>}
       </div>
     </li>
@@ -79,12 +73,23 @@ function formatNotes({ Time, LastTime, Count, Text, User, Nodes }: HistoryEntry)
   return notes.filter(Boolean).join(' ')
 }
 
-function Change({ change: { Field, Action, Old, New } }: { readonly change: FieldChange }) {
+/** Shows how two versions of a service differ. Fields that may hold a password have no values. */
+export function FieldChanges({ changes }: { readonly changes: readonly FieldChange[] }) {
+  if (changes.length === 0) return null
   return (
-    <li>
-      <code>{Field}</code>{' '}
-      <span class="muted">{Old === undefined && New === undefined ? Action : `${Old ?? 'none'} →`}</span>{' '}
-      {New ?? (Old !== undefined && 'none')}
-    </li>
+    <ul class="history-changes">
+      {changes.map(({ Field, Action, Old, New }) => {
+        // Only the digests tell two images with the same tag apart.
+        const [before, after] = [Old ?? 'none', New ?? 'none']
+        const shorten = Field === 'Image' && formatImage(before) !== formatImage(after) ? formatImage : String
+        return (
+          <li>
+            <code>{Field}</code>{' '}
+            <span class="muted">{(Old ?? New) === undefined ? Action : `${shorten(before)} →`}</span>{' '}
+            {(Old ?? New) !== undefined && shorten(after)}
+          </li>
+        )
+      })}
+    </ul>
   )
 }

@@ -155,7 +155,8 @@ class LogFeed {
   }
 
   #append(added: readonly LogLineJson[]): void {
-    const all = [...this.page.value.lines, ...added]
+    // The lines of a busy node arrive later than newer ones of the others.
+    const all = [...this.page.value.lines, ...added].sort((a, b) => Number(a.Time > b.Time) - Number(a.Time < b.Time))
     this.#change({ lines: all.slice(-MAX_LINES), hasEarlier: this.page.value.hasEarlier || all.length > MAX_LINES })
   }
 

@@ -204,9 +204,11 @@ function Notices({ page: { error, missing } }: { page: LogPage }) {
   return (
     <>
       {error && <Notice tone="warning">{formatSentence(error.message)}</Notice>}
-      {missing.map(({ Node, Reason }) => (
-        <Notice tone="warning">{formatSentence(`lines of ${Node} are missing: ${Reason}`)}</Notice>
-      ))}
+      {missing.length > 0 && (
+        <Notice tone="warning">
+          {missing.map(({ Node, Reason }) => formatSentence(`lines of ${Node} are missing: ${Reason}`)).join(' ')}
+        </Notice>
+      )}
     </>
   )
 }

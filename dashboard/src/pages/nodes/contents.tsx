@@ -66,7 +66,7 @@ const TASK_COLUMNS: readonly Column<Row>[] = [
     cell: ({ usage }) => formatKnown(usage?.Used.Memory, formatBytes),
   },
   {
-    title: 'Reserved',
+    title: 'Reserved memory',
     number: true,
     wideOnly: true,
     cell: ({ usage }) => formatKnown(usage?.Reserved.Memory || undefined, formatBytes),

@@ -3,7 +3,7 @@ import type { Node } from '../../../../src/api-types/cluster.ts'
 import type { NodeUsage } from '../../../../src/api-types/metrics.ts'
 import type { PageProps } from '../../app/pages.ts'
 import { href } from '../../app/router.ts'
-import { useNodes, useUsage } from '../../data/cluster.ts'
+import { useNodes, useStatus, useUsage } from '../../data/cluster.ts'
 import { useMay } from '../../data/user.ts'
 import {
   compareNames,
@@ -14,6 +14,7 @@ import {
   Loaded,
   nodeNameOf,
   Page,
+  Problems,
   State,
   Table,
   type Column,
@@ -46,10 +47,10 @@ function createColumns(usage: ReadonlyMap<string, NodeUsage>): readonly Column<N
   return [
     { title: 'Node', sortBy: nodeNameOf, cell: (node) => <a href={href('nodes', node.ID)}>{nodeNameOf(node)}</a> },
     { title: 'State', cell: (node) => <State tone={describeNode(node).tone}>{describeNode(node).text}</State> },
-    { title: 'Role', cell: formatRole, sortBy: formatRole },
-    { title: 'Tasks', number: true, cell: ({ ID }) => usage.get(ID)?.Tasks ?? '–', sortBy: countTasks },
+    { title: 'Role', wideOnly: true, cell: formatRole, sortBy: formatRole },
+    { title: 'Tasks', number: true, wideOnly: true, cell: ({ ID }) => usage.get(ID)?.Tasks ?? '–', sortBy: countTasks },
     { title: 'CPU', wideOnly: true, cell: (node) => <CpuMeter node={node} usage={usage.get(node.ID)} /> },
-    { title: 'Memory', wideOnly: true, cell: (node) => <MemoryMeter node={node} usage={usage.get(node.ID)} /> },
+    { title: 'Memory', cell: (node) => <MemoryMeter node={node} usage={usage.get(node.ID)} /> },
   ]
 }
 
@@ -63,6 +64,7 @@ function NodeList() {
   )
   return (
     <Page title="Nodes" summary={nodes.data && summarize(nodes.data)} actions={add}>
+      <Problems problems={useStatus().data?.Problems.filter(({ Subject }) => Subject.Type === 'node') ?? []} />
       <Loaded live={nodes}>
         {(all) => (
           <div class="node-list">

@@ -107,13 +107,13 @@ function Present({ node }: { readonly node: Node }) {
           {DiskSize !== undefined && <Meter label="Disk" used={DiskUsed} total={DiskSize} format={formatBytes} />}
         </div>
       </Section>
-      <NodeTasks node={node} />
       <UsagePlots
         by="node"
         name={node.ID}
         historyName={nodeNameOf(node)}
         levels={{ reserved: usage?.Reserved, capacity: usage?.Capacity }}
       />
+      <NodeTasks node={node} />
       <Details node={node} />
     </>
   )

@@ -6,7 +6,11 @@ import { compareNames } from '../../ui/format.ts'
 import { describeTask, type Cell } from './comb.ts'
 
 /** overview.css has a colour for each. */
-const SHADES = 3
+export const SHADES = 3
+
+/** The place of a stack in this list chooses its shade. */
+export const listStacks = (services: readonly Service[]): readonly string[] =>
+  [...new Set(services.map(serviceStackOf))].sort()
 
 export interface MapFacts {
   readonly nodes: readonly Node[]
@@ -18,7 +22,7 @@ export interface MapFacts {
 /** Returns the cells of each node, sorted by name. Tasks for which the scheduler finds no node have the key ''. */
 export function toCells({ nodes, services, tasks, problems }: MapFacts): ReadonlyMap<string, readonly Cell[]> {
   const down = new Set(nodes.filter(({ Status }) => Status.State === 'down').map(({ ID }) => ID))
-  const stacks = [...new Set(services.map(serviceStackOf))].sort()
+  const stacks = listStacks(services)
   const shown = tasks.filter((task) => !hasEnded(task) && (task.NodeID ?? task.Status.Err) !== undefined)
   const ofService = Map.groupBy(shown, ({ ServiceID }) => ServiceID)
   const cells = new Map<string, Cell[]>()

@@ -17,6 +17,7 @@ import {
   Section,
   serviceNameOf,
 } from '../../ui/index.ts'
+import { listStacks, SHADES } from './cells.ts'
 import { ClusterMap } from './map.tsx'
 import { ServiceList } from './service-list.tsx'
 
@@ -53,11 +54,12 @@ export function Overview() {
     <Page title={useHeadline()} summary={nodes.data && services && formatSummary(nodes.data, services, problems)}>
       {status.error && <Loaded live={status}>{() => null}</Loaded>}
       <Problems problems={problems} />
-      <Section title="Nodes" actions={<Legend />}>
-        {tasks.error && <Loaded live={tasks}>{() => null}</Loaded>}
+      <Section title="Nodes" actions={<Legend services={services ?? NONE} />}>
         <Loaded live={nodes}>
           {(all) => (
-            <ClusterMap nodes={all} services={services ?? NONE} tasks={tasks.data ?? NONE} problems={problems} />
+            <Loaded live={tasks}>
+              {(shown) => <ClusterMap nodes={all} services={services ?? NONE} tasks={shown} problems={problems} />}
+            </Loaded>
           )}
         </Loaded>
       </Section>
@@ -68,10 +70,15 @@ export function Overview() {
   )
 }
 
-function Legend() {
+/** Names the stacks as long as each has a shade of its own. */
+function Legend({ services }: { readonly services: readonly Service[] }) {
+  const stacks = listStacks(services)
+  const names = stacks.length > 1 && stacks.length <= SHADES ? stacks.map((name) => name || 'no stack') : ['one task']
   return (
     <p class="map-legend muted">
-      <span class="task">one task</span>
+      {names.map((name, shade) => (
+        <span class={`task shade-${shade}`}>{name}</span>
+      ))}
       <span class="used">used</span>
       <span class="reserved">reserved</span>
     </p>

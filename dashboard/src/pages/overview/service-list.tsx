@@ -2,13 +2,11 @@ import type { Service } from '../../../../src/api-types/swarm.ts'
 import { href } from '../../app/router.ts'
 import { useServices, useStatus, useUsage } from '../../data/cluster.ts'
 import { useMay } from '../../data/user.ts'
-import { Sparkline, useShapes } from '../../plots/sparkline.tsx'
+import { createUsageColumns, useShapes } from '../../plots/sparkline.tsx'
 import {
   compareNames,
   describeService,
   Empty,
-  formatBytes,
-  formatCores,
   formatImage,
   Loaded,
   serviceNameOf,
@@ -22,16 +20,6 @@ function useColumns(): readonly Column<Service>[] {
   const problems = useStatus().data?.Problems
   const usage = new Map(useUsage().data?.Services.map(({ ID, Used }) => [ID, Used]))
   const shapes = new Map(useShapes({ by: 'service' }).map(({ ID, Values }) => [ID, Values]))
-  const measure = (title: string, metric: 'Cpu' | 'Memory', format: (value: number) => string): Column<Service> => ({
-    title,
-    number: true,
-    wideOnly: true,
-    sortBy: ({ ID }) => usage.get(ID)?.[metric] ?? -1,
-    cell({ ID }) {
-      const value = usage.get(ID)?.[metric]
-      return value !== undefined && <Sparkline values={shapes.get(ID)?.[metric]}>{format(value)}</Sparkline>
-    },
-  })
   const state = (service: Service) => {
     const { tone, text } = describeService(service, problems)
     return <State tone={tone}>{text}</State>
@@ -53,8 +41,10 @@ function useColumns(): readonly Column<Service>[] {
       number: true,
       cell: ({ ServiceStatus: status }) => status && `${status.RunningTasks} of ${status.DesiredTasks}`,
     },
-    measure('CPU', 'Cpu', formatCores),
-    measure('Memory', 'Memory', formatBytes),
+    ...createUsageColumns<Service>(
+      ({ ID }) => usage.get(ID),
+      ({ ID }) => shapes.get(ID),
+    ),
   ]
 }
 

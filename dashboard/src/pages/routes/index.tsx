@@ -6,7 +6,7 @@ import { useServices } from '../../data/cluster.ts'
 import { useLive } from '../../data/live.ts'
 import { hasRole, useUser } from '../../data/user.ts'
 import { Advice, Ago, Empty, formatCount, formatPercent, formatSentence, Loaded, Notice, Page } from '../../ui/index.ts'
-import { Section, serviceNameOf, State, Table, type Column, type Description } from '../../ui/index.ts'
+import { compareNames, Section, serviceNameOf, State, Table, type Column, type Description } from '../../ui/index.ts'
 import { Trace } from './trace.tsx'
 import './routes.css'
 
@@ -28,7 +28,9 @@ export function RoutesPage() {
 function AllRoutes() {
   const live = useLive<HttpStatus>('/http', { on: ['service'], everyMs: 5_000 })
   const wanted = new Map(useServices().data?.map((each) => [serviceNameOf(each), each.ServiceStatus?.DesiredTasks]))
-  const routes = live.data?.Routes.map((route) => ({ ...route, wantedTasks: wanted.get(route.Service) })) ?? []
+  const routes = (live.data?.Routes ?? [])
+    .map((route) => ({ ...route, wantedTasks: wanted.get(route.Service) }))
+    .sort((a, b) => compareNames(a.Rule, b.Rule))
   return (
     <Page title="Routes" summary={live.data?.Enabled && formatSummary(routes)}>
       <Loaded live={live}>
@@ -188,12 +190,12 @@ const CERTIFICATE_COLUMNS: readonly Column<DomainCertificate>[] = [
       )
     },
   },
-  { title: 'Issued by', wideOnly: true, cell: ({ Source }) => Source },
+  { title: 'Issued by', wideOnly: true, cell: ({ Source }) => Source || '–' },
   {
     title: 'Expires',
     wideOnly: true,
     sortBy: ({ Expires }) => Expires ?? '',
-    cell: ({ Expires }) => Expires && <Ago at={Expires} />,
+    cell: ({ Expires }) => (Expires ? <Ago at={Expires} /> : '–'),
   },
 ]
 

@@ -1,7 +1,7 @@
-/** What users can do with a service: scale, change the image, restart, roll back, and open a shell. */
+/** What users can do with a service: scale, change the image or the limits, restart, roll back, and open a shell. */
 import { useState } from 'preact/hooks'
+import type { ServiceVersion } from '../../../../src/api-types/history.ts'
 import type { Service, ServiceSpec } from '../../../../src/api-types/swarm.ts'
-import { api } from '../../api.ts'
 import { useParam } from '../../app/router.ts'
 import {
   ActionButton,
@@ -13,14 +13,15 @@ import {
   Loaded,
   serviceNameOf,
 } from '../../ui/index.ts'
+import { FieldChanges } from '../history/list.tsx'
+import { ResourcesDialog } from './resources.tsx'
 import { ShellDialog } from './shell.tsx'
+import { CONTAINER_FILES, update } from './update.ts'
 import { useVersions } from './versions.tsx'
 
 interface Props {
   readonly service: Service
 }
-
-const CONTAINER_FILES = 'Files that the replaced tasks have written outside volumes are lost.'
 
 export function ServiceButtons({ service }: Props) {
   const actions = { scale: 'Scale', image: 'Change image', restart: 'Restart', rollback: 'Roll back', shell: 'Shell' }
@@ -41,22 +42,10 @@ export function ServiceDialogs({ service }: Props) {
   const [action] = useParam('action')
   if (action === 'scale') return <ScaleDialog service={service} />
   if (action === 'image') return <ImageDialog service={service} />
+  if (action === 'resources') return <ResourcesDialog service={service} />
   if (action === 'restart') return <RestartDialog service={service} />
   if (action === 'rollback') return <RollbackDialog service={service} />
   return action === 'shell' ? <ShellDialog service={service} /> : null
-}
-
-/** Changes the newest spec, so that a colleague's change since the page was loaded is kept. Returns the warnings. */
-async function update(
-  { ID }: Service,
-  change: (spec: ServiceSpec) => ServiceSpec,
-  rollback?: number,
-): Promise<string | undefined> {
-  const path = `/services/${encodeURIComponent(ID)}`
-  const { Spec, Version } = await api.get<Service>(path)
-  const query = { version: Version.Index, rollback }
-  const reply = await api.post<{ Warnings?: readonly string[] | null }>(`${path}/update`, { query, body: change(Spec) })
-  return reply.Warnings?.join(' ') || undefined
 }
 
 function ScaleDialog({ service }: Props) {
@@ -141,9 +130,10 @@ function RollbackDialog({ service }: Props) {
   const [target, setTarget] = useParam('target')
   const versions = useVersions(service)
   const earlier = versions.data?.filter(({ Current }) => !Current).reverse() ?? []
-  const chosen = (earlier.find(({ Number }) => String(Number) === target) ?? earlier[0])?.Number
+  const version = earlier.find(({ Number }) => String(Number) === target) ?? earlier[0]
+  const chosen = version?.Number
   const choice = (
-    <Field label="Version" hint={`Data in volumes is not rolled back. ${CONTAINER_FILES}`}>
+    <Field label="Version">
       <select value={String(chosen)} onChange={({ currentTarget }) => setTarget(currentTarget.value)}>
         {earlier.map(({ Number, Image, Time }) => (
           <option value={String(Number)}>
@@ -162,8 +152,20 @@ function RollbackDialog({ service }: Props) {
       run={() => update(service, (spec) => spec, chosen)}
     >
       <Loaded live={versions}>
-        {() => (chosen === undefined ? <p>This service has no earlier version.</p> : choice)}
+        {() =>
+          version === undefined ? <p>This service has no earlier version.</p> : [choice, <Effect version={version} />]
+        }
       </Loaded>
     </ActionDialog>
+  )
+}
+
+function Effect({ version: { RollbackChanges: changes } }: { readonly version: ServiceVersion }) {
+  return (
+    <div class="field">
+      <span>What would change</span>
+      {changes.length === 0 ? <p>Nothing: this version has the same settings.</p> : <FieldChanges changes={changes} />}
+      <span class="muted small">Data in volumes is not rolled back. {CONTAINER_FILES}</span>
+    </div>
   )
 }

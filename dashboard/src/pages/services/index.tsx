@@ -12,6 +12,7 @@ import {
   Empty,
   formatCount,
   formatImage,
+  formatList,
   Loaded,
   Page,
   Problems,
@@ -37,12 +38,7 @@ const RECENT_ENTRIES = 5
 
 export function ServicesPage({ name }: PageProps) {
   const services = useServices()
-  if (name === '')
-    return (
-      <Page title="Services">
-        <ServiceList />
-      </Page>
-    )
+  if (name === '') return <AllServices services={services.data ?? []} />
   const service = services.data?.find((each) => serviceNameOf(each) === name || each.ID === name)
   if (service !== undefined) return <ServicePage key={service.ID} service={service} />
   const history = (
@@ -59,6 +55,21 @@ export function ServicesPage({ name }: PageProps) {
           </Empty>
         )}
       </Loaded>
+    </Page>
+  )
+}
+
+function AllServices({ services }: { readonly services: readonly Service[] }) {
+  const problems = useStatus().data?.Problems ?? []
+  const troubled = services.map(serviceNameOf).filter((name) => problems.some((each) => affectsService(each, name)))
+  const summary =
+    troubled.length > 0
+      ? `${formatList(troubled)} ${troubled.length === 1 ? 'has' : 'have'} a problem.`
+      : `${formatCount(services.length, 'service')}, and no known problem.`
+  return (
+    <Page title="Services" summary={services.length > 0 && summary}>
+      <Problems problems={problems.filter(({ Subject }) => Subject.Type === 'service')} />
+      <ServiceList />
     </Page>
   )
 }

@@ -1,6 +1,15 @@
 /** The main settings of a service. The values of variables are never shown: somebody may be looking at the screen. */
 import type { Service } from '../../../../src/api-types/swarm.ts'
-import { Command, Facts, formatBytes, formatCores, formatTime, Section, serviceNameOf } from '../../ui/index.ts'
+import {
+  ActionButton,
+  Command,
+  Facts,
+  formatBytes,
+  formatCores,
+  formatTime,
+  Section,
+  serviceNameOf,
+} from '../../ui/index.ts'
 
 const list = (lines: readonly string[] | null | undefined) =>
   lines?.length ? lines.map((line) => <div class="mono service-reason">{line}</div>) : undefined
@@ -37,8 +46,13 @@ export function Settings({ service }: { readonly service: Service }) {
     Created: formatTime(service.CreatedAt),
     Id: list([service.ID]),
   }
+  const change = (
+    <ActionButton action="resources" role="deployer">
+      Change limits
+    </ActionButton>
+  )
   return (
-    <Section title="Settings">
+    <Section title="Settings" actions={change}>
       <Facts facts={facts} />
       <p class="muted">This command shows all of them:</p>
       <Command command={['essaim', 'service', 'inspect', '--pretty', serviceNameOf(service)]} />

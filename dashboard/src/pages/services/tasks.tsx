@@ -4,9 +4,18 @@ import type { Service, Task } from '../../../../src/api-types/swarm.ts'
 import { href } from '../../app/router.ts'
 import { useNodes, useTasks, useVolumes } from '../../data/cluster.ts'
 import { useLive } from '../../data/live.ts'
-import { Sparkline, useShapes } from '../../plots/sparkline.tsx'
+import { createUsageColumns, useShapes } from '../../plots/sparkline.tsx'
 import * as ui from '../../ui/index.ts'
 import { describeTask, explainPlacement, findShownTasks, isOfCurrentVersion, toSlotName } from './explain.ts'
+
+/** More would push the plots out of sight. */
+const FIRST_TASKS = 12
+
+/** Tasks that do not run must not be among the hidden rows. */
+function putTroubleFirst(tasks: readonly Task[]): readonly Task[] {
+  const rank = ({ Status }: Task): number => Number(Status.State === 'running')
+  return tasks.length > FIRST_TASKS ? tasks.toSorted((a, b) => rank(a) - rank(b)) : tasks
+}
 
 export function UpdateProgress({ service, tasks }: { readonly service: Service; readonly tasks: readonly Task[] }) {
   const { State: state, StartedAt } = service.UpdateStatus ?? {}
@@ -41,18 +50,10 @@ function useMeasures(service: Service): readonly ui.Column<Task>[] {
     useLive<CurrentUsage>('/metrics/current?tasks=true').data?.Tasks.map(({ ID, Used }) => [ID, Used]),
   )
   const shapes = new Map(useShapes({ by: 'task', service: service.ID }).map(({ Name, Values }) => [Name, Values]))
-  const measure = (title: string, metric: 'Cpu' | 'Memory', format: (value: number) => string): ui.Column<Task> => ({
-    title,
-    number: true,
-    wideOnly: true,
-    sortBy: ({ ID }) => usage.get(ID)?.[metric] ?? -1,
-    cell(task) {
-      const value = usage.get(task.ID)?.[metric]
-      const values = shapes.get(toSlotName(task, service))?.[metric]
-      return value !== undefined && <Sparkline values={values}>{format(value)}</Sparkline>
-    },
-  })
-  return [measure('CPU', 'Cpu', ui.formatCores), measure('Memory', 'Memory', ui.formatBytes)]
+  return createUsageColumns(
+    ({ ID }) => usage.get(ID),
+    (task) => shapes.get(toSlotName(task, service)),
+  )
 }
 
 /** The last report of a dead node still says that its tasks run. */
@@ -102,7 +103,8 @@ export function Tasks({ service }: { readonly service: Service }) {
           <ui.Table
             label="Tasks"
             columns={columns}
-            rows={findShownTasks(tasks, service)}
+            rows={putTroubleFirst(findShownTasks(tasks, service))}
+            firstRows={FIRST_TASKS}
             rowKey={({ ID }) => ID}
             empty={empty}
           />

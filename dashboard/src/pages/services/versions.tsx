@@ -1,16 +1,12 @@
 /** The earlier versions of a service, and the way back to each. */
-import type { FieldChange, ServiceVersion } from '../../../../src/api-types/history.ts'
+import type { ServiceVersion } from '../../../../src/api-types/history.ts'
 import type { Service } from '../../../../src/api-types/swarm.ts'
 import { useLive, type Live } from '../../data/live.ts'
 import { ActionButton, Ago, formatImage, formatSentence, Loaded, Section, Table, type Column } from '../../ui/index.ts'
+import { FieldChanges } from '../history/list.tsx'
 
 export const useVersions = ({ ID }: Service): Live<readonly ServiceVersion[]> =>
   useLive(`/services/${encodeURIComponent(ID)}/versions`, { on: ['service'], everyMs: 60_000 })
-
-function formatChange({ Field, Action, Old, New }: FieldChange): string {
-  if (Old === undefined && New === undefined) return `${Field} ${Action}`
-  return `${Field}: ${formatImage(Old ?? '') || 'none'} → ${formatImage(New ?? '') || 'none'}`
-}
 
 const COLUMNS: readonly Column<ServiceVersion>[] = [
   { title: 'Version', cell: ({ Number }) => Number },
@@ -20,9 +16,7 @@ const COLUMNS: readonly Column<ServiceVersion>[] = [
     cell: ({ Cause, User, Changes }) => (
       <>
         {formatSentence(User ? `${Cause} by ${User}` : Cause)}
-        {Changes.map((change) => (
-          <p class="service-reason muted small">{formatChange(change)}</p>
-        ))}
+        <FieldChanges changes={Changes} />
       </>
     ),
   },

@@ -24,12 +24,12 @@ function useUsers(listIds: (task: TaskSpec) => readonly (string | undefined)[]) 
 function UsedBy({ names }: { readonly names: readonly string[] }) {
   if (names.length === 0) return <span class="muted">No service</span>
   return (
-    <div class="row">
-      {names.slice(0, LISTED_USERS).map((name) => (
-        <a href={href('services', name)}>{name}</a>
-      ))}
-      {names.length > LISTED_USERS && `and ${names.length - LISTED_USERS} more`}
-    </div>
+    <>
+      {names
+        .slice(0, LISTED_USERS)
+        .map((name, index) => [index > 0 && ', ', <a href={href('services', name)}>{name}</a>])}
+      {names.length > LISTED_USERS && ` and ${names.length - LISTED_USERS} more`}
+    </>
   )
 }
 
@@ -125,6 +125,7 @@ function Payloads({ kind, title, summary }: PayloadProps) {
     { title: 'Created', cell: ({ CreatedAt }) => <Ago at={CreatedAt} />, wideOnly: true },
     {
       title: '',
+      number: true,
       cell: (row) =>
         findUsers(row.ID).length === 0 && (
           <ActionButton action={`remove-${kind}`} target={toName(row)} role="deployer" class="quiet small">

@@ -73,7 +73,9 @@ function Box({
       )}
       {state && <State tone={state.tone}>{state.text}</State>}
       {targets.length > 0 && (
-        <span class="diagram-next muted small">Leads to {targets.map((each) => each.title).join(', ')}</span>
+        <span class="diagram-next muted small">
+          {state ? 'Uses' : 'Leads to'} {targets.map((each) => each.title).join(', ')}
+        </span>
       )}
     </div>
   )

@@ -100,11 +100,11 @@ function StackList() {
   )
   const empty = (
     <Empty title="There are no stacks yet" command="essaim stack deploy -c compose.yml shop">
-      A stack is an application: the services, volumes and secrets of one Compose file.
+      Paste or drop a Compose file, and see what it would create before you deploy it.
     </Empty>
   )
   return (
-    <Page title="Stacks" summary="Each stack is the services of one Compose file." actions={deploy}>
+    <Page title="Stacks" summary="A stack is an application: the services of one Compose file." actions={deploy}>
       <Loaded live={services}>
         {(all) => <Table label="Stacks" columns={columns} rows={toRows(all)} rowKey={([name]) => name} empty={empty} />}
       </Loaded>

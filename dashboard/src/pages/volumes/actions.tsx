@@ -3,9 +3,10 @@ import { useState } from 'preact/hooks'
 import type { BackupOutcome, BackupSubject, RestoredVolume } from '../../../../src/api-types/backups.ts'
 import type { SwarmVolume } from '../../../../src/api-types/volumes.ts'
 import { api } from '../../api.ts'
-import { useParam } from '../../app/router.ts'
+import { href, navigate, useParam } from '../../app/router.ts'
 import { useNodes } from '../../data/cluster.ts'
 import { ActionDialog, compareNames, describeNode, Field, formatList, formatTime, nodeNameOf } from '../../ui/index.ts'
+import { formatBackupResult } from './safety.ts'
 
 interface Props {
   readonly volume: SwarmVolume
@@ -56,12 +57,8 @@ export function CancelDialog({ volume }: Props) {
 }
 
 export function BackupDialog({ volume: { ID, Name, Node } }: Props) {
-  const run = async (): Promise<string> => {
-    const outcomes = await api.post<BackupOutcome[]>('/backups/save', { query: { volume: ID } })
-    const failed = outcomes.find((outcome) => outcome.Error !== '')
-    if (failed) throw new Error(failed.Error)
-    return `${Name} is backed up.`
-  }
+  const run = async (): Promise<string> =>
+    formatBackupResult({ Name, Node }, await api.post<BackupOutcome[]>('/backups/save', { query: { volume: ID } }))
   return (
     <ActionDialog
       title={`Back up ${Name}`}
@@ -75,7 +72,9 @@ export function BackupDialog({ volume: { ID, Name, Node } }: Props) {
 }
 
 /** The parameter `target` is the id of the backup. By default, the newest one is restored. */
-export function RestoreDialog({ subject: { VolumeID, Name, Node, Backups } }: { readonly subject: BackupSubject }) {
+export function RestoreDialog({ subject }: { readonly subject: BackupSubject }) {
+  const { VolumeID, Name, Node, Backups } = subject
+  const isRemoved = subject.State === 'removed'
   const [target, setTarget] = useParam('target')
   const [typed, setName] = useState('')
   const As = typed.trim()
@@ -83,13 +82,21 @@ export function RestoreDialog({ subject: { VolumeID, Name, Node, Backups } }: { 
   const run = async (): Promise<string> => {
     const body = { Volumes: [VolumeID], At: Time, As }
     const [restored] = await api.post<RestoredVolume[]>('/backups/restore', { body })
+    // The restored volume has another id than the removed one.
+    if (isRemoved) navigate(href('volumes'))
     const kept = restored?.KeptAs ? ` The replaced data is in the volume ${restored.KeptAs}.` : ''
     return `${restored?.Name ?? Name} is restored.${kept}`
   }
   const command = ['essaim', 'backup', 'restore', '--at', Time, ...(As ? ['--as', As] : []), `${Name}@${Node}`]
   const loses = `Its tasks restart, and no longer see what was written after ${formatTime(Time)}. The replaced data is kept in another volume.`
   return (
-    <ActionDialog title={`Restore ${Name}`} command={command} confirm="Restore" loses={!As && loses} run={run}>
+    <ActionDialog
+      title={`Restore ${Name}`}
+      command={command}
+      confirm="Restore"
+      loses={!As && !isRemoved && loses}
+      run={run}
+    >
       <Field label="Backup">
         <select value={ID} onChange={({ currentTarget }) => setTarget(currentTarget.value)}>
           {Backups.toReversed().map((backup) => (
@@ -97,7 +104,10 @@ export function RestoreDialog({ subject: { VolumeID, Name, Node, Backups } }: { 
           ))}
         </select>
       </Field>
-      <Field label="Into a new volume (optional)" hint={`With a name here, ${Name} stays as it is.`}>
+      <Field
+        label="Into a new volume (optional)"
+        hint={isRemoved ? `Without a name, it is called ${Name} again.` : `With a name here, ${Name} stays as it is.`}
+      >
         <input value={typed} onInput={({ currentTarget }) => setName(currentTarget.value)} />
       </Field>
     </ActionDialog>

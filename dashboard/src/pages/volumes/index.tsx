@@ -20,7 +20,8 @@ import {
   Table,
   type Column,
 } from '../../ui/index.ts'
-import { describeVolume, formatCopies, formatLastBackup, formatSafety } from './safety.ts'
+import { CopiesCell } from './copies.tsx'
+import { describeVolume, formatLastBackup, formatSafety } from './safety.ts'
 import { RemovedVolumePage, Users, VolumePage } from './volume.tsx'
 
 /** No event tells how far a move has come. */
@@ -78,7 +79,7 @@ const toColumns = (problems: readonly Problem[]): readonly Column<SwarmVolume>[]
     sortBy: ({ Node }) => Node,
     cell: ({ NodeID, Node }) => <a href={href('nodes', NodeID)}>{Node}</a>,
   },
-  { title: 'Copies', wideOnly: true, cell: (volume) => formatCopies(volume) || NONE },
+  { title: 'Copies', wideOnly: true, cell: (volume) => <CopiesCell volume={volume} /> },
   { title: 'Last backup', cell: ({ Backup }) => formatLastBackup(Backup) || NONE },
   {
     title: 'Size',

@@ -1,8 +1,11 @@
 /** Says how safe a volume's data is. */
+import type { BackupOutcome } from '../../../../src/api-types/backups.ts'
 import type { Problem } from '../../../../src/api-types/status.ts'
-import type { SwarmVolume } from '../../../../src/api-types/volumes.ts'
+import type { SwarmVolume, VolumeReplication } from '../../../../src/api-types/volumes.ts'
 import { toTone, type Description } from '../../ui/describe.ts'
-import { formatAgo, formatCount, formatList, formatSentence } from '../../ui/format.ts'
+import { formatAgo, formatCount, formatList, formatSentence, formatSpan } from '../../ui/format.ts'
+
+export type Copy = VolumeReplication['Copies'][number]
 
 export const concernsVolume = ({ Subject }: Problem, { ID }: SwarmVolume): boolean => Subject.ID === ID
 
@@ -29,9 +32,28 @@ export const formatLastBackup = (summary: string): string =>
     formatAgo(0, Number(count) * UNIT_MS[unit]),
   )
 
-export function formatCopies(volume: SwarmVolume): string {
-  const copies = volume.Replication?.Copies.filter(({ NodeID }) => NodeID !== volume.NodeID) ?? []
-  return formatList(copies.map(({ Node, Current }) => (Current ? Node : `${Node} (behind)`)))
+/** Says how far a copy is behind. Only the leader knows the time. */
+export function formatLag({ Current, LagSeconds }: Pick<Copy, 'Current' | 'LagSeconds'>): string {
+  if (LagSeconds >= 0) return `${formatSpan(Math.max(LagSeconds, 1) * 1_000)} behind`
+  return Current ? 'within the limit' : 'behind'
+}
+
+/**
+ * Says how a backup of one volume has ended. The cluster's state and images are saved with it, and may fail alone.
+ *
+ * @throws Error if the volume was not saved
+ */
+export function formatBackupResult(
+  volume: Pick<SwarmVolume, 'Name' | 'Node'>,
+  outcomes: readonly BackupOutcome[],
+): string {
+  const own = outcomes.find(({ Name, Node }) => Name === volume.Name && Node === volume.Node)
+  if (own?.Error !== '') throw new Error(own?.Error ?? 'the cluster has not reported a result')
+  const failed = outcomes
+    .filter((outcome) => outcome.Error !== '')
+    .map(({ Name }) => Name.replace(/^\((.*)\)$/, 'the $1'))
+  const others = failed.length === 0 ? '' : ` Saving ${formatList(failed)} has failed: see the backups in Settings.`
+  return `${volume.Name} is backed up.${others}`
 }
 
 /** Says what would happen to the data if the volume's node were lost. */

@@ -1,6 +1,6 @@
 /** The page of one volume. */
 import type { BackupEntry, BackupStatus, BackupSubject } from '../../../../src/api-types/backups.ts'
-import type { SwarmVolume, VolumeReplication } from '../../../../src/api-types/volumes.ts'
+import type { SwarmVolume } from '../../../../src/api-types/volumes.ts'
 import { href, useParam } from '../../app/router.ts'
 import { useStatus } from '../../data/cluster.ts'
 import { useMay } from '../../data/user.ts'
@@ -16,11 +16,11 @@ import {
   Page,
   Problems,
   Section,
-  State,
   Table,
   type Column,
 } from '../../ui/index.ts'
 import { BackupDialog, CancelDialog, MoveDialog, RestoreDialog } from './actions.tsx'
+import { Copies } from './copies.tsx'
 import { concernsVolume, describeVolume, formatLastBackup, formatRisk } from './safety.ts'
 
 const PARENTS = [['Volumes', href('volumes')]] as const
@@ -69,7 +69,7 @@ export function VolumePage({ volume, backups }: VolumeProps) {
         </Notice>
       )}
       <Facts facts={facts} />
-      {volume.Replication && <Copies volume={volume} replication={volume.Replication} />}
+      {volume.Replication && <Copies volume={volume} />}
       {backups && <Backups subject={subject} isEnabled={backups.Enabled} />}
     </Page>
   )
@@ -106,27 +106,6 @@ export function RemovedVolumePage({ subject }: { readonly subject: BackupSubject
       <Backups subject={subject} isEnabled />
       <Restore subject={subject} />
     </Page>
-  )
-}
-
-function Copies({ volume, replication }: { readonly volume: SwarmVolume; readonly replication: VolumeReplication }) {
-  const { Copies: copies, LastFailover } = replication
-  const columns: readonly Column<(typeof copies)[number]>[] = [
-    { title: 'Node', cell: ({ NodeID, Node }) => <a href={href('nodes', NodeID)}>{Node}</a> },
-    {
-      title: 'Lag',
-      cell: ({ Current }) => <State tone={Current ? 'ok' : 'warning'}>{Current ? 'Within the limit' : 'Behind'}</State>,
-    },
-    {
-      title: `If ${volume.Node} fails`,
-      cell: ({ MayTakeOver }) => (MayTakeOver ? 'Takes over by itself' : 'Waits for your decision'),
-    },
-  ]
-  const empty = <Empty title="No copy yet">A copy needs another node that is ready and has enough space.</Empty>
-  return (
-    <Section title="Copies" summary={LastFailover && formatSentence(LastFailover.Message)}>
-      <Table label="Copies" columns={columns} rows={copies} rowKey={({ NodeID }) => NodeID} empty={empty} />
-    </Section>
   )
 }
 

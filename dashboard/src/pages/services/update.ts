@@ -1,0 +1,17 @@
+import type { Service, ServiceSpec } from '../../../../src/api-types/swarm.ts'
+import { api } from '../../api.ts'
+
+export const CONTAINER_FILES = 'Files that the replaced tasks have written outside volumes are lost.'
+
+/** Changes the newest spec, so that a colleague's change since the page was loaded is kept. Returns the warnings. */
+export async function update(
+  { ID }: Service,
+  change: (spec: ServiceSpec) => ServiceSpec,
+  rollback?: number,
+): Promise<string | undefined> {
+  const path = `/services/${encodeURIComponent(ID)}`
+  const { Spec, Version } = await api.get<Service>(path)
+  const query = { version: Version.Index, rollback }
+  const reply = await api.post<{ Warnings?: readonly string[] | null }>(`${path}/update`, { query, body: change(Spec) })
+  return reply.Warnings?.join(' ') || undefined
+}
