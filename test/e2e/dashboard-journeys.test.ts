@@ -184,7 +184,7 @@ test('a viewer watches the update that a deployer starts, and its rollback', asy
   await checkAccessibility(watcher)
   assert.equal(await watcher.getByRole('button', { name: 'Roll back' }).count(), 0)
   await click(page, 'button', 'Roll back')
-  await see(page.getByRole('dialog'), 'Image shop:2 → shop:1')
+  await see(page.getByRole('dialog'), /^Image \S*shop:2 → \S*shop:1$/)
   await checkAccessibility(page)
   await click(page.getByRole('dialog'), 'button', 'Roll back')
   await see(watcher.getByRole('main').locator('header'), /shop:1$/)
@@ -303,6 +303,7 @@ test('an admin moves a volume, and cancels the move', async () => {
   const flags = '--name notes --mount src=notes,dst=/data --stop-grace-period 1h --no-healthcheck'
   await users.run('local', `docker service create -d ${flags} bank:1 sleep 100000`)
   await inTask(m2, 'notes', 'echo kept > /data/note')
+  await eventually('a backup for the next test', () => users.run('local', 'essaim backup now notes'))
   await m2.docker('node', 'update', '--availability', 'active', 'm3')
   const page = await visit('admin', 'volumes/notes')
   await click(page, 'button', 'Move')
@@ -318,19 +319,18 @@ test('an admin moves a volume, and cancels the move', async () => {
 })
 
 test('an admin restores a volume that was removed', async () => {
-  const container = await m2.docker('ps', '--quiet', '--filter', 'name=notes')
-  await users.run('local', `essaim backup now notes\ndocker service rm notes\ndocker kill ${container}`)
-  await eventually('the removal', () => users.run('local', 'essaim volume rm notes'))
+  await m2.docker('service', 'rm', 'notes')
+  const remove = 'docker ps --quiet --filter name=notes | xargs -r docker kill\nessaim volume rm notes'
+  await eventually('the removal', () => users.run('local', remove))
   const page = await visit('admin', 'volumes')
   await click(page.getByRole('table', { name: 'Removed volumes' }), 'link', 'notes')
   await click(page, 'button', 'Restore')
   await checkAccessibility(page)
   await click(page.getByRole('dialog'), 'button', 'Restore')
   await see(page.getByRole('table', { name: 'Volumes', exact: true }), 'notes')
-  const [restored] = await volumesNamed(m2, 'notes')
-  const read = ['run', '--rm', '--volume', 'notes:/data', 'bank:1', 'cat', '/data/note']
-  await page.getByRole('dialog').waitFor({ state: 'detached' })
-  assert.equal(await cluster.host(restored!.Node).docker(...read), 'kept')
+  const node = cluster.host((await volumesNamed(m2, 'notes'))[0]!.Node)
+  const folder = await eventually('the volume', () => node.docker('volume', 'inspect', '-f', '{{.Mountpoint}}', 'notes'))
+  assert.match(await node.host.run(['cat', `${folder}/note`]), /^kept/)
 })
 
 /** Views that no link of the navigation leads to. */

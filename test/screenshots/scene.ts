@@ -58,7 +58,7 @@ export async function work(cluster: TestCluster): Promise<void> {
     protectedVolume(manager, 'blog_uploads', TIMEOUT_MS).then(() =>
       shell(
         manager,
-        `docker exec blog_media.1 sh -c 'head -c 9000000 /dev/urandom >/data/photos'`,
+        `docker exec blog_media.1 sh -c 'busybox head -c 9000000 /dev/urandom >/data/photos'`,
         'essaim backup now shop_db shop_cache blog_uploads ops_spool',
       ),
     ),
@@ -79,7 +79,7 @@ export async function causeTrouble(cluster: TestCluster): Promise<void> {
   const crash = `echo '{"level":"error","msg":"cannot connect to payments.example.org: connection refused"}' >&2; exit 1`
   const flags = '--detach --update-parallelism 0 --update-failure-action continue --restart-delay 2s'.split(' ')
   await manager.docker('service', 'update', ...flags, '--args', `sh -c ${JSON.stringify(crash)}`, 'shop_orders')
-  await manager.docker('service', 'update', ...flags, '--limit-memory=32M', '--args=tail /dev/zero', 'blog_search')
+  await manager.docker('service', 'update', ...flags, '--limit-memory=32M', '--args=busybox tail /dev/zero', 'blog_search')
   await cluster.host('lyon-1').host.kill()
   await eventually('the problems to be reported', async () => {
     const kinds = ((await manager.api('GET', '/status')).body as ClusterStatus).Problems.map(({ Kind }) => Kind)
