@@ -56,11 +56,7 @@ export async function work(cluster: TestCluster): Promise<void> {
   await Promise.all([
     manager.docker('service', 'update', '--image', 'shop/web:1.9.0', 'shop_web'),
     protectedVolume(manager, 'blog_uploads', TIMEOUT_MS).then(() =>
-      shell(
-        manager,
-        `docker exec blog_media.1 sh -c 'busybox head -c 9000000 /dev/urandom >/data/photos'`,
-        'essaim backup now shop_db shop_cache blog_uploads ops_spool',
-      ),
+      shell(manager, 'essaim backup now shop_db shop_cache blog_uploads ops_spool'),
     ),
   ])
 }

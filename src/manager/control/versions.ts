@@ -16,7 +16,7 @@ export function versionHandlers({ store, wholeStore = store }: ControlParts) {
     async listServiceVersions({ reference }: GetRequest): Promise<VersionSummaries> {
       const service = store.view((view) => find(view, 'service', reference))
       const versions = wholeStore.view((view) => listVersions(view, service))
-      const now = service.spec
+      const now = versions.at(-1)?.spec
       const summaries = versions.map(({ number, atMs, user, cause, spec }, index): ServiceVersion => {
         const before = versions[index - 1]?.spec
         return {

@@ -12,6 +12,8 @@ services:
     image: blog/site:5.2
   media:
     image: blog/site:5.2
+    command: [sh, -c, 'busybox head -c 9000000 /dev/urandom >/data/photos; exec sleep 100000']
+    healthcheck: { disable: true }
     volumes: ['uploads:/data']
     deploy:
       placement: { constraints: [node.role == manager] }
