@@ -96,12 +96,14 @@ class Resource<T> {
 
   async #fetch(events: readonly ClusterEvent[] | undefined): Promise<boolean> {
     const before = this.state.value
+    const signal = AbortSignal.timeout(REQUEST_TIMEOUT_MS)
     try {
-      const data = await this.#load(AbortSignal.timeout(REQUEST_TIMEOUT_MS), before.data, events)
+      const data = await this.#load(signal, before.data, events)
       this.state.set({ data, loadedAtMs: Date.now() })
       return true
-    } catch (error) {
-      if (before.data === undefined || !isConnectionError(error)) this.state.set({ ...before, error: error as Error })
+    } catch (failure) {
+      const error = signal.aborted ? new Error('the cluster has not answered in time') : (failure as Error)
+      if (before.data === undefined || !isConnectionError(error)) this.state.set({ ...before, error })
       return false
     }
   }
