@@ -36,7 +36,7 @@ export class AlertReceiver implements Disposable {
     void text(request).then((body) => {
       const status = this.spam?.test(body) ? 400 : this.status
       if (status === 200) this.onMessage({ to: `${method} ${url}`, headers, body })
-      response.writeHead(status).end()
+      response.writeHead(status).end('an inner page')
     })
   })
 
