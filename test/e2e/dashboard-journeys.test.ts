@@ -220,6 +220,16 @@ test('a viewer searches the logs of all its services, also of a removed one', as
   await checkAccessibility(page)
 })
 
+test('a click on a plot shows the logs around that moment', async () => {
+  const page = await visit('viewer', 'services/shop_db')
+  await eventually('the logs', async () => {
+    if (!page.url().includes('tab=logs&at=')) await page.locator('.u-over').first().click({ timeout: 5_000 })
+    return page.url().includes('tab=logs&at=')
+  })
+  await see(page.getByRole('log'), 'ready for orders')
+  await see(page, 'Follow new lines')
+})
+
 test('a deployer opens a shell in a task on another node', async () => {
   const page = await visit('deployer', 'services/shop_db')
   await click(page, 'button', 'Shell')

@@ -26,8 +26,7 @@ export async function deployStacks(cluster: TestCluster): Promise<void> {
   const manager = cluster.host('paris-1')
   await cluster.formSwarm(HOSTS.slice(0, 3))
   await Promise.all([cluster.importDemoImage('essaim/demo:1', [manager]), loadImages([manager], 'postgres', 'redis')])
-  await shell(
-    manager,
+  const commands = [
     ...IMAGES.map((image) => `docker tag essaim/demo:1 ${image}`),
     'docker node update --label-add disk=ssd paris-1',
     'echo sesame | docker secret create db-password -',
@@ -43,7 +42,9 @@ export async function deployStacks(cluster: TestCluster): Promise<void> {
     ...['shop', 'blog', 'ops'].map(
       (name) => `docker stack deploy -d -c ${import.meta.dirname}/stacks/${name}.yml ${name}`,
     ),
-  )
+  ]
+  // On a busy machine, all of them together would exceed the time limit of one command.
+  for (const command of commands) await shell(manager, command)
   const isRunning = ({ ServiceStatus: tasks }: Service): boolean => tasks?.RunningTasks === tasks?.DesiredTasks
   const areRunning = async () =>
     ((await manager.api('GET', '/services?status=true')).body as Service[]).every(isRunning)
