@@ -339,7 +339,9 @@ test('an admin restores a volume that was removed', async () => {
   await click(page.getByRole('dialog'), 'button', 'Restore')
   await see(page.getByRole('table', { name: 'Volumes', exact: true }), 'notes')
   const node = cluster.host((await volumesNamed(m2, 'notes'))[0]!.Node)
-  const folder = await eventually('the volume', () => node.docker('volume', 'inspect', '-f', '{{.Mountpoint}}', 'notes'))
+  const folder = await eventually('the volume', () =>
+    node.docker('volume', 'inspect', '-f', '{{.Mountpoint}}', 'notes'),
+  )
   assert.match(await node.host.run(['cat', `${folder}/note`]), /^kept/)
 })
 

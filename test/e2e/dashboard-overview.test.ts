@@ -79,7 +79,9 @@ test('a service that runs out of memory is repaired from the overview', async (c
   await page.getByText('essaim service update --limit-memory 128M greedy').waitFor()
   assert.deepEqual(await findViolations(page), [])
   await page.getByRole('button', { name: 'Update' }).click()
-  await eventually('dd to write', () => manager.docker('exec', 'greedy.1', 'busybox', 'timeout', '2', 'busybox', 'head', '-c', '1', '/pipe'))
+  await eventually('dd to write', () =>
+    manager.docker('exec', 'greedy.1', 'busybox', 'timeout', '2', 'busybox', 'head', '-c', '1', '/pipe'),
+  )
 })
 
 test('the page says that its connection is lost, keeps the old data, and follows the cluster again afterwards', async () => {

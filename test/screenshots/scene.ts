@@ -76,7 +76,14 @@ export async function causeTrouble(cluster: TestCluster): Promise<void> {
   const crash = `echo '{"level":"error","msg":"cannot connect to payments.example.org: connection refused"}' >&2; exit 1`
   const flags = '--detach --update-parallelism 0 --update-failure-action continue --restart-delay 2s'.split(' ')
   await manager.docker('service', 'update', ...flags, '--args', `sh -c ${JSON.stringify(crash)}`, 'shop_orders')
-  await manager.docker('service', 'update', ...flags, '--limit-memory=32M', '--args=busybox tail /dev/zero', 'blog_search')
+  await manager.docker(
+    'service',
+    'update',
+    ...flags,
+    '--limit-memory=32M',
+    '--args=busybox tail /dev/zero',
+    'blog_search',
+  )
   await cluster.host('lyon-1').host.kill()
   await eventually('the problems to be reported', async () => {
     const kinds = ((await manager.api('GET', '/status')).body as ClusterStatus).Problems.map(({ Kind }) => Kind)

@@ -20,6 +20,9 @@ prefersDark.addEventListener('change', applyTheme)
 
 export const useTheme = (): Theme => useStore(theme)
 
+/** Calls the listener after each change, until the returned function is called. */
+export const onThemeChange = (listener: () => void): (() => void) => theme.subscribe(listener)
+
 export function toggleTheme(): void {
   const next = theme.value === 'dark' ? 'light' : 'dark'
   if (next === systemTheme()) localStorage.removeItem(KEY)

@@ -14,6 +14,9 @@ const RESULTS = {
   unknown: ['idle', 'Unknown'],
 } as const
 
+/** Keeps 12 characters of digests and of the ids in the names of tasks. */
+const shorten = (text: string): string => text.replace(/(sha256:\w{12})\w{52}\b|(\.\w{12})\w{13}\b/g, '$1$2')
+
 const COLUMNS: readonly Column<AuditEntry>[] = [
   {
     title: 'Time',
@@ -24,14 +27,29 @@ const COLUMNS: readonly Column<AuditEntry>[] = [
     ),
   },
   { title: 'User', sortBy: ({ User }) => User, cell: ({ User }) => User },
-  { title: 'Action', cell: (entry) => `${entry.Action} ${entry.Object}` },
+  {
+    title: 'Action',
+    cell: (entry) => <span class="history-detail">{shorten(`${entry.Action} ${entry.Object}`)}</span>,
+  },
   {
     title: 'Result',
     sortBy: ({ Result }) => Result,
     cell: ({ Result }) => <State tone={RESULTS[Result][0]}>{RESULTS[Result][1]}</State>,
   },
-  { title: 'From', wideOnly: true, cell: ({ Address, Node }) => Address || `the socket of ${Node}` },
-  { title: 'Detail', wideOnly: true, cell: ({ Detail }) => <span class="muted history-detail">{Detail}</span> },
+  {
+    title: 'From',
+    wideOnly: true,
+    cell: ({ Address, Node }) => <span class="number">{Address || `socket of ${Node}`}</span>,
+  },
+  {
+    title: 'Detail',
+    wideOnly: true,
+    cell: ({ Detail }) => (
+      <span class="muted history-detail" title={Detail}>
+        {shorten(Detail)}
+      </span>
+    ),
+  },
 ]
 
 /** Shows every change, shell, login and refusal. `children` are further filters. */

@@ -60,14 +60,15 @@ export function ServicesPage({ name }: PageProps) {
 }
 
 function AllServices({ services }: { readonly services: readonly Service[] }) {
-  const problems = useStatus().data?.Problems ?? []
+  const status = useStatus().data
+  const problems = status?.Problems ?? []
   const troubled = services.map(serviceNameOf).filter((name) => problems.some((each) => affectsService(each, name)))
   const summary =
     troubled.length > 0
       ? `${formatList(troubled)} ${troubled.length === 1 ? 'has' : 'have'} a problem.`
       : `${formatCount(services.length, 'service')}, and no known problem.`
   return (
-    <Page title="Services" summary={services.length > 0 && summary}>
+    <Page title="Services" summary={status && services.length > 0 && summary}>
       <Problems problems={problems.filter(({ Subject }) => Subject.Type === 'service')} />
       <ServiceList />
     </Page>

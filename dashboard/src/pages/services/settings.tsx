@@ -3,6 +3,7 @@ import type { Service } from '../../../../src/api-types/swarm.ts'
 import {
   ActionButton,
   Command,
+  Copyable,
   Facts,
   formatBytes,
   formatCores,
@@ -26,10 +27,11 @@ function formatResources(
 
 export function Settings({ service }: { readonly service: Service }) {
   const { ContainerSpec: container, Resources, Placement } = service.Spec.TaskTemplate ?? {}
+  const image = container?.Image ?? ''
   const facts = {
-    Image: list([container?.Image ?? '']),
-    'Reserved for each task': formatResources(Resources?.Reservations),
-    'Limit of each task': formatResources(Resources?.Limits),
+    Image: <Copyable text={image} shown={image.replace(/(sha256:\w{12})\w+$/, '$1')} />,
+    'Reserved per task': formatResources(Resources?.Reservations),
+    'Limit per task': formatResources(Resources?.Limits),
     Constraints: list(Placement?.Constraints),
     Ports: list(
       service.Endpoint.Ports?.map(
@@ -44,7 +46,7 @@ export function Settings({ service }: { readonly service: Service }) {
     'Last automatic scaling': service.ScalingStatus?.Reason,
     'Automatic updates': service.ImageUpdateStatus?.Message,
     Created: formatTime(service.CreatedAt),
-    Id: list([service.ID]),
+    Id: <Copyable text={service.ID} />,
   }
   const change = (
     <ActionButton action="resources" role="deployer">

@@ -3,14 +3,18 @@ import { FitAddon } from '@xterm/addon-fit'
 import { Terminal } from '@xterm/xterm'
 import '@xterm/xterm/css/xterm.css'
 import { api } from '../../api.ts'
-import { readToken } from '../../app/theme.ts'
+import { onThemeChange, readToken } from '../../app/theme.ts'
 
 const SHELL = ['sh', '-c', 'command -v bash >/dev/null && exec bash; exec sh']
 /** Output beyond this much that waits to be drawn is dropped, so that a flood cannot freeze the page. */
 const MAX_UNDRAWN_BYTES = 4 * 2 ** 20
 
-function openTerminal(element: HTMLElement, signal: AbortSignal): Terminal {
+function readColours() {
   const [background, foreground] = [readToken('--sunken'), readToken('--ink')]
+  return { background, foreground, cursor: foreground, selectionBackground: readToken('--line-strong') }
+}
+
+function openTerminal(element: HTMLElement, signal: AbortSignal): Terminal {
   const terminal = new Terminal({
     fontFamily: readToken('--mono'),
     fontSize: 13,
@@ -18,7 +22,7 @@ function openTerminal(element: HTMLElement, signal: AbortSignal): Terminal {
     screenReaderMode: true,
     // The container writes the links, so they must not open anything.
     linkHandler: { activate: () => undefined },
-    theme: { background, foreground, cursor: foreground, selectionBackground: readToken('--line-strong') },
+    theme: readColours(),
   })
   const fit = new FitAddon()
   terminal.loadAddon(fit)
@@ -27,7 +31,9 @@ function openTerminal(element: HTMLElement, signal: AbortSignal): Terminal {
   fit.fit()
   const observer = new ResizeObserver(() => fit.fit())
   observer.observe(element)
+  const unsubscribe = onThemeChange(() => (terminal.options.theme = readColours()))
   signal.addEventListener('abort', () => {
+    unsubscribe()
     observer.disconnect()
     terminal.dispose()
   })

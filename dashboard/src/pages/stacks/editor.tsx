@@ -16,7 +16,7 @@ const EXTENSIONS = [
   yaml(),
   placeholder('Paste a Compose file, or drop it here.'),
   EditorView.lineWrapping,
-  EditorView.contentAttributes.of({ 'aria-label': 'Compose file' }),
+  EditorView.contentAttributes.of({ 'aria-label': 'Compose file', tabindex: '0' }),
   // The form around the editor takes dropped files.
   EditorView.domEventHandlers({ drop: ({ dataTransfer }) => (dataTransfer?.files.length ?? 0) > 0 }),
   syntaxHighlighting(
@@ -27,7 +27,7 @@ const EXTENSIONS = [
   ),
   EditorView.theme({
     '&.cm-focused': { outline: 'none' },
-    '.cm-scroller': { fontFamily: 'var(--mono)', lineHeight: '1.6' },
+    '.cm-scroller': { fontFamily: 'var(--mono)', lineHeight: '1.6', maxHeight: 'max(22rem, 65dvh)', overflow: 'auto' },
     '.cm-content': { minHeight: '22rem', padding: 'var(--space-3) 0', caretColor: 'var(--ink) !important' },
     '.cm-gutters': { background: 'none', color: 'var(--muted)', border: 'none', padding: '0 var(--space-2)' },
     '.cm-placeholder': { color: 'var(--muted)' },

@@ -25,7 +25,7 @@ export function CopiesCell({ volume }: { readonly volume: SwarmVolume }) {
     <>
       {copies.map((copy) => (
         <p>
-          {copy.Node} <span class="muted number">{formatLag(copy)}</span>
+          {copy.Node} <span class="muted number">· {formatLag(copy)}</span>
         </p>
       ))}
     </>
