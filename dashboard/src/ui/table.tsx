@@ -34,8 +34,8 @@ interface Order {
   readonly sign: 1 | -1
 }
 
-const toClass = ({ number, wideOnly }: Column<never>): string =>
-  `${number ? 'number' : ''} ${wideOnly ? 'wide-only' : ''}`
+const toClass = ({ title, number, wideOnly }: Column<never>): string =>
+  `${number || title === '' ? 'number' : ''} ${wideOnly ? 'wide-only' : ''}`
 
 function sortRows<Row>(rows: readonly Row[], sortBy: Column<Row>['sortBy'], sign = 1): readonly Row[] {
   if (sortBy === undefined) return rows

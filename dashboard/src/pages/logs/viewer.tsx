@@ -292,6 +292,7 @@ function useRows(search: string, withService: boolean): (line: LogLineJson) => V
 /** Starts at the chosen moment or at the end, and stays at the end until the user scrolls away. */
 function useScrollPosition(lines: LogPage['lines'], atMs: number | undefined) {
   const list = useRef<HTMLDivElement>(null)
+  const width = useRef<number | undefined>(undefined)
   const place = useRef<'start' | 'end' | 'free'>('start')
   useLayoutEffect(() => {
     const element = list.current
@@ -303,7 +304,10 @@ function useScrollPosition(lines: LogPage['lines'], atMs: number | undefined) {
   }, [lines])
   const onScroll = (): void => {
     const { scrollHeight = 0, scrollTop = 0, clientHeight = 0 } = list.current ?? {}
-    if (lines.length > 0)
+    // Turning a phone also scrolls the list, and must not end the following.
+    const isResized = width.current !== list.current?.clientWidth
+    width.current = list.current?.clientWidth
+    if (lines.length > 0 && !isResized)
       place.current = atMs === undefined && scrollHeight - scrollTop - clientHeight < END_PIXELS ? 'end' : 'free'
   }
   return { list, onScroll }

@@ -69,7 +69,9 @@ function AllServices({ services }: { readonly services: readonly Service[] }) {
       : `${formatCount(services.length, 'service')}, and no known problem.`
   return (
     <Page title="Services" summary={status && services.length > 0 && summary}>
-      <Problems problems={problems.filter(({ Subject }) => Subject.Type === 'service')} />
+      <Problems
+        problems={problems.filter(({ Subject, Services }) => Subject.Type === 'service' || Services.length > 0)}
+      />
       <ServiceList />
     </Page>
   )

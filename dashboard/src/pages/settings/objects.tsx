@@ -125,7 +125,6 @@ function Payloads({ kind, title, summary }: PayloadProps) {
     { title: 'Created', cell: ({ CreatedAt }) => <Ago at={CreatedAt} />, wideOnly: true },
     {
       title: '',
-      number: true,
       cell: (row) =>
         findUsers(row.ID).length === 0 && (
           <ActionButton action={`remove-${kind}`} target={toName(row)} role="deployer" class="quiet small">

@@ -6,7 +6,7 @@ import { useLive } from '../../data/live.ts'
 import { useMay, useUser } from '../../data/user.ts'
 import { DashboardSessions } from '../../login/sessions.tsx'
 import { ActionButton, ActionDialog, Ago, Command, Empty, Facts, Field, Loaded } from '../../ui/index.ts'
-import { Section, Table, type Column } from '../../ui/index.ts'
+import { compareNames, Section, Table, type Column } from '../../ui/index.ts'
 import { parseWords, toFlags, useForm } from './form.ts'
 
 const RIGHTS: Readonly<Record<UserRole, string>> = {
@@ -88,7 +88,15 @@ function AllUsers() {
         off
       ) : (
         <Loaded live={users}>
-          {(rows) => <Table label="Users" columns={COLUMNS} rows={rows} rowKey={({ ID }) => ID} empty={empty} />}
+          {(rows) => (
+            <Table
+              label="Users"
+              columns={COLUMNS}
+              rows={rows.toSorted((a, b) => compareNames(a.Spec.Name, b.Spec.Name))}
+              rowKey={({ ID }) => ID}
+              empty={empty}
+            />
+          )}
         </Loaded>
       )}
       {users.data?.some(({ Certificates }) => Certificates.length === 0) && <KeyAdvice />}

@@ -76,6 +76,8 @@ export function formatSafety(volumes: readonly SwarmVolume[]): string {
   const copied = used.filter((volume) => currentCopiesOf(volume).length > 0).length
   const copies =
     copied === 0 ? '' : ` ${formatCount(copied, 'volume has', 'volumes have')} a live copy on another node.`
-  if (without.length === 0) return `Every volume in use has a current backup.${copies}`
-  return `${formatList(without)} ${without.length === 1 ? 'has' : 'have'} no current backup.${copies}`
+  const troubled = used.filter(({ Status, Operation }) => Status && !Operation).map(({ Name }) => Name)
+  const first = troubled.length === 0 ? '' : `Look at ${formatList(troubled)} first. `
+  if (without.length === 0) return `${first}Every volume in use has a current backup.${copies}`
+  return `${first}${formatList(without)} ${without.length === 1 ? 'has' : 'have'} no current backup.${copies}`
 }
