@@ -10,6 +10,7 @@ import { notImplemented } from '../../../src/base/errors.ts'
 import { ClusterSearch } from '../../../src/history/logs/cluster-search.ts'
 import { LogJobs } from '../../../src/history/logs/index.ts'
 import { formatTime } from '../../../src/history/logs/merge.ts'
+import { toMissing } from '../../../src/history/logs/node-client.ts'
 import type { Peers } from '../../../src/peer/index.ts'
 import { ManualClock } from '../../kit/manual-clock.ts'
 
@@ -103,4 +104,12 @@ test('a search gives up on a node that falls silent', async () => {
 test('docker service logs leaves all lines to the log broker while a node is too old to search', async () => {
   assert.equal((await createCluster({ a: [DONE] }).cluster.archived('web', {}, signal))?.untilMs, 5_000)
   assert.equal(await createCluster({ a: [DONE], old: undefined }).cluster.archived('web', {}, signal), undefined)
+})
+
+test('the reason for missing lines does not repeat the id of their node', () => {
+  const reasons = ['node abc is not available', 'cannot reach node w1 (abc): no answer']
+  assert.deepEqual(
+    reasons.map((reason) => toMissing({ NodeID: 'abc', Node: 'w1' }, reason).Reason),
+    ['the node is not available', 'cannot reach node w1: no answer'],
+  )
 })
