@@ -47,6 +47,8 @@ async function takePictures(page: Page, view: View, state: string): Promise<void
   await page.setViewportSize(SCREENS.desktop)
   await page.goto(`${dashboard.origin}/#/${url}`)
   await view.prepare?.(page)
+  // What the pointer is on would be highlighted.
+  await page.mouse.move(0, 0)
   await delay(SETTLE_MS)
   await page.locator('.loading').first().waitFor({ state: 'detached' })
   const hasDialog = (await page.locator('dialog').count()) > 0

@@ -56,7 +56,7 @@ export function Settings({ service }: { readonly service: Service }) {
   return (
     <Section title="Settings" actions={change}>
       <Facts facts={facts} />
-      <p class="muted">This command shows all of them:</p>
+      <p class="muted">This command shows all settings:</p>
       <Command command={['essaim', 'service', 'inspect', '--pretty', serviceNameOf(service)]} />
     </Section>
   )
