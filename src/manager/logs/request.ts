@@ -40,9 +40,11 @@ export class LogRequest {
   readonly #accepted = new Set<string>()
   readonly #finished = new Set<string>()
   readonly #sources = new Map<string, LineSource>()
-  readonly #timers: Timer[] = []
+  readonly #timers = new Set<Timer>()
   readonly #order: LineOrder
   #channels: { readonly channel: Channel<LogBatch, LogSubscription>; answered: boolean }[] = []
+  /** The tasks of the first subscription. The first answer of each manager is about these. */
+  #firstTaskIds: readonly string[] | undefined
   #heardMs = 0
   #queue: LogsReply[] = []
   #waitingBytes = 0
@@ -73,11 +75,8 @@ export class LogRequest {
       this.#channels = managers.open().map((channel) => ({ channel, answered: false }))
       for (const member of this.#channels) this.#listen(member)
       this.#addNewTasks()
-      this.#timers.push(
-        clock.after(ACCEPT_MS, () => this.#acceptancesDue()),
-        clock.every(1_000, () => this.#checkSilence()),
-      )
-      if (this.#options.follow) this.#timers.push(clock.every(HOLD_MS, () => this.#put([])))
+      this.#timers.add(clock.every(1_000, () => this.#checkSilence()))
+      if (this.#options.follow) this.#timers.add(clock.every(HOLD_MS, () => this.#put([])))
       await this.#pump(write, signal)
     } finally {
       unsubscribe()
@@ -90,7 +89,7 @@ export class LogRequest {
   #listen(member: { readonly channel: Channel<LogBatch, LogSubscription>; answered: boolean }): void {
     const answered = (): void => {
       member.answered = true
-      if (this.#channels.every((other) => other.answered)) this.#acceptancesDue()
+      if (this.#channels.every((other) => other.answered)) this.#acceptancesDue(this.#firstTaskIds ?? [])
       this.#wake?.()
     }
     member.channel.onClosed(answered)
@@ -154,6 +153,14 @@ export class LogRequest {
       fresh.push(task.id)
     }
     if (fresh.length === 0 && !first) return
+    this.#firstTaskIds ??= fresh
+    if (fresh.length > 0) {
+      const timer = this.#components.clock.after(ACCEPT_MS, () => {
+        this.#timers.delete(timer)
+        this.#acceptancesDue(fresh)
+      })
+      this.#timers.add(timer)
+    }
     for (const { channel } of this.#channels) {
       channel.send({ subscriptionId: this.#id, cancel: false, taskIds: fresh, options: this.#options })
     }
@@ -173,12 +180,12 @@ export class LogRequest {
   }
 
   /** Reports the tasks for which no manager has answered in time as missing. */
-  #acceptancesDue(): void {
+  #acceptancesDue(taskIds: readonly string[]): void {
     const missing: Missing[] = []
-    for (const [taskId, nodeId] of this.#wanted) {
+    for (const taskId of taskIds) {
       if (this.#accepted.has(taskId) || this.#finished.has(taskId)) continue
       this.#finished.add(taskId)
-      missing.push(this.#missing(taskId, `node ${nodeId} is not available`))
+      missing.push(this.#missing(taskId, `node ${this.#wanted.get(taskId) ?? ''} is not available`))
     }
     this.#put(missing)
   }

@@ -187,6 +187,34 @@ describe('logs of several nodes', () => {
     })
   }
 
+  test('a task that starts while its service is followed gets its own time to be accepted', async () => {
+    const { near, far } = channelPair<LogBatch, LogSubscription>()
+    const options = { follow: true, stdout: true, stderr: true, tail: -1, sinceMs: 0, untilMs: 0 }
+    const request = new LogRequest({ store, clock }, 'asked', { serviceIds: ['web'], taskIds: [], options }, options)
+    const abort = new AbortController()
+    const run = request.run({ open: () => [near] }, async (reply) => void replies.push(reply), abort.signal)
+    const accept = (...acceptedTaskIds: string[]): Promise<void> => {
+      far.send({ ...batch('asked', 'task1', 'line'), finishedTaskIds: [], acceptedTaskIds })
+      return clock.advance(1_000)
+    }
+    await accept('task1', 'task2', 'task3')
+    await store.update((view) => {
+      for (const id of ['late', 'lost'])
+        view.create(
+          'task',
+          Task.fromPartial({ id, serviceId: 'web', nodeId: id, status: { state: TaskState.RUNNING } }),
+        )
+    })
+    await accept()
+    await accept('late')
+    abort.abort()
+    await run
+    assert.deepEqual(
+      replies.flatMap(({ missing }) => missing.map(({ taskId }) => taskId)),
+      ['lost'],
+    )
+  })
+
   test('a request for logs is complete when all nodes answer', async () => {
     for (const number of [1, 2, 3]) session(number, true)
     assert.deepEqual(await asked(() => clock.advance(0)), {
