@@ -2,7 +2,7 @@
 import { createServer, STATUS_CODES, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import type { OutgoingHttpHeaders } from 'node:http'
 import type { Socket } from 'node:net'
-import type { Duplex } from 'node:stream'
+import type { Duplex, Writable } from 'node:stream'
 import { json } from 'node:stream/consumers'
 import { pipeline } from 'node:stream/promises'
 import type { LoginReply, LoginRequest } from '../api-types/dashboard.ts'
@@ -66,9 +66,24 @@ const MAX_LOGIN_BYTES = 1_024
 const API_PATH = /^\/v1\.\d+\//
 const EXEC_PATH = /^\/v1\.\d+\/exec\/[\w.-]+\/start$/
 
+/** A token is checked only when a call begins. So a logout must also end the streams and shells that are open. */
+class OpenCalls {
+  readonly #tokens = new Map<Writable, string>()
+
+  add<Call extends Writable>(call: Call, token: string): Call {
+    this.#tokens.set(call, token)
+    return call.once('close', () => this.#tokens.delete(call))
+  }
+
+  end(token: string): void {
+    for (const [call, own] of this.#tokens) if (own === token) call.destroy()
+  }
+}
+
 /** Returns a server that does not listen yet. */
 export function createDashboardServer(backend: DashboardBackend): Server {
   const proxy = new ApiProxy(() => backend.connect())
+  const calls = new OpenCalls()
   const answer = async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
     const { method, url = '', headers } = request
     const isCall = method !== 'GET' || API_PATH.test(url)
@@ -77,9 +92,10 @@ export function createDashboardServer(backend: DashboardBackend): Server {
     if (!isCall) return serveFile(backend.folder, request, response)
     if (method === 'POST' && url === '/login') return logIn(backend, request, response)
     const token = joinToken(backend, request, readBearer(headers))
-    if (API_PATH.test(url)) return proxy.forward(request, response, backend.identify(token, request))
+    if (API_PATH.test(url)) return proxy.forward(request, calls.add(response, token), backend.identify(token, request))
     if (method !== 'POST' || url !== '/logout') throw notFound('page-not-found', 'page not found')
     await backend.logOut(token)
+    calls.end(token)
     response.writeHead(204).end()
   }
   return createServer({ noDelay: true, keepAliveTimeout: IDLE_CONNECTION_MS }, (request, response) => {
@@ -87,7 +103,7 @@ export function createDashboardServer(backend: DashboardBackend): Server {
   })
     .on('upgrade', (request: IncomingMessage, socket: Socket) => {
       socket.on('error', () => socket.destroy())
-      openShell(backend, proxy, request, socket).catch((error: unknown) => {
+      openShell({ backend, proxy, calls }, request, socket).catch((error: unknown) => {
         const { status } = replyOfError(error)
         socket.end(`HTTP/1.1 ${status} ${STATUS_CODES[status] ?? ''}\r\nConnection: close\r\n\r\n`, () =>
           socket.destroy(),
@@ -131,11 +147,16 @@ function joinToken({ scheme }: DashboardBackend, { headers }: IncomingMessage, f
 }
 
 /** A browser cannot take over a connection as `docker exec` does, so a WebSocket carries that connection. */
-async function openShell(backend: DashboardBackend, proxy: ApiProxy, request: IncomingMessage, socket: Socket) {
+async function openShell(
+  { backend, proxy, calls }: { backend: DashboardBackend; proxy: ApiProxy; calls: OpenCalls },
+  request: IncomingMessage,
+  socket: Socket,
+) {
   const { url = '', headers } = request
   checkSender(backend, request, true)
   if (!EXEC_PATH.test(url)) throw notFound('page-not-found', 'page not found')
   const token = joinToken(backend, request, /^essaim, *(\S+)$/.exec(headers['sec-websocket-protocol'] ?? '')?.[1])
+  calls.add(socket, token)
   const exec = await proxy.startExec(url, backend.identify(token, request))
   try {
     const page = upgradeToWebSocket(request, socket, { text: false })

@@ -96,6 +96,18 @@ test('the dashboard accepts a token only in its header, and only until the logou
   assert.deepEqual([refused.statusCode, refused.headers['www-authenticate']], [401, 'Bearer'])
 })
 
+test('a logout ends the streams and shells of its session, and no others', async () => {
+  const [{ token, own }, other] = [await logIn(), await logIn()]
+  const events = await open('GET /v1.55/events', own)
+  const [shell, otherShell] = [openShell(token, origin), openShell(other.token, origin)]
+  await Promise.all([once(shell, 'open'), once(otherShell, 'open')])
+  const ends = [once(shell, 'close'), assert.rejects(text(events), { code: 'ECONNRESET' })]
+  await statusOf('POST /logout', own)
+  await Promise.all(ends)
+  otherShell.send('alive')
+  assert.equal(String((await once(otherShell, 'message'))[0]), 'ALIVE')
+})
+
 test('the dashboard refuses other origins and hosts, even with a valid token', async () => {
   const { token, own } = await logIn()
   assert.equal(await statusOf('POST /v1.55/swarm/leave', own), 200)
