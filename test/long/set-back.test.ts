@@ -1,5 +1,8 @@
 /** A machine is set back to a snapshot of its disk, as a provider's console does it. The tests run in order. */
 import assert from 'node:assert/strict'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { eventually, runCommand, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { protectedVolume, replicated, volumeWhere, withLogs } from '../kit/replicated.ts'
@@ -9,10 +12,12 @@ const IMAGE = 'essaim/demo:1'
 /** The options of each service's volume, which has the service's name. */
 const SERVICES = {
   local: 'volume-driver=local',
+  restored: 'volume-driver=local',
   copied: replicated('every=1s', 'wait=12s', 'failover=manual'),
   accepted: replicated('every=1s', 'wait=12s', 'failover=manual'),
 }
 const NAMES = Object.keys(SERVICES)
+const target = mkdtempSync(join(tmpdir(), 'set-back-'))
 let cluster: TestCluster
 let m1: TestHost
 let w1: TestHost
@@ -31,7 +36,10 @@ before(async () => {
   }
   await m1.docker('node', 'update', '--availability=active', 'w2')
 })
-after(() => cluster[Symbol.asyncDispose]())
+after(async () => {
+  await cluster[Symbol.asyncDispose]()
+  rmSync(target, { recursive: true })
+})
 
 const scenario = (name: string, body: () => Promise<void>): void =>
   void test(
@@ -78,6 +86,8 @@ scenario('no task starts on a disk that was set back, and the status says why', 
     )
   }
   for (const name of ['copied', 'accepted']) await awaitCopy(name, 'paid')
+  await essaim(m1, 'backup', 'enable', '--to', target)
+  await essaim(m1, 'backup', 'now')
   await whileOff('mv $1 $1.newer; cp -a --sparse=always $1.snapshot $1')
   for (const name of NAMES)
     await taskSays(m1, name, new RegExp(`node w1 was set back, so volume ${name} has older data`))
@@ -98,6 +108,16 @@ scenario('a copy keeps the newer data and can take over, and the older data is k
   await eventually('the failover', () => essaim(m1, 'volume', 'failover', '--force', 'copied', 'w2'))
   assert.equal(await inTask('copied', 'cat /data/page'), 'paid')
   await eventually('the older data', async () => /copied\.lost-/.test(await essaim(m1, 'volume', 'ls')))
+})
+
+scenario('the older data is not backed up, so a restore brings back the newer data', async () => {
+  await taskSays(m1, 'restored', /restore a backup/)
+  const { status, stdout, stderr } = await tryEssaim(m1, 'backup', 'now', 'restored')
+  assert.notEqual(status, 0)
+  assert.match(stdout + stderr, /its disk was set back/)
+  await essaim(m1, 'backup', 'restore', 'restored')
+  assert.equal(await inTask('restored', 'cat /data/page'), 'paid')
+  await eventually('the older data', async () => /restored\.before-restore-/.test(await essaim(m1, 'volume', 'ls')))
 })
 
 scenario('the user can accept the older data, which then replaces the copy', async () => {
