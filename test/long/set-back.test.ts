@@ -69,22 +69,21 @@ async function awaitCopy(name: string, page: string): Promise<void> {
   await eventually(`the copy to have ${page}`, async () => (await host.host.run(['sh', '-ec', script])).includes(page))
 }
 
+/** Changes the page until the store knows a later generation than any snapshot, which may be one ahead of it. */
+async function pay(name: string): Promise<void> {
+  await runningTask(cluster, m1, name)
+  const { Generation } = await volumeWhere(m1, name, () => true)
+  await eventually('two more generations', async () => {
+    await inTask(name, 'echo paid >/data/page; busybox sync /data/page; sleep 1')
+    return (await volumeWhere(m1, name, () => true)).Generation >= Generation + 2
+  })
+}
+
 scenario('no task starts on a disk that was set back, and the status says why', async () => {
   for (const name of ['copied', 'accepted']) await awaitCopy(name, 'ordered')
   await whileOff('cp -a --sparse=always $1 $1.snapshot')
-  for (const name of NAMES) {
-    await runningTask(cluster, m1, name)
-    const { Generation } = await volumeWhere(m1, name, () => true)
-    // The snapshot may be one generation ahead of the store.
-    await eventually(
-      'two more generations',
-      async () => {
-        await inTask(name, 'echo paid >/data/page; busybox sync /data/page')
-        return (await volumeWhere(m1, name, () => true)).Generation >= Generation + 2
-      },
-      120_000,
-    )
-  }
+  // The pauses between a node's measurements double, so no volume may wait for its turn.
+  await Promise.all(NAMES.map(pay))
   for (const name of ['copied', 'accepted']) await awaitCopy(name, 'paid')
   await essaim(m1, 'backup', 'enable', '--to', target)
   await essaim(m1, 'backup', 'now')

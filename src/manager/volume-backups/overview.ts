@@ -201,8 +201,9 @@ function toSource(view: ReadView, volume: Volume, users: readonly MountingServic
   }
 }
 
-function obstacleOf(view: ReadView, { nodeId, hostname, missing, operation, name }: Volume): string {
+function obstacleOf(view: ReadView, { nodeId, hostname, missing, setBack, operation, name }: Volume): string {
   if (view.get('node', nodeId)?.status?.state !== NodeState.READY) return `node ${hostname} is not ready`
+  if (setBack) return `volume ${name} has older data, because its disk was set back`
   if (missing) return `node ${hostname} does not find the data of ${name}`
   return operation ? `volume ${name} is being moved or replaced` : ''
 }
