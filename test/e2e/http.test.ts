@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { writeDemoRootfs } from '../../deploy/quickstart/demo-image.ts'
 import { eventually, ROOT, runCommand, TestCluster, type TestHost } from '../kit/cluster.ts'
+import { findFilesWith } from '../kit/files-with.ts'
 import { commandsOf } from '../kit/page.ts'
 
 const PAGE = join(ROOT, 'docs/guides/http.md')
@@ -137,7 +138,7 @@ test('stacks that were written for Traefik work unchanged', async () => {
   await manager.api('POST', '/secrets/create', { Name: 'users', Data: btoa(`ann:${hash}\n`) })
   await expect('https://admin.test/', /401$/)
   for (const user of ['admin:secret', 'ann:other']) await expect('https://admin.test/', /adminer/, ['--user', user])
-  assert.equal((await runCommand('grep', ['-rqF', '-D', 'skip', hash, join(worker.dataRoot, 'worker')])).status, 1)
+  assert.deepEqual(await findFilesWith(hash, join(worker.dataRoot, 'worker')), [])
   const updated = await manager.tryDocker('service', 'update', '-d', '--label-add', 'traefik.typo=1', 'blog_blog')
   assert.match(updated.stderr, /label traefik.typo is not supported/)
   const misplaced = ['--name', 'lost', '--replicas', '0', '--container-label', 'traefik.enable=true', 'essaim/demo:1']

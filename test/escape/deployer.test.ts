@@ -567,7 +567,7 @@ test('a deployer cannot block essaimd with a pattern or a large body', async () 
 
 test("a node's certificate is no user, and a user's certificate is no node", async () => {
   const { ca, cert, key } = users.tls('mallory')
-  const found = await admin(`find ${host.dataRoot} -name 'swarm-node.*'`)
+  const found = await admin(`find ${host.dataRoot} -ignore_readdir_race -name 'swarm-node.*'`)
   const read = (suffix: string): Buffer => readFileSync(found.split('\n').find((name) => name.endsWith(suffix)) ?? '')
   assert.match(
     (await users.client({ ca, cert: read('.crt'), key: read('.key') }).call('GET /info')).text,

@@ -23,6 +23,7 @@ import {
   type StatusResponse,
 } from '../../../proto/gen/buildkit.ts'
 import { DOCKER, DOCKER_20_10, eventually, runCommand, type CommandResult } from '../../kit/cluster.ts'
+import { findFilesWith } from '../../kit/files-with.ts'
 import { Machine } from '../../kit/daemon-under-test.ts'
 
 /** scripts/install-test-packages.sh puts it there. The variable selects the folder of another buildx. */
@@ -127,8 +128,7 @@ describe('buildx', { skip: existsSync(join(PLUGINS, 'docker-buildx')) ? false : 
       await docker('run', '--rm', '--network', 'none', 'secret', 'sh', '-c', 'cat /length; ls -d /run || echo none'),
       `${'never-on-a-disk'.length}\nnone\nls: /run: No such file or directory`,
     )
-    const { status } = await runCommand('grep', ['-rqF', 'never-on-a-disk', join(daemon.folder, 'data')])
-    assert.equal(status, 1)
+    assert.deepEqual(await findFilesWith('never-on-a-disk', join(daemon.folder, 'data')), [])
     assert.match(
       await refusal(contextOf({ Dockerfile: 'FROM box:1\nRUN --mount=type=secret,id=q,required=true true' })),
       /secret q: not found/,
