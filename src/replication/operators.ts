@@ -55,7 +55,7 @@ export class Operators {
   async #copyFiles({ volume, staged, signal }: VolumeJob, live: boolean): Promise<void> {
     const { disk, clock } = this.#components
     const source = disk.find(volume.name)
-    if (source?.dataId !== volume.secretHash)
+    if (source?.dataId !== volume.secretHash || source.generation < volume.generation)
       throw failedPrecondition('volume-missing', `this node does not have the data of volume ${volume.name}`)
     // Nothing else makes the pool grow on a node that has no replicated volume yet.
     if (live) await this.#pool.makeRoom(staged.path, (await usedSpace(source.path)) - (await usedSpace(staged.path)))

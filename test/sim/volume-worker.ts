@@ -132,7 +132,8 @@ export class VolumeWorker extends SimWorker {
       const owner = this.#observer.workerOf(volume.nodeId)
       const source = owner?.disk.live.get(volume.name)
       const isReachable = owner?.place.isUp === true && wires.passage(this.place.name, owner.place.name) !== undefined
-      if (!isReachable || source?.dataId !== volume.secretHash) throw unavailable('node-unreachable', 'no answer')
+      const isCurrent = source?.dataId === volume.secretHash && source.generation >= volume.generation
+      if (!isReachable || !isCurrent) throw unavailable('node-unreachable', 'no answer')
       const marks = new Map(source.marks)
       await sleep(clock, random.below(longestMs), signal)
       const target = this.disk.staged.get(staged.dataId)

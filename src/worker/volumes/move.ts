@@ -103,6 +103,7 @@ function admit(
   if (
     live === undefined ||
     live.dataId !== volume?.secretHash ||
+    live.generation < volume.generation ||
     (last === true && live.lock?.operationId !== operation.id)
   )
     throw unavailable('volume-not-offered', 'the owner of the volume is not ready to send it')
