@@ -40,6 +40,18 @@ class EssaimSwarm
 
   # Adds a machine to the swarm. Does not change a member. Removes nodes of an earlier machine with the same name.
   def add(environment, machine)
+    await(machine, 'another Vagrant process keeps a manager locked') do
+      enrol(environment, machine)
+      true
+    rescue Vagrant::Errors::MachineLocked
+      # Vagrant's other threads lock their machines for moments, and it does not wait for such a lock.
+      false
+    end
+  end
+
+  private
+
+  def enrol(environment, machine)
     managers = @names.grep(/manager/).reject { |name| name == machine.name.to_s }.map { |name| environment.machine(name.to_sym, machine.provider_name) }
     wait_for_first(machine, managers)
     @turn.synchronize do
@@ -48,8 +60,6 @@ class EssaimSwarm
       File.write(machine.data_dir.join(MARK), '')
     end
   end
-
-  private
 
   def member?(machine)
     machine.data_dir.join(MARK).exist?
@@ -64,7 +74,8 @@ class EssaimSwarm
   # Returns a manager that responds and has a quorum.
   def answering(machine, managers)
     await(machine, "none of #{managers.map(&:name).join(', ')} answers, or they have no quorum: vagrant up #{managers.map(&:name).join(' ')}") do
-      managers.find { |manager| manager.state.id == :running && manager.communicate.ready? && essaim(manager, 'node', 'ls', '--quiet') }
+      # `manager.state` would lock the machine's entry in Vagrant's index, and fail while another thread has that lock.
+      managers.find { |manager| manager.provider.state.id == :running && manager.communicate.ready? && essaim(manager, 'node', 'ls', '--quiet') }
     end
   end
 
