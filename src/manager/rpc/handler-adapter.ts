@@ -23,6 +23,7 @@ import type {
   ServiceDefinitionOf,
   UnaryHandler,
 } from './contract.ts'
+import type { OpenChanges } from './open-changes.ts'
 import { toGrpcStatus } from './status.ts'
 
 type Method = ServiceDefinitionOf[string]
@@ -36,6 +37,7 @@ export interface IncomingCall {
 
 export interface AdapterComponents {
   readonly logger: Logger
+  readonly openChanges: OpenChanges
   /** Returns true if a refusal may be logged now. `about` identifies the client and the reason. */
   mayWarn(about: string): boolean
   /** Returns the client, and the manager that forwarded the call. Throws if the client is refused. */
@@ -84,6 +86,7 @@ function adaptUnary(
   return (call, callback) => {
     const serve = async (): Promise<unknown> => {
       const context = authorise(method, call, components, createAbort(call))
+      if (!onlyReads(method.path)) components.openChanges.add(call)
       const serveHere = (): Promise<unknown> => handler(call.request, context)
       if (!components.onLeader || context.allowsStale || ruleOf(method.path)?.servedBy !== 'leader') return serveHere()
       return components.onLeader(method, call.request, context, serveHere)

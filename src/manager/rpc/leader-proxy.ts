@@ -12,7 +12,7 @@ import { callUnary, openManagerChannel } from './client.ts'
 import type { CallContext, Caller, ServiceDefinitionOf } from './contract.ts'
 import { FORWARDED_CALLER_KEY, onlyReads } from '../../peer/authorisation.ts'
 import type { CredentialSource } from '../../peer/credentials.ts'
-import { FORWARD_TIMEOUT_MS, LEADER_WAIT_MS } from './limits.ts'
+import { FORWARD_TIMEOUT_MS, LAST_ANSWER_MS, LEADER_WAIT_MS } from './limits.ts'
 import { fromServiceError } from './status.ts'
 
 /** The current leader as this manager knows it; undefined if unknown. */
@@ -89,11 +89,12 @@ export class LeaderProxy {
   ): Promise<unknown> {
     const { clock, leadership, managers } = this.#components
     const replaced = new AbortController()
+    const graceMs = onlyReads(method.path) ? READ_GRACE_MS : LAST_ANSWER_MS
     let timer: Timer | undefined
     const unsubscribe = leadership.onChange(() => {
       const now = leadership.leader()
       if (now === undefined || (!now.here && now.address === address)) return
-      timer ??= clock.after(REPLACED_GRACE_MS, () => replaced.abort(leaderReplaced()))
+      timer ??= clock.after(graceMs, () => replaced.abort(leaderReplaced()))
     })
     try {
       return await managers.call(address, method, request, call.caller, AbortSignal.any([call.signal, replaced.signal]))
@@ -133,10 +134,10 @@ export class LeaderProxy {
 }
 
 /**
- * How long to wait for the answer of a replaced leader. It learns of its successor at about the same time as this
- * manager, and then answers all waiting calls.
+ * How long a read waits for the answer of a replaced leader. That leader learns of its successor at about the same time
+ * as this manager, and then answers all waiting calls. A change waits longer, because it cannot be repeated.
  */
-const REPLACED_GRACE_MS = 250
+const READ_GRACE_MS = 250
 
 function leaderReplaced(): EssaimError {
   return unavailable('leader-replaced', 'the leader changed during the call: the request may or may not take effect')

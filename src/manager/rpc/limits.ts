@@ -57,3 +57,5 @@ export const ANONYMOUS_BURST = 60
 export const LEADER_WAIT_MS = 5_000
 /** Time limit for a call that was forwarded to the leader. */
 export const FORWARD_TIMEOUT_MS = 30_000
+/** How long a manager that stops, or a leader that was replaced, has to answer the changes that it has begun. */
+export const LAST_ANSWER_MS = 1_000

@@ -27,6 +27,7 @@ import {
   MAX_STREAMS_PER_CONNECTION,
   MAX_WORKER_STREAMS,
 } from './limits.ts'
+import { OpenChanges } from './open-changes.ts'
 import { WARNINGS_BURST, WARNINGS_PER_SECOND, MAX_RATED_ADDRESSES } from '../../peer/limits.ts'
 import { RateLimit } from '../../base/rate-limit.ts'
 import { TlsListener } from '../../peer/listener.ts'
@@ -81,6 +82,7 @@ export class ControlServer {
   readonly #privileged = new WeakSet<TLSSocket>()
   /** By `address:port`, which is how grpc-js names the connection of a call. */
   readonly #connections = new Map<string, { readonly socket: TLSSocket; readonly client: Handshake }>()
+  readonly #openChanges = new OpenChanges()
   readonly #at: { readonly host: string; readonly port: number }
   readonly #components: ControlServerComponents
 
@@ -116,6 +118,7 @@ export class ControlServer {
     })
     const adapter: AdapterComponents = {
       logger: components.logger,
+      openChanges: this.#openChanges,
       mayWarn: (about) => warnings.take(about),
       identify: (call) => this.#identify(call),
       admitAnonymous: (address) => rate.take(address),
@@ -134,6 +137,7 @@ export class ControlServer {
   }
 
   async stop(): Promise<void> {
+    await this.#openChanges.ended()
     const all = Object.values(this.#servers)
     for (const { injector } of all) injector.destroy()
     await this.#listener.stop()
@@ -196,6 +200,7 @@ export class ControlServer {
  */
 export class LocalServer {
   readonly #server = new Server({ ...SERVER_OPTIONS, 'grpc.keepalive_timeout_ms': LOCAL_KEEPALIVE_TIMEOUT_MS })
+  readonly #openChanges = new OpenChanges()
   readonly #socketPath: string
   readonly #logger: Logger
 
@@ -208,6 +213,7 @@ export class LocalServer {
   add(services: readonly MountedService[], leaderProxy?: LeaderProxy): void {
     const adapter: AdapterComponents = {
       logger: this.#logger,
+      openChanges: this.#openChanges,
       // No client is refused here, because only root can open the socket.
       mayWarn: () => true,
       identify: ({ metadata }) => ({ caller: forwardedCaller(metadata) ?? { kind: 'local' } }),
@@ -232,6 +238,7 @@ export class LocalServer {
   }
 
   async stop(): Promise<void> {
+    await this.#openChanges.ended()
     this.#server.forceShutdown()
     await rm(this.#socketPath, { force: true })
   }

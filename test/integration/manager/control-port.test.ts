@@ -12,7 +12,7 @@ import { promisify } from 'node:util'
 import { connect as tlsConnect, type TLSSocket } from 'node:tls'
 import { Server, ServerCredentials, type sendUnaryData } from '@grpc/grpc-js'
 import { CAService } from '../../../proto/gen/ca.ts'
-import { ControlService } from '../../../proto/gen/control.ts'
+import { ControlService, UpdateClusterRequest } from '../../../proto/gen/control.ts'
 import { MembershipService } from '../../../proto/gen/membership.ts'
 import { NodeAvailability, NodeRole, type Cluster } from '../../../proto/gen/objects.ts'
 import { systemClock } from '../../../src/base/clock.ts'
@@ -180,6 +180,20 @@ describe('the control port', () => {
     const worker = await leaf(root, { role: 'worker' })
     assert.equal((await call(worker, CAService.getCertificateStatus, {})).role, 0)
     await assert.rejects(getCluster(worker), { code: 'role-not-authorized', message: /a worker is not authorized/ })
+  })
+
+  test('a change that stops the manager gets its answer before the port closes', async (t) => {
+    const stopping = serverOn(HOST)
+    await stopping.start()
+    const channel = openManagerChannel(`${HOST}:${String(stopping.port)}`, await leaf(root, { role: 'manager' }))
+    t.after(() => channel.close())
+    let stopped: Promise<void> | undefined
+    t.after(store.onCommit(() => void (stopped ??= stopping.stop())))
+    const { id, meta, spec } = await getCluster(await leaf(root, { role: 'manager' }))
+    const request = UpdateClusterRequest.fromPartial({ version: meta?.version ?? 0, spec })
+    assert.equal((await callUnary(channel, ControlService.updateCluster, request, { timeoutMs: 30_000 })).id, id)
+    assert.ok(stopped, 'the server has stopped during the call')
+    await stopped
   })
 
   test('the control port refuses a caller without a certificate, with a reason', async () => {

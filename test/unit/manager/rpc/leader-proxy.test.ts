@@ -142,6 +142,19 @@ describe('forwarding to the leader', () => {
     assert.equal(group.clock.pending, 0)
   })
 
+  test('a write gets the answer of a busy leader that was replaced half a second ago', async () => {
+    const group = new Group()
+    group.elect(ELSEWHERE)
+    const answer = Promise.withResolvers<string>()
+    group.answers = [() => answer.promise]
+    const write = group.proxy.serve(ControlService.updateNode, {}, context(), here)
+    await group.clock.advance(0)
+    group.elect({ here: true })
+    await group.clock.advance(500)
+    answer.resolve('demoted')
+    assert.equal(await write, 'demoted')
+  })
+
   test('a caller that goes away leaves nothing behind', async () => {
     const group = new Group()
     const gone = new AbortController()

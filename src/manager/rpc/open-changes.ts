@@ -1,0 +1,34 @@
+/**
+ * Follows the calls that change something, until their answers have left the process.
+ *
+ * A client can repeat a read, but not a change: without the answer, it does not know whether the change was made. And a
+ * change can itself stop the manager, as a demotion does. So a server waits for these calls before it closes its
+ * connections.
+ */
+import type { EventEmitter } from 'node:events'
+import { setImmediate as nextTurn } from 'node:timers/promises'
+import { untilAborted } from '../../base/lifecycle.ts'
+import { LAST_ANSWER_MS } from './limits.ts'
+
+/**
+ * Turns of the event loop until an answer is in the socket: Node submits the trailers in the next one, and writes them
+ * in the one after. grpc-js does not report that. Its `tryShutdown` would also wait for the agents' endless streams.
+ */
+const TURNS_UNTIL_WRITTEN = 3
+
+export class OpenChanges {
+  readonly #ends = new Set<Promise<void>>()
+
+  /** @param call of grpc-js, which emits `cancelled` when the call ends, also after a success */
+  add(call: Pick<EventEmitter, 'once'>): void {
+    const end = new Promise<void>((resolve) => call.once('cancelled', resolve))
+    this.#ends.add(end)
+    void end.then(() => this.#ends.delete(end))
+  }
+
+  /** Resolves when the calls that are open now have ended, or after `LAST_ANSWER_MS`. */
+  async ended(): Promise<void> {
+    await untilAborted(Promise.all(this.#ends), AbortSignal.timeout(LAST_ANSWER_MS)).catch(() => undefined)
+    for (let turn = 0; turn < TURNS_UNTIL_WRITTEN; turn++) await nextTurn()
+  }
+}
