@@ -60,8 +60,9 @@ const CASES: Readonly<Record<string, readonly string[]>> = {
   ],
   'a read-only root and volumes': ['--read-only', '--volume', '/run/sshd', '--volume', '/new/data', '--user', '7:8'],
   'limits and fewer rights': [
+    // Not `nofile`: during an exec, the Go runtime of runc sometimes raises its soft limit to the hard one.
     '--ulimit',
-    'nofile=100:200',
+    'locks=100:200',
     '--cap-drop',
     'ALL',
     '--security-opt',
@@ -98,6 +99,15 @@ for (const [name, flags] of Object.entries(CASES)) {
     )
   })
 }
+
+test('the first process and an exec get the soft and the hard limit for open files', async () => {
+  const common = ['--network', 'none', '--ulimit', 'nofile=100:200', 'sshd']
+  const limits = ['bash', '-c', 'echo $(ulimit -Sn) $(ulimit -Hn)']
+  assert.equal(await host.docker('run', '--rm', ...common, ...limits), '100 200')
+  const id = await host.docker('run', '--detach', ...common, 'sleep', '600')
+  assert.equal(await host.docker('exec', id, ...limits), '100 200')
+  await host.docker('rm', '--force', id)
+})
 
 test('sshd accepts a tmpfs at /run/sshd, and a tmpfs at a new folder stays open to all after a restart', async () => {
   await host.docker(
