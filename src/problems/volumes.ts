@@ -1,5 +1,6 @@
 /** Finds problems of the volumes that services need. */
 import { NodeAvailability, type Volume } from '../../proto/gen/objects.ts'
+import { NO_FAILOVER } from '../replication/protocol/index.ts'
 import type { StatusFacts } from './facts.ts'
 import { createFinding, toVolumeSubject, type ProblemFinding } from './finding.ts'
 
@@ -40,7 +41,7 @@ function findVolumeProblem({ nodes }: StatusFacts, volume: Volume): ProblemFindi
   const isDrained = replication.copies.some(
     ({ nodeId }) => nodes.get(nodeId)?.spec?.availability === NodeAvailability.DRAIN,
   )
-  if (isDrained && replication.notice.startsWith('no automatic failover')) return undefined
+  if (isDrained && replication.notice.startsWith(NO_FAILOVER)) return undefined
   return createFinding('copy-lags', `volume/${id}`, {
     subject,
     message: `Volume ${name} is not protected as it should be: ${replication.notice}`,

@@ -17,7 +17,7 @@ import { ReplicationSession } from './session.ts'
 import { SnapshotStore } from './snapshot-store.ts'
 
 /** A restart does not wait longer for its leases, because essaimd must end within 5 s. The ordinary ones remain. */
-const RESTART_LIMIT_MS = 1_000
+const RESTART_LIMIT_MS = 2_000
 /** Time for sending the last changes when the machine shuts down. */
 export const LAST_CHANGES_LIMIT_MS = 60_000
 

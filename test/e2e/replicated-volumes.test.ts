@@ -3,10 +3,17 @@
  * the volumes protected. test/long/replicated-databases.test.ts uses real databases.
  */
 import assert from 'node:assert/strict'
-import { after, before, test } from 'node:test'
+import { after, before } from 'node:test'
 import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { historySays, statusSays } from '../kit/monitoring.ts'
-import { prepareShutdowns, protectedVolume, replicated, shutDown, volumeWhere, withLogs } from '../kit/replicated.ts'
+import {
+  prepareShutdowns,
+  protectedVolume,
+  replicated,
+  shutDown,
+  volumeWhere,
+  createScenario,
+} from '../kit/replicated.ts'
 import { essaim, runningTask, taskSays, tryEssaim, type RunningTask } from '../kit/volumes.ts'
 
 const IMAGE = 'essaim/demo:1'
@@ -28,11 +35,7 @@ before(async () => {
 })
 after(() => cluster[Symbol.asyncDispose]())
 
-const scenario = (name: string, body: () => Promise<void>): void =>
-  void test(
-    name,
-    withLogs(() => cluster, body),
-  )
+const scenario = createScenario(() => cluster)
 const otherWorker = ({ name }: TestHost): TestHost => cluster.host(name === 'w1' ? 'w2' : 'w1')
 const shell = ({ host, container }: RunningTask, script: string): Promise<string> =>
   host.docker('exec', container, 'sh', '-c', script)

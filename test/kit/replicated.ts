@@ -1,6 +1,7 @@
 /** Watches replicated volumes of a test cluster, and takes their machines away. */
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { test } from 'node:test'
 import type { SwarmVolume } from '../../src/api-types/volumes.ts'
 import { eventually, type TestCluster, type TestHost } from './cluster.ts'
 import { volumesNamed } from './volumes.ts'
@@ -51,11 +52,13 @@ export async function shutDown(host: TestHost): Promise<void> {
   await host.host.kill()
 }
 
-/** Adds the ends of the daemons' logs to the error of a test. */
-export function withLogs(cluster: () => TestCluster, body: () => Promise<void>): () => Promise<void> {
-  return () =>
-    body().catch((error: unknown) => {
-      for (const host of cluster().hosts) console.error(`--- ${host.name}\n${host.log().slice(-4_000)}`)
-      throw error
-    })
+/** Returns a replacement for `test` that prints the ends of the daemons' logs after a failure. */
+export function createScenario(cluster: () => TestCluster): (name: string, body: () => Promise<void>) => void {
+  return (name, body) =>
+    void test(name, () =>
+      body().catch((error: unknown) => {
+        for (const host of cluster().hosts) console.error(`--- ${host.name}\n${host.log().slice(-4_000)}`)
+        throw error
+      }),
+    )
 }

@@ -3,10 +3,10 @@ import assert from 'node:assert/strict'
 import { existsSync, mkdtempSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { after, before, test } from 'node:test'
+import { after, before } from 'node:test'
 import { backupsOf } from '../kit/backup-cluster.ts'
 import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
-import { protectedVolume, replicated, volumeWhere, withLogs } from '../kit/replicated.ts'
+import { protectedVolume, replicated, volumeWhere, createScenario } from '../kit/replicated.ts'
 import { essaim, runningTask, taskSays } from '../kit/volumes.ts'
 
 const IMAGE = 'essaim/demo:1'
@@ -25,11 +25,7 @@ after(async () => {
   rmSync(folder, { recursive: true })
 })
 
-const scenario = (name: string, body: () => Promise<void>): void =>
-  void test(
-    name,
-    withLogs(() => cluster, body),
-  )
+const scenario = createScenario(() => cluster)
 const otherWorker = ({ name }: TestHost): TestHost => cluster.host(name === 'w1' ? 'w2' : 'w1')
 const toImage = ({ dataRoot }: TestHost): string => join(dataRoot, 'pool.img')
 

@@ -1,11 +1,11 @@
 /** A machine is set back to a snapshot of its disk, as a provider's console does it. The tests run in order. */
 import assert from 'node:assert/strict'
-import { mkdtempSync, rmSync } from 'node:fs'
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { after, before, test } from 'node:test'
+import { after, before } from 'node:test'
 import { eventually, runCommand, TestCluster, type TestHost } from '../kit/cluster.ts'
-import { protectedVolume, replicated, volumeWhere, withLogs } from '../kit/replicated.ts'
+import { protectedVolume, replicated, volumeWhere, createScenario } from '../kit/replicated.ts'
 import { essaim, runningTask, taskSays, tryEssaim } from '../kit/volumes.ts'
 
 const IMAGE = 'essaim/demo:1'
@@ -41,11 +41,7 @@ after(async () => {
   rmSync(target, { recursive: true })
 })
 
-const scenario = (name: string, body: () => Promise<void>): void =>
-  void test(
-    name,
-    withLogs(() => cluster, body),
-  )
+const scenario = createScenario(() => cluster)
 
 async function inTask(service: string, script: string): Promise<string> {
   const { host, container } = await runningTask(cluster, m1, service)
@@ -78,6 +74,27 @@ async function pay(name: string): Promise<void> {
     return (await volumeWhere(m1, name, () => true)).Generation >= Generation + 2
   })
 }
+
+scenario('a running task stops when its machine is set back together with its memory', async () => {
+  const record = join(w1.dataRoot, 'volumes/local/volume.json')
+  const older = readFileSync(record)
+  await pay('local')
+  const { container } = await runningTask(cluster, m1, 'local')
+  // The containers keep running, and essaimd has the older record, as after the restore of a running machine.
+  await w1.killDaemon('SIGTERM')
+  const newer = readFileSync(record)
+  writeFileSync(record, older)
+  await w1.startDaemon()
+  await taskSays(m1, 'local', /node w1 was set back/)
+  await eventually(
+    'the container to stop',
+    async () => !(await w1.docker('ps', '-q', '--no-trunc')).includes(container),
+  )
+  await w1.killDaemon('SIGTERM')
+  writeFileSync(record, newer)
+  await w1.startDaemon()
+  assert.equal(await inTask('local', 'cat /data/page; echo ordered >/data/page; busybox sync /data/page'), 'paid')
+})
 
 scenario('no task starts on a disk that was set back, and the status says why', async () => {
   for (const name of ['copied', 'accepted']) await awaitCopy(name, 'ordered')

@@ -6,7 +6,7 @@ import { resourceExhausted } from '../../base/errors.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
 import { ownerOf } from '../../base/stack-labels.ts'
 import type { Channel } from '../dispatcher/channel.ts'
-import type { ReadView, Store } from '../store/contract.ts'
+import type { Change, ReadView, Store } from '../store/contract.ts'
 import { bytesOfLine, HOLD_MS, LineOrder, timeNsOf } from './line-order.ts'
 
 export interface LogManagers {
@@ -67,7 +67,9 @@ export class LogRequest {
   /** Resolves when there are no more lines, or when the signal aborts. */
   async run(managers: LogManagers, write: (reply: LogsReply) => Promise<void>, signal: AbortSignal): Promise<void> {
     const { store, clock } = this.#components
-    const unsubscribe = store.onCommit(() => this.#addNewTasks())
+    const unsubscribe = store.onCommit(({ changes }) => {
+      if (changes.some((change) => this.#mayAddTasks(change))) this.#addNewTasks()
+    })
     const onAbort = (): void => this.#wake?.()
     signal.addEventListener('abort', onAbort, { once: true })
     try {
@@ -142,13 +144,19 @@ export class LogRequest {
     ])
   }
 
+  /** Spares most commits the search through all services. */
+  #mayAddTasks({ kind, type, object }: Change): boolean {
+    if (kind === 'service') return true
+    return kind === 'task' && type !== 'remove' && hasLog(object as Task) && !this.#wanted.has(object.id)
+  }
+
   /** Subscribes to tasks that have or had a container: first to all, and with `follow` also to new ones. */
   #addNewTasks(): void {
     const first = this.#wanted.size === 0
     if (!first && !this.#options.follow) return
     const fresh: string[] = []
     for (const task of this.#tasks()) {
-      if (this.#wanted.has(task.id) || task.nodeId === '' || (task.status?.state ?? 0) < TaskState.STARTING) continue
+      if (this.#wanted.has(task.id) || !hasLog(task)) continue
       this.#wanted.set(task.id, task.nodeId)
       fresh.push(task.id)
     }
@@ -224,6 +232,8 @@ export class LogRequest {
     this.#wake?.()
   }
 }
+
+const hasLog = ({ nodeId, status }: Task): boolean => nodeId !== '' && (status?.state ?? 0) >= TaskState.STARTING
 
 function countBytes(reply: LogsReply): number {
   let bytes = 0

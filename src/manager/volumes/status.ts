@@ -83,9 +83,11 @@ function noticeFor(view: ReadView, task: Task, volume: Volume): string {
 export function dataRefusal(view: ReadView, node: Node): Error | undefined {
   const isOfNode = ({ claims }: Volume): boolean =>
     claims.length > 0 && claims.every(({ slots }) => slots.every((slot) => slot === GLOBAL_SLOT))
+  // Older data may be the only data that is left.
+  const hasData = ({ missing, setBack, removing }: Volume): boolean => (!missing || setBack) && !removing
   const names = view
     .byName('volume', volumeKeys.node(node.id))
-    .filter((volume) => volume.nodeId === node.id && !volume.missing && !volume.removing && !isOfNode(volume))
+    .filter((volume) => volume.nodeId === node.id && hasData(volume) && !isOfNode(volume))
     .filter((volume) => traitsOf(volume.driver)?.hasCopy?.(volume) !== true)
     .map(({ name }) => name)
     .sort()

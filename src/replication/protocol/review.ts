@@ -149,6 +149,9 @@ function decideCopy(group: Group, { record, owner }: Sighting, nodeId: string): 
   return { ...before, acknowledged: before.acknowledged || (owner?.enforcedVersion ?? 0) >= before.standbySince }
 }
 
+/** Starts the notice of a volume that has all its copies, of which none may take over. */
+export const NO_FAILOVER = 'no automatic failover'
+
 function explainMissingStandby(group: Group, copies: readonly VolumeCopy[]): string {
   return copies.some(({ standbySince }) => standbySince > 0)
     ? `${nameNode(group, group.ownerId)} has not confirmed yet that it can pause the containers`
@@ -161,7 +164,7 @@ function explainCopies(group: Group, sighting: Sighting, copies: readonly Volume
   const current = copies.filter((copy) => copy.current && group.nodes.get(copy.nodeId)?.downForMs === undefined)
   if (current.length + 1 >= wanted) {
     if (wanted === 1 || !group.options.automatic || copies.some(({ acknowledged }) => acknowledged)) return ''
-    return `no automatic failover, because ${group.obstacle || explainMissingStandby(group, copies)}`
+    return `${NO_FAILOVER}, because ${group.obstacle || explainMissingStandby(group, copies)}`
   }
   const reasons = copies
     .filter((copy) => !current.includes(copy))

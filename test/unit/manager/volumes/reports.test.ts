@@ -6,6 +6,7 @@ import { AbsentVolume, FoundVolume, OperationReport } from '../../../../proto/ge
 import type { WriteView } from '../../../../src/manager/store/index.ts'
 import { acceptOlderData } from '../../../../src/manager/volumes/operations.ts'
 import { writeAbsent, writeFound, writeProgress } from '../../../../src/manager/volumes/reports.ts'
+import { dataRefusal } from '../../../../src/manager/volumes/status.ts'
 import { node, service, storeWith, task, volume, type World } from './world.ts'
 
 const db = service('db')
@@ -61,6 +62,15 @@ test('a late report neither ends a set-back nor brings back one that the user ha
     acceptOlderData(view, view.get('volume', own.id)!),
   )
   assert.equal((await after({ volumes: [accepted] }, lacks))[0]?.missing, false)
+})
+
+test('the removal of a node is refused for older data, but not for missing data', async () => {
+  const refusal = async (state: Partial<Volume>): Promise<string | undefined> =>
+    (await storeWith({ services: [db], volumes: [{ ...own, ...state }] })).view(
+      (view) => dataRefusal(view, node('a'))?.message,
+    )
+  assert.match((await refusal({ missing: true, setBack: true })) ?? '', /has the only copy of these volumes: data;/)
+  assert.equal(await refusal({ missing: true }), undefined)
 })
 
 test('a node cannot take over a volume without its secret, or while its owner is up', async () => {
