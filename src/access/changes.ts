@@ -1,7 +1,8 @@
 /** Judges each object that a deployer's call writes. */
-import { NetworkSpec, type Network, type Service, type ServiceSpec, type Volume } from '../../proto/gen/objects.ts'
+import { MountType, NetworkSpec } from '../../proto/gen/objects.ts'
+import type { Network, Service, ServiceSpec, Volume } from '../../proto/gen/objects.ts'
 import { ownerOf } from '../base/stack-labels.ts'
-import { judgeCount, judgeResources } from './limits.ts'
+import { judgeCount, judgeResources, judgeSize } from './limits.ts'
 import { judgeLabels, judgeName } from './names.ts'
 import { judgeRoutes } from './routes.ts'
 import { containerIn, imagesIn, judgeFields, judgeNamesOnNetworks, judgeTaskSpec } from './tasks.ts'
@@ -30,6 +31,8 @@ function judgeStackObject(deployer: Deployer, { kind, before, after }: StoreWrit
   const stack = stackOwning(object)
   if (stack === '') throw refusal(user, '', `change the ${kind} ${nameOf(object)}, which belongs to no stack`)
   if (!mayDeploy(user, stack)) throw refusal(user, 'Labels', `change the stack ${stack}`, ['Stacks', stack])
+  if (kind === 'service' && before !== undefined)
+    judgeRetention(deployer, before as Service, after as Service | undefined)
   if (after === undefined) return
   if (stackOwning(after) !== stack) throw refusal(user, 'Labels', `take the ${kind} out of the stack ${stack}`)
   if (before === undefined) {
@@ -71,12 +74,14 @@ function judgeNetwork({ user }: Deployer, { spec = NetworkSpec.create() }: Netwo
 /** The labels of docs/guides that act only on the service itself. */
 const SERVICE_LABELS =
   /^essaim\.((scale|schedule|update)(\..*)?|http\.(access-log|confined)|volume\.move|backup(\.(exclude|max-pause|dump|dump-volume|restore))?)$/
+const KEEP_LABEL = 'essaim.backup.keep'
 /** With these, a stolen key could delete the old backups within minutes. A deployer must leave them as they are. */
-const RETENTION_LABELS = ['essaim.backup.keep', 'essaim.backup.schedule']
+const RETENTION_LABELS = [KEEP_LABEL, 'essaim.backup.schedule']
 
 function judgeService(deployer: Deployer, stack: string, before: Service | undefined, after: Service): void {
   const { spec } = after
   if (spec?.task === undefined) throw refusal(deployer.user, 'TaskTemplate', 'store a service without tasks')
+  judgeSize(deployer, spec)
   judgeResources(deployer, before, after)
   // This leaves the code, the data and the privileges as they are, even if an admin has chosen them.
   if (before !== undefined && isScaling(before.spec, spec)) return
@@ -97,6 +102,19 @@ function judgeService(deployer: Deployer, stack: string, before: Service | undef
   const known = [...deployer.images, ...earlier.flatMap((each) => imagesIn(each?.task))]
   const unproven = imagesIn(spec.task).find((image) => !known.includes(image))
   if (unproven !== undefined) throw refusal(deployer.user, 'TaskTemplate.ContainerSpec.Image', `use ${unproven}`)
+}
+
+/** An admin's rule keeps the old backups of a volume only while this service mounts it. */
+function judgeRetention({ user }: Deployer, before: Service, after: Service | undefined): void {
+  if (before.spec?.annotations?.labels[KEEP_LABEL] === undefined) return
+  const volumesOf = (service: Service | undefined): readonly string[] =>
+    (containerIn(service?.spec?.task)?.mounts ?? []).flatMap(({ type, source }) =>
+      type === MountType.VOLUME && source !== '' ? source : [],
+    )
+  const [lost] = new Set(volumesOf(before)).difference(new Set(volumesOf(after)))
+  if (lost === undefined) return
+  const advice = `the label ${KEEP_LABEL} of ${nameOf(before)} keeps its old backups, so only an admin may`
+  throw refusal(user, '', `stop using the volume ${lost}`, { advice })
 }
 
 /** A dump takes the place of a volume's backup, so it could leave the owner of a shared volume without one. */

@@ -8,7 +8,7 @@ import { OWNER_LABEL, ownerOf, STACK_LABEL } from '../base/stack-labels.ts'
 import { CONFINED_LABEL } from '../ingress/routes/index.ts'
 import { isScaling } from './changes.ts'
 import { findPrefix } from './names.ts'
-import { containerIn, judgeFiles, requireNetwork, withServiceName } from './tasks.ts'
+import { containerIn, isPlainVolume, judgeFiles, requireNetwork, withServiceName } from './tasks.ts'
 import { grantsOf, mayDeploy, refusal, stackOwning, type Annotated, type Deployer } from './users.ts'
 
 /** Returns the stack that the labels name, or else that of the stored object, or else that of the name's prefix. */
@@ -75,19 +75,20 @@ const formatDriver = ({ volume }: Mount): string =>
 
 /** Adds no label to what the service already runs, because that would replace its tasks. */
 function claimContainer(
-  { user }: Deployer,
+  deployer: Deployer,
   { stack, name }: { readonly stack: string; readonly name: string },
   container: ContainerSpec,
   current: ContainerSpec | undefined,
 ): ContainerSpec {
+  const { user } = deployer
   const claimMount = (mount: Mount): Mount => {
     const owner = findPrefix(grantsOf(user, 'Stacks'), withServiceName(mount.source, name))
     if (mount.type !== MountType.VOLUME || owner === undefined || grantsOf(user, 'Volumes').includes(mount.source))
       return mount
     const known = current?.mounts.find(({ type, source }) => type === mount.type && source === mount.source)
     // Without the driver or options that an admin has written, the mount would still find that volume.
-    if (known && known.volume?.labels[OWNER_LABEL] === undefined && formatDriver(known) === formatDriver(mount))
-      return mount
+    const isUnchanged = known && !known.volume?.labels[OWNER_LABEL] && formatDriver(known) === formatDriver(mount)
+    if (isUnchanged && isPlainVolume(deployer, mount.source, name)) return mount
     // With this label, the node refuses an existing volume of another owner.
     const volume = mount.volume ?? { noCopy: false, labels: {}, driverName: '', driverOptions: {}, subpath: '' }
     return { ...mount, volume: { ...volume, labels: { ...volume.labels, [OWNER_LABEL]: owner } } }

@@ -1,5 +1,5 @@
 /** Keeps a deployer from using up the cluster. */
-import type { Service } from '../../proto/gen/objects.ts'
+import type { Service, ServiceSpec } from '../../proto/gen/objects.ts'
 import { MAX_RUNS_AT_ONCE } from '../base/cluster-defaults.ts'
 import { limitsOf, mayDeploy, refusal, stackOwning, type Deployer } from './users.ts'
 
@@ -39,17 +39,23 @@ const RESOURCES = [
   { key: 'nanoCpus', field: 'TaskTemplate.Resources.Limits.NanoCPUs', noun: 'CPU', option: '--limit-cpu' },
 ] as const
 
-/** Returns the characters of the spec. Each template that names a label may stand for all of them. */
-function measureSpec({ spec }: Service): number {
+/**
+ * Limits the size of a spec. The leader calls this before any other work, because it serves nobody else meanwhile.
+ *
+ * @throws permission-denied `not-granted`
+ */
+export function judgeSize({ user }: Deployer, spec: ServiceSpec): void {
   const text = JSON.stringify(spec)
-  const uses = text.split('.Service.Labels').length - 1
-  return text.length + uses * JSON.stringify(spec?.annotations?.labels ?? {}).length
+  const { name = '', labels = {} } = spec.annotations ?? {}
+  const uses = (placeholder: string): number => text.split(placeholder).length - 1
+  // Each template that names a label may stand for all of them.
+  const expanded = uses('.Service.Name') * name.length + uses('.Service.Labels') * JSON.stringify(labels).length
+  if (text.length + expanded > MAX_SPEC_CHARACTERS)
+    throw refusal(user, '', 'store a service of more than 128 KiB', { advice: 'put large values into configs' })
 }
 
 /** A change that uses no more than before is always allowed, so that a user can get below a lowered limit. */
 export function judgeResources({ user, facts }: Deployer, before: Service | undefined, after: Service): void {
-  if (measureSpec(after) > MAX_SPEC_CHARACTERS)
-    throw refusal(user, '', 'store a service of more than 128 KiB', { advice: 'put large values into configs' })
   const nodes = [...facts.list('node')].length
   const others = [...facts.list('service')].filter((each) => each.id !== after.id && mayDeploy(user, stackOwning(each)))
   for (const { key, field, noun, option } of RESOURCES) {

@@ -1,7 +1,7 @@
 /** Judges what the tasks of a service can reach: the host, and objects of other stacks. */
 import { MountType, ServiceSpec, type Annotations, type Mount } from '../../proto/gen/objects.ts'
-import type { ContainerSpec, Network, Task, TaskSpec } from '../../proto/gen/objects.ts'
-import { ownerOf } from '../base/stack-labels.ts'
+import type { ContainerSpec, Network, Task, TaskSpec, Volume } from '../../proto/gen/objects.ts'
+import { OWNER_LABEL, ownerOf } from '../base/stack-labels.ts'
 import { findAdminField } from '../service-spec/index.ts'
 import { findPrefix, judgeLabels, judgeName } from './names.ts'
 import { grantsOf, mayDeploy, mayUse, nameOf, refusal, stackOwning, type Deployer } from './users.ts'
@@ -123,7 +123,7 @@ const VOLUME_OPTIONS = new Map([
 
 /** The node checks the owner again, because the cluster does not know all volumes (see `claims.ts`). */
 function judgeVolumeMount(deployer: Deployer, { source, volume }: Mount, serviceName: string): void {
-  const { user, facts } = deployer
+  const { user } = deployer
   const { driverName = '', driverOptions = {}, labels = {} } = volume ?? {}
   const allowed = VOLUME_OPTIONS.get(driverName || 'local')
   if (allowed === undefined || Object.keys(driverOptions).some((option) => !allowed.includes(option)))
@@ -136,9 +136,22 @@ function judgeVolumeMount(deployer: Deployer, { source, volume }: Mount, service
   judgeLabels(deployer, stack, `${MOUNTS}[].VolumeOptions.Labels`, labels, VOLUME_LABELS)
   if (pattern === undefined) return
   judgeName(deployer, stack, MOUNTS, pattern)
+  if (listVolumes(deployer, pattern).some((stored) => ownerOf(stored.labels) !== stack)) throw refused
+  if (!(OWNER_LABEL in labels) && !isPlainVolume(deployer, source, serviceName)) throw refused
+}
+
+/**
+ * Returns whether a mount needs no check on the node: it gets a new volume, or one that a node has reported. Nodes
+ * report no volume with a device or a plugin.
+ */
+export function isPlainVolume(deployer: Deployer, source: string, serviceName: string): boolean {
+  const pattern = withServiceName(source, serviceName).replaceAll(HARMLESS_PLACEHOLDER, '*')
+  return source.includes('.Task.ID') || listVolumes(deployer, pattern).some(({ secretHash }) => secretHash !== '')
+}
+
+function listVolumes({ facts }: Deployer, pattern: string): readonly Volume[] {
   const [start = '', rest] = pattern.split('*')
-  for (const { name, labels: stored } of facts.list('volume')) {
-    const matches = rest === undefined ? name === start : name.startsWith(start) && !name.includes('_', start.length)
-    if (matches && ownerOf(stored) !== stack) throw refused
-  }
+  return [...facts.list('volume')].filter(({ name }) =>
+    rest === undefined ? name === start : name.startsWith(start) && !name.includes('_', start.length),
+  )
 }

@@ -23,6 +23,7 @@ import {
   type Codec,
 } from './codec.ts'
 import { containerMount, IMAGE_REFERENCE, MOUNT, mountsProblem } from './mounts.ts'
+import { inPlace } from './templates.ts'
 
 const BAD_SPEC = 'bad-container-spec'
 
@@ -245,7 +246,9 @@ export const CONTAINER = table(stored.ContainerSpec.create(), [
     apply: (name, expand) => ({ Hostname: expand(name) }),
   }),
   safeRow('Env', 'env', texts, 'environment variables; may be templates', {
-    apply: (lines, expand) => ({ Env: lines.map(expand) }),
+    apply: (lines, expand) => ({
+      Env: lines.map((line) => inPlace(`variable ${line.split('=', 1).join()}`, () => expand(line))),
+    }),
   }),
   safeRow('Dir', 'dir', text, 'working directory', { apply: config('WorkingDir') }),
   safeRow('User', 'user', text, 'user', { apply: config('User') }),

@@ -3,10 +3,10 @@
  *
  * Supported are fields (`{{.Service.Name}}`) and labels (`{{index .Service.Labels "x"}}`, `{{.Service.Labels.x}}`).
  * Secrets and configs may also use the functions `secret`, `config` and `env` with one quoted name. Any other
- * placeholder is an error that names it.
+ * placeholder is an error. Errors quote only names of fields, because viewers read them, and the text may be a password.
  */
 import type { Task } from '../../proto/gen/objects.ts'
-import { invalidArgument } from '../base/errors.ts'
+import { hasCode, invalidArgument, messageOf } from '../base/errors.ts'
 
 export interface TaskNode {
   readonly id: string
@@ -30,6 +30,7 @@ export interface PayloadFunctions {
 
 /** A pattern that also matched the spaces around the expression would take hours for `{{` and many spaces. */
 const ACTION = /\{\{([^{}]*)\}\}/g
+const FIELD = /^\.(Service|Node|Task)(\.[A-Za-z]{1,32}){0,3}$/
 const INDEX = /^index\s+\.Service\.Labels\s+("(?:[^"\\]|\\.)*"|`[^`]*`)$/
 const CALL = /^(secret|config|env)\s+("(?:[^"\\]|\\.)*"|`[^`]*`)$/
 
@@ -73,8 +74,17 @@ export function expandTemplate(text: string, context: TemplateContext, functions
     at = match.index + match[0].length
   }
   const rest = text.slice(at)
-  if (rest.includes('{{')) throw invalidArgument('bad-template', `template: unclosed action in ${JSON.stringify(rest)}`)
+  if (rest.includes('{{')) throw invalidArgument('bad-template', 'template: "{{" is not closed')
   return out + (trimNext ? rest.trimStart() : rest)
+}
+
+/** Adds the place of a template, such as `secret key`, to the errors of its expansion. */
+export function inPlace<T>(place: string, expand: () => T): T {
+  try {
+    return expand()
+  } catch (error) {
+    throw hasCode(error, 'bad-template') ? invalidArgument('bad-template', `${place}: ${messageOf(error)}`) : error
+  }
 }
 
 function evaluate(expression: string, context: TemplateContext, functions: PayloadFunctions | undefined): string {
@@ -86,7 +96,8 @@ function evaluate(expression: string, context: TemplateContext, functions: Paylo
   if (call?.[1] !== undefined && call[2] !== undefined && functions !== undefined) {
     return functions[call[1] as keyof PayloadFunctions](unquote(call[2]))
   }
-  throw invalidArgument('bad-template', `template: ${JSON.stringify(`{{${expression}}}`)} is not a known placeholder`)
+  const what = FIELD.test(expression) ? `"{{${expression}}}"` : 'the text between "{{" and "}}"'
+  throw invalidArgument('bad-template', `template: ${what} is not a known placeholder`)
 }
 
 function fieldOf(expression: string, { service, node, task }: TemplateContext): string | undefined {
@@ -131,7 +142,7 @@ function unquote(literal: string): string {
 function parseQuoted(literal: string): string {
   try {
     return JSON.parse(literal) as string
-  } catch (cause) {
-    throw invalidArgument('bad-template', `template: ${literal} is not a valid string`, { cause })
+  } catch {
+    throw invalidArgument('bad-template', 'template: a quoted name has an invalid escape')
   }
 }

@@ -279,6 +279,36 @@ test("the prefix of a volume's name gives a deployer neither an admin's volume, 
   assert.match(stderr, /does not belong to shop_us/)
 })
 
+test("a deployer can neither keep nor enter a host folder that an admin's service mounts by the name of a volume", async () => {
+  await admin(`docker volume create -o type=none -o o=bind -o device=${granted} --label ${STACK}=shop shop_host
+    docker service create ${RUN} --name shop_reader -l ${STACK}=shop --network shop_default \\
+      --mount src=shop_host,dst=/m,readonly demo:1`)
+  await eventually('the task', async () => (await host.docker('ps', '-q', '-f', 'name=shop_reader')) || undefined)
+  await eventually('the refusal', async () =>
+    (await mallory.call('POST /containers/shop_reader.1/exec', { Cmd: ['true'] })).text.includes(
+      '--volume-add shop_host',
+    ),
+  )
+  const { body } = await host.api('GET', '/services/shop_reader')
+  const { Version, Spec } = body as { Version: { Index: number }; Spec: Json }
+  const update = `POST /services/shop_reader/update?version=${Version.Index}`
+  const { text } = await mallory.call(update, merge(Spec, volume('shop_host')))
+  await eventually('a refusal by the leader or the node', async () =>
+    /--volume-add/.test(text + (await admin('docker service ps --no-trunc shop_reader'))),
+  )
+  await admin('docker service rm shop_reader')
+})
+
+test('the leader refuses a huge spec and a huge name of a deployer before it works on them', async () => {
+  const mounts = (Source: string): Json =>
+    container({ Mounts: Array.from({ length: 20 }, (_, at) => ({ Type: 'volume', Source, Target: `/${at}` })) })
+  const create = async (more: Json): Promise<string> =>
+    (await mallory.call('POST /services/create', merge(PLAIN, more))).text
+  assert.match(await create({ Labels: { 'essaim.backup.exclude': '/,'.repeat(100_000) } }), /more than 128 KiB/)
+  const Name = `shop_${'x'.repeat(5_000)}`
+  assert.match(await create({ Name, ...mounts('{{.Service.Name}}'.repeat(100)) }), /more than 128 KiB/)
+})
+
 test('a setuid file in the volume of a deployer is out of reach for the users of the host', async () => {
   await users.run('mallory', `docker exec shop_trap.1 sh -c 'cp /bin/busybox /mnt/sh; chmod 4755 /mnt/sh'`)
   const path = `${await admin('docker volume inspect -f {{.Mountpoint}} shop_us_data')}/sh`

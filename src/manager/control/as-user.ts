@@ -4,7 +4,7 @@
  */
 import type { FindContainerRequest } from '../../../proto/gen/control.ts'
 import type { ServiceSpec, StoredUser, Task } from '../../../proto/gen/objects.ts'
-import { claimObject, claimService, hasRole, judgeChange, judgeShell } from '../../access/index.ts'
+import { claimObject, claimService, hasRole, judgeChange, judgeShell, judgeSize } from '../../access/index.ts'
 import { refusal, toVisible, type Deployer } from '../../access/index.ts'
 import { EssaimError, invalidArgument, notFound, permissionDenied } from '../../base/errors.ts'
 import type { CallContext, Caller, MountedService } from '../rpc/contract.ts'
@@ -117,6 +117,7 @@ function claim(deployer: Deployer, view: ReadView, method: string, request: Spec
   const findCurrent = <K extends (typeof KINDS)[typeof noun]>(kind: K) =>
     reference === undefined ? undefined : find(visible, kind, reference)
   if (noun !== 'Service') return { ...request, spec: claimObject(deployer, spec, findCurrent(KINDS[noun])) }
+  judgeSize(deployer, spec)
   const findNetwork = (name: string) => {
     try {
       return find(visible, 'network', name)

@@ -65,10 +65,15 @@ export function parseSchedule(text: string): Times {
   return readTimes(new LabelReader({ [`${BACKUP}.schedule`]: text }), `${BACKUP}.schedule`)
 }
 
-/** Returns what the cluster and the users keep. A user without a rule counts as having the cluster's. */
+/**
+ * Returns what the cluster and the users keep. A user that wants backups and has no rule counts as having the cluster's.
+ * A rule also counts if its service has excluded the volume, because a deployer may do that.
+ */
 export function retentionOf(settings: BackupSettings, users: readonly MountingService[]): RetentionRule {
   const usual = parseRetention(settings.keep) ?? [{ period: 'last', count: Infinity }]
-  return users.length === 0 ? usual : users.flatMap(({ policy }) => policy.keep ?? usual)
+  const wanting = wantingBackups(users)
+  const rules = users.flatMap(({ policy }) => policy.keep ?? [])
+  return wanting.length > 0 && wanting.every(({ policy }) => policy.keep) ? rules : [...rules, ...usual]
 }
 
 /**

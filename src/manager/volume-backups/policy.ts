@@ -22,6 +22,9 @@ export interface BackupPolicy {
 export const BACKUP = 'essaim.backup'
 const SUFFIXES = ['', '.exclude', '.schedule', '.keep', '.max-pause', '.dump', '.restore', '.dump-volume']
 
+/** Each name is compared with all mounts. */
+const MAX_EXCLUDED = 100
+
 const NO_POLICY: BackupPolicy = { excluded: [], excludesPath: () => false }
 
 /** Specs are immutable. */
@@ -58,8 +61,9 @@ function readPolicy(spec: ServiceSpec): BackupPolicy {
   labels.allowOnly(BACKUP, SUFFIXES)
   const mounts = containerOf(spec)?.mounts ?? []
   const names = all[`${BACKUP}.exclude`]?.split(',').map((name) => name.trim()) ?? []
-  const listed = names.flatMap((name) => findMounts(spec, `${BACKUP}.exclude`, name))
-  const excluded = mounts.filter((mount) => isOff(all) || isOff(mount.volume?.labels ?? {}) || listed.includes(mount))
+  if (names.length > MAX_EXCLUDED) throw badLabel(`${BACKUP}.exclude`, `name at most ${MAX_EXCLUDED} volumes or paths`)
+  const listed = new Set(names.flatMap((name) => findMounts(spec, `${BACKUP}.exclude`, name)))
+  const excluded = mounts.filter((mount) => isOff(all) || isOff(mount.volume?.labels ?? {}) || listed.has(mount))
   const chosen = all[`${BACKUP}.dump-volume`]
   const candidates = chosen === undefined ? mounts : findMounts(spec, `${BACKUP}.dump-volume`, chosen)
   return {

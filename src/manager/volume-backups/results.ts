@@ -2,7 +2,7 @@
 import type { BackupResult } from '../../../proto/gen/backup.ts'
 import { Volume, type Backup, type BackupRepository } from '../../../proto/gen/objects.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
-import { IMAGE_REPOSITORY, repositoryOf, retentionOf, STATE_REPOSITORY, usersOf, wantingBackups } from './coverage.ts'
+import { IMAGE_REPOSITORY, repositoryOf, retentionOf, STATE_REPOSITORY, usersOf } from './coverage.ts'
 import { serviceImages, settingsOf, storedRepository } from './overview.ts'
 import { selectKept } from './retention.ts'
 
@@ -18,7 +18,7 @@ export function applyResult(view: WriteView, { repository: id, outcome }: Backup
   const before = volume ? { ...stored, volume: toDescription(volume) } : stored
   const after = withOutcome(before, outcome, nowMs)
   const isNew = outcome.$case === 'saved' && id !== IMAGE_REPOSITORY
-  const rule = retentionOf(settingsOf(view), volume ? wantingBackups(usersOf(view, volume)) : [])
+  const rule = retentionOf(settingsOf(view), volume ? usersOf(view, volume) : [])
   writeRepository(view, isNew ? keepOnly(after, selectKept(after.backups, rule)) : after)
   if (isNew && id === STATE_REPOSITORY) writeRepository(view, withNeededImages(view, nowMs))
 }

@@ -36,6 +36,9 @@ function spec(container: object, more: object = {}): ServiceSpec {
   return serviceSpecFromJson(json, { version: 55, registryAuth: '', generateName: () => '' })
 }
 
+const reported = (name: string, stack = 'shop'): Volume =>
+  Volume.create({ name, secretHash: 'data', labels: { [STACK]: stack } })
+
 function allows(after: ServiceSpec, before?: ServiceSpec, volumes: readonly Volume[] = []): boolean {
   const facts = {
     get: () => undefined,
@@ -97,7 +100,7 @@ test('a folder that is granted read-only cannot be mounted writable', () => {
 
 test("a deployer's volume for each slot must not match an existing volume of others", () => {
   const mounting = (Source: string) => spec({ Mounts: [{ Type: 'volume', Source, Target: '/m' }] })
-  const [own, other] = ['shop', ''].map((stack) => [Volume.create({ name: 'shop_web-2', labels: { [STACK]: stack } })])
+  const [own, other] = ['shop', ''].map((stack) => [reported('shop_web-2', stack)])
   assert.equal(allows(mounting('{{.Service.Name}}-{{.Task.Slot}}'), undefined, own), true)
   assert.equal(allows(mounting('{{.Service.Name}}-{{.Task.Slot}}'), undefined, other), false)
   assert.equal(allows(mounting('shop_{{.Task.Slot}}_data')), false)
@@ -113,6 +116,21 @@ test("a deployer can deploy a service with an admin's rules for backups, but not
   const Labels = { [STACK]: 'shop', 'essaim.backup.keep': 'yearly=10' }
   assert.equal(allows(spec({ Env: ['A=1'] }, { Labels }), spec({}, { Labels })), true)
   assert.equal(allows(spec({ Env: ['A=1'] }), spec({}, { Labels })), false)
+})
+
+test("a deployer cannot end an admin's rule for backups by removing the service or its mount", () => {
+  const Labels = { [STACK]: 'shop', 'essaim.backup.keep': 'yearly=10' }
+  const Mounts = [{ Type: 'volume', Source: 'shop_db', Target: '/d' }]
+  const before = spec({ Mounts }, { Labels })
+  assert.equal(allows(spec({ Mounts, Env: ['A=1'] }, { Labels }), before, [reported('shop_db')]), true)
+  assert.equal(allows(spec({}, { Labels }), before), false)
+  const remove = (stored: ServiceSpec) => () =>
+    judgeChange(
+      { user, facts: {} as WholeStore, images: [] },
+      { kind: 'service', before: { ...Service.create(), spec: stored }, after: undefined },
+    )
+  assert.throws(remove(before), /stop using the volume shop_db; the label essaim.backup.keep/)
+  assert.doesNotThrow(remove(spec({ Mounts })))
 })
 
 test('the leader accepts no new image for which essaimd has seen no proof', () => {
@@ -162,14 +180,18 @@ test("templates that repeat the labels count against the size of a deployer's se
 test("a deployer that leaves out the options of an admin's volume gets the label that makes the node check it", () => {
   const mounting = (VolumeOptions: object) =>
     spec({ Mounts: [{ Type: 'volume', Source: 'shop_root', Target: '/m', VolumeOptions }] })
-  const ownerAfter = (before: ServiceSpec): string | undefined => {
-    const deployer = { user, facts: {} as WholeStore, images: [] }
+  const ownerAfter = (before: ServiceSpec, volumes = [reported('shop_root')]): string | undefined => {
+    const deployer = { user, facts: { list: () => volumes } as unknown as WholeStore, images: [] }
     const sent = { ...mounting({}), rebalance: true }
     const runtime = claimService(deployer, sent, { ...Service.create(), spec: before }, () => undefined).task?.runtime
     return runtime?.$case === 'container' ? runtime.value.mounts[0]?.volume?.labels['essaim.owner'] : 'no container'
   }
   assert.equal(ownerAfter(mounting({ DriverConfig: { Options: { type: 'none', o: 'bind', device: '/' } } })), 'shop')
   assert.equal(ownerAfter(mounting({})), undefined)
+  // The admin has given the options to `volume create`, so no node reports this volume.
+  assert.equal(ownerAfter(mounting({}), []), 'shop')
+  assert.equal(ownerAfter(mounting({}), [{ ...reported('shop_root'), secretHash: '' }]), 'shop')
+  assert.deepEqual([allows(mounting({})), allows(mounting({}), undefined, [reported('shop_root')])], [false, true])
 })
 
 test("a network of the deployer's stack needs a grant unless it is an overlay", () => {

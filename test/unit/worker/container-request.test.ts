@@ -1,16 +1,18 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { inspect } from 'node:util'
 import {
   Config,
+  ContainerSpec,
   MountType,
   Network,
   PublishMode,
   Secret,
-  type ContainerSpec,
   type Task,
 } from '../../../proto/gen/objects.ts'
 import { clusterAddresses, containerRequest } from '../../../src/worker/executor/container-request.ts'
 import { memoryFiles } from '../../../src/worker/executor/memory-files.ts'
+import { containerSettings } from '../../../src/service-spec/index.ts'
 import { containerName, expandTemplate, templateContext } from '../../../src/service-spec/templates.ts'
 import { assignedTask } from '../../kit/manager-group.ts'
 
@@ -93,6 +95,32 @@ test('an unknown placeholder is an error that names it', () => {
   assert.throws(() => expandTemplate('{{.Task.Nothing}}', templateContext(taskWith({}), NODE)), /\.Task\.Nothing/)
   assert.throws(() => expandTemplate('{{.Task.ID', templateContext(taskWith({}), NODE)), { code: 'bad-template' })
   assert.throws(() => expandTemplate('{{secret "x"}}', templateContext(taskWith({}), NODE)), { code: 'bad-template' })
+})
+
+test('the error for a template names its variable, and does not quote the value', () => {
+  for (const value of ['k9{{Zq7', 'k9{{Zq7}}', '{{.Zq7}}', '{{index .Service.Labels "\\Zq7"}}']) {
+    const task = taskWith({ env: [`PASSWORD=${value}`] })
+    assert.throws(
+      () => containerSettings(task.spec!, (text) => expandTemplate(text, templateContext(task, NODE))),
+      (error: Error) => error.message.startsWith('variable PASSWORD: template: ') && !inspect(error).includes('Zq7'),
+    )
+  }
+})
+
+test('configs that include each other without any output are refused before they block the node', () => {
+  const texts = { a: '{{config "b"}}', b: '{{config "c"}}', c: '{{config "d"}}', d: '{{/**/}}' }
+  const configs = new Map(
+    Object.entries(texts).map(([id, text]) => {
+      const spec = { templating: { name: 'golang' }, data: Buffer.from(text.repeat(id === 'd' ? 1 : 10_000)) }
+      return [id, Config.fromPartial({ id, spec })]
+    }),
+  )
+  const references = [...configs.keys()].map((name) => ({ objectId: name, objectName: name, file: { name } }))
+  const container = ContainerSpec.fromPartial({ configs: references })
+  assert.throws(
+    () => memoryFiles(container, { secrets: new Map(), configs }, templateContext(taskWith({}), NODE), []),
+    /^EssaimError: a: template: the templates of this task read and write more than 16 MiB/,
+  )
 })
 
 test('an unclosed template with many spaces is refused without backtracking', () => {

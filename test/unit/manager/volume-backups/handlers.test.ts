@@ -285,6 +285,7 @@ for (const [labels, message] of [
   [{ 'essaim.backup.shedule': '@daily' }, /unknown label/],
   [{ 'essaim.backup.schedule': '61 * * * *' }, /invalid schedule/],
   [{ 'essaim.backup.keep': '7' }, /such as "last=3,daily=7"/],
+  [{ 'essaim.backup.exclude': '/,'.repeat(101) }, /at most 100/],
   [{ 'essaim.backup.exclude': 'u' }, /no mount "u"; use v, w/],
   [{ 'essaim.backup.dump': 'dump' }, /essaim.backup.restore: missing/],
   [DUMP, /dump-volume: missing; the service has several volumes/],
