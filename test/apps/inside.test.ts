@@ -144,7 +144,7 @@ test('a health check that exceeds its time limit leaves neither processes nor zo
     '--health-cmd',
     'busybox setsid sleep 500 | timeout 500 sleep 500',
     '--health-timeout',
-    '300ms',
+    '1s',
     '--health-interval',
     '100ms',
   ]

@@ -69,8 +69,10 @@ class Client implements AsyncDisposable {
       assert.deepEqual([...expected.difference(new Set(await this.#app.read(this.#cluster)))], [])
       return true
     }
-    // A replica may be behind.
-    await eventually(`all acknowledged writes ${when}`, hasAll, TIMEOUT_MS)
+    // A replica may be behind. But a write that never appears is a wrong result, for which no test is repeated.
+    await eventually(`all acknowledged writes ${when}`, hasAll, TIMEOUT_MS).catch((error: unknown) =>
+      assert.fail(String(error)),
+    )
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

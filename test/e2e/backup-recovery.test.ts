@@ -125,7 +125,9 @@ test('WordPress returns on fresh hosts with its posts and uploads, and the targe
   assert.match(await get(new2, '/?feed=rss2', '--location'), /<title>Bistro<[^]*Our menu/)
   assert.match(await failure(new1, 'essaim backup now'), /--take-over/)
   assert.match(await failure(new1, 'essaim backup enable'), /--take-over/)
-  assert.match(await shell(new1, 'docker info'), /This cluster was restored and makes no backups/)
+  await eventually('the warning', async () =>
+    (await shell(new1, 'docker info')).includes('This cluster was restored and makes no backups'),
+  )
   assert.equal(await atTarget(), before)
 })
 

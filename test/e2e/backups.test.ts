@@ -28,7 +28,13 @@ let key: string
 
 const page = (heading: string, index?: number): string =>
   (index === undefined ? BACKUP_PAGE.get(heading)! : [BACKUP_PAGE.get(heading)![index]!]).join('\n')
-const warnings = (): Promise<string> => shell(m1, page('Check the backups', 3))
+/** Waits for a warning, because `docker info` leaves them out if the manager is slow. Returns all of them. */
+const warnings = (wanted: RegExp): Promise<string> =>
+  eventually(`the warning ${String(wanted)}`, async () => {
+    const text = await shell(m1, page('Check the backups', 3))
+    assert.match(text, wanted)
+    return text
+  })
 const inVolume = (volume: string, command: string): Promise<string> =>
   w1.docker('run', '--rm', '--volume', `${volume}:/v`, '--entrypoint', 'sh', 'app:1', '-c', command)
 
@@ -67,7 +73,7 @@ after(async () => {
 })
 
 test('docker info warns of volumes without backups, and bad settings enable nothing', async () => {
-  assert.match(await warnings(), /Backups are off for 2 volumes/)
+  await warnings(/Backups are off for 2 volumes/)
   assert.match(await failure(m1, 'essaim backup now'), /run "essaim backup enable --to URL"/)
   assert.match(await failure(m1, `essaim backup enable --to ${target} --keep 7`), /invalid retention "7"/)
   assert.match(await failure(m1, `essaim backup enable --to ${target} --schedule often`), /invalid schedule "often"/)
@@ -81,9 +87,9 @@ test('enabling backups prints the recovery key once, and warns of what is not sa
   key = /ESSAIM-1\S+/.exec(await shell(m1, `essaim backup enable --to ${target} --schedule '@every 24h'`))![0]
   assert.doesNotMatch(await shell(m1, 'essaim backup enable --keep last=50'), /ESSAIM-1/)
   assert.equal(await shell(m1, 'essaim backup key'), key)
-  assert.match(await warnings(), /db has data without a backup: the host folder .*\n.*The backup target is on node m1/)
+  await warnings(/db has data without a backup: the host folder .*\n.*The backup target is on node m1/)
   await m1.docker('service', 'update', '--detach', '--label-add', 'essaim.backup.exclude=/host', 'db')
-  assert.doesNotMatch(await warnings(), /host folder/)
+  assert.doesNotMatch(await warnings(/The backup target is on node m1/), /host folder/)
 })
 
 test('a backup has both volumes of a busy task at the same moment, and can be read without Essaim', async () => {
@@ -136,7 +142,7 @@ test('without its target, a backup fails visibly and a restore changes nothing',
   )
   renameSync(target, `${target}.away`)
   assert.match(await failure(m1, 'essaim backup now db-log'), /db-data on w1: failed: .* has no backups of a cluster/)
-  assert.match(await warnings(), /The backup of (volume db-log on w1|the cluster's state) has failed/)
+  await warnings(/The backup of (volume db-log on w1|the cluster's state) has failed/)
   assert.match(await shell(m1, 'essaim volume ls'), /db-log .* failed/)
   await historySays(m1, /^The backup of the volume db-log failed: .* has no backups of a cluster/m)
   assert.match(await failure(m1, page('Restore a volume')), /nothing was changed: .* does not have this backup/)
@@ -185,7 +191,10 @@ test('backups follow the schedule of their service, and those beyond its retenti
     earlier.every(({ ID }) => !existsSync(`${target}/${Repository}/snapshots/${ID}`)),
   )
   await shell(m1, `docker service update --detach --label-add 'essaim.backup.schedule=@every 24h' db`)
-  await eventually('the failures to be over', async () => !(await warnings()).includes('failed'))
+  await eventually(
+    'the failures to be over',
+    async () => !(await warnings(/The backup target is on node m1/)).includes('failed'),
+  )
   assert.equal((await backupsOf(m1, 'db-data')).Backups.length, 1)
 })
 
@@ -199,7 +208,7 @@ test('a verification finds a changed byte at the target, and docker info reports
     writeFileSync(pack, readFileSync(pack).fill(0, 20, 24))
   assert.match(await failure(m1, 'essaim backup verify db-log'), /db-log on w1: failed: .*repository contains errors/)
   await shell(m1, 'essaim backup enable')
-  assert.match(await warnings(), /The backups of volume db-log on w1 are damaged/)
+  await warnings(/The backups of volume db-log on w1 are damaged/)
 })
 
 test('removing the backups of a volume deletes their data', async () => {

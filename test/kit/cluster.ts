@@ -321,9 +321,12 @@ export class TestCluster implements AsyncDisposable {
 
   /** Sends one HTTP request from outside the hosts, on a new connection. */
   async curl(address: string, ...options: readonly string[]): Promise<string> {
-    return (
-      await this.network.runOutside(['curl', '--silent', '--show-error', '--max-time', '3', ...options, address])
-    ).trim()
+    try {
+      const command = ['curl', '--silent', '--show-error', '--max-time', '3', ...options, address]
+      return (await this.network.runOutside(command)).trim()
+    } catch (error) {
+      throw error instanceof Error && error.message.includes('curl: (28)') ? timedOut(error.message, error) : error
+    }
   }
 
   /** Copies the hosts' logs to the folder in ESSAIM_TEST_LOGS, for debugging. */

@@ -1,7 +1,7 @@
 /** A reporter that prints one word for each failure: `time-out` or `wrong`. scripts/test.sh reads them. */
 import { setMaxListeners } from 'node:events'
 import type { TestEvent } from 'node:test/reporters'
-import { TIMED_OUT } from './time-out.ts'
+import { isTimeOut } from './time-out.ts'
 
 // With a third reporter, the runner's own stream exceeds the default, and each run would print a warning.
 setMaxListeners(20)
@@ -12,8 +12,8 @@ const CONSEQUENCES: readonly unknown[] = ['subtestsFailed', 'cancelledByParent']
 export default async function* failureReporter(source: AsyncIterable<TestEvent>): AsyncGenerator<string> {
   for await (const event of source) {
     if (event.type !== 'test:fail') continue
-    const { failureType, cause } = event.data.details.error as { failureType?: string; cause?: { code?: unknown } }
+    const { failureType, cause } = event.data.details.error as { failureType?: string; cause?: unknown }
     if (CONSEQUENCES.includes(failureType)) continue
-    yield failureType === 'testTimeoutFailure' || cause?.code === TIMED_OUT ? 'time-out\n' : 'wrong\n'
+    yield failureType === 'testTimeoutFailure' || isTimeOut(cause) ? 'time-out\n' : 'wrong\n'
   }
 }

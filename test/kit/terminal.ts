@@ -3,6 +3,7 @@ import { spawn, type ChildProcess } from 'node:child_process'
 import { closeSync } from 'node:fs'
 import { ReadStream } from 'node:tty'
 import koffi from 'koffi'
+import { timedOut } from './time-out.ts'
 
 const libc = koffi.load(null)
 const cOpenpty = libc.func(
@@ -93,7 +94,7 @@ export class Terminal implements Disposable {
   async until(pattern: RegExp, from = 0): Promise<string> {
     const { promise, resolve, reject } = Promise.withResolvers<string>()
     const timer = setTimeout(
-      () => reject(new Error(`${String(pattern)} was not shown: ${JSON.stringify(this.shown)}`)),
+      () => reject(timedOut(`${String(pattern)} was not shown: ${JSON.stringify(this.shown)}`)),
       TIMEOUT_MS,
     )
     this.#look = () => {

@@ -3,8 +3,8 @@ import { readFileSync } from 'node:fs'
 import { sleep, type Clock } from '../../base/clock.ts'
 import { killQuietly } from './children.ts'
 
-/** Enough for a shell that runs a script that runs a pipeline. After the last round, all are killed at once. */
-const ROUNDS = 5
+/** Enough for nested scripts on a busy machine. In the last round, all are killed at once. */
+const ROUNDS = 20
 const ROUND_MS = 50
 
 interface Relatives {
@@ -42,11 +42,18 @@ function familyOf(session: number | undefined, pids: readonly number[]): readonl
 export async function killProbe(pid: number, processes: () => readonly number[], clock: Clock): Promise<void> {
   // Each exec has a session of its own: with crun that of its conmon, with runc that of its first process.
   const session = readRelatives(pid)[0]?.session
+  const killed = new Set<number>()
   for (let round = 1; round <= ROUNDS; round += 1) {
     const family = familyOf(session, processes())
-    const parents = new Set(round < ROUNDS ? family.map(({ parent }) => parent) : [])
-    for (const member of family) if (!parents.has(member.pid)) killQuietly(member.pid)
-    if (family.length <= 1) return
+    // Even the last process may have started another one just before it was killed.
+    if (family.length === 0) return
+    // A cgroup does not list the zombies, for which their parents must stay.
+    const children = round < ROUNDS ? [...family, ...[...killed].flatMap(readRelatives)] : []
+    const parents = new Set(children.map(({ parent }) => parent))
+    for (const member of family.filter((each) => !parents.has(each.pid))) {
+      killQuietly(member.pid)
+      killed.add(member.pid)
+    }
     await sleep(clock, ROUND_MS)
   }
 }
