@@ -74,7 +74,7 @@ export interface RenewResponse {
   readonly renewals: readonly Renewal[];
   /** Held volumes that exist, and that the node no longer needs. */
   readonly dropped: readonly string[];
-  /** Held volumes that the store does not contain. */
+  /** Held volumes that the store does not contain as replicated ones. */
   readonly unknown: readonly string[];
   readonly recoveredAtMs: number;
 }

@@ -5,7 +5,7 @@
 import { performServerHandshake, type IncomingHttpHeaders, type ServerHttp2Stream } from 'node:http2'
 import { duplexPair, type Duplex } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
-import { hasCode } from '../base/errors.ts'
+import { hasCode, unavailable } from '../base/errors.ts'
 import { SerialQueue } from '../base/lifecycle.ts'
 import { readAtMost } from '../base/streams.ts'
 import { bodyOf, REST_V2, type Target } from './target/index.ts'
@@ -39,6 +39,8 @@ export class Gateway implements AsyncDisposable {
   readonly #locks = new Set<string>()
   /** Packs whose upload has failed. restic repeats them. */
   readonly #unfinished = new Set<string>()
+  /** The names in each folder before this run first wrote to it. */
+  readonly #listings = new Map<string, Promise<ReadonlySet<string>>>()
   readonly #connections = new Set<Duplex>()
   #snapshot: { readonly file: string; readonly data: Buffer } | undefined
   /** The last error of the target, which explains more than restic's "500 Internal Server Error". */
@@ -179,6 +181,21 @@ export class Gateway implements AsyncDisposable {
   }
 
   async #exists(file: string): Promise<boolean> {
-    return (await this.#target.size(this.#pathOf(file))) !== undefined
+    if ((await this.#target.size(this.#pathOf(file))) !== undefined) return true
+    if (this.#access !== 'append') return false
+    // rclone reports every error as a missing file, and a worker could wait for one. So a listing must agree. It is
+    // made only once, also if it fails, so that the worker cannot try until an outage ends at the right moment.
+    const [folder = '', name = ''] = file.split('/')
+    const names = this.#listings.get(folder) ?? this.#listNames(folder)
+    this.#listings.set(folder, names)
+    return (await names).has(name)
+  }
+
+  async #listNames(folder: string): Promise<ReadonlySet<string>> {
+    const files = await this.#target.list(this.#pathOf(folder))
+    // To rclone, a folder that it cannot reach is empty.
+    if ((await this.#target.size(this.#pathOf('config'))) === undefined)
+      throw unavailable('backup-target', `the repository ${this.#repository} cannot be read at the backup target`)
+    return new Set(files.map(({ name }) => name))
   }
 }

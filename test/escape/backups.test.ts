@@ -7,9 +7,11 @@ import {
   mkdtempSync,
   readdirSync,
   readFileSync,
+  renameSync,
   rmSync,
   statSync,
   symlinkSync,
+  unlinkSync,
   writeFileSync,
 } from 'node:fs'
 import { connect, constants, type ClientHttp2Session } from 'node:http2'
@@ -94,6 +96,26 @@ test('a worker can neither delete nor overwrite a file of its repository, nor ad
   assert.equal(await worker.send('POST', `/keys/${NEW}`, 'junk'), 403)
   for (const path of ['/', '/data/', '/?create=true'])
     for (const method of ['DELETE', 'POST']) assert.equal(await worker.send(method, path), 404)
+  assert.deepEqual(stored(), before)
+})
+
+test('an outage of the target does not let a worker delete or overwrite a file afterwards', async () => {
+  const before = stored()
+  const files = existingFiles().slice(1)
+  await using worker = attack('append')
+  renameSync(`${url}/volume-own`, `${url}/away`)
+  // A link to itself makes every access fail.
+  symlinkSync('volume-own', `${url}/volume-own`)
+  try {
+    for (const file of files) assert.notEqual(await worker.send('POST', file, 'junk'), 200, file)
+  } finally {
+    unlinkSync(`${url}/volume-own`)
+    renameSync(`${url}/away`, `${url}/volume-own`)
+  }
+  for (const file of files) {
+    assert.equal(await worker.send('DELETE', file), 403, file)
+    assert.equal(await worker.send('POST', file, 'junk'), 403, file)
+  }
   assert.deepEqual(stored(), before)
 })
 

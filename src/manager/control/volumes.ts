@@ -16,7 +16,7 @@ import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
 import { summarizeBackups } from '../volume-backups/index.ts'
 import { hostnameOf } from '../volumes/binding.ts'
 import { abortOperation, findVolume, tasksUsing } from '../volumes/index.ts'
-import { servicesUsing, slotsClaiming } from '../volumes/mounts.ts'
+import { findNeedingService, servicesUsing, slotsClaiming } from '../volumes/mounts.ts'
 import { groupOf, isSettled, needsMove, startMove, whyFixed, whyNotTo } from '../volumes/moves.ts'
 import { formatStatus } from '../volumes/status.ts'
 import { ListFilters } from './filters.ts'
@@ -96,7 +96,7 @@ export function toDetails(view: ReadView, volume: Volume): VolumeDetails {
     volume,
     status: formatStatus(view, volume),
     users,
-    inUse: users.length > 0 || volume.hasContainers || volume.operation !== undefined,
+    inUse: users.length > 0 || volume.needed || volume.hasContainers || volume.operation !== undefined,
     backup: '',
     lagsMs: {},
     mustMove: needsMove(view, volume),
@@ -136,7 +136,7 @@ function forgetVolume(view: WriteView, { id, name, nodeId }: Volume): void {
 }
 
 function formatUser(view: ReadView, volume: Volume): string | undefined {
-  const [service] = servicesUsing(view, volume)
+  const service = findNeedingService(view, volume)
   if (service) return `service ${service.spec?.annotations?.name ?? ''}`
   const task = tasksUsing(view, volume).find(({ status }) => (status?.state ?? 0) <= TaskState.RUNNING)
   if (task) return `task ${task.annotations?.name ?? task.id}`

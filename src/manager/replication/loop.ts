@@ -104,13 +104,7 @@ export class ReplicationLoop extends RoundLoop {
       const { id: volumeId, name, secretHash: dataId, generation } = volume
       return [{ volumeId, record, leaseMs, name, dataId, generation }]
     })
-    const isDropped = (volume: Volume | undefined): boolean => {
-      const record = findRecord(volume)
-      if (volume === undefined || record === undefined) return volume !== undefined && !isReplicated(volume)
-      return record.recoveredAtMs === recoveredAtMs && !takesPart(record, nodeId)
-    }
-    const dropped = request.held.filter((id) => isDropped(find(id)))
-    return { renewals, dropped, unknown: request.held.filter((id) => find(id) === undefined), recoveredAtMs }
+    return { renewals, ...sortOut(request.held, find, nodeId, recoveredAtMs), recoveredAtMs }
   }
 
   /** Returns the group of a replicated volume, with what this leader has heard about it. */
@@ -205,6 +199,21 @@ const notLeader = (): Error => unavailable('not-leader', 'this manager is no lon
 function findRecord(volume: Volume | undefined): Replication | undefined {
   const record = isReplicated(volume) ? volume?.replication : undefined
   return record?.epoch === volume?.epoch && record?.ownerId === volume?.nodeId ? record : undefined
+}
+
+/** Returns the volumes that a node holds and should not. See `RenewResponse`. */
+export function sortOut(
+  held: readonly string[],
+  find: (id: string) => Volume | undefined,
+  nodeId: string,
+  recoveredAtMs: number,
+): Pick<RenewResponse, 'dropped' | 'unknown'> {
+  const dropped = held.filter((id) => {
+    const record = findRecord(find(id))
+    return record ? record.recoveredAtMs === recoveredAtMs && !takesPart(record, nodeId) : find(id)?.removing
+  })
+  // A recovered store may be from before the volume was created or became replicated. Only the node can tell.
+  return { dropped, unknown: held.filter((id) => !isReplicated(find(id)) && !find(id)?.removing) }
 }
 
 function takesPart({ ownerId, copies }: Replication, nodeId: string): boolean {

@@ -6,7 +6,7 @@ import type { Logger } from '../../base/logger.ts'
 import type { Random } from '../../base/random.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import { volumeKeys, type Change, type ReadView, type Store, type WriteView } from '../store/index.ts'
-import { GLOBAL_SLOT, serviceNameOf, servicesUsing } from './mounts.ts'
+import { findNeedingService, GLOBAL_SLOT, listVolumeNames, serviceNameOf } from './mounts.ts'
 import { groupOf, needsMove, planMove, startMove } from './moves.ts'
 import { abortOperation, commitOperation, enterPhase, volumesOfOperation } from './operations.ts'
 import { decidePhase } from './phases.ts'
@@ -72,7 +72,7 @@ export class VolumeLoop extends RoundLoop {
     this.#waiting.delete(id)
     const volume = view.get('volume', id)
     if (volume === undefined) return
-    const needed = servicesUsing(view, volume).length > 0
+    const needed = findNeedingService(view, volume) !== undefined
     // This change marks the volume again.
     if (needed !== volume.needed) view.update('volume', { ...volume, needed })
     else if (volume.operation) this.#advance(view, volume)
@@ -119,11 +119,21 @@ export function isObsolete(view: ReadView, { nodeId, claims, missing, removing, 
   return removing || claims.every(({ slots }) => slots.every((slot) => slot === GLOBAL_SLOT))
 }
 
-function concernedVolumes(view: ReadView, { kind, object }: Change): readonly Pick<Volume, 'id'>[] {
-  if (kind === 'volume') return [object]
+function findUnclaimedNamesakes(view: ReadView, volume: Volume, previous: Volume | undefined): readonly Volume[] {
+  if (volume.claims.length === previous?.claims.length) return []
+  return view.byName('volume', volume.name).filter(({ claims }) => claims.length === 0)
+}
+
+function concernedVolumes(view: ReadView, { kind, object, previous }: Change): readonly Pick<Volume, 'id'>[] {
+  // A service that claims this volume no longer looks for others of its name.
+  if (kind === 'volume')
+    return [object, ...findUnclaimedNamesakes(view, object as Volume, previous as Volume | undefined)]
   if (kind === 'node') return view.byName('volume', volumeKeys.node((object as Node).id))
-  if (kind === 'service')
-    return view.byName('volume', volumeKeys.service((object as Service).spec?.annotations?.name ?? ''))
+  if (kind === 'service') {
+    const claimed = volumeKeys.service((object as Service).spec?.annotations?.name ?? '')
+    const mounted = [object, previous ?? object].flatMap((service) => listVolumeNames(service as Service))
+    return [...new Set([claimed, ...mounted])].flatMap((key) => view.byName('volume', key))
+  }
   if (kind !== 'task') return []
   const task = object as Task
   const candidates =

@@ -11,7 +11,7 @@ import {
 } from '../../../proto/gen/objects.ts'
 import { hasCode } from '../../base/errors.ts'
 import { expandTemplate } from '../../service-spec/templates.ts'
-import type { ReadView } from '../store/index.ts'
+import { volumeKeys, type ReadView } from '../store/index.ts'
 import { traitsOf } from './drivers.ts'
 
 /**
@@ -102,6 +102,26 @@ export function withClaim(volume: Volume, user: Slot, isClaimed: boolean): Volum
   const slots = isClaimed ? [...before, user.slot].sort((a, b) => a - b) : before.filter((slot) => slot !== user.slot)
   const others = volume.claims.filter((claim) => claim.serviceName !== serviceName)
   return { ...volume, claims: slots.length === 0 ? others : [...others, { serviceName, slots }] }
+}
+
+/** Returns the names of the volumes that the first task of the service would mount, as far as they fit any node. */
+export function listVolumeNames(service: Service): readonly string[] {
+  const user = toUser(service, 1)
+  return trackedMounts(user.spec).map(({ source }) => expandFor(source, user, { nodeId: '', hostname: '' }))
+}
+
+/**
+ * Returns a service that needs the volume's data: one that uses it, or one that has not had a task since it began to
+ * mount this name, and so will look for it.
+ */
+export function findNeedingService(view: ReadView, volume: Volume): Service | undefined {
+  const [user] = servicesUsing(view, volume)
+  if (user) return user
+  const hasClaim = ({ spec }: Service): boolean =>
+    view.byName('volume', volumeKeys.service(spec?.annotations?.name ?? '')).some(({ name }) => name === volume.name)
+  return [...view.list('service')].find(
+    (service) => keepsData(service) && listVolumeNames(service).includes(volume.name) && !hasClaim(service),
+  )
 }
 
 /** Returns the existing services that claim the volume and still mount it. They may have no tasks at present. */

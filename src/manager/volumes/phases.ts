@@ -29,19 +29,21 @@ export function decidePhase(view: ReadView, operation: VolumeOperation, volumes:
     case OperationPhase.PREPARING:
       return decidePreparing(view, operation, volumes, isDone)
     case OperationPhase.STOPPING:
-      return isDone || operation.fenced ? { type: 'enter', phase: OperationPhase.FINISHING } : { type: 'wait' }
+      return volumes.every(isOutOfUse) ? { type: 'enter', phase: OperationPhase.FINISHING } : { type: 'wait' }
     case OperationPhase.FINISHING:
       return { type: isDone ? 'commit' : 'wait' }
   }
 }
 
+/** A restore can replace a lost volume, which nobody can lock, together with one that is in use. */
+const isOutOfUse = ({ operation }: Volume): boolean => operation?.done === true || operation?.fenced === true
+
 function whyHopeless(view: ReadView, operation: VolumeOperation, volumes: readonly Volume[]): string | undefined {
   const isLost = (nodeId: string): boolean =>
     (view.get('node', nodeId)?.status?.state ?? NodeState.DOWN) === NodeState.DOWN
   if (isLost(operation.nodeId)) return `node ${hostnameOf(view, operation.nodeId)} is down`
-  if (operation.fenced) return undefined
   const needsOwner = operation.phase !== OperationPhase.FINISHING
-  for (const { nodeId, hostname, name, missing } of volumes) {
+  for (const { nodeId, hostname, name, missing } of volumes.filter((volume) => volume.operation?.fenced !== true)) {
     if (needsOwner && isLost(nodeId)) return `node ${hostname} is down`
     if (missing) return `the data of volume ${name} is missing`
   }

@@ -28,6 +28,9 @@ export function createClusterDisk(components: DiskComponents): ClusterDisk {
   return new FolderDisk(components)
 }
 
+const nameTaken = (name: string): Error =>
+  conflict('volume-exists', `this node already has another volume named ${name}`)
+
 class FolderDisk implements ClusterDisk {
   readonly #service: DiskComponents['service']
   readonly #table: VolumeTable
@@ -169,6 +172,7 @@ class FolderDisk implements ClusterDisk {
   }
 
   async stage({ name, driver, labels }: NewVolume, operationId: string): Promise<StagedVolume> {
+    this.#requireInstallable(name)
     const shelf = this.#shelf('@staged')
     const record = await this.#table.driver(driver.name).create({
       name,
@@ -190,18 +194,25 @@ class FolderDisk implements ClusterDisk {
     const { path, operationId } = this.#toStaged(record)
     await syncFilesystem(path)
     if (!seal) return
+    this.#requireInstallable(record.name)
     const sealed = { ...record, staged: { operationId, sealed: true } }
     await this.#folders.write(sealed)
     this.#shelf('@staged').set(dataId, sealed)
+  }
+
+  /** The cluster replaces only volumes that it knows. After its commit, it is too late to say so. */
+  #requireInstallable(name: string): void {
+    const other = this.#table.get(name)
+    if (other?.isStored === true && !this.#table.isTracked(other)) throw nameTaken(name)
   }
 
   async install(dataId: string): Promise<void> {
     const record = this.#shelved('@staged', dataId)
     const { name } = record
     await this.#table.changes.run(name, async () => {
-      if (this.#table.get(name)?.isStored === true)
-        throw conflict('volume-exists', `this node already has another volume named ${name}`)
+      if (this.#table.get(name)?.isStored === true) throw nameTaken(name)
       const folder = this.#folders.folderOf(record)
+      await this.#folders.setAside(folder)
       await this.#folders.move(record, folder)
       this.#shelf('@staged').delete(dataId)
       this.#table.set(name, toState({ ...record, folder, staged: undefined }, true))

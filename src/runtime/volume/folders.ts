@@ -141,6 +141,14 @@ export class VolumeFolders {
     await Promise.all([syncFolder(dirname(folder)), syncFolder(dirname(target))])
   }
 
+  /** Frees the name of a folder that is no volume, because its record is missing or damaged. Its data is kept. */
+  async setAside(folder: string): Promise<void> {
+    if (!existsSync(folder)) return
+    const keptAs = `${folder.slice(0, this.#root.length + LONGEST_NAME - 16)}.found-${newLocalId().slice(0, 8)}`
+    await rename(folder, keptAs)
+    this.#logger.warn({ folder, keptAs }, 'renamed a volume folder without a record')
+  }
+
   /** Renames the path first, so that a crash leaves either all of it or nothing. */
   async delete(path: string): Promise<void> {
     await unmountAllIn(path, this.#clock)

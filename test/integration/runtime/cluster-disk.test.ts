@@ -69,6 +69,25 @@ test('a retired volume cannot be mounted, and is deleted only when its time has 
   assert.deepEqual(readdirSync(path('@retired')), [])
 })
 
+test('a volume is neither staged nor sealed under the name of one that the cluster does not know', async () => {
+  const share = { ...DB, name: 'share' }
+  const { dataId } = await volumes.cluster.stage(share, 'move')
+  await volumes.create({ Name: 'share', DriverOpts: { type: 'none', o: 'bind', device: dataRoot } })
+  await assert.rejects(volumes.cluster.flush(dataId, { seal: true }), code('volume-exists'))
+  await assert.rejects(volumes.cluster.stage(share, 'next'), code('volume-exists'))
+})
+
+test('a staged volume takes the place of a folder with a damaged record, whose data is kept', async () => {
+  writeFileSync(path('db/volume.json'), '{')
+  await restart()
+  const { dataId, path: data } = await volumes.cluster.stage(DB, 'restore')
+  writeFileSync(join(data, 'page'), 'new')
+  await volumes.cluster.flush(dataId, { seal: true })
+  await volumes.cluster.install(dataId)
+  const kept = readdirSync(path()).filter((name) => name.startsWith('db.found-'))
+  assert.deepEqual(['db', ...kept].map(pageOf), ['new', 'old'])
+})
+
 test('a staged volume replaces the live one only after that was put away, which can keep it under another name', async () => {
   const { dataId, path: data } = await volumes.cluster.stage(DB, 'restore')
   writeFileSync(join(data, 'page'), 'new')

@@ -1,10 +1,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { NodeState, OperationPhase, TaskState, type Task, type VolumeOperation } from '../../../../proto/gen/objects.ts'
+import { systemRandom } from '../../../../src/base/ids.ts'
+import { silentLogger } from '../../../../src/base/logger.ts'
 import { cancelMove } from '../../../../src/manager/control/volumes.ts'
-import { isObsolete } from '../../../../src/manager/volumes/loop.ts'
+import { sortOut } from '../../../../src/manager/replication/loop.ts'
+import { isObsolete, VolumeLoop } from '../../../../src/manager/volumes/loop.ts'
 import { groupOf, planMove } from '../../../../src/manager/volumes/moves.ts'
 import { decidePhase } from '../../../../src/manager/volumes/phases.ts'
+import { eventually } from '../../../kit/cluster.ts'
 import { node, service, storeWith, task, volume, type World } from './world.ts'
 
 const db = service('db')
@@ -139,6 +143,49 @@ for (const [sentence, [fields, world, expected]] of Object.entries(PHASES))
       expected,
     )
   })
+
+test('a restore of a lost volume and one in use waits until that one is locked', async () => {
+  const store = await storeWith({})
+  const steps = (done: boolean): readonly string[] => {
+    const operation = { id: 'o', nodeId: 'a', phase: OperationPhase.STOPPING }
+    const volumes = [
+      volume('lost@a', {}, { missing: true, operation: { ...operation, fenced: true } }),
+      volume('data@a', {}, { operation: { ...operation, done } }),
+    ]
+    return volumes.map((each) => store.view((view) => decidePhase(view, each.operation!, volumes)).type)
+  }
+  assert.deepEqual(steps(false), ['wait', 'wait'])
+  assert.deepEqual(steps(true), ['enter', 'enter'])
+})
+
+test('a volume is needed by a service that mounts its name and has had no task, until that claims another', async (t) => {
+  const store = await storeWith({ volumes: [volume('data@a'), volume('data@b')] })
+  const loop = new VolumeLoop({ store, clock: store.clock, random: systemRandom, logger: silentLogger })
+  await loop.start()
+  t.after(() => loop.stop())
+  const areNeeded = (wanted: string): Promise<boolean> =>
+    eventually(wanted, async () => {
+      const needed = store.view((view) => [...view.list('volume')].filter((each) => each.needed))
+      return (
+        needed
+          .map(({ id }) => id)
+          .sort()
+          .join() === wanted
+      )
+    })
+  await store.update((view) => view.create('service', service('db', { replicas: 0 })))
+  await areNeeded('data@a,data@b')
+  await store.update((view) => view.update('volume', { ...view.get('volume', 'data@a')!, claims: own.claims }))
+  await areNeeded('data@a')
+  await store.update((view) => view.remove('service', 'db'))
+  await areNeeded('')
+})
+
+test('a node is not told to delete its copy of a volume that a recovered store knows only as a local one', () => {
+  const removing = volume('old@a', {}, { removing: true })
+  const find = (id: string) => [own, removing].find((each) => each.id === id)
+  assert.deepEqual(sortOut([own.id, removing.id], find, 'b', 7), { dropped: [removing.id], unknown: [own.id] })
+})
 
 test('a volume without claims is not forgotten with its owner or its data while another node has a copy', async () => {
   const store = await storeWith({})
