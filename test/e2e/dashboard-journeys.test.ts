@@ -168,6 +168,11 @@ test("the diff of a deployer's stack is empty for the same file, and names the f
   assert.doesNotMatch(await page.getByRole('dialog').innerText(), /hunter/)
   await checkAccessibility(page)
   await click(page, 'button', 'Cancel')
+  await page.getByRole('dialog').waitFor({ state: 'detached' })
+  await page.getByLabel('Variables').fill('')
+  await click(page, 'button', 'Show what would change')
+  await see(page, 'The variable TOKEN is not set')
+  await click(page, 'button', 'Cancel')
 })
 
 test('a viewer watches the update that a deployer starts, and its rollback', async () => {

@@ -452,6 +452,11 @@ test('a dry run of a drain changes nothing, and the real drain does what it has 
   })
   assert.match((await run(failure)).stdout, /^ledger\.1 +wait: .*data[^]*^ledger .*stay: this node has the only copy/m)
   assert.equal(await m1.docker('node', 'inspect', '--format', '{{.Spec.Availability}}', 'w1'), 'active')
-  await essaim('node', 'drain', 'w1')
+  const drained = await tryEssaim(m1, 'node', 'drain', 'w1')
+  assert.match(
+    drained.stderr,
+    /may be switched off, but these wait until it is active again: .*pinned \(no suitable node/,
+  )
+  assert.equal(drained.status, 1)
   assert.equal((await runningTask(cluster, m1, 'ledger')).host, m1)
 })

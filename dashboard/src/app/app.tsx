@@ -50,13 +50,19 @@ export function App() {
 
 function Banner() {
   const current = useStore(connection)
-  const hasMajority = useStatus().data?.HasMajority ?? true
+  const { data, error, loadedAtMs } = useStatus()
+  const hasMajority = data?.HasMajority ?? true
   return (
     <div class="banner" role="status">
       {current.state === 'lost' ? (
         <Notice tone="warning">
           <strong>The connection to the cluster is lost.</strong> What you see is the state of{' '}
           {formatTime(current.sinceMs)}. Trying again…
+        </Notice>
+      ) : error && loadedAtMs !== undefined ? (
+        <Notice tone="warning">
+          <strong>The manager does not answer:</strong> {error.message}. What you see may be the state of{' '}
+          {formatTime(loadedAtMs)}. Trying again…
         </Notice>
       ) : (
         !hasMajority && (

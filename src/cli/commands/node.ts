@@ -183,6 +183,7 @@ const drain: CommandSpec = {
     }
     const { ID, Description } = node
     const name = Description.Hostname
+    const tasks = await listTasks(cli, { node: [ID], 'desired-state': ['running'] })
     await updateNode(cli, ID, (spec) => ({ ...spec, Availability: 'drain' }))
     const staying = await awaitDrain(cli, ID, async () => {
       const { Spec, Status } = await cli.client().json<NodeObject>('GET', path)
@@ -196,6 +197,7 @@ const drain: CommandSpec = {
       cli.stdout.write(`volume ${Name} stays: ${why}\n`)
     }
     const waiting = [...new Set(staying.filter(({ MustMove }) => MustMove).flatMap(({ Users }) => Users))]
+    if (waiting.length === 0) waiting.push(...(await listHomeless(cli, tasks)))
     if (waiting.length > 0)
       throw failedPrecondition(
         'volumes-stay',
@@ -204,6 +206,21 @@ const drain: CommandSpec = {
     cli.stdout.write(`Node ${name} may be switched off.${await formatQuorumWarning(cli, ID)}\n`)
     return 0
   },
+}
+
+const listTasks = (cli: Cli, filters: Readonly<Record<string, readonly string[]>>): Promise<TaskObject[]> =>
+  cli.client().json<TaskObject[]>('GET', '/tasks', { query: { filters } })
+
+/** Returns the names of the tasks' services that are down because no node takes them, each with the reason. */
+async function listHomeless(cli: Cli, tasks: readonly TaskObject[]): Promise<readonly string[]> {
+  const wanted = await listTasks(cli, { 'desired-state': ['ready', 'running'] })
+  const services = await cli.client().json<ServiceObject[]>('GET', '/services')
+  const isRefused = ({ Status }: TaskObject): boolean => Status.Err?.startsWith('no suitable node') === true
+  return services.flatMap(({ ID, Spec }) => {
+    const own = wanted.filter(({ ServiceID }) => ServiceID === ID)
+    const isDown = tasks.some(({ ServiceID }) => ServiceID === ID) && own.length > 0 && own.every(isRefused)
+    return isDown ? `${Spec.Name} (${own[0]?.Status.Err ?? ''})` : []
+  })
 }
 
 /** Returns a sentence if the other managers have no majority without this node. */

@@ -98,7 +98,7 @@ function ImageDialog({ service }: Props) {
       title={`Change the image of ${name}`}
       command={['essaim', 'service', 'update', '--image', Image, name]}
       confirm="Update"
-      run={() => update(service, change)}
+      run={() => update(service, change, { resolvesImage: true })}
     >
       <Field label="Image" hint={`The same tag gets its newest image. ${CONTAINER_FILES}`}>
         <input required spellcheck={false} value={text} onInput={({ currentTarget }) => setText(currentTarget.value)} />
@@ -149,7 +149,7 @@ function RollbackDialog({ service }: Props) {
       command={['essaim', 'service', 'rollback', ...(chosen === undefined ? [] : ['--to', String(chosen)]), name]}
       confirm="Roll back"
       disabled={chosen === undefined}
-      run={() => update(service, (spec) => spec, chosen)}
+      run={() => update(service, (spec) => spec, { rollback: chosen })}
     >
       <Loaded live={versions}>
         {() =>

@@ -7,11 +7,12 @@ export const CONTAINER_FILES = 'Files that the replaced tasks have written outsi
 export async function update(
   { ID }: Service,
   change: (spec: ServiceSpec) => ServiceSpec,
-  rollback?: number,
+  { rollback, resolvesImage = false }: { readonly rollback?: number; readonly resolvesImage?: boolean } = {},
 ): Promise<string | undefined> {
   const path = `/services/${encodeURIComponent(ID)}`
   const { Spec, Version } = await api.get<Service>(path)
-  const query = { version: Version.Index, rollback }
+  // Otherwise a service with a bare tag would get today's image.
+  const query = { version: Version.Index, rollback, resolveImage: resolvesImage ? undefined : '0' }
   const reply = await api.post<{ Warnings?: readonly string[] | null }>(`${path}/update`, { query, body: change(Spec) })
   return reply.Warnings?.join(' ') || undefined
 }

@@ -1,3 +1,4 @@
+import { useState } from 'preact/hooks'
 import type { DashboardStatus } from '../../../../src/api-types/dashboard.ts'
 import { ALL_STACKS, ROLES, type ApiStatus, type UserJson, type UserRole } from '../../../../src/api-types/users.ts'
 import { api } from '../../api.ts'
@@ -117,7 +118,9 @@ function KeyAdvice() {
 }
 
 /** Adds a user, or changes its role and stacks. Its other grants and its limits stay. */
-function EditUser({ user }: { readonly user: UserJson | undefined }) {
+function EditUser(props: { readonly user: UserJson | undefined }) {
+  // The form starts from this version. With a later one, saving would undo a colleague's change.
+  const [user] = useState(props.user)
   const { Name = '', Role = 'viewer', Grants = {}, Limits = {} } = user?.Spec ?? {}
   const before = Grants.Stacks ?? []
   const [{ name, role, stacks }, bind] = useForm({ name: Name, role: Role, stacks: before.join(', ') })

@@ -2,6 +2,7 @@
 import { EssaimError, invalidArgument, messageOf } from '../../../../src/base/errors.ts'
 import { checkName, type Deployment } from '../../../../src/cli/stack/deploy.ts'
 import type { StackSession } from '../../../../src/cli/stack/session.ts'
+import { parseEnvFile } from '../../../../src/compose/env-file.ts'
 import { loadComposeFiles } from '../../../../src/compose/load.ts'
 import { toStack, type Stack } from '../../../../src/compose/stack.ts'
 import { api, ApiError } from '../../api.ts'
@@ -57,6 +58,16 @@ function parseStack({ name, text, variables, files }: Draft): Stack {
 export function toDeployment(draft: Draft): Deployment {
   checkName(draft.name)
   return { namespace: draft.name, stack: parseStack(draft), prunes: draft.prunes, resolveImage: 'always' }
+}
+
+/** Returns warnings about variables that silently become empty. The browser forgets their values at each reload. */
+export function findEmptyVariables({ text, variables }: Draft): readonly string[] {
+  const warnings: string[] = []
+  const values = parseEnvFile(variables, 'Variables', {}, (line) => warnings.push(line))
+  const uses = text.replaceAll(/^\s*#.*/gm, '').matchAll(/\$\$|\$(\w+)|\$\{(\w+)\}/g)
+  const names = new Set([...uses].flatMap(([, bare, braced]) => bare ?? braced ?? []))
+  const unset = [...names].filter((name) => !Object.hasOwn(values, name))
+  return [...unset.map((name) => `The variable ${name} is not set under “Variables”, and becomes empty.`), ...warnings]
 }
 
 export function findMistake(draft: Draft): Mistake | undefined {

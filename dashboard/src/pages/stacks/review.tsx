@@ -5,7 +5,7 @@ import { diffStack, type StackChange } from '../../../../src/cli/stack/diff.ts'
 import { href, navigate } from '../../app/router.ts'
 import type { Live } from '../../data/live.ts'
 import { ActionDialog, formatList, Loaded, Notice } from '../../ui/index.ts'
-import { createSession, FILE_NAME, toDeployment, type Draft } from './draft.ts'
+import { createSession, FILE_NAME, findEmptyVariables, toDeployment, type Draft } from './draft.ts'
 
 interface Review {
   readonly changes: readonly StackChange[]
@@ -14,7 +14,7 @@ interface Review {
 
 async function review(draft: Draft, signal: AbortSignal): Promise<Review> {
   const deployment = toDeployment(draft)
-  const warnings = [...deployment.stack.warnings]
+  const warnings = [...findEmptyVariables(draft), ...deployment.stack.warnings]
   const warn = (line: string): void => void warnings.push(line.replace('--prune', '“Remove what is not in the file”'))
   return { changes: await diffStack(createSession({ say: warn, warn }, signal), deployment), warnings }
 }
@@ -34,6 +34,13 @@ export function ReviewDialog({ draft, onDeployed }: { readonly draft: Draft; rea
       )
   }, [])
   const deploy = async (): Promise<string> => {
+    const data = await review(draft, closing.signal)
+    if (JSON.stringify(data.changes) !== JSON.stringify(live.data?.changes)) {
+      setLive({ data })
+      throw new Error(
+        'The stack or an image has changed since you opened this list. Nothing was deployed; check the list again.',
+      )
+    }
     const warnings: string[] = []
     await deployStack(
       createSession({ say: setStep, warn: (line) => warnings.push(line) }, closing.signal),

@@ -5,6 +5,7 @@ import type { SwarmVolume } from '../../../../src/api-types/volumes.ts'
 import { api } from '../../api.ts'
 import { href, navigate, useParam } from '../../app/router.ts'
 import { useNodes } from '../../data/cluster.ts'
+import { useLive } from '../../data/live.ts'
 import { ActionDialog, compareNames, describeNode, Field, formatList, formatTime, nodeNameOf } from '../../ui/index.ts'
 import { formatBackupResult } from './safety.ts'
 
@@ -75,6 +76,10 @@ export function BackupDialog({ volume: { ID, Name, Node } }: Props) {
 export function RestoreDialog({ subject }: { readonly subject: BackupSubject }) {
   const { VolumeID, Name, Node, Backups } = subject
   const isRemoved = subject.State === 'removed'
+  const volumes = useLive<readonly SwarmVolume[]>('/swarm/volumes').data
+  // A removed volume is restored into the one that has taken its place.
+  const replaced = volumes?.find((each) => (isRemoved ? each.Name === Name : each.ID === VolumeID))
+  const owner = useNodes().data?.find((node) => node.ID === replaced?.NodeID)
   const [target, setTarget] = useParam('target')
   const [typed, setName] = useState('')
   const As = typed.trim()
@@ -88,13 +93,22 @@ export function RestoreDialog({ subject }: { readonly subject: BackupSubject }) 
     return `${restored?.Name ?? Name} is restored.${kept}`
   }
   const command = ['essaim', 'backup', 'restore', '--at', Time, ...(As ? ['--as', As] : []), `${Name}@${Node}`]
-  const loses = `Its tasks restart, and no longer see what was written after ${formatTime(Time)}. The replaced data is kept in another volume.`
+  const loses = [
+    isRemoved && `There is a volume ${Name} again, and this may replace its data.`,
+    `Its tasks restart, and no longer see what was written after ${formatTime(Time)}.`,
+    owner === undefined || owner.Status.State === 'ready'
+      ? 'The replaced data is kept in another volume.'
+      : `Switch ${nodeNameOf(owner)} off first: if it is only cut off, it still serves the old data.`,
+  ]
+    .filter(Boolean)
+    .join(' ')
   return (
     <ActionDialog
       title={`Restore ${Name}`}
       command={command}
       confirm="Restore"
-      loses={!As && !isRemoved && loses}
+      loses={!As && (!isRemoved || replaced !== undefined) && loses}
+      disabled={volumes === undefined}
       run={run}
     >
       <Field label="Backup">
