@@ -180,8 +180,10 @@ function termRules(placed: PlacedRoute, term: Term, reading: PathReading): reado
   const isCandidate = '{ var(txn.candidate) -m found }'
   const isBetter = `{ var(${reading.result}),field(2,:) -m int lt ${placed.route.router.priority} }`
   // Conditions that can refuse a request come last, so that they see only the requests that the others accept.
-  const rank = ({ subject, test }: Condition): number =>
-    subject === 'query' || subject === 'header' ? 3 : Number(subject !== 'host') + Number(test === 'regexp')
+  const rank = ({ subject, test, wildcard, negated }: Condition): number => {
+    if (wildcard !== undefined && !negated) return 0
+    return subject === 'query' || subject === 'header' ? 3 : Number(subject !== 'host') + Number(test === 'regexp')
+  }
   const conditions = term.toSorted((a, b) => rank(a) - rank(b)).map((each) => toProxyCondition(each, reading))
   return [
     `http-request set-var(txn.candidate) bool(1) if ${isBetter}`,

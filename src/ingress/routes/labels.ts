@@ -2,7 +2,7 @@
  * Reads the routers, services and middlewares that one service or container declares.
  * Source: https://doc.traefik.io/traefik/routing/providers/swarm/
  */
-import { closest } from 'fastest-levenshtein'
+import { closest, distance } from 'fastest-levenshtein'
 import { readBalancer, type Balancer } from './balancers.ts'
 import { attempt, LabelTree, type Invalid, type Labels } from './label-tree.ts'
 import { RULES_LIMIT_BYTES, rulesBytes } from './sizes.ts'
@@ -54,6 +54,9 @@ const UNNECESSARY = /^traefik\.((docker|swarm)\.(network|lbswarm)|constraint(-la
  */
 const ROUTER_OPTIONS = 'entrypoints middlewares observability priority rule rulesyntax service tls'.split(' ')
 
+/** A router's `middlewares` with a mistake before the router's name. */
+const STRAY_MIDDLEWARES = /^(?!traefik\.(tcp|udp|http\.(routers|middlewares))\.).*\.middlewares$/
+
 const NOTHING: Declarations = {
   routers: [],
   unreadable: [],
@@ -62,17 +65,24 @@ const NOTHING: Declarations = {
   warnings: [],
 }
 
-/** Returns the labels for the proxy. Includes labels with a misspelled `traefik`, so that they cause warnings. */
+/**
+ * Returns the labels for the proxy. Includes labels with a misspelled `traefik`, so that they cause warnings. They are
+ * sorted, because their order must not change the routes: a change of order is not judged as an update.
+ */
 export function routeLabels(labels: Labels): Labels {
   const isMeant = (key: string): boolean => /^(traefik|essaim\.http|[^.]+\.http\.(routers|middlewares))\./i.test(key)
-  return Object.fromEntries(Object.entries(labels).filter(([key]) => isMeant(key)))
+  return Object.fromEntries(
+    Object.entries(labels)
+      .filter(([key]) => isMeant(key))
+      .sort(([a], [b]) => (a < b ? -1 : 1)),
+  )
 }
 
 /** Returns whether the labels ask for routes: by `traefik.enable=true`, or by routing labels without `traefik.enable`. */
 export function wantsRoutes(labels: Labels): boolean {
   const keys = Object.keys(labels)
-  const enable = keys.find((key) => key.toLowerCase() === 'traefik.enable')
-  if (enable !== undefined) return /^(t|true|1)$/i.test(labels[enable]?.trim() ?? '')
+  const switches = keys.filter((key) => key.toLowerCase() === 'traefik.enable')
+  if (switches.length > 0) return switches.every((key) => /^(t|true|1)$/i.test(labels[key]?.trim() ?? ''))
   return keys.some((key) => /^traefik\.(http\.|frontend\.|port$)/i.test(key))
 }
 
@@ -154,14 +164,21 @@ class LabelReader {
       if (!section.below(name).names().includes('rule'))
         this.#warnings.push(`router ${name} has no rule and serves only the host ${defaults.join()}; check its name`)
     }
-    for (const key of this.#labels.takeUnread()) {
-      if (key !== 'traefik.enable' && !UNNECESSARY.test(key))
-        this.#warnings.push(`${this.#labels.noun} ${key} is not supported and has no effect`)
-    }
-    const all = [...routers.values()].flatMap((router) => ('rule' in router ? this.#onEntryPoints(router) : []))
+    const problem = this.#reportUnread()
+    const all = [...routers.values()].flatMap((router) =>
+      'rule' in router ? this.#onEntryPoints({ ...router, problem: router.problem || problem }) : [],
+    )
     const matching = withPriorities(all.filter(({ terms }) => terms.length > 0))
     const unreadable = all.filter(({ terms }) => terms.length === 0)
     return { routers: matching, unreadable, balancers, middlewares, warnings: this.#warnings }
+  }
+
+  /** Warns about the labels that nothing has read. Returns a problem for all routers if one was meant to protect a router. */
+  #reportUnread(): string {
+    const unread = this.#labels.takeUnread().filter((key) => key !== 'traefik.enable' && !UNNECESSARY.test(key))
+    for (const key of unread) this.#warnings.push(`${this.#labels.noun} ${key} is not supported and has no effect`)
+    const lost = this.#defaultName === undefined ? undefined : unread.find((key) => STRAY_MIDDLEWARES.test(key))
+    return lost === undefined ? '' : `label ${lost} must be traefik.http.routers.NAME.middlewares`
   }
 
   #readAll<T>(
@@ -216,7 +233,7 @@ class LabelReader {
     const details = {
       certificates: orElse([], () => (schemes.includes('https') ? readCertificates(labels.below('tls'), terms) : [])),
       tlsOptions: orElse('', () => labels.text('tls.options') ?? ''),
-      middlewares: orElse([], () => labels.list('middlewares')),
+      middlewares: orElse([], () => labels.list((isMisspelled('middlewares') && unknown) || 'middlewares')),
       balancer: orElse(
         '',
         () => labels.text('service') ?? (balancers.length === 1 ? balancers.join() : labels.missing('service')),
@@ -267,6 +284,11 @@ class LabelReader {
   #schemes(labels: LabelTree): readonly Scheme[] {
     const names = labels.list('entrypoints').map((name) => name.toLowerCase())
     const known = this.#settings.schemes
+    const isTypo = (name: string): boolean =>
+      !known.has(name) && !/\d/.test(name) && known.keys().some((each) => distance(name, each) === 1)
+    const typo = labels.names().includes('middlewares') ? names.find(isTypo) : undefined
+    // Otherwise an open router of the same host would get the requests.
+    if (typo !== undefined) throw labels.invalid('entrypoints', `has ${typo}; use ${[...known.keys()].join(', ')}`)
     const possible: readonly Scheme[] = labels.isOn('tls') ? ['https'] : ['http', 'https']
     const schemes = possible.filter((scheme) =>
       names.length === 0

@@ -59,7 +59,6 @@ export function readSettings(traefik: LabelTree): TraefikSettings {
   const section = traefik.below('entrypoints')
   const declared = section.names().map((name) => describe(name, section.below(name)))
   const chosen = { http: choose(declared, 'http'), https: choose(declared, 'https') }
-  const others = declared.filter((each) => !chosen.http.includes(each) && !chosen.https.includes(each))
   const names = (scheme: Scheme): readonly string[] => [
     ...USUAL_NAMES[scheme].filter((name) => !section.names().includes(name)),
     ...chosen[scheme].map(({ name }) => name),
@@ -67,7 +66,7 @@ export function readSettings(traefik: LabelTree): TraefikSettings {
   const constraints = attempt(traefik.below('providers'), readConstraints)
   // Without the constraints, nobody knows which services are meant to be public.
   const entryPoint = (scheme: Scheme) =>
-    'problem' in constraints ? constraints : attempt(section, () => readEntryPoint(scheme, chosen[scheme], others))
+    'problem' in constraints ? constraints : attempt(section, () => readEntryPoint(scheme, chosen, declared))
   const hasDefault = (list: readonly Declared[]): boolean => list.some(({ isDefault }) => isDefault)
   const exposes = ['docker', 'swarm'].map((name) => traefik.read(`providers.${name}.exposedbydefault`, String))
   return {
@@ -143,7 +142,13 @@ function choose(declared: readonly Declared[], scheme: Scheme): readonly Declare
   return candidates.length === 1 ? candidates : []
 }
 
-function readEntryPoint(scheme: Scheme, chosen: readonly Declared[], others: readonly Declared[]): EntryPoint {
+function readEntryPoint(
+  scheme: Scheme,
+  bySchemes: Readonly<Record<Scheme, readonly Declared[]>>,
+  declared: readonly Declared[],
+): EntryPoint {
+  const chosen = bySchemes[scheme]
+  const others = declared.filter((each) => !bySchemes.https.includes(each))
   const isGuard = (key: string): boolean => /^http\.(middlewares|tls\.options)/.test(key)
   const guarded = chosen.length > 0 ? undefined : others.find(({ labels }) => labels.keys().some(isGuard))
   if (guarded !== undefined) {
@@ -153,6 +158,8 @@ function readEntryPoint(scheme: Scheme, chosen: readonly Declared[], others: rea
       `does not show if its middlewares or TLS options guard ${scheme}; ${advice}`,
     )
   }
+  // Traefik had only HTTPS. Plain requests would pass by its middlewares and client certificates.
+  if (chosen.length === 0 && bySchemes.https.length > 0) return { ...PLAIN, redirects: true }
   return chosen.reduce((sum: EntryPoint, { labels }) => {
     const trusted = labels.list('forwardedheaders.trustedips')
     if (!trusted.every(isAddressRange))

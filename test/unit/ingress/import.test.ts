@@ -161,7 +161,7 @@ const CASES: readonly (readonly [name: string, yaml: string, labels: Labels, rou
   ],
   [
     'the middlewares of an entry point guard only its scheme',
-    entryPoints(`a: { address: ":443", ${GUARD} }`),
+    entryPoints(`a: { address: ":443", ${GUARD} }, b: { address: ":80" }`),
     {},
     ['http:', 'https: allowClients'],
   ],
@@ -173,7 +173,7 @@ const CASES: readonly (readonly [name: string, yaml: string, labels: Labels, rou
   ],
   [
     'a missing middleware of an entry point closes its routes',
-    entryPoints('a: { address: ":443", http: { middlewares: [gone@file] } }'),
+    entryPoints('a: { address: ":443", http: { middlewares: [gone@file] } }, b: { address: ":80" }'),
     {},
     ['http:', 'https: 503'],
   ],
@@ -330,4 +330,26 @@ test('an allowlist of Traefik 1 also guards a new router that has no middlewares
   assert.deepEqual(summary(service('app', old)), ['http,https: allowClients'])
   const own = { 'http.routers.blog.middlewares': 'gzip', 'http.middlewares.gzip.compress': 'true' }
   assert.deepEqual(summary(service('app', { ...old, ...own })), ['http,https: compress'])
+})
+
+test('a scheme for which Traefik had no entry point does not lead past the guard of the other one', () => {
+  const only = (address: string): HttpService =>
+    imported(`${LAN}entryPoints: { main: { address: "${address}", http: { middlewares: [lan@file] } } }`)
+  assert.deepEqual(summary(only(':443'), app()), ['https: allowClients'])
+  assert.deepEqual(summary(only(':80'), app()), ['http: allowClients', 'https: 503'])
+})
+
+test("a typing error in the name of a router's middlewares or entry point does not open its path", () => {
+  const admin = 'http.routers.admin'
+  const guard = {
+    [`${admin}.rule`]: 'Host(`a.test`) && Path(`/admin`)',
+    'http.middlewares.lan.ipallowlist.sourcerange': '10.0.0.0/8',
+  }
+  const after = (labels: Labels): readonly string[] => summary(app({ ...guard, ...labels }))
+  assert.deepEqual(after({ 'http.router.admin.middlewares': 'lan' }), ['http,https: 503', 'http,https: 503'])
+  assert.deepEqual(after({ [`${admin}.middlewares`]: 'lan', [`${admin}.entrypoints`]: 'websecur' }), [
+    'http,https: 503',
+    'http,https:',
+  ])
+  assert.deepEqual(after({ [`${admin}.middleware`]: 'lan', [`${admin}.rule`]: 'Pat(`/admin`)' }), ['http,https: 503'])
 })

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import { HttpService } from '../../../proto/gen/dispatcher.ts'
-import { routeTable } from '../../../src/ingress/haproxy/matching.ts'
+import { matchingRules, routeTable } from '../../../src/ingress/haproxy/matching.ts'
 import { toProfile } from '../../../src/ingress/haproxy/profile.ts'
 import { percentile, RouteMeter } from '../../../src/ingress/meters.ts'
 import {
@@ -148,6 +148,24 @@ for (const [labels, expected] of WARNINGS) {
 test('a label with a misspelled prefix causes a warning', () => {
   const labels = { 'traefik.port': '80', 'treafik.http.routers.app.middlewares': 'password' }
   assert.match(parseRoutes('app', labels, []).warnings.join(), /label treafik.* has no effect/)
+})
+
+test('the order of two spellings of traefik.enable does not decide about the routes', () => {
+  const pair = Object.entries({ 'traefik.enable': 'false', 'Traefik.enable': 'true' })
+  for (const order of [pair, pair.toReversed()])
+    assert.deepEqual(parseRoutes('app', Object.fromEntries(order), [80]).routers, [])
+})
+
+test('a pattern that can refuse requests sees only those for the wildcard of its rule', () => {
+  const routes = linkRoutes([source('app', { 'http.routers.a.rule': 'HostRegexp(`slow`) && Host(`*.p.test`)' })])
+  const rules = matchingRules(
+    routes.map((route) => ({ route, backend: 'b' })),
+    'https',
+  )
+  const [wildcard = -1, pattern = -1] = [/unset-var.*test/, /slow/].map((text) =>
+    rules.findIndex((rule) => text.test(rule)),
+  )
+  assert.ok(wildcard >= 0 && wildcard < pattern, rules.join('\n'))
 })
 
 test('a short name means the login service of the same stack, and any other needs its full name', () => {
