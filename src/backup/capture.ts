@@ -7,6 +7,7 @@ import { untilAborted } from '../base/lifecycle.ts'
 import { formatDuration } from '../base/units.ts'
 import type { ContainerEngine } from '../engine/index.ts'
 import {
+  claimSpace,
   copyFolder,
   usedSpace,
   type ClusterDisk,
@@ -14,7 +15,7 @@ import {
   type PassMark,
   type VolumeService,
 } from '../runtime/volume/index.ts'
-import { claimSpace, type Workspace } from './workspace.ts'
+import type { Workspace } from './workspace.ts'
 
 /** Folders that no longer change, by the names of their volumes. */
 export interface Capture extends AsyncDisposable {

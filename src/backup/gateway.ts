@@ -45,6 +45,8 @@ export class Gateway implements AsyncDisposable {
   #snapshot: { readonly file: string; readonly data: Buffer } | undefined
   /** The last error of the target, which explains more than restic's "500 Internal Server Error". */
   failure: Error | undefined
+  /** Listing the snapshots fails unless it has these ids. A prune deletes the data of every snapshot that it does not see. */
+  requiredSnapshots: readonly string[] = []
 
   constructor(target: Target, repository: string, access: GatewayAccess) {
     this.#target = target
@@ -126,6 +128,10 @@ export class Gateway implements AsyncDisposable {
 
   async #list(stream: ServerHttp2Stream, folder: string): Promise<undefined> {
     const files = await this.#target.list(this.#pathOf(folder))
+    const absent = new Set(folder === 'snapshots' ? this.requiredSnapshots : [])
+    for (const { name } of files) absent.delete(name)
+    if (absent.size > 0)
+      throw unavailable('backup-target', `the backup target does not list ${absent.size} of the backups`)
     stream.respond({ ':status': 200, 'content-type': REST_V2 })
     stream.end(JSON.stringify(files.filter(({ name }) => FILE.test(`/${folder}/${name}`))))
   }

@@ -187,12 +187,15 @@ async function saveImage(job: BackupJob, reference: string): Promise<void> {
 }
 
 /** Deletes the expired snapshots, and the data that only they use. */
-export async function prune(job: BackupJob, { id, expired }: BackupRepository): Promise<void> {
+export async function prune(job: BackupJob, { id, expired, backups }: BackupRepository): Promise<void> {
   const { session } = job
   if (await session.exists(id)) {
     await session.prepare(id)
     for (const snapshotId of expired) await session.target.remove(`${id}/snapshots/${snapshotId}`)
-    await session.withRestic(id, 'manage', (restic) => restic.prune())
+    await session.withRestic(id, 'manage', (restic, gateway) => {
+      gateway.requiredSnapshots = backups.map(({ snapshotId }) => snapshotId)
+      return restic.prune()
+    })
   }
   await job.record([{ repository: id, outcome: { $case: 'pruned', value: { ids: expired } } }])
 }

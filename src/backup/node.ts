@@ -4,13 +4,12 @@ import { DumpReader } from '../../proto/gen/backup.ts'
 import { EssaimError, failedPrecondition, unavailable } from '../base/errors.ts'
 import type { PeerContext, Peers } from '../peer/index.ts'
 import type { ImageService } from '../runtime/image/index.ts'
-import { copyFolder } from '../runtime/volume/index.ts'
+import { claimSpace, copyFolder } from '../runtime/volume/index.ts'
 import type { VolumeJob } from '../worker/volumes/contract.ts'
 import { captureVolumes, requireVolume, type CaptureComponents } from './capture.ts'
 import { readDump, restoreDump, type DumpComponents } from './dump.ts'
 import { IMAGE_REQUEST, RESTORE_REPLY, SAVE_REQUEST, type RepositoryPermit, type SaveReply } from './protocol.ts'
 import { Restic } from './restic.ts'
-import { claimSpace } from './workspace.ts'
 
 export type BackupNodeComponents = CaptureComponents &
   DumpComponents & { readonly peers: Peers; readonly images: Pick<ImageService, 'save'> }

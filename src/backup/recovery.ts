@@ -30,11 +30,18 @@ export async function* recoverCluster(
   signal: AbortSignal,
 ): AsyncGenerator<RecoveryMessage> {
   const { control } = components
-  if (components.nodeId() === '') yield await restoreState(components, request, signal)
+  const isContinued = components.nodeId() !== ''
+  if (!isContinued) yield await restoreState(components, request, signal)
   await useTarget(components, request, signal)
   yield* restoreImages(components, signal)
   await untilReady(components, signal)
   const plan = await control.getRecoveryPlan({}, signal)
+  if (isContinued && request.atMs !== 0 && plan.groups.length === 0)
+    yield {
+      Missing:
+        '--at has no effect, because the state and the volumes are restored already; for another time, restore ' +
+        'volumes by their names, or start again on a fresh machine',
+    }
   for (const { repositories } of request.NoVolumes === true ? [] : plan.groups) {
     try {
       const restore = { ...StartRestoreRequest.create(), repositories, atMs: request.atMs }

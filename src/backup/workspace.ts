@@ -1,17 +1,11 @@
 /** Temporary folders of backups and restores, on the disk of the volumes. */
-import { mkdir, mkdtemp, statfs } from 'node:fs/promises'
+import { mkdir, mkdtemp } from 'node:fs/promises'
 import { join } from 'node:path'
-import type { Clock } from '../base/clock.ts'
-import { resourceExhausted } from '../base/errors.ts'
 import { deleteTree } from '../runtime/tree/index.ts'
 
 export interface TemporaryFolder extends AsyncDisposable {
   readonly path: string
 }
-
-/** Space that a backup leaves to the services: a twentieth of the disk, and at most this. */
-const RESERVE_BYTES = 1 << 30
-const SPACE_CHECK_MS = 250
 
 export class Workspace {
   readonly #root: string
@@ -32,34 +26,4 @@ export class Workspace {
     const path = await mkdtemp(join(this.#root, 'job-'))
     return { path, [Symbol.asyncDispose]: () => deleteTree(path) }
   }
-}
-
-async function spareBytes(folder: string): Promise<number> {
-  const { bavail, blocks, bsize } = await statfs(folder)
-  return bavail * bsize - Math.min(RESERVE_BYTES, (blocks * bsize) / 20)
-}
-
-/**
- * Checks that `bytes` fit into the folder. Returns a signal that aborts if the disk fills nevertheless, because services
- * write to it too.
- *
- * @param purpose what needs the space: "a copy of volume db"
- * @throws resource-exhausted `no-space`
- */
-export async function claimSpace(
-  clock: Clock,
-  folder: string,
-  { bytes, purpose }: { readonly bytes: number; readonly purpose: string },
-): Promise<Disposable & { readonly signal: AbortSignal }> {
-  const spare = await spareBytes(folder)
-  if (bytes > spare) {
-    const [needed = '', left = ''] = [bytes, Math.max(0, spare)].map((each) => `${Math.ceil(each / 1e6)} MB`)
-    throw resourceExhausted('no-space', `${purpose} needs ${needed}, but the disk can spare only ${left}`)
-  }
-  const full = new AbortController()
-  const check = async (): Promise<void> => {
-    if ((await spareBytes(folder)) < 0) full.abort(resourceExhausted('no-space', `${purpose} would fill the disk`))
-  }
-  const timer = clock.every(SPACE_CHECK_MS, () => void check().catch(() => undefined))
-  return { signal: full.signal, [Symbol.dispose]: () => timer.clear() }
 }

@@ -10,6 +10,7 @@ import { takeTogether } from './capture.ts'
 import type { ReplicationComponents } from './contract.ts'
 import type { HeldVolume, Holdings } from './holdings.ts'
 import type { Leases } from './leases.ts'
+import { usedSpace } from '../runtime/volume/changed-files.ts'
 import { parseReceipt, type SnapshotOffer } from './messages.ts'
 import type { Pool } from './pool.ts'
 import * as protocol from './protocol/index.ts'
@@ -238,7 +239,9 @@ export class GroupSender {
   async #stream(nodeId: string, volumeId: string, transfer: protocol.Transfer): Promise<void> {
     const ended = new AbortController()
     const signal = AbortSignal.any([this.#stopping.signal, ended.signal])
-    const offer: SnapshotOffer = { volumeId, snapshot: transfer.snapshot }
+    const { snapshot, parent } = transfer
+    const bytes = parent === undefined ? await usedSpace(this.#parts.snapshots.path(volumeId, snapshot), signal) : 0
+    const offer: SnapshotOffer = { volumeId, snapshot, bytes }
     const socket = await this.#components.peers.stream(nodeId, 'replication.receive', offer, { signal })
     try {
       socket.setTimeout(STALL_LIMIT_MS, () => socket.destroy())

@@ -17,6 +17,8 @@ export interface PromiseGiven extends PromiseReply {
 export interface SnapshotOffer {
   readonly volumeId: string
   readonly snapshot: string
+  /** The space that a full copy needs. 0 for a difference. */
+  readonly bytes: number
 }
 
 export interface Receipt {
@@ -64,7 +66,7 @@ export const parsePromisesGiven = createParser<readonly (PromiseGiven | null)[]>
 )
 export const parseOffer = createParser<SnapshotOffer>(
   'offer',
-  hasFields({ volumeId: isText, snapshot: isSnapshotName }),
+  hasFields({ volumeId: isText, snapshot: isSnapshotName, bytes: isNumber }),
 )
 export const parseReceipt = createParser<Receipt>('receipt', hasFields({ error: isText }))
 export const parseFlush = createParser<FlushRequest>('request', hasFields({ volumeId: isText, lockedFor: isText }))

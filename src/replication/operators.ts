@@ -3,6 +3,7 @@ import type { Volume } from '../../proto/gen/objects.ts'
 import { sleep } from '../base/clock.ts'
 import { failedPrecondition, hasCode, unavailable } from '../base/errors.ts'
 import { usedSpace, type PassMark } from '../runtime/volume/changed-files.ts'
+import { claimSpace } from '../runtime/volume/claim-space.ts'
 import { copyFolder } from '../runtime/volume/rsync.ts'
 import type { VolumeJob, VolumeOperator } from '../worker/volumes/contract.ts'
 import { deleteSubvolume, takeSnapshot } from './btrfs.ts'
@@ -52,13 +53,16 @@ export class Operators {
     }
   }
 
-  async #copyFiles({ volume, staged, signal }: VolumeJob, live: boolean): Promise<void> {
+  async #copyFiles({ volume, staged, signal: cancelled }: VolumeJob, live: boolean): Promise<void> {
     const { disk, clock } = this.#components
     const source = disk.find(volume.name)
     if (source?.dataId !== volume.secretHash || source.generation < volume.generation)
       throw failedPrecondition('volume-missing', `this node does not have the data of volume ${volume.name}`)
+    const bytes = live ? (await usedSpace(source.path)) - (await usedSpace(staged.path)) : 0
     // Nothing else makes the pool grow on a node that has no replicated volume yet.
-    if (live) await this.#pool.makeRoom(staged.path, (await usedSpace(source.path)) - (await usedSpace(staged.path)))
+    if (live) await this.#pool.makeRoom(staged.path, bytes)
+    using space = await claimSpace(clock, staged.path, { bytes, purpose: `converting volume ${volume.name}` })
+    const signal = AbortSignal.any([cancelled, space.signal])
     const since = this.#marks.get(staged.dataId)
     this.#marks.delete(staged.dataId)
     // The files stay on the node that wrote them, so their `trusted.*` attributes can be kept.

@@ -142,6 +142,13 @@ export class Pool {
     return measure(this.#root).freeBytes < TIGHT_BYTES
   }
 
+  /** The free space that the pool would have if it grew as far as the disk allows. */
+  get roomBytes(): number {
+    const image = this.#image
+    const growthBytes = image !== undefined && existsSync(image) ? measure(image).freeBytes - DISK_RESERVE_BYTES : 0
+    return measure(this.#root).freeBytes + Math.max(0, growthBytes)
+  }
+
   /**
    * Grows the pool as far as the disk allows, so that it has some free space, and room for the reservations.
    *

@@ -6,7 +6,7 @@ import { KeyedQueue } from '../base/lifecycle.ts'
 import type { StreamContext } from '../peer/index.ts'
 import type { ReplicationComponents } from './contract.ts'
 import type { HeldVolume, Holdings } from './holdings.ts'
-import { parseOffer, parsePromisesAsked, type PromiseGiven, type Receipt } from './messages.ts'
+import { parseOffer, parsePromisesAsked, type PromiseGiven, type Receipt, type SnapshotOffer } from './messages.ts'
 import type { Pool } from './pool.ts'
 import { parseSnapshotName, planCopyPruning } from './protocol/index.ts'
 import type { SnapshotStore } from './snapshot-store.ts'
@@ -56,7 +56,8 @@ export class Receiver {
 
   /** Handles `replication.receive`. */
   async receive(message: unknown, context: StreamContext): Promise<void> {
-    const { volumeId, snapshot } = parseOffer(message)
+    const offer = parseOffer(message)
+    const { volumeId, snapshot } = offer
     const holding = this.#admit(volumeId, snapshot, context.caller.nodeId)
     // The owner sends one snapshot at a time, so it has given up the earlier one.
     this.#transfers.get(volumeId)?.abort(new Error('the owner has started another transfer'))
@@ -66,7 +67,7 @@ export class Receiver {
     const signal = AbortSignal.any([transfer.signal, context.signal])
     let receipt: Receipt = { error: '' }
     try {
-      await this.#changes.run(volumeId, () => this.#store(volumeId, snapshot, context.caller.nodeId, socket, signal))
+      await this.#changes.run(volumeId, () => this.#store(offer, context.caller.nodeId, socket, signal))
     } catch (error) {
       receipt = { error: messageOf(error) }
       this.#inBackground(volumeId, () => this.#parts.snapshots.prepare(volumeId))
@@ -85,7 +86,12 @@ export class Receiver {
     throw permissionDenied('not-the-owner', `this node takes no data of that volume from the caller in epoch ${epoch}`)
   }
 
-  async #store(volumeId: string, name: string, senderId: string, data: Socket, signal: AbortSignal): Promise<void> {
+  async #store(
+    { volumeId, snapshot: name, bytes }: SnapshotOffer,
+    senderId: string,
+    data: Socket,
+    signal: AbortSignal,
+  ): Promise<void> {
     const { pool, snapshots } = this.#parts
     signal.throwIfAborted()
     await pool.open()
@@ -93,7 +99,8 @@ export class Receiver {
     // A reservation that the disk cannot keep must not stop the copies that are here already.
     if (present.length === 0 && this.#admit(volumeId, name, senderId).member.record.terms?.sizeBytes)
       await this.#parts.provideSpace()
-    if (pool.isTight) throw resourceExhausted('pool-full', POOL_IS_FULL)
+    // The pool never shrinks, so it must not grow for a copy that cannot fit.
+    if (pool.isTight || bytes > pool.roomBytes) throw resourceExhausted('pool-full', POOL_IS_FULL)
     if (present.includes(name))
       throw failedPrecondition('snapshot-exists', `this node already has the snapshot ${name}`)
     // The oldest one is of the last moment that the owner has confirmed.

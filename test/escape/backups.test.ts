@@ -20,6 +20,8 @@ import { basename, join } from 'node:path'
 import { duplexPair } from 'node:stream'
 import { after, before, test } from 'node:test'
 import type { ControlClient } from '../../src/api/control-client.ts'
+import { BackupRepository } from '../../proto/gen/objects.ts'
+import { prune, type BackupJob } from '../../src/backup/jobs.ts'
 import { Gateway, type GatewayAccess } from '../../src/backup/gateway.ts'
 import { derivePassword } from '../../src/backup/keys.ts'
 import { Permits } from '../../src/backup/permits.ts'
@@ -146,6 +148,17 @@ test("a worker cannot remove another job's lock, and leaves no lock, snapshot or
   }
   assert.deepEqual(stored(), before)
   await session.target.remove(`volume-own/locks/${'a'.repeat(64)}`)
+})
+
+test('a prune deletes nothing while the target hides a snapshot', async () => {
+  const [snapshot = ''] = globSync(`${url}/volume-own/snapshots/*`)
+  const before = stored()
+  renameSync(snapshot, join(root, 'hidden'))
+  const repository = BackupRepository.fromPartial({ id: 'volume-own', backups: [{ snapshotId: basename(snapshot) }] })
+  await assert
+    .rejects(prune({ session } as BackupJob, repository), /does not list 1 of the backups/)
+    .finally(() => renameSync(join(root, 'hidden'), snapshot))
+  assert.deepEqual(stored(), before)
 })
 
 test('a node that restores a volume cannot write to its repository', async () => {

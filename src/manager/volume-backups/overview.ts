@@ -74,8 +74,9 @@ export function computeOverview(view: ReadView, nowMs: number): BackupOverview {
   const volumes = volumeItems(facts)
   const items = [...(settings.target ? clusterItems(facts, volumes) : []), ...volumes]
   const restoring = new Set([...view.list('volume')].map(restoredFrom))
-  const mayPrune = ({ id = '', expired = [], prunedAtMs = 0 }: Partial<BackupRepository> = {}): boolean =>
-    isActive && expired.length > 0 && nowMs >= prunedAtMs + PRUNE_PERIOD_MS && !restoring.has(id)
+  // Backups that the target has lost may return, and then need their data.
+  const mayPrune = ({ id = '', expired = [], prunedAtMs = 0, damage = '' }: Partial<BackupRepository> = {}): boolean =>
+    isActive && damage === '' && expired.length > 0 && nowMs >= prunedAtMs + PRUNE_PERIOD_MS && !restoring.has(id)
   return {
     settings,
     readOnly,

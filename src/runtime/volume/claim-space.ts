@@ -1,0 +1,38 @@
+/** Keeps a copy of a volume from filling the disk. */
+import { statfs } from 'node:fs/promises'
+import type { Clock } from '../../base/clock.ts'
+import { resourceExhausted } from '../../base/errors.ts'
+
+/** Space that a copy leaves to the services: a twentieth of the disk, and at most this. */
+const RESERVE_BYTES = 1 << 30
+const SPACE_CHECK_MS = 250
+
+async function spareBytes(folder: string): Promise<number> {
+  const { bavail, blocks, bsize } = await statfs(folder)
+  return bavail * bsize - Math.min(RESERVE_BYTES, (blocks * bsize) / 20)
+}
+
+/**
+ * Checks that `bytes` fit into the folder. Returns a signal that aborts if the disk fills nevertheless, because services
+ * write to it too.
+ *
+ * @param purpose what needs the space: "a copy of volume db"
+ * @throws resource-exhausted `no-space`
+ */
+export async function claimSpace(
+  clock: Clock,
+  folder: string,
+  { bytes, purpose }: { readonly bytes: number; readonly purpose: string },
+): Promise<Disposable & { readonly signal: AbortSignal }> {
+  const spare = await spareBytes(folder)
+  if (bytes > spare) {
+    const [needed = '', left = ''] = [bytes, Math.max(0, spare)].map((each) => `${Math.ceil(each / 1e6)} MB`)
+    throw resourceExhausted('no-space', `${purpose} needs ${needed}, but the disk can spare only ${left}`)
+  }
+  const full = new AbortController()
+  const check = async (): Promise<void> => {
+    if ((await spareBytes(folder)) < 0) full.abort(resourceExhausted('no-space', `${purpose} would fill the disk`))
+  }
+  const timer = clock.every(SPACE_CHECK_MS, () => void check().catch(() => undefined))
+  return { signal: full.signal, [Symbol.dispose]: () => timer.clear() }
+}
