@@ -221,7 +221,10 @@ export class ClusterProgrammer {
     const own = addresses.filter((entry) => entry.address === cluster.dataPathAddress)
     // The tunnel for encrypted networks has the same address. A WireGuard device of the user counts.
     const link = links.find((entry) => entry.name !== WIREGUARD_LINK && own.some(({ index }) => index === entry.index))
-    this.#o.state.isBehindNat = link === undefined
+    // An address that has gone, as with a VPN that is down, is no NAT. The packets would leave unprotected on another link.
+    const { store } = this.#o.state
+    if (link !== undefined) store.saveOwnAddress(cluster.dataPathAddress)
+    this.#o.state.isBehindNat = link === undefined && store.ownAddress() !== cluster.dataPathAddress
     if (link !== undefined && link.name !== 'lo') this.#o.state.pathMtu = link.mtu
   }
 

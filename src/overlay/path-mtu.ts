@@ -91,7 +91,10 @@ export class PathMtus {
       const step = Math.ceil((fails - passes) / SIZES_PER_ROUND)
       const sizes = Array.from({ length: SIZES_PER_ROUND }, (_, at) => passes + (at + 1) * step)
       const between = sizes.filter((size) => size < fails)
-      passes = Math.max(passes, await ask([...between, ...between]))
+      const answered = await ask([...between, ...between, passes, passes])
+      // Even a size that has passed before is lost, so the path has failed, whatever its MTU.
+      if (answered === 0) return expected
+      passes = answered
       fails = Math.min(fails, passes + step)
     }
     return passes

@@ -6,7 +6,7 @@
  * synced, because a reboot also removes everything that they describe.
  */
 import { generateKeyPairSync } from 'node:crypto'
-import { mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs'
+import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { readWithSpare, writeWithSpareSync } from '../base/checked-file.ts'
 import { removeUnfinishedSync, writeDurablySync } from '../base/durable-file.ts'
@@ -27,6 +27,10 @@ export interface PlaneStore {
   loadFlowsToEnd(): FlowsToEnd | undefined
   /** Stores the flows that must end. Undefined means that all have ended. */
   saveFlowsToEnd(flows: FlowsToEnd | undefined): void
+  /** Returns the last data path address that was on an interface of this machine, also before a reboot; or ''. */
+  ownAddress(): string
+  /** Never throws. On a full disk, the address is kept in memory, and the next call tries again. */
+  saveOwnAddress(address: string): void
   /**
    * Returns this node's keys for encrypted networks, and creates them if necessary. The private key never leaves the
    * node. New keys are created after a reboot.
@@ -55,6 +59,7 @@ export function openPlaneStore(options: { readonly stateDir: string; readonly ex
   mkdirSync(sandboxDir, { recursive: true, mode: 0o700 })
   for (const folder of [options.stateDir, options.execRoot, sandboxDir]) removeUnfinishedSync(folder)
   return {
+    ...openOwnAddress(join(options.stateDir, 'own-address')),
     loadNetworks: () => parseJson(networksFile, readWithSpare(networksFile) ?? '[]') as readonly NetworkDefinition[],
     saveNetworks: (networks) => writeWithSpareSync(networksFile, JSON.stringify(networks, undefined, 1)),
     loadSandboxes: () =>
@@ -80,6 +85,23 @@ export function openPlaneStore(options: { readonly stateDir: string; readonly ex
       const keys = newTunnelKeys()
       writeDurablySync(keysFile, JSON.stringify(keys), { synced: false })
       return keys
+    },
+  }
+}
+
+function openOwnAddress(path: string): Pick<PlaneStore, 'ownAddress' | 'saveOwnAddress'> {
+  let stored = existsSync(path) ? readFileSync(path, 'utf8') : ''
+  let known = stored
+  return {
+    ownAddress: () => known,
+    saveOwnAddress(address) {
+      known = address
+      try {
+        if (stored !== address) writeDurablySync(path, address)
+        stored = address
+      } catch {
+        // A full disk must not stop the programming of networks.
+      }
     },
   }
 }

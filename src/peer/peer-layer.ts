@@ -73,7 +73,9 @@ export class PeerLayer implements Peers, HttpPeers {
       accept: (socket) => (this.#port ? this.#port.accept(socket) : void socket.destroy()),
     })
     this.onCall('node.find', async (nodeId) => {
-      if (typeof nodeId !== 'string') throw invalidArgument('bad-request', 'the request must be a node id')
+      // The directory remembers the id, also if no node has it.
+      if (typeof nodeId !== 'string' || !/^[\w-]{1,64}$/.test(nodeId))
+        throw invalidArgument('bad-request', 'the request must be a node id')
       if (this.#own?.role !== 'manager') throw unavailable('not-a-manager', 'this node is not a manager')
       const member = await this.#directory.find(nodeId)
       return member ? { hostname: member.hostname, peerAddress: member.peerAddress } : null

@@ -20,7 +20,7 @@ async function connect(hosts: readonly TestHost[]): Promise<void> {
   }
 }
 
-test("overlays on a user's WireGuard device take its MTU, and carry large responses", async () => {
+test("overlays on a user's WireGuard device take its MTU, carry large responses, and never leave outside it", async () => {
   await using cluster = await TestCluster.start({ name: 'e2vpn', prefix: '198.18.143', hosts: ['m1', 'w1'] })
   const [m1, w1] = cluster.hosts as [TestHost, TestHost]
   await connect(cluster.hosts)
@@ -34,4 +34,19 @@ test("overlays on a user's WireGuard device take its MTU, and carry large respon
   assert.equal(await w1.docker('exec', 'client', 'cat', '/sys/class/net/eth0/mtu'), '1370')
   const fetch = 'timeout 10 wget -q -O - http://server/busybox | cmp - /bin/busybox'
   await eventually('a large response', () => w1.docker('exec', 'client', 'sh', '-c', fetch))
+
+  const server = await m1.docker('inspect', '--format', '{{.NetworkSettings.Networks.back.IPAddress}}', 'server')
+  await w1.killDaemon('SIGTERM')
+  await shell(
+    w1,
+    `ip link delete wg0; ip route replace default via ${m1.address}
+    nft add table ip leak; nft add chain ip leak out '{ type filter hook postrouting priority 0; }'
+    nft add rule ip leak out udp dport 4789 counter`,
+  )
+  await w1.startDaemon()
+  // A new container makes the node program its networks.
+  await w1.docker('run', '--rm', IMAGE, 'true')
+  const ping = await w1.tryDocker('exec', 'client', 'busybox', 'ping', '-c', '3', '-W', '1', server)
+  assert.match(ping.stdout, /3 packets transmitted, 0 packets received/)
+  assert.match(await shell(w1, 'nft list table ip leak'), /counter packets 0 /)
 })

@@ -88,7 +88,8 @@ function createLeftOutCheck(
   const keyOf = ({ serviceId, networkId }: BalancedEndpoint): string => `${serviceId} ${networkId}`
   const all = silentNodes.size === 0 ? [] : [...endpoints]
   const reachable = new Set(all.filter(({ nodeId, serving }) => serving && !silentNodes.has(nodeId)).map(keyOf))
-  return (endpoint) => silentNodes.has(endpoint.nodeId) && reachable.has(keyOf(endpoint))
+  // Standalone containers cannot stand in for each other.
+  return (endpoint) => endpoint.serviceId !== '' && silentNodes.has(endpoint.nodeId) && reachable.has(keyOf(endpoint))
 }
 
 /** Returns true for the networks that every node has by itself, under its own ids. */

@@ -36,3 +36,8 @@ test('the MTU is not lowered because the first large probes are lost', async () 
   let lost = 0
   assert.deepEqual(await reported((size) => size < 1450 || (lost += 1) > 6), [])
 })
+
+test('the MTU is not lowered by an outage that begins after the first probe', async () => {
+  let probes = 0
+  assert.deepEqual(await reported(() => (probes += 1) === 1), [])
+})
