@@ -52,10 +52,15 @@ async function sendMail(url: URL, target: AlertTarget, message: AlertMessage, si
     ...(hasLogin && { auth: { user: decodeURIComponent(url.username), pass: decodeURIComponent(url.password) } }),
   })
   try {
-    await untilAborted(
+    const { rejected } = await untilAborted(
       transport.sendMail({ from: target.sender, to: [...target.recipients], ...toMail(message) }),
       signal,
     )
+    // A real alert counts as sent, because repeating it would flood the other recipients.
+    if (message.State === 'test' && rejected.length > 0)
+      throw new Error(
+        `${url.host} refuses ${rejected.length} of the ${target.recipients.length} recipients: ${rejected.join(', ')}`,
+      )
   } finally {
     socket.destroy()
   }

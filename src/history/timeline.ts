@@ -43,6 +43,8 @@ const MAX_REMEMBERED = 20
 const EXPIRY_PERIOD_MS = 3_600_000
 /** For each kind, so that a flood of refusals cannot push out a change. Further records are lost until these are written. */
 const MAX_UNSAVED_RECORDS = 2_000
+/** A warning that never ended would keep the node's alert open, and so hide its later faults. */
+const LOSS_WARNING_MS = 3_600_000
 
 export class ManagerTimeline implements Timeline {
   readonly #components: TimelineComponents
@@ -58,6 +60,7 @@ export class ManagerTimeline implements Timeline {
   #nextExpiryMs = 0
   #nextIdleCheckMs = 0
   #lostRecords = 0
+  #lastLossMs = -Infinity
   #isStopped = false
 
   constructor(components: TimelineComponents, options: TimelineOptions) {
@@ -94,7 +97,9 @@ export class ManagerTimeline implements Timeline {
       ...(this.#saving.failure === ''
         ? []
         : [`The timeline and the audit log are not written: ${this.#saving.failure}`]),
-      ...(this.#lostRecords === 0 ? [] : [`The timeline has lost ${this.#lostRecords} records since essaimd started`]),
+      ...(this.#components.clock.monotonicMs() - this.#lastLossMs > LOSS_WARNING_MS
+        ? []
+        : [`The timeline has lost ${this.#lostRecords} records since essaimd started`]),
     ]
   }
 
@@ -103,9 +108,10 @@ export class ManagerTimeline implements Timeline {
     if (manager() === undefined) return
     const full = { stack: '', user: '', atMs: clock.wallMs(), keepMs: DEFAULT_KEEP_MS, ...record }
     const waiting = this.#unsaved.reduce((count, { kind }) => count + Number(kind === record.kind), 0)
-    if (waiting >= MAX_UNSAVED_RECORDS || Buffer.byteLength(JSON.stringify(full)) > MAX_RECORD_BYTES)
+    if (waiting >= MAX_UNSAVED_RECORDS || Buffer.byteLength(JSON.stringify(full)) > MAX_RECORD_BYTES) {
       this.#lostRecords += 1
-    else this.#unsaved.push({ ...full, data: full.data ?? null })
+      this.#lastLossMs = clock.monotonicMs()
+    } else this.#unsaved.push({ ...full, data: full.data ?? null })
     this.#saving.kick()
   }
 

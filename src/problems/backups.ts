@@ -31,10 +31,18 @@ export function findBackupProblems({ settings, readOnly, items, uncovered }: Bac
     `The backup target is on node ${onNode}, so the loss of that machine destroys the backups too`,
     'Choose a target outside the cluster with "essaim backup enable --to URL"',
   )
-  return [...items.flatMap(findItemProblem), ...uncovered.map(toUncovered), ...(onNode === '' ? [] : [nearTarget])]
+  // If even the state cannot be saved, the target is at fault. Its other problems must not hide a failed backup.
+  const isTargetDown = items.some(
+    ({ repository, state }) => repository?.id === 'cluster' && ['failed', 'overdue'].includes(state),
+  )
+  return [
+    ...items.flatMap((item) => findItemProblem(item, isTargetDown)),
+    ...uncovered.map(toUncovered),
+    ...(onNode === '' ? [] : [nearTarget]),
+  ]
 }
 
-function findItemProblem({ repository, state, problem }: BackupItem): readonly ProblemFinding[] {
+function findItemProblem({ repository, state, problem }: BackupItem, isTargetDown: boolean): readonly ProblemFinding[] {
   const { id = '', volume, backups = [], pruneError = '' } = repository ?? {}
   const what = volume
     ? `volume ${volume.name} on ${volume.hostname}`
@@ -44,8 +52,7 @@ function findItemProblem({ repository, state, problem }: BackupItem): readonly P
     lastMs === undefined ? 'there is none yet' : `the last one is from ${formatRfc3339(lastMs).slice(0, 16)}Z`
   const named = volume ? ` ${volume.name}` : ''
   const retry = `Remove the cause, and run "essaim backup now${named}"`
-  // If even the state cannot be saved, the target is at fault.
-  const causes = [...(volume ? [`node/${volume.nodeId}`] : []), 'backup/cluster']
+  const causes = [...(volume ? [`node/${volume.nodeId}`] : []), ...(isTargetDown ? ['backup/cluster'] : [])]
   const fields =
     {
       failed: { message: `The backup of ${what} has failed`, detail: problem, advice: retry, causes },

@@ -1,6 +1,7 @@
 /** Reads and rotates the logs of containers, and attaches clients to their streams. */
 import { Duplex } from 'node:stream'
 import { conflict, EssaimError, invalidArgument, messageOf } from '../../base/errors.ts'
+import { STACK_LABEL } from '../../base/stack-labels.ts'
 import type { Subscription, StreamHub } from '../../runtime/container/index.ts'
 import { listLogFiles, logAttributes, maybeRotate, planLog, readLog, type LogPlan } from '../../runtime/log/index.ts'
 import type { Container } from '../container.ts'
@@ -46,12 +47,15 @@ export function toTaskLog(context: EngineContext, container: Container): TaskLog
   if (task === undefined) return undefined
   const plan = findPlan(hostConfig.LogConfig)
   if (!plan?.readable) return undefined
+  const serviceName = config.Labels['com.docker.swarm.service.name'] ?? ''
+  const labelled = config.Labels[STACK_LABEL] ?? ''
   return {
     taskId: task.taskId,
     slot: Number(/\.(\d+)\.[^.]+$/.exec(config.Labels['com.docker.swarm.task.name'] ?? '')?.[1] ?? 0),
     serviceId: task.serviceId,
-    serviceName: config.Labels['com.docker.swarm.service.name'] ?? '',
-    stack: task.stack ?? '',
+    serviceName,
+    // An earlier build has stored no stack. The label may come from the image, so the service's name must agree.
+    stack: task.stack ?? (serviceName.startsWith(`${labelled}_`) ? labelled : ''),
     path: logPath(context, container.id),
     maxFiles: plan.maxFiles,
     attributes: createAttributes(container),

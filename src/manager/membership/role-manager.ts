@@ -6,11 +6,11 @@ import { messageOf } from '../../base/errors.ts'
 import type { Clock } from '../../base/clock.ts'
 import { FEATURE_LEVEL } from '../../base/feature-level.ts'
 import type { Logger } from '../../base/logger.ts'
-import { Reachability, type Node } from '../../../proto/gen/objects.ts'
+import { NodeRole, Reachability, type Node } from '../../../proto/gen/objects.ts'
 import type { RaftNode } from '../raft/contract.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import type { Change, LeaderLoop, Store } from '../store/contract.ts'
-import { planFeatureLevel, planRoles, type RoleStep } from './role-plan.ts'
+import { planFeatureLevel, planHandover, planRoles, type RoleStep } from './role-plan.ts'
 import { writeRole } from './roles.ts'
 
 /** Pause until a step is tried again after it failed or had to wait for a quorum. */
@@ -20,6 +20,8 @@ const RETRY_MS = 1_000
  * manager does not delay a demotion.
  */
 const STEP_TIMEOUT_MS = 10_000
+/** Time that a crashed essaimd on the leader gets to return, before another manager takes over. */
+const HANDOVER_DELAY_MS = 60_000
 
 export interface RoleManagerComponents {
   readonly store: Store
@@ -37,6 +39,7 @@ class RoleManager extends RoundLoop {
   readonly #execute: {
     readonly [K in RoleStep['kind']]: (step: Extract<RoleStep, { kind: K }>, signal: AbortSignal) => Promise<void>
   }
+  #handoverAtMs: number | undefined
 
   constructor(components: RoleManagerComponents) {
     super(components, { name: 'role-manager', retryMs: RETRY_MS })
@@ -50,7 +53,7 @@ class RoleManager extends RoundLoop {
           if (node && node.role !== step.role) writeRole(view, node, step.role)
         }, signal)
       },
-      transfer: (_step, signal) => raft.transferLeadership(undefined, signal),
+      transfer: ({ raftId }, signal) => raft.transferLeadership(raftId, signal),
       'remove-member': async (step, signal) => {
         await raft.removeMember(step.raftId, signal)
         await store.update((view) => {
@@ -84,6 +87,7 @@ class RoleManager extends RoundLoop {
         if (commit.changes.some(concernsRoles)) this.wake()
       }),
       this.#components.raft.onStateChange(() => this.wake()),
+      () => (this.#handoverAtMs = undefined),
     ]
   }
 
@@ -93,6 +97,7 @@ class RoleManager extends RoundLoop {
     const steps = store.view((view) => [
       ...planRoles(view.list('node'), status.members, status.raftId),
       ...planFeatureLevel(view.cluster()?.featureLevel ?? FEATURE_LEVEL, view.list('node'), status.members),
+      ...this.#whenDue(planHandover((id) => view.get('node', id), status.members, status.raftId)),
     ])
     let failed = false
     for (const step of steps) {
@@ -100,6 +105,14 @@ class RoleManager extends RoundLoop {
       failed = !(await this.#try(step, signal)) || failed
     }
     if (failed) this.wakeWithin(RETRY_MS)
+  }
+
+  #whenDue(handover: readonly RoleStep[]): readonly RoleStep[] {
+    const nowMs = this.#components.clock.monotonicMs()
+    this.#handoverAtMs = handover.length === 0 ? undefined : (this.#handoverAtMs ?? nowMs + HANDOVER_DELAY_MS)
+    if (this.#handoverAtMs === undefined || this.#handoverAtMs <= nowMs) return handover
+    this.wakeWithin(this.#handoverAtMs - nowMs)
+    return []
   }
 
   async #try(step: RoleStep, signal: AbortSignal): Promise<boolean> {
@@ -131,6 +144,7 @@ function concernsRoles({ kind, type, object, previous }: Change): boolean {
     type !== 'update' ||
     after.role !== before?.role ||
     after.spec?.desiredRole !== before.spec?.desiredRole ||
+    (after.role === NodeRole.MANAGER && after.status?.state !== before.status?.state) ||
     after.manager?.raftId !== before.manager?.raftId ||
     after.manager?.address !== before.manager?.address ||
     after.description?.featureLevel !== before.description?.featureLevel

@@ -1,6 +1,6 @@
 /** Plans the steps that bring roles and Raft membership to the desired state. Pure. */
 import { FEATURE_LEVEL } from '../../base/feature-level.ts'
-import { NodeRole, type Node } from '../../../proto/gen/objects.ts'
+import { NodeRole, NodeState, type Node } from '../../../proto/gen/objects.ts'
 import type { MemberStatus } from '../raft/contract.ts'
 import { memberOfNode, removalKeepsQuorum } from './safeguards.ts'
 
@@ -10,8 +10,8 @@ export type RoleStep =
    * stops the manager.
    */
   | { readonly kind: 'set-role'; readonly nodeId: string; readonly role: NodeRole }
-  /** The leader itself is to be demoted, so it first transfers the leadership. The new leader continues. */
-  | { readonly kind: 'transfer' }
+  /** The leader is to be demoted, or its essaimd is down. The new leader continues. Without `raftId`, Raft chooses it. */
+  | { readonly kind: 'transfer'; readonly raftId?: number }
   | { readonly kind: 'remove-member'; readonly nodeId: string; readonly raftId: number }
   /** Writes a member's changed address to the node object, from which agents learn the managers' addresses. */
   | { readonly kind: 'note-address'; readonly nodeId: string; readonly raftId: number; readonly address: string }
@@ -65,6 +65,21 @@ function planNode(
   }
   if (member.voter && !removalKeepsQuorum(members, member.raftId)) return undefined
   return { kind: 'remove-member', nodeId: node.id, raftId: member.raftId }
+}
+
+/**
+ * Hands the leadership to a manager whose node is ready, if the leader's own node is down. The manager's process outlives
+ * essaimd, but it is the leader's essaimd that sends alerts, makes backups and writes the history.
+ */
+export function planHandover(
+  findNode: (id: string) => Node | undefined,
+  members: readonly MemberStatus[],
+  selfRaftId: number,
+): readonly RoleStep[] {
+  const isIn = (state: NodeState, { nodeId }: MemberStatus): boolean => findNode(nodeId)?.status?.state === state
+  if (!members.some((member) => member.raftId === selfRaftId && isIn(NodeState.DOWN, member))) return []
+  const next = members.find((member) => member.voter && member.reachable && isIn(NodeState.READY, member))
+  return next ? [{ kind: 'transfer', raftId: next.raftId }] : []
 }
 
 /**

@@ -3,12 +3,14 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Cluster, Node, NodeAvailability, NodeState, Service, StoredUser } from '../../../proto/gen/objects.ts'
 import { Task, TaskState, UpdateState, Volume, type DeepPartial } from '../../../proto/gen/objects.ts'
-import { CertificateState } from '../../../proto/gen/objects.ts'
+import { BackupSettings, CertificateState } from '../../../proto/gen/objects.ts'
 import { ProblemsRequest, type Problem } from '../../../proto/gen/status.ts'
 import { toVisibleProblem } from '../../../src/api/routes/status.ts'
 import { systemRandom } from '../../../src/base/ids.ts'
 import { STACK_LABEL } from '../../../src/base/stack-labels.ts'
 import { createStatusHandlers } from '../../../src/manager/control/index.ts'
+import { BackupItem } from '../../../proto/gen/backup.ts'
+import { findBackupProblems } from '../../../src/problems/backups.ts'
 import { findCertificateProblems } from '../../../src/problems/http.ts'
 import { formatMessage, type StatusFacts } from '../../../src/problems/index.ts'
 import { ManualClock, memoryStore } from '../manager/control/cluster.ts'
@@ -249,4 +251,19 @@ test('a dead node names its service also before the scheduler has refused the re
     problems.map(({ id, services }) => [id, ...services.map(({ name }) => name)]),
     [['node/w1', 'web']],
   )
+})
+
+test('a failed backup of a volume is blamed on the target only if the state cannot be saved either', () => {
+  const causes = (state: string): readonly string[] | undefined => {
+    const items = [
+      BackupItem.fromPartial({ state, repository: { id: 'cluster', pruneError: 'access denied' } }),
+      BackupItem.fromPartial({ state: 'failed', repository: { id: 'volume-db', volume: { nodeId: 'w1' } } }),
+    ]
+    const settings = BackupSettings.fromPartial({ enabled: true, target: { url: 's3:example.org/backups' } })
+    return findBackupProblems({ settings, readOnly: false, items, uncovered: [] }).find(
+      ({ id }) => id === 'backup/volume-db',
+    )?.causes
+  }
+  assert.deepEqual(causes('ok'), ['node/w1'])
+  assert.deepEqual(causes('failed'), ['node/w1', 'backup/cluster'])
 })

@@ -7,7 +7,10 @@ export const CONTAINER_FILES = 'Files that the replaced tasks have written outsi
 export async function update(
   { ID }: Service,
   change: (spec: ServiceSpec) => ServiceSpec,
-  { rollback, resolvesImage = false }: { readonly rollback?: number; readonly resolvesImage?: boolean } = {},
+  {
+    rollback,
+    resolvesImage = false,
+  }: { readonly rollback?: number | undefined; readonly resolvesImage?: boolean } = {},
 ): Promise<string | undefined> {
   const path = `/services/${encodeURIComponent(ID)}`
   const { Spec, Version } = await api.get<Service>(path)

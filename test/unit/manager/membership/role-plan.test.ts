@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { Node, NodeRole } from '../../../../proto/gen/objects.ts'
-import { planRoles } from '../../../../src/manager/membership/index.ts'
+import { Node, NodeRole, NodeState } from '../../../../proto/gen/objects.ts'
+import { planHandover, planRoles } from '../../../../src/manager/membership/index.ts'
 import type { MemberStatus } from '../../../../src/manager/raft/contract.ts'
 
 const SELF = 1
@@ -86,4 +86,17 @@ describe('planned role changes', () => {
       'remove-member n3',
     ])
   })
+})
+
+test('a leader whose node is down hands over to a reachable manager whose node is ready, and only then', () => {
+  const { DOWN, READY } = NodeState
+  const plan = (...states: readonly NodeState[]) =>
+    planHandover(
+      (id) => Node.fromPartial({ status: { state: states[Number(id.slice(1)) - 1] ?? READY } }),
+      [member(1), member(2, { reachable: false }), member(3), member(4)],
+      SELF,
+    )
+  assert.deepEqual(plan(DOWN, READY, DOWN, READY), [{ kind: 'transfer', raftId: 4 }])
+  assert.deepEqual(plan(DOWN, READY, DOWN, DOWN), [])
+  assert.deepEqual(plan(READY, DOWN, READY, READY), [])
 })
