@@ -20,8 +20,6 @@ import { basename, join } from 'node:path'
 import { duplexPair } from 'node:stream'
 import { after, before, test } from 'node:test'
 import type { ControlClient } from '../../src/api/control-client.ts'
-import { BackupRepository } from '../../proto/gen/objects.ts'
-import { prune, type BackupJob } from '../../src/backup/jobs.ts'
 import { Gateway, type GatewayAccess } from '../../src/backup/gateway.ts'
 import { derivePassword } from '../../src/backup/keys.ts'
 import { Permits } from '../../src/backup/permits.ts'
@@ -76,7 +74,7 @@ function attack(access: GatewayAccess) {
       stream.on('response', (headers) => resolve(headers[':status']))
       if (body !== '') stream.end(body)
     })
-  return { open, send, [Symbol.asyncDispose]: () => gateway[Symbol.asyncDispose]() }
+  return { gateway, open, send, [Symbol.asyncDispose]: () => gateway[Symbol.asyncDispose]() }
 }
 
 /** Returns one existing file of each kind, as the protocol names it. */
@@ -150,15 +148,12 @@ test("a worker cannot remove another job's lock, and leaves no lock, snapshot or
   await session.target.remove(`volume-own/locks/${'a'.repeat(64)}`)
 })
 
-test('a prune deletes nothing while the target hides a snapshot', async () => {
-  const [snapshot = ''] = globSync(`${url}/volume-own/snapshots/*`)
-  const before = stored()
-  renameSync(snapshot, join(root, 'hidden'))
-  const repository = BackupRepository.fromPartial({ id: 'volume-own', backups: [{ snapshotId: basename(snapshot) }] })
-  await assert
-    .rejects(prune({ session } as BackupJob, repository), /does not list 1 of the backups/)
-    .finally(() => renameSync(join(root, 'hidden'), snapshot))
-  assert.deepEqual(stored(), before)
+test('a prune gets no list of snapshots that lacks one of the kept backups', async () => {
+  await using restic = attack('manage')
+  restic.gateway.requiredSnapshots = [...(await session.snapshotIds('volume-own'))]
+  assert.equal(await restic.send('GET', '/snapshots/'), 200)
+  restic.gateway.requiredSnapshots = [NEW]
+  assert.equal(await restic.send('GET', '/snapshots/'), 500)
 })
 
 test('a node that restores a volume cannot write to its repository', async () => {
