@@ -1,7 +1,7 @@
 /** Finds backups that fail or are late, and data that has none. */
 import type { BackupItem } from '../../proto/gen/backup.ts'
 import { formatRfc3339 } from '../base/units.ts'
-import type { BackupFacts, UncoveredData } from './facts.ts'
+import type { BackupFacts, ShadowedData, UncoveredData } from './facts.ts'
 import {
   CLUSTER,
   createFinding,
@@ -11,7 +11,23 @@ import {
   type ProblemFinding,
 } from './finding.ts'
 
-export function findBackupProblems({ settings, readOnly, items, uncovered }: BackupFacts): readonly ProblemFinding[] {
+export function findBackupProblems(facts: BackupFacts): readonly ProblemFinding[] {
+  return [...facts.shadowed.map(toShadowed), ...findMissingBackups(facts)]
+}
+
+/** This is reported also while backups are off, because an ordinary update loses the data. */
+function toShadowed({ service, path }: ShadowedData): ProblemFinding {
+  const subject = toServiceSubject(service)
+  return createFinding('volume', `shadowed/${service.id}`, {
+    subject,
+    message: `Service ${subject.name} loses the data at a path inside its volume whenever its task is replaced`,
+    detail: `the image declares ${path} as a volume of its own`,
+    advice:
+      'Save that data, and mount the volume at exactly this path; or list the path in the label essaim.backup.exclude',
+  })
+}
+
+function findMissingBackups({ settings, readOnly, items, uncovered }: BackupFacts): readonly ProblemFinding[] {
   const ofCluster = (message: string, advice: string): ProblemFinding =>
     createFinding('no-backup', 'backups', { subject: CLUSTER, message, advice })
   if (settings.enabled && readOnly)

@@ -33,6 +33,13 @@ export interface BackupFacts {
   readonly readOnly: boolean
   readonly items: readonly BackupItem[]
   readonly uncovered: readonly UncoveredData[]
+  readonly shadowed: readonly ShadowedData[]
+}
+
+export interface ShadowedData {
+  readonly service: Service
+  /** A volume of the image, below the target of a named volume. */
+  readonly path: string
 }
 
 export interface UncoveredData {

@@ -15,7 +15,7 @@ import { findServiceProblem } from './services.ts'
 import { findVolumeProblems } from './volumes.ts'
 
 export { findBackupProblems } from './backups.ts'
-export type { BackupFacts, StatusFacts, CheckedService, UncoveredData } from './facts.ts'
+export type { BackupFacts, StatusFacts, CheckedService, ShadowedData, UncoveredData } from './facts.ts'
 export { formatMessage, formatProblem, toApiProblem } from './finding.ts'
 export { concernsHttp, toRouteReports } from './http.ts'
 export { parseNodeReport } from './reports.ts'

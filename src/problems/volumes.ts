@@ -1,6 +1,6 @@
 /** Finds problems of the volumes that services need. */
 import { NodeAvailability, type Volume } from '../../proto/gen/objects.ts'
-import { NO_FAILOVER } from '../replication/protocol/index.ts'
+import { NO_FAILOVER } from '../base/volume-notices.ts'
 import type { StatusFacts } from './facts.ts'
 import { createFinding, toVolumeSubject, type ProblemFinding } from './finding.ts'
 

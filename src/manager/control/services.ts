@@ -44,7 +44,7 @@ import { badField, nameTaken } from './refusals.ts'
 import { isJob, validateServiceSpec } from './validate/service.ts'
 import { checkPortAddresses, portWarnings } from './ports.ts'
 import { canonical } from '../../syntax/image-reference.ts'
-import { checkMovePolicy, volumeWarnings } from '../volumes/status.ts'
+import { checkMovePolicy, findSecondWriters, volumeWarnings } from '../volumes/status.ts'
 import { formatCause, restoreVersion } from './versions.ts'
 
 const FILTER_KEYS = ['id', 'name', 'label', 'mode', 'runtime']
@@ -69,7 +69,11 @@ export function serviceHandlers({ store, wholeStore = store, clock, random }: Co
         const service = newService(id, accepted, clock.wallMs())
         requireIngress(view, service)
         checkHttpPorts(view, service)
-        const warnings = [...checkLabels(view, service), ...portWarnings(view, service)]
+        const warnings = [
+          ...checkLabels(view, service),
+          ...findSecondWriters(view, service),
+          ...portWarnings(view, service),
+        ]
         writeService(view, withStatuses(service, clock.wallMs()), { cause: 'created', user, atMs: clock.wallMs() })
         return warnings
       })

@@ -2,18 +2,17 @@
 import { posix } from 'node:path'
 import {
   MountType,
-  TaskState,
   type BackupSettings,
   type Mount,
   type Service,
   type Task,
   type Volume,
 } from '../../../proto/gen/objects.ts'
-import type { UncoveredData } from '../../problems/index.ts'
+import type { ShadowedData, UncoveredData } from '../../problems/index.ts'
 import { LabelReader, readTimes, type Times } from '../automation/index.ts'
 import { containerOf } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
-import { expandFor, toUser, trackedMounts } from '../volumes/mounts.ts'
+import { expandFor, listImageVolumes, toUser, trackedMounts } from '../volumes/mounts.ts'
 import { BACKUP, parseBackupPolicy, type BackupPolicy } from './policy.ts'
 import { parseRetention, type RetentionRule } from './retention.ts'
 
@@ -111,8 +110,7 @@ export function findUncovered(view: ReadView, service: Service): UncoveredData |
   const mounts = containerOf(service.spec)?.mounts ?? []
   const known = [...excluded, ...trackedMounts(service.spec.task)]
   const uncovered = mounts.filter((mount) => !mount.readOnly && !known.includes(mount)).flatMap(describeMount)
-  const [task] = view.tasks({ serviceId: service.id, desiredState: TaskState.RUNNING })
-  const declared = task?.status?.container?.imageVolumes?.split(',') ?? []
+  const declared = listImageVolumes(view, service)
   const isCovered = (path: string): boolean =>
     excludesPath(path) || mounts.some(({ target }) => posix.resolve(target) === posix.resolve(path))
   const places = [
@@ -120,6 +118,18 @@ export function findUncovered(view: ReadView, service: Service): UncoveredData |
     ...declared.filter((path) => !isCovered(path)).map((path) => `the image's volume ${path}`),
   ]
   return places.length === 0 ? undefined : { service, places, labelProblem: '' }
+}
+
+/** Returns a volume of the image that lies inside a named volume. Its data looks safe, but goes into an anonymous volume. */
+export function findShadowed(view: ReadView, service: Service): ShadowedData | undefined {
+  const named = trackedMounts(service.spec?.task).filter(({ readOnly }) => !readOnly)
+  if (service.spec === undefined || named.length === 0) return undefined
+  const { excludesPath } = parseBackupPolicy(service.spec)
+  const targets = (containerOf(service.spec)?.mounts ?? []).map(({ target }) => posix.resolve(target))
+  const path = listImageVolumes(view, service)
+    .filter((each) => !excludesPath(each) && !targets.includes(posix.resolve(each)))
+    .find((each) => named.some(({ target }) => each.startsWith(`${posix.resolve(target)}/`)))
+  return path === undefined ? undefined : { service, path }
 }
 
 function describeMount({ type, source, target, volume }: Mount): readonly string[] {

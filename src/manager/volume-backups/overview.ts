@@ -17,6 +17,7 @@ import {
   DEFAULT_KEEP,
   DEFAULT_SCHEDULE,
   findDumper,
+  findShadowed,
   findUncovered,
   groupVolumes,
   IMAGE_REPOSITORY,
@@ -88,8 +89,16 @@ export function computeOverview(view: ReadView, nowMs: number): BackupOverview {
 
 export function toBackupFacts(view: ReadView, items: readonly BackupItem[]): BackupFacts {
   const [settings, readOnly] = [settingsOf(view), isReadOnly(view)]
-  const services = settings.enabled && !readOnly ? [...view.list('service')] : []
-  return { settings, readOnly, items, uncovered: services.flatMap((service) => findUncovered(view, service) ?? []) }
+  const services = [...view.list('service')]
+  const uncovered =
+    settings.enabled && !readOnly ? services.flatMap((service) => findUncovered(view, service) ?? []) : []
+  return {
+    settings,
+    readOnly,
+    items,
+    uncovered,
+    shadowed: services.flatMap((service) => findShadowed(view, service) ?? []),
+  }
 }
 
 function restoredFrom({ operation }: Volume): string | undefined {

@@ -8,6 +8,7 @@ import { traitsOf } from './drivers.ts'
 import {
   driverOfMount,
   expandFor,
+  GLOBAL_SLOT,
   mountsVolume,
   MOVE_LABEL,
   movePolicyOf,
@@ -72,9 +73,33 @@ function bindTo(view: ReadView, task: Placed, first: Volume, volumes: readonly V
     volumes.map((volume) => obstacleOf(view, volume)).find((text) => text !== undefined) ??
     (apart &&
       `volume ${apart.name} is on node ${apart.hostname}, and the task needs node ${hostnameOf(view, nodeId)}: ` +
-        `essaim volume move ${apart.id} ${hostnameOf(view, nodeId)}`)
+        `essaim volume move ${apart.id} ${hostnameOf(view, nodeId)}`) ??
+    findLeftBehind(view, task, nodeId)
   const explain = explainer(task, first.name, hostnameOf(view, nodeId), first.unmovable)
   return waitsFor === undefined ? { nodeId, explain } : { nodeId, waitsFor }
+}
+
+/**
+ * Returns why the only replica of a service must wait: the node lacks one of its volumes, and exactly one other node has
+ * it. Further replicas are expected to get new volumes.
+ */
+function findLeftBehind(view: ReadView, task: Placed, nodeId: string): string | undefined {
+  const [service, node] = [view.get('service', task.serviceId), view.get('node', nodeId)]
+  const mode = service && effectiveMode(service)
+  if (node === undefined || mode?.$case !== 'replicated' || mode.value.replicas > 1) return undefined
+  for (const { source } of trackedMounts(task.spec)) {
+    const name = expandFor(source, task, nameOfNode(node))
+    const [only, ...others] = view.byName('volume', name).filter(({ removing }) => !removing)
+    if (only === undefined || others.length > 0 || destinationOf(only) === nodeId) continue
+    const owner = view.get('node', only.nodeId)
+    if (owner === undefined || !belongsOn(task.spec, owner) || node.description?.volumes.includes(name)) continue
+    const here = hostnameOf(view, nodeId)
+    return (
+      `volume ${name} is on node ${only.hostname}, and the task's other data on node ${here}: ` +
+      `essaim volume move ${only.id} ${here}; or, for an empty one, on ${here}: docker volume create ${name}`
+    )
+  }
+  return undefined
 }
 
 export const hostnameOf = (view: ReadView, nodeId: string): string =>
@@ -112,6 +137,8 @@ interface Holding {
   readonly name: string
   /** Undefined if only the node's description names it: the node or the cluster is of an earlier version. */
   readonly volume: Volume | undefined
+  /** How many of the task's volumes the node has. */
+  readonly count: number
 }
 
 /**
@@ -132,13 +159,13 @@ function holdingOn(view: ReadView, task: Placed, node: Node): Holding | undefine
   const described = node.description?.volumes ?? []
   const known = view.byName('volume', volumeKeys.node(node.id))
   if (described.length === 0 && known.length === 0) return undefined
-  for (const { source } of trackedMounts(task.spec)) {
+  const found = trackedMounts(task.spec).flatMap(({ source }) => {
     const name = expandFor(source, task, nameOfNode(node))
     const volume = known.find((each) => each.name === name)
-    if (volume === undefined ? described.includes(name) : volume.nodeId === node.id && !volume.removing)
-      return { node, name, volume }
-  }
-  return undefined
+    const isHere = volume === undefined ? described.includes(name) : volume.nodeId === node.id && !volume.removing
+    return isHere ? { node, name, volume } : []
+  })
+  return found[0] && { ...found[0], count: found.length }
 }
 
 /** Returns the slots of these tasks, each with the node of its newest task that had one; '' if none had. */
@@ -151,12 +178,21 @@ function nodesBySlot(tasks: Iterable<Task>): ReadonlyMap<number, string> {
   return slots
 }
 
+/** Prefers the service's own data, then more of its volumes, then data that was in use, and only then a node that is up. */
+function rankOf(task: Placed, { node, volume, count }: Holding): number {
+  const isOwn = volume !== undefined && slotsClaiming(volume, serviceNameOf(task)).length > 0
+  const wasUsed = (volume?.claims.length ?? 0) > 0
+  const volumes = count + (isOwn ? trackedMounts(task.spec).length : 0)
+  return 4 * volumes + 2 * Number(wasUsed) + Number(takesTasks(node))
+}
+
 /** Gives the first unused volume to the first new slot, the second one to the second, and so on. */
 function pickUnused(view: ReadView, holdings: readonly Holding[], task: Placed, service: Service): Holding | undefined {
   const mode = effectiveMode(service)
   const replicas = mode?.$case === 'replicated' ? mode.value.replicas : 0
   const claimsOf = ({ volume }: Holding): readonly number[] =>
-    volume ? slotsClaiming(volume, serviceNameOf(task)) : []
+    // A service that was global before has left such claims.
+    volume ? slotsClaiming(volume, serviceNameOf(task)).filter((slot) => slot !== GLOBAL_SLOT || replicas === 0) : []
   // This spares a large service a pass over its tasks for each new one.
   if (holdings.every((holding) => claimsOf(holding).some((slot) => slot <= replicas))) return undefined
   const slots = nodesBySlot(view.tasks({ serviceId: service.id }))
@@ -165,7 +201,7 @@ function pickUnused(view: ReadView, holdings: readonly Holding[], task: Placed, 
   const unused = holdings
     .filter((holding) => !claimsOf(holding).some((slot) => slot <= replicas || slots.has(slot)))
     .filter(({ node }) => !usedNodes.has(node.id) && belongsOn(task.spec, node))
-    .sort((left, right) => Number(takesTasks(right.node)) - Number(takesTasks(left.node)))
+    .sort((left, right) => rankOf(task, right) - rankOf(task, left))
   const claiming = new Set(holdings.flatMap(claimsOf))
   const before = [...slots].filter(([slot, nodeId]) => slot < task.slot && nodeId === '' && !claiming.has(slot))
   return unused[isPerSlot ? 0 : before.length]

@@ -131,7 +131,7 @@ function concernedVolumes(view: ReadView, { kind, object, previous }: Change): r
   if (kind === 'node') return view.byName('volume', volumeKeys.node((object as Node).id))
   if (kind === 'service') {
     const claimed = volumeKeys.service((object as Service).spec?.annotations?.name ?? '')
-    const mounted = [object, previous ?? object].flatMap((service) => listVolumeNames(service as Service))
+    const mounted = [object, previous ?? object].flatMap((service) => [...listVolumeNames(service as Service)])
     return [...new Set([claimed, ...mounted])].flatMap((key) => view.byName('volume', key))
   }
   if (kind !== 'task') return []

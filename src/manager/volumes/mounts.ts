@@ -1,6 +1,7 @@
 /** Finds out which volumes the tasks of a service mount, and which slots claim a volume. Pure. */
 import {
   MountType,
+  TaskState,
   type Driver,
   type Mount,
   type Node,
@@ -63,6 +64,12 @@ export function keepsData(service: Service): boolean {
   return trackedMounts(service.spec?.task).length > 0 && movePolicyOf(service) !== 'empty'
 }
 
+/** Returns the paths that the image of a running task declares as volumes. */
+export function listImageVolumes(view: ReadView, { id }: Service): readonly string[] {
+  const [task] = view.tasks({ serviceId: id, desiredState: TaskState.RUNNING })
+  return task?.status?.container?.imageVolumes?.split(',') ?? []
+}
+
 /** Returns true if two tasks with this spec could write to the same files. */
 export function isExclusive(spec: TaskSpec | undefined): boolean {
   return mountsOf(spec).some(
@@ -104,10 +111,17 @@ export function withClaim(volume: Volume, user: Slot, isClaimed: boolean): Volum
   return { ...volume, claims: slots.length === 0 ? others : [...others, { serviceName, slots }] }
 }
 
+/** Stored objects are immutable. */
+const volumeNames = new WeakMap<Service, ReadonlySet<string>>()
+
 /** Returns the names of the volumes that the first task of the service would mount, as far as they fit any node. */
-export function listVolumeNames(service: Service): readonly string[] {
+export function listVolumeNames(service: Service): ReadonlySet<string> {
   const user = toUser(service, 1)
-  return trackedMounts(user.spec).map(({ source }) => expandFor(source, user, { nodeId: '', hostname: '' }))
+  const names =
+    volumeNames.get(service) ??
+    new Set(trackedMounts(user.spec).map(({ source }) => expandFor(source, user, { nodeId: '', hostname: '' })))
+  volumeNames.set(service, names)
+  return names
 }
 
 /**
@@ -120,7 +134,7 @@ export function findNeedingService(view: ReadView, volume: Volume): Service | un
   const hasClaim = ({ spec }: Service): boolean =>
     view.byName('volume', volumeKeys.service(spec?.annotations?.name ?? '')).some(({ name }) => name === volume.name)
   return [...view.list('service')].find(
-    (service) => keepsData(service) && listVolumeNames(service).includes(volume.name) && !hasClaim(service),
+    (service) => listVolumeNames(service).has(volume.name) && keepsData(service) && !hasClaim(service),
   )
 }
 

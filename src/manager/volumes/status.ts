@@ -4,18 +4,29 @@ import {
   OperationPhase,
   TaskState,
   UpdateOrder,
+  type Mount,
   type Node,
   type Service,
   type Task,
   type Volume,
 } from '../../../proto/gen/objects.ts'
 import { failedPrecondition, invalidArgument } from '../../base/errors.ts'
+import { VOLUMES_LEVEL } from '../../base/feature-level.ts'
 import { formatSize } from '../../base/units.ts'
 import { effectiveMode } from '../service-state.ts'
 import { volumeKeys, type ReadView } from '../store/index.ts'
 import { hostnameOf } from './binding.ts'
 import { traitsOf } from './drivers.ts'
-import { driverOfMount, GLOBAL_SLOT, MOVE_LABEL, movePolicyOf, trackedMounts } from './mounts.ts'
+import {
+  driverOfMount,
+  GLOBAL_SLOT,
+  listImageVolumes,
+  listVolumeNames,
+  MOVE_LABEL,
+  movePolicyOf,
+  servicesUsing,
+  trackedMounts,
+} from './mounts.ts'
 import { isAlive } from './moves.ts'
 
 const LISTED_NAMES = 20
@@ -90,6 +101,7 @@ export function dataRefusal(view: ReadView, node: Node): Error | undefined {
     .filter((volume) => volume.nodeId === node.id && hasData(volume) && !isOfNode(volume))
     .filter((volume) => traitsOf(volume.driver)?.hasCopy?.(volume) !== true)
     .map(({ name }) => name)
+    .concat(listUnreported(view, node))
     .sort()
   if (names.length === 0) return undefined
   const listed = [...names.slice(0, LISTED_NAMES), ...(names.length > LISTED_NAMES ? ['and more'] : [])].join(', ')
@@ -99,6 +111,36 @@ export function dataRefusal(view: ReadView, node: Node): Error | undefined {
       'let it join again; with --force, the node is removed and their tasks keep waiting',
     { facts: { nodeId: node.id } },
   )
+}
+
+/** Returns the volumes of services on a node of an earlier version, which only names them in its description. */
+function listUnreported(view: ReadView, { description }: Node): readonly string[] {
+  if (description === undefined || description.featureLevel >= VOLUMES_LEVEL) return []
+  const services = [...view.list('service')].filter((service) => effectiveMode(service)?.$case === 'replicated')
+  const mounted = new Set(services.flatMap((service) => [...listVolumeNames(service)]))
+  return description.volumes.filter((name) => mounted.has(name))
+}
+
+/**
+ * Warns if the service writes to a volume in which another service keeps the data that its image declares, at the same
+ * path. That happens when the service of a database is renamed.
+ */
+export function findSecondWriters(view: ReadView, service: Service): readonly string[] {
+  const written = ({ spec }: Service): readonly Mount[] => trackedMounts(spec?.task).filter(({ readOnly }) => !readOnly)
+  return written(service).flatMap(({ source, target }) => {
+    const other = view
+      .byName('volume', source)
+      .flatMap((volume) => servicesUsing(view, volume))
+      .filter(
+        (each) =>
+          each.id !== service.id && written(each).some((mount) => mount.source === source && mount.target === target),
+      )
+      .find((each) => listImageVolumes(view, each).includes(target))
+    return other === undefined
+      ? []
+      : `${service.spec?.annotations?.name ?? ''}: service ${other.spec?.annotations?.name ?? ''} also writes to volume ` +
+          `${source}; two servers on the same files damage a database, so remove the old service first if you have renamed it`
+  })
 }
 
 /** @throws invalid-argument `bad-spec` */

@@ -12,5 +12,5 @@ export type { Group, GroupVolume, NodeSummary, Review, Sighting } from './group.
 export { isInTime, planFence, renewalPeriodMs } from './lease.ts'
 export { VolumeMember, type PromiseReply, type PromiseRequest, type StoredMember } from './member.ts'
 export { mergeOptions, parseOptions, REPLICATED, type ReplicationOptions } from './options.ts'
-export { followRestore, NO_FAILOVER } from './review.ts'
+export { followRestore } from './review.ts'
 export * from './snapshots.ts'

@@ -1,4 +1,5 @@
 /** Computes the next records of a group of volumes. This is the only code that changes a record. */
+import { NO_FAILOVER } from '../../base/volume-notices.ts'
 import { Replication, type VolumeCopy } from '../../../proto/gen/objects.ts'
 import { nameNode, type Group, type GroupVolume, type Review, type Sighting } from './group.ts'
 import { toLeaseMs } from './lease.ts'
@@ -148,9 +149,6 @@ function decideCopy(group: Group, { record, owner }: Sighting, nodeId: string): 
   if (!before?.standbySince) return { nodeId, current, standbySince: record.version + 1, acknowledged: false }
   return { ...before, acknowledged: before.acknowledged || (owner?.enforcedVersion ?? 0) >= before.standbySince }
 }
-
-/** Starts the notice of a volume that has all its copies, of which none may take over. */
-export const NO_FAILOVER = 'no automatic failover'
 
 function explainMissingStandby(group: Group, copies: readonly VolumeCopy[]): string {
   return copies.some(({ standbySince }) => standbySince > 0)

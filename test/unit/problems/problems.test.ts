@@ -260,7 +260,7 @@ test('a failed backup of a volume is blamed on the target only if the state cann
       BackupItem.fromPartial({ state: 'failed', repository: { id: 'volume-db', volume: { nodeId: 'w1' } } }),
     ]
     const settings = BackupSettings.fromPartial({ enabled: true, target: { url: 's3:example.org/backups' } })
-    return findBackupProblems({ settings, readOnly: false, items, uncovered: [] }).find(
+    return findBackupProblems({ settings, readOnly: false, items, uncovered: [], shadowed: [] }).find(
       ({ id }) => id === 'backup/volume-db',
     )?.causes
   }

@@ -169,6 +169,22 @@ test('writable data that no backup covers is reported, unless a label excludes i
   assert.equal(places, expected)
 })
 
+test('a volume of the image inside a named volume is reported as data that each update loses', async () => {
+  const warningsFor = async (imageVolumes: string): Promise<string> => {
+    const { store, warnings } = await scene([service('app', [named('db')])], [])
+    const fields = {
+      id: 't',
+      serviceId: 'app',
+      desiredState: TaskState.RUNNING,
+      status: { container: { imageVolumes } },
+    }
+    await store.update((view) => view.create('task', Task.fromPartial(fields)))
+    return await warnings()
+  }
+  assert.match(await warningsFor('/db/data'), /app loses the data at a path inside its volume.*\/db\/data/)
+  assert.doesNotMatch(await warningsFor('/db,/dbx'), /loses the data/)
+})
+
 test('expired backups are not deleted while their volume is being restored', async () => {
   const { item, restore, save } = await database({ keep: 'last=1' })
   await save('volume-v')

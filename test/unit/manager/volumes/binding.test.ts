@@ -2,9 +2,11 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { NodeState, OperationPhase, TaskState } from '../../../../proto/gen/objects.ts'
 import { bindingOf, claimVolumes } from '../../../../src/manager/volumes/index.ts'
+import { dataRefusal, findSecondWriters } from '../../../../src/manager/volumes/status.ts'
 import { node, service, storeWith, task, volume, type World } from './world.ts'
 
 const db = service('db')
+const TWO = service('db', { sources: ['data', 'log'] })
 const DESCRIBED = { description: { volumes: ['data'] } }
 
 /** The node of the first service's slot 1, or why it waits. */
@@ -65,6 +67,29 @@ const CASES: Readonly<Record<string, readonly [World, string | RegExp]>> = {
     { nodes: [node('a', { state: NodeState.DOWN })], volumes: [volume('data@a'), volume('data@b')] },
     'b',
   ],
+  'a new slot prefers the data of its service on a node that is down to a leftover': [
+    { nodes: [node('b', { state: NodeState.DOWN })], volumes: [volume('data@a'), volume('data@b', { db: [2] })] },
+    'b',
+  ],
+  'a new slot takes the volume that its service had while it was global': [
+    { volumes: [volume('data@b', { db: [0] })] },
+    'b',
+  ],
+  'a new slot prefers the node that has all its volumes': [
+    { services: [TWO], volumes: [volume('log@a', { web: [1] }), volume('data@b'), volume('log@b')] },
+    'b',
+  ],
+  'the only replica waits instead of getting an empty volume in place of the one on another node': [
+    { services: [TWO], volumes: [volume('log@a', { db: [1] }), volume('data@b')] },
+    /essaim volume move data@b a; or, for an empty one, on a: docker volume create data/,
+  ],
+  'one of several replicas gets a new volume although another node has one of that name': [
+    {
+      services: [service('db', { sources: ['data', 'log'], replicas: 2 })],
+      volumes: [volume('log@a', { db: [1] }), volume('data@b')],
+    },
+    'a',
+  ],
   'a new slot ignores volumes on nodes that break its constraints': [
     { services: [service('db', { constraints: ['node.id!=a'] })], volumes: [volume('data@a')] },
     '',
@@ -119,4 +144,20 @@ test('a slot that starts empty on another node gives up its old volume', async (
 test('no volume is stored while a manager of an earlier version is in the cluster', async () => {
   const store = await storeWith({ level: 5, services: [db] })
   assert.deepEqual(await store.update((view) => claimVolumes(view, task(db, 1), node('b'), () => 'new')), [])
+})
+
+test('a renamed database is warned of the old service, but a second user of an ordinary folder is not', async () => {
+  const warnings = async (imageVolumes: string): Promise<readonly string[]> => {
+    const tasks = [task(db, 1, { nodeId: 'a', status: { container: { imageVolumes } } })]
+    const store = await storeWith({ services: [db], tasks, volumes: [volume('data@a', { db: [1] })] })
+    return store.view((view) => findSecondWriters(view, service('postgres')))
+  }
+  assert.match((await warnings('/data')).join(), /^postgres: service db also writes to volume data/)
+  assert.deepEqual(await warnings('/other'), [])
+})
+
+test('a node of an earlier version is not removed while it has the volume of a service', async () => {
+  const old = node('a', { description: { featureLevel: 5, volumes: ['data', 'unused'] } })
+  const store = await storeWith({ nodes: [old], services: [db] })
+  assert.match(store.view((view) => dataRefusal(view, old))?.message ?? '', /only copy of these volumes: data;/)
 })
