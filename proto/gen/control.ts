@@ -508,6 +508,9 @@ export interface UpdateDashboardRequest {
 export interface CreateLinkRequest {
   readonly user: string;
   readonly codeHash: string;
+  /** The user who asks, and its certificates as essaimd knew them. "" for the local socket. */
+  readonly callerId: string;
+  readonly callerFingerprints: readonly string[];
 }
 
 export interface StartSessionRequest {
@@ -4792,7 +4795,7 @@ export const UpdateDashboardRequest = {
 };
 
 function createBaseCreateLinkRequest(): CreateLinkRequest {
-  return { user: "", codeHash: "" };
+  return { user: "", codeHash: "", callerId: "", callerFingerprints: [] };
 }
 
 export const CreateLinkRequest = {
@@ -4802,6 +4805,12 @@ export const CreateLinkRequest = {
     }
     if (message.codeHash !== "") {
       writer.uint32(18).string(message.codeHash);
+    }
+    if (message.callerId !== "") {
+      writer.uint32(26).string(message.callerId);
+    }
+    for (const v of message.callerFingerprints) {
+      writer.uint32(34).string(v!);
     }
     return writer;
   },
@@ -4827,6 +4836,20 @@ export const CreateLinkRequest = {
 
           message.codeHash = reader.string();
           continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.callerId = reader.string();
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.callerFingerprints.push(reader.string());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -4843,6 +4866,8 @@ export const CreateLinkRequest = {
     const message = createBaseCreateLinkRequest() as any;
     message.user = object.user ?? "";
     message.codeHash = object.codeHash ?? "";
+    message.callerId = object.callerId ?? "";
+    message.callerFingerprints = object.callerFingerprints?.map((e) => e) || [];
     return message;
   },
 };

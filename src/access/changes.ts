@@ -111,7 +111,11 @@ function judgeRetention({ user }: Deployer, before: Service, after: Service | un
     (containerIn(service?.spec?.task)?.mounts ?? []).flatMap(({ type, source }) =>
       type === MountType.VOLUME && source !== '' ? source : [],
     )
-  const [lost] = new Set(volumesOf(before)).difference(new Set(volumesOf(after)))
+  // With `empty`, a slot gives up its volume when it moves.
+  const leavesData = (service: Service | undefined): boolean =>
+    service?.spec?.annotations?.labels['essaim.volume.move'] === 'empty'
+  const kept = leavesData(after) && !leavesData(before) ? [] : volumesOf(after)
+  const [lost] = new Set(volumesOf(before)).difference(new Set(kept))
   if (lost === undefined) return
   const advice = `the label ${KEEP_LABEL} of ${nameOf(before)} keeps its old backups, so only an admin may`
   throw refusal(user, '', `stop using the volume ${lost}`, { advice })

@@ -1,5 +1,5 @@
 /** Keeps a deployer from using up the cluster. */
-import type { Service, ServiceSpec } from '../../proto/gen/objects.ts'
+import { UpdateState, type Service, type ServiceSpec } from '../../proto/gen/objects.ts'
 import { MAX_RUNS_AT_ONCE } from '../base/cluster-defaults.ts'
 import { limitsOf, mayDeploy, refusal, stackOwning, type Deployer } from './users.ts'
 
@@ -54,6 +54,10 @@ export function judgeSize({ user }: Deployer, spec: ServiceSpec): void {
     throw refusal(user, '', 'store a service of more than 128 KiB', { advice: 'put large values into configs' })
 }
 
+/** Returns what the service becomes if its running update fails. The leader does that without asking again. */
+const rolledBack = (service: Service): Service | undefined =>
+  service.updateStatus?.state === UpdateState.UPDATING ? { ...service, spec: service.previousSpec } : undefined
+
 /** A change that uses no more than before is always allowed, so that a user can get below a lowered limit. */
 export function judgeResources({ user, facts }: Deployer, before: Service | undefined, after: Service): void {
   const nodes = [...facts.list('node')].length
@@ -67,7 +71,10 @@ export function judgeResources({ user, facts }: Deployer, before: Service | unde
     const [limit, wanted] = [limitsOf(user)[key], usedBy(after, Infinity)]
     if (wanted === Infinity && limit < Infinity)
       throw refusal(user, field, `run a service without a limit of ${noun}`, { advice: 'set deploy.resources.limits' })
-    const total = others.reduce((sum, service) => sum + usedBy(service, 0), wanted)
+    const total = others.reduce(
+      (sum, service) => sum + Math.max(usedBy(service, 0), usedBy(rolledBack(service), 0)),
+      wanted,
+    )
     if (total <= limit || wanted <= usedBy(before, 0)) continue
     const needed = key === 'memoryBytes' ? `${Math.ceil(total / 2 ** 20)}M` : key === 'tasks' ? total : total / 1e9
     throw refusal(user, field, `exceed its limit of ${noun}`, { option: `${option} ${needed}` })

@@ -19,8 +19,8 @@ import {
 } from '../ingress/routes/index.ts'
 import { grantsOf, mayDeploy, nameOf, refusal, stackOwning, type Deployer } from './users.ts'
 
-/** Each name is ordered by itself, and the orders of all stacks share the limits of the authority. */
-const MAX_CERTIFICATE_NAMES = 200
+/** For one service. Each name is ordered by itself, and the orders of all stacks share the limits of the authority. */
+const MAX_CERTIFICATE_NAMES = 25
 
 const labelsOf = (service: Service) => service.spec?.annotations?.labels ?? {}
 
@@ -58,16 +58,11 @@ export function judgeRoutes(deployer: Deployer, stack: string, before: Service |
   const hostsOfOthers = (): readonly string[] => (taken ??= listHostsOfOthers(deployer, imported))
   for (const router of readings.flatMap(({ routers, unreadable }) => [...routers, ...unreadable]))
     judgeRouter(deployer, router, hostsOfOthers)
-  judgeCertificates(deployer, service)
+  if (new Set(readings.flatMap(certificateRequests).flat()).size > MAX_CERTIFICATE_NAMES) {
+    const action = `ask for certificates for more than ${MAX_CERTIFICATE_NAMES} names in one service`
+    throw refusal(user, 'Labels', action, { advice: 'use a wildcard' })
+  }
   if (before !== undefined && !(CONFINED_LABEL in labelsOf(before))) judgeAdoption(deployer, stack, service, shared)
-}
-
-function judgeCertificates({ user, facts }: Deployer, service: Service): void {
-  const own = [...facts.list('service')].filter((each) => each.id !== service.id && mayDeploy(user, stackOwning(each)))
-  const names = new Set([service, ...own].flatMap((each) => certificateRequests(declarationsOf(each)).flat()))
-  if (names.size <= MAX_CERTIFICATE_NAMES) return
-  const advice = 'use a wildcard'
-  throw refusal(user, 'Labels', `have certificates for more than ${MAX_CERTIFICATE_NAMES} names`, { advice })
 }
 
 /** The nodes would close a route that works for an admin, if it needs a middleware that the user was not granted. */

@@ -20,7 +20,10 @@ export function imagesIn(task: TaskSpec | undefined): readonly string[] {
 }
 
 /** Allows `exec` and `cp` in a task that can reach no more than one that the user could deploy itself. */
-export function judgeShell(deployer: Deployer, { spec, serviceAnnotations }: Task): void {
+export function judgeShell(
+  deployer: Deployer,
+  { spec, serviceAnnotations }: Pick<Task, 'spec' | 'serviceAnnotations'>,
+): void {
   if (spec === undefined || !mayDeploy(deployer.user, ownerOf(serviceAnnotations?.labels)))
     throw refusal(deployer.user, '', 'enter this task')
   judgeFields(deployer, { ...ServiceSpec.create(), task: spec })

@@ -282,13 +282,14 @@ test("the prefix of a volume's name gives a deployer neither an admin's volume, 
 test("a deployer can neither keep nor enter a host folder that an admin's service mounts by the name of a volume", async () => {
   await admin(`docker volume create -o type=none -o o=bind -o device=${granted} --label ${STACK}=shop shop_host
     docker service create ${RUN} --name shop_reader -l ${STACK}=shop --network shop_default \\
-      --mount src=shop_host,dst=/m,readonly demo:1`)
+      -l essaim.update=webhook --mount src=shop_host,dst=/m,readonly demo:1`)
   await eventually('the task', async () => (await host.docker('ps', '-q', '-f', 'name=shop_reader')) || undefined)
   await eventually('the refusal', async () =>
     (await mallory.call('POST /containers/shop_reader.1/exec', { Cmd: ['true'] })).text.includes(
       '--volume-add shop_host',
     ),
   )
+  assert.match((await mallory.call('POST /services/shop_reader/webhook')).text, /--volume-add shop_host/)
   const { body } = await host.api('GET', '/services/shop_reader')
   const { Version, Spec } = body as { Version: { Index: number }; Spec: Json }
   const update = `POST /services/shop_reader/update?version=${Version.Index}`

@@ -67,7 +67,12 @@ async function createLink(ctx: RouteContext, deps: Deps): Promise<DashboardLink>
     )
   if (limited !== undefined && User !== nameOf(limited)) throw refusal(limited, 'User', 'create links for other users')
   const code = createCode()
-  const link = await deps.control.createLink({ user: User, codeHash: hashSecret(code) }, ctx.signal)
+  const { id: callerId = '', certificates = [] } = ctx.user ?? {}
+  const callerFingerprints = certificates.map(({ fingerprint }) => fingerprint)
+  const link = await deps.control.createLink(
+    { user: User, codeHash: hashSecret(code), callerId, callerFingerprints },
+    ctx.signal,
+  )
   const { URL } = await readStatus(ctx, deps)
   return { User, URL: `${URL}/${LOGIN_FRAGMENT}${code}`, Expires: new Date(link.notAfterMs).toISOString() }
 }

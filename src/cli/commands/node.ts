@@ -183,7 +183,7 @@ const drain: CommandSpec = {
     }
     const { ID, Description } = node
     const name = Description.Hostname
-    const tasks = await listTasks(cli, { node: [ID], 'desired-state': ['running'] })
+    const tasks = await listTasks(cli, { node: [ID] })
     await updateNode(cli, ID, (spec) => ({ ...spec, Availability: 'drain' }))
     const staying = await awaitDrain(cli, ID, async () => {
       const { Spec, Status } = await cli.client().json<NodeObject>('GET', path)
@@ -218,8 +218,10 @@ async function listHomeless(cli: Cli, tasks: readonly TaskObject[]): Promise<rea
   const isRefused = ({ Status }: TaskObject): boolean => Status.Err?.startsWith('no suitable node') === true
   return services.flatMap(({ ID, Spec }) => {
     const own = wanted.filter(({ ServiceID }) => ServiceID === ID)
-    const isDown = tasks.some(({ ServiceID }) => ServiceID === ID) && own.length > 0 && own.every(isRefused)
-    return isDown ? `${Spec.Name} (${own[0]?.Status.Err ?? ''})` : []
+    // A global service gets no task that could be refused.
+    const isDown = own.every(isRefused) && (own.length > 0 || Spec.Mode?.Global !== undefined)
+    const wasHere = tasks.some(({ ServiceID }) => ServiceID === ID)
+    return isDown && wasHere ? `${Spec.Name} (${own[0]?.Status.Err ?? 'no other node meets its constraints'})` : []
   })
 }
 

@@ -41,6 +41,8 @@ type OwnImage = Omit<ImageSummary, 'RepoTags'> & { readonly RepoTags: readonly s
 const FIELD = 'TaskTemplate.ContainerSpec.Image'
 /** Every loaded image also has a name in this repository. So it counts against the quota after its tag has moved on. */
 const BY_ID = 'by-id'
+/** The configuration of each image stays in memory. */
+const MAX_IMAGES = 200
 
 export class UserImages {
   readonly #images: ImageService
@@ -201,6 +203,8 @@ export class UserImages {
     this.#loading.add(user.id)
     try {
       await this.#collect(user, control, ctx.signal)
+      if (this.#own(user).length >= MAX_IMAGES)
+        throw refusal(user, '', `have more than ${MAX_IMAGES} images`, { advice: 'remove some with "docker rmi"' })
       const { sink, end } = progressTo(ctx)
       const prefix = loadedPrefix(user)
       await this.#images.load(ctx.bodyStream, {

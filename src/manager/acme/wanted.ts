@@ -1,6 +1,6 @@
 /** Finds the names that routes serve with TLS, and where the certificate for each comes from. */
 import { NodeRole, type AcmeSettings } from '../../../proto/gen/objects.ts'
-import { certificateRequests, sourcesOfServices } from '../../ingress/routes/index.ts'
+import { certificateRequests, sourcesOfServices, type RouteSource } from '../../ingress/routes/index.ts'
 import { httpServices } from '../http-services.ts'
 import type { ReadView } from '../store/contract.ts'
 import { isDomain, isPublic, isWildcard, wildcardOf } from './names.ts'
@@ -46,7 +46,11 @@ export function wantedNames(view: ReadView): ReadonlyMap<string, CertificateSour
   }
   const dashboardDomain = view.cluster()?.api?.dashboardDomain
   if (dashboardDomain) add(dashboardDomain)
-  for (const { declarations } of sourcesOfServices(httpServices(view))) {
+  // Orders are made in this order, so deployers cannot use up the limits before the admins' services.
+  const ofDeployer = ({ sharedMiddlewares }: RouteSource): number => Number(sharedMiddlewares !== undefined)
+  for (const { declarations } of sourcesOfServices(httpServices(view)).toSorted(
+    (a, b) => ofDeployer(a) - ofDeployer(b),
+  )) {
     for (const domain of certificateRequests(declarations).flat()) add(domain)
   }
   const nodes = [...view.list('node')]

@@ -2,7 +2,7 @@
  * Runs the handlers on behalf of a viewer or deployer. They get a store that shows only what the user may see, and that
  * asks `src/access` before each write. So a handler needs no checks of its own.
  */
-import type { FindContainerRequest } from '../../../proto/gen/control.ts'
+import type { FindContainerRequest, WebhookRequest } from '../../../proto/gen/control.ts'
 import type { ServiceSpec, StoredUser, Task } from '../../../proto/gen/objects.ts'
 import { claimObject, claimService, hasRole, judgeChange, judgeShell, judgeSize } from '../../access/index.ts'
 import { refusal, toVisible, type Deployer } from '../../access/index.ts'
@@ -23,6 +23,7 @@ export function withUsers(store: Store, createService: (store: Store) => Mounted
       const { caller } = (rest as unknown[]).at(-1) as CallContext
       if (caller.kind !== 'user') return handler(request, ...rest)
       if (name === 'findContainer') return store.view((view) => findContainer(toDeployer(view, caller), view, request))
+      if (name === 'issueWebhook') store.view((view) => judgeWebhook(toDeployer(view, caller), view, request))
       const claimed = store.view((view) => claim(toDeployer(view, caller), view, name, request))
       return createService(scopedStore(store, caller)).handlers[name]?.(claimed as never, ...rest)
     }
@@ -127,6 +128,12 @@ function claim(deployer: Deployer, view: ReadView, method: string, request: Spec
     }
   }
   return { ...request, spec: claimService(deployer, spec, findCurrent('service'), findNetwork) }
+}
+
+/** The token lets its holder start new code in the service, as a shell would. */
+function judgeWebhook(deployer: Deployer, view: ReadView, { reference }: WebhookRequest): void {
+  const { spec } = find(visibleView(view, deployer.user), 'service', reference)
+  judgeShell(deployer, { spec: spec?.task, serviceAnnotations: spec?.annotations })
 }
 
 /** Of several tasks of a service or slot, chooses the lowest slot, and there the newest task. */

@@ -31,11 +31,13 @@ export function dashboardHandlers(parts: ControlParts) {
       return {}
     },
 
-    createLink({ user: reference, codeHash }: CreateLinkRequest): Promise<UserSession> {
+    createLink(request: CreateLinkRequest): Promise<UserSession> {
+      const { user: reference, codeHash } = request
       const link = UserSession.create({ id: newClusterObjectId(random), secretHash: codeHash })
       return store.update((view) => {
         if (!view.cluster()?.api?.dashboardDomain)
           throw failedPrecondition('dashboard-disabled', 'links need a domain: run "essaim dashboard enable" first')
+        requireCaller(view, request)
         return putSession(view, findUser(view, reference), link, systemClock.wallMs())
       })
     },
@@ -67,6 +69,14 @@ export function dashboardHandlers(parts: ControlParts) {
       return {}
     },
   }
+}
+
+/** A request with a stolen key may be on its way while an admin renews or removes the user. Its link would outlive that. */
+function requireCaller(view: ReadView, { callerId, callerFingerprints: known }: CreateLinkRequest): void {
+  if (callerId === '') return
+  const now = view.get('user', callerId)?.certificates.map(({ fingerprint }) => fingerprint)
+  if (now !== undefined && (now.length + known.length === 0 || now.some((each) => known.includes(each)))) return
+  throw unauthenticated('certificate-unknown', 'the user was removed or renewed')
 }
 
 function checkDomain(view: ReadView, domain: string): void {

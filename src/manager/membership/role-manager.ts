@@ -109,10 +109,11 @@ class RoleManager extends RoundLoop {
 
   #whenDue(handover: readonly RoleStep[]): readonly RoleStep[] {
     const nowMs = this.#components.clock.monotonicMs()
-    this.#handoverAtMs = handover.length === 0 ? undefined : (this.#handoverAtMs ?? nowMs + HANDOVER_DELAY_MS)
-    if (this.#handoverAtMs === undefined || this.#handoverAtMs <= nowMs) return handover
-    this.wakeWithin(this.#handoverAtMs - nowMs)
-    return []
+    const isDue = this.#handoverAtMs !== undefined && this.#handoverAtMs <= nowMs
+    // Writes fail during an attempt, so one that fails is not repeated at once.
+    if (isDue || handover.length === 0) this.#handoverAtMs = undefined
+    if (handover.length > 0) this.wakeWithin((this.#handoverAtMs ??= nowMs + HANDOVER_DELAY_MS) - nowMs)
+    return isDue ? handover : []
   }
 
   async #try(step: RoleStep, signal: AbortSignal): Promise<boolean> {

@@ -78,7 +78,10 @@ export function planHandover(
 ): readonly RoleStep[] {
   const isIn = (state: NodeState, { nodeId }: MemberStatus): boolean => findNode(nodeId)?.status?.state === state
   if (!members.some((member) => member.raftId === selfRaftId && isIn(NodeState.DOWN, member))) return []
-  const next = members.find((member) => member.voter && member.reachable && isIn(NodeState.READY, member))
+  // A manager with a full disk answers too, but takes no entries.
+  const [next] = members
+    .filter((member) => member.voter && member.reachable && isIn(NodeState.READY, member))
+    .sort((left, right) => right.matchIndex - left.matchIndex)
   return next ? [{ kind: 'transfer', raftId: next.raftId }] : []
 }
 

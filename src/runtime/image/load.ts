@@ -117,6 +117,9 @@ async function selectCandidates(
   return candidates
 }
 
+/** It stays in essaimd's memory as long as the image exists. */
+const MAX_CONFINED_DOCUMENT_BYTES = 512 << 10
+
 /** Gives the images their names, and measures their layers before any of them fills the disk. */
 async function confine(
   store: ImageStore,
@@ -124,7 +127,12 @@ async function confine(
   { createQuota, rename }: LoadConfinement,
 ): Promise<readonly Candidate[]> {
   const quota = createQuota()
-  for (const { layers, names } of candidates) {
+  for (const { layers, names, document } of candidates) {
+    if (estimateMemory(document) > MAX_CONFINED_DOCUMENT_BYTES)
+      throw invalidArgument(
+        'bad-archive',
+        'the configuration of an image, with its labels and history, exceeds 512 KiB',
+      )
     quota.spend(QUOTA_BYTES_PER_NAME * (1 + names.length))
     for (const { digest } of layers) {
       const { stream } = await decompress(store.content.openMetered(digest, () => undefined))

@@ -1,8 +1,17 @@
 /** The rules for deployers that need no cluster. `test/escape/deployer.test.ts` attacks a real one. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Network, Service, StoredUser, UserSpec, Volume, type ServiceSpec } from '../../../proto/gen/objects.ts'
+import {
+  Network,
+  Service,
+  StoredUser,
+  UpdateState,
+  UserSpec,
+  Volume,
+  type ServiceSpec,
+} from '../../../proto/gen/objects.ts'
 import { claimService, judgeChange, toVisible, validateUserSpec, type WholeStore } from '../../../src/access/index.ts'
+import { judgeResources } from '../../../src/access/limits.ts'
 import { requireNetwork } from '../../../src/access/tasks.ts'
 import { serviceSpecFromJson } from '../../../src/api/convert/services.ts'
 import { hasCode } from '../../../src/base/errors.ts'
@@ -124,6 +133,8 @@ test("a deployer cannot end an admin's rule for backups by removing the service 
   const before = spec({ Mounts }, { Labels })
   assert.equal(allows(spec({ Mounts, Env: ['A=1'] }, { Labels }), before, [reported('shop_db')]), true)
   assert.equal(allows(spec({}, { Labels }), before), false)
+  const leaving = spec({ Mounts }, { Labels: { ...Labels, 'essaim.volume.move': 'empty' } })
+  assert.equal(allows(leaving, before, [reported('shop_db')]), false)
   const remove = (stored: ServiceSpec) => () =>
     judgeChange(
       { user, facts: {} as WholeStore, images: [] },
@@ -223,4 +234,19 @@ test("the overlapping runs of a scheduled job count towards a deployer's limit o
     )
   assert.ok(allows(job('skip')))
   assert.ok(!allows(job('allow')))
+})
+
+test("the tasks that a running update can bring back by a rollback count towards a deployer's limit", () => {
+  const scaled = (Replicas: number) => spec({}, { Mode: { Replicated: { Replicas } } })
+  const judge = (state: UpdateState) => () => {
+    const other = {
+      ...Service.fromPartial({ id: 'a', updateStatus: { state } }),
+      spec: scaled(1),
+      previousSpec: scaled(100),
+    }
+    const facts = { list: (kind: string) => (kind === 'service' ? [other] : []) } as unknown as WholeStore
+    judgeResources({ user, facts, images: [] }, undefined, { ...Service.create(), spec: scaled(50) })
+  }
+  assert.throws(judge(UpdateState.UPDATING), /--limit-tasks 150/)
+  assert.doesNotThrow(judge(UpdateState.COMPLETED))
 })

@@ -93,10 +93,10 @@ test('a leader whose node is down hands over to a reachable manager whose node i
   const plan = (...states: readonly NodeState[]) =>
     planHandover(
       (id) => Node.fromPartial({ status: { state: states[Number(id.slice(1)) - 1] ?? READY } }),
-      [member(1), member(2, { reachable: false }), member(3), member(4)],
+      [member(1), member(2, { reachable: false }), member(3), member(4, { matchIndex: 9 })],
       SELF,
     )
-  assert.deepEqual(plan(DOWN, READY, DOWN, READY), [{ kind: 'transfer', raftId: 4 }])
+  assert.deepEqual(plan(DOWN, READY, READY, READY), [{ kind: 'transfer', raftId: 4 }])
   assert.deepEqual(plan(DOWN, READY, DOWN, DOWN), [])
   assert.deepEqual(plan(READY, DOWN, READY, READY), [])
 })
