@@ -8,7 +8,7 @@ import { failedPrecondition } from './errors.ts'
  * The cluster object holds the level in force. Managers write nothing that needs a higher level. The leader raises the
  * level once every manager supports it. After that, an earlier build refuses the log.
  */
-export const FEATURE_LEVEL = 6
+export const FEATURE_LEVEL = 7
 
 /**
  * Needed for `ClusterSpec.node_cert_expiry_ms`. An earlier build drops this field and issues certificates of 90 days.
