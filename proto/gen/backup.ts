@@ -31,7 +31,7 @@ export interface BackupItem {
   readonly repository:
     | BackupRepository
     | undefined;
-  /** See `ItemState` in src/manager/volume-backups/overview.ts. */
+  /** See `ItemState` in src/manager/backup/overview.ts. */
   readonly state: string;
   readonly problem: string;
   /** When the next backup is to start; 0 if there is none. */

@@ -7,7 +7,7 @@
  *   or restores that volume, and can neither change nor delete what is there.
  * - A restore changes nothing until the data is complete, and keeps what it replaces.
  *
- * The managers' store decides what is due (src/manager/volume-backups). The caller passes its overview to `advance`
+ * The managers' store decides what is due (src/manager/backup). The caller passes its overview to `advance`
  * while this node is the coordinator, and forwards the calls of other nodes.
  */
 import { StartRestoreRequest } from '../../proto/gen/backup.ts'

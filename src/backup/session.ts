@@ -8,7 +8,7 @@ import { Restic } from './restic.ts'
 import { openTarget, type Target } from './target/index.ts'
 import type { Workspace } from './workspace.ts'
 
-/** Names of repositories, as the manager has them (src/manager/volume-backups/coverage.ts). */
+/** Names of repositories, as the manager has them (src/manager/backup/coverage.ts). */
 export const STATE = 'cluster'
 export const IMAGES = 'images'
 

@@ -8,4 +8,4 @@
  * The timeline never delays or fails its caller. On a full disk, it keeps a limited number of records in memory.
  */
 export type { NewRecord, Timeline, TimelineQuery, TimelineRecord } from './contract.ts'
-export { ManagerTimeline } from './timeline.ts'
+export { ManagerTimeline } from './store.ts'

@@ -32,7 +32,7 @@ import {
   withUsers,
 } from './control/index.ts'
 import { linearizable } from './control/linearizable.ts'
-import { HistoryRecorder } from './happenings/index.ts'
+import { HistoryRecorder } from './history/index.ts'
 import { LeaderLoops, createLeadership } from './leadership.ts'
 import { createLogBroker, logRelayService, type LogBroker } from './logs/index.ts'
 import {

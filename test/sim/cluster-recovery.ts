@@ -2,7 +2,7 @@
 import { NodeAvailability } from '../../proto/gen/objects.ts'
 import { FEATURE_LEVEL } from '../../src/base/feature-level.ts'
 import type { Random } from '../../src/base/random.ts'
-import { openBackup, sealBackup, writeRestoredSnapshot } from '../../src/manager/state-backup/index.ts'
+import { openBackup, sealBackup, writeRestoredSnapshot } from '../../src/manager/backup/state/index.ts'
 import { newFirstNode } from '../../src/manager/membership/index.ts'
 import { KEY, SimManager, type ManagerOverrides } from './cluster-manager.ts'
 

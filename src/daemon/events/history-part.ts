@@ -1,10 +1,10 @@
-/** Stores what this node's manager reports while it leads (`src/manager/happenings`), and serves `GET /history`. */
+/** Stores what this node's manager reports while it leads (`src/manager/history`), and serves `GET /history`. */
 import { stripVTControlCharacters } from 'node:util'
 import type { Happening } from '../../api-types/history.ts'
 import type { ControlClient } from '../../api/control-client.ts'
 import { historyRoutes } from '../../api/routes/history.ts'
 import { messageOf } from '../../base/errors.ts'
-import { HistoryWriter } from '../../history/happenings.ts'
+import { HistoryWriter } from '../../history/entries.ts'
 import type { ManagerTimeline } from '../../history/index.ts'
 import type { Basics, NodePart } from '../node-part.ts'
 import type { SwarmNode } from '../node/swarm.ts'

@@ -27,7 +27,7 @@ import {
   type NodeCredentials,
 } from '../../manager/rpc/index.ts'
 import type { NodeIdentity } from '../../peer/identity.ts'
-import { backupKeyBytes, sealBackup } from '../../manager/state-backup/index.ts'
+import { backupKeyBytes, sealBackup } from '../../manager/backup/state/index.ts'
 import { otherManagersOf, removeMemberRecord, type ManagerConfiguration } from './configuration.ts'
 import { HeapGrowth } from '../process/heap-growth.ts'
 import { listening } from './listening.ts'

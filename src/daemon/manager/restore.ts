@@ -9,7 +9,7 @@ import { NodeAvailability, type Cluster, type Node } from '../../../proto/gen/ob
 import { createRequest } from '../../manager/ca/authority.ts'
 import { certificateLifeMs, issuingRoot, trustRoot } from '../../manager/ca/issuance.ts'
 import { createSigner } from '../../manager/ca/service.ts'
-import { backupKeyBytes, openBackup, writeRestoredLog } from '../../manager/state-backup/index.ts'
+import { backupKeyBytes, openBackup, writeRestoredLog } from '../../manager/backup/state/index.ts'
 import { newFirstNode } from '../../manager/membership/index.ts'
 import { RotatingCredentials, type NodeCredentials } from '../../manager/rpc/index.ts'
 import { objectsIn } from '../../manager/store/index.ts'

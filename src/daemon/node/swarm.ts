@@ -28,7 +28,7 @@ import {
   roleName,
   swarmLocked,
 } from '../../manager/ca/index.ts'
-import { backupKeyBytes } from '../../manager/state-backup/index.ts'
+import { backupKeyBytes } from '../../manager/backup/state/index.ts'
 import {
   writeManagerConfiguration,
   type BootstrapRequest,

@@ -15,7 +15,7 @@ import { isWanted, newestFirst } from '../orchestrator/task-life.ts'
 import type { RaftNode } from '../raft/contract.ts'
 import { effectiveMode } from '../service-state.ts'
 import type { ReadView, Store, WriteView } from '../store/contract.ts'
-import { computeOverview, isReadOnly, toBackupFacts } from '../volume-backups/index.ts'
+import { computeOverview, isReadOnly, toBackupFacts } from '../backup/index.ts'
 
 interface StatusComponents {
   readonly store: Store

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { createRecoveryKey, derivePassword, deriveSnapshotKey, parseRecoveryKey } from '../../../src/backup/keys.ts'
 import { systemRandom } from '../../../src/base/ids.ts'
-import { backupKeyBytes } from '../../../src/manager/state-backup/index.ts'
+import { backupKeyBytes } from '../../../src/manager/backup/state/index.ts'
 
 test('a recovery key is accepted in lower case and with line breaks', () => {
   const key = createRecoveryKey(systemRandom)

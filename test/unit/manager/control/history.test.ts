@@ -7,7 +7,7 @@ import { UpdateState } from '../../../../proto/gen/objects.ts'
 import type { Happening, ServiceVersion } from '../../../../src/api-types/history.ts'
 import { FEATURE_LEVEL } from '../../../../src/base/feature-level.ts'
 import { silentLogger } from '../../../../src/base/logger.ts'
-import { HistoryRecorder, listChanges } from '../../../../src/manager/happenings/index.ts'
+import { HistoryRecorder, listChanges } from '../../../../src/manager/history/index.ts'
 import { call, startCluster } from './cluster.ts'
 
 const specWith = (container: object, replicas = 1, forceUpdate = 0): ServiceSpec =>

@@ -7,7 +7,7 @@ import { test, type TestContext } from 'node:test'
 import type { Happening, HistoryEntry } from '../../../src/api-types/history.ts'
 import { systemClock } from '../../../src/base/clock.ts'
 import { TimelineDatabase } from '../../../src/history/database.ts'
-import { HistoryWriter, readHistory, type HistoryQuery } from '../../../src/history/happenings.ts'
+import { HistoryWriter, readHistory, type HistoryQuery } from '../../../src/history/entries.ts'
 import type { NewRecord, Timeline } from '../../../src/history/index.ts'
 
 const WEB = { Service: 'web', Stack: 'shop' }

@@ -19,7 +19,7 @@ import {
 import { systemRandom } from '../../../../src/base/ids.ts'
 import { createStatusHandlers } from '../../../../src/manager/control/status.ts'
 import { createStore } from '../../../../src/manager/store/index.ts'
-import { backupHandlers, checkBackupLabels } from '../../../../src/manager/volume-backups/index.ts'
+import { backupHandlers, checkBackupLabels } from '../../../../src/manager/backup/index.ts'
 import { ManualClock } from '../../../kit/manual-clock.ts'
 import { MemoryProposer } from '../../../kit/memory-proposer.ts'
 

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { parseSchedule } from '../../../../src/manager/volume-backups/coverage.ts'
-import { parseRetention, selectKept } from '../../../../src/manager/volume-backups/retention.ts'
-import { planBackup } from '../../../../src/manager/volume-backups/timing.ts'
+import { parseSchedule } from '../../../../src/manager/backup/coverage.ts'
+import { parseRetention, selectKept } from '../../../../src/manager/backup/retention.ts'
+import { planBackup } from '../../../../src/manager/backup/timing.ts'
 
 const at = (time: string): number => Date.parse(`2027-${time}Z`)
 const show = (ms: number): string => new Date(ms).toISOString().slice(5, 16)

@@ -10,7 +10,7 @@ import {
 } from '../../../proto/gen/objects.ts'
 import { findBackupProblems, formatProblem, type BackupFacts } from '../../problems/index.ts'
 import type { Times } from '../automation/index.ts'
-import { countRestores } from '../state-backup/index.ts'
+import { countRestores } from './state/index.ts'
 import { containerOf } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import {

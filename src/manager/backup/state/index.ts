@@ -9,10 +9,10 @@
  * - Before creating a backup, the caller must confirm with a majority that this manager has all acknowledged changes
  *   (`readIndex`).
  */
-import type { Random } from '../../base/random.ts'
-import type { Member } from '../raft/contract.ts'
-import { openNodeDisk, type Disk } from '../raft/log/index.ts'
-import { SnapshotWriter } from '../raft/log/snapshot-file.ts'
+import type { Random } from '../../../base/random.ts'
+import type { Member } from '../../raft/contract.ts'
+import { openNodeDisk, type Disk } from '../../raft/log/index.ts'
+import { SnapshotWriter } from '../../raft/log/snapshot-file.ts'
 import type { OpenedBackup } from './format.ts'
 
 export { backupKeyBytes, openBackup, sealBackup, type BackupMeta, type OpenedBackup } from './format.ts'

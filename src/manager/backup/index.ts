@@ -18,7 +18,7 @@ import { failedPrecondition, invalidArgument, messageOf, notFound } from '../../
 import { BACKUPS_LEVEL, requireLevel } from '../../base/feature-level.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
 import type { Random } from '../../base/random.ts'
-import { countRestores } from '../state-backup/index.ts'
+import { countRestores } from './state/index.ts'
 import type { ReadView, Store } from '../store/index.ts'
 import { parseSchedule } from './coverage.ts'
 import { computeOverview, isReadOnly, settingsOf } from './overview.ts'
