@@ -22,7 +22,7 @@ const ENTRIES: Readonly<Record<string, string>> = {
   'overlay-thread': 'src/overlay/thread.ts',
   'metrics-thread': 'src/history/metrics/thread.ts',
   'heartbeat-thread': 'src/worker/agent/heartbeat-thread.ts',
-  'timeline-thread': 'src/history/thread.ts',
+  'history-thread': 'src/history/thread.ts',
   'log-job': 'src/history/logs/process.ts',
   'file-job': 'src/runtime/file-jobs/process.ts',
 }

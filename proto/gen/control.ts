@@ -208,15 +208,15 @@ export interface VersionSummaries {
   readonly json: string;
 }
 
-export interface Happenings {
-  readonly items: readonly Happenings_Item[];
+export interface HistoryEvents {
+  readonly items: readonly HistoryEvents_Item[];
 }
 
-export interface Happenings_Item {
+export interface HistoryEvents_Item {
   readonly atMs: number;
   /** How often it happened at once. */
   readonly count: number;
-  /** `Happening` of src/api-types/history.ts. */
+  /** `HistoryEvent` of src/api-types/history.ts. */
   readonly json: string;
 }
 
@@ -1942,22 +1942,22 @@ export const VersionSummaries = {
   },
 };
 
-function createBaseHappenings(): Happenings {
+function createBaseHistoryEvents(): HistoryEvents {
   return { items: [] };
 }
 
-export const Happenings = {
-  encode(message: Happenings, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+export const HistoryEvents = {
+  encode(message: HistoryEvents, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
     for (const v of message.items) {
-      Happenings_Item.encode(v!, writer.uint32(10).fork()).ldelim();
+      HistoryEvents_Item.encode(v!, writer.uint32(10).fork()).ldelim();
     }
     return writer;
   },
 
-  decode(input: _m0.Reader | Uint8Array, length?: number): Happenings {
+  decode(input: _m0.Reader | Uint8Array, length?: number): HistoryEvents {
     const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
     let end = length === undefined ? reader.len : reader.pos + length;
-    const message = createBaseHappenings() as any;
+    const message = createBaseHistoryEvents() as any;
     while (reader.pos < end) {
       const tag = reader.uint32();
       switch (tag >>> 3) {
@@ -1966,7 +1966,7 @@ export const Happenings = {
             break;
           }
 
-          message.items.push(Happenings_Item.decode(reader, reader.uint32()));
+          message.items.push(HistoryEvents_Item.decode(reader, reader.uint32()));
           continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
@@ -1977,22 +1977,22 @@ export const Happenings = {
     return message;
   },
 
-  create(base?: DeepPartial<Happenings>): Happenings {
-    return Happenings.fromPartial(base ?? {});
+  create(base?: DeepPartial<HistoryEvents>): HistoryEvents {
+    return HistoryEvents.fromPartial(base ?? {});
   },
-  fromPartial(object: DeepPartial<Happenings>): Happenings {
-    const message = createBaseHappenings() as any;
-    message.items = object.items?.map((e) => Happenings_Item.fromPartial(e)) || [];
+  fromPartial(object: DeepPartial<HistoryEvents>): HistoryEvents {
+    const message = createBaseHistoryEvents() as any;
+    message.items = object.items?.map((e) => HistoryEvents_Item.fromPartial(e)) || [];
     return message;
   },
 };
 
-function createBaseHappenings_Item(): Happenings_Item {
+function createBaseHistoryEvents_Item(): HistoryEvents_Item {
   return { atMs: 0, count: 0, json: "" };
 }
 
-export const Happenings_Item = {
-  encode(message: Happenings_Item, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+export const HistoryEvents_Item = {
+  encode(message: HistoryEvents_Item, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
     if (message.atMs !== 0) {
       writer.uint32(8).int64(message.atMs);
     }
@@ -2005,10 +2005,10 @@ export const Happenings_Item = {
     return writer;
   },
 
-  decode(input: _m0.Reader | Uint8Array, length?: number): Happenings_Item {
+  decode(input: _m0.Reader | Uint8Array, length?: number): HistoryEvents_Item {
     const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
     let end = length === undefined ? reader.len : reader.pos + length;
-    const message = createBaseHappenings_Item() as any;
+    const message = createBaseHistoryEvents_Item() as any;
     while (reader.pos < end) {
       const tag = reader.uint32();
       switch (tag >>> 3) {
@@ -2042,11 +2042,11 @@ export const Happenings_Item = {
     return message;
   },
 
-  create(base?: DeepPartial<Happenings_Item>): Happenings_Item {
-    return Happenings_Item.fromPartial(base ?? {});
+  create(base?: DeepPartial<HistoryEvents_Item>): HistoryEvents_Item {
+    return HistoryEvents_Item.fromPartial(base ?? {});
   },
-  fromPartial(object: DeepPartial<Happenings_Item>): Happenings_Item {
-    const message = createBaseHappenings_Item() as any;
+  fromPartial(object: DeepPartial<HistoryEvents_Item>): HistoryEvents_Item {
+    const message = createBaseHistoryEvents_Item() as any;
     message.atMs = object.atMs ?? 0;
     message.count = object.count ?? 0;
     message.json = object.json ?? "";
@@ -6238,8 +6238,8 @@ export const ControlService = {
     responseStream: true,
     requestSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
     requestDeserialize: (value: Buffer) => Empty.decode(value),
-    responseSerialize: (value: Happenings) => Buffer.from(Happenings.encode(value).finish()),
-    responseDeserialize: (value: Buffer) => Happenings.decode(value),
+    responseSerialize: (value: HistoryEvents) => Buffer.from(HistoryEvents.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => HistoryEvents.decode(value),
   },
   logs: {
     path: "/essaim.v1.Control/Logs",
@@ -6337,7 +6337,7 @@ export interface ControlServer extends UntypedServiceImplementation {
   findContainer: handleUnaryCall<FindContainerRequest, Task>;
   watch: handleServerStreamingCall<WatchRequest, WatchEvent>;
   /** Only for the essaimd of this manager's machine. */
-  watchHappenings: handleServerStreamingCall<Empty, Happenings>;
+  watchHappenings: handleServerStreamingCall<Empty, HistoryEvents>;
   logs: handleServerStreamingCall<LogsRequest, LogsReply>;
 }
 
@@ -7368,12 +7368,12 @@ export interface ControlClient extends Client {
   watch(request: WatchRequest, options?: Partial<CallOptions>): ClientReadableStream<WatchEvent>;
   watch(request: WatchRequest, metadata?: Metadata, options?: Partial<CallOptions>): ClientReadableStream<WatchEvent>;
   /** Only for the essaimd of this manager's machine. */
-  watchHappenings(request: Empty, options?: Partial<CallOptions>): ClientReadableStream<Happenings>;
+  watchHappenings(request: Empty, options?: Partial<CallOptions>): ClientReadableStream<HistoryEvents>;
   watchHappenings(
     request: Empty,
     metadata?: Metadata,
     options?: Partial<CallOptions>,
-  ): ClientReadableStream<Happenings>;
+  ): ClientReadableStream<HistoryEvents>;
   logs(request: LogsRequest, options?: Partial<CallOptions>): ClientReadableStream<LogsReply>;
   logs(request: LogsRequest, metadata?: Metadata, options?: Partial<CallOptions>): ClientReadableStream<LogsReply>;
 }

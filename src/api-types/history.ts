@@ -46,7 +46,7 @@ export interface FieldChange {
 }
 
 /** One thing that happened. */
-export interface Happening {
+export interface HistoryEvent {
   readonly Kind: HistoryKind
   readonly Level: HistoryLevel
   /** One sentence, without a full stop: "anna updated shop_web to version 4". */
@@ -65,8 +65,8 @@ export interface Happening {
   readonly Logs?: readonly string[]
 }
 
-/** A happening with its repetitions. `Node`, `Task` and `Logs` are those of the first one. */
-export interface HistoryEntry extends Happening {
+/** An event with its repetitions. `Node`, `Task` and `Logs` are those of the first one. */
+export interface HistoryEntry extends HistoryEvent {
   /** When it first happened, in RFC 3339. */
   readonly Time: string
   readonly LastTime: string
@@ -87,7 +87,7 @@ export interface ServiceVersion {
   /** Counts from 1. */
   readonly Number: number
   readonly Time: string
-  /** '' as in `Happening`. */
+  /** '' as in `HistoryEvent`. */
   readonly User: string
   /** Such as "created", "updated", "image updated automatically" or "rolled back to version 3". */
   readonly Cause: string

@@ -107,7 +107,7 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
   const clusterEvents = cluster.createClusterEvents(basics, { bus, control, swarm, globalNetworks })
   const usage = createUsagePart(basics, { control, peers, swarm, engine, proxy, disk })
   const metrics = cluster.createMetrics(basics, { machine, bus, engine, swarm, ofCluster: () => usage.prometheus() })
-  const timeline = cluster.createTimeline(basics, { swarm, peers })
+  const historyStore = cluster.createHistoryStore(basics, { swarm, peers })
   const logs = createLogPart(basics, { control, peers, engine })
   const backups = createBackupPart(basics, {
     control,
@@ -135,7 +135,7 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
     clusterEvents,
     usage,
     metrics,
-    createHistoryPart(basics, { control, swarm, timeline }),
+    createHistoryPart(basics, { control, swarm, historyStore }),
     logs,
     backups,
     cluster.createNodeRoutes(basics, { machine, node, peers, images, engine, proxy }),
@@ -169,7 +169,7 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
     control,
     peers,
     metrics,
-    timeline,
+    historyStore,
     clusterLogs: logs.cluster,
   })
 

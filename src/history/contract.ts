@@ -1,4 +1,4 @@
-/** What the parts of a manager see of the timeline. */
+/** What the parts of a manager see of the history store. */
 
 export interface NewRecord {
   /** The type of `data`, such as `audit`. Readers must skip kinds that they do not know. */
@@ -16,7 +16,7 @@ export interface NewRecord {
   readonly keepMs?: number
 }
 
-export interface TimelineRecord extends Required<NewRecord> {
+export interface HistoryRecord extends Required<NewRecord> {
   /** Id of the file in which the record was first stored. */
   readonly origin: string
   /** Grows with each record of the origin. */
@@ -24,7 +24,7 @@ export interface TimelineRecord extends Required<NewRecord> {
 }
 
 /** A record must match every field that is set, and one value of each list. */
-export interface TimelineQuery {
+export interface RecordQuery {
   readonly kinds?: readonly string[] | undefined
   readonly subjects?: readonly string[] | undefined
   readonly stacks?: readonly string[] | undefined
@@ -39,14 +39,14 @@ export interface TimelineQuery {
   readonly limit: number
 }
 
-export interface TimelineAnswer {
+export interface RecordAnswer {
   /** Oldest first. */
-  readonly records: readonly TimelineRecord[]
+  readonly records: readonly HistoryRecord[]
   /** Whether a limit has left out older records. */
   readonly isTruncated: boolean
 }
 
-export interface Timeline {
+export interface HistoryStore {
   /** Stores a record soon. Never throws. Does nothing unless this node is a manager. */
   add(record: NewRecord): void
   /**
@@ -54,7 +54,7 @@ export interface Timeline {
    *
    * @throws unavailable `not-a-manager`, `timeline-failed`
    */
-  query(query: TimelineQuery): Promise<TimelineAnswer>
+  query(query: RecordQuery): Promise<RecordAnswer>
 }
 
 /** Half of what fits into one call between nodes. */

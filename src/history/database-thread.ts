@@ -34,7 +34,7 @@ export class DatabaseThread<Database extends Methods<Database>, Settings extends
   #worker: Worker | undefined
   #wasCalled = false
 
-  /** @param name such as `timeline` */
+  /** @param name such as `history` */
   constructor(name: string, url: URL, settings: Settings) {
     this.#name = name
     this.#url = url

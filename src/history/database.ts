@@ -1,4 +1,4 @@
-/** The SQLite file of the timeline. All calls block, so only `thread.ts` uses it. */
+/** The SQLite file of the history store. All calls block, so only `thread.ts` uses it. */
 import { randomBytes } from 'node:crypto'
 import { mkdirSync, renameSync, rmSync } from 'node:fs'
 import { dirname } from 'node:path'
@@ -10,9 +10,9 @@ import {
   MAX_RECORD_BYTES,
   type NewRecord,
   type CopyProgress,
-  type TimelineAnswer,
-  type TimelineQuery,
-  type TimelineRecord,
+  type RecordAnswer,
+  type RecordQuery,
+  type HistoryRecord,
 } from './contract.ts'
 import { enableShrinking } from './sqlite.ts'
 
@@ -39,17 +39,17 @@ const SIZE_CHECKS = 100
 /** The previous thread may still be closing the file. */
 const LOCK_TIMEOUT_MS = 5_000
 
-type Row = Omit<TimelineRecord, 'data'> & { readonly data: string }
-const toRecord = (row: Row): TimelineRecord => ({ ...row, data: JSON.parse(row.data) as unknown })
+type Row = Omit<HistoryRecord, 'data'> & { readonly data: string }
+const toRecord = (row: Row): HistoryRecord => ({ ...row, data: JSON.parse(row.data) as unknown })
 const sizeOf = (record: unknown): number => Buffer.byteLength(JSON.stringify(record))
 
-export interface TimelineSettings {
+export interface HistorySettings {
   readonly path: string
   /** Limit for the records as JSON. With its indexes, the file is up to twice as large. */
   readonly maxBytes: number
 }
 
-export class TimelineDatabase {
+export class HistoryDatabase {
   readonly #db: DatabaseSync
   readonly #origin: string
   readonly #maxBytes: number
@@ -83,7 +83,7 @@ export class TimelineDatabase {
   }
 
   /** Stores what `missing` has returned on another node. Records that were chosen for an earlier file would leave a gap. */
-  receive(forOrigin: string, records: readonly TimelineRecord[]): CopyProgress {
+  receive(forOrigin: string, records: readonly HistoryRecord[]): CopyProgress {
     if (forOrigin === this.#origin) this.#insert(records)
     return this.progress()
   }
@@ -94,9 +94,9 @@ export class TimelineDatabase {
   }
 
   /** Returns the next records that another file lacks, as many as fit into one call between nodes. */
-  missing({ sequences }: CopyProgress): readonly TimelineRecord[] {
+  missing({ sequences }: CopyProgress): readonly HistoryRecord[] {
     const after = this.#db.prepare(`SELECT ${COLUMNS} FROM records WHERE origin = ? AND sequence > ? ORDER BY sequence`)
-    const records: TimelineRecord[] = []
+    const records: HistoryRecord[] = []
     let bytes = 0
     for (const origin of Object.keys(this.progress().sequences)) {
       for (const row of after.iterate(origin, sequences[origin] ?? 0)) {
@@ -107,7 +107,7 @@ export class TimelineDatabase {
     return records
   }
 
-  query(query: TimelineQuery): TimelineAnswer {
+  query(query: RecordQuery): RecordAnswer {
     const { kinds, subjects, stacks, users, nodes, visibleStacks, sinceMs, untilMs, limit } = query
     const isListed = 'IN (SELECT value FROM json_each(?))'
     const lists = Object.entries({
@@ -123,7 +123,7 @@ export class TimelineDatabase {
       `SELECT ${COLUMNS}, bytes FROM records WHERE ${conditions} ORDER BY atMs DESC, sequence DESC`,
     )
     const parameters = lists.map(([, values]) => JSON.stringify(values))
-    const records: TimelineRecord[] = []
+    const records: HistoryRecord[] = []
     let total = 0
     for (const { bytes, ...row } of select.iterate(sinceMs ?? 0, untilMs ?? Number.MAX_SAFE_INTEGER, ...parameters)) {
       total += Number(bytes)
@@ -146,7 +146,7 @@ export class TimelineDatabase {
     this.#db.close()
   }
 
-  #insert(records: readonly TimelineRecord[]): void {
+  #insert(records: readonly HistoryRecord[]): void {
     if (records.length === 0) return
     const advance = this.#db.prepare(
       'INSERT INTO progress VALUES (:origin, :sequence) ON CONFLICT DO UPDATE SET sequence = :sequence WHERE sequence < :sequence',

@@ -1,27 +1,27 @@
-/** Stores happenings in the timeline, and reads them with their repetitions folded. */
+/** Stores events in the history store, and reads them with their repetitions folded. */
 import { HISTORY_LEVELS } from '../api-types/history.ts'
-import type { Happening, History, HistoryEntry, HistoryLevel } from '../api-types/history.ts'
+import type { HistoryEvent, History, HistoryEntry, HistoryLevel } from '../api-types/history.ts'
 import type { Clock } from '../base/clock.ts'
 import { RateLimit } from '../base/rate-limit.ts'
-import { MAX_QUERY_RECORDS, type Timeline, type TimelineQuery, type TimelineRecord } from './contract.ts'
+import { MAX_QUERY_RECORDS, type HistoryStore, type RecordQuery, type HistoryRecord } from './contract.ts'
 
 /**
  * Frequent repetitions are a kind of their own. Queries and the size of the file are limited for each kind, so a crash
  * loop pushes out neither its first failure nor the deployment that caused it.
  */
 const KINDS = { first: 'history', repeated: 'history-repeat' } as const
-/** After a longer pause, a happening starts a new entry. Hourly backups and jobs are folded. */
+/** After a longer pause, an event starts a new entry. Hourly backups and jobs are folded. */
 const MAX_PAUSE_MS = 90 * 60_000
 /** Further failures are stored without their lines. */
 const MAX_LOG_READS = 16
 /** An entry names no further nodes. A hostile worker can take a new name for each failure. */
 const MAX_NODES = 100
 
-type Stored = Happening & { readonly Count: number }
+type Stored = HistoryEvent & { readonly Count: number }
 
 export interface HistoryWriterComponents {
   readonly clock: Clock
-  readonly timeline: Pick<Timeline, 'add'>
+  readonly historyStore: Pick<HistoryStore, 'add'>
   /** Returns the last lines of a task within a few seconds. Never rejects. */
   readLastLines(taskId: string): Promise<readonly string[]>
 }
@@ -38,18 +38,18 @@ export class HistoryWriter {
     this.#firsts = new RateLimit(components, { perSecond: 1 / 3_600, burst: 3, maxKeys: 2_000 })
   }
 
-  add(happening: Happening, atMs: number, count: number): void {
-    const { timeline, readLastLines } = this.#components
-    const { Kind, Task, Service = '', Stack = '', User = '' } = happening
-    if (isDeployment(happening)) this.#noteDeployment(Service, atMs)
-    const key = `${this.#deployedAtMs.get(Service) ?? 0} ${toFoldKey(happening)}`
-    const isFirst = isDeployment(happening) || this.#firsts.take(key)
+  add(event: HistoryEvent, atMs: number, count: number): void {
+    const { historyStore, readLastLines } = this.#components
+    const { Kind, Task, Service = '', Stack = '', User = '' } = event
+    if (isDeployment(event)) this.#noteDeployment(Service, atMs)
+    const key = `${this.#deployedAtMs.get(Service) ?? 0} ${toFoldKey(event)}`
+    const isFirst = isDeployment(event) || this.#firsts.take(key)
     const store = (Logs: readonly string[]): void => {
-      const data: Stored = { ...happening, Count: count, ...(Logs.length > 0 && { Logs }) }
+      const data: Stored = { ...event, Count: count, ...(Logs.length > 0 && { Logs }) }
       const kind = isFirst ? KINDS.first : KINDS.repeated
-      timeline.add({ kind, subject: toSubject(happening), stack: Stack, user: User, atMs, data })
+      historyStore.add({ kind, subject: toSubject(event), stack: Stack, user: User, atMs, data })
     }
-    const wantsLogs = isFirst && happening.Level !== 'info' && (Kind === 'failure' || Kind === 'exit')
+    const wantsLogs = isFirst && event.Level !== 'info' && (Kind === 'failure' || Kind === 'exit')
     if (!wantsLogs || Task === undefined || this.#reading.size >= MAX_LOG_READS) store([])
     else {
       const reading: Promise<void> = readLastLines(Task)
@@ -59,7 +59,7 @@ export class HistoryWriter {
     }
   }
 
-  /** Resolves when all happenings so far have been passed to the timeline. */
+  /** Resolves when all events so far have been passed to the history store. */
   async settle(): Promise<void> {
     await Promise.all(this.#reading)
   }
@@ -74,17 +74,17 @@ export class HistoryWriter {
   }
 }
 
-const isDeployment = ({ Kind }: Happening): boolean => Kind === 'deploy' || Kind === 'rollback'
+const isDeployment = ({ Kind }: HistoryEvent): boolean => Kind === 'deploy' || Kind === 'rollback'
 
-function toSubject({ Service, Volume, Node }: Happening): string {
+function toSubject({ Service, Volume, Node }: HistoryEvent): string {
   if (Service !== undefined) return `service/${Service}`
   if (Volume !== undefined) return `volume/${Volume}`
   return Node === undefined ? 'cluster' : `node/${Node}`
 }
 
 /** Errors may contain the id of their task or container. */
-const toFoldKey = (happening: Happening): string =>
-  `${toSubject(happening)} ${happening.Stack ?? ''} ${happening.User ?? ''} ${happening.Text.replaceAll(/[a-z\d]{25,}/g, '')}`
+const toFoldKey = (event: HistoryEvent): string =>
+  `${toSubject(event)} ${event.Stack ?? ''} ${event.User ?? ''} ${event.Text.replaceAll(/[a-z\d]{25,}/g, '')}`
 
 export interface HistoryQuery {
   /** An entry must concern one of these, if any is set. */
@@ -98,13 +98,13 @@ export interface HistoryQuery {
   readonly visibleStacks: readonly string[] | undefined
 }
 
-/** @throws the errors of `Timeline.query` */
-export async function readHistory(timeline: Pick<Timeline, 'query'>, query: HistoryQuery): Promise<History> {
+/** @throws the errors of `HistoryStore.query` */
+export async function readHistory(historyStore: Pick<HistoryStore, 'query'>, query: HistoryQuery): Promise<History> {
   const { sinceMs, untilMs, level, tail, visibleStacks } = query
   const range = { sinceMs, untilMs, visibleStacks, limit: MAX_QUERY_RECORDS }
   const parts = await Promise.all(
     toSelections(query.about).flatMap((selection) =>
-      Object.values(KINDS).map((kind) => timeline.query({ ...range, ...selection, kinds: [kind] })),
+      Object.values(KINDS).map((kind) => historyStore.query({ ...range, ...selection, kinds: [kind] })),
     ),
   )
   const found = parts.flatMap((part) => part.records)
@@ -118,14 +118,14 @@ export async function readHistory(timeline: Pick<Timeline, 'query'>, query: Hist
   const Entries = entries
     .filter((entry) => newest.has(entry))
     .map((entry) => (query.isAdmin ? entry : withoutSettings(entry)))
-  return { Entries: await withRemovers(timeline, Entries), Truncated }
+  return { Entries: await withRemovers(historyStore, Entries), Truncated }
 }
 
 /** The reason of these failures may name the target of backups or the DNS provider, which only admins may know. */
 const withoutSettings = (entry: HistoryEntry): HistoryEntry =>
   entry.Kind === 'backup' || entry.Kind === 'certificate' ? { ...entry, Text: entry.Text.replace(/: .*/, '') } : entry
 
-function toSelections({ service, stack, node, volume }: HistoryQuery['about']): readonly Partial<TimelineQuery>[] {
+function toSelections({ service, stack, node, volume }: HistoryQuery['about']): readonly Partial<RecordQuery>[] {
   const subjects = [...(service ? [`service/${service}`] : []), ...(volume ? [`volume/${volume}`] : [])]
   const selections = [
     ...(subjects.length > 0 ? [{ subjects }] : []),
@@ -137,11 +137,11 @@ function toSelections({ service, stack, node, volume }: HistoryQuery['about']): 
 
 /**
  * Failures of tasks, backups and certificates are folded with earlier ones, until their service is deployed again.
- * Other happenings are states, such as down and back. They are folded only if nothing lies between them.
+ * Other events are states, such as down and back. They are folded only if nothing lies between them.
  */
-const RECURRING: readonly Happening['Kind'][] = ['failure', 'exit', 'wait', 'move', 'backup', 'certificate']
+const RECURRING: readonly HistoryEvent['Kind'][] = ['failure', 'exit', 'wait', 'move', 'backup', 'certificate']
 
-function fold(records: readonly TimelineRecord[]): readonly HistoryEntry[] {
+function fold(records: readonly HistoryRecord[]): readonly HistoryEntry[] {
   const entries: HistoryEntry[] = []
   /** By subject and fold key: the index of the entry that takes repetitions. */
   const open = new Map<string, Map<string, number>>()
@@ -172,7 +172,7 @@ const MAX_REMOVAL_SKEW_MS = 5_000
 
 /** A removed service cannot say who removed it. The audit log can, whenever the cluster has users. */
 async function withRemovers(
-  timeline: Pick<Timeline, 'query'>,
+  historyStore: Pick<HistoryStore, 'query'>,
   entries: readonly HistoryEntry[],
 ): Promise<readonly HistoryEntry[]> {
   const isRemoval = ({ Service = '', Text }: HistoryEntry): boolean => Text === `${Service} was removed`
@@ -180,7 +180,7 @@ async function withRemovers(
   if (removals[0] === undefined) return entries
   const sinceMs = Date.parse(removals[0].Time) - MAX_REMOVAL_SKEW_MS
   const subjects = removals.map(toSubject)
-  const audit = await timeline.query({ kinds: ['audit'], subjects, sinceMs, limit: MAX_QUERY_RECORDS })
+  const audit = await historyStore.query({ kinds: ['audit'], subjects, sinceMs, limit: MAX_QUERY_RECORDS })
   const requests = audit.records.filter(({ data }) => (data as { Action?: string }).Action === 'service remove')
   return entries.map((entry) => {
     if (!isRemoval(entry)) return entry

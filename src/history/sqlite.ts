@@ -1,4 +1,4 @@
-/** What the SQLite files of the timeline and of the metrics have in common. */
+/** What the SQLite files of the history store and of the metrics have in common. */
 import type { DatabaseSync } from 'node:sqlite'
 
 const SQLITE_CORRUPT = 11

@@ -11,15 +11,15 @@ import {
   MAX_RECORD_BYTES,
   type NewRecord,
   type CopyProgress,
-  type Timeline,
-  type TimelineAnswer,
-  type TimelineQuery,
-  type TimelineRecord,
+  type HistoryStore,
+  type RecordAnswer,
+  type RecordQuery,
+  type HistoryRecord,
 } from './contract.ts'
 import { DatabaseThread } from './database-thread.ts'
-import type { TimelineDatabase, TimelineSettings } from './database.ts'
+import type { HistoryDatabase, HistorySettings } from './database.ts'
 
-export interface TimelineComponents {
+export interface HistoryStoreComponents {
   readonly clock: Clock
   readonly logger: Logger
   readonly peers: Pick<Peers, 'call' | 'onCall' | 'managers'>
@@ -27,7 +27,7 @@ export interface TimelineComponents {
   manager(): { readonly clusterId: string; readonly nodeId: string } | undefined
 }
 
-export interface TimelineOptions {
+export interface HistoryStoreOptions {
   readonly folder: string
   readonly threadUrl: URL
   readonly maxBytes?: number
@@ -46,9 +46,9 @@ const MAX_UNSAVED_RECORDS = 2_000
 /** A warning that never ended would keep the node's alert open, and so hide its later faults. */
 const LOSS_WARNING_MS = 3_600_000
 
-export class ManagerTimeline implements Timeline {
-  readonly #components: TimelineComponents
-  readonly #options: TimelineOptions
+export class ManagerHistoryStore implements HistoryStore {
+  readonly #components: HistoryStoreComponents
+  readonly #options: HistoryStoreOptions
   readonly #saving: ReconcileLoop
   /** One loop for each other manager, so that a silent one does not delay the rest. */
   readonly #copying = new Map<string, ReconcileLoop>()
@@ -56,18 +56,18 @@ export class ManagerTimeline implements Timeline {
   /** Results since the file last changed. The managers compare their files all the time, which must not need the thread. */
   readonly #remembered = new Map<string, unknown>()
   #lastSave: Promise<void> = Promise.resolve()
-  #database: DatabaseThread<TimelineDatabase, TimelineSettings> | undefined
+  #database: DatabaseThread<HistoryDatabase, HistorySettings> | undefined
   #nextExpiryMs = 0
   #nextIdleCheckMs = 0
   #lostRecords = 0
   #lastLossMs = -Infinity
   #isStopped = false
 
-  constructor(components: TimelineComponents, options: TimelineOptions) {
+  constructor(components: HistoryStoreComponents, options: HistoryStoreOptions) {
     this.#components = components
     this.#options = options
     this.#saving = new ReconcileLoop(components, {
-      failed: 'the timeline cannot be written',
+      failed: 'the history store cannot be written',
       periodMs: options.periodMs ?? DEFAULT_PERIOD_MS,
       round: () => this.#round(),
     })
@@ -96,10 +96,10 @@ export class ManagerTimeline implements Timeline {
     return [
       ...(this.#saving.failure === ''
         ? []
-        : [`The timeline and the audit log are not written: ${this.#saving.failure}`]),
+        : [`The history store and the audit log are not written: ${this.#saving.failure}`]),
       ...(this.#components.clock.monotonicMs() - this.#lastLossMs > LOSS_WARNING_MS
         ? []
-        : [`The timeline has lost ${this.#lostRecords} records since essaimd started`]),
+        : [`The history store has lost ${this.#lostRecords} records since essaimd started`]),
     ]
   }
 
@@ -115,7 +115,7 @@ export class ManagerTimeline implements Timeline {
     this.#saving.kick()
   }
 
-  async query(query: TimelineQuery): Promise<TimelineAnswer> {
+  async query(query: RecordQuery): Promise<RecordAnswer> {
     // On a full disk, the older records can still be read.
     await this.#save().catch(() => undefined)
     try {
@@ -142,14 +142,14 @@ export class ManagerTimeline implements Timeline {
     return clusterId && join(this.#options.folder, `${clusterId}.sqlite`)
   }
 
-  #open(): DatabaseThread<TimelineDatabase, TimelineSettings> {
+  #open(): DatabaseThread<HistoryDatabase, HistorySettings> {
     const path = this.#path()
-    if (path === undefined) throw unavailable('not-a-manager', 'only managers keep the timeline: ask one of them')
+    if (path === undefined) throw unavailable('not-a-manager', 'only managers keep the history store: ask one of them')
     if (this.#database?.settings.path !== path) {
       void this.#database?.stop()
       this.#remembered.clear()
       const { threadUrl, maxBytes = DEFAULT_MAX_BYTES } = this.#options
-      this.#database = new DatabaseThread('timeline', threadUrl, { path, maxBytes })
+      this.#database = new DatabaseThread('history', threadUrl, { path, maxBytes })
     }
     return this.#database
   }
@@ -207,12 +207,12 @@ export class ManagerTimeline implements Timeline {
       } while (request.records.length > 0)
     }
     return new ReconcileLoop(this.#components, {
-      failed: 'the timeline cannot be copied',
+      failed: 'the history store cannot be copied',
       periodMs: EXPIRY_PERIOD_MS,
       // Managers are often down or of an earlier build, which other messages report. The next round tries again.
       round: (signal) =>
         copy(signal).catch((error: unknown) =>
-          logger.debug({ nodeId, reason: messageOf(error) }, 'timeline not copied'),
+          logger.debug({ nodeId, reason: messageOf(error) }, 'historyStore not copied'),
         ),
     })
   }
@@ -220,10 +220,10 @@ export class ManagerTimeline implements Timeline {
 
 interface Copy {
   readonly forOrigin: string
-  readonly records: readonly TimelineRecord[]
+  readonly records: readonly HistoryRecord[]
 }
 
-function isRecord(value: Partial<TimelineRecord> | null): boolean {
+function isRecord(value: Partial<HistoryRecord> | null): boolean {
   const { origin, kind, subject, stack, user, sequence, atMs, keepMs, data } = value ?? {}
   const hasNumbers = Number.isSafeInteger(sequence) && [atMs, keepMs].every(isNumber)
   return hasNumbers && [origin, kind, subject, stack, user].every(isText) && data !== undefined
@@ -232,11 +232,11 @@ function isRecord(value: Partial<TimelineRecord> | null): boolean {
 function parseCopy(request: unknown): Copy {
   const { forOrigin, records } = (request ?? {}) as Partial<Copy>
   if (isText(forOrigin) && Array.isArray(records) && records.every(isRecord)) return request as Copy
-  throw invalidArgument('bad-records', 'the records of the timeline are malformed')
+  throw invalidArgument('bad-records', 'the records of the history store are malformed')
 }
 
 function parseProgress(reply: unknown): CopyProgress {
   const { origin, sequences } = (reply ?? {}) as Partial<CopyProgress>
   if (isText(origin) && mapOf(isNumber)(sequences)) return reply as CopyProgress
-  throw invalidArgument('bad-progress', 'the progress of the timeline is malformed')
+  throw invalidArgument('bad-progress', 'the progress of the history store is malformed')
 }

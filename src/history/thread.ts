@@ -2,16 +2,16 @@
 import { parentPort, workerData } from 'node:worker_threads'
 import { messageOf } from '../base/errors.ts'
 import type { DatabaseCall, DatabaseReply } from './database-thread.ts'
-import { setAside, TimelineDatabase, type TimelineSettings } from './database.ts'
+import { setAside, HistoryDatabase, type HistorySettings } from './database.ts'
 import { isDamage } from './sqlite.ts'
 
-let database: TimelineDatabase | undefined
+let database: HistoryDatabase | undefined
 
 function run({ name, parameters }: DatabaseCall): DatabaseReply {
-  const { path, maxBytes } = workerData as TimelineSettings
+  const { path, maxBytes } = workerData as HistorySettings
   try {
-    database ??= new TimelineDatabase(path, maxBytes)
-    return { result: Reflect.apply(database[name as keyof TimelineDatabase], database, parameters) as unknown }
+    database ??= new HistoryDatabase(path, maxBytes)
+    return { result: Reflect.apply(database[name as keyof HistoryDatabase], database, parameters) as unknown }
   } catch (error) {
     if (!isDamage(error)) return { error: messageOf(error) }
     database?.close()

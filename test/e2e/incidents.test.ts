@@ -29,7 +29,7 @@ const INCIDENTS: Readonly<Record<string, RegExp>> = {
 }
 
 /** The rollback is over when it has succeeded, so only the history names it. */
-const HAPPENINGS = [
+const EXPECTED_EVENTS = [
   /greedy.* failed: it ran out of memory/,
   /crasher.* failed: it exited with status 3[^]*cannot reach the database/,
   /released was rolled back/,
@@ -174,7 +174,7 @@ test('status names the cause of each incident in words, and each sends an alert'
   await w1.host.run(['fallocate', '-l', '96M', join(w1.dataRoot, 'ballast')])
   // m1 has led so far. It sends the first alerts, and the next leader must not send them under new ids.
   await waitForAlerts(Object.keys(INCIDENTS).filter((name) => name !== 'm1'))
-  await waitForHistory(HAPPENINGS)
+  await waitForHistory(EXPECTED_EVENTS)
   await m1.host.kill()
   await waitForAlerts(['m1'])
   assert.deepEqual(alerted.keys().find(({ Kind }) => Kind === 'node-down')?.Services, ['db'])
@@ -190,7 +190,7 @@ test('after a restart of all daemons, status and history still name each cause',
   await Promise.all([m2, m3, w1].map((host) => host.killDaemon('SIGTERM')))
   await Promise.all([m2, m3, w1].map((host) => host.startDaemon()))
   await waitForIncidents()
-  await waitForHistory([...HAPPENINGS, /m1 went down/])
+  await waitForHistory([...EXPECTED_EVENTS, /m1 went down/])
 })
 
 test('when the causes are removed, each incident has had one alert and one recovery with the same id', async () => {

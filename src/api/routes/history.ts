@@ -4,16 +4,16 @@ import { HISTORY_LEVELS } from '../../api-types/history.ts'
 import { invalidArgument } from '../../base/errors.ts'
 import { MAX_QUERY_RECORDS } from '../../history/contract.ts'
 import { readHistory, type HistoryQuery } from '../../history/entries.ts'
-import type { Timeline } from '../../history/index.ts'
+import type { HistoryStore } from '../../history/index.ts'
 import type { ApiRoute, Query, RouteContext } from '../route.ts'
 import { parseInstant } from './system.ts'
 
 const DEFAULT_RANGE_MS = 24 * 3_600_000
 const DEFAULT_ENTRIES = 200
 
-export function historyRoutes(deps: { readonly timeline: Timeline; now(): number }): readonly ApiRoute[] {
+export function historyRoutes(deps: { readonly historyStore: HistoryStore; now(): number }): readonly ApiRoute[] {
   const handle = async (ctx: RouteContext): Promise<void> =>
-    ctx.json(200, await readHistory(deps.timeline, parseQuery(ctx, deps.now())))
+    ctx.json(200, await readHistory(deps.historyStore, parseQuery(ctx, deps.now())))
   return [{ method: 'GET', path: '/history', role: 'viewer', handle }]
 }
 

@@ -12,7 +12,7 @@ import {
 import type { UserCertificateReply, UserCertificateRequest } from '../../api-types/users.ts'
 import { invalidArgument, notFound } from '../../base/errors.ts'
 import { MAX_QUERY_RECORDS } from '../../history/contract.ts'
-import type { Timeline } from '../../history/index.ts'
+import type { HistoryStore } from '../../history/index.ts'
 import type { ControlClient } from '../control-client.ts'
 import { readBody } from '../fields/index.ts'
 import type { ApiRoute, RouteContext } from '../route.ts'
@@ -21,7 +21,7 @@ import { parseInstant } from './system.ts'
 
 export interface UserRouteDeps {
   readonly control: ControlClient
-  readonly timeline: Pick<Timeline, 'query'>
+  readonly historyStore: Pick<HistoryStore, 'query'>
   /** Resolves when this manager has applied the last change. Returns why it does not serve users, or ''. */
   settle(): Promise<string>
   /** Returns this node's advertised address. */
@@ -141,7 +141,7 @@ async function remove(ctx: RouteContext, { control, settle }: UserRouteDeps): Pr
   return {}
 }
 
-async function audit({ query }: RouteContext, { timeline, now }: UserRouteDeps): Promise<readonly AuditEntry[]> {
+async function audit({ query }: RouteContext, { historyStore, now }: UserRouteDeps): Promise<readonly AuditEntry[]> {
   const limit = query.integer('tail') ?? DEFAULT_AUDIT_ENTRIES
   if (limit < 1 || limit > MAX_QUERY_RECORDS)
     throw invalidArgument('bad-parameter', `parameter "tail" must be from 1 to ${MAX_QUERY_RECORDS}`)
@@ -150,7 +150,7 @@ async function audit({ query }: RouteContext, { timeline, now }: UserRouteDeps):
     return instantNs && instantNs / 1e6
   })
   const users = query.has('user') ? query.all('user') : undefined
-  const { records } = await timeline.query({ kinds: ['audit', 'audit-failure'], users, sinceMs, untilMs, limit })
+  const { records } = await historyStore.query({ kinds: ['audit', 'audit-failure'], users, sinceMs, untilMs, limit })
   return records.map(({ atMs, user, data }) => ({
     ...(data as AuditEntry),
     Time: new Date(atMs).toISOString(),

@@ -1,11 +1,11 @@
 /** Stores what this node's manager reports while it leads (`src/manager/history`), and serves `GET /history`. */
 import { stripVTControlCharacters } from 'node:util'
-import type { Happening } from '../../api-types/history.ts'
+import type { HistoryEvent } from '../../api-types/history.ts'
 import type { ControlClient } from '../../api/control-client.ts'
 import { historyRoutes } from '../../api/routes/history.ts'
 import { messageOf } from '../../base/errors.ts'
 import { HistoryWriter } from '../../history/entries.ts'
-import type { ManagerTimeline } from '../../history/index.ts'
+import type { ManagerHistoryStore } from '../../history/index.ts'
 import type { Basics, NodePart } from '../node-part.ts'
 import type { SwarmNode } from '../node/swarm.ts'
 import { answerLoop } from '../queries/answer-loop.ts'
@@ -18,11 +18,11 @@ const LOG_TIMEOUT_MS = 15_000
 interface HistoryNeeds {
   readonly control: ControlClient
   readonly swarm: SwarmNode
-  /** This part starts and stops it, so that it takes the last happenings. */
-  readonly timeline: ManagerTimeline
+  /** This part starts and stops it, so that it takes the last events. */
+  readonly historyStore: ManagerHistoryStore
 }
 
-export function createHistoryPart({ clock, logger }: Basics, { control, swarm, timeline }: HistoryNeeds): NodePart {
+export function createHistoryPart({ clock, logger }: Basics, { control, swarm, historyStore }: HistoryNeeds): NodePart {
   const stopping = new AbortController()
   const readLastLines = async (taskId: string): Promise<readonly string[]> => {
     const options = { follow: false, stdout: true, stderr: true, tail: LAST_LINES, sinceMs: 0, untilMs: 0 }
@@ -36,29 +36,29 @@ export function createHistoryPart({ clock, logger }: Basics, { control, swarm, t
     }
     return lines
   }
-  const writer = new HistoryWriter({ clock, timeline, readLastLines })
+  const writer = new HistoryWriter({ clock, historyStore, readLastLines })
   const loop = answerLoop(
     { clock, logger, isManager: () => swarm.status().manager },
     {
-      name: 'happenings',
+      name: 'history',
       watch: (signal) => control.watchHappenings({}, signal),
       async answer({ items }) {
-        for (const { json, atMs, count } of items) writer.add(JSON.parse(json) as Happening, atMs, count)
+        for (const { json, atMs, count } of items) writer.add(JSON.parse(json) as HistoryEvent, atMs, count)
       },
     },
   )
   return {
-    routes: historyRoutes({ timeline, now: () => clock.wallMs() }),
-    warnings: () => timeline.warnings(),
+    routes: historyRoutes({ historyStore, now: () => clock.wallMs() }),
+    warnings: () => historyStore.warnings(),
     start() {
-      timeline.start()
+      historyStore.start()
       loop.kick()
     },
     async stop() {
       stopping.abort(new Error('essaimd stops'))
       await loop.stop()
       await writer.settle()
-      await timeline.stop()
+      await historyStore.stop()
     },
   }
 }

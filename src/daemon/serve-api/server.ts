@@ -2,7 +2,7 @@
 import type { ControlClient } from '../../api/control-client.ts'
 import type { ApiRoute } from '../../api/route.ts'
 import { API_LIMITS, createApiServer, type ApiServer } from '../../api/server.ts'
-import type { Timeline } from '../../history/index.ts'
+import type { HistoryStore } from '../../history/index.ts'
 import type { MetricsServer } from '../metrics/server.ts'
 import { collectWarnings, type Basics, type NodePart } from '../node-part.ts'
 import { taskContainers } from '../node/task-containers.ts'
@@ -20,12 +20,12 @@ interface ApiNeeds extends Omit<
   readonly features: readonly NodePart[]
   readonly control: ControlClient
   readonly metrics: MetricsServer
-  readonly timeline: Timeline
+  readonly historyStore: HistoryStore
 }
 
 export function createApi(basics: Basics, needs: ApiNeeds): NodePart {
   const { configuration, logger } = basics
-  const { machine, features, control, timeline, plugins } = needs
+  const { machine, features, control, historyStore, plugins } = needs
   const parts = toRouteParts(basics, needs, () => collectWarnings([...features, users]))
   const createServer = (connections = API_LIMITS.connections): ApiServer =>
     createApiServer(
@@ -33,7 +33,7 @@ export function createApi(basics: Basics, needs: ApiNeeds): NodePart {
       { version: machine.version.product, experimental: configuration.experimental, limits: { connections } },
     )
   const filtersItself = (route: ApiRoute): boolean => ofFeatures.includes(route)
-  const users = createUsers(basics, { parts, control, timeline, createServer, filtersItself })
+  const users = createUsers(basics, { parts, control, historyStore, createServer, filtersItself })
   const ofFeatures = [...features, users].flatMap((part) => part.routes ?? [])
   const routes = [...ofFeatures, ...createRoutes(parts)]
   let listeners: ApiListeners | undefined

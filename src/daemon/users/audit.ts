@@ -11,13 +11,13 @@ import type { ApiRequest, RequestObserver, RequestOutcome } from '../../api/serv
 import type { Clock } from '../../base/clock.ts'
 import { EssaimError } from '../../base/errors.ts'
 import { RateLimit } from '../../base/rate-limit.ts'
-import type { Timeline } from '../../history/index.ts'
+import type { HistoryStore } from '../../history/index.ts'
 import { containerName } from '../../service-spec/templates.ts'
 
 interface AuditNeeds {
   readonly clock: Clock
   readonly control: ControlClient
-  readonly timeline: Timeline
+  readonly historyStore: HistoryStore
   isEnabled(): boolean
 }
 
@@ -104,9 +104,9 @@ export class AuditLog {
     const user = exchange.user ? nameOf(exchange.user) : isRefused ? 'unknown' : 'local'
     const data = { ...facts, Object: clean(facts.Object), Detail: clean(facts.Detail), Address, Node: hostname() }
     const subject = `${facts.Action.split(' ')[0] ?? ''}/${data.Object}`
-    // A full timeline cuts each kind by itself, so a flood of refusals does not push out the user's changes.
+    // A full history store cuts each kind by itself, so a flood of refusals does not push out the user's changes.
     const kind = mayHaveEffect(facts.Result) ? 'audit' : 'audit-failure'
-    this.#needs.timeline.add({ kind, subject, user, data, keepMs: KEEP_MS })
+    this.#needs.historyStore.add({ kind, subject, user, data, keepMs: KEEP_MS })
   }
 }
 

@@ -1,7 +1,7 @@
 import type { ControlClient } from '../../api/control-client.ts'
 import type { ApiRoute } from '../../api/route.ts'
 import type { ApiServer } from '../../api/server.ts'
-import type { Timeline } from '../../history/index.ts'
+import type { HistoryStore } from '../../history/index.ts'
 import type { RouteParts } from '../serve-api/api-routes.ts'
 
 /** What the API for users needs of the node. */
@@ -9,7 +9,7 @@ export interface UserNeeds {
   readonly parts: RouteParts
   /** Has the rights of an admin. */
   readonly control: ControlClient
-  readonly timeline: Timeline
+  readonly historyStore: HistoryStore
   /** Returns true for the route of a `NodePart`. If it is open to other roles than admin, it must check `ctx.user`. */
   filtersItself(route: ApiRoute): boolean
   /** Returns a new server with all routes, so that users cannot take the connections of the local socket. */

@@ -19,11 +19,11 @@ const ADDRESS_CHECK_MS = 60_000
 
 export function createUsers(basics: Basics, needs: UserNeeds): NodePart & { readonly observe: RequestObserver } {
   const { clock } = basics
-  const { parts, control, timeline } = needs
+  const { parts, control, historyStore } = needs
   const logger = basics.logger.child({ part: 'users' })
   const isManager = (): boolean => parts.swarm.status().manager
   const directory = new UserDirectory({ clock, logger, control, isManager, onChange: () => listening.kick() })
-  const audit = new AuditLog({ clock, control, timeline, isEnabled: () => directory.settings !== undefined })
+  const audit = new AuditLog({ clock, control, historyStore, isEnabled: () => directory.settings !== undefined })
   let entrances: Entrances | undefined
   let lastRound: Promise<void> = Promise.resolve()
   const reconcile = (): Promise<void> => {
@@ -48,7 +48,7 @@ export function createUsers(basics: Basics, needs: UserNeeds): NodePart & { read
     )
   }
   const address = (): string => parts.swarm.identity()?.advertiseAddress ?? ''
-  const routeDeps = { control, timeline, settle, address, now: () => clock.wallMs() }
+  const routeDeps = { control, historyStore, settle, address, now: () => clock.wallMs() }
   return {
     routes: [...userRoutes(routeDeps), ...dashboardRoutes(routeDeps)],
     observe: (request) => audit.observe(request),

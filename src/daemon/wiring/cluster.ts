@@ -11,7 +11,7 @@ import { systemRandom } from '../../base/ids.ts'
 import type { ReconcileLoop } from '../../base/reconcile-loop.ts'
 import { mountMemory } from '../../engine/files/volumes.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
-import { ManagerTimeline } from '../../history/index.ts'
+import { ManagerHistoryStore } from '../../history/index.ts'
 import { HttpProxy } from '../../ingress/index.ts'
 import { fromServiceError } from '../../manager/rpc/index.ts'
 import type { NetworkPlane } from '../../overlay/index.ts'
@@ -125,20 +125,20 @@ export function createPeers(
   )
 }
 
-export function createTimeline(
+export function createHistoryStore(
   { configuration, clock, logger }: Basics,
   { swarm, peers }: { swarm: SwarmNode; peers: PeerLayer },
-): ManagerTimeline {
-  return new ManagerTimeline(
+): ManagerHistoryStore {
+  return new ManagerHistoryStore(
     {
       clock,
       peers,
-      logger: logger.child({ part: 'timeline' }),
+      logger: logger.child({ part: 'history' }),
       manager: () => (swarm.status().manager ? swarm.identity() : undefined),
     },
     {
       folder: join(configuration.dataRoot, 'timeline'),
-      threadUrl: pathToFileURL(programFile('timeline-thread.js', '../history/thread.ts')),
+      threadUrl: pathToFileURL(programFile('history-thread.js', '../history/thread.ts')),
     },
   )
 }

@@ -9,7 +9,7 @@ import { SERVICE } from '../../service-spec/service.ts'
 const PUBLIC_FIELD = /^(Image$|(Mode|Resources|RestartPolicy|Placement|UpdateConfig|RollbackConfig|EndpointSpec)\.)/
 /** They only follow from the image or from a restart. */
 const DERIVED_FIELD = /^(ForceUpdate|Placement\.Platforms|Labels\.com\.docker\.stack\.image)$/
-/** Further changes are left out. A record of the timeline has a limited size. */
+/** Further changes are left out. A record of the history store has a limited size. */
 const MAX_CHANGES = 30
 const MAX_TEXT_LENGTH = 120
 

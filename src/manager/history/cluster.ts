@@ -1,6 +1,6 @@
 /** Describes the changes of nodes, volumes, backups and certificates. Pure. */
 import { NodeAvailability, NodeRole, NodeState, TaskState, type Node } from '../../../proto/gen/objects.ts'
-import type { Happening, HistoryLevel } from '../../api-types/history.ts'
+import type { HistoryEvent, HistoryLevel } from '../../api-types/history.ts'
 import { ownerOf } from '../../base/stack-labels.ts'
 import type { Change, ReadView } from '../store/index.ts'
 
@@ -9,18 +9,20 @@ const MAX_NETWORK_PROBLEMS = 10
 
 type Sentence = readonly [level: HistoryLevel, text: string]
 
-const toHappenings = (sentences: Iterable<Sentence>, about: Omit<Happening, 'Level' | 'Text'>): readonly Happening[] =>
-  [...sentences].map(([Level, Text]) => ({ ...about, Level, Text }))
+const toEvents = (
+  sentences: Iterable<Sentence>,
+  about: Omit<HistoryEvent, 'Level' | 'Text'>,
+): readonly HistoryEvent[] => [...sentences].map(([Level, Text]) => ({ ...about, Level, Text }))
 
-export function describeNode({ type, object, previous }: Change<'node'>, view: ReadView): readonly Happening[] {
+export function describeNode({ type, object, previous }: Change<'node'>, view: ReadView): readonly HistoryEvent[] {
   const name = object.description?.hostname
   // A node tells its name when it first connects.
   if (name === undefined) return []
   const about = { Kind: 'node', Node: name } as const
-  if (type === 'remove') return toHappenings([['info', `The node ${name} was removed`]], about)
-  if (previous?.description === undefined) return toHappenings([['info', `The node ${name} joined`]], about)
+  if (type === 'remove') return toEvents([['info', `The node ${name} was removed`]], about)
+  if (previous?.description === undefined) return toEvents([['info', `The node ${name} joined`]], about)
   const sentences = [...describeNodeState(previous, object, view), ...describeNodeHealth(previous, object)]
-  return toHappenings(
+  return toEvents(
     sentences.map(([level, text]) => [level, `The node ${name} ${text}`]),
     about,
   )
@@ -58,7 +60,7 @@ function* describeNodeHealth({ description: before }: Node, { description: after
     yield ['info', `now runs version ${after.engine.version}`]
 }
 
-export function describeVolume({ type, object: volume, previous }: Change<'volume'>): readonly Happening[] {
+export function describeVolume({ type, object: volume, previous }: Change<'volume'>): readonly HistoryEvent[] {
   const { name, hostname, labels, epoch, missing, failures, replication } = volume
   const sentences: Sentence[] = type === 'remove' ? [['info', `The volume ${name} was removed from ${hostname}`]] : []
   if (type === 'update' && previous !== undefined) {
@@ -79,10 +81,10 @@ export function describeVolume({ type, object: volume, previous }: Change<'volum
       if (!cancelled && !previous.failures.some((known) => known.operationId === operationId))
         sentences.push(['error', `An operation on the volume ${name} failed: ${reason}`])
   }
-  return toHappenings(sentences, { Kind: 'volume', Volume: name, Node: hostname, Stack: ownerOf(labels) })
+  return toEvents(sentences, { Kind: 'volume', Volume: name, Node: hostname, Stack: ownerOf(labels) })
 }
 
-export function describeBackups({ type, object, previous }: Change<'backupRepository'>): readonly Happening[] {
+export function describeBackups({ type, object, previous }: Change<'backupRepository'>): readonly HistoryEvent[] {
   if (type === 'remove') return []
   const { id, volume, failure, damage, backups } = object
   const what = volume ? `the volume ${volume.name}` : id === 'cluster' ? "the cluster's state" : id
@@ -93,13 +95,13 @@ export function describeBackups({ type, object, previous }: Change<'backupReposi
     sentences.push(['error', `The backups of ${what} are damaged: ${damage}`])
   if ((backups.at(-1)?.timeMs ?? 0) > (previous?.backups.at(-1)?.timeMs ?? 0))
     sentences.push(['info', `A backup of ${what} was saved`])
-  return toHappenings(sentences, {
+  return toEvents(sentences, {
     Kind: 'backup',
     ...(volume && { Volume: volume.name, Stack: ownerOf(volume.labels) }),
   })
 }
 
-export function describeCertificate({ type, object, previous }: Change<'acmeCertificate'>): readonly Happening[] {
+export function describeCertificate({ type, object, previous }: Change<'acmeCertificate'>): readonly HistoryEvent[] {
   if (type === 'remove') return []
   const { id, issued, failure } = object
   const sentences: Sentence[] = []
@@ -107,5 +109,5 @@ export function describeCertificate({ type, object, previous }: Change<'acmeCert
     sentences.push(['info', `The certificate for ${id} was ${previous?.issued ? 'renewed' : 'issued'}`])
   if (failure && failure.atMs !== previous?.failure?.atMs)
     sentences.push(['error', `The order of a certificate for ${id} failed: ${failure.reason}`])
-  return toHappenings(sentences, { Kind: 'certificate' })
+  return toEvents(sentences, { Kind: 'certificate' })
 }

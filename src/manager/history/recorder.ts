@@ -1,6 +1,6 @@
 /** Follows the commits while this manager leads, and hands their descriptions to this machine's essaimd. */
-import type { Empty, Happenings, Happenings_Item } from '../../../proto/gen/control.ts'
-import type { Happening } from '../../api-types/history.ts'
+import type { Empty, HistoryEvents, HistoryEvents_Item } from '../../../proto/gen/control.ts'
+import type { HistoryEvent } from '../../api-types/history.ts'
 import type { Clock } from '../../base/clock.ts'
 import { untilAborted } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
@@ -11,12 +11,12 @@ import { describeBackups, describeCertificate, describeNode, describeVolume } fr
 import { describeService } from './services.ts'
 import { describeTask, findHostname } from './tasks.ts'
 
-/** While essaimd does not read, further happenings are lost. The first ones usually name the cause. */
+/** While essaimd does not read, further events are lost. The first ones usually name the cause. */
 const MAX_WAITING = 5_000
 const ITEMS_PER_MESSAGE = 100
 const MAX_SENTENCE_LENGTH = 600
 
-type Describe<K extends ObjectKind> = (change: Change<K>, view: ReadView) => readonly Happening[]
+type Describe<K extends ObjectKind> = (change: Change<K>, view: ReadView) => readonly HistoryEvent[]
 
 const DESCRIBERS: { readonly [K in ObjectKind]?: Describe<K> } = {
   node: describeNode,
@@ -33,7 +33,7 @@ export class HistoryRecorder implements LeaderLoop {
   readonly #clock: Clock
   readonly #logger: Logger
   readonly #nodeId: string
-  readonly #waiting: Happenings_Item[] = []
+  readonly #waiting: HistoryEvents_Item[] = []
   #arrival = Promise.withResolvers<undefined>()
   #unsubscribe: (() => void) | undefined
 
@@ -56,8 +56,8 @@ export class HistoryRecorder implements LeaderLoop {
     this.#unsubscribe = undefined
   }
 
-  /** The handler of `WatchHappenings`. Each happening is sent once. */
-  readonly watch = async (_: Empty, sink: MessageSink<Happenings>, { signal }: CallContext): Promise<void> => {
+  /** The handler of `WatchHappenings`. Each event is sent once. */
+  readonly watch = async (_: Empty, sink: MessageSink<HistoryEvents>, { signal }: CallContext): Promise<void> => {
     while (!signal.aborted) {
       if (this.#waiting.length > 0) await sink.write({ items: this.#waiting.splice(0, ITEMS_PER_MESSAGE) })
       else await untilAborted(this.#arrival.promise, signal).catch(() => undefined)
@@ -65,13 +65,13 @@ export class HistoryRecorder implements LeaderLoop {
   }
 
   #onCommit({ changes }: Commit): void {
-    const happenings = this.#store.view((view) => changes.flatMap((change) => this.#describe(change, view)))
+    const events = this.#store.view((view) => changes.flatMap((change) => this.#describe(change, view)))
     // One commit may say the same of 200 tasks.
-    for (const same of Map.groupBy(happenings, ({ Text, Node = '' }) => `${Node} ${Text}`).values())
+    for (const same of Map.groupBy(events, ({ Text, Node = '' }) => `${Node} ${Text}`).values())
       if (same[0] !== undefined) this.#add(same[0], same.length)
   }
 
-  #describe(change: Change, view: ReadView): readonly Happening[] {
+  #describe(change: Change, view: ReadView): readonly HistoryEvent[] {
     try {
       return (DESCRIBERS[change.kind] as Describe<ObjectKind> | undefined)?.(change, view) ?? []
     } catch (error) {
@@ -81,11 +81,11 @@ export class HistoryRecorder implements LeaderLoop {
     }
   }
 
-  #add({ Text, Node, ...happening }: Happening, count: number): void {
+  #add({ Text, Node, ...event }: HistoryEvent, count: number): void {
     if (this.#waiting.length >= MAX_WAITING) return
     // Nodes choose their hostnames and errors.
     const cleaned = { Text: shorten(Text, MAX_SENTENCE_LENGTH), ...(Node && { Node: shorten(Node) }) }
-    this.#waiting.push({ atMs: this.#clock.wallMs(), count, json: JSON.stringify({ ...happening, ...cleaned }) })
+    this.#waiting.push({ atMs: this.#clock.wallMs(), count, json: JSON.stringify({ ...event, ...cleaned }) })
     this.#arrival.resolve(undefined)
     this.#arrival = Promise.withResolvers()
   }

@@ -1,28 +1,31 @@
 /** Describes the changes of a service. Pure. */
 import { UpdateState, type Service } from '../../../proto/gen/objects.ts'
 import { nameOf } from '../../access/index.ts'
-import type { Happening } from '../../api-types/history.ts'
+import type { HistoryEvent } from '../../api-types/history.ts'
 import { ownerOf } from '../../base/stack-labels.ts'
 import { containerOf } from '../service-state.ts'
 import type { Change, ReadView } from '../store/index.ts'
 import { listChanges } from './changes.ts'
 
-export function describeService({ type, object, previous }: Change<'service'>, view: ReadView): readonly Happening[] {
+export function describeService(
+  { type, object, previous }: Change<'service'>,
+  view: ReadView,
+): readonly HistoryEvent[] {
   const name = nameOf(object)
   const about = { Service: name, Stack: ownerOf(object.spec?.annotations?.labels) }
   if (type === 'remove') return [{ ...about, Kind: 'deploy', Level: 'info', Text: `${name} was removed` }]
-  const happenings =
+  const events =
     previous === undefined
       ? [byUser(object, 'deploy', `${name} was created with the image ${containerOf(object.spec)?.image ?? ''}`)]
       : [describeSpec(previous, object, view), describeUpdate(previous, object), ...describePolicies(previous, object)]
-  return happenings.flatMap((happening) => (happening ? { ...about, ...happening } : []))
+  return events.flatMap((event) => (event ? { ...about, ...event } : []))
 }
 
-function byUser({ changedBy }: Service, Kind: Happening['Kind'], Text: string): Happening {
+function byUser({ changedBy }: Service, Kind: HistoryEvent['Kind'], Text: string): HistoryEvent {
   return { Kind, Level: 'info', Text, ...(changedBy && { User: changedBy }) }
 }
 
-function describeSpec(before: Service, after: Service, view: ReadView): Happening | undefined {
+function describeSpec(before: Service, after: Service, view: ReadView): HistoryEvent | undefined {
   if (before.specVersion === after.specVersion || !before.spec || !after.spec) return undefined
   const name = nameOf(after)
   const Changes = listChanges(before.spec, after.spec)
@@ -54,7 +57,7 @@ const UPDATE_ENDS: Readonly<Partial<Record<UpdateState, readonly [what: string, 
   [UpdateState.ROLLBACK_PAUSED]: ['rollback', true],
 }
 
-function describeUpdate(before: Service, after: Service): Happening | undefined {
+function describeUpdate(before: Service, after: Service): HistoryEvent | undefined {
   const state = after.updateStatus?.state
   const end = state === undefined || state === before.updateStatus?.state ? undefined : UPDATE_ENDS[state]
   if (end === undefined) return undefined
@@ -63,7 +66,7 @@ function describeUpdate(before: Service, after: Service): Happening | undefined 
   return { Kind: 'update', Level: isPaused ? 'error' : 'info', Text }
 }
 
-function* describePolicies(before: Service, after: Service): Generator<Happening> {
+function* describePolicies(before: Service, after: Service): Generator<HistoryEvent> {
   const { scaling, schedule, imageUpdate } = after
   const name = nameOf(after)
   if (scaling && before.scaling && scaling.replicas !== before.scaling.replicas) {

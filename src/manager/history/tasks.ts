@@ -1,6 +1,6 @@
 /** Describes why a task has ended, waits or has moved. Pure. */
 import { NodeAvailability, NodeState, TaskState, type Task } from '../../../proto/gen/objects.ts'
-import type { Happening } from '../../api-types/history.ts'
+import type { HistoryEvent } from '../../api-types/history.ts'
 import { ownerOf } from '../../base/stack-labels.ts'
 import type { Change, ReadView } from '../store/index.ts'
 
@@ -13,18 +13,18 @@ export function hasJustEnded({ type, object: task, previous }: Change<'task'>): 
 }
 
 /** The sentences name neither the task nor its node, so that repetitions are equal. */
-export function describeTask(change: Change<'task'>, view: ReadView): readonly Happening[] {
+export function describeTask(change: Change<'task'>, view: ReadView): readonly HistoryEvent[] {
   const { type, object: task, previous } = change
   // The last tasks of a removed service may still fail, which concerns nobody.
   if (type !== 'update' || task.status === undefined || view.get('service', task.serviceId) === undefined) return []
   const { state, error } = task.status
-  let happening: Happening | undefined
-  if (hasJustEnded(change)) happening = { ...describeEnd(task), Node: findHostname(view, task.nodeId) }
+  let event: HistoryEvent | undefined
+  if (hasJustEnded(change)) event = { ...describeEnd(task), Node: findHostname(view, task.nodeId) }
   else if (state === TaskState.PENDING && error !== '' && error !== previous?.status?.error)
-    happening = { Kind: 'wait', Level: 'warning', Text: `A task of ${serviceName(task)} had to wait: ${error}` }
-  else if (state === TaskState.RUNNING && state !== previous?.status?.state) happening = describeMove(task, view)
-  if (happening === undefined) return []
-  return [{ ...happening, Service: serviceName(task), Stack: ownerOf(task.serviceAnnotations?.labels), Task: task.id }]
+    event = { Kind: 'wait', Level: 'warning', Text: `A task of ${serviceName(task)} had to wait: ${error}` }
+  else if (state === TaskState.RUNNING && state !== previous?.status?.state) event = describeMove(task, view)
+  if (event === undefined) return []
+  return [{ ...event, Service: serviceName(task), Stack: ownerOf(task.serviceAnnotations?.labels), Task: task.id }]
 }
 
 const serviceName = (task: Task): string => task.serviceAnnotations?.name ?? ''
@@ -32,7 +32,7 @@ const serviceName = (task: Task): string => task.serviceAnnotations?.name ?? ''
 export const findHostname = (view: ReadView, nodeId: string): string =>
   view.get('node', nodeId)?.description?.hostname ?? nodeId
 
-function describeEnd(task: Task): Happening {
+function describeEnd(task: Task): HistoryEvent {
   const isJob = task.jobIteration !== undefined
   const subject = `A task of ${isJob ? 'the job ' : ''}${serviceName(task)}`
   const { state, error = '', message = '' } = task.status ?? {}
@@ -67,7 +67,7 @@ function formatError(error: string): string {
     .replace('dockerexec: unhealthy container', 'its health check failed')
 }
 
-function describeMove(task: Task, view: ReadView): Happening | undefined {
+function describeMove(task: Task, view: ReadView): HistoryEvent | undefined {
   if (task.slot === 0) return undefined
   // Tasks in between may have failed before they had a container.
   const [earlier] = [...view.tasks({ serviceId: task.serviceId, slot: task.slot })]

@@ -1,4 +1,4 @@
-/** The log archive, the timeline and the metrics on a small disk. */
+/** The log archive, the history store and the metrics on a small disk. */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { existsSync, mkdtempSync, readdirSync, rmdirSync, writeFileSync } from 'node:fs'
@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { silentLogger } from '../../../src/base/logger.ts'
-import { TimelineDatabase } from '../../../src/history/database.ts'
+import { HistoryDatabase } from '../../../src/history/database.ts'
 import { LogArchive, LogJobs } from '../../../src/history/logs/index.ts'
 import { MetricsDatabase } from '../../../src/history/metrics/database.ts'
 import { NODE, toAmounts } from '../../../src/history/metrics/samples.ts'
@@ -42,20 +42,20 @@ test('when its disk fills, the log archive takes no new file and deletes those t
   })
 })
 
-test('the timeline and the metrics can be read on a disk without a free byte', (t) => {
+test('the history store and the metrics can be read on a disk without a free byte', (t) => {
   const disk = mkdtempSync(join(tmpdir(), 'history-disk-'))
   execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=2m', 'disk', disk])
   t.after(() => {
     execFileSync('umount', ['--lazy', disk])
     rmdirSync(disk)
   })
-  const openTimeline = (): TimelineDatabase => new TimelineDatabase(join(disk, 'timeline'), 1e6)
-  const [before, metrics] = [openTimeline(), new MetricsDatabase(disk)]
+  const openHistoryStore = (): HistoryDatabase => new HistoryDatabase(join(disk, 'history'), 1e6)
+  const [before, metrics] = [openHistoryStore(), new MetricsDatabase(disk)]
   before.add([{ kind: 'note', subject: 'x', stack: '', user: '', atMs: 1, keepMs: 1, data: 0 }])
   before.close()
   const measurements = [{ ...NODE, amounts: toAmounts({ ms: 10_000 }) }]
   metrics.add('own', [{ nodeId: 'n', startMs: 0, measurements }], 'enough')
   assert.throws(() => writeFileSync(join(disk, 'data'), Buffer.alloc(2 ** 21)), { code: 'ENOSPC' })
-  assert.equal(openTimeline().query({ limit: 10 }).records.length, 1)
+  assert.equal(openHistoryStore().query({ limit: 10 }).records.length, 1)
   assert.equal(metrics.read('own', 'n', { by: 'node', startMs: 0, endMs: 10_000, stepMs: 10_000 })[0]?.series.length, 1)
 })

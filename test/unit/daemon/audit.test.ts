@@ -7,7 +7,7 @@ import type { ApiRequest } from '../../../src/api/server.ts'
 import { systemClock } from '../../../src/base/clock.ts'
 import { unavailable } from '../../../src/base/errors.ts'
 import { AuditLog } from '../../../src/daemon/users/audit.ts'
-import type { Timeline } from '../../../src/history/index.ts'
+import type { HistoryStore } from '../../../src/history/index.ts'
 
 async function record(
   path: string,
@@ -16,8 +16,13 @@ async function record(
   error?: Error,
 ): Promise<AuditEntry | undefined> {
   const entries: AuditEntry[] = []
-  const timeline = { add: ({ data }: { data: AuditEntry }) => entries.push(data) } as unknown as Timeline
-  const audit = new AuditLog({ clock: systemClock(), control: {} as ControlClient, timeline, isEnabled: () => true })
+  const historyStore = { add: ({ data }: { data: AuditEntry }) => entries.push(data) } as unknown as HistoryStore
+  const audit = new AuditLog({
+    clock: systemClock(),
+    control: {} as ControlClient,
+    historyStore,
+    isEnabled: () => true,
+  })
   const query = { text: () => undefined }
   const exchange = { method: 'POST', params: {}, query, received, signal: new AbortController().signal, ...more }
   const request = { message: { socket: {}, headers: {} }, exchange, route: { method: 'POST', path } }
@@ -44,8 +49,15 @@ test('a change whose client has left is not recorded as failed', async () => {
 
 test('only the dashboard can name the address of its client in the audit log', () => {
   const addresses: string[] = []
-  const timeline = { add: ({ data }: { data: AuditEntry }) => addresses.push(data.Address) } as unknown as Timeline
-  const audit = new AuditLog({ clock: systemClock(), control: {} as ControlClient, timeline, isEnabled: () => true })
+  const historyStore = {
+    add: ({ data }: { data: AuditEntry }) => addresses.push(data.Address),
+  } as unknown as HistoryStore
+  const audit = new AuditLog({
+    clock: systemClock(),
+    control: {} as ControlClient,
+    historyStore,
+    isEnabled: () => true,
+  })
   for (const socket of [{}, { encrypted: true }, { encrypted: true, remoteAddress: '10.0.0.2' }]) {
     const request = { message: { socket, headers: { 'x-real-ip': '10.0.0.1' } }, exchange: { user: { id: 'ann' } } }
     audit.noteLogin(request as unknown as ApiRequest)

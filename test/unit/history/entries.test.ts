@@ -1,18 +1,18 @@
-/** Storing and folding happenings, with a real SQLite file. */
+/** Storing and folding events, with a real SQLite file. */
 import assert from 'node:assert/strict'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
-import type { Happening, HistoryEntry } from '../../../src/api-types/history.ts'
+import type { HistoryEvent, HistoryEntry } from '../../../src/api-types/history.ts'
 import { systemClock } from '../../../src/base/clock.ts'
-import { TimelineDatabase } from '../../../src/history/database.ts'
+import { HistoryDatabase } from '../../../src/history/database.ts'
 import { HistoryWriter, readHistory, type HistoryQuery } from '../../../src/history/entries.ts'
-import type { NewRecord, Timeline } from '../../../src/history/index.ts'
+import type { NewRecord, HistoryStore } from '../../../src/history/index.ts'
 
 const WEB = { Service: 'web', Stack: 'shop' }
-const DEPLOY: Happening = { ...WEB, Kind: 'deploy', Level: 'info', Text: 'deployed' }
-const failure = (Task: string, Node = 'w1'): Happening => ({
+const DEPLOY: HistoryEvent = { ...WEB, Kind: 'deploy', Level: 'info', Text: 'deployed' }
+const failure = (Task: string, Node = 'w1'): HistoryEvent => ({
   ...WEB,
   Kind: 'failure',
   Level: 'error',
@@ -20,26 +20,30 @@ const failure = (Task: string, Node = 'w1'): Happening => ({
   Task,
   Node,
 })
-const node = (Text: string): Happening => ({ Kind: 'node', Level: 'info', Text, Node: 'w1' })
+const node = (Text: string): HistoryEvent => ({ Kind: 'node', Level: 'info', Text, Node: 'w1' })
 
 const formatEntry = ({ Text, Count, Logs = [] }: HistoryEntry): string => [`${Count} ${Text}`, ...Logs].join(': ')
 
-/** Stores the happenings one second apart. A number is a pause in milliseconds. */
-async function record(t: TestContext, happenings: readonly (Happening | number)[]) {
+/** Stores the events one second apart. A number is a pause in milliseconds. */
+async function record(t: TestContext, events: readonly (HistoryEvent | number)[]) {
   const folder = mkdtempSync(join(tmpdir(), 'history-'))
-  const database = new TimelineDatabase(join(folder, 'timeline.sqlite'), 100_000_000)
+  const database = new HistoryDatabase(join(folder, 'timeline.sqlite'), 100_000_000)
   t.after(() => {
     database.close()
     rmSync(folder, { recursive: true })
   })
   const records: Required<NewRecord>[] = []
-  const timeline: Timeline = {
+  const historyStore: HistoryStore = {
     add: (added) => void records.push({ stack: '', user: '', atMs: 0, keepMs: 1, ...added }),
     query: async (query) => database.query(query),
   }
-  const writer = new HistoryWriter({ clock: systemClock(), timeline, readLastLines: async (id) => [`log of ${id}`] })
+  const writer = new HistoryWriter({
+    clock: systemClock(),
+    historyStore,
+    readLastLines: async (id) => [`log of ${id}`],
+  })
   let atMs = 0
-  for (const each of happenings) {
+  for (const each of events) {
     if (typeof each === 'number') atMs += each
     else writer.add(each, (atMs += 1_000), 1)
   }
@@ -55,7 +59,7 @@ async function record(t: TestContext, happenings: readonly (Happening | number)[
     visibleStacks: undefined,
   }
   return async (query: Partial<HistoryQuery> = {}, format = formatEntry): Promise<string> => {
-    const { Entries, Truncated } = await readHistory(timeline, { ...all, ...query })
+    const { Entries, Truncated } = await readHistory(historyStore, { ...all, ...query })
     return [...(Truncated ? ['…'] : []), ...Entries.map(format)].join(', ')
   }
 }

@@ -1,4 +1,4 @@
-/** The timeline with real SQLite files, threads and peer layers. */
+/** The history store with real SQLite files, threads and peer layers. */
 import assert from 'node:assert/strict'
 import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -8,8 +8,8 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { systemClock } from '../../../src/base/clock.ts'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { DatabaseThread } from '../../../src/history/database-thread.ts'
-import { TimelineDatabase } from '../../../src/history/database.ts'
-import { ManagerTimeline, type Timeline } from '../../../src/history/index.ts'
+import { HistoryDatabase } from '../../../src/history/database.ts'
+import { ManagerHistoryStore, type HistoryStore } from '../../../src/history/index.ts'
 import type { Peers } from '../../../src/peer/index.ts'
 import { TestPeers } from '../../kit/peers.ts'
 import { timedOut } from '../../kit/time-out.ts'
@@ -19,33 +19,33 @@ const threadUrl = new URL('../../../src/history/thread.ts', import.meta.url)
 const RECORD = { kind: 'note', subject: 'service/web', stack: '', user: '', atMs: 1, keepMs: DAY_MS, data: 0 }
 
 function setUp(t: TestContext) {
-  const root = mkdtempSync(join(tmpdir(), 'timeline-'))
+  const root = mkdtempSync(join(tmpdir(), 'history-'))
   const cluster = new TestPeers()
-  const started: ManagerTimeline[] = []
+  const started: ManagerHistoryStore[] = []
   t.after(async () => {
-    for (const timeline of started) await timeline.stop()
+    for (const historyStore of started) await historyStore.stop()
     await cluster.stop()
     rmSync(root, { recursive: true })
   })
-  const start = (nodeId: string, peers: Peers): ManagerTimeline => {
-    const timeline = new ManagerTimeline(
+  const start = (nodeId: string, peers: Peers): ManagerHistoryStore => {
+    const historyStore = new ManagerHistoryStore(
       { clock: systemClock(), logger: silentLogger, peers, manager: () => ({ clusterId: 'c', nodeId }) },
       { folder: join(root, nodeId), threadUrl, periodMs: 50 },
     )
-    started.push(timeline)
-    timeline.start()
-    return timeline
+    started.push(historyStore)
+    historyStore.start()
+    return historyStore
   }
   return { root, cluster, start }
 }
 
-async function untilCount(timeline: Timeline, count: number): Promise<void> {
+async function untilCount(historyStore: HistoryStore, count: number): Promise<void> {
   for (const deadline = Date.now() + 30_000; Date.now() < deadline;) {
-    const { records } = await timeline.query({ limit: 10_000 }).catch(() => ({ records: [] }))
+    const { records } = await historyStore.query({ limit: 10_000 }).catch(() => ({ records: [] }))
     if (records.length === count) return
     await delay(20)
   }
-  throw timedOut(`the timeline does not get ${count} records`)
+  throw timedOut(`the history store does not get ${count} records`)
 }
 
 test('a new manager gets the records of a lost manager from the remaining one', async (t) => {
@@ -61,7 +61,7 @@ test('a new manager gets the records of a lost manager from the remaining one', 
   await untilCount(start('c', await cluster.add('c', 'manager')), 501)
 })
 
-test('a damaged timeline file is set aside and filled again by the other managers', async (t) => {
+test('a damaged history store file is set aside and filled again by the other managers', async (t) => {
   const { root, cluster, start } = setUp(t)
   const first = start('a', await cluster.add('a', 'manager'))
   const peers = await cluster.add('b', 'manager')
@@ -75,7 +75,7 @@ test('a damaged timeline file is set aside and filled again by the other manager
   assert.ok(existsSync(join(root, 'b/c.sqlite.damaged')))
 })
 
-test('a worker cannot write to the timeline of a manager', async (t) => {
+test('a worker cannot write to the history store of a manager', async (t) => {
   const { cluster, start } = setUp(t)
   start('a', await cluster.add('a', 'manager'))
   const worker = await cluster.add('w', 'worker')
@@ -84,20 +84,20 @@ test('a worker cannot write to the timeline of a manager', async (t) => {
   })
 })
 
-test('timeline queries filter, return the newest records, and survive a restart', (t) => {
+test('history store queries filter, return the newest records, and survive a restart', (t) => {
   const path = join(setUp(t).root, 'file')
-  const before = new TimelineDatabase(path, 1e6)
+  const before = new HistoryDatabase(path, 1e6)
   before.add([1, 2, 3, 4, 5].map((atMs) => ({ ...RECORD, atMs, stack: atMs === 4 ? 'bank' : 'shop' })))
   before.close()
-  const database = new TimelineDatabase(path, 1e6)
+  const database = new HistoryDatabase(path, 1e6)
   const times = (query: object): number[] => database.query({ limit: 10, ...query }).records.map(({ atMs }) => atMs)
   assert.deepEqual(times({ stacks: ['shop'], limit: 2 }), [3, 5])
   assert.deepEqual(times({ sinceMs: 2, untilMs: 3 }), [2, 3])
   assert.deepEqual(times({ stacks: [] }), [])
 })
 
-test('a timeline query of large records returns only the newest megabytes, and says so', (t) => {
-  const database = new TimelineDatabase(join(setUp(t).root, 'file'), 1e8)
+test('a history store query of large records returns only the newest megabytes, and says so', (t) => {
+  const database = new HistoryDatabase(join(setUp(t).root, 'file'), 1e8)
   database.add(Array.from({ length: 300 }, (_, index) => ({ ...RECORD, atMs: 1 + index, data: 'x'.repeat(29_000) })))
   const { records, isTruncated } = database.query({ limit: 10_000 })
   assert.deepEqual([isTruncated, records.at(-1)?.atMs], [true, 300])
@@ -105,10 +105,10 @@ test('a timeline query of large records returns only the newest megabytes, and s
   assert.equal(database.query({ sinceMs: 291, limit: 10 }).isTruncated, false)
 })
 
-test('a thread that is ended in the middle of a write leaves the timeline unlocked for the next one', async (t) => {
+test('a thread that is ended in the middle of a write leaves the history store unlocked for the next one', async (t) => {
   const settings = { path: join(setUp(t).root, 'file'), maxBytes: 1e8 }
   const url = new URL('../../../src/history/thread.ts', import.meta.url)
-  const thread = new DatabaseThread<TimelineDatabase, typeof settings>('timeline', url, settings)
+  const thread = new DatabaseThread<HistoryDatabase, typeof settings>('history', url, settings)
   t.after(() => thread.stop())
   await thread.call('add', [{ ...RECORD, kind: 'first' }])
   const writing = thread
@@ -122,8 +122,8 @@ test('a thread that is ended in the middle of a write leaves the timeline unlock
   await Promise.all([writing, stopping])
 })
 
-test('a noisy user cannot push the records of others out of a full timeline', (t) => {
-  const database = new TimelineDatabase(join(setUp(t).root, 'file'), 50_000)
+test('a noisy user cannot push the records of others out of a full history store', (t) => {
+  const database = new HistoryDatabase(join(setUp(t).root, 'file'), 50_000)
   database.add([{ ...RECORD, user: 'quiet' }])
   database.add(Array.from({ length: 2_000 }, (_, index) => ({ ...RECORD, user: 'noisy', atMs: 2 + index })))
   const kept = database.query({ limit: 10_000 }).records
@@ -131,8 +131,8 @@ test('a noisy user cannot push the records of others out of a full timeline', (t
   assert.deepEqual([kept[0]?.user, kept.at(-1)?.atMs], ['quiet', 2_001])
 })
 
-test('a node that keeps changing its name pushes neither the audit log nor a service out of a full timeline', (t) => {
-  const database = new TimelineDatabase(join(setUp(t).root, 'file'), 50_000)
+test('a node that keeps changing its name pushes neither the audit log nor a service out of a full history store', (t) => {
+  const database = new HistoryDatabase(join(setUp(t).root, 'file'), 50_000)
   const repeat = (length: number, fields: (index: number) => object) =>
     Array.from({ length }, (_, index) => ({ ...RECORD, atMs: 1 + index, ...fields(index) }))
   database.add([...repeat(20, () => ({ kind: 'audit', user: 'ann' })), ...repeat(20, () => ({}))])
@@ -142,16 +142,16 @@ test('a node that keeps changing its name pushes neither the audit log nor a ser
   assert.ok(JSON.stringify(database.query({ limit: 10_000 }).records).length < 51_000)
 })
 
-test('a flood of one kind of record does not make the timeline lose a record of another kind', async (t) => {
+test('a flood of one kind of record does not make the history store lose a record of another kind', async (t) => {
   const { cluster, start } = setUp(t)
-  const timeline = start('a', await cluster.add('a', 'manager'))
-  for (let index = 0; index < 2_100; index++) timeline.add({ kind: 'refusal', subject: 'x', data: index })
-  timeline.add({ kind: 'change', subject: 'x', data: 0 })
-  assert.equal((await timeline.query({ kinds: ['change'], limit: 10 })).records.length, 1)
+  const historyStore = start('a', await cluster.add('a', 'manager'))
+  for (let index = 0; index < 2_100; index++) historyStore.add({ kind: 'refusal', subject: 'x', data: index })
+  historyStore.add({ kind: 'change', subject: 'x', data: 0 })
+  assert.equal((await historyStore.query({ kinds: ['change'], limit: 10 })).records.length, 1)
 })
 
-test('timeline records expire, but not all at once when the clock jumps', (t) => {
-  const database = new TimelineDatabase(join(setUp(t).root, 'file'), 1e6)
+test('history store records expire, but not all at once when the clock jumps', (t) => {
+  const database = new HistoryDatabase(join(setUp(t).root, 'file'), 1e6)
   database.add([RECORD, { ...RECORD, keepMs: 30 * DAY_MS }])
   database.expire(10)
   database.expire(1_000 * DAY_MS)

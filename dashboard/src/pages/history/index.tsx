@@ -28,7 +28,7 @@ export function HistoryPage() {
           <RangeField since={since} />
         </AuditLog>
       ) : (
-        <Happenings since={since} />
+        <HistoryEvents since={since} />
       )}
     </Page>
   )
@@ -46,7 +46,7 @@ function RangeField({ since }: { readonly since: string }) {
   )
 }
 
-function Happenings({ since }: { readonly since: string }) {
+function HistoryEvents({ since }: { readonly since: string }) {
   const [name] = useParam('about')
   const [level] = useParam('level')
   const tail = Number(useParam('tail')[0]) || PAGE_ENTRIES

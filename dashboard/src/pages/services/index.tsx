@@ -99,7 +99,7 @@ function ServicePage({ service }: { readonly service: Service }) {
       <Tabs tabs={TABS} />
       {tab === '' && <Overview service={service} />}
       {tab === 'logs' && <LogViewer services={[name]} />}
-      {tab === 'history' && <Happenings name={name} title="The last 30 days" tail={200} />}
+      {tab === 'history' && <HistoryEvents name={name} title="The last 30 days" tail={200} />}
       {tab === 'versions' && <Versions service={service} />}
       {tab === 'settings' && <Settings service={service} />}
       <ServiceDialogs service={service} />
@@ -121,12 +121,20 @@ function Overview({ service }: { readonly service: Service }) {
         levels={{ reserved: usage?.Reserved, limit: usage?.Limit }}
         onPick={(atMs) => navigate(href('services', name, { tab: 'logs', at: atMs }))}
       />
-      <Happenings name={name} title="What changed last" tail={RECENT_ENTRIES} />
+      <HistoryEvents name={name} title="What changed last" tail={RECENT_ENTRIES} />
     </>
   )
 }
 
-function Happenings({ name, title, tail }: { readonly name: string; readonly title: string; readonly tail: number }) {
+function HistoryEvents({
+  name,
+  title,
+  tail,
+}: {
+  readonly name: string
+  readonly title: string
+  readonly tail: number
+}) {
   const query = new URLSearchParams({ service: name, since: '30d', tail: String(tail) })
   const history = useLive<History>(`/history?${query}`, { on: ['service'] })
   return (

@@ -4,7 +4,7 @@ import { test, type TestContext } from 'node:test'
 import { UpdateServiceRequest } from '../../../../proto/gen/control.ts'
 import { BackupRepository, Node, NodeState, ServiceSpec, TaskState, Volume } from '../../../../proto/gen/objects.ts'
 import { UpdateState } from '../../../../proto/gen/objects.ts'
-import type { Happening, ServiceVersion } from '../../../../src/api-types/history.ts'
+import type { HistoryEvent, ServiceVersion } from '../../../../src/api-types/history.ts'
 import { FEATURE_LEVEL } from '../../../../src/base/feature-level.ts'
 import { silentLogger } from '../../../../src/base/logger.ts'
 import { HistoryRecorder, listChanges } from '../../../../src/manager/history/index.ts'
@@ -27,7 +27,7 @@ async function setUp(t: TestContext, featureLevel = FEATURE_LEVEL) {
   const [told, stopped] = [[] as string[], new AbortController()]
   const watching = recorder.watch(
     {},
-    { write: async ({ items }) => void told.push(...items.map(({ json }) => (JSON.parse(json) as Happening).Text)) },
+    { write: async ({ items }) => void told.push(...items.map(({ json }) => (JSON.parse(json) as HistoryEvent).Text)) },
     { ...call, signal: stopped.signal },
   )
   t.after(() => (stopped.abort(), watching))
