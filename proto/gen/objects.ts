@@ -668,7 +668,11 @@ export interface Service {
     | ImageUpdateStatus
     | undefined;
   /** The user who wrote the spec. Absent for the cluster itself, and for clients of a manager's socket. */
-  readonly changedBy?: string | undefined;
+  readonly changedBy?:
+    | string
+    | undefined;
+  /** New tasks get `ready_ports`. A release sets this, so the services of Docker's client start as in Swarm. */
+  readonly awaitsPorts?: boolean | undefined;
 }
 
 /** The last versions of a service (src/manager/service-versions.ts). */
@@ -770,6 +774,12 @@ export interface Task {
   readonly exclusive: boolean;
   /** How many of the slot's tasks in a row have lost their node. The count starts again with one that ran for long. */
   readonly lostNodes?: number | undefined;
+  readonly readyPorts?: ReadyPorts | undefined;
+}
+
+/** A task without a health check stays STARTING until one of these TCP ports of its container accepts connections. */
+export interface ReadyPorts {
+  readonly ports: readonly number[];
 }
 
 export interface NodeSpec {
@@ -5886,6 +5896,7 @@ function createBaseService(): Service {
     schedule: undefined,
     imageUpdate: undefined,
     changedBy: undefined,
+    awaitsPorts: undefined,
   };
 }
 
@@ -5929,6 +5940,9 @@ export const Service = {
     }
     if (message.changedBy !== undefined) {
       writer.uint32(242).string(message.changedBy);
+    }
+    if (message.awaitsPorts !== undefined) {
+      writer.uint32(320).bool(message.awaitsPorts);
     }
     return writer;
   },
@@ -6031,6 +6045,13 @@ export const Service = {
 
           message.changedBy = reader.string();
           continue;
+        case 40:
+          if (tag !== 320) {
+            break;
+          }
+
+          message.awaitsPorts = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -6074,6 +6095,7 @@ export const Service = {
       ? ImageUpdateStatus.fromPartial(object.imageUpdate)
       : undefined;
     message.changedBy = object.changedBy ?? undefined;
+    message.awaitsPorts = object.awaitsPorts ?? undefined;
     return message;
   },
 };
@@ -6618,6 +6640,7 @@ function createBaseTask(): Task {
     volumeIds: [],
     exclusive: false,
     lostNodes: undefined,
+    readyPorts: undefined,
   };
 }
 
@@ -6694,6 +6717,9 @@ export const Task = {
     }
     if (message.lostNodes !== undefined) {
       writer.uint32(240).uint32(message.lostNodes);
+    }
+    if (message.readyPorts !== undefined) {
+      ReadyPorts.encode(message.readyPorts, writer.uint32(322).fork()).ldelim();
     }
     return writer;
   },
@@ -6873,6 +6899,13 @@ export const Task = {
 
           message.lostNodes = reader.uint32();
           continue;
+        case 40:
+          if (tag !== 322) {
+            break;
+          }
+
+          message.readyPorts = ReadyPorts.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -6922,6 +6955,66 @@ export const Task = {
     message.volumeIds = object.volumeIds?.map((e) => e) || [];
     message.exclusive = object.exclusive ?? false;
     message.lostNodes = object.lostNodes ?? undefined;
+    message.readyPorts = (object.readyPorts !== undefined && object.readyPorts !== null)
+      ? ReadyPorts.fromPartial(object.readyPorts)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseReadyPorts(): ReadyPorts {
+  return { ports: [] };
+}
+
+export const ReadyPorts = {
+  encode(message: ReadyPorts, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    writer.uint32(10).fork();
+    for (const v of message.ports) {
+      writer.uint32(v);
+    }
+    writer.ldelim();
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ReadyPorts {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseReadyPorts() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag === 8) {
+            message.ports.push(reader.uint32());
+
+            continue;
+          }
+
+          if (tag === 10) {
+            const end2 = reader.uint32() + reader.pos;
+            while (reader.pos < end2) {
+              message.ports.push(reader.uint32());
+            }
+
+            continue;
+          }
+
+          break;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ReadyPorts>): ReadyPorts {
+    return ReadyPorts.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ReadyPorts>): ReadyPorts {
+    const message = createBaseReadyPorts() as any;
+    message.ports = object.ports?.map((e) => e) || [];
     return message;
   },
 };

@@ -15,6 +15,21 @@ export const protobufPackage = "essaim.v1";
 export interface UsageReport {
   readonly tasks: readonly TaskUsage[];
   readonly traffic: readonly ServiceTraffic[];
+  readonly answers: readonly TaskAnswers[];
+}
+
+/**
+ * How one task has answered the requests of one node's proxy in the last two minutes. Reported only for services whose
+ * tasks have changed in that time, so that a release can compare the new tasks with the old ones.
+ */
+export interface TaskAnswers {
+  readonly serviceId: string;
+  /** The task may have ended, and may no longer be in the store. */
+  readonly taskId: string;
+  /** A sample: of a busy route, the proxy logs only some requests each second. */
+  readonly requests: number;
+  /** Those with a status of 500 or more, including connections that the task refused or closed. */
+  readonly errors: number;
 }
 
 export interface TaskUsage {
@@ -51,7 +66,7 @@ export interface RelayUsage_ReportsEntry {
 }
 
 function createBaseUsageReport(): UsageReport {
-  return { tasks: [], traffic: [] };
+  return { tasks: [], traffic: [], answers: [] };
 }
 
 export const UsageReport = {
@@ -61,6 +76,9 @@ export const UsageReport = {
     }
     for (const v of message.traffic) {
       ServiceTraffic.encode(v!, writer.uint32(18).fork()).ldelim();
+    }
+    for (const v of message.answers) {
+      TaskAnswers.encode(v!, writer.uint32(26).fork()).ldelim();
     }
     return writer;
   },
@@ -86,6 +104,13 @@ export const UsageReport = {
 
           message.traffic.push(ServiceTraffic.decode(reader, reader.uint32()));
           continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.answers.push(TaskAnswers.decode(reader, reader.uint32()));
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -102,6 +127,85 @@ export const UsageReport = {
     const message = createBaseUsageReport() as any;
     message.tasks = object.tasks?.map((e) => TaskUsage.fromPartial(e)) || [];
     message.traffic = object.traffic?.map((e) => ServiceTraffic.fromPartial(e)) || [];
+    message.answers = object.answers?.map((e) => TaskAnswers.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseTaskAnswers(): TaskAnswers {
+  return { serviceId: "", taskId: "", requests: 0, errors: 0 };
+}
+
+export const TaskAnswers = {
+  encode(message: TaskAnswers, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.serviceId !== "") {
+      writer.uint32(10).string(message.serviceId);
+    }
+    if (message.taskId !== "") {
+      writer.uint32(18).string(message.taskId);
+    }
+    if (message.requests !== 0) {
+      writer.uint32(24).uint32(message.requests);
+    }
+    if (message.errors !== 0) {
+      writer.uint32(32).uint32(message.errors);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): TaskAnswers {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseTaskAnswers() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.serviceId = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.taskId = reader.string();
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.requests = reader.uint32();
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.errors = reader.uint32();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<TaskAnswers>): TaskAnswers {
+    return TaskAnswers.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<TaskAnswers>): TaskAnswers {
+    const message = createBaseTaskAnswers() as any;
+    message.serviceId = object.serviceId ?? "";
+    message.taskId = object.taskId ?? "";
+    message.requests = object.requests ?? 0;
+    message.errors = object.errors ?? 0;
     return message;
   },
 };

@@ -4,6 +4,8 @@ import type { HttpCertificate, HttpChallenge, HttpListeners, HttpService } from 
 /** A task or container that may get requests. */
 export interface HttpEndpoint {
   readonly name: string
+  /** Set only for a task. */
+  readonly taskId?: string
   /** IPv4 address without prefix length. */
   readonly address: string
   /** Set only for a server outside the cluster. Tasks have the port of their route. */

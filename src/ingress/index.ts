@@ -11,7 +11,7 @@ import { once } from 'node:events'
 import { existsSync, rmSync } from 'node:fs'
 import type { Server } from 'node:http'
 import { join } from 'node:path'
-import type { ServiceTraffic } from '../../proto/gen/usage.ts'
+import type { ServiceTraffic, TaskAnswers } from '../../proto/gen/usage.ts'
 import type { Clock } from '../base/clock.ts'
 import { failedPrecondition, unavailable } from '../base/errors.ts'
 import type { Logger } from '../base/logger.ts'
@@ -22,7 +22,7 @@ import { AccessLog } from './access-log.ts'
 import { mayHaveRoutes, readContainers, type RoutedContainer } from './containers.ts'
 import type { AssignedProxy, HttpAssignment, HttpEndpoint } from './contract.ts'
 import { Haproxy, type LoggedRequest, type MemoryFolders } from './haproxy/index.ts'
-import { RouteMeter, ServiceMeter } from './meters.ts'
+import { RouteMeter, ServiceMeter, TaskMeter } from './meters.ts'
 import { OutsideHosts } from './outside-hosts.ts'
 import { certificateRequests, linkRoutes, settingsOf, sourcesOfServices, warningsOf } from './routes/index.ts'
 import type { Labels, Route, RouteSource } from './routes/index.ts'
@@ -56,6 +56,7 @@ export class HttpProxy implements AssignedProxy {
   readonly #logCleaning: ReconcileLoop
   readonly #routeMeter = new RouteMeter()
   readonly #serviceMeter = new ServiceMeter()
+  readonly #taskMeter = new TaskMeter()
   readonly #unsubscribe: () => void
   #assignment: HttpAssignment | undefined
   #containers: ReadonlyMap<string, RoutedContainer> = new Map()
@@ -134,6 +135,11 @@ export class HttpProxy implements AssignedProxy {
     const ids = new Set(this.#assignment?.services.filter(({ autoscaled }) => autoscaled).map(({ id }) => id))
     const loads = await this.#haproxy.load(({ targets }) => targets.some(({ id }) => ids.has(id)))
     return this.#serviceMeter.traffic(loads, this.#components.clock.monotonicMs())
+  }
+
+  /** Returns how the tasks of recently changed services have answered. */
+  answers(): readonly TaskAnswers[] {
+    return this.#taskMeter.answers(this.#components.clock.monotonicMs())
   }
 
   /** Sets the server for the dashboard's requests. The proxy opens and closes its socket. */
@@ -224,6 +230,7 @@ export class HttpProxy implements AssignedProxy {
       await this.#haproxy.remove()
       return
     }
+    this.#taskMeter.follow(this.#assignment.endpoints, this.#components.clock.monotonicMs())
     const linked = linkRoutes(this.#sources())
     this.#outsideHosts.follow(linked.flatMap(({ balancer }) => balancer?.servers.map(({ host }) => host) ?? []))
     const routes = linked.map((route) => {
@@ -279,6 +286,7 @@ export class HttpProxy implements AssignedProxy {
     this.#onRequest?.(route, request)
     const { clock } = this.#components
     this.#routeMeter.record(id, request, clock.monotonicMs())
+    this.#taskMeter.record(request, clock.monotonicMs())
     if (!router.accessLog) return
     const { client, method, url, status, bytes, durationMs, server } = request
     this.accessLog.append(source.name, {

@@ -1,10 +1,35 @@
-/** Turns HAProxy's log and counters into rates and latencies, for `essaim http ls` and for the autoscaler. */
-import type { ServiceTraffic } from '../../proto/gen/usage.ts'
+/** Turns HAProxy's log and counters into rates and latencies, for `essaim http ls`, the autoscaler and releases. */
+import type { ServiceTraffic, TaskAnswers } from '../../proto/gen/usage.ts'
 import type { RouteFigures } from '../api-types/http.ts'
+import type { HttpEndpoint } from './contract.ts'
 import type { LoggedRequest, RouteLoad } from './haproxy/index.ts'
 
 const SLICE_MS = 10_000
-/** The figures cover this many slices: the last minute. */
+
+/** Values by key, for each of the last slices of time. Times are monotonic. */
+class SlidingWindow<T> {
+  readonly #count: number
+  readonly #slices = new Map<number, Map<string, T>>()
+
+  constructor(count: number) {
+    this.#count = count
+  }
+
+  current(nowMs: number): Map<string, T> {
+    const index = Math.floor(nowMs / SLICE_MS)
+    for (const old of this.#slices.keys()) if (old <= index - this.#count) this.#slices.delete(old)
+    const slice = this.#slices.get(index) ?? new Map<string, T>()
+    this.#slices.set(index, slice)
+    return slice
+  }
+
+  all(nowMs: number): readonly ReadonlyMap<string, T>[] {
+    this.current(nowMs)
+    return [...this.#slices.values()]
+  }
+}
+
+/** The figures of routes cover this many slices: the last minute. */
 const SLICES = 6
 
 interface Tally {
@@ -15,11 +40,11 @@ interface Tally {
 
 /** Counts the requests of each route over the last minute. Times are monotonic. */
 export class RouteMeter {
-  /** Tallies by route id, for each slice of time. */
-  readonly #slices = new Map<number, Map<string, Tally>>()
+  /** Tallies by route id. */
+  readonly #window = new SlidingWindow<Tally>(SLICES)
 
   record(routeId: string, { weight, status, latencyMs }: LoggedRequest, nowMs: number): void {
-    const slice = this.#sliceAt(nowMs)
+    const slice = this.#window.current(nowMs)
     const tally = slice.get(routeId) ?? { requests: 0, errors: 0, latencies: new Map<number, number>() }
     slice.set(routeId, tally)
     tally.requests += weight
@@ -30,8 +55,7 @@ export class RouteMeter {
   }
 
   figures(routeId: string, nowMs: number): RouteFigures {
-    this.#sliceAt(nowMs)
-    const tallies = [...this.#slices.values()].flatMap((slice) => slice.get(routeId) ?? [])
+    const tallies = this.#window.all(nowMs).flatMap((slice) => slice.get(routeId) ?? [])
     const seconds = ((SLICES - 1) * SLICE_MS + (nowMs % SLICE_MS)) / 1_000
     return {
       RequestsPerSecond: tallies.reduce((sum, { requests }) => sum + requests, 0) / seconds,
@@ -39,14 +63,55 @@ export class RouteMeter {
       Latencies: tallies.flatMap(({ latencies }) => [...latencies]),
     }
   }
+}
 
-  #sliceAt(nowMs: number): Map<string, Tally> {
-    const index = Math.floor(nowMs / SLICE_MS)
-    for (const old of this.#slices.keys()) if (old <= index - SLICES) this.#slices.delete(old)
-    const slice = this.#slices.get(index) ?? new Map<string, Tally>()
-    this.#slices.set(index, slice)
-    return slice
+/** Two minutes: the old tasks' answers are still known when a release has watched the new ones. */
+const ANSWER_SLICES = 12
+
+type TaskOfService = Pick<TaskAnswers, 'serviceId' | 'taskId'>
+
+/** Counts the answers and errors of each task. See `TaskAnswers`. */
+export class TaskMeter {
+  /** By task id. */
+  readonly #window = new SlidingWindow<TaskAnswers>(ANSWER_SLICES)
+  /** By address. The proxy's log names a task by its address, which a later task may get too. */
+  #tasks = new Map<string, TaskOfService>()
+  /** When each service last got a new task. */
+  readonly #changedMs = new Map<string, number>()
+
+  /** @param endpoints the tasks that get requests, by service id */
+  follow(endpoints: ReadonlyMap<string, readonly HttpEndpoint[]>, nowMs: number): void {
+    const before = this.#tasks
+    this.#tasks = new Map()
+    for (const [serviceId, tasks] of endpoints) {
+      for (const { address, taskId = '' } of tasks) {
+        this.#tasks.set(address, { serviceId, taskId })
+        if (before.get(address)?.taskId !== taskId) this.#changedMs.set(serviceId, nowMs)
+      }
+    }
   }
+
+  record({ server, status }: Pick<LoggedRequest, 'server' | 'status'>, nowMs: number): void {
+    const task = this.#tasks.get(server.slice(0, server.lastIndexOf(':')))
+    if (task === undefined) return
+    const slice = this.#window.current(nowMs)
+    slice.set(task.taskId, add({ ...task, requests: 1, errors: status >= 500 ? 1 : 0 }, slice.get(task.taskId)))
+  }
+
+  answers(nowMs: number): readonly TaskAnswers[] {
+    for (const [serviceId, atMs] of this.#changedMs)
+      if (nowMs - atMs > ANSWER_SLICES * SLICE_MS) this.#changedMs.delete(serviceId)
+    if (this.#changedMs.size === 0) return []
+    const sums = new Map<string, TaskAnswers>()
+    for (const each of this.#window.all(nowMs).flatMap((slice) => [...slice.values()]))
+      if (this.#changedMs.has(each.serviceId)) sums.set(each.taskId, add(each, sums.get(each.taskId)))
+    return [...sums.values()]
+  }
+}
+
+function add(answers: TaskAnswers, more: TaskAnswers | undefined): TaskAnswers {
+  if (more === undefined) return answers
+  return { ...answers, requests: answers.requests + more.requests, errors: answers.errors + more.errors }
 }
 
 /** Returns a percentile of the latencies, in milliseconds. `share` is 0.99 for p99. Returns null without requests. */

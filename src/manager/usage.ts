@@ -1,4 +1,4 @@
-/** The load of the cluster. The dispatcher collects it; the autoscaler reads it. */
+/** The load of the cluster. The dispatcher collects it; the autoscaler and the releases read it. */
 import type { UsageReport } from '../../proto/gen/usage.ts'
 
 /** Only the leader receives reports. A new leader has them all after about a second. */

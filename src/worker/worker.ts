@@ -28,6 +28,7 @@ import { StartGate } from './tasks/start-gate.ts'
 
 /** What an executor needs from the worker. */
 export interface ExecutorContext {
+  readonly clock: Clock
   readonly dependencies: DependencyStore
   /** Returns the facts about this node that templates use. */
   node(): { readonly id: string; readonly hostname: string; readonly os: string; readonly architecture: string }
@@ -179,6 +180,7 @@ class TaskWorker implements NodeWorker {
     const { clock, logger } = components
     this.#keeper = new StatusKeeper(clock, (statuses) => void this.#keep(this.#store.writeStatuses(statuses)))
     const executor = components.executor({
+      clock,
       dependencies: this.#dependencies,
       node: () => ({
         id: options.nodeId,

@@ -16,6 +16,7 @@ export function isPlausible(report: UsageReport): boolean {
   return (
     report.tasks.every(({ cpus, memoryBytes }) => isAmount(cpus) && isAmount(memoryBytes)) &&
     report.traffic.every(({ requestsPerSecond }) => isAmount(requestsPerSecond)) &&
+    report.answers.every(({ requests, errors }) => errors <= requests) &&
     UsageReport.encode(report).pos <= MAX_REPORT_BYTES
   )
 }

@@ -4,6 +4,7 @@ import { MEMORY_RESERVE_LEVEL, VOLUMES_LEVEL } from '../../base/feature-level.ts
 import { newClusterObjectId } from '../../base/ids.ts'
 import type { Random } from '../../base/random.ts'
 import { isExclusive } from '../volumes/index.ts'
+import { readyPortsOf } from './ready-ports.ts'
 import { isStartFirst } from './update-status.ts'
 
 export interface NewTask {
@@ -37,6 +38,7 @@ export function newTask(input: NewTask): Task {
   const { service, cluster, slot, nodeId, volumeNodeId, desiredState, startAfterMs, nowMs, random } = input
   const id = newClusterObjectId(random)
   const spec = service.spec
+  const readyPorts = readyPortsOf(service)
   return {
     id,
     meta: undefined,
@@ -69,6 +71,7 @@ export function newTask(input: NewTask): Task {
     drainTo: TaskState.NEW,
     volumeNodeId,
     volumeIds: [],
+    ...(readyPorts && { readyPorts }),
     exclusive: (cluster?.featureLevel ?? 0) >= VOLUMES_LEVEL && !mayOverlap(service) && isExclusive(spec?.task),
     ...(input.lostNodes && (cluster?.featureLevel ?? 0) >= MEMORY_RESERVE_LEVEL ? { lostNodes: input.lostNodes } : {}),
   }

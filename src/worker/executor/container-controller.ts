@@ -2,9 +2,11 @@
 import type { LimitFunction } from 'p-limit'
 import type { LogOptions } from '../../../proto/gen/dispatcher.ts'
 import { TaskState, type PortConfig, type Task, type Volume } from '../../../proto/gen/objects.ts'
+import type { Clock } from '../../base/clock.ts'
 import { EssaimError, messageOf, notFound, unavailable } from '../../base/errors.ts'
 import { untilAborted } from '../../base/lifecycle.ts'
 import { ownerOf } from '../../base/stack-labels.ts'
+import { listTcpListeners, type TcpListener } from '../../base/tcp-listeners.ts'
 import type { ContainerEngine, BriefInspect, CreateOptions } from '../../engine/contract.ts'
 import { memoryUsed, type ContainerInspect } from '../../api-types/containers.ts'
 import type { AuthConfig } from '../../api-types/images.ts'
@@ -27,6 +29,7 @@ import {
 import type { TaskController, TaskCounters, TaskFacts, TaskLogEntry } from './contract.ts'
 import { HealthWatch } from './health-watch.ts'
 import { memoryFiles } from './memory-files.ts'
+import { untilListening } from './ready-ports.ts'
 import { containerName, templateContext, type TaskNode } from '../../service-spec/templates.ts'
 
 /** The functions of the image service (`runtime/image`) that tasks need. */
@@ -58,6 +61,7 @@ export type TaskEngine = Pick<
 >
 
 export interface ControllerComponents {
+  readonly clock: Clock
   readonly engine: TaskEngine
   readonly images: TaskImages
   /** Limits parallel starts, because they use processor time, unlike pulls and waits. */
@@ -88,6 +92,7 @@ export function containerController(components: ControllerComponents, task: () =
     hasRival: () => controller.hasRival(),
     prepare: (signal) => controller.prepare(signal),
     start: (signal) => controller.start(signal),
+    untilListening: (signal, explain) => controller.untilListening(signal, explain),
     wait: (signal) => controller.wait(signal),
     shutdown: () => controller.shutdown(),
     remove: () => controller.remove(),
@@ -278,6 +283,19 @@ class ContainerController {
     } finally {
       ended.abort()
     }
+  }
+
+  async untilListening(signal: AbortSignal, explain: (reason: string) => void): Promise<void> {
+    const ports = this.#task().readyPorts?.ports
+    if (ports === undefined || ((await this.#existing()).State.Health?.Status ?? 'none') !== 'none') return
+    const listeners = async (): Promise<readonly TcpListener[] | undefined> => {
+      const { State: state } = await this.#existing()
+      return state.Running ? listTcpListeners(state.Pid) : undefined
+    }
+    if (await untilListening({ clock: this.#components.clock, ports, listeners, explain }, signal)) return
+    const { Id: id, State: state } = await this.#existing()
+    const error = state.ExitCode === 0 ? `ended before it accepted connections on port ${ports.join(' or ')}` : ''
+    throw failedExit(await this.#exitOf(id, { exitCode: state.ExitCode, ...(error !== '' && { error }) }))
   }
 
   async wait(signal: AbortSignal): Promise<Exit> {

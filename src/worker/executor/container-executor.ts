@@ -41,6 +41,7 @@ export function containerExecutor(
 ): (context: ExecutorContext) => Executor {
   return (context) => {
     const controllers: ControllerComponents = {
+      clock: context.clock,
       engine: components.engine,
       images: components.images,
       creations: pLimit(CREATIONS_AT_ONCE),

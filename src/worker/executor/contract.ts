@@ -42,6 +42,11 @@ export interface TaskController {
    * `task-exited` if it ends before.
    */
   start(signal: AbortSignal): Promise<void>
+  /**
+   * Resolves when the started task accepts connections on one of its `readyPorts`, and at once if it has none or has a
+   * health check. Rejects like `start`. `explain` gets the reason of a long wait.
+   */
+  untilListening?(signal: AbortSignal, explain: (reason: string) => void): Promise<void>
   /** Resolves when the task has ended by itself. An unhealthy task is stopped, and `error` of the exit says so. */
   wait(signal: AbortSignal): Promise<Exit>
   /**

@@ -1,6 +1,6 @@
 /** Measures this node's HTTP traffic and its autoscaled tasks, and reports them to the leader every second. */
 import { TaskState } from '../../../proto/gen/objects.ts'
-import type { ServiceTraffic, TaskUsage, UsageReport } from '../../../proto/gen/usage.ts'
+import type { ServiceTraffic, TaskAnswers, TaskUsage, UsageReport } from '../../../proto/gen/usage.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
 import { messageOf } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
@@ -11,6 +11,7 @@ import type { CreateWorkerFeature } from './contract.ts'
 export interface TrafficSource {
   /** Returns the services that have requests now, or had any since the previous call. Calls never overlap. */
   sample(): Promise<readonly ServiceTraffic[]>
+  answers(): readonly TaskAnswers[]
   /** Sets the function to call when a request starts to wait for a service without tasks. Replaces an earlier one. */
   onWaiting(listener: () => void): void
 }
@@ -115,7 +116,8 @@ export class UsageReporter {
     if (this.#isReporting || this.#ticker === undefined) return
     this.#isReporting = true
     const traffic = await this.#components.traffic?.sample().catch((error: unknown) => this.#failed(error))
-    const report: UsageReport = { tasks: this.#tasks, traffic: traffic ?? [] }
+    const answers = this.#components.traffic?.answers() ?? []
+    const report: UsageReport = { tasks: this.#tasks, traffic: traffic ?? [], answers }
     const isEmpty = Object.values(report).every((list: readonly unknown[]) => list.length === 0)
     if (!isEmpty || !this.#wasEmpty) this.#components.send(report)
     this.#wasEmpty = isEmpty

@@ -165,9 +165,9 @@ export function httpAssignment(items: AssignedItems, silentNodes: ReadonlySet<st
   const endpoints = new Map(items.httpServices.keys().map((id): [string, HttpEndpoint[]] => [id, []]))
   const isLeftOut = createLeftOutCheck(items.endpoints.values(), silentNodes)
   for (const endpoint of items.endpoints.values()) {
-    const { serviceId, networkId, name, address, serving } = endpoint
+    const { serviceId, taskId, networkId, name, address, serving } = endpoint
     if (serving && !isLeftOut(endpoint) && items.networks.get(networkId)?.spec?.ingress === true)
-      endpoints.get(serviceId)?.push({ name, address: withoutPrefixLength(address) })
+      endpoints.get(serviceId)?.push({ name, taskId, address: withoutPrefixLength(address) })
   }
   return {
     listeners,

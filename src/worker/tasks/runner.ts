@@ -147,6 +147,10 @@ export class TaskRunner {
           this.#controller[kind](operation.signal),
           kind === 'shutdown' ? this.#abandoned.signal : undefined,
         )
+        if (kind === 'start')
+          await this.#controller.untilListening?.(operation.signal, (error) =>
+            this.#advance({ state: TaskState.STARTING, message: 'starting', error }),
+          )
         outcome = afterSuccess(kind)
       }
     } catch (error) {

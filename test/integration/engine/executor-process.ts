@@ -59,6 +59,7 @@ executorCompliance('containers', async (): Promise<ExecutorUnderTest> => {
   await engine.start()
   await images.import(createReadStream(busyboxArchive(place, 'compliance')), { reference: 'busybox:latest' })
   const executor = containerExecutor({ engine, images })({
+    clock: systemClock(),
     dependencies: new DependencyStore(),
     node: () => ({ id: 'node1', hostname: 'host1', os: 'linux', architecture: 'x86_64' }),
     assigned: () => new AssignmentSet().items,

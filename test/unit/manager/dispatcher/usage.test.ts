@@ -35,7 +35,11 @@ test('a node is silent while idle, and merges the reports of waiting requests', 
   new UsageReporter({
     clock,
     logger: silentLogger,
-    traffic: { sample: () => Promise.resolve(traffic), onWaiting: (listener) => (waiting = listener) },
+    traffic: {
+      sample: () => Promise.resolve(traffic),
+      answers: () => [],
+      onWaiting: (listener) => (waiting = listener),
+    },
     runners: () => [],
     send: (report) => sent.push(report.traffic.length),
   }).start()

@@ -1,0 +1,22 @@
+/** Chooses the ports that tell whether a task without a health check is ready for requests. */
+import { PortProtocol, type ReadyPorts, type Service, type ServiceSpec } from '../../../proto/gen/objects.ts'
+import { parseRoutes } from '../../ingress/routes/index.ts'
+
+/** All tasks of one version share the result. */
+const known = new WeakMap<ServiceSpec, readonly number[]>()
+
+/** Returns the ports of the service's routes, or else its published TCP ports. Undefined if its tasks do not wait. */
+export function readyPortsOf({ awaitsPorts, jobStatus, spec }: Service): ReadyPorts | undefined {
+  if (awaitsPorts !== true || jobStatus !== undefined || spec === undefined) return undefined
+  const ports = known.get(spec) ?? findPorts(spec)
+  known.set(spec, ports)
+  return ports.length === 0 ? undefined : { ports }
+}
+
+function findPorts({ annotations, endpoint }: ServiceSpec): readonly number[] {
+  const tcp = (endpoint?.ports ?? []).filter(({ protocol }) => protocol === PortProtocol.TCP)
+  const published = tcp.map(({ targetPort }) => targetPort)
+  const { balancers } = parseRoutes(annotations?.name ?? '', annotations?.labels ?? {}, published)
+  const routed = [...balancers.values()].flatMap((each) => ('port' in each ? each.port : []))
+  return [...new Set(routed.length > 0 ? routed : published)]
+}
