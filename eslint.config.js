@@ -136,6 +136,23 @@ const HOSTILE_TREES = {
   },
 }
 
+/** This uses the rule of typescript-eslint, because the folders' rows below would replace that of ESLint. */
+const ONE_RUNNER = {
+  files: ['src/**/*.ts'],
+  ignores: ['src/base/program.ts'],
+  rules: {
+    '@typescript-eslint/no-restricted-imports': [
+      'error',
+      ...['node:child_process', 'child_process'].map((name) => ({
+        name,
+        allowImportNames: ['spawn', 'fork'],
+        allowTypeImports: true,
+        message: 'Use runProgram (src/base/program.ts). Only daemons and streams use spawn.',
+      })),
+    ],
+  },
+}
+
 /** The dashboard's page shows text that containers and workers control, and shares only pure code with the rest. */
 const PAGE = {
   files: ['dashboard/**/*.{ts,tsx}'],
@@ -263,6 +280,7 @@ export default tseslint.config(
   { files: ['src/base/libc.ts'], rules: { 'no-restricted-imports': 'off' } },
   ...Object.keys(MANAGER_ALLOWED).map(restrictManager),
   ...Object.keys(OVERLAY_ALLOWED).map(restrictOverlay),
+  ONE_RUNNER,
   HOSTILE_TREES,
   PAGE,
   {

@@ -1,13 +1,12 @@
 /** `essaim backup enable`: checks a target, and stores the settings. */
-import { execFile } from 'node:child_process'
 import { lookup } from 'node:dns/promises'
-import { promisify } from 'node:util'
 import { UpdateBackupsRequest } from '../../proto/gen/backup.ts'
 import { BackupTarget } from '../../proto/gen/objects.ts'
 import type { BackupEnableReply, BackupEnableRequest, BackupTargetRequest } from '../api-types/backups.ts'
 import type { ControlClient } from '../api/control-client.ts'
 import { failedPrecondition, invalidArgument, messageOf } from '../base/errors.ts'
 import { systemRandom } from '../base/ids.ts'
+import { runProgram } from '../base/program.ts'
 import { createRecoveryKey } from './keys.ts'
 import { STATE, TargetSession } from './session.ts'
 import { parseTargetAddress, scanHostKeys } from './target/index.ts'
@@ -104,6 +103,6 @@ export async function locate(
 /** Looks at the nearest folder that exists. Another process does it, because a file server may hang. */
 async function isRemote(path: string): Promise<boolean> {
   const script = 'until stat --file-system --format=%T "$1"; do set -- "$(dirname "$1")"; done'
-  const options = { timeout: STAT_TIMEOUT_MS, killSignal: 'SIGKILL' } as const
-  return REMOTE_FILESYSTEMS.test((await promisify(execFile)('sh', ['-c', script, 'sh', path], options)).stdout.trim())
+  const { stdout } = await runProgram('sh', ['-c', script, 'sh', path], { timeoutMs: STAT_TIMEOUT_MS })
+  return REMOTE_FILESYSTEMS.test(stdout.trim())
 }

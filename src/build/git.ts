@@ -4,25 +4,17 @@
  * A repository is untrusted input to a large program. So git runs as a user without rights and without configuration
  * files, and all its processes end with it. It connects only through git-proxy.ts.
  */
-import { execFile, spawn } from 'node:child_process'
-import { addAbortListener, once } from 'node:events'
 import { chmodSync, chownSync, lstatSync, writeFileSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import { promisify } from 'node:util'
-import { EssaimError, failedPrecondition, invalidArgument, messageOf } from '../base/errors.ts'
-import { killGroup } from '../base/process-group.ts'
+import { EssaimError, failedPrecondition, invalidArgument, messageOf, hasCode } from '../base/errors.ts'
+import { runProgram } from '../base/program.ts'
 import { DOWNLOAD_HEADER, type LoopbackAccess } from '../runtime/registry/index.ts'
 import { resolveWithin } from '../runtime/layers/index.ts'
 import { GitProxy, TUNNEL_SCRIPT } from './git-proxy.ts'
 
-const run = promisify(execFile)
-
 /** Time limit for each call of git. */
 const GIT_TIMEOUT_MS = 10 * 60_000
-
-/** So much of the end of git's error output is kept. A server can make it print without end. */
-const ERROR_TEXT_LENGTH = 4_000
 
 /** Memory limit for each process of git. A few nested trees can describe billions of files. */
 const GIT_MEMORY_KIB = 2 << 20
@@ -81,7 +73,7 @@ export async function cloneRepository(
     )
   const url = address.startsWith('github.com/') ? `https://${address}` : address
   await checkOut(url, reference === '' ? 'HEAD' : reference, folder, signal, loopback)
-  await run('chown', ['--recursive', '--no-dereference', '0:0', folder])
+  await runProgram('chown', ['--recursive', '--no-dereference', '0:0', folder], { timeoutMs: GIT_TIMEOUT_MS, signal })
   await rm(join(folder, '.git'), { recursive: true, force: true })
   const found = resolveWithin(folder, subfolder)
   if (found === undefined || !lstatSync(found).isDirectory())
@@ -128,31 +120,16 @@ async function runGit(
   env: NodeJS.ProcessEnv,
   signal: AbortSignal,
 ): Promise<void> {
-  signal.throwIfAborted()
-  const child = spawn(
-    'unshare',
-    ['--mount', '--pid', '--fork', '--kill-child', '--', 'sh', '-c', GIT_AS_NOBODY, folder, ...args],
-    { env, detached: true, stdio: ['ignore', 'ignore', 'pipe'] },
-  )
-  let errorText = ''
-  child.stderr
-    .setEncoding('utf8')
-    .on('data', (text: string) => (errorText = (errorText + text).slice(-ERROR_TEXT_LENGTH)))
-  const timeout = AbortSignal.timeout(GIT_TIMEOUT_MS)
-  const ends = [signal, timeout].map((each) => addAbortListener(each, () => killGroup(child)))
+  const command = ['--mount', '--pid', '--fork', '--kill-child', '--', 'sh', '-c', GIT_AS_NOBODY, folder, ...args]
   try {
-    await once(child, 'close')
-  } finally {
-    for (const end of ends) end[Symbol.dispose]()
+    await runProgram('unshare', command, { env, signal, timeoutMs: GIT_TIMEOUT_MS })
+  } catch (error) {
+    if (!hasCode(error, 'program-failed')) throw error
+    if (error.facts['exitCode'] === NO_SUCH_PROGRAM)
+      throw failedPrecondition('git-missing', "unable to prepare context: unable to find 'git'", {
+        hint: 'install git on this node, or send the context as an archive',
+      })
+    const reason = String(error.facts['reason'])
+    throw invalidArgument('bad-context', `unable to prepare context: git ${args[0] ?? ''} failed: ${reason}`)
   }
-  signal.throwIfAborted()
-  if (child.exitCode === 0) return
-  if (child.exitCode === NO_SUCH_PROGRAM)
-    throw failedPrecondition('git-missing', "unable to prepare context: unable to find 'git'", {
-      hint: 'install git on this node, or send the context as an archive',
-    })
-  const reason = timeout.aborted
-    ? `it took more than ${GIT_TIMEOUT_MS / 60_000} minutes`
-    : errorText.trim().replaceAll('\n', ' ')
-  throw invalidArgument('bad-context', `unable to prepare context: git ${args[0] ?? ''} failed: ${reason}`)
 }

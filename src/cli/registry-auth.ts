@@ -2,8 +2,8 @@
  * Reads and writes registry credentials in Docker's config.json and in credential helpers. Encodes them for the header
  * X-Registry-Auth.
  */
-import { spawnSync } from 'node:child_process'
-import { failedPrecondition, messageOf, systemErrorCode } from '../base/errors.ts'
+import { failedPrecondition, messageOf, hasCode } from '../base/errors.ts'
+import { runProgramSync } from '../base/program.ts'
 import { configPath, readConfigFile, writeConfigFile, type ConfigFile } from './config-file.ts'
 
 /** Docker Hub's credentials are stored under this name. */
@@ -86,6 +86,9 @@ interface Stored {
 const helperOf = (config: ConfigFile, registry: string): string | undefined =>
   config.credHelpers?.[registry] ?? config.credsStore
 
+/** A helper may wait for the user to unlock a keychain. */
+const HELPER_TIMEOUT_MS = 10 * 60_000
+
 /**
  * Runs a credential helper (docker/docker-credential-helpers). It reads its input from standard input, and writes its
  * response or its error to standard output.
@@ -96,24 +99,13 @@ function runHelper(
   input: string,
 ): { readonly out: string; readonly fault?: string } {
   const program = `docker-credential-${helper}`
-  // A helper that does not read its input breaks the pipe. Ignore this error when there is an exit status.
-  const { error, status, signal, stdout } = spawnSync(program, [verb], {
-    input,
-    encoding: 'utf8',
-    stdio: ['pipe', 'pipe', 'inherit'],
-  })
-  const out = ((stdout as string | null) ?? '').trim()
-  if (status === 0) return { out }
-  const missing = systemErrorCode(error) === 'ENOENT'
-  return {
-    out,
-    fault: missing
-      ? `exec: "${program}": executable file not found in $PATH`
-      : status !== null
-        ? `exit status ${status}`
-        : signal !== null
-          ? `signal: ${signal}`
-          : messageOf(error),
+  try {
+    const options = { input, timeoutMs: HELPER_TIMEOUT_MS, inherit: 'stderr', anyExitCode: true } as const
+    const { exitCode, stdout } = runProgramSync(program, [verb], options)
+    return { out: stdout.trim(), ...(exitCode !== 0 && { fault: `exit status ${exitCode}` }) }
+  } catch (error) {
+    const missing = `exec: "${program}": executable file not found in $PATH`
+    return { out: '', fault: hasCode(error, 'program-missing') ? missing : messageOf(error) }
   }
 }
 

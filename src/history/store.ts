@@ -212,7 +212,7 @@ export class ManagerHistoryStore implements HistoryStore {
       // Managers are often down or of an earlier build, which other messages report. The next round tries again.
       round: (signal) =>
         copy(signal).catch((error: unknown) =>
-          logger.debug({ nodeId, reason: messageOf(error) }, 'historyStore not copied'),
+          logger.debug({ nodeId, reason: messageOf(error) }, 'history not copied'),
         ),
     })
   }

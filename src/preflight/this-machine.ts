@@ -1,7 +1,8 @@
 /** Implements `Machine` for the machine that this process runs on. */
-import { execFile } from 'node:child_process'
 import { existsSync, readdirSync, readFileSync, readlinkSync, statfsSync } from 'node:fs'
 import { dirname } from 'node:path'
+import { messageOf } from '../base/errors.ts'
+import { runProgram } from '../base/program.ts'
 import type { Machine } from './contract.ts'
 
 /**
@@ -9,8 +10,6 @@ import type { Machine } from './contract.ts'
  * busy machine that has just started.
  */
 const TIMEOUT_MS = 60_000
-/** Enough for all firewall rules of a machine that also runs other container engines. */
-const MAX_OUTPUT_BYTES = 16 << 20
 /** `modprobe` and other administration programs are not in every user's path. */
 const PATH = `${process.env['PATH'] ?? ''}:/usr/sbin:/sbin`
 
@@ -21,17 +20,11 @@ interface Result {
 }
 
 function run(program: string, args: readonly string[]): Promise<Result> {
-  return new Promise((resolve) => {
-    execFile(
-      program,
-      args,
-      { timeout: TIMEOUT_MS, maxBuffer: MAX_OUTPUT_BYTES, env: { ...process.env, PATH, LC_ALL: 'C' } },
-      (error, stdout, stderr) => {
-        const reason = error?.killed === true ? `no answer within ${TIMEOUT_MS / 1_000} s` : error?.message
-        resolve({ ok: error === null, stdout, stderr: stderr === '' && reason !== undefined ? reason : stderr })
-      },
-    )
-  })
+  const env = { ...process.env, PATH, LC_ALL: 'C' }
+  return runProgram(program, args, { timeoutMs: TIMEOUT_MS, env, anyExitCode: true }).then(
+    ({ exitCode, stdout, stderr }) => ({ ok: exitCode === 0, stdout, stderr: stderr || `exit code ${exitCode}` }),
+    (error: unknown) => ({ ok: false, stdout: '', stderr: messageOf(error) }),
+  )
 }
 
 /**

@@ -1,10 +1,10 @@
 /** Creates, inspects and deletes btrfs subvolumes. Callers pass only paths that no container can change. */
-import { execFile } from 'node:child_process'
 import { closeSync, constants, openSync } from 'node:fs'
 import { lstat, readdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import { failedPrecondition, internalError, systemErrorCode } from '../base/errors.ts'
+import { internalError, systemErrorCode } from '../base/errors.ts'
 import { libc, systemError } from '../base/libc.ts'
+import { runProgram } from '../base/program.ts'
 import { deleteTree } from '../runtime/tree/index.ts'
 
 export const BTRFS_MAGIC = 0x9123_683e
@@ -76,12 +76,12 @@ function openFolder(path: string): number {
 }
 
 export async function createSubvolume(path: string): Promise<void> {
-  await runProgram('btrfs', 'subvolume', 'create', path)
+  await runDiskTool('btrfs', 'subvolume', 'create', path)
 }
 
 /** The snapshot has all writes that were made before the call, and is on the disk when this resolves. */
 export async function takeSnapshot(source: string, target: string, access: 'read-only' | 'writable'): Promise<void> {
-  await runProgram('btrfs', 'subvolume', 'snapshot', ...(access === 'read-only' ? ['-r'] : []), source, target)
+  await runDiskTool('btrfs', 'subvolume', 'snapshot', ...(access === 'read-only' ? ['-r'] : []), source, target)
 }
 
 /** Takes a writable snapshot that `btrfs receive` takes for a received copy of `source`. */
@@ -104,10 +104,10 @@ export async function deleteSubvolume(path: string): Promise<void> {
   if (found === undefined) return
   const isSubvolume = found.isDirectory() && found.ino === ROOT_INODE
   if (isSubvolume && hasNestedSubvolume(path)) {
-    await runProgram('btrfs', 'property', 'set', '-f', '-t', 'subvol', path, 'ro', 'false')
+    await runDiskTool('btrfs', 'property', 'set', '-f', '-t', 'subvol', path, 'ro', 'false')
     await deleteFolders(path)
   } else if (found.isDirectory() && !isSubvolume) await deleteFolders(path)
-  await (isSubvolume ? runProgram('btrfs', 'subvolume', 'delete', path) : deleteTree(path))
+  await (isSubvolume ? runDiskTool('btrfs', 'subvolume', 'delete', path) : deleteTree(path))
 }
 
 async function deleteFolders(path: string): Promise<void> {
@@ -115,17 +115,10 @@ async function deleteFolders(path: string): Promise<void> {
     if (entry.isDirectory()) await deleteSubvolume(join(path, entry.name))
 }
 
-/**
- * Runs a program of the host, and returns its output.
- *
- * @throws failed-precondition `program-missing`; internal `program-failed`
- */
-export function runProgram(program: string, ...args: readonly string[]): Promise<string> {
-  return new Promise((resolve, reject) => {
-    execFile(program, args, (error, output, errorText) => {
-      if (error === null) resolve(output.trim())
-      else if (error.code === 'ENOENT') reject(failedPrecondition('program-missing', `${program} is not installed`))
-      else reject(internalError('program-failed', `${program} failed: ${errorText.trim().replace(/\p{Cc}+/gu, ' ')}`))
-    })
-  })
+/** Time limit for a program that works on the pool. A snapshot first writes all cached data, which can take minutes. */
+const DISK_TOOL_TIMEOUT_MS = 15 * 60_000
+
+/** Returns the program's output. @throws as `runProgram` */
+export async function runDiskTool(program: string, ...args: readonly string[]): Promise<string> {
+  return (await runProgram(program, args, { timeoutMs: DISK_TOOL_TIMEOUT_MS })).stdout.trim()
 }

@@ -18,7 +18,7 @@ import { syncFolder } from '../base/durable-file.ts'
 import { dataLoss, failedPrecondition, resourceExhausted } from '../base/errors.ts'
 import { libc } from '../base/libc.ts'
 import { SerialQueue } from '../base/lifecycle.ts'
-import { BTRFS_MAGIC, deleteSubvolume, runProgram } from './btrfs.ts'
+import { BTRFS_MAGIC, deleteSubvolume, runDiskTool } from './btrfs.ts'
 
 const MIB = 1024 ** 2
 const GIB = 1024 ** 3
@@ -115,21 +115,21 @@ export class Pool {
     mkdirSync(this.#root, { recursive: true, mode: 0o700 })
     if (statSync(this.#root).dev === statSync(dirname(this.#root)).dev) {
       // The loop device is released with the last mount.
-      await runProgram('mount', '-t', 'btrfs', '-o', MOUNT_OPTIONS, image, this.#root)
+      await runDiskTool('mount', '-t', 'btrfs', '-o', MOUNT_OPTIONS, image, this.#root)
       // Without it, all data is cached twice. Some file systems do not support it.
-      await runProgram('losetup', '--direct-io=on', await this.#device()).catch(() => undefined)
+      await runDiskTool('losetup', '--direct-io=on', await this.#device()).catch(() => undefined)
     }
     // An earlier process may have ended while the file grew.
     await this.#useWholeImage()
   }
 
   #device(): Promise<string> {
-    return runProgram('findmnt', '--noheadings', '--output', 'SOURCE', '--mountpoint', this.#root)
+    return runDiskTool('findmnt', '--noheadings', '--output', 'SOURCE', '--mountpoint', this.#root)
   }
 
   async #useWholeImage(): Promise<void> {
-    await runProgram('losetup', '--set-capacity', await this.#device())
-    await runProgram('btrfs', 'filesystem', 'resize', 'max', this.#root)
+    await runDiskTool('losetup', '--set-capacity', await this.#device())
+    await runDiskTool('btrfs', 'filesystem', 'resize', 'max', this.#root)
   }
 
   /** Writes everything to the disk. This costs nothing while nothing has changed. */
@@ -212,7 +212,7 @@ function measure(path: string): { readonly totalBytes: number; readonly freeByte
 
 /** The new length is durable before btrfs relies on it. */
 async function allocate(file: string, bytes: number): Promise<void> {
-  await runProgram('fallocate', '--length', String(bytes), file)
+  await runDiskTool('fallocate', '--length', String(bytes), file)
   await syncFolder(file)
 }
 
@@ -225,7 +225,7 @@ async function createImage(image: string): Promise<void> {
   try {
     await writeFile(unfinished, '', { mode: 0o600 })
     await allocate(unfinished, bytes)
-    await runProgram('mkfs.btrfs', '--quiet', '--nodiscard', '--metadata', 'single', '--label', 'essaim', unfinished)
+    await runDiskTool('mkfs.btrfs', '--quiet', '--nodiscard', '--metadata', 'single', '--label', 'essaim', unfinished)
     await rename(unfinished, image)
   } finally {
     await rm(unfinished, { force: true })

@@ -2,14 +2,15 @@
  * Runs `rclone serve restic` for S3, SFTP and folders. It speaks HTTP/2 on its standard input and output, so it opens
  * no port and ends with essaimd. A folder on a file server that hangs blocks only rclone.
  */
-import { execFile, spawn } from 'node:child_process'
+import { spawn } from 'node:child_process'
 import { writeFile } from 'node:fs/promises'
 import { connect, constants, type ClientHttp2Session } from 'node:http2'
 import { dirname, join } from 'node:path'
 import { Duplex } from 'node:stream'
 import { setTimeout as delay } from 'node:timers/promises'
 import type { BackupTarget } from '../../../proto/gen/objects.ts'
-import { failedPrecondition, messageOf, systemErrorCode, unavailable } from '../../base/errors.ts'
+import { failedPrecondition, messageOf, systemErrorCode, unavailable, hasCode } from '../../base/errors.ts'
+import { runProgram } from '../../base/program.ts'
 import type { TargetAddress } from './address.ts'
 import { TARGET_SILENCE_MS, type RestReply, type RestRequest, type RestServer } from './contract.ts'
 import { bodyOf } from './http2-body.ts'
@@ -131,15 +132,13 @@ function lastMessage(log: string): string {
     .trim()
 }
 
-function run(program: string, args: readonly string[], env?: Environment, input = ''): Promise<string> {
-  return new Promise((resolve, reject) => {
-    const options = { env, timeout: TARGET_SILENCE_MS, killSignal: 'SIGKILL' } as const
-    const child = execFile(program, args, options, (error, stdout, stderr) => {
-      if (error === null) resolve(stdout.trim())
-      else if (error.code !== 'ENOENT')
-        reject(unavailable('backup-target', `${program} failed: ${lastMessage(stderr) || 'it does not answer'}`))
-      else reject(failedPrecondition('program-missing', `this backup target needs ${program} on every manager`))
-    })
-    child.stdin?.on('error', () => undefined).end(input)
+async function run(program: string, args: readonly string[], env?: Environment, input = ''): Promise<string> {
+  const options = { env, input, timeoutMs: TARGET_SILENCE_MS, anyExitCode: true }
+  const { exitCode, stdout, stderr } = await runProgram(program, args, options).catch((error: unknown) => {
+    throw hasCode(error, 'program-missing')
+      ? failedPrecondition('program-missing', `this backup target needs ${program} on every manager`)
+      : unavailable('backup-target', `${program} failed: it does not answer`)
   })
+  if (exitCode === 0) return stdout.trim()
+  throw unavailable('backup-target', `${program} failed: ${lastMessage(stderr) || 'it does not answer'}`)
 }

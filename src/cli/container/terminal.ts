@@ -55,10 +55,10 @@ export async function copyStreams(
  * not do this too, but Node's raw mode leaves it enabled, so `stty` disables it.
  */
 async function makeRaw(stdin: NodeJS.ReadStream): Promise<void> {
-  const { execFileSync } = await import('node:child_process')
+  const { runProgramSync } = await import('../../base/program.ts')
   stdin.setRawMode(true)
   try {
-    execFileSync('stty', ['-opost'], { stdio: ['inherit', 'ignore', 'ignore'] })
+    runProgramSync('stty', ['-opost'], { timeoutMs: 10_000, inherit: 'stdin' })
   } catch {
     // Without stty, line feeds are converted twice, which is hardly visible.
   }

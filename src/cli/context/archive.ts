@@ -2,15 +2,16 @@
  * Exports and imports a context as a tar file with meta.json and tls/docker/*.pem. Docker uses the same format. The
  * local tar program does the packing.
  */
-import { execFileSync } from 'node:child_process'
 import { mkdirSync, mkdtempSync, readFileSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { invalidArgument, systemErrorCode } from '../../base/errors.ts'
+import { runProgramSync } from '../../base/program.ts'
 import type { ContextMeta, TlsMaterial } from './store.ts'
 
 /** Docker refuses larger archives. */
 const MAX_ARCHIVE_BYTES = 10 * 1024 * 1024
+const TAR_TIMEOUT_MS = 60_000
 
 function inFolder<T>(action: (folder: string) => T): T {
   const folder = mkdtempSync(join(tmpdir(), 'essaim-context-'))
@@ -28,9 +29,9 @@ export function packContext(meta: ContextMeta, tls: TlsMaterial): Buffer {
     const names = Object.keys(tls)
     if (names.length > 0) mkdirSync(join(folder, 'tls/docker'), { mode: 0o700 })
     for (const name of names) writeFileSync(join(folder, 'tls/docker', name), tls[name] ?? '', { mode: 0o600 })
-    return execFileSync('tar', ['-c', '-f', '-', '-C', folder, 'meta.json', 'tls'], {
-      maxBuffer: 2 * MAX_ARCHIVE_BYTES,
-    })
+    const archive = join(folder, 'context.tar')
+    runProgramSync('tar', ['-c', '-f', archive, '-C', folder, 'meta.json', 'tls'], { timeoutMs: TAR_TIMEOUT_MS })
+    return readFileSync(archive)
   })
 }
 
@@ -42,15 +43,9 @@ export function unpackContext(archive: Buffer): { readonly meta: ContextMeta; re
   if (archive.length > MAX_ARCHIVE_BYTES)
     throw invalidArgument('context-archive', 'cannot import context: the archive is too large')
   return inFolder((folder) => {
-    try {
-      execFileSync('tar', ['-x', '-f', '-', '--no-same-owner', '-C', folder, '--wildcards', 'meta.json', 'tls*'], {
-        input: archive,
-        stdio: ['pipe', 'ignore', 'ignore'],
-      })
-    } catch (error) {
-      // The tls folder is optional. A missing meta.json is reported below.
-      if (systemErrorCode(error) === 'ENOENT') throw error
-    }
+    const args = ['-x', '-f', '-', '--no-same-owner', '-C', folder, '--wildcards', 'meta.json', 'tls*']
+    // The tls folder is optional. A missing meta.json is reported below.
+    runProgramSync('tar', args, { input: archive, timeoutMs: TAR_TIMEOUT_MS, anyExitCode: true })
     return { meta: metaIn(folder), tls: tlsIn(join(folder, 'tls/docker')) }
   })
 }

@@ -1,7 +1,7 @@
 /** Converts the daemon's configuration into the options of its parts. */
-import { execFileSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { failedPrecondition, invalidArgument, messageOf, systemErrorCode } from '../../base/errors.ts'
+import { runProgramSync } from '../../base/program.ts'
 import type { EngineOptions } from '../../engine/index.ts'
 import type { NetworkPlaneOptions } from '../../overlay/index.ts'
 import { DEFAULT_REGISTRY_OPTIONS, type RegistryOptions } from '../../runtime/registry/endpoints.ts'
@@ -117,17 +117,18 @@ function ensureDefaultAccount(): void {
     readOrEmpty(file)
       .split('\n')
       .some((line) => line.startsWith(`${DEFAULT_ACCOUNT}:`))
+  const limit = { timeoutMs: 60_000 }
   try {
     if (!isIn('/etc/passwd'))
-      execFileSync(
+      runProgramSync(
         'useradd',
         ['--system', '--user-group', '--no-create-home', '--shell', '/usr/sbin/nologin', DEFAULT_ACCOUNT],
-        { stdio: 'pipe' },
+        limit,
       )
     if (isIn('/etc/subuid') && isIn('/etc/subgid')) return
     const { first, count } = freeRange(readOrEmpty('/etc/subuid'), readOrEmpty('/etc/subgid'))
     const range = `${first}-${first + count - 1}`
-    execFileSync('usermod', ['--add-subuids', range, '--add-subgids', range, DEFAULT_ACCOUNT], { stdio: 'pipe' })
+    runProgramSync('usermod', ['--add-subuids', range, '--add-subgids', range, DEFAULT_ACCOUNT], limit)
   } catch (cause) {
     throw failedPrecondition(
       'no-remap-account',

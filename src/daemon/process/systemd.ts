@@ -2,9 +2,9 @@
  * Reports the daemon's state to systemd, and asks systemd whether the machine is shutting down. A report is one
  * datagram to the socket in NOTIFY_SOCKET. Source: sd_notify(3).
  */
-import { execFile } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { libc } from '../../base/libc.ts'
+import { runProgram } from '../../base/program.ts'
 
 const AF_UNIX = 1
 const SOCK_DGRAM = 2
@@ -32,12 +32,11 @@ export function notifySystemd(state: string): void {
 const QUESTION_MS = 1_000
 
 /** Returns true while systemd shuts the machine down. Returns false without systemd. */
-export function isMachineShuttingDown(): Promise<boolean> {
-  if (!existsSync('/run/systemd/system')) return Promise.resolve(false)
-  return new Promise((resolve) => {
-    // The exit code is non-zero for all states except `running`, so only the output is read.
-    execFile('systemctl', ['is-system-running'], { timeout: QUESTION_MS }, (_, stdout) =>
-      resolve(stdout.trim() === 'stopping'),
-    )
-  })
+export async function isMachineShuttingDown(): Promise<boolean> {
+  if (!existsSync('/run/systemd/system')) return false
+  // The exit code is non-zero for all states except `running`, so only the output is read.
+  return runProgram('systemctl', ['is-system-running'], { timeoutMs: QUESTION_MS, anyExitCode: true }).then(
+    ({ stdout }) => stdout.trim() === 'stopping',
+    () => false,
+  )
 }

@@ -2,7 +2,7 @@
  * Reads the versions of the programs that run containers. They are read once, so a replaced program shows its new
  * version after a restart.
  */
-import { execFile } from 'node:child_process'
+import { runProgram } from '../../base/program.ts'
 
 /** Time limit for a program to print its version. */
 const TIMEOUT_MS = 2_000
@@ -41,10 +41,8 @@ function nameAndVersion(line: string): string {
 }
 
 function firstLine(program: string): Promise<string> {
-  return new Promise((resolve) => {
-    execFile(program, ['--version'], { timeout: TIMEOUT_MS }, (error, stdout, stderr) => {
-      const [line = ''] = `${stdout}${stderr}`.trim().split('\n')
-      resolve(error !== null || line === '' ? 'unknown' : line)
-    })
-  })
+  return runProgram(program, ['--version'], { timeoutMs: TIMEOUT_MS }).then(
+    ({ stdout, stderr }) => /.+/.exec(`${stdout}${stderr}`.trim())?.[0] ?? 'unknown',
+    () => 'unknown',
+  )
 }

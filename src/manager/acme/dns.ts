@@ -2,13 +2,12 @@
  * The TXT records of DNS-01 challenges (RFC 8555, 8.4). Commands and webhooks are called like the providers `exec` and
  * `httpreq` of Traefik, so existing ones keep working.
  */
-import { spawn } from 'node:child_process'
 import { Resolver } from 'node:dns/promises'
-import { once } from 'node:events'
 import type { AcmeSettings } from '../../../proto/gen/objects.ts'
 import { sleep, type Clock } from '../../base/clock.ts'
-import { messageOf, unavailable } from '../../base/errors.ts'
+import { messageOf, unavailable, hasCode } from '../../base/errors.ts'
 import { untilAborted } from '../../base/lifecycle.ts'
+import { runProgram } from '../../base/program.ts'
 import { withoutWildcard } from './names.ts'
 import { updateRecord, type RecordAction, type TxtRecord } from './rfc2136.ts'
 import { parseTsigKey } from './tsig.ts'
@@ -73,16 +72,19 @@ async function runCommand(
 ): Promise<void> {
   const command = [settings.dnsProvider, action, `${record.name}.`, record.value]
   // timeout(1) also ends the command if this process is killed meanwhile.
-  const child = spawn('timeout', ['--kill-after=5', String(COMMAND_LIMIT_SECONDS), ...command], {
-    stdio: 'ignore',
+  const { exitCode } = await runProgram('timeout', ['--kill-after=5', String(COMMAND_LIMIT_SECONDS), ...command], {
+    timeoutMs: (COMMAND_LIMIT_SECONDS + 10) * 1_000,
     env: { PATH: process.env['PATH'], ESSAIM_DNS_SECRET: credential },
     signal,
+    discardOutput: true,
+    anyExitCode: true,
+  }).catch((error: unknown) => {
+    // timeout(1) ends itself with the signal that it has sent.
+    if (hasCode(error, 'program-failed')) return { exitCode: TIMED_OUT }
+    throw error
   })
-  const [code] = (await once(child, 'exit')) as [number | null]
-  if (code !== 0)
-    throw new Error(
-      `${settings.dnsProvider} ${COMMAND_FAILURES[code ?? TIMED_OUT] ?? `exits with code ${String(code)}`}`,
-    )
+  if (exitCode !== 0)
+    throw new Error(`${settings.dnsProvider} ${COMMAND_FAILURES[exitCode] ?? `exits with code ${exitCode}`}`)
 }
 
 const COMMAND_FAILURES: Readonly<Record<number, string>> = {

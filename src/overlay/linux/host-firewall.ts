@@ -5,8 +5,8 @@
  * The chain is called at the end of FORWARD, right before the policy. Forwarded packets that an administrator,
  * DOCKER-USER or ufw refuses are therefore still refused. Packets that the chain accepts are also checked by the plane's own table.
  */
-import { execFileSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
+import { runProgramSync } from '../../base/program.ts'
 import { ALIAS_PREFIX } from '../model/names.ts'
 import type { ObservedLink } from '../model/links.ts'
 
@@ -23,18 +23,10 @@ const PROGRAMS: Readonly<Record<string, string>> = {
 
 const WAIT_SECONDS = 5
 const TIMEOUT_MS = 10_000
-/** Enough for all rules of a machine with many containers of another engine. */
-const MAX_OUTPUT_BYTES = 16 << 20
 
 function run(program: string, args: readonly string[], input = ''): string {
-  return execFileSync(program, args, {
-    input,
-    encoding: 'utf8',
-    timeout: TIMEOUT_MS,
-    maxBuffer: MAX_OUTPUT_BYTES,
-    stdio: ['pipe', 'pipe', 'ignore'],
-    env: { PATH: '/usr/sbin:/sbin:/usr/bin:/bin' },
-  })
+  const env = { PATH: '/usr/sbin:/sbin:/usr/bin:/bin' }
+  return runProgramSync(program, args, { input, env, timeoutMs: TIMEOUT_MS }).stdout
 }
 
 /**

@@ -5,10 +5,10 @@
  * returning to the host's namespace fails, the process is aborted. All later steps would otherwise change the wrong
  * namespace.
  */
-import { execFileSync } from 'node:child_process'
 import { closeSync, mkdirSync, openSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { libc } from '../../base/libc.ts'
+import { runProgramSync } from '../../base/program.ts'
 import { HeldSocketQueues } from './held-sockets.ts'
 import { EssaimError } from '../../base/errors.ts'
 import { check, CLONE_NEWNET, MNT_DETACH, MS_BIND } from './libc.ts'
@@ -263,7 +263,7 @@ export class Namespaces {
     try {
       if (owner !== undefined) {
         // A process with several threads cannot enter a user namespace, so a separate process does it.
-        execFileSync('sh', ['-c', CREATE_OWNED, 'sh', owner, path], { timeout: OWNED_TIMEOUT_MS, stdio: 'pipe' })
+        runProgramSync('sh', ['-c', CREATE_OWNED, 'sh', owner, path], { timeoutMs: OWNED_TIMEOUT_MS })
         return
       }
       check(libc.unshare(CLONE_NEWNET), 'create a network namespace')

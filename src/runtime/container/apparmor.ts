@@ -1,8 +1,8 @@
 /** Loads the AppArmor profile that confines containers. It has the same name as Docker's. */
-import { execFileSync } from 'node:child_process'
 import { existsSync, readFileSync } from 'node:fs'
 import { messageOf } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
+import { runProgramSync } from '../../base/program.ts'
 import { DEFAULT_APPARMOR_PROFILE } from '../spec/index.ts'
 
 /** Compiling the profile takes a tenth of a second. */
@@ -29,10 +29,10 @@ export function loadAppArmorProfile(logger: Logger): boolean {
   if (!existsSync(LOADED) || !readFileSync(ENABLED, 'utf8').startsWith('Y')) return false
   if (readFileSync(LOADED, 'utf8').includes(`${DEFAULT_APPARMOR_PROFILE} (`)) return true
   try {
-    execFileSync('apparmor_parser', ['--add', '--skip-cache'], {
+    runProgramSync('apparmor_parser', ['--add', '--skip-cache'], {
       input: profileText(existsSync(`/etc/apparmor.d/${ABI}`)),
       env: { PATH: `${process.env['PATH'] ?? ''}:/usr/sbin:/sbin` },
-      timeout: LOAD_TIMEOUT_MS,
+      timeoutMs: LOAD_TIMEOUT_MS,
     })
     return true
   } catch (error) {

@@ -5,7 +5,6 @@
  * their state folder (`exec.fifo`): crun's `start` writes to it, runc's reads from it. This code does the same. When
  * the pipe is missing, it runs the runtime's own `start`.
  */
-import { execFile } from 'node:child_process'
 import {
   closeSync,
   constants,
@@ -20,11 +19,11 @@ import {
 } from 'node:fs'
 import { readFile, rm } from 'node:fs/promises'
 import { basename, join } from 'node:path'
-import { promisify } from 'node:util'
 import type { Clock } from '../../base/clock.ts'
 import { hasCode, internalError, invalidArgument, messageOf } from '../../base/errors.ts'
 import { untilAborted } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
+import { runProgram } from '../../base/program.ts'
 import type { OciSpec } from '../oci/runtime-spec.ts'
 import { specJson } from '../spec/index.ts'
 import type { CgroupLeaving } from './cgroup-leaving.ts'
@@ -32,8 +31,6 @@ import { killDescendants, killQuietly } from './children.ts'
 import { launchConmon, type ConmonLaunch } from './conmon.ts'
 import { SealedProgram } from './sealed-program.ts'
 import { SeccompFilters } from './seccomp-filters.ts'
-
-const run = promisify(execFile)
 
 export type RuntimeName = 'crun' | 'runc'
 
@@ -117,7 +114,7 @@ export class OciRuntime {
   async makesMountPointsByPath(): Promise<boolean> {
     if (this.name !== 'runc' || this.#isFixedRunc) return false
     // If the program does not run, `create` reports that.
-    const answer = await run(this.#path, ['--version'], { timeout: RUNTIME_TIMEOUT_MS }).catch(() => undefined)
+    const answer = await runProgram(this.#path, ['--version'], { timeoutMs: RUNTIME_TIMEOUT_MS }).catch(() => undefined)
     if (answer === undefined) return false
     this.#isFixedRunc = !RUNC_WITH_MOUNT_RACE.test(answer.stdout)
     return !this.#isFixedRunc
@@ -275,7 +272,7 @@ export class OciRuntime {
 
   async #runtimeCommand(...args: readonly string[]): Promise<void> {
     try {
-      await run(this.#path, ['--root', this.#stateRoot, ...args], { timeout: RUNTIME_TIMEOUT_MS })
+      await runProgram(this.#path, ['--root', this.#stateRoot, ...args], { timeoutMs: RUNTIME_TIMEOUT_MS })
     } catch (cause) {
       throw internalError('runtime-refused', messageOf(cause), { cause })
     }

@@ -6,14 +6,11 @@
  * exec with dynamic linking, three mount calls and a file: a fifth of a start's CPU time. crun itself suggests a shared
  * sealed copy to avoid this.
  */
-import { execFile } from 'node:child_process'
 import { closeSync, readFileSync, statSync, writeSync } from 'node:fs'
-import { promisify } from 'node:util'
 import { messageOf } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
+import { runProgram } from '../../base/program.ts'
 import { makeMemoryFile, sealFile } from './libc.ts'
-
-const run = promisify(execFile)
 
 /** Time limit for the program to print its version. */
 const TRIAL_TIMEOUT_MS = 5_000
@@ -41,7 +38,7 @@ export class SealedProgram {
       // This path names the daemon's own descriptor, so no child has to inherit it. Once the program has been executed,
       // it no longer depends on the daemon.
       const path = `/proc/${process.pid}/fd/${fd}`
-      await run(path, ['--version'], { timeout: TRIAL_TIMEOUT_MS })
+      await runProgram(path, ['--version'], { timeoutMs: TRIAL_TIMEOUT_MS })
       this.#copy = { path, identity }
     } catch (error) {
       if (fd !== undefined) closeSync(fd)
