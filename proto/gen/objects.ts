@@ -107,6 +107,89 @@ export namespace UpdateState {
   export type ROLLBACK_COMPLETED = typeof UpdateState.ROLLBACK_COMPLETED;
 }
 
+export const ReleaseState = { RUNNING: 0, REVERTING: 1, COMPLETE: 2, FAILED: 3, CANCELLED: 4 } as const;
+
+export type ReleaseState = typeof ReleaseState[keyof typeof ReleaseState];
+
+export namespace ReleaseState {
+  export type RUNNING = typeof ReleaseState.RUNNING;
+  export type REVERTING = typeof ReleaseState.REVERTING;
+  export type COMPLETE = typeof ReleaseState.COMPLETE;
+  export type FAILED = typeof ReleaseState.FAILED;
+  export type CANCELLED = typeof ReleaseState.CANCELLED;
+}
+
+export const ReleaseOrigin = {
+  DEPLOY: 0,
+  ROLLBACK: 1,
+  /** SERVICES - Changes of single services. The leader only records and watches them. */
+  SERVICES: 2,
+} as const;
+
+export type ReleaseOrigin = typeof ReleaseOrigin[keyof typeof ReleaseOrigin];
+
+export namespace ReleaseOrigin {
+  export type DEPLOY = typeof ReleaseOrigin.DEPLOY;
+  export type ROLLBACK = typeof ReleaseOrigin.ROLLBACK;
+  export type SERVICES = typeof ReleaseOrigin.SERVICES;
+}
+
+export const StepKind = {
+  BUILD: 0,
+  DISTRIBUTE: 1,
+  COPY: 2,
+  JOB: 3,
+  UPDATE: 4,
+  REMOVE: 5,
+  WATCH: 6,
+  REVERT: 7,
+} as const;
+
+export type StepKind = typeof StepKind[keyof typeof StepKind];
+
+export namespace StepKind {
+  export type BUILD = typeof StepKind.BUILD;
+  export type DISTRIBUTE = typeof StepKind.DISTRIBUTE;
+  export type COPY = typeof StepKind.COPY;
+  export type JOB = typeof StepKind.JOB;
+  export type UPDATE = typeof StepKind.UPDATE;
+  export type REMOVE = typeof StepKind.REMOVE;
+  export type WATCH = typeof StepKind.WATCH;
+  export type REVERT = typeof StepKind.REVERT;
+}
+
+export const StepState = { PENDING: 0, RUNNING: 1, DONE: 2, FAILED: 3, SKIPPED: 4 } as const;
+
+export type StepState = typeof StepState[keyof typeof StepState];
+
+export namespace StepState {
+  export type PENDING = typeof StepState.PENDING;
+  export type RUNNING = typeof StepState.RUNNING;
+  export type DONE = typeof StepState.DONE;
+  export type FAILED = typeof StepState.FAILED;
+  export type SKIPPED = typeof StepState.SKIPPED;
+}
+
+export const DependencyCondition = {
+  /** IN_ORDER - The service's step has started, if it has one. */
+  IN_ORDER: 0,
+  STARTED: 1,
+  HEALTHY: 2,
+  COMPLETED: 3,
+  /** AFTER - The service's step has ended, if it has one. */
+  AFTER: 4,
+} as const;
+
+export type DependencyCondition = typeof DependencyCondition[keyof typeof DependencyCondition];
+
+export namespace DependencyCondition {
+  export type IN_ORDER = typeof DependencyCondition.IN_ORDER;
+  export type STARTED = typeof DependencyCondition.STARTED;
+  export type HEALTHY = typeof DependencyCondition.HEALTHY;
+  export type COMPLETED = typeof DependencyCondition.COMPLETED;
+  export type AFTER = typeof DependencyCondition.AFTER;
+}
+
 export const TaskState = {
   NEW: 0,
   PENDING: 64,
@@ -604,6 +687,8 @@ export interface UpdateStatus {
 export interface JobStatus {
   readonly iteration: number;
   readonly lastExecutionMs: number;
+  /** A release has given up this iteration. Its tasks are stopped, and get no replacements. */
+  readonly stopped?: boolean | undefined;
 }
 
 /** The autoscaler's last decision. */
@@ -671,6 +756,10 @@ export interface Service {
   readonly changedBy?:
     | string
     | undefined;
+  /** The update to this version of the spec starts new tasks first, although the spec does not say so. A release sets it. */
+  readonly startFirstVersion?:
+    | number
+    | undefined;
   /** New tasks get `ready_ports`. A release sets this, so the services of Docker's client start as in Swarm. */
   readonly awaitsPorts?: boolean | undefined;
 }
@@ -694,6 +783,108 @@ export interface ServiceVersions_Version {
   readonly cause: string;
   /** Without the registry's login. Absent if it is too large. */
   readonly spec: ServiceSpec | undefined;
+}
+
+/** One deployment of a stack, and its progress. See docs/design/releases.md. */
+export interface Release {
+  /** "<stack>/<number>". */
+  readonly id: string;
+  readonly meta: Meta | undefined;
+  readonly stack: string;
+  readonly number: number;
+  readonly origin: ReleaseOrigin;
+  readonly rollbackTo: number;
+  /** "" for the local socket. */
+  readonly user: string;
+  /** Set if the user is a deployer. Each change is judged by the rights that it has at that moment. */
+  readonly deployerId: string;
+  readonly commit: string;
+  readonly state: ReleaseState;
+  /** The time limit of the current state, by the store's clock. */
+  readonly deadlineMs: number;
+  /** By the leader's own clock, for people. */
+  readonly createdAtMs: number;
+  readonly endedAtMs: number;
+  /** Why it goes back, or has failed. */
+  readonly error: string;
+  readonly cancelled: boolean;
+  readonly failedTaskId: string;
+  /** The end of that task's log. Absent until the leader has asked for it. */
+  readonly lastLines?: string | undefined;
+  readonly notes: readonly string[];
+  readonly steps: readonly ReleaseStep[];
+}
+
+export interface ReleaseStep {
+  readonly kind: StepKind;
+  /** The service; "" for a step of the whole stack. */
+  readonly name: string;
+  readonly state: StepState;
+  /** By the store's clock; 0 if it has not started. A step that changes a service does so when it starts. */
+  readonly startedAtMs: number;
+  /** The service that it has changed or removed. */
+  readonly serviceId: string;
+  /** It starts when these services fulfil their conditions. */
+  readonly needs: readonly ReleaseDependency[];
+}
+
+export interface ReleaseDependency {
+  readonly service: string;
+  readonly condition: DependencyCondition;
+  /** The release continues if the condition cannot be fulfilled. */
+  readonly optional: boolean;
+}
+
+/** The large parts of a release, which are rarely written. They may contain passwords. */
+export interface ReleaseContent {
+  /** That of the release. */
+  readonly id: string;
+  readonly meta:
+    | Meta
+    | undefined;
+  /** All services that the stack has before, during or after the release. */
+  readonly services: readonly ReleaseService[];
+  /** The stack's own networks that these services use, by id. A rollback creates them again. */
+  readonly networks: { [key: string]: NetworkSpec };
+  readonly sources: readonly ReleaseContent_Source[];
+  /** `ReleaseChange[]` of src/api-types/releases.ts. */
+  readonly changesJson: string;
+  /** Networks, secrets and configs that were created for the release. They are removed if it fails. */
+  readonly created: readonly ReleaseContent_Reference[];
+  /** Those that are removed if it succeeds. */
+  readonly obsolete: readonly ReleaseContent_Reference[];
+}
+
+export interface ReleaseContent_NetworksEntry {
+  readonly key: string;
+  readonly value: NetworkSpec | undefined;
+}
+
+export interface ReleaseContent_Source {
+  readonly name: string;
+  readonly text: string;
+}
+
+export interface ReleaseContent_Reference {
+  /** "network", "secret" or "config". */
+  readonly kind: string;
+  readonly id: string;
+}
+
+export interface ReleaseService {
+  readonly name: string;
+  /** As it is stored, with ids. Absent if the release removes the service. */
+  readonly spec:
+    | ServiceSpec
+    | undefined;
+  /** Only if the release changes or removes an existing service. */
+  readonly before: ServiceSpec | undefined;
+  readonly dependsOn: readonly ReleaseDependency[];
+  /** For a step of `pre_start`, the service that it belongs to. Such a job exists only during the release. */
+  readonly preStartOf: string;
+  /** Whether the user has set `order` and `failure_action`. A spec cannot tell them from their defaults. */
+  readonly hasOrder: boolean;
+  readonly hasFailureAction: boolean;
 }
 
 export interface ContainerStatus {
@@ -1584,6 +1775,8 @@ export interface StoreAction {
     | { readonly $case: "backupRepository"; readonly value: BackupRepository }
     | { readonly $case: "user"; readonly value: StoredUser }
     | { readonly $case: "serviceVersions"; readonly value: ServiceVersions }
+    | { readonly $case: "release"; readonly value: Release }
+    | { readonly $case: "releaseContent"; readonly value: ReleaseContent }
     | undefined;
   /**
    * Bits for the omitted parts of a task (src/manager/store/sharing.ts). An update copies them from the stored task. A
@@ -5517,7 +5710,7 @@ export const UpdateStatus = {
 };
 
 function createBaseJobStatus(): JobStatus {
-  return { iteration: 0, lastExecutionMs: 0 };
+  return { iteration: 0, lastExecutionMs: 0, stopped: undefined };
 }
 
 export const JobStatus = {
@@ -5527,6 +5720,9 @@ export const JobStatus = {
     }
     if (message.lastExecutionMs !== 0) {
       writer.uint32(16).int64(message.lastExecutionMs);
+    }
+    if (message.stopped !== undefined) {
+      writer.uint32(24).bool(message.stopped);
     }
     return writer;
   },
@@ -5552,6 +5748,13 @@ export const JobStatus = {
 
           message.lastExecutionMs = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.stopped = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -5568,6 +5771,7 @@ export const JobStatus = {
     const message = createBaseJobStatus() as any;
     message.iteration = object.iteration ?? 0;
     message.lastExecutionMs = object.lastExecutionMs ?? 0;
+    message.stopped = object.stopped ?? undefined;
     return message;
   },
 };
@@ -5896,6 +6100,7 @@ function createBaseService(): Service {
     schedule: undefined,
     imageUpdate: undefined,
     changedBy: undefined,
+    startFirstVersion: undefined,
     awaitsPorts: undefined,
   };
 }
@@ -5940,6 +6145,9 @@ export const Service = {
     }
     if (message.changedBy !== undefined) {
       writer.uint32(242).string(message.changedBy);
+    }
+    if (message.startFirstVersion !== undefined) {
+      writer.uint32(248).int64(message.startFirstVersion);
     }
     if (message.awaitsPorts !== undefined) {
       writer.uint32(320).bool(message.awaitsPorts);
@@ -6045,6 +6253,13 @@ export const Service = {
 
           message.changedBy = reader.string();
           continue;
+        case 31:
+          if (tag !== 248) {
+            break;
+          }
+
+          message.startFirstVersion = safeInteger(reader.int64() as unknown as number);
+          continue;
         case 40:
           if (tag !== 320) {
             break;
@@ -6095,6 +6310,7 @@ export const Service = {
       ? ImageUpdateStatus.fromPartial(object.imageUpdate)
       : undefined;
     message.changedBy = object.changedBy ?? undefined;
+    message.startFirstVersion = object.startFirstVersion ?? undefined;
     message.awaitsPorts = object.awaitsPorts ?? undefined;
     return message;
   },
@@ -6254,6 +6470,871 @@ export const ServiceVersions_Version = {
     message.spec = (object.spec !== undefined && object.spec !== null)
       ? ServiceSpec.fromPartial(object.spec)
       : undefined;
+    return message;
+  },
+};
+
+function createBaseRelease(): Release {
+  return {
+    id: "",
+    meta: undefined,
+    stack: "",
+    number: 0,
+    origin: 0,
+    rollbackTo: 0,
+    user: "",
+    deployerId: "",
+    commit: "",
+    state: 0,
+    deadlineMs: 0,
+    createdAtMs: 0,
+    endedAtMs: 0,
+    error: "",
+    cancelled: false,
+    failedTaskId: "",
+    lastLines: undefined,
+    notes: [],
+    steps: [],
+  };
+}
+
+export const Release = {
+  encode(message: Release, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    if (message.meta !== undefined) {
+      Meta.encode(message.meta, writer.uint32(18).fork()).ldelim();
+    }
+    if (message.stack !== "") {
+      writer.uint32(26).string(message.stack);
+    }
+    if (message.number !== 0) {
+      writer.uint32(32).int64(message.number);
+    }
+    if (message.origin !== 0) {
+      writer.uint32(40).int32(message.origin);
+    }
+    if (message.rollbackTo !== 0) {
+      writer.uint32(48).int64(message.rollbackTo);
+    }
+    if (message.user !== "") {
+      writer.uint32(58).string(message.user);
+    }
+    if (message.deployerId !== "") {
+      writer.uint32(66).string(message.deployerId);
+    }
+    if (message.commit !== "") {
+      writer.uint32(74).string(message.commit);
+    }
+    if (message.state !== 0) {
+      writer.uint32(80).int32(message.state);
+    }
+    if (message.deadlineMs !== 0) {
+      writer.uint32(88).int64(message.deadlineMs);
+    }
+    if (message.createdAtMs !== 0) {
+      writer.uint32(96).int64(message.createdAtMs);
+    }
+    if (message.endedAtMs !== 0) {
+      writer.uint32(104).int64(message.endedAtMs);
+    }
+    if (message.error !== "") {
+      writer.uint32(114).string(message.error);
+    }
+    if (message.cancelled !== false) {
+      writer.uint32(120).bool(message.cancelled);
+    }
+    if (message.failedTaskId !== "") {
+      writer.uint32(130).string(message.failedTaskId);
+    }
+    if (message.lastLines !== undefined) {
+      writer.uint32(138).string(message.lastLines);
+    }
+    for (const v of message.notes) {
+      writer.uint32(146).string(v!);
+    }
+    for (const v of message.steps) {
+      ReleaseStep.encode(v!, writer.uint32(154).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Release {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseRelease() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.id = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.meta = Meta.decode(reader, reader.uint32());
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.stack = reader.string();
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.number = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 5:
+          if (tag !== 40) {
+            break;
+          }
+
+          message.origin = reader.int32() as any;
+          continue;
+        case 6:
+          if (tag !== 48) {
+            break;
+          }
+
+          message.rollbackTo = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 7:
+          if (tag !== 58) {
+            break;
+          }
+
+          message.user = reader.string();
+          continue;
+        case 8:
+          if (tag !== 66) {
+            break;
+          }
+
+          message.deployerId = reader.string();
+          continue;
+        case 9:
+          if (tag !== 74) {
+            break;
+          }
+
+          message.commit = reader.string();
+          continue;
+        case 10:
+          if (tag !== 80) {
+            break;
+          }
+
+          message.state = reader.int32() as any;
+          continue;
+        case 11:
+          if (tag !== 88) {
+            break;
+          }
+
+          message.deadlineMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 12:
+          if (tag !== 96) {
+            break;
+          }
+
+          message.createdAtMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 13:
+          if (tag !== 104) {
+            break;
+          }
+
+          message.endedAtMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 14:
+          if (tag !== 114) {
+            break;
+          }
+
+          message.error = reader.string();
+          continue;
+        case 15:
+          if (tag !== 120) {
+            break;
+          }
+
+          message.cancelled = reader.bool();
+          continue;
+        case 16:
+          if (tag !== 130) {
+            break;
+          }
+
+          message.failedTaskId = reader.string();
+          continue;
+        case 17:
+          if (tag !== 138) {
+            break;
+          }
+
+          message.lastLines = reader.string();
+          continue;
+        case 18:
+          if (tag !== 146) {
+            break;
+          }
+
+          message.notes.push(reader.string());
+          continue;
+        case 19:
+          if (tag !== 154) {
+            break;
+          }
+
+          message.steps.push(ReleaseStep.decode(reader, reader.uint32()));
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Release>): Release {
+    return Release.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Release>): Release {
+    const message = createBaseRelease() as any;
+    message.id = object.id ?? "";
+    message.meta = (object.meta !== undefined && object.meta !== null) ? Meta.fromPartial(object.meta) : undefined;
+    message.stack = object.stack ?? "";
+    message.number = object.number ?? 0;
+    message.origin = object.origin ?? 0;
+    message.rollbackTo = object.rollbackTo ?? 0;
+    message.user = object.user ?? "";
+    message.deployerId = object.deployerId ?? "";
+    message.commit = object.commit ?? "";
+    message.state = object.state ?? 0;
+    message.deadlineMs = object.deadlineMs ?? 0;
+    message.createdAtMs = object.createdAtMs ?? 0;
+    message.endedAtMs = object.endedAtMs ?? 0;
+    message.error = object.error ?? "";
+    message.cancelled = object.cancelled ?? false;
+    message.failedTaskId = object.failedTaskId ?? "";
+    message.lastLines = object.lastLines ?? undefined;
+    message.notes = object.notes?.map((e) => e) || [];
+    message.steps = object.steps?.map((e) => ReleaseStep.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseReleaseStep(): ReleaseStep {
+  return { kind: 0, name: "", state: 0, startedAtMs: 0, serviceId: "", needs: [] };
+}
+
+export const ReleaseStep = {
+  encode(message: ReleaseStep, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.kind !== 0) {
+      writer.uint32(8).int32(message.kind);
+    }
+    if (message.name !== "") {
+      writer.uint32(18).string(message.name);
+    }
+    if (message.state !== 0) {
+      writer.uint32(24).int32(message.state);
+    }
+    if (message.startedAtMs !== 0) {
+      writer.uint32(32).int64(message.startedAtMs);
+    }
+    if (message.serviceId !== "") {
+      writer.uint32(42).string(message.serviceId);
+    }
+    for (const v of message.needs) {
+      ReleaseDependency.encode(v!, writer.uint32(50).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ReleaseStep {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseReleaseStep() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 8) {
+            break;
+          }
+
+          message.kind = reader.int32() as any;
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.name = reader.string();
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.state = reader.int32() as any;
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.startedAtMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.serviceId = reader.string();
+          continue;
+        case 6:
+          if (tag !== 50) {
+            break;
+          }
+
+          message.needs.push(ReleaseDependency.decode(reader, reader.uint32()));
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ReleaseStep>): ReleaseStep {
+    return ReleaseStep.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ReleaseStep>): ReleaseStep {
+    const message = createBaseReleaseStep() as any;
+    message.kind = object.kind ?? 0;
+    message.name = object.name ?? "";
+    message.state = object.state ?? 0;
+    message.startedAtMs = object.startedAtMs ?? 0;
+    message.serviceId = object.serviceId ?? "";
+    message.needs = object.needs?.map((e) => ReleaseDependency.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseReleaseDependency(): ReleaseDependency {
+  return { service: "", condition: 0, optional: false };
+}
+
+export const ReleaseDependency = {
+  encode(message: ReleaseDependency, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.service !== "") {
+      writer.uint32(10).string(message.service);
+    }
+    if (message.condition !== 0) {
+      writer.uint32(16).int32(message.condition);
+    }
+    if (message.optional !== false) {
+      writer.uint32(24).bool(message.optional);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ReleaseDependency {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseReleaseDependency() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.service = reader.string();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.condition = reader.int32() as any;
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.optional = reader.bool();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ReleaseDependency>): ReleaseDependency {
+    return ReleaseDependency.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ReleaseDependency>): ReleaseDependency {
+    const message = createBaseReleaseDependency() as any;
+    message.service = object.service ?? "";
+    message.condition = object.condition ?? 0;
+    message.optional = object.optional ?? false;
+    return message;
+  },
+};
+
+function createBaseReleaseContent(): ReleaseContent {
+  return {
+    id: "",
+    meta: undefined,
+    services: [],
+    networks: {},
+    sources: [],
+    changesJson: "",
+    created: [],
+    obsolete: [],
+  };
+}
+
+export const ReleaseContent = {
+  encode(message: ReleaseContent, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    if (message.meta !== undefined) {
+      Meta.encode(message.meta, writer.uint32(18).fork()).ldelim();
+    }
+    for (const v of message.services) {
+      ReleaseService.encode(v!, writer.uint32(26).fork()).ldelim();
+    }
+    Object.entries(message.networks).forEach(([key, value]) => {
+      ReleaseContent_NetworksEntry.encode({ key: key as any, value }, writer.uint32(34).fork()).ldelim();
+    });
+    for (const v of message.sources) {
+      ReleaseContent_Source.encode(v!, writer.uint32(42).fork()).ldelim();
+    }
+    if (message.changesJson !== "") {
+      writer.uint32(50).string(message.changesJson);
+    }
+    for (const v of message.created) {
+      ReleaseContent_Reference.encode(v!, writer.uint32(58).fork()).ldelim();
+    }
+    for (const v of message.obsolete) {
+      ReleaseContent_Reference.encode(v!, writer.uint32(66).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ReleaseContent {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseReleaseContent() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.id = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.meta = Meta.decode(reader, reader.uint32());
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.services.push(ReleaseService.decode(reader, reader.uint32()));
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          const entry4 = ReleaseContent_NetworksEntry.decode(reader, reader.uint32());
+          if (entry4.value !== undefined) {
+            message.networks[entry4.key] = entry4.value;
+          }
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.sources.push(ReleaseContent_Source.decode(reader, reader.uint32()));
+          continue;
+        case 6:
+          if (tag !== 50) {
+            break;
+          }
+
+          message.changesJson = reader.string();
+          continue;
+        case 7:
+          if (tag !== 58) {
+            break;
+          }
+
+          message.created.push(ReleaseContent_Reference.decode(reader, reader.uint32()));
+          continue;
+        case 8:
+          if (tag !== 66) {
+            break;
+          }
+
+          message.obsolete.push(ReleaseContent_Reference.decode(reader, reader.uint32()));
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ReleaseContent>): ReleaseContent {
+    return ReleaseContent.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ReleaseContent>): ReleaseContent {
+    const message = createBaseReleaseContent() as any;
+    message.id = object.id ?? "";
+    message.meta = (object.meta !== undefined && object.meta !== null) ? Meta.fromPartial(object.meta) : undefined;
+    message.services = object.services?.map((e) => ReleaseService.fromPartial(e)) || [];
+    message.networks = Object.entries(object.networks ?? {}).reduce<{ [key: string]: NetworkSpec }>(
+      (acc, [key, value]) => {
+        if (value !== undefined) {
+          acc[key] = NetworkSpec.fromPartial(value);
+        }
+        return acc;
+      },
+      {},
+    );
+    message.sources = object.sources?.map((e) => ReleaseContent_Source.fromPartial(e)) || [];
+    message.changesJson = object.changesJson ?? "";
+    message.created = object.created?.map((e) => ReleaseContent_Reference.fromPartial(e)) || [];
+    message.obsolete = object.obsolete?.map((e) => ReleaseContent_Reference.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseReleaseContent_NetworksEntry(): ReleaseContent_NetworksEntry {
+  return { key: "", value: undefined };
+}
+
+export const ReleaseContent_NetworksEntry = {
+  encode(message: ReleaseContent_NetworksEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== undefined) {
+      NetworkSpec.encode(message.value, writer.uint32(18).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ReleaseContent_NetworksEntry {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseReleaseContent_NetworksEntry() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.value = NetworkSpec.decode(reader, reader.uint32());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ReleaseContent_NetworksEntry>): ReleaseContent_NetworksEntry {
+    return ReleaseContent_NetworksEntry.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ReleaseContent_NetworksEntry>): ReleaseContent_NetworksEntry {
+    const message = createBaseReleaseContent_NetworksEntry() as any;
+    message.key = object.key ?? "";
+    message.value = (object.value !== undefined && object.value !== null)
+      ? NetworkSpec.fromPartial(object.value)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseReleaseContent_Source(): ReleaseContent_Source {
+  return { name: "", text: "" };
+}
+
+export const ReleaseContent_Source = {
+  encode(message: ReleaseContent_Source, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.name !== "") {
+      writer.uint32(10).string(message.name);
+    }
+    if (message.text !== "") {
+      writer.uint32(18).string(message.text);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ReleaseContent_Source {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseReleaseContent_Source() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.name = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.text = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ReleaseContent_Source>): ReleaseContent_Source {
+    return ReleaseContent_Source.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ReleaseContent_Source>): ReleaseContent_Source {
+    const message = createBaseReleaseContent_Source() as any;
+    message.name = object.name ?? "";
+    message.text = object.text ?? "";
+    return message;
+  },
+};
+
+function createBaseReleaseContent_Reference(): ReleaseContent_Reference {
+  return { kind: "", id: "" };
+}
+
+export const ReleaseContent_Reference = {
+  encode(message: ReleaseContent_Reference, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.kind !== "") {
+      writer.uint32(10).string(message.kind);
+    }
+    if (message.id !== "") {
+      writer.uint32(18).string(message.id);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ReleaseContent_Reference {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseReleaseContent_Reference() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.kind = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.id = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ReleaseContent_Reference>): ReleaseContent_Reference {
+    return ReleaseContent_Reference.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ReleaseContent_Reference>): ReleaseContent_Reference {
+    const message = createBaseReleaseContent_Reference() as any;
+    message.kind = object.kind ?? "";
+    message.id = object.id ?? "";
+    return message;
+  },
+};
+
+function createBaseReleaseService(): ReleaseService {
+  return {
+    name: "",
+    spec: undefined,
+    before: undefined,
+    dependsOn: [],
+    preStartOf: "",
+    hasOrder: false,
+    hasFailureAction: false,
+  };
+}
+
+export const ReleaseService = {
+  encode(message: ReleaseService, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.name !== "") {
+      writer.uint32(10).string(message.name);
+    }
+    if (message.spec !== undefined) {
+      ServiceSpec.encode(message.spec, writer.uint32(18).fork()).ldelim();
+    }
+    if (message.before !== undefined) {
+      ServiceSpec.encode(message.before, writer.uint32(26).fork()).ldelim();
+    }
+    for (const v of message.dependsOn) {
+      ReleaseDependency.encode(v!, writer.uint32(34).fork()).ldelim();
+    }
+    if (message.preStartOf !== "") {
+      writer.uint32(42).string(message.preStartOf);
+    }
+    if (message.hasOrder !== false) {
+      writer.uint32(48).bool(message.hasOrder);
+    }
+    if (message.hasFailureAction !== false) {
+      writer.uint32(56).bool(message.hasFailureAction);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ReleaseService {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseReleaseService() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.name = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.spec = ServiceSpec.decode(reader, reader.uint32());
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.before = ServiceSpec.decode(reader, reader.uint32());
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.dependsOn.push(ReleaseDependency.decode(reader, reader.uint32()));
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.preStartOf = reader.string();
+          continue;
+        case 6:
+          if (tag !== 48) {
+            break;
+          }
+
+          message.hasOrder = reader.bool();
+          continue;
+        case 7:
+          if (tag !== 56) {
+            break;
+          }
+
+          message.hasFailureAction = reader.bool();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ReleaseService>): ReleaseService {
+    return ReleaseService.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ReleaseService>): ReleaseService {
+    const message = createBaseReleaseService() as any;
+    message.name = object.name ?? "";
+    message.spec = (object.spec !== undefined && object.spec !== null)
+      ? ServiceSpec.fromPartial(object.spec)
+      : undefined;
+    message.before = (object.before !== undefined && object.before !== null)
+      ? ServiceSpec.fromPartial(object.before)
+      : undefined;
+    message.dependsOn = object.dependsOn?.map((e) => ReleaseDependency.fromPartial(e)) || [];
+    message.preStartOf = object.preStartOf ?? "";
+    message.hasOrder = object.hasOrder ?? false;
+    message.hasFailureAction = object.hasFailureAction ?? false;
     return message;
   },
 };
@@ -13635,6 +14716,12 @@ export const StoreAction = {
       case "serviceVersions":
         ServiceVersions.encode(message.target.value, writer.uint32(362).fork()).ldelim();
         break;
+      case "release":
+        Release.encode(message.target.value, writer.uint32(402).fork()).ldelim();
+        break;
+      case "releaseContent":
+        ReleaseContent.encode(message.target.value, writer.uint32(410).fork()).ldelim();
+        break;
     }
     if (message.shared !== 0) {
       writer.uint32(72).uint32(message.shared);
@@ -13747,6 +14834,20 @@ export const StoreAction = {
 
           message.target = { $case: "serviceVersions", value: ServiceVersions.decode(reader, reader.uint32()) };
           continue;
+        case 50:
+          if (tag !== 402) {
+            break;
+          }
+
+          message.target = { $case: "release", value: Release.decode(reader, reader.uint32()) };
+          continue;
+        case 51:
+          if (tag !== 410) {
+            break;
+          }
+
+          message.target = { $case: "releaseContent", value: ReleaseContent.decode(reader, reader.uint32()) };
+          continue;
         case 9:
           if (tag !== 72) {
             break;
@@ -13813,6 +14914,14 @@ export const StoreAction = {
       object.target?.$case === "serviceVersions" && object.target?.value !== undefined && object.target?.value !== null
     ) {
       message.target = { $case: "serviceVersions", value: ServiceVersions.fromPartial(object.target.value) };
+    }
+    if (object.target?.$case === "release" && object.target?.value !== undefined && object.target?.value !== null) {
+      message.target = { $case: "release", value: Release.fromPartial(object.target.value) };
+    }
+    if (
+      object.target?.$case === "releaseContent" && object.target?.value !== undefined && object.target?.value !== null
+    ) {
+      message.target = { $case: "releaseContent", value: ReleaseContent.fromPartial(object.target.value) };
     }
     message.shared = object.shared ?? 0;
     return message;

@@ -73,6 +73,12 @@ export const MEMORY_RESERVE_LEVEL = 6
 export const SERVICE_VERSIONS_LEVEL = 6
 
 /**
+ * Needed for `Release` and `ReleaseContent` objects, which an earlier build cannot read, and for `JobStatus.stopped` and
+ * `Service.start_first_version`.
+ */
+export const RELEASES_LEVEL = 7
+
+/**
  * Checks that the cluster supports a feature. Code that sends a request to the leader may have to call this too: a
  * leader with an earlier build does not know the feature, and would drop it instead of refusing it.
  *

@@ -13,6 +13,8 @@ import type {
   Config,
   Network,
   Node,
+  Release,
+  ReleaseContent,
   Secret,
   Service,
   ServiceVersions,
@@ -28,6 +30,8 @@ export interface ObjectKinds {
   readonly node: Node
   readonly service: Service
   readonly serviceVersions: ServiceVersions
+  readonly release: Release
+  readonly releaseContent: ReleaseContent
   readonly task: Task
   readonly network: Network
   readonly secret: Secret

@@ -179,6 +179,8 @@ export class AssignmentBoard {
       case 'acmeCertificate':
       case 'backupRepository':
       case 'serviceVersions':
+      case 'release':
+      case 'releaseContent':
       case 'user':
       case 'cluster':
       case 'secret':
