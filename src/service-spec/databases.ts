@@ -1,0 +1,178 @@
+/**
+ * Recognises the servers of known databases. Pure.
+ *
+ * Managers know only a service's spec, and call `findServiceDatabase`. A node also knows the image, so it recognises more
+ * servers. It reports them in `ContainerStatus.database`.
+ */
+import type { TaskSpec } from '../../proto/gen/objects.ts'
+
+/** With `true` on a service, a container or a volume, several database servers may use the same files. */
+export const SHARED_LABEL = 'essaim.volume.shared'
+
+export interface Database {
+  readonly kind: 'postgres' | 'mysql' | 'mongodb' | 'redis' | 'etcd' | 'clickhouse' | 'mssql'
+  /** The name in messages. */
+  readonly title: string
+  /** Matches the end of an image's repository, if the image starts the server by default. */
+  readonly image: RegExp
+  /** Matches a command that starts the server. The program has no folder. */
+  readonly server: RegExp
+  /** Captures the data folder in such a command. */
+  readonly folderOption: RegExp
+  /** The variables that name the data folder. */
+  readonly folderVariables: readonly string[]
+  /** Where the common images keep their data. */
+  readonly folders: readonly string[]
+  /** A folder that has one of these files is a data folder. */
+  readonly files: readonly string[]
+}
+
+export const DATABASES: readonly Database[] = [
+  {
+    kind: 'postgres',
+    title: 'PostgreSQL',
+    image: /(^|\/)(postgres|postgresql|postgis|pgvector|pgvecto-rs|pgautoupgrade|paradedb|timescaledb(-ha)?)$/,
+    server: /^(postgres|postmaster|patroni|pg_ctl(cluster)?( .*)? (re)?start)( |$)/,
+    folderOption: / (?:-D ?|--pgdata[= ]|(?:-c ?|--)data[_-]directory=)(\/\S*)/,
+    folderVariables: ['PGDATA', 'POSTGRESQL_DATA_DIR'],
+    folders: ['/var/lib/postgresql/data', '/bitnami/postgresql/data'],
+    files: ['PG_VERSION'],
+  },
+  {
+    kind: 'mysql',
+    title: 'MySQL or MariaDB',
+    image: /(^|\/)(mysql(-server)?|mariadb|percona(-server)?)$/,
+    server: /^(mysqld|mariadbd)([_-]safe)?( |$)/,
+    folderOption: / --datadir[= ](\/\S*)/,
+    folderVariables: [],
+    folders: ['/var/lib/mysql', '/bitnami/mysql/data', '/bitnami/mariadb/data'],
+    files: ['ibdata1'],
+  },
+  {
+    kind: 'mongodb',
+    title: 'MongoDB',
+    image: /(^|\/)(mongo|mongodb(-community-server)?)$/,
+    server: /^mongod( |$)/,
+    folderOption: / --dbpath[= ](\/\S*)/,
+    folderVariables: [],
+    folders: ['/data/db', '/bitnami/mongodb/data'],
+    files: ['WiredTiger'],
+  },
+  {
+    kind: 'redis',
+    title: 'Redis or Valkey',
+    image: /(^|\/)(redis(-stack(-server)?)?|valkey|keydb)$/,
+    server: /^(redis|valkey|keydb)-server(?!.* --sentinel)( |$)/,
+    folderOption: / --dir (\/\S*)/,
+    folderVariables: [],
+    folders: ['/data', '/bitnami/redis/data'],
+    files: ['dump.rdb', 'appendonlydir', 'appendonly.aof'],
+  },
+  {
+    kind: 'etcd',
+    title: 'etcd',
+    image: /(^|\/)etcd$/,
+    server: /^etcd(?! (gateway|grpc-proxy))( |$)/,
+    folderOption: / --data-dir[= ](\/\S*)/,
+    folderVariables: ['ETCD_DATA_DIR'],
+    folders: ['/bitnami/etcd/data'],
+    files: ['member/wal'],
+  },
+  {
+    kind: 'clickhouse',
+    title: 'ClickHouse',
+    image: /(^|\/)clickhouse(-server)?$/,
+    server: /^clickhouse[ -]server( |$)/,
+    folderOption: / --path=(\/\S*)/,
+    folderVariables: [],
+    folders: ['/var/lib/clickhouse'],
+    files: ['metadata/system.sql'],
+  },
+  {
+    kind: 'mssql',
+    title: 'SQL Server',
+    image: /(^|\/)mssql\/server$/,
+    server: /^sqlservr( |$)/,
+    folderOption: / -d ?(\/\S*)\/master\.mdf/,
+    folderVariables: ['MSSQL_DATA_DIR'],
+    folders: ['/var/opt/mssql/data'],
+    files: ['master.mdf'],
+  },
+]
+
+/** What a container is told to run. */
+export interface Launch {
+  readonly image: string
+  /** Replace the image's entrypoint and its command. Empty if the image's own apply. */
+  readonly command: readonly string[]
+  readonly args: readonly string[]
+  /** `NAME=value`. */
+  readonly env: readonly string[]
+  /** The image's entrypoint, followed by its command. */
+  readonly imageCommand?: readonly string[]
+  /** Returns the text of a program, or undefined if it is no script or cannot be read. */
+  readScript?(program: string): string | undefined
+}
+
+export interface DatabaseServer {
+  readonly database: Database
+  /** The paths in the container at which it may keep its data. A configuration file can name yet another one. */
+  readonly folders: readonly string[]
+}
+
+/** Words that only pass control to the rest of a command. */
+const WRAPPER =
+  /^(\w+=\S*|(\S*\/)?(exec|env|nohup|if|then|else|do|\{|tini|dumb-init|(gosu|su-exec|sudo -u|runuser -u) \S+|su( -)? \S+ -c|(ba|da|a)?sh( -\w+)*)) /
+const ENTRYPOINT = /^\S*entrypoint\S* (?=[^-])/
+/** The entrypoints of the official images start their server if they get only options, or a configuration file. */
+const ONLY_OPTIONS = /^(\S*entrypoint\S*( |$))?($|-|\S+\.conf( |$))/
+/** Scripts may call each other. Deeper ones are not read. */
+const MAX_SCRIPT_DEPTH = 2
+
+/** Returns undefined for other programs, also for a database's client or backup tool in the server's image. */
+export function findDatabaseServer(launch: Launch): DatabaseServer | undefined {
+  const given = [...launch.command, ...launch.args].join(' ')
+  const isDefault = ONLY_OPTIONS.test(given)
+  const commands = listCommands(isDefault ? `${launch.imageCommand?.join(' ') ?? ''}\n${given}` : given, launch)
+  const repository = launch.image.replace(/@.*/, '').replace(/:[^/]*$/, '')
+  const database =
+    DATABASES.find(({ server }) => commands.some((command) => server.test(command))) ??
+    DATABASES.find(({ image }) => isDefault && image.test(repository))
+  if (database === undefined) return undefined
+  const named = [
+    ...[given, ...commands.filter((command) => database.server.test(command))].map(
+      (command) => database.folderOption.exec(` ${command}`)?.[1],
+    ),
+    ...database.folderVariables.map((name) => launch.env.findLast((entry) => entry.startsWith(`${name}=/`))),
+  ].find((folder) => folder !== undefined)
+  return { database, folders: named === undefined ? database.folders : [named.slice(named.indexOf('/'))] }
+}
+
+/** Recognises a server by the spec alone: by the name of the image, and by the command. */
+export function findServiceDatabase(spec: TaskSpec | undefined): DatabaseServer | undefined {
+  return spec?.runtime?.$case === 'container' ? findDatabaseServer(spec.runtime.value) : undefined
+}
+
+/**
+ * Splits shell text into simple commands, without wrappers, quotes and the program's folder. A script that can be read is
+ * replaced by its commands. This is no shell: it only has to tell `exec postgres` from `pg_dump -U postgres`.
+ */
+export function listCommands(text: string, launch: Pick<Launch, 'readScript'>, depth = 0): readonly string[] {
+  const parts = text.replaceAll(/\\\n|["']/g, '').split(/[\n;&|(`]| -- /)
+  return parts.flatMap((part) => {
+    let command = part.trim().replaceAll(/\s+/g, ' ')
+    for (let before = ''; before !== command;)
+      [before, command] = [command, command.replace(WRAPPER, '').replace(ENTRYPOINT, '')]
+    const [program = '', ...args] = command.split(' ')
+    if (program === '' || program.startsWith('#')) return []
+    const plain = command.replace(/^\S*\//, '')
+    const isServer = DATABASES.some(({ server }) => server.test(plain))
+    const script = isServer || depth >= MAX_SCRIPT_DEPTH ? undefined : launch.readScript?.(program)
+    if (script === undefined) return [plain]
+    return listCommands(
+      script.replaceAll(/\$@|\$\{@\}/g, () => args.join(' ')),
+      launch,
+      depth + 1,
+    )
+  })
+}
