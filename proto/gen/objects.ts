@@ -887,6 +887,89 @@ export interface ReleaseService {
   readonly hasFailureAction: boolean;
 }
 
+/** How the cluster makes an image from files of a project. See docs/design/builds.md. */
+export interface BuildSpec {
+  /** The placeholder in the specs of services, which the result replaces (src/base/built-images.ts). */
+  readonly name: string;
+  /** The first service that uses the image. */
+  readonly service: string;
+  /** The digest of a tree of files that was uploaded for the stack. */
+  readonly context: string;
+  readonly dockerfile: string;
+  readonly args: { [key: string]: string };
+  readonly target: string;
+  readonly labels: { [key: string]: string };
+  /** "linux/arm64"; "" for that of the service's nodes. */
+  readonly platform: string;
+  readonly noCache: boolean;
+  readonly pull: boolean;
+  /** By their ids in the Dockerfile. */
+  readonly secrets: { [key: string]: Buffer };
+  /** The header X-Registry-Auth for the registries of base images, by domain. */
+  readonly registryAuth: { [key: string]: string };
+  /** "host:address". */
+  readonly extraHosts: readonly string[];
+  readonly noNetwork: boolean;
+  readonly shmBytes: number;
+}
+
+export interface BuildSpec_ArgsEntry {
+  readonly key: string;
+  readonly value: string;
+}
+
+export interface BuildSpec_LabelsEntry {
+  readonly key: string;
+  readonly value: string;
+}
+
+export interface BuildSpec_SecretsEntry {
+  readonly key: string;
+  readonly value: Buffer;
+}
+
+export interface BuildSpec_RegistryAuthEntry {
+  readonly key: string;
+  readonly value: string;
+}
+
+/** The work on the images of a release: first the builds, then the delivery of all images to the nodes. */
+export interface ReleaseImages {
+  /** That of the release. */
+  readonly id: string;
+  readonly meta: Meta | undefined;
+  readonly stack: string;
+  readonly builds: readonly ImageBuild[];
+  readonly ended: boolean;
+  /** Why it has failed. */
+  readonly error: string;
+}
+
+export interface ImageBuild {
+  /** Of the spec. */
+  readonly name: string;
+  readonly service: string;
+  /** Removed when the build has ended, with the secrets in it. */
+  readonly spec:
+    | BuildSpec
+    | undefined;
+  /** A hash of all inputs. A later release with the same key uses the same image. */
+  readonly key: string;
+  /** The node that builds, or has built, the image. */
+  readonly nodeId: string;
+  /** "amd64" or "arm64". */
+  readonly architecture: string;
+  /** With its digest; "" until it is built. */
+  readonly image: string;
+  /** The versions of the base images that came from registries, by their names in the Dockerfile. */
+  readonly bases: { [key: string]: string };
+}
+
+export interface ImageBuild_BasesEntry {
+  readonly key: string;
+  readonly value: string;
+}
+
 export interface ContainerStatus {
   readonly containerId: string;
   readonly pid: number;
@@ -1777,6 +1860,7 @@ export interface StoreAction {
     | { readonly $case: "serviceVersions"; readonly value: ServiceVersions }
     | { readonly $case: "release"; readonly value: Release }
     | { readonly $case: "releaseContent"; readonly value: ReleaseContent }
+    | { readonly $case: "releaseImages"; readonly value: ReleaseImages }
     | undefined;
   /**
    * Bits for the omitted parts of a task (src/manager/store/sharing.ts). An update copies them from the stored task. A
@@ -7335,6 +7419,766 @@ export const ReleaseService = {
     message.preStartOf = object.preStartOf ?? "";
     message.hasOrder = object.hasOrder ?? false;
     message.hasFailureAction = object.hasFailureAction ?? false;
+    return message;
+  },
+};
+
+function createBaseBuildSpec(): BuildSpec {
+  return {
+    name: "",
+    service: "",
+    context: "",
+    dockerfile: "",
+    args: {},
+    target: "",
+    labels: {},
+    platform: "",
+    noCache: false,
+    pull: false,
+    secrets: {},
+    registryAuth: {},
+    extraHosts: [],
+    noNetwork: false,
+    shmBytes: 0,
+  };
+}
+
+export const BuildSpec = {
+  encode(message: BuildSpec, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.name !== "") {
+      writer.uint32(10).string(message.name);
+    }
+    if (message.service !== "") {
+      writer.uint32(18).string(message.service);
+    }
+    if (message.context !== "") {
+      writer.uint32(26).string(message.context);
+    }
+    if (message.dockerfile !== "") {
+      writer.uint32(34).string(message.dockerfile);
+    }
+    Object.entries(message.args).forEach(([key, value]) => {
+      BuildSpec_ArgsEntry.encode({ key: key as any, value }, writer.uint32(42).fork()).ldelim();
+    });
+    if (message.target !== "") {
+      writer.uint32(50).string(message.target);
+    }
+    Object.entries(message.labels).forEach(([key, value]) => {
+      BuildSpec_LabelsEntry.encode({ key: key as any, value }, writer.uint32(58).fork()).ldelim();
+    });
+    if (message.platform !== "") {
+      writer.uint32(66).string(message.platform);
+    }
+    if (message.noCache !== false) {
+      writer.uint32(72).bool(message.noCache);
+    }
+    if (message.pull !== false) {
+      writer.uint32(80).bool(message.pull);
+    }
+    Object.entries(message.secrets).forEach(([key, value]) => {
+      BuildSpec_SecretsEntry.encode({ key: key as any, value }, writer.uint32(90).fork()).ldelim();
+    });
+    Object.entries(message.registryAuth).forEach(([key, value]) => {
+      BuildSpec_RegistryAuthEntry.encode({ key: key as any, value }, writer.uint32(98).fork()).ldelim();
+    });
+    for (const v of message.extraHosts) {
+      writer.uint32(106).string(v!);
+    }
+    if (message.noNetwork !== false) {
+      writer.uint32(112).bool(message.noNetwork);
+    }
+    if (message.shmBytes !== 0) {
+      writer.uint32(120).int64(message.shmBytes);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): BuildSpec {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseBuildSpec() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.name = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.service = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.context = reader.string();
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.dockerfile = reader.string();
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          const entry5 = BuildSpec_ArgsEntry.decode(reader, reader.uint32());
+          if (entry5.value !== undefined) {
+            message.args[entry5.key] = entry5.value;
+          }
+          continue;
+        case 6:
+          if (tag !== 50) {
+            break;
+          }
+
+          message.target = reader.string();
+          continue;
+        case 7:
+          if (tag !== 58) {
+            break;
+          }
+
+          const entry7 = BuildSpec_LabelsEntry.decode(reader, reader.uint32());
+          if (entry7.value !== undefined) {
+            message.labels[entry7.key] = entry7.value;
+          }
+          continue;
+        case 8:
+          if (tag !== 66) {
+            break;
+          }
+
+          message.platform = reader.string();
+          continue;
+        case 9:
+          if (tag !== 72) {
+            break;
+          }
+
+          message.noCache = reader.bool();
+          continue;
+        case 10:
+          if (tag !== 80) {
+            break;
+          }
+
+          message.pull = reader.bool();
+          continue;
+        case 11:
+          if (tag !== 90) {
+            break;
+          }
+
+          const entry11 = BuildSpec_SecretsEntry.decode(reader, reader.uint32());
+          if (entry11.value !== undefined) {
+            message.secrets[entry11.key] = entry11.value;
+          }
+          continue;
+        case 12:
+          if (tag !== 98) {
+            break;
+          }
+
+          const entry12 = BuildSpec_RegistryAuthEntry.decode(reader, reader.uint32());
+          if (entry12.value !== undefined) {
+            message.registryAuth[entry12.key] = entry12.value;
+          }
+          continue;
+        case 13:
+          if (tag !== 106) {
+            break;
+          }
+
+          message.extraHosts.push(reader.string());
+          continue;
+        case 14:
+          if (tag !== 112) {
+            break;
+          }
+
+          message.noNetwork = reader.bool();
+          continue;
+        case 15:
+          if (tag !== 120) {
+            break;
+          }
+
+          message.shmBytes = safeInteger(reader.int64() as unknown as number);
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<BuildSpec>): BuildSpec {
+    return BuildSpec.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<BuildSpec>): BuildSpec {
+    const message = createBaseBuildSpec() as any;
+    message.name = object.name ?? "";
+    message.service = object.service ?? "";
+    message.context = object.context ?? "";
+    message.dockerfile = object.dockerfile ?? "";
+    message.args = Object.entries(object.args ?? {}).reduce<{ [key: string]: string }>((acc, [key, value]) => {
+      if (value !== undefined) {
+        acc[key] = globalThis.String(value);
+      }
+      return acc;
+    }, {});
+    message.target = object.target ?? "";
+    message.labels = Object.entries(object.labels ?? {}).reduce<{ [key: string]: string }>((acc, [key, value]) => {
+      if (value !== undefined) {
+        acc[key] = globalThis.String(value);
+      }
+      return acc;
+    }, {});
+    message.platform = object.platform ?? "";
+    message.noCache = object.noCache ?? false;
+    message.pull = object.pull ?? false;
+    message.secrets = Object.entries(object.secrets ?? {}).reduce<{ [key: string]: Buffer }>((acc, [key, value]) => {
+      if (value !== undefined) {
+        acc[key] = value;
+      }
+      return acc;
+    }, {});
+    message.registryAuth = Object.entries(object.registryAuth ?? {}).reduce<{ [key: string]: string }>(
+      (acc, [key, value]) => {
+        if (value !== undefined) {
+          acc[key] = globalThis.String(value);
+        }
+        return acc;
+      },
+      {},
+    );
+    message.extraHosts = object.extraHosts?.map((e) => e) || [];
+    message.noNetwork = object.noNetwork ?? false;
+    message.shmBytes = object.shmBytes ?? 0;
+    return message;
+  },
+};
+
+function createBaseBuildSpec_ArgsEntry(): BuildSpec_ArgsEntry {
+  return { key: "", value: "" };
+}
+
+export const BuildSpec_ArgsEntry = {
+  encode(message: BuildSpec_ArgsEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== "") {
+      writer.uint32(18).string(message.value);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): BuildSpec_ArgsEntry {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseBuildSpec_ArgsEntry() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.value = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<BuildSpec_ArgsEntry>): BuildSpec_ArgsEntry {
+    return BuildSpec_ArgsEntry.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<BuildSpec_ArgsEntry>): BuildSpec_ArgsEntry {
+    const message = createBaseBuildSpec_ArgsEntry() as any;
+    message.key = object.key ?? "";
+    message.value = object.value ?? "";
+    return message;
+  },
+};
+
+function createBaseBuildSpec_LabelsEntry(): BuildSpec_LabelsEntry {
+  return { key: "", value: "" };
+}
+
+export const BuildSpec_LabelsEntry = {
+  encode(message: BuildSpec_LabelsEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== "") {
+      writer.uint32(18).string(message.value);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): BuildSpec_LabelsEntry {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseBuildSpec_LabelsEntry() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.value = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<BuildSpec_LabelsEntry>): BuildSpec_LabelsEntry {
+    return BuildSpec_LabelsEntry.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<BuildSpec_LabelsEntry>): BuildSpec_LabelsEntry {
+    const message = createBaseBuildSpec_LabelsEntry() as any;
+    message.key = object.key ?? "";
+    message.value = object.value ?? "";
+    return message;
+  },
+};
+
+function createBaseBuildSpec_SecretsEntry(): BuildSpec_SecretsEntry {
+  return { key: "", value: Buffer.alloc(0) };
+}
+
+export const BuildSpec_SecretsEntry = {
+  encode(message: BuildSpec_SecretsEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value.length !== 0) {
+      writer.uint32(18).bytes(message.value);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): BuildSpec_SecretsEntry {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseBuildSpec_SecretsEntry() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.value = reader.bytes() as Buffer;
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<BuildSpec_SecretsEntry>): BuildSpec_SecretsEntry {
+    return BuildSpec_SecretsEntry.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<BuildSpec_SecretsEntry>): BuildSpec_SecretsEntry {
+    const message = createBaseBuildSpec_SecretsEntry() as any;
+    message.key = object.key ?? "";
+    message.value = object.value ?? Buffer.alloc(0);
+    return message;
+  },
+};
+
+function createBaseBuildSpec_RegistryAuthEntry(): BuildSpec_RegistryAuthEntry {
+  return { key: "", value: "" };
+}
+
+export const BuildSpec_RegistryAuthEntry = {
+  encode(message: BuildSpec_RegistryAuthEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== "") {
+      writer.uint32(18).string(message.value);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): BuildSpec_RegistryAuthEntry {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseBuildSpec_RegistryAuthEntry() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.value = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<BuildSpec_RegistryAuthEntry>): BuildSpec_RegistryAuthEntry {
+    return BuildSpec_RegistryAuthEntry.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<BuildSpec_RegistryAuthEntry>): BuildSpec_RegistryAuthEntry {
+    const message = createBaseBuildSpec_RegistryAuthEntry() as any;
+    message.key = object.key ?? "";
+    message.value = object.value ?? "";
+    return message;
+  },
+};
+
+function createBaseReleaseImages(): ReleaseImages {
+  return { id: "", meta: undefined, stack: "", builds: [], ended: false, error: "" };
+}
+
+export const ReleaseImages = {
+  encode(message: ReleaseImages, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    if (message.meta !== undefined) {
+      Meta.encode(message.meta, writer.uint32(18).fork()).ldelim();
+    }
+    if (message.stack !== "") {
+      writer.uint32(26).string(message.stack);
+    }
+    for (const v of message.builds) {
+      ImageBuild.encode(v!, writer.uint32(34).fork()).ldelim();
+    }
+    if (message.ended !== false) {
+      writer.uint32(40).bool(message.ended);
+    }
+    if (message.error !== "") {
+      writer.uint32(50).string(message.error);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ReleaseImages {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseReleaseImages() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.id = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.meta = Meta.decode(reader, reader.uint32());
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.stack = reader.string();
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.builds.push(ImageBuild.decode(reader, reader.uint32()));
+          continue;
+        case 5:
+          if (tag !== 40) {
+            break;
+          }
+
+          message.ended = reader.bool();
+          continue;
+        case 6:
+          if (tag !== 50) {
+            break;
+          }
+
+          message.error = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ReleaseImages>): ReleaseImages {
+    return ReleaseImages.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ReleaseImages>): ReleaseImages {
+    const message = createBaseReleaseImages() as any;
+    message.id = object.id ?? "";
+    message.meta = (object.meta !== undefined && object.meta !== null) ? Meta.fromPartial(object.meta) : undefined;
+    message.stack = object.stack ?? "";
+    message.builds = object.builds?.map((e) => ImageBuild.fromPartial(e)) || [];
+    message.ended = object.ended ?? false;
+    message.error = object.error ?? "";
+    return message;
+  },
+};
+
+function createBaseImageBuild(): ImageBuild {
+  return { name: "", service: "", spec: undefined, key: "", nodeId: "", architecture: "", image: "", bases: {} };
+}
+
+export const ImageBuild = {
+  encode(message: ImageBuild, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.name !== "") {
+      writer.uint32(10).string(message.name);
+    }
+    if (message.service !== "") {
+      writer.uint32(18).string(message.service);
+    }
+    if (message.spec !== undefined) {
+      BuildSpec.encode(message.spec, writer.uint32(26).fork()).ldelim();
+    }
+    if (message.key !== "") {
+      writer.uint32(34).string(message.key);
+    }
+    if (message.nodeId !== "") {
+      writer.uint32(42).string(message.nodeId);
+    }
+    if (message.architecture !== "") {
+      writer.uint32(50).string(message.architecture);
+    }
+    if (message.image !== "") {
+      writer.uint32(58).string(message.image);
+    }
+    Object.entries(message.bases).forEach(([key, value]) => {
+      ImageBuild_BasesEntry.encode({ key: key as any, value }, writer.uint32(66).fork()).ldelim();
+    });
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ImageBuild {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseImageBuild() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.name = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.service = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.spec = BuildSpec.decode(reader, reader.uint32());
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.nodeId = reader.string();
+          continue;
+        case 6:
+          if (tag !== 50) {
+            break;
+          }
+
+          message.architecture = reader.string();
+          continue;
+        case 7:
+          if (tag !== 58) {
+            break;
+          }
+
+          message.image = reader.string();
+          continue;
+        case 8:
+          if (tag !== 66) {
+            break;
+          }
+
+          const entry8 = ImageBuild_BasesEntry.decode(reader, reader.uint32());
+          if (entry8.value !== undefined) {
+            message.bases[entry8.key] = entry8.value;
+          }
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ImageBuild>): ImageBuild {
+    return ImageBuild.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ImageBuild>): ImageBuild {
+    const message = createBaseImageBuild() as any;
+    message.name = object.name ?? "";
+    message.service = object.service ?? "";
+    message.spec = (object.spec !== undefined && object.spec !== null) ? BuildSpec.fromPartial(object.spec) : undefined;
+    message.key = object.key ?? "";
+    message.nodeId = object.nodeId ?? "";
+    message.architecture = object.architecture ?? "";
+    message.image = object.image ?? "";
+    message.bases = Object.entries(object.bases ?? {}).reduce<{ [key: string]: string }>((acc, [key, value]) => {
+      if (value !== undefined) {
+        acc[key] = globalThis.String(value);
+      }
+      return acc;
+    }, {});
+    return message;
+  },
+};
+
+function createBaseImageBuild_BasesEntry(): ImageBuild_BasesEntry {
+  return { key: "", value: "" };
+}
+
+export const ImageBuild_BasesEntry = {
+  encode(message: ImageBuild_BasesEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== "") {
+      writer.uint32(18).string(message.value);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ImageBuild_BasesEntry {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseImageBuild_BasesEntry() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.value = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ImageBuild_BasesEntry>): ImageBuild_BasesEntry {
+    return ImageBuild_BasesEntry.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ImageBuild_BasesEntry>): ImageBuild_BasesEntry {
+    const message = createBaseImageBuild_BasesEntry() as any;
+    message.key = object.key ?? "";
+    message.value = object.value ?? "";
     return message;
   },
 };
@@ -14722,6 +15566,9 @@ export const StoreAction = {
       case "releaseContent":
         ReleaseContent.encode(message.target.value, writer.uint32(410).fork()).ldelim();
         break;
+      case "releaseImages":
+        ReleaseImages.encode(message.target.value, writer.uint32(442).fork()).ldelim();
+        break;
     }
     if (message.shared !== 0) {
       writer.uint32(72).uint32(message.shared);
@@ -14848,6 +15695,13 @@ export const StoreAction = {
 
           message.target = { $case: "releaseContent", value: ReleaseContent.decode(reader, reader.uint32()) };
           continue;
+        case 55:
+          if (tag !== 442) {
+            break;
+          }
+
+          message.target = { $case: "releaseImages", value: ReleaseImages.decode(reader, reader.uint32()) };
+          continue;
         case 9:
           if (tag !== 72) {
             break;
@@ -14922,6 +15776,11 @@ export const StoreAction = {
       object.target?.$case === "releaseContent" && object.target?.value !== undefined && object.target?.value !== null
     ) {
       message.target = { $case: "releaseContent", value: ReleaseContent.fromPartial(object.target.value) };
+    }
+    if (
+      object.target?.$case === "releaseImages" && object.target?.value !== undefined && object.target?.value !== null
+    ) {
+      message.target = { $case: "releaseImages", value: ReleaseImages.fromPartial(object.target.value) };
     }
     message.shared = object.shared ?? 0;
     return message;

@@ -6,7 +6,7 @@
 
 /* eslint-disable */
 import _m0 from "protobufjs/minimal.js";
-import { ConfigSpec, NetworkSpec, ReleaseContent_Source, ReleaseService, SecretSpec } from "./objects.ts";
+import { BuildSpec, ConfigSpec, NetworkSpec, ReleaseContent_Source, ReleaseService, SecretSpec } from "./objects.ts";
 
 export const protobufPackage = "essaim.v1";
 
@@ -42,6 +42,7 @@ export interface WantedStack {
   readonly commit: string;
   readonly prune: boolean;
   readonly dataFrom: string;
+  readonly builds: readonly BuildSpec[];
 }
 
 export interface RollbackTarget {
@@ -205,6 +206,7 @@ function createBaseWantedStack(): WantedStack {
     commit: "",
     prune: false,
     dataFrom: "",
+    builds: [],
   };
 }
 
@@ -242,6 +244,9 @@ export const WantedStack = {
     }
     if (message.dataFrom !== "") {
       writer.uint32(90).string(message.dataFrom);
+    }
+    for (const v of message.builds) {
+      BuildSpec.encode(v!, writer.uint32(162).fork()).ldelim();
     }
     return writer;
   },
@@ -330,6 +335,13 @@ export const WantedStack = {
 
           message.dataFrom = reader.string();
           continue;
+        case 20:
+          if (tag !== 162) {
+            break;
+          }
+
+          message.builds.push(BuildSpec.decode(reader, reader.uint32()));
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -355,6 +367,7 @@ export const WantedStack = {
     message.commit = object.commit ?? "";
     message.prune = object.prune ?? false;
     message.dataFrom = object.dataFrom ?? "";
+    message.builds = object.builds?.map((e) => BuildSpec.fromPartial(e)) || [];
     return message;
   },
 };

@@ -78,8 +78,15 @@ export interface ReleaseBuild {
   readonly Args?: Readonly<Record<string, string>>
   readonly Target?: string
   readonly Labels?: Readonly<Record<string, string>>
-  /** For `RUN --mount=type=secret,id=ID`: the name of one of the request's `Secrets` for each ID. */
+  /** For `RUN --mount=type=secret,id=ID`: the data of each ID, in base64. The cluster forgets it after the build. */
   readonly Secrets?: Readonly<Record<string, string>>
+  /** The value of the header X-Registry-Auth for the registries of base images, by domain, such as `docker.io`. */
+  readonly RegistryAuth?: Readonly<Record<string, string>>
+  /** As `host:address`. */
+  readonly ExtraHosts?: readonly string[]
+  readonly Network?: 'none'
+  /** In bytes. */
+  readonly ShmSize?: number
   /** Such as `linux/arm64`. Default: that of the nodes on which the service can run. */
   readonly Platform?: string
   readonly NoCache?: boolean

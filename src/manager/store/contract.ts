@@ -15,6 +15,7 @@ import type {
   Node,
   Release,
   ReleaseContent,
+  ReleaseImages,
   Secret,
   Service,
   ServiceVersions,
@@ -32,6 +33,7 @@ export interface ObjectKinds {
   readonly serviceVersions: ServiceVersions
   readonly release: Release
   readonly releaseContent: ReleaseContent
+  readonly releaseImages: ReleaseImages
   readonly task: Task
   readonly network: Network
   readonly secret: Secret

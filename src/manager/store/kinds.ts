@@ -74,6 +74,12 @@ export const KINDS: { readonly [K in ObjectKind]: Kind<K> } = {
   // `byName` finds the releases of a stack.
   release: { kind: 'release', noun: 'release', names: ({ stack }) => named(stack), uniqueName: false },
   releaseContent: { kind: 'releaseContent', noun: 'content of release', names: () => [], uniqueName: false },
+  releaseImages: {
+    kind: 'releaseImages',
+    noun: 'images of release',
+    names: ({ stack }) => named(stack),
+    uniqueName: false,
+  },
   task: { kind: 'task', noun: 'task', names: () => [], uniqueName: false },
 }
 

@@ -181,6 +181,7 @@ export class AssignmentBoard {
       case 'serviceVersions':
       case 'release':
       case 'releaseContent':
+      case 'releaseImages':
       case 'user':
       case 'cluster':
       case 'secret':

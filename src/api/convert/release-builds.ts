@@ -1,0 +1,123 @@
+/** Converts the `Build` and the `Shipped` paths of a release's service into builds, and placeholders in its specs. */
+import * as z from 'zod/mini'
+import { BuildSpec } from '../../../proto/gen/objects.ts'
+import type { ReleaseService } from '../../api-types/releases.ts'
+import { toPlaceholder } from '../../base/built-images.ts'
+import { invalidArgument } from '../../base/errors.ts'
+
+type Json = ReleaseService['Spec']
+
+/** The inputs of all builds of a release are one entry of the Raft log. */
+const MAX_DOCKERFILE_LENGTH = 128 << 10
+const MAX_SHIPPED_PATHS = 100
+
+const TEXTS = z.optional(z.record(z.string(), z.string()))
+const TREE = z.string().check(z.regex(/^sha256:[a-f\d]{64}$/, 'must be the digest of an uploaded tree of files'))
+const BUILD = z.strictObject({
+  Context: TREE,
+  Dockerfile: z
+    .string()
+    .check(z.minLength(1, 'is empty'), z.maxLength(MAX_DOCKERFILE_LENGTH, 'is longer than 128 KiB')),
+  Args: TEXTS,
+  Target: z.optional(z.string()),
+  Labels: TEXTS,
+  Secrets: z.optional(z.record(z.string(), z.base64('must be base64'))),
+  RegistryAuth: TEXTS,
+  ExtraHosts: z.optional(z.array(z.string())),
+  Network: z.optional(z.literal('none', 'must be "none", or left out')),
+  ShmSize: z.optional(z.int().check(z.nonnegative('must not be negative'))),
+  Platform: z.optional(z.string().check(z.regex(/^linux\/\w+(\/\w+)?$/, 'must be a platform such as linux/arm64'))),
+  NoCache: z.optional(z.boolean()),
+  Pull: z.optional(z.boolean()),
+})
+const SOURCES = z.object({
+  Build: z.optional(BUILD),
+  Shipped: z.optional(
+    z
+      .array(z.strictObject({ Context: TREE, Subpath: z.string(), Target: z.string() }))
+      .check(z.maxLength(MAX_SHIPPED_PATHS, `may have ${MAX_SHIPPED_PATHS} paths`)),
+  ),
+})
+
+/**
+ * Returns the services with placeholders for their images and with mounts for their shipped paths, and the builds that
+ * replace the placeholders.
+ *
+ * @throws invalid-argument `bad-build`
+ */
+export function toBuilds(
+  stack: string,
+  sent: readonly ReleaseService[],
+): { readonly services: readonly ReleaseService[]; readonly builds: readonly BuildSpec[] } {
+  const builds = new Map<string, BuildSpec>()
+  const services = sent.map((each) => {
+    const service = String(each.Spec['Name'])
+    const { Build, Shipped = [] } = parseSources(service, each)
+    const mounts = Shipped.map(({ Context, Subpath, Target }) => {
+      const name = toPlaceholder(stack, `files-${Context.slice(7, 31)}`)
+      const dockerfile = 'FROM scratch\nCOPY . /\n'
+      if (!builds.has(name)) builds.set(name, BuildSpec.fromPartial({ name, service, context: Context, dockerfile }))
+      return { Type: 'image', Source: name, Target, ReadOnly: true, ...(Subpath && { ImageOptions: { Subpath } }) }
+    })
+    let name: string | undefined
+    if (Build !== undefined) {
+      name = toPlaceholder(stack, service.startsWith(`${stack}_`) ? service.slice(stack.length + 1) : service)
+      while (builds.has(name)) name += '-2'
+      builds.set(name, toBuildSpec(name, service, Build))
+    }
+    return withPlaceholders(each, name, mounts)
+  })
+  return { services, builds: [...builds.values()] }
+}
+
+function parseSources(service: string, sent: ReleaseService): z.infer<typeof SOURCES> {
+  const parsed = SOURCES.safeParse(sent)
+  if (parsed.success) return parsed.data
+  const [issue] = parsed.error.issues
+  const field = issue?.path.join('.') ?? ''
+  const problem =
+    issue?.code === 'unrecognized_keys' ? `has the unknown field ${issue.keys.join(', ')}` : issue?.message
+  const text = issue?.code === 'invalid_type' ? `must have the type ${issue.expected}` : problem
+  throw invalidArgument('bad-build', `service ${service}: ${field} ${text ?? ''}`, { facts: { field } })
+}
+
+function toBuildSpec(name: string, service: string, build: z.infer<typeof BUILD>): BuildSpec {
+  const secrets = Object.entries(build.Secrets ?? {}).map(([id, data]) => [id, Buffer.from(data, 'base64')] as const)
+  return {
+    name,
+    service,
+    context: build.Context,
+    dockerfile: build.Dockerfile,
+    args: build.Args ?? {},
+    target: build.Target ?? '',
+    labels: build.Labels ?? {},
+    platform: build.Platform ?? '',
+    noCache: build.NoCache === true,
+    pull: build.Pull === true,
+    secrets: Object.fromEntries(secrets),
+    registryAuth: build.RegistryAuth ?? {},
+    extraHosts: build.ExtraHosts ?? [],
+    noNetwork: build.Network === 'none',
+    shmBytes: build.ShmSize ?? 0,
+  }
+}
+
+const toObject = (value: unknown): Json => (typeof value === 'object' && value !== null ? (value as Json) : {})
+const containerOf = (spec: Json): Json => toObject(toObject(spec['TaskTemplate'])['ContainerSpec'])
+
+/** The steps of `pre_start` get the service's mounts, and its image unless they have one of their own. */
+function withPlaceholders(service: ReleaseService, name: string | undefined, mounts: readonly Json[]): ReleaseService {
+  if (name === undefined && mounts.length === 0) return service
+  const named = containerOf(service.Spec)['Image']
+  const change = (spec: Json): Json => {
+    const container = containerOf(spec)
+    const { Image, Mounts } = container
+    const ContainerSpec = {
+      ...container,
+      Image: Image === named ? (name ?? Image) : Image,
+      Mounts: [...(Array.isArray(Mounts) ? (Mounts as unknown[]) : []), ...mounts],
+    }
+    return { ...spec, TaskTemplate: { ...toObject(spec['TaskTemplate']), ContainerSpec } }
+  }
+  return { ...service, Spec: change(service.Spec), PreStart: (service.PreStart ?? []).map(change) }
+}
