@@ -5,7 +5,7 @@ import tseslint from 'typescript-eslint'
 /** What each folder may import, in addition to itself, proto/ and base. */
 const ALLOWED = {
   base: [],
-  peer: [],
+  peer: ['api-types'],
   history: ['peer', 'api-types', 'engine/contract.ts', 'runtime/log'],
   'api-types': [],
   'service-spec': ['api-types'],

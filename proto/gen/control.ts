@@ -5562,6 +5562,7 @@ export const RegistryLogin = {
   },
 };
 
+/** The headings are the features of `CONTROL_CALLS` in src/peer/authorisation.ts. */
 export type ControlService = typeof ControlService;
 export const ControlService = {
   getCluster: {

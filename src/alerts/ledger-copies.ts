@@ -4,12 +4,13 @@ import { dirname } from 'node:path'
 import { checkedJson, parseCheckedJson } from '../base/checked-file.ts'
 import type { Clock } from '../base/clock.ts'
 import { writeDurably } from '../base/durable-file.ts'
-import { invalidArgument, messageOf, systemErrorCode } from '../base/errors.ts'
-import { isNumber, isObject, isText, listOf, mapOf } from '../base/json-shape.ts'
+import { messageOf, systemErrorCode } from '../base/errors.ts'
 import { SerialQueue } from '../base/lifecycle.ts'
 import type { Logger } from '../base/logger.ts'
-import type { Peers } from '../peer/index.ts'
-import { EMPTY_LEDGER, mergeLedgers, type Alert, type Ledger } from './ledger.ts'
+import { parseMessage } from '../peer/calls/index.ts'
+import { LEDGER } from '../peer/calls/status.ts'
+import type { Peers, ReplyOf, RequestOf } from '../peer/index.ts'
+import { EMPTY_LEDGER, mergeLedgers, type Ledger } from './ledger.ts'
 
 export interface CopyComponents {
   readonly clock: Clock
@@ -41,7 +42,8 @@ export class LedgerCopies {
   async load(): Promise<void> {
     const { file, logger } = this.#components
     try {
-      this.add(parseLedger(parseCheckedJson(await readFile(file, 'utf8'))))
+      const content = parseCheckedJson(await readFile(file, 'utf8'))
+      this.add(toLedger(parseMessage(LEDGER, content, 'bad-ledger', 'list of alerts')))
     } catch (error) {
       if (systemErrorCode(error) !== 'ENOENT') logger.warn({ file, reason: messageOf(error) }, 'cannot read the alerts')
     }
@@ -63,9 +65,9 @@ export class LedgerCopies {
     await this.#save()
   }
 
-  /** Serves `alerts.exchange`. A ledger fits only into a reply, so a caller that has news asks to be called back. */
-  async serve(request: unknown, callerId: string, signal: AbortSignal): Promise<Ledger> {
-    if ((request as { readonly callBack?: unknown } | null)?.callBack === true) {
+  /** Serves `alerts.exchange`. */
+  async serve({ callBack }: RequestOf<'alerts.exchange'>, callerId: string, signal: AbortSignal): Promise<Ledger> {
+    if (callBack) {
       await this.#fetch(callerId, false, signal)
       await this.#save()
     }
@@ -74,7 +76,7 @@ export class LedgerCopies {
 
   async #fetch(nodeId: string, callBack: boolean, signal: AbortSignal): Promise<void> {
     const options = { signal, timeoutMs: EXCHANGE_TIMEOUT_MS }
-    this.add(parseLedger(await this.#components.peers.call(nodeId, 'alerts.exchange', { callBack }, options)))
+    this.add(toLedger(await this.#components.peers.call(nodeId, 'alerts.exchange', { callBack }, options)))
   }
 
   #save(): Promise<void> {
@@ -99,14 +101,5 @@ export class LedgerCopies {
   }
 }
 
-function isAlert(value: unknown): boolean {
-  const { id, problem, startedMs, endedMs, sent } = (value ?? {}) as Partial<Alert>
-  const hasProblem = isText(problem?.ID) && isObject(problem?.Subject) && listOf(isText)(problem?.Services)
-  return isText(id) && hasProblem && [startedMs, endedMs].every(isNumber) && listOf(isText)(sent)
-}
-
-function parseLedger(value: unknown): Ledger {
-  const { alerts, attempts } = (value ?? {}) as Partial<Ledger>
-  if (listOf(isAlert)(alerts) && mapOf(isObject)(attempts)) return value as Ledger
-  throw invalidArgument('bad-ledger', 'the list of alerts is malformed')
-}
+/** Only managers write problems, so the schema checks just the fields that merging reads. */
+const toLedger = (checked: ReplyOf<'alerts.exchange'>): Ledger => checked as Ledger

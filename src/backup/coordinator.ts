@@ -10,7 +10,7 @@ import type { Logger } from '../base/logger.ts'
 import * as jobs from './jobs.ts'
 import { findItem, repositoryOf, toReason, type BackupJob, type BackupJobComponents } from './jobs.ts'
 import { Permits } from './permits.ts'
-import type { BackupCommand, JobErrors } from './protocol.ts'
+import type { BackupCommand, JobErrors } from '../peer/calls/backup.ts'
 import { IMAGES, STATE, TargetSession } from './session.ts'
 import type { Workspace } from './workspace.ts'
 

@@ -12,45 +12,45 @@
  */
 import { StartRestoreRequest } from '../../proto/gen/backup.ts'
 import type { BackupCommands } from '../api/routes/backups.ts'
-import type { PeerContext, StreamContext } from '../peer/index.ts'
+import type { CallHandler, CallName, StreamHandler, StreamName } from '../peer/index.ts'
 import type { VolumeJob } from '../worker/volumes/contract.ts'
 import { Coordinator, type CoordinatorComponents } from './coordinator.ts'
 import { restoreVolume, saveImage, saveVolumes, type BackupNodeComponents } from './node.ts'
-import { COMMAND_REPLY, COMMAND_REQUEST, OPEN_REQUEST } from './protocol.ts'
 import { recoverCluster, type RecoveryComponents } from './recovery.ts'
 import { RestoreServer, restoreVolumes } from './restores.ts'
 import { enableBackups } from './settings.ts'
 
 export type BackupComponents = CoordinatorComponents & BackupNodeComponents & RecoveryComponents
 
+export type BackupCall = Extract<CallName, `backup.${string}`>
+export type BackupStream = Extract<StreamName, `backup.${string}`>
+
 export function createBackups(components: BackupComponents) {
   const coordinator = new Coordinator(components)
   const restores = new RestoreServer(components)
   const commands: BackupCommands = {
     enable: (request, signal) => enableBackups(components, request, signal).finally(components.wake),
-    run: async (nodeId, command, signal) =>
-      COMMAND_REPLY.parse(
-        await components.peers.call(nodeId, 'backup.command', command, { signal, timeoutMs: Infinity }),
-      ),
+    run: (nodeId, command, signal) =>
+      components.peers.call(nodeId, 'backup.command', command, { signal, timeoutMs: Infinity }),
     restore: (request, signal) => restoreVolumes(components, StartRestoreRequest.fromPartial(request), signal),
     recover: (request, signal) => recoverCluster(components, request, signal),
+  }
+  const calls: { readonly [Name in BackupCall]: CallHandler<Name> } = {
+    'backup.save': (request, context) => saveVolumes(components, request, context),
+    'backup.save-image': (request, context) => saveImage(components, request, context),
+    'backup.restore': (request, context) => restores.describe(request, context),
+    'backup.command': (request, { signal }) => coordinator.execute(request, signal),
+  }
+  const streams: { readonly [Name in BackupStream]: StreamHandler<Name> } = {
+    'backup.repository': ({ token }, { caller, accept }) => coordinator.permits.serve(token, caller.nodeId, accept),
+    'backup.restore-stream': (request, context) => restores.serve(request, context),
   }
   return {
     coordinator,
     commands,
     restoreVolume: (job: VolumeJob) => restoreVolume(components, job),
-    calls: {
-      'backup.save': (request: unknown, context: PeerContext) => saveVolumes(components, request, context),
-      'backup.save-image': (request: unknown, context: PeerContext) => saveImage(components, request, context),
-      'backup.restore': (request: unknown, context: PeerContext) => restores.describe(request, context),
-      'backup.command': (request: unknown, { signal }: PeerContext) =>
-        coordinator.execute(COMMAND_REQUEST.parse(request), signal),
-    },
-    streams: {
-      'backup.repository': (request: unknown, { caller, accept }: StreamContext) =>
-        coordinator.permits.serve(OPEN_REQUEST.parse(request).token, caller.nodeId, accept),
-      'backup.restore-stream': (request: unknown, context: StreamContext) => restores.serve(request, context),
-    },
+    calls,
+    streams,
   }
 }
 

@@ -10,7 +10,7 @@ import type { ImageService } from '../runtime/image/index.ts'
 import type { Gateway } from './gateway.ts'
 import { deriveSnapshotKey } from './keys.ts'
 import type { Permits } from './permits.ts'
-import { SAVE_REPLY, type SaveRequest } from './protocol.ts'
+import type { SaveRequest } from '../peer/calls/backup.ts'
 import { IMAGES, STATE, type TargetSession } from './session.ts'
 
 export interface BackupJobComponents {
@@ -104,12 +104,11 @@ export async function saveGroup(job: BackupJob, items: readonly BackupItem[]): P
     })),
   }
   const askedMs = clock.monotonicMs()
-  const reply = await peers
+  const { sizes, capturedAfterMs } = await peers
     .call(nodeId, 'backup.save', request, { signal, timeoutMs: Infinity })
     .catch((error: unknown) => {
       throw parts.map(({ gateway }) => gateway.failure).find(Boolean) ?? error
     })
-  const { sizes, capturedAfterMs } = SAVE_REPLY.parse(reply)
   // The worker's word counts only within the time of the call.
   const timeMs = job.overview.nowMs + Math.ceil(Math.min(askedMs + capturedAfterMs, clock.monotonicMs()) - startMs)
   const results: BackupResult[] = []
@@ -173,7 +172,7 @@ async function saveImage(job: BackupJob, reference: string): Promise<void> {
     await using granted = job.permits.grant(session, IMAGES, nodeId)
     try {
       const request = { reference, permit: granted.permit }
-      const sizeBytes = Number(await peers.call(nodeId, 'backup.save-image', request, { signal, timeoutMs: Infinity }))
+      const sizeBytes = await peers.call(nodeId, 'backup.save-image', request, { signal, timeoutMs: Infinity })
       const snapshotId = await commit(granted.gateway)
       await job.record([saved(IMAGES, { image: reference, timeMs: job.overview.nowMs, sizeBytes, snapshotId })])
       return

@@ -2,13 +2,13 @@
 import assert from 'node:assert/strict'
 import { DumpReader } from '../../proto/gen/backup.ts'
 import { EssaimError, failedPrecondition, unavailable } from '../base/errors.ts'
-import type { PeerContext, Peers } from '../peer/index.ts'
+import type { PeerContext, Peers, RequestOf } from '../peer/index.ts'
 import type { ImageService } from '../runtime/image/index.ts'
 import { claimSpace, copyFolder } from '../runtime/volume/index.ts'
 import type { VolumeJob } from '../worker/volumes/contract.ts'
 import { captureVolumes, requireVolume, type CaptureComponents } from './capture.ts'
 import { readDump, restoreDump, type DumpComponents } from './dump.ts'
-import { IMAGE_REQUEST, RESTORE_REPLY, SAVE_REQUEST, type RepositoryPermit, type SaveReply } from './protocol.ts'
+import type { RepositoryPermit, SaveReply, SaveRequest } from '../peer/calls/backup.ts'
 import { Restic } from './restic.ts'
 
 export type BackupNodeComponents = CaptureComponents &
@@ -30,11 +30,10 @@ function openRestic(
 /** Serves `backup.save`. The coordinator commits the snapshots only after this has succeeded. */
 export async function saveVolumes(
   components: BackupNodeComponents,
-  request: unknown,
+  { volumes, maxPauseMs }: SaveRequest,
   context: PeerContext,
 ): Promise<SaveReply> {
   const { clock, disk, engine } = components
-  const { volumes, maxPauseMs } = SAVE_REQUEST.parse(request)
   const { signal } = context
   const startMs = clock.monotonicMs()
   for (const volume of volumes) requireVolume(disk, volume)
@@ -54,8 +53,12 @@ export async function saveVolumes(
 }
 
 /** Serves `backup.save-image`. @throws not-found `no-such-image` */
-export async function saveImage(components: BackupNodeComponents, request: unknown, context: PeerContext) {
-  const { reference, permit } = IMAGE_REQUEST.parse(request)
+export async function saveImage(
+  components: BackupNodeComponents,
+  request: RequestOf<'backup.save-image'>,
+  context: PeerContext,
+) {
+  const { reference, permit } = request
   const archive = await components.images.save([reference], {})
   try {
     return await openRestic(components, permit, context).saveStream(archive, reference)
@@ -71,7 +74,7 @@ export async function restoreVolume(components: BackupNodeComponents, job: Volum
   const backup = operation.kind?.$case === 'restore' ? operation.kind.value.backup : undefined
   assert(backup !== undefined)
   const request = { volumeId: volume.id }
-  const { password, nodeId, reader } = RESTORE_REPLY.parse(await askManagers(peers, request, job.signal))
+  const { password, nodeId, reader } = await askManagers(peers, request, job.signal)
   // An interrupted attempt may have left files.
   await using empty = await workspace.createFolder()
   await copyFolder(empty.path, staged.path, { live: false, since: undefined, clock, signal: job.signal })
@@ -103,7 +106,7 @@ export async function restoreVolume(components: BackupNodeComponents, job: Volum
   )
 }
 
-async function askManagers(peers: Peers, request: unknown, signal: AbortSignal): Promise<unknown> {
+async function askManagers(peers: Peers, request: RequestOf<'backup.restore'>, signal: AbortSignal) {
   let last: unknown = unavailable('no-manager', 'no manager of the swarm is known')
   for (const nodeId of peers.managers()) {
     try {

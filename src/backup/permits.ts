@@ -3,7 +3,7 @@ import type { Duplex } from 'node:stream'
 import { permissionDenied } from '../base/errors.ts'
 import { newLocalId } from '../base/ids.ts'
 import { Gateway } from './gateway.ts'
-import type { RepositoryPermit } from './protocol.ts'
+import type { RepositoryPermit } from '../peer/calls/backup.ts'
 import type { TargetSession } from './session.ts'
 
 interface Granted extends AsyncDisposable {

@@ -4,7 +4,7 @@
  */
 import type { Duplex, Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
-import { z } from 'zod'
+import * as z from 'zod/mini'
 import { dataLoss, failedPrecondition, messageOf, unavailable } from '../base/errors.ts'
 import { READ_FILES, runConfined, WRITE_FILES, type ConfinedRequest } from '../runtime/confined/index.ts'
 import type { Workspace } from './workspace.ts'

@@ -6,9 +6,8 @@ import type { ControlClient } from '../api/control-client.ts'
 import { sleep, type Clock } from '../base/clock.ts'
 import { EssaimError, failedPrecondition, notFound, permissionDenied } from '../base/errors.ts'
 import { KeyedQueue } from '../base/lifecycle.ts'
-import type { PeerContext, StreamContext } from '../peer/index.ts'
+import type { PeerContext, ReplyOf, RequestOf, StreamContext } from '../peer/index.ts'
 import { derivePassword } from './keys.ts'
-import { RESTORE_REQUEST } from './protocol.ts'
 import { TargetSession } from './session.ts'
 import type { Workspace } from './workspace.ts'
 
@@ -82,7 +81,7 @@ export class RestoreServer {
   }
 
   /** Serves `backup.restore`. */
-  async describe(request: unknown, context: PeerContext): Promise<unknown> {
+  async describe(request: RequestOf<'backup.restore'>, context: PeerContext): Promise<ReplyOf<'backup.restore'>> {
     const { choice, settings, reader } = await this.#authorise(request, context)
     return {
       password: derivePassword(settings.recoveryKey, choice.repository),
@@ -92,9 +91,9 @@ export class RestoreServer {
   }
 
   /** Serves `backup.restore-stream`. */
-  serve(request: unknown, context: StreamContext): Promise<void> {
+  serve(request: RequestOf<'backup.restore'>, context: StreamContext): Promise<void> {
     const { signal } = context
-    return this.#streams.run(`${context.caller.nodeId} ${RESTORE_REQUEST.parse(request).volumeId}`, async () => {
+    return this.#streams.run(`${context.caller.nodeId} ${request.volumeId}`, async () => {
       const {
         choice,
         settings: { target, recoveryKey },
@@ -113,11 +112,11 @@ export class RestoreServer {
   }
 
   async #authorise(
-    request: unknown,
+    request: RequestOf<'backup.restore'>,
     { caller, signal }: PeerContext,
   ): Promise<{ choice: BackupChoice; settings: BackupSettings; reader: DumpReader | undefined }> {
     const { control } = this.#components
-    const { volume, reader } = await control.getRestore(RESTORE_REQUEST.parse(request), signal)
+    const { volume, reader } = await control.getRestore(request, signal)
     const { nodeId, kind } = volume?.operation ?? {}
     if (nodeId !== caller.nodeId || kind?.$case !== 'restore')
       throw permissionDenied('no-permit', 'this node is not restoring that volume')

@@ -2,20 +2,11 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Clock } from '../base/clock.ts'
-import { invalidArgument, messageOf, unavailable } from '../base/errors.ts'
-import { isNumber, isText, mapOf } from '../base/json-shape.ts'
+import { messageOf, unavailable } from '../base/errors.ts'
 import type { Logger } from '../base/logger.ts'
 import { ReconcileLoop } from '../base/reconcile-loop.ts'
-import type { Peers } from '../peer/index.ts'
-import {
-  MAX_RECORD_BYTES,
-  type NewRecord,
-  type CopyProgress,
-  type HistoryStore,
-  type RecordAnswer,
-  type RecordQuery,
-  type HistoryRecord,
-} from './contract.ts'
+import type { Peers, RequestOf } from '../peer/index.ts'
+import { MAX_RECORD_BYTES, type NewRecord, type HistoryStore, type RecordAnswer, type RecordQuery } from './contract.ts'
 import { DatabaseThread } from './database-thread.ts'
 import type { HistoryDatabase, HistorySettings } from './database.ts'
 
@@ -71,8 +62,7 @@ export class ManagerHistoryStore implements HistoryStore {
       periodMs: options.periodMs ?? DEFAULT_PERIOD_MS,
       round: () => this.#round(),
     })
-    components.peers.onCall('timeline.copy', async (request) => {
-      const { forOrigin, records } = parseCopy(request)
+    components.peers.onCall('timeline.copy', async ({ forOrigin, records }) => {
       if (records.length === 0) return this.#remember('progress', () => this.#open().call('progress'))
       return this.#open()
         .call('receive', forOrigin, records)
@@ -199,9 +189,9 @@ export class ManagerHistoryStore implements HistoryStore {
     const { logger, peers } = this.#components
     const copy = async (signal: AbortSignal): Promise<void> => {
       // The first call only asks for the progress.
-      let request: Copy = { forOrigin: '', records: [] }
+      let request: RequestOf<'timeline.copy'> = { forOrigin: '', records: [] }
       do {
-        const progress = parseProgress(await peers.call(nodeId, 'timeline.copy', request, { signal }))
+        const progress = await peers.call(nodeId, 'timeline.copy', request, { signal })
         const records = await this.#remember(JSON.stringify(progress), () => this.#open().call('missing', progress))
         request = { forOrigin: progress.origin, records }
       } while (request.records.length > 0)
@@ -216,27 +206,4 @@ export class ManagerHistoryStore implements HistoryStore {
         ),
     })
   }
-}
-
-interface Copy {
-  readonly forOrigin: string
-  readonly records: readonly HistoryRecord[]
-}
-
-function isRecord(value: Partial<HistoryRecord> | null): boolean {
-  const { origin, kind, subject, stack, user, sequence, atMs, keepMs, data } = value ?? {}
-  const hasNumbers = Number.isSafeInteger(sequence) && [atMs, keepMs].every(isNumber)
-  return hasNumbers && [origin, kind, subject, stack, user].every(isText) && data !== undefined
-}
-
-function parseCopy(request: unknown): Copy {
-  const { forOrigin, records } = (request ?? {}) as Partial<Copy>
-  if (isText(forOrigin) && Array.isArray(records) && records.every(isRecord)) return request as Copy
-  throw invalidArgument('bad-records', 'the records of the history store are malformed')
-}
-
-function parseProgress(reply: unknown): CopyProgress {
-  const { origin, sequences } = (reply ?? {}) as Partial<CopyProgress>
-  if (isText(origin) && mapOf(isNumber)(sequences)) return reply as CopyProgress
-  throw invalidArgument('bad-progress', 'the progress of the history store is malformed')
 }

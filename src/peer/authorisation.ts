@@ -1,7 +1,8 @@
 /**
  * The authorisation table: who may make each call between nodes. A call without a row is refused.
  *
- * The Raft port has no rows. It serves only managers, and has no calls to choose from.
+ * The calls of `Peers` name their callers in `calls/`. The Raft port has no rows.
+ * It serves only managers, and has no calls to choose from.
  */
 import { permissionDenied, unauthenticated, type EssaimError } from '../base/errors.ts'
 
@@ -39,16 +40,20 @@ const reading = (rule: MethodRule): MethodRule => ({ ...rule, reads: true })
 /** Only for `Control`, whose handlers then get the user's view of the store (src/manager/control/as-user.ts). */
 const forUsers = (rule: MethodRule): MethodRule => ({ ...rule, callers: [...rule.callers, 'user'] })
 
-/** The gRPC methods of a manager, on the control port and on its local socket. */
-const SERVICES: Readonly<Record<string, Readonly<Record<string, MethodRule>>>> = {
-  'essaim.v1.Control': {
+/** The calls of `Control` by feature, in the order of proto/control.proto. On the wire they are one service. */
+const CONTROL_CALLS: Readonly<Record<string, Readonly<Record<string, MethodRule>>>> = {
+  cluster: {
     GetCluster: reading(CONTROL),
     UpdateCluster: CONTROL,
+  },
+  nodes: {
     ListNodes: forUsers(reading(CONTROL)),
     GetNode: forUsers(reading(CONTROL)),
     UpdateNode: CONTROL,
     RemoveNode: CONTROL,
     ForecastNode: reading(CONTROL),
+  },
+  services: {
     CreateService: forUsers(CONTROL),
     ListServices: forUsers(reading(CONTROL)),
     GetService: forUsers(reading(CONTROL)),
@@ -56,11 +61,17 @@ const SERVICES: Readonly<Record<string, Readonly<Record<string, MethodRule>>>> =
     RemoveService: forUsers(CONTROL),
     ListServiceVersions: forUsers(reading(CONTROL)),
     GetRegistryLogin: forUsers(reading(CONTROL)),
+  },
+  automation: {
     IssueWebhook: forUsers(CONTROL),
     WatchTagQueries: LOCAL,
     AnswerTagQuery: LOCAL,
+  },
+  tasks: {
     ListTasks: forUsers(reading(CONTROL)),
     GetTask: forUsers(reading(CONTROL)),
+  },
+  networks: {
     CreateNetwork: forUsers(CONTROL),
     ListNetworks: forUsers(reading(CONTROL)),
     GetNetwork: forUsers(reading(CONTROL)),
@@ -69,28 +80,38 @@ const SERVICES: Readonly<Record<string, Readonly<Record<string, MethodRule>>>> =
     ReportNetworkDriver: CONTROL,
     WatchIpamQueries: LOCAL,
     AnswerIpamQuery: LOCAL,
+  },
+  secrets: {
     CreateSecret: forUsers(CONTROL),
     ListSecrets: forUsers(reading(CONTROL)),
     GetSecret: forUsers(reading(CONTROL)),
     UpdateSecret: forUsers(CONTROL),
     CompareSecret: forUsers(reading(CONTROL)),
     RemoveSecret: forUsers(CONTROL),
+  },
+  configs: {
     CreateConfig: forUsers(CONTROL),
     ListConfigs: forUsers(reading(CONTROL)),
     GetConfig: forUsers(reading(CONTROL)),
     UpdateConfig: forUsers(CONTROL),
     RemoveConfig: forUsers(CONTROL),
+  },
+  volumes: {
     ListVolumes: forUsers(reading(CONTROL)),
     GetVolume: forUsers(reading(CONTROL)),
     RemoveVolume: forUsers(CONTROL),
     MoveVolume: CONTROL,
     UpdateVolume: CONTROL,
     ForceTakeover: CONTROL,
+  },
+  http: {
     GetHttp: reading(CONTROL),
     UpdateHttp: CONTROL,
     ImportHttp: CONTROL,
     ListHttpImports: reading(CONTROL),
     RemoveHttpImports: CONTROL,
+  },
+  backups: {
     GetBackups: reading(CONTROL),
     // It only reads, but must answer without a majority.
     PeekBackups: LOCAL,
@@ -99,12 +120,16 @@ const SERVICES: Readonly<Record<string, Readonly<Record<string, MethodRule>>>> =
     StartRestore: CONTROL,
     GetRestore: reading(CONTROL),
     GetRecoveryPlan: reading(CONTROL),
+  },
+  status: {
     GetProblems: reading(CONTROL),
     GetAlertSettings: reading(CONTROL),
     PeekProblems: LOCAL,
     PeekAlertSettings: LOCAL,
     AddAlertTarget: CONTROL,
     RemoveAlertTarget: CONTROL,
+  },
+  users: {
     GetAccess: reading(CONTROL),
     UpdateApi: CONTROL,
     PutUser: CONTROL,
@@ -115,10 +140,17 @@ const SERVICES: Readonly<Record<string, Readonly<Record<string, MethodRule>>>> =
     StartSession: CONTROL,
     EndSession: CONTROL,
     FindContainer: forUsers(reading(CONTROL)),
+  },
+  history: {
     Watch: reading(CONTROL_STREAM),
     WatchHappenings: LOCAL,
     Logs: forUsers(reading(CONTROL_STREAM)),
   },
+}
+
+/** The gRPC methods of a manager, on the control port and on its local socket. */
+const SERVICES: Readonly<Record<string, Readonly<Record<string, MethodRule>>>> = {
+  'essaim.v1.Control': Object.fromEntries(Object.values(CONTROL_CALLS).flatMap((rows) => Object.entries(rows))),
   'essaim.v1.NetworkAttachments': { Attach: AGENT_WRITE, Detach: AGENT_WRITE },
   'essaim.v1.Volumes': { Report: AGENT_WRITE },
   'essaim.v1.Leases': { Renew: AGENT_WRITE },
@@ -152,39 +184,6 @@ const SERVICES: Readonly<Record<string, Readonly<Record<string, MethodRule>>>> =
 const NODES: readonly CallerKind[] = ['worker', 'manager']
 const MANAGERS: readonly CallerKind[] = ['manager']
 
-/** The calls and streams on the node port (`Peers`). */
-export const NODE_CALLS = {
-  'alerts.exchange': { callers: MANAGERS, reads: false },
-  'backup.command': { callers: MANAGERS, reads: false },
-  'backup.save': { callers: MANAGERS, reads: false },
-  'backup.save-image': { callers: MANAGERS, reads: false },
-  // These three also need a permit, or a restore that the store assigns to the caller.
-  'backup.repository': { callers: NODES, reads: false },
-  'backup.restore': { callers: NODES, reads: true },
-  'backup.restore-stream': { callers: NODES, reads: true },
-  'logs.list': { callers: MANAGERS, reads: true },
-  'logs.search': { callers: MANAGERS, reads: true },
-  'metrics.current': { callers: MANAGERS, reads: true },
-  'metrics.minute': { callers: MANAGERS, reads: true },
-  'metrics.series': { callers: MANAGERS, reads: true },
-  'node.find': { callers: NODES, reads: true },
-  'node.report': { callers: MANAGERS, reads: true },
-  'timeline.copy': { callers: MANAGERS, reads: false },
-  // The owner of a volume answers only the node to which that volume is moving.
-  'volume.measure': { callers: NODES, reads: true },
-  'volume.mark': { callers: NODES, reads: true },
-  'volume.changes': { callers: NODES, reads: true },
-  'volume.files': { callers: NODES, reads: true },
-  'replication.promise': { callers: NODES, reads: false },
-  'replication.receive': { callers: NODES, reads: false },
-  'replication.flush': { callers: NODES, reads: false },
-  'relay.listen': { callers: NODES, reads: false },
-  'relay.connect': { callers: NODES, reads: false },
-  'relay.answer': { callers: NODES, reads: false },
-} as const satisfies Record<string, Rule>
-
-export type CallName = keyof typeof NODE_CALLS
-
 /** The HTTP routes on the node port. A blob also needs a ticket, and a container must belong to a task. */
 export const NODE_ROUTES: Readonly<Record<string, Rule>> = {
   'GET /v1/blobs/{digest}': { callers: NODES, reads: true },
@@ -216,8 +215,7 @@ const METHODS: ReadonlyMap<string, MethodRule> = new Map(
 )
 
 function findRule(call: string): Rule | undefined {
-  const tables: readonly Readonly<Record<string, Rule>>[] = [NODE_CALLS, NODE_ROUTES]
-  return METHODS.get(call) ?? tables.find((table) => Object.hasOwn(table, call))?.[call]
+  return METHODS.get(call) ?? (Object.hasOwn(NODE_ROUTES, call) ? NODE_ROUTES[call] : undefined)
 }
 
 /** Returns the rule of a gRPC method by its path. A manager does not start if one of its methods has none. */
@@ -243,8 +241,11 @@ export function toKind(caller: Principal): CallerKind {
 }
 
 /** Returns why the client may not make the call, or undefined if it may. */
-export function refusal(call: string, caller: Principal): EssaimError | undefined {
-  const rule = findRule(call)
+export function refusal(
+  call: string,
+  caller: Principal,
+  rule: Pick<Rule, 'callers'> | undefined = findRule(call),
+): EssaimError | undefined {
   if (!rule) return permissionDenied('method-unknown', `method ${call} has no authorisation rule`)
   const kind = toKind(caller)
   if (rule.callers.includes(kind)) return undefined

@@ -1,6 +1,6 @@
 /** What the parts of a node see of the peer layer. */
 import type { Socket } from 'node:net'
-import type { CallName } from './authorisation.ts'
+import type { CallName, ReplyOf, RequestOf, StreamName } from './calls/index.ts'
 import type { NodeCredentials } from './credentials.ts'
 import type { NodeIdentity, NodeRoleName } from './identity.ts'
 
@@ -21,10 +21,13 @@ export interface StreamContext extends PeerContext {
   accept(): Socket
 }
 
-/** The request comes from another machine: check its shape, and that this caller may use what it names. */
-export type CallHandler = (request: unknown, context: PeerContext) => Promise<unknown>
+/** The request comes from another machine: check that this caller may use what it names. */
+export type CallHandler<Name extends CallName> = (
+  request: RequestOf<Name>,
+  context: PeerContext,
+) => Promise<ReplyOf<Name>>
 /** The stream is ended when the promise resolves, and destroyed when it rejects. */
-export type StreamHandler = (request: unknown, context: StreamContext) => Promise<void>
+export type StreamHandler<Name extends StreamName> = (request: RequestOf<Name>, context: StreamContext) => Promise<void>
 
 export interface PeerCallOptions {
   readonly signal?: AbortSignal | undefined
@@ -46,9 +49,15 @@ export interface Peers {
    * Calls a node, which may be this one. Request and reply are JSON, of at most 64 KiB and 16 MiB.
    *
    * @throws the handler's `EssaimError`; unavailable `node-unreachable`, after which the call may or may not have run;
-   * not-found `node-not-found`; not-implemented `call-unknown` if the node does not serve the call
+   * not-found `node-not-found`; not-implemented `call-unknown` if the node does not serve the call;
+   * invalid-argument `bad-request`, `bad-reply` for a message that does not fit its schema
    */
-  call(nodeId: string, name: CallName, request: unknown, options?: PeerCallOptions): Promise<unknown>
+  call<Name extends CallName>(
+    nodeId: string,
+    name: Name,
+    request: RequestOf<Name>,
+    options?: PeerCallOptions,
+  ): Promise<ReplyOf<Name>>
   /**
    * Opens a byte stream with a connection of its own. Each direction can end separately. The time limit is for opening
    * it; the signal also destroys it later. A node that fails looks like one that ends the stream, so the protocol on
@@ -56,16 +65,25 @@ export interface Peers {
    *
    * @throws as `call`
    */
-  stream(nodeId: string, name: CallName, request: unknown, options?: PeerCallOptions): Promise<Socket>
+  stream<Name extends StreamName>(
+    nodeId: string,
+    name: Name,
+    request: RequestOf<Name>,
+    options?: PeerCallOptions,
+  ): Promise<Socket>
   /** Calls all nodes, and returns an answer for each within the time limit. Works only on a manager. */
-  askAll(name: CallName, request: unknown, options?: AskOptions): Promise<readonly NodeAnswer[]>
+  askAll<Name extends CallName>(
+    name: Name,
+    request: RequestOf<Name>,
+    options?: AskOptions,
+  ): Promise<readonly NodeAnswer<ReplyOf<Name>>[]>
   /** Works as `askAll`, with a function that asks one node. */
   askEach<Reply>(
     ask: (nodeId: string, signal: AbortSignal) => Promise<Reply>,
     options?: AskOptions,
   ): Promise<readonly NodeAnswer<Reply>[]>
-  onCall(name: CallName, handler: CallHandler): void
-  onStream(name: CallName, handler: StreamHandler): void
+  onCall<Name extends CallName>(name: Name, handler: CallHandler<Name>): void
+  onStream<Name extends StreamName>(name: Name, handler: StreamHandler<Name>): void
   /** Returns the ids of the managers. Empty outside a cluster. */
   managers(): readonly string[]
 }

@@ -4,10 +4,10 @@ import { addAbortSignal } from 'node:stream'
 import type { TLSSocket } from 'node:tls'
 import pLimit from 'p-limit'
 import type { Clock, Timer } from '../base/clock.ts'
-import { EssaimError, invalidArgument, messageOf, notFound, unavailable } from '../base/errors.ts'
+import { EssaimError, messageOf, notFound, unavailable } from '../base/errors.ts'
 import { SerialQueue, untilAborted } from '../base/lifecycle.ts'
 import type { Logger } from '../base/logger.ts'
-import type { CallName } from './authorisation.ts'
+import { parseReply, type CallName, type ReplyOf, type RequestOf, type StreamName } from './calls/index.ts'
 import { Dialer, exchange, type Protocol, type Tunnel } from './client.ts'
 import type {
   AskOptions,
@@ -73,9 +73,6 @@ export class PeerLayer implements Peers, HttpPeers {
       accept: (socket) => (this.#port ? this.#port.accept(socket) : void socket.destroy()),
     })
     this.onCall('node.find', async (nodeId) => {
-      // The directory remembers the id, also if no node has it.
-      if (typeof nodeId !== 'string' || !/^[\w-]{1,64}$/.test(nodeId))
-        throw invalidArgument('bad-request', 'the request must be a node id')
       if (this.#own?.role !== 'manager') throw unavailable('not-a-manager', 'this node is not a manager')
       const member = await this.#directory.find(nodeId)
       return member ? { hostname: member.hostname, peerAddress: member.peerAddress } : null
@@ -110,11 +107,11 @@ export class PeerLayer implements Peers, HttpPeers {
     return this.#own?.managers.map(({ nodeId }) => nodeId) ?? []
   }
 
-  onCall(name: CallName, handler: CallHandler): void {
+  onCall<Name extends CallName>(name: Name, handler: CallHandler<Name>): void {
     this.#server.onCall(name, handler)
   }
 
-  onStream(name: CallName, handler: StreamHandler): void {
+  onStream<Name extends StreamName>(name: Name, handler: StreamHandler<Name>): void {
     this.#server.onStream(name, handler)
   }
 
@@ -126,15 +123,25 @@ export class PeerLayer implements Peers, HttpPeers {
     return this.#server.admit(socket, route)
   }
 
-  call(nodeId: string, call: CallName, request: unknown, options: PeerCallOptions = {}): Promise<unknown> {
+  call<Name extends CallName>(
+    nodeId: string,
+    call: Name,
+    request: RequestOf<Name>,
+    options: PeerCallOptions = {},
+  ): Promise<ReplyOf<Name>> {
     return this.#reach(nodeId, CALL_PROTOCOL, options, async (socket, signal) => {
       const reply = await exchange(socket, { call, request }, signal)
       socket.destroy()
-      return reply
+      return parseReply(call, reply)
     })
   }
 
-  stream(nodeId: string, stream: CallName, request: unknown, options: PeerCallOptions = {}): Promise<Socket> {
+  stream<Name extends StreamName>(
+    nodeId: string,
+    stream: Name,
+    request: RequestOf<Name>,
+    options: PeerCallOptions = {},
+  ): Promise<Socket> {
     return this.#reach(nodeId, CALL_PROTOCOL, options, async (socket, signal) => {
       await exchange(socket, { stream, request }, signal)
       return options.signal ? addAbortSignal(options.signal, socket) : socket
@@ -145,7 +152,11 @@ export class PeerLayer implements Peers, HttpPeers {
     return this.#reach(nodeId, HTTP_PROTOCOL, options, async (socket) => socket)
   }
 
-  askAll(name: CallName, request: unknown, options: AskOptions = {}): Promise<readonly NodeAnswer[]> {
+  askAll<Name extends CallName>(
+    name: Name,
+    request: RequestOf<Name>,
+    options: AskOptions = {},
+  ): Promise<readonly NodeAnswer<ReplyOf<Name>>[]> {
     return this.askEach((nodeId, signal) => this.call(nodeId, name, request, { ...options, signal }), options)
   }
 
@@ -236,7 +247,7 @@ export class PeerLayer implements Peers, HttpPeers {
     const asked = this.#otherManagers().map(async (managerId) => {
       const { socket, reply } = await this.#askManager(managerId, { call: 'node.find', request: nodeId }, signal)
       socket.destroy()
-      return reply as Omit<NodeContact, 'nodeId'> | null
+      return parseReply('node.find', reply)
     })
     const found = await Promise.any(asked).catch(() => asked[0] ?? Promise.reject(new Error('no manager is known')))
     return found === null ? undefined : { ...found, nodeId }

@@ -7,10 +7,10 @@
 import { once } from 'node:events'
 import type { Socket } from 'node:net'
 import { sleep, type Clock } from '../base/clock.ts'
-import { invalidArgument, messageOf, resourceExhausted, unavailable } from '../base/errors.ts'
+import { messageOf, resourceExhausted, unavailable } from '../base/errors.ts'
 import { untilAborted } from '../base/lifecycle.ts'
 import type { Logger } from '../base/logger.ts'
-import type { CallName } from './authorisation.ts'
+import type { StreamName } from './calls/index.ts'
 import type { Peers, StreamContext } from './contract.ts'
 
 /** Time for a node to open the connection that was asked for. */
@@ -79,8 +79,7 @@ export class Relay {
   }
 
   /** Joins the caller with another node. A manager never dials for others: a node could name any address as its own. */
-  async #connect(target: unknown, { caller, signal, accept }: StreamContext): Promise<void> {
-    if (typeof target !== 'string') throw invalidArgument('bad-request', 'the request must be a node id')
+  async #connect(target: string, { caller, signal, accept }: StreamContext): Promise<void> {
     const count = this.#relayed.get(caller.nodeId) ?? 0
     if (caller.role === 'worker' && count >= MAX_RELAYED_PER_WORKER)
       throw resourceExhausted('relay-busy', `a worker can have ${MAX_RELAYED_PER_WORKER} relayed connections`)
@@ -116,7 +115,7 @@ export interface RelayLinesComponents {
   readonly clock: Clock
   readonly logger: Logger
   /** Opens a stream to a manager, without a relay. The signal only stops the attempt. */
-  open(managerId: string, name: CallName, signal: AbortSignal): Promise<Socket>
+  open(managerId: string, name: StreamName, signal: AbortSignal): Promise<Socket>
   /** Serves a connection as if it had come to the node port. */
   accept(socket: Socket): void
 }

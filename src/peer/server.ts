@@ -5,8 +5,9 @@ import type { TLSSocket } from 'node:tls'
 import type { Clock } from '../base/clock.ts'
 import { EssaimError, messageOf, notImplemented, unauthenticated } from '../base/errors.ts'
 import type { Logger } from '../base/logger.ts'
-import { NODE_CALLS, refusal, type CallName } from './authorisation.ts'
-import type { CallHandler, NodeCaller, StreamHandler } from './contract.ts'
+import { refusal } from './authorisation.ts'
+import { findCall, parseRequest, type CallName, type StreamName } from './calls/index.ts'
+import type { CallHandler, NodeCaller, PeerContext, StreamContext, StreamHandler } from './contract.ts'
 import { CALL_PROTOCOL, encodeFrame, MAX_REPLY_BYTES, MAX_REQUEST_BYTES, readFrame, toWireError } from './frames.ts'
 import { currentRole, type NodeIdentity, type Standing } from './identity.ts'
 import { KEEP_ALIVE_MS } from './limits.ts'
@@ -17,7 +18,7 @@ const REQUEST_TIMEOUT_MS = 10_000
  * Every node keeps this stream open, so checking it repeatedly would load the leader. It gives no access: each relayed
  * connection is authorised by itself.
  */
-const NOT_RECHECKED: CallName = 'relay.listen'
+const NOT_RECHECKED: StreamName = 'relay.listen'
 
 export interface PeerServerComponents {
   readonly clock: Clock
@@ -28,8 +29,8 @@ export interface PeerServerComponents {
 
 export class PeerServer {
   readonly #components: PeerServerComponents
-  readonly #calls = new Map<string, CallHandler>()
-  readonly #streams = new Map<string, StreamHandler>()
+  readonly #calls = new Map<string, (request: unknown, context: PeerContext) => Promise<unknown>>()
+  readonly #streams = new Map<string, (request: unknown, context: StreamContext) => Promise<void>>()
   readonly #identities = new WeakMap<Socket, NodeIdentity>()
   /** The calls that were admitted on each open connection. */
   readonly #admitted = new Map<Socket, Set<string>>()
@@ -39,14 +40,14 @@ export class PeerServer {
     this.#components = components
   }
 
-  onCall(name: CallName, handler: CallHandler): void {
+  onCall<Name extends CallName>(name: Name, handler: CallHandler<Name>): void {
     assert(!this.#calls.has(name), `${name} has a handler already`)
-    this.#calls.set(name, handler)
+    this.#calls.set(name, (request, context) => handler(parseRequest(name, request), context))
   }
 
-  onStream(name: CallName, handler: StreamHandler): void {
+  onStream<Name extends StreamName>(name: Name, handler: StreamHandler<Name>): void {
     assert(!this.#streams.has(name), `${name} has a handler already`)
-    this.#streams.set(name, handler)
+    this.#streams.set(name, (request, context) => handler(parseRequest(name, request), context))
   }
 
   serve(socket: TLSSocket, identity: NodeIdentity): void {
@@ -64,7 +65,7 @@ export class PeerServer {
     const identity = this.#identities.get(socket)
     if (identity === undefined) throw unauthenticated('certificate-required', 'a node certificate is required')
     const role = currentRole(identity, await this.#components.standing(identity.nodeId))
-    const refused = refusal(call, { kind: 'node', role })
+    const refused = refusal(call, { kind: 'node', role }, findCall(call))
     if (refused) throw refused
     if (!socket.destroyed && call !== NOT_RECHECKED)
       this.#admitted.set(socket, (this.#admitted.get(socket) ?? new Set<string>()).add(call))
@@ -89,7 +90,7 @@ export class PeerServer {
     try {
       const { call, stream, request } = await readFrame(socket, MAX_REQUEST_BYTES).finally(() => silence.clear())
       const name = String(call ?? stream)
-      if (!Object.hasOwn(NODE_CALLS, name)) throw unknownCall(name)
+      if (findCall(name) === undefined) throw unknownCall(name)
       const context = { caller: await this.admit(socket, name), signal: closed.signal }
       const [onCall, onStream] = [this.#calls.get(name), this.#streams.get(name)]
       if (call === name && onCall) socket.write(encodeFrame({ reply: await onCall(request, context) }, MAX_REPLY_BYTES))

@@ -4,6 +4,7 @@ import { EssaimError, hasCode, internalError, unavailable } from '../base/errors
 import { newLocalId } from '../base/ids.ts'
 import { KeyedQueue, SerialQueue } from '../base/lifecycle.ts'
 import { readAtMost } from '../base/streams.ts'
+import { parseMessage } from '../peer/calls/index.ts'
 import type { LiveVolume } from '../runtime/volume/index.ts'
 import { readSubvolume } from './btrfs.ts'
 import { takeTogether } from './capture.ts'
@@ -11,7 +12,7 @@ import type { ReplicationComponents } from './contract.ts'
 import type { HeldVolume, Holdings } from './holdings.ts'
 import type { Leases } from './leases.ts'
 import { usedSpace } from '../runtime/volume/changed-files.ts'
-import { parseReceipt, type SnapshotOffer } from './messages.ts'
+import { RECEIPT, type SnapshotOffer } from '../peer/calls/replication.ts'
 import type { Pool } from './pool.ts'
 import * as protocol from './protocol/index.ts'
 import { STALL_LIMIT_MS } from './receiver.ts'
@@ -248,7 +249,8 @@ export class GroupSender {
       const sender = this.#parts.snapshots.send(volumeId, transfer, signal)
       sender.data.pipe(socket)
       const receipt = readAtMost(socket, LONGEST_RECEIPT_BYTES).then(String)
-      const { error } = parseReceipt(JSON.parse(await Promise.race([receipt, sender.ended.then(() => receipt)])))
+      const answer: unknown = JSON.parse(await Promise.race([receipt, sender.ended.then(() => receipt)]))
+      const { error } = parseMessage(RECEIPT, answer, 'bad-reply', 'receipt')
       if (error !== '') throw internalError('copy-failed', error.replace(/\p{Cc}+/gu, ' '))
     } catch (error) {
       if (error instanceof EssaimError) throw error

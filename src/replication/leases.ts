@@ -7,7 +7,7 @@ import { ReconcileLoop } from '../base/reconcile-loop.ts'
 import type { ReplicationComponents } from './contract.ts'
 import type { Fences } from './fences.ts'
 import type { HeldVolume, Holdings } from './holdings.ts'
-import { parsePromisesGiven, type PromiseGiven } from './messages.ts'
+import type { PromiseGiven } from '../peer/calls/replication.ts'
 import { renewalPeriodMs } from './protocol/index.ts'
 import type { SnapshotStore } from './snapshot-store.ts'
 
@@ -207,7 +207,7 @@ export class Leases {
       ...member.askPromise(nodeId, options.isRestarting === true, options.finalSnapshots?.get(id)),
     }))
     const limits = { signal: this.#stopping.signal, timeoutMs: this.#callLimitMs }
-    const given = parsePromisesGiven(await peers.call(nodeId, 'replication.promise', asked, limits))
+    const given = await peers.call(nodeId, 'replication.promise', asked, limits)
     let mustRepeat = false
     for (const [index, request] of asked.entries()) {
       const [member, reply] = [volumes[index]?.member, given[index]]

@@ -8,7 +8,6 @@ import { copyFolder } from '../runtime/volume/rsync.ts'
 import type { VolumeJob, VolumeOperator } from '../worker/volumes/contract.ts'
 import { deleteSubvolume, takeSnapshot } from './btrfs.ts'
 import type { ReplicationComponents } from './contract.ts'
-import { parseFlushed, type FlushRequest } from './messages.ts'
 import type { Pool } from './pool.ts'
 import { REPLICATED } from './protocol/index.ts'
 import type { ReplicationSession } from './session.ts'
@@ -82,12 +81,10 @@ export class Operators {
   /** Makes the owner send its newest data. Returns the name of the snapshot. */
   async #fetch({ volume, signal }: VolumeJob, lockedFor: string): Promise<string> {
     const { clock, peers } = this.#components
-    const request: FlushRequest = { volumeId: volume.id, lockedFor }
+    const request = { volumeId: volume.id, lockedFor }
     for (let tries = 1; ; tries += 1) {
       try {
-        return parseFlushed(
-          await peers.call(volume.nodeId, 'replication.flush', request, { signal, timeoutMs: Infinity }),
-        )
+        return await peers.call(volume.nodeId, 'replication.flush', request, { signal, timeoutMs: Infinity })
       } catch (error) {
         const isEarly = hasCode(error, 'not-a-copy') || hasCode(error, 'copy-not-ready')
         if (!isEarly || tries === INTRODUCTION.tries) throw error

@@ -3,10 +3,10 @@ import type { Socket } from 'node:net'
 import { finished } from 'node:stream/promises'
 import { failedPrecondition, messageOf, permissionDenied, resourceExhausted } from '../base/errors.ts'
 import { KeyedQueue } from '../base/lifecycle.ts'
-import type { StreamContext } from '../peer/index.ts'
+import type { StreamContext, RequestOf } from '../peer/index.ts'
 import type { ReplicationComponents } from './contract.ts'
 import type { HeldVolume, Holdings } from './holdings.ts'
-import { parseOffer, parsePromisesAsked, type PromiseGiven, type Receipt, type SnapshotOffer } from './messages.ts'
+import type { PromiseGiven, Receipt, SnapshotOffer } from '../peer/calls/replication.ts'
 import type { Pool } from './pool.ts'
 import { parseSnapshotName, planCopyPruning } from './protocol/index.ts'
 import type { SnapshotStore } from './snapshot-store.ts'
@@ -38,10 +38,13 @@ export class Receiver {
   }
 
   /** Handles `replication.promise`. */
-  async promise(message: unknown, senderId: string): Promise<readonly (PromiseGiven | null)[]> {
+  async promise(
+    requests: RequestOf<'replication.promise'>,
+    senderId: string,
+  ): Promise<readonly (PromiseGiven | null)[]> {
     const { holdings, snapshots } = this.#parts
     const nowMs = this.#components.clock.monotonicMs()
-    const replies = parsePromisesAsked(message).map((request) => {
+    const replies = requests.map((request) => {
       const { volumeId } = request
       const member = holdings.get(volumeId)?.member
       if (member?.accepts(senderId, request.epoch, nowMs) !== true) return undefined
@@ -55,8 +58,7 @@ export class Receiver {
   }
 
   /** Handles `replication.receive`. */
-  async receive(message: unknown, context: StreamContext): Promise<void> {
-    const offer = parseOffer(message)
+  async receive(offer: SnapshotOffer, context: StreamContext): Promise<void> {
     const { volumeId, snapshot } = offer
     const holding = this.#admit(volumeId, snapshot, context.caller.nodeId)
     // The owner sends one snapshot at a time, so it has given up the earlier one.

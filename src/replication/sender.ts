@@ -1,9 +1,9 @@
 /** Decides when the volumes that this node owns are sent to their copies. */
 import { EssaimError, failedPrecondition, messageOf, permissionDenied, unavailable } from '../base/errors.ts'
+import type { RequestOf } from '../peer/index.ts'
 import type { ReplicationComponents } from './contract.ts'
 import { createLimits, GroupSender, type Moment, type SenderParts } from './group-sender.ts'
 import type { HeldVolume } from './holdings.ts'
-import { parseFlush } from './messages.ts'
 
 /** `tick` is called at this interval, so a group is due up to half of it early. */
 export const TICK_MS = 1_000
@@ -122,9 +122,8 @@ export class Sender {
   }
 
   /** Handles `replication.flush`. */
-  async flush(message: unknown, callerId: string): Promise<string> {
+  async flush({ volumeId, lockedFor }: RequestOf<'replication.flush'>, callerId: string): Promise<string> {
     const { holdings } = this.#parts
-    const { volumeId, lockedFor } = parseFlush(message)
     // A recovered cluster relies on the owner's record to name each node that may have taken the volume.
     await holdings.save()
     const holding = holdings.get(volumeId)

@@ -148,7 +148,7 @@ test('a hostile list of changed files touches nothing outside the staged volume'
 })
 
 test('the owner of a volume answers only the target of its move, and offers the last pass only under the lock', async () => {
-  const handlers = new Map<string, CallHandler>()
+  const handlers = new Map<string, CallHandler<'volume.measure'>>()
   const operation = { id: 'move', nodeId: 'target', kind: { $case: 'move', value: {} } } as const
   const volumes = [
     Volume.fromPartial({ id: 'moving', secretHash: 'data', operation }),
@@ -156,7 +156,7 @@ test('the owner of a volume answers only the target of its move, and offers the 
   ]
   serveMoves({
     peers: {
-      onCall: (name: string, handler: CallHandler) => handlers.set(name, handler),
+      onCall: (name: string, handler: CallHandler<'volume.measure'>) => handlers.set(name, handler),
       onStream: () => undefined,
     } as never,
     disk: { find: () => ({ dataId: 'data', path: folder() }) as LiveVolume, purge: () => Promise.resolve() },

@@ -8,7 +8,6 @@ import { ownerOf } from '../../base/stack-labels.ts'
 import { instantMs } from '../../base/units.ts'
 import { toCurrentUsage, type ClusterView } from '../../history/metrics/current.ts'
 import type { MetricsRecorder } from '../../history/metrics/index.ts'
-import { parseLayers, parseReport } from '../../history/metrics/messages.ts'
 import { formatPrometheus, PROMETHEUS_TYPE } from '../../history/metrics/prometheus.ts'
 import { combineSeries, countPoints, MAX_VALUES, planRange } from '../../history/metrics/series.ts'
 import type { SeriesQuery, TimeRange } from '../../history/metrics/tiers.ts'
@@ -72,7 +71,7 @@ export class ClusterMetrics {
     const only = reference ? (await control.getNode({ reference }, ctx.signal)).id : undefined
     const answers = await peers.askEach(
       async (nodeId, signal) =>
-        (only ?? nodeId) === nodeId ? parseLayers(await peers.call(nodeId, 'metrics.series', query, { signal })) : [],
+        (only ?? nodeId) === nodeId ? await peers.call(nodeId, 'metrics.series', query, { signal }) : [],
       { signal: ctx.signal, timeoutMs: ASK_TIMEOUT_MS },
     )
     const chosen = answers.filter(({ nodeId }) => (only ?? nodeId) === nodeId)
@@ -127,8 +126,7 @@ export class ClusterMetrics {
     // People need the figures also without a majority. Prometheus must notice that it is lost.
     const { signal } = new AbortController()
     if (detail === 'latest') allowStaleReads(signal)
-    const ask = async (nodeId: string, signal: AbortSignal) =>
-      parseReport(await peers.call(nodeId, 'metrics.current', detail, { signal }))
+    const ask = (nodeId: string, signal: AbortSignal) => peers.call(nodeId, 'metrics.current', detail, { signal })
     const [{ nodes }, { services, counts }, answers] = await Promise.all([
       control.listNodes({ filters: {} }, signal),
       control.listServices({ filters: {} }, signal),

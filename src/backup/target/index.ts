@@ -5,7 +5,7 @@
  * through `rclone serve restic`.
  */
 import { Readable } from 'node:stream'
-import { z } from 'zod'
+import * as z from 'zod/mini'
 import type { BackupTarget } from '../../../proto/gen/objects.ts'
 import { messageOf, unavailable } from '../../base/errors.ts'
 import { readAtMost } from '../../base/streams.ts'
@@ -22,7 +22,7 @@ export { scanHostKeys } from './rclone.ts'
 export const REST_V2 = 'application/vnd.x.restic.rest.v2'
 /** Enough for the packs of 10 TB. */
 const LISTING_BYTES = 64 << 20
-const LISTING = z.array(z.object({ name: z.string(), size: z.number() })).nullable()
+const LISTING = z.nullable(z.array(z.object({ name: z.string(), size: z.number() })))
 
 /** @param folder an empty folder for temporary files, which never contain secrets */
 export async function openTarget(settings: BackupTarget, folder: string): Promise<Target> {

@@ -1,6 +1,5 @@
 /** Collects what only the nodes themselves know: their free space, faults, and the traffic of their routes. */
 import type { NodeReport } from '../../../proto/gen/status.ts'
-import { hasCode } from '../../base/errors.ts'
 import type { HttpProxy } from '../../ingress/index.ts'
 import type { NodeAnswer, Peers } from '../../peer/index.ts'
 import { parseNodeReport, toRouteReports } from '../../problems/index.ts'
@@ -22,6 +21,5 @@ export async function collectReports(peers: Pick<Peers, 'askAll'>, timeoutMs: nu
 
 function toReport({ nodeId, reply, error }: NodeAnswer): NodeReport {
   if (error === undefined) return { ...parseNodeReport(reply), nodeId, error: '' }
-  // An earlier version makes no reports.
-  return { ...parseNodeReport({ error: hasCode(error, 'call-unknown') ? '' : error.message }), nodeId }
+  return { ...parseNodeReport({ error: error.message }), nodeId }
 }

@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import type { BackupOverview } from '../../../proto/gen/backup.ts'
 import { backupRoutes } from '../../api/routes/backups.ts'
-import type { BackupComponents, Backups } from '../../backup/index.ts'
+import type { BackupCall, BackupComponents, Backups, BackupStream } from '../../backup/index.ts'
 import { Workspace } from '../../backup/workspace.ts'
 import type { Timer } from '../../base/clock.ts'
 import { unavailable } from '../../base/errors.ts'
@@ -57,12 +57,16 @@ export function createBackupPart(basics: Basics, needs: BackupNeeds): NodePart {
   }
   // A job must let its containers continue before the daemon ends.
   const stopping = new AbortController()
-  for (const name of CALLS)
+  // eslint-disable-next-line @typescript-eslint/no-unnecessary-type-parameters -- `Name` ties a handler to its request
+  const serveCall = <Name extends BackupCall>(name: Name): void =>
     peers.onCall(name, async (request, { caller, signal }) =>
       (await load()).calls[name](request, { caller, signal: AbortSignal.any([signal, stopping.signal]) }),
     )
-  for (const name of STREAMS)
+  // eslint-disable-next-line @typescript-eslint/no-unnecessary-type-parameters -- as above
+  const serveStream = <Name extends BackupStream>(name: Name): void =>
     peers.onStream(name, async (request, context) => (await load()).streams[name](request, context))
+  CALLS.forEach(serveCall)
+  STREAMS.forEach(serveStream)
   const restorer = {
     prepare: async (job) => (await load()).restoreVolume(job),
     finish: async () => undefined,

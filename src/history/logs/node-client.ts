@@ -3,7 +3,8 @@ import type { Socket } from 'node:net'
 import type { MissingLogs } from '../../api-types/logs.ts'
 import type { Clock } from '../../base/clock.ts'
 import { messageOf } from '../../base/errors.ts'
-import { isNumber, isObject, isText, listOf, mapOf, type TypeCheck } from '../../base/json-shape.ts'
+import { LOG_LINES } from '../../peer/calls/history.ts'
+import { parseMessage } from '../../peer/calls/index.ts'
 import type { NodeAnswer, Peers } from '../../peer/contract.ts'
 import type { FoundLine, JobReport, LineFilter, NodeInventory, StoredService } from './contract.ts'
 import { readJsonLines } from './jobs.ts'
@@ -22,41 +23,11 @@ export interface NodeCalls {
 
 export type NamedNode = Pick<MissingLogs, 'NodeID' | 'Node'>
 
-const hasFields =
-  (fields: Readonly<Record<string, TypeCheck>>): TypeCheck =>
-  (value) =>
-    isObject(value) && Object.entries(fields).every(([key, check]) => check((value as Record<string, unknown>)[key]))
-const isTimeMs: TypeCheck = (value) => isNumber(value) && (value as number) >= 0 && (value as number) < 2 ** 47
-const matches =
-  (pattern: RegExp): TypeCheck =>
-  (value) =>
-    typeof value === 'string' && pattern.test(value)
-const isId = matches(/^[\w-]{1,64}$/)
-
-const isInventory = hasFields({
-  nowMs: isTimeMs,
-  services: listOf(hasFields({ id: isId, name: matches(/^[\w.-]{0,255}$/), stack: isText, archivedUntilMs: isTimeMs })),
-})
-const isLines = listOf(
-  hasFields({
-    Time: matches(/^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{9}Z$/),
-    TaskID: isId,
-    Slot: Number.isSafeInteger,
-    Stream: matches(/^std(out|err)$/),
-    Text: isText,
-    Attributes: (value) => value === undefined || mapOf(isText)(value),
-  }),
-)
-
 export function askInventories(
   { peers }: NodeCalls,
   signal: AbortSignal,
 ): Promise<readonly NodeAnswer<NodeInventory>[]> {
-  const ask = async (nodeId: string, limited: AbortSignal): Promise<NodeInventory> => {
-    const reply = await peers.call(nodeId, 'logs.list', {}, { signal: limited })
-    if (!isInventory(reply)) throw new Error('the node has sent an invalid list')
-    return reply as NodeInventory
-  }
+  const ask = (nodeId: string, limited: AbortSignal) => peers.call(nodeId, 'logs.list', {}, { signal: limited })
   return peers.askEach(ask, { signal, timeoutMs: LIST_TIMEOUT_MS })
 }
 
@@ -93,8 +64,8 @@ export function searchNode(
   opening.catch(() => undefined)
   return (async function* () {
     try {
-      for await (const { lines = [], problem, done } of readReports(await opening, access.clock)) {
-        if (!isLines(lines)) throw new Error('the node has sent invalid lines')
+      for await (const { lines: sent = [], problem, done } of readReports(await opening, access.clock)) {
+        const lines = parseMessage(LOG_LINES, sent, 'bad-reply', 'list of lines')
         if (problem !== undefined) report(toMissing(node, problem))
         if (done) return
         const named = lines.flatMap(({ Time, ServiceID, TaskID, Slot, Stream, Text, Attributes }) => {

@@ -2,8 +2,6 @@
 import { stat } from 'node:fs/promises'
 import { pipeline } from 'node:stream/promises'
 import type { Clock } from '../../base/clock.ts'
-import { invalidArgument } from '../../base/errors.ts'
-import { createShape, isFlag, isNumber, isText, listOf } from '../../base/json-shape.ts'
 import type { TaskLog } from '../../engine/contract.ts'
 import type { StreamContext } from '../../peer/contract.ts'
 import type { NodeInventory, NodeSearch } from './contract.ts'
@@ -16,18 +14,6 @@ export interface NodeLogs {
   readonly folder: string
   taskLogs(): readonly TaskLog[]
 }
-
-const isSearch = createShape({
-  serviceIds: listOf(isText),
-  task: isText,
-  since: isText,
-  until: isText,
-  grep: isText,
-  ignoreCase: isFlag,
-  stream: isText,
-  tail: isNumber,
-  exact: isFlag,
-})
 
 export async function listNodeLogs({ clock, folder, taskLogs }: NodeLogs): Promise<NodeInventory> {
   const live = taskLogs().map(({ serviceId: id, serviceName: name, stack }) => ({
@@ -46,9 +32,7 @@ export async function listNodeLogs({ clock, folder, taskLogs }: NodeLogs): Promi
   return { nowMs: clock.wallMs(), services: [...services.values()] }
 }
 
-export async function searchNodeLogs(node: NodeLogs, request: unknown, context: StreamContext): Promise<void> {
-  const search = request as NodeSearch
-  if (!isSearch(request) || !Array.isArray(search.serviceIds)) throw invalidArgument('bad-request', 'invalid search')
+export async function searchNodeLogs(node: NodeLogs, search: NodeSearch, context: StreamContext): Promise<void> {
   const live = node
     .taskLogs()
     .filter(({ serviceId, taskId }) => search.serviceIds.includes(serviceId) && taskId.startsWith(search.task ?? ''))

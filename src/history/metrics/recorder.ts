@@ -6,7 +6,6 @@ import type { Logger } from '../../base/logger.ts'
 import type { Peers } from '../../peer/index.ts'
 import { DatabaseThread } from '../database-thread.ts'
 import type { DiskRoom, MetricsDatabase } from './database.ts'
-import { parseMeasurements, parseQuery } from './messages.ts'
 import { Sampler, type NodeReading } from './sampler.ts'
 import { mergeMeasurements, SAMPLE_MS, type Sample } from './samples.ts'
 import { MINUTE_MS, type SeriesLayer, type SeriesQuery, type Source } from './tiers.ts'
@@ -56,8 +55,7 @@ export class MetricsRecorder {
     const { peers } = components
     peers.onCall('metrics.current', async (request) => this.sampler.report(request === 'totals'))
     peers.onCall('metrics.minute', async () => this.#lastMinute())
-    peers.onCall('metrics.series', async (request) => {
-      const query = parseQuery(request)
+    peers.onCall('metrics.series', async (query) => {
       await this.#save()
       return this.read('own', this.#node().nodeId, query)
     })
@@ -155,12 +153,8 @@ export class MetricsRecorder {
     const skip = (error: unknown): [] => (logger.debug({ reason: messageOf(error) }, 'metrics not copied'), [])
     const answers = await peers.askAll('metrics.minute', {}, { timeoutMs: SAMPLE_MS / 2 }).catch(skip)
     return answers.flatMap(({ nodeId, reply, error }) => {
-      try {
-        const measurements = error ? skip(error) : parseMeasurements(reply)
-        return measurements.length === 0 ? [] : { nodeId, startMs, measurements }
-      } catch (malformed) {
-        return skip(malformed)
-      }
+      const measurements = error ? skip(error) : reply
+      return measurements.length === 0 ? [] : { nodeId, startMs, measurements }
     })
   }
 

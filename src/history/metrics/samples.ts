@@ -5,32 +5,12 @@
  * samples are combined over time, tasks and nodes by adding them. Rates and percentiles are computed last (`toUsage`).
  */
 import type { MetricName, ResourceAmounts, Usage } from '../../api-types/metrics.ts'
+import { AMOUNTS, COLUMNS, LATENCY_BOUNDS_MS, SAMPLE_MS } from '../../base/metric-columns.ts'
 
-export const SAMPLE_MS = 10_000
+export { COLUMNS, LATENCY_BOUNDS_MS, SAMPLE_MS }
 
-/** Upper bounds of the histogram of latencies. One more bucket has the rest. */
-export const LATENCY_BOUNDS_MS = [1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000] as const
-
-const AMOUNTS = [
-  /** How long processor and memory were measured. 0 for a route. */
-  'ms',
-  'cpuUs',
-  'memoryKibSeconds',
-  'readBytes',
-  'writtenBytes',
-  'receivedBytes',
-  'sentBytes',
-  'restarts',
-  'diskUsedKibSeconds',
-  'diskSizeKibSeconds',
-  'requests',
-  'errors',
-  'latencySumMs',
-] as const
 type AmountName = (typeof AMOUNTS)[number]
 
-/** The order is that of the files and of the calls between nodes. */
-export const COLUMNS = [...AMOUNTS, ...[...LATENCY_BOUNDS_MS, 'rest'].map((_, index) => `latency${index}`)]
 /** The index of each amount. The buckets of the histogram follow at `FIRST_BUCKET`. */
 export const AT = Object.fromEntries(AMOUNTS.map((name, index) => [name, index])) as Record<AmountName, number>
 export const FIRST_BUCKET = AMOUNTS.length

@@ -4,8 +4,7 @@
  * A snapshot is called `EPOCH-SERIAL-MOMENT`. MOMENT is random, and the same for the snapshots that were taken of a
  * group of volumes together. So a name never means two different contents, not even after a recovery of the cluster.
  */
-
-const NAME = /^(\d{1,15})-(\d{1,15})-([a-z0-9]{8,32})$/
+import { SNAPSHOT_NAME } from '../../base/volume-limits.ts'
 
 export interface SnapshotName {
   readonly epoch: number
@@ -20,12 +19,12 @@ export interface Transfer {
 }
 
 export function isSnapshotName(text: unknown): text is string {
-  return typeof text === 'string' && NAME.test(text)
+  return typeof text === 'string' && SNAPSHOT_NAME.test(text)
 }
 
 /** Parses a name for which `isSnapshotName` holds. */
 export function parseSnapshotName(name: string): SnapshotName {
-  const [, epoch, serial, moment = ''] = NAME.exec(name) ?? []
+  const [, epoch, serial, moment = ''] = SNAPSHOT_NAME.exec(name) ?? []
   return { epoch: Number(epoch), serial: Number(serial), moment }
 }
 

@@ -18,9 +18,8 @@ import {
   systemErrorCode,
   unavailable,
 } from '../../base/errors.ts'
-import { createShape, isFlag, isNumber, isText } from '../../base/json-shape.ts'
 import { formatSize } from '../../base/units.ts'
-import type { PeerContext, Peers } from '../../peer/index.ts'
+import type { PeerContext, Peers, RequestOf } from '../../peer/index.ts'
 import {
   changedFiles,
   markOutdated,
@@ -52,16 +51,7 @@ const MAX_PATH_BYTES = 8_192
 /** The peer layer and `pipeline` together need more listeners than Node.js allows without a warning. */
 const SOCKET_LISTENERS = 20
 
-interface PassRequest {
-  readonly volumeId: string
-  readonly operationId: string
-  /** Only for the last pass, which needs a locked volume. */
-  readonly last: boolean
-  readonly since?: PassMark
-}
-
-const isMark = createShape({ wallMs: isNumber, bootMs: isNumber })
-const isPassRequest = createShape({ volumeId: isText, operationId: isText, last: isFlag, since: isMark })
+type PassRequest = RequestOf<'volume.files'>
 
 export interface MoveComponents {
   readonly peers: Pick<Peers, 'call' | 'stream' | 'onCall' | 'onStream'>
@@ -89,11 +79,9 @@ export function serveMoves(components: MoveComponents): void {
 
 function admit(
   { disk, assigned }: MoveComponents,
-  request: unknown,
+  { volumeId, operationId, last, since }: PassRequest,
   { caller }: PeerContext,
 ): { readonly folder: string; readonly since: PassMark | undefined; readonly privileged: boolean } {
-  if (!isPassRequest(request)) throw invalidArgument('bad-request', 'the request for a volume is invalid')
-  const { volumeId = '', operationId, last, since } = request as Partial<PassRequest>
   const volume = assigned(volumeId)
   const operation = volume?.operation
   const live = volume && disk.find(volume.name)
@@ -104,10 +92,10 @@ function admit(
     live === undefined ||
     live.dataId !== volume?.secretHash ||
     live.generation < volume.generation ||
-    (last === true && live.lock?.operationId !== operation.id)
+    (last && live.lock?.operationId !== operation.id)
   )
     throw unavailable('volume-not-offered', 'the owner of the volume is not ready to send it')
-  return { folder: live.path, since: since ?? undefined, privileged: operation.kind.value.privileged }
+  return { folder: live.path, since, privileged: operation.kind.value.privileged }
 }
 
 /** Each path ends with a zero byte. An empty path proves that the list is complete. */
@@ -170,7 +158,7 @@ export class MoveOperator implements VolumeOperator {
       signal,
       timeoutMs: Infinity,
     })
-    const needed = Number(size) - (await usedSpace(staged.path))
+    const needed = size - (await usedSpace(staged.path))
     if (needed <= (await usableSpace(staged.path))) return
     await disk.purge(Infinity)
     await sleep(clock, PURGE_WAIT_MS, signal)
@@ -206,7 +194,6 @@ export class MoveOperator implements VolumeOperator {
     const before = this.#passes.get(volume.id)
     const request = { ...toRequest(job, last), ...(before?.dataId === staged.dataId && { since: before.mark }) }
     const mark = await peers.call(volume.nodeId, 'volume.mark', request, { signal, timeoutMs: Infinity })
-    if (!isMark(mark)) throw invalidArgument('bad-reply', 'the owner of the volume sent an invalid reply')
     const changes = await peers.stream(volume.nodeId, 'volume.changes', request, { signal })
     await markOutdated(staged.path, decodePaths(changes)).finally(() => changes.destroy())
     await receiveFolder(await peers.stream(volume.nodeId, 'volume.files', request, { signal }), staged.path, {
@@ -215,7 +202,7 @@ export class MoveOperator implements VolumeOperator {
       progress: (bytes) => job.progress(bytes),
       signal,
     })
-    this.#passes.set(volume.id, { dataId: staged.dataId, mark: mark as PassMark })
+    this.#passes.set(volume.id, { dataId: staged.dataId, mark })
   }
 }
 

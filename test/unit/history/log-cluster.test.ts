@@ -40,7 +40,7 @@ function createCluster(reports: Readonly<Record<string, readonly unknown[] | und
         ),
       ),
     call: (nodeId) =>
-      reports[nodeId] ? Promise.resolve(INVENTORY) : Promise.reject(notImplemented('call-unknown', '')),
+      reports[nodeId] ? Promise.resolve(INVENTORY as never) : Promise.reject(notImplemented('call-unknown', '')),
     async stream(nodeId) {
       const socket = new PassThrough()
       socket.write((reports[nodeId] ?? []).map((report) => `${JSON.stringify(report)}\n`).join(''))
@@ -79,7 +79,7 @@ test('a worker can only add lines under its own name, and only to the services t
 })
 
 for (const [name, reports, reason] of [
-  ['sends invalid lines', [{ lines: [{ Time: 1 }] }], /invalid lines/],
+  ['sends invalid lines', [{ lines: [{ Time: 1 }] }], /invalid list of lines/],
   ['sends no object', [null], /./],
   ['reports for ever without a line', Array.from({ length: 400 }, () => ({})), /too long without a result/],
   ['is too old to search', undefined, /must be upgraded/],

@@ -7,11 +7,11 @@ import { METRIC_NAMES, type SeriesKind } from '../../../src/api-types/metrics.ts
 import type { ResourceCounters } from '../../../src/base/resource-counters.ts'
 import { MetricsDatabase } from '../../../src/history/metrics/database.ts'
 import { readMachine } from '../../../src/history/metrics/machine.ts'
-import { parseLayers, parseMeasurements } from '../../../src/history/metrics/messages.ts'
 import { Sampler, type NodeReading } from '../../../src/history/metrics/sampler.ts'
 import { NODE, toAmounts, toUsage, type Sample, type Subject } from '../../../src/history/metrics/samples.ts'
 import { combineSeries, countPoints, planRange } from '../../../src/history/metrics/series.ts'
 import { DAY_MS, HOUR_MS, MINUTE_MS, type SeriesQuery, type Source } from '../../../src/history/metrics/tiers.ts'
+import { parseReply } from '../../../src/peer/calls/index.ts'
 
 const T0 = Date.UTC(2026, 0, 1)
 const root = mkdtempSync(join(tmpdir(), 'metrics-'))
@@ -53,7 +53,7 @@ function readCpus(databases: readonly MetricsDatabase[], query: SeriesQuery, sou
   const nodes = databases.map((each) => ({
     nodeId: 'n1',
     hostname: 'one',
-    layers: parseLayers(each.read(source, 'n1', query)),
+    layers: parseReply('metrics.series', each.read(source, 'n1', query)),
   }))
   return Object.fromEntries(
     combineSeries(nodes, query, METRIC_NAMES)?.map(({ Name, Values }) => [Name, Values.Cpu]) ?? [],
@@ -259,7 +259,7 @@ test("a machine's metrics leave out idle time, page cache, and the traffic of vi
 
 test('a manager refuses metrics with control characters, impossible numbers or missing fields', () => {
   const good = { ...toTask('web.1'), amounts: [1] }
-  assert.deepEqual(parseMeasurements([good]), [good])
+  assert.deepEqual(parseReply('metrics.minute', [good]), [good])
   const changes = [
     { name: 'a\x1b[2J' },
     { amounts: [-1] },
@@ -269,19 +269,21 @@ test('a manager refuses metrics with control characters, impossible numbers or m
     { task: {} },
   ]
   for (const change of changes)
-    assert.throws(() => parseMeasurements([{ ...good, ...change }]), { code: 'bad-metrics' })
+    assert.throws(() => parseReply('metrics.minute', [{ ...good, ...change }]), { code: 'bad-reply' })
   const twice = [
     [T0, 1],
     [T0, 1],
   ]
-  assert.throws(() => parseLayers([{ stepMs: HOUR_MS, steps: twice, series: [] }]), { code: 'bad-metrics' })
-  assert.throws(() => parseLayers([{ stepMs: 0, steps: [], series: [] }]), { code: 'bad-metrics' })
+  assert.throws(() => parseReply('metrics.series', [{ stepMs: HOUR_MS, steps: twice, series: [] }]), {
+    code: 'bad-reply',
+  })
+  assert.throws(() => parseReply('metrics.series', [{ stepMs: 0, steps: [], series: [] }]), { code: 'bad-reply' })
 })
 
 test('a node that answers with many series of itself gets only the first one computed', () => {
   const rows = [[T0, ...toAmounts({ ms: HOUR_MS, cpuUs: HOUR_MS * 1_000 })]]
   const series = Array.from({ length: 1_000 }, (_, index) => ({ name: String(index), serviceId: '', rows }))
-  const layers = parseLayers([{ stepMs: HOUR_MS, steps: [[T0, HOUR_MS]], series }])
+  const layers = parseReply('metrics.series', [{ stepMs: HOUR_MS, steps: [[T0, HOUR_MS]], series }])
   const combined = combineSeries([{ nodeId: 'n1', hostname: 'one', layers }], toQuery(10_000, 2, { by: 'node' }), [
     'Cpu',
   ])

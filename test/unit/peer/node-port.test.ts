@@ -15,7 +15,8 @@ import { EssaimError, notFound } from '../../../src/base/errors.ts'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { serveNodeRoutes } from '../../../src/daemon/node/node-routes.ts'
 import { ticketIssuer } from '../../../src/manager/ca/tickets.ts'
-import { NODE_CALLS, NODE_ROUTES, type CallerKind, type CallName, type Rule } from '../../../src/peer/authorisation.ts'
+import { NODE_ROUTES, type CallerKind, type Rule } from '../../../src/peer/authorisation.ts'
+import { findCall, NODE_CALLS, type CallName, type StreamName } from '../../../src/peer/calls/index.ts'
 import { exchange } from '../../../src/peer/client.ts'
 import { RotatingCredentials, type NodeCredentials } from '../../../src/peer/credentials.ts'
 import { CALL_PROTOCOL, HTTP_PROTOCOL } from '../../../src/peer/frames.ts'
@@ -24,7 +25,10 @@ import { connectTls } from '../../../src/peer/tls.ts'
 import { TestPeers } from '../../kit/peers.ts'
 
 const DIGEST = `sha256:${'a'.repeat(64)}`
-const ROWS: readonly (readonly [string, Rule])[] = [...Object.entries(NODE_CALLS), ...Object.entries(NODE_ROUTES)]
+const ROWS: readonly (readonly [string, Pick<Rule, 'callers'>])[] = [
+  ...Object.entries(NODE_CALLS),
+  ...Object.entries(NODE_ROUTES),
+]
 const REFUSALS = ['role-not-authorized', 'node-removed']
 
 const cluster = new TestPeers()
@@ -39,8 +43,9 @@ before(async () => {
   await cluster.change('demoted', { role: 'worker' })
   await cluster.change('removed', 'removed')
   for (const each of [sameRoot, otherRoot]) await each.add('manager', 'manager')
-  for (const name of Object.keys(NODE_CALLS) as CallName[])
-    if (!/^(relay\.|node\.find)/.test(name)) target.onCall(name, async () => null)
+  for (const name of Object.keys(NODE_CALLS).filter((each) => !/^(relay\.|node\.find)/.test(each)))
+    if (findCall(name)?.reply === 'stream') target.onStream(name as StreamName, async () => undefined)
+    else target.onCall(name as CallName, async () => null)
   const routes = Object.keys(NODE_ROUTES).map((row): ApiRoute => {
     const [method, path] = row.split(' ') as [Method, string]
     return { method, path, role: 'admin', handle: async (ctx) => ctx.empty(204) }
@@ -66,7 +71,7 @@ after(() => Promise.all([stopRoutes(), cluster.stop(), sameRoot.stop(), otherRoo
 type Outcome = 'served' | 'refused' | 'disconnected'
 
 async function call(socket: TLSSocket, name: string): Promise<Outcome> {
-  const frame = { [name.startsWith('relay.') ? 'stream' : 'call']: name, request: 'nobody' }
+  const frame = { [findCall(name)?.reply === 'stream' ? 'stream' : 'call']: name, request: 'nobody' }
   try {
     await exchange(socket, frame, new AbortController().signal)
     return 'served'

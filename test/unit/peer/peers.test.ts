@@ -7,25 +7,42 @@ import { connect, createServer, type AddressInfo, type Server, type Socket } fro
 import { pipeline } from 'node:stream'
 import { buffer, text } from 'node:stream/consumers'
 import { describe, test, type TestContext } from 'node:test'
+import * as z from 'zod/mini'
 import { sleep, systemClock } from '../../../src/base/clock.ts'
 import { conflict } from '../../../src/base/errors.ts'
 import { silentLogger } from '../../../src/base/logger.ts'
-import { NODE_CALLS } from '../../../src/peer/authorisation.ts'
-import type { CallName, PeerLayer } from '../../../src/peer/index.ts'
+import { NODE_CALLS } from '../../../src/peer/calls/index.ts'
+import type {
+  AskOptions,
+  NodeAnswer,
+  PeerCallOptions,
+  PeerContext,
+  PeerLayer,
+  StreamContext,
+} from '../../../src/peer/index.ts'
 import { roundTripMs } from '../../../src/peer/tcp.ts'
 import { toSecureOptions } from '../../../src/peer/tls.ts'
 import { TestPeers } from '../../kit/peers.ts'
 
-const ANY = 'test.any' as CallName
-const MANAGERS = 'test.managers' as CallName
+const ANY = 'test.any'
+const MANAGERS = 'test.managers'
 Object.assign(NODE_CALLS, {
-  [ANY]: { callers: ['worker', 'manager'], reads: false },
-  [MANAGERS]: { callers: ['manager'], reads: false },
+  [ANY]: { callers: ['worker', 'manager'], request: z.unknown(), reply: z.unknown() },
+  [MANAGERS]: { callers: ['manager'], request: z.unknown(), reply: z.unknown() },
 })
+
+/** A peer layer without the types of the calls, as a hostile node or a test uses it. */
+type Untyped = Omit<PeerLayer, 'call' | 'stream' | 'askAll' | 'onCall' | 'onStream'> & {
+  call(nodeId: string, name: string, request: unknown, options?: PeerCallOptions): Promise<unknown>
+  stream(nodeId: string, name: string, request: unknown, options?: PeerCallOptions): Promise<Socket>
+  askAll(name: string, request: unknown, options?: AskOptions): Promise<readonly NodeAnswer[]>
+  onCall(name: string, handler: (request: unknown, context: PeerContext) => Promise<unknown>): void
+  onStream(name: string, handler: (request: unknown, context: StreamContext) => Promise<void>): void
+}
 
 type Names = 'm1' | 'm2' | 'w1' | 'w2'
 
-async function start(t: TestContext): Promise<Record<Names, PeerLayer> & { cluster: TestPeers }> {
+async function start(t: TestContext): Promise<Record<Names, Untyped> & { cluster: TestPeers }> {
   const cluster = new TestPeers()
   t.after(() => cluster.stop())
   const [m1, m2] = [await cluster.add('m1', 'manager'), await cluster.add('m2', 'manager')]
@@ -39,7 +56,7 @@ async function listen(t: TestContext, server: Server): Promise<string> {
 }
 
 /** Repeats a call until the node has opened its streams to the managers. */
-async function whenReachable(from: PeerLayer, nodeId: string): Promise<void> {
+async function whenReachable(from: Untyped, nodeId: string): Promise<void> {
   const isUnreachable = (error: unknown): boolean => (error as { code: string }).code === 'node-unreachable'
   while (await from.call(nodeId, 'node.find', 0).then(() => false, isUnreachable)) await sleep(systemClock(), 20)
 }
@@ -59,6 +76,28 @@ describe('calls between nodes', () => {
     assert.deepEqual(await m1.call('w1', ANY, [1]), { request: [1], caller: { nodeId: 'm1', role: 'manager' } })
     assert.deepEqual(await w2.call('w1', ANY, 'é'), { request: 'é', caller: { nodeId: 'w2', role: 'worker' } })
     assert.deepEqual(await w1.call('w1', ANY, null), { request: null, caller: { nodeId: 'w1', role: 'worker' } })
+  })
+
+  test('a request or reply that does not fit its schema reaches neither handler nor caller', async (t) => {
+    const { m1, w1 } = await start(t)
+    const handled: unknown[] = []
+    w1.onCall('volume.mark', async (request) => (handled.push(request), { wallMs: 1 }))
+    w1.onStream('volume.files', async (request) => void handled.push(request))
+    const pass = { volumeId: 'v', operationId: 'o', last: false }
+    for (const request of [{}, null, [], { ...pass, last: 1 }, { ...pass, since: {} }]) {
+      await assert.rejects(m1.call('w1', 'volume.mark', request), { code: 'bad-request' })
+      await assert.rejects(m1.stream('w1', 'volume.files', request), { code: 'bad-request' })
+    }
+    const refusal = { code: 'bad-reply', message: /reply to volume.mark \(field bootMs\)/ }
+    await assert.rejects(m1.call('w1', 'volume.mark', { ...pass, unknown: 1 }), refusal)
+    assert.deepEqual(handled, [pass])
+  })
+
+  test('a reply with millions of wrong items is refused at the first', async (t) => {
+    const { m1, w1 } = await start(t)
+    w1.onCall('metrics.series', async () => [{ stepMs: 10_000, steps: new Array(5_000_000).fill(0), series: [] }])
+    const query = { by: 'node', startMs: 0, endMs: 1, stepMs: 10_000 }
+    await assert.rejects(m1.call('w1', 'metrics.series', query, { timeoutMs: Infinity }), /field 0.steps.0\)/)
   })
 
   test("a handler's error reaches the caller with its class, code and facts", async (t) => {
@@ -176,7 +215,7 @@ const WAYS = [
 
 for (const { way, from, at } of WAYS) {
   describe(`streams over ${way}`, () => {
-    async function connected(t: TestContext): Promise<{ client: PeerLayer; server: PeerLayer }> {
+    async function connected(t: TestContext): Promise<{ client: Untyped; server: Untyped }> {
       const nodes = await start(t)
       const silent = createServer((socket) => socket.on('error', () => undefined).resume())
       const peerAddress = at === 'silent' ? await listen(t, silent) : '127.0.0.1:1'

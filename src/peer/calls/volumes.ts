@@ -1,0 +1,22 @@
+/** The calls of a volume's move. The owner answers only the node to which the volume is moving. */
+import * as z from 'zod/mini'
+import { NODES, type CallTable } from './declaration.ts'
+
+/** When a pass began, by the owner's clock. */
+const PASS_START = z.object({ wallMs: z.number(), bootMs: z.number() })
+
+const PASS = z.object({
+  volumeId: z.string(),
+  operationId: z.string(),
+  /** Only for the last pass, which needs a locked volume. */
+  last: z.boolean(),
+  since: z.optional(PASS_START),
+})
+
+export const VOLUME_CALLS = {
+  /** The reply is the volume's size in bytes. */
+  'volume.measure': { callers: NODES, request: PASS, reply: z.number().check(z.nonnegative()) },
+  'volume.mark': { callers: NODES, request: PASS, reply: PASS_START },
+  'volume.changes': { callers: NODES, request: PASS, reply: 'stream' },
+  'volume.files': { callers: NODES, request: PASS, reply: 'stream' },
+} as const satisfies CallTable
