@@ -5,12 +5,20 @@
 import { isMap, isNode, isPair, isScalar, isSeq, LineCounter, parseDocument, visit } from 'yaml'
 import type { Document, Node, ScalarTag } from 'yaml'
 import { invalidArgument } from '../base/errors.ts'
-import { readText, type ComposeFolder } from './files.ts'
-import { interpolateTree, type Environment, type Path } from './interpolate.ts'
+import { readText, resolve, type ComposeFolder } from './files.ts'
+import { formatPlace, interpolate, interpolateTree, type Environment, type Path } from './interpolate.ts'
 import { withoutPath, type Tree } from './merge.ts'
 import { checkShape, isRecord } from './schema.ts'
 
 export interface ComposeDocument {
+  readonly file: string
+  /** Absolute; undefined for standard input. */
+  readonly path: string | undefined
+  readonly text: string
+  /** Returns `file:line`. */
+  readonly where: (path: Path) => string
+  /** The variables without a default that are not set, each with its first `file:line`. */
+  readonly unset: ReadonlyMap<string, string>
   readonly tree: Tree
   /** Paths with the tag `!reset`. Their values are removed, also those of earlier files. */
   readonly reset: readonly Path[]
@@ -32,24 +40,32 @@ type Targets = ReadonlyMap<unknown, Node | undefined>
 /** Limits the size to which aliases can expand a file. */
 const MAX_ALIASES = 10_000
 
-/** Reads `0440` as an octal number, because users write file modes like this. YAML 1.2 reads it as decimal 440. */
-const LEGACY_OCTAL: ScalarTag = {
+/**
+ * Reads integers as Docker's YAML library does: `0440` is octal, and `1_000` is 1000. One that is too large for a number
+ * becomes a string, so that it keeps all its digits.
+ */
+const INTEGER: ScalarTag = {
   tag: 'tag:yaml.org,2002:int',
   default: true,
   identify: () => false,
-  test: /^[-+]?0[0-7]+$/,
-  resolve: (text) => parseInt(text, 8),
+  test: /^[-+]?(0b_*[01][01_]*|0o_*[0-7][0-7_]*|0x_*[\da-fA-F][\da-fA-F_]*|\d[\d_]*)$/,
+  resolve(text) {
+    const digits = text.replaceAll(/[-+_]/g, '').replace(/^0(?=[0-7]+$)/, '0o')
+    const value = text.startsWith('-') ? -BigInt(digits) : BigInt(digits)
+    return Number.isSafeInteger(Number(value)) ? Number(value) : String(value)
+  },
 }
 
 export function readDocument(file: string, options: DocumentOptions): ComposeDocument {
   const lines = new LineCounter()
-  const document = parseDocument(file === '-' ? (options.stdin ?? '') : readText(options.folder, file), {
+  const text = file === '-' ? (options.stdin ?? '') : readText(options.folder, file)
+  const document = parseDocument(text, {
     merge: true,
     prettyErrors: true,
     // Do not warn about unknown tags. `!reset` and `!override` are read below.
     logLevel: 'error',
     lineCounter: lines,
-    customTags: (tags) => [LEGACY_OCTAL, ...tags],
+    customTags: (tags) => [INTEGER, ...tags],
   })
   const [error] = document.errors
   if (error !== undefined) throw invalidArgument('compose-file', `yaml: ${file}: ${error.message}`)
@@ -59,11 +75,17 @@ export function readDocument(file: string, options: DocumentOptions): ComposeDoc
   if (!isRecord(parsed)) throw invalidArgument('compose-file', `${file}: top-level object must be a mapping`)
   const where = (path: Path): string => `${file}:${String(lineOf(document, lines, path))}`
   const marks = { reset: tagged(document, targets, '!reset'), override: tagged(document, targets, '!override') }
+  const unset = new Map<string, string>()
+  const expand = (value: string, path: Path): string =>
+    interpolate(value, options.environment, `${formatPlace(path)} (${where(path)})`, (name) =>
+      unset.set(name, unset.get(name) ?? where(path)),
+    )
   const tree = withoutExtensions(
-    options.skipInterpolation === true ? parsed : (interpolateTree(parsed, options.environment, where) as Tree),
+    options.skipInterpolation === true ? parsed : (interpolateTree(parsed, expand) as Tree),
   )
   checkShape(withoutMarked(tree, marks.reset), where)
-  return { tree, ...marks }
+  const path = file === '-' ? undefined : resolve(options.folder.workingDir, file)
+  return { file, path, text, where, unset, tree, ...marks }
 }
 
 /** Finds the node of each alias in one pass. The library would search the whole file for each. */

@@ -1,6 +1,6 @@
 /** Parses `.env` and the files of `env_file`. Follows compose-spec, 05-services.md ("Env_file format"). */
 import { invalidArgument } from '../base/errors.ts'
-import { interpolate, type Environment } from './interpolate.ts'
+import { interpolate, valueOf, type Environment } from './interpolate.ts'
 
 const BLANK = /\s*(?:#.*\s*)*/y
 const NAME = /(?:export[ \t]+)?([\w.[\]-]+)[ \t]*(?:([=:])[ \t]*|(?=#|\r?$))/my
@@ -36,7 +36,7 @@ export function parseEnvFile(
     if (name === undefined || written === null)
       throw invalidArgument('compose-file', `${place}: expected NAME=value, NAME='value' or NAME="value"`)
     const known = { ...Object.fromEntries(variables), ...outer }
-    const value = written === undefined ? outer[name] : toValue(written, known, place, warn)
+    const value = written === undefined ? valueOf(outer, name) : toValue(written, known, place, warn)
     if (value !== undefined) variables.set(name, value)
   }
   return Object.fromEntries(variables)
@@ -46,13 +46,10 @@ function toValue(written: RegExpExecArray, known: Environment, place: string, wa
   const [, literal, quoted, plain = ''] = written
   if (literal !== undefined) return literal.replaceAll("\\'", "'")
   const unescaped = quoted?.replaceAll(/\\(.)/g, (whole, letter: string) => ESCAPES[letter] ?? whole) ?? plain
-  // A dollar sign that starts no variable stands for itself.
-  const template = unescaped.replaceAll(/\$\$|\$(?![A-Za-z_{])/g, () => '$$')
-  const names = [...template.matchAll(/\$\$|\$(\w+)|\$\{(\w+)\}/g)].flatMap(([, bare, braced]) => bare ?? braced ?? [])
-  if (names.some((name) => known[name] === undefined))
-    warn?.(`${place}: a variable in this value is not set, and becomes empty; use single quotes to keep a $`)
   try {
-    return interpolate(template, known, place)
+    return interpolate(unescaped, known, place, () =>
+      warn?.(`${place}: a variable in this value is not set, and becomes empty; use single quotes to keep a $`),
+    )
   } catch (cause) {
     const advice = 'a ${…} in this value is not valid, or requires a variable that is not set'
     throw invalidArgument('compose-file', `${place}: ${advice}; use single quotes to keep a $`, { cause })

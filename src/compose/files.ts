@@ -1,5 +1,6 @@
 /** The files that a Compose file may refer to, and their paths. Paths have the form of Linux. */
 import { invalidArgument } from '../base/errors.ts'
+import { errorAt } from './places.ts'
 
 /** The client reads them from its disk. A browser gets them from its user. */
 export interface ComposeFolder {
@@ -9,7 +10,16 @@ export interface ComposeFolder {
   readonly home: string
   /** Returns the content of the file at an absolute path; undefined if there is none. */
   read(path: string): Uint8Array | undefined
+  /** Says what is at an absolute path; undefined if nothing is. Missing if the caller has no folders, like a browser. */
+  readonly inspect?: (path: string) => FolderEntry | undefined
 }
+
+export type FolderEntry =
+  /** `start` has the first bytes, at least 16 if the file has as many. */
+  | { readonly kind: 'file'; readonly start: Uint8Array }
+  | { readonly kind: 'folder'; readonly names: readonly string[] }
+  /** A socket, a pipe, a device, or something that the user may not read. */
+  | { readonly kind: 'other' }
 
 /**
  * @param place the key that names the file, for the error
@@ -19,11 +29,11 @@ export function readBytes(folder: ComposeFolder, path: string, place?: string): 
   const content = folder.read(resolve(folder.workingDir, path))
   if (content !== undefined) return content
   const problem = `open ${path}: no such file or directory`
-  throw invalidArgument('compose-file', place === undefined ? problem : `${place}: ${problem}`)
+  throw place === undefined ? invalidArgument('compose-file', problem) : errorAt(place, `${place}: ${problem}`)
 }
 
-export function readText(folder: ComposeFolder, path: string): string {
-  return new TextDecoder().decode(readBytes(folder, path))
+export function readText(folder: ComposeFolder, path: string, place?: string): string {
+  return new TextDecoder().decode(readBytes(folder, path, place))
 }
 
 export const isAbsolute = (path: string): boolean => path.startsWith('/')
@@ -40,3 +50,16 @@ export function resolve(base: string, path: string): string {
 
 /** Returns the folder of an absolute path. */
 export const dirname = (path: string): string => resolve(path, '..')
+
+export const basename = (path: string): string => path.slice(path.lastIndexOf('/') + 1)
+
+/** Returns the way from one absolute path to another. It is `.`, or starts with `./` or `..`. */
+export function relative(from: string, to: string): string {
+  const [start, end] = [from.split('/').filter(Boolean), to.split('/').filter(Boolean)]
+  const firstOther = start.findIndex((name, index) => name !== end[index])
+  const common = firstOther < 0 ? start.length : firstOther
+  return [...(firstOther < 0 ? ['.'] : start.slice(common).map(() => '..')), ...end.slice(common)].join('/')
+}
+
+/** Returns whether a build context is the address of a repository or an archive. */
+export const isRemote = (context: string): boolean => /^([a-z][a-z\d+-]*:\/\/|git@|github\.com\/)/.test(context)

@@ -6,97 +6,100 @@ export type Environment = Readonly<Record<string, string | undefined>>
 /** Maximum depth of defaults within defaults. A deeper file is reported as an error. */
 const MAX_DEPTH = 20
 
-/**
- * Replaces `$NAME`, `${NAME}`, `${NAME:-default}`, `${NAME-default}`, `${NAME:?error}`, `${NAME?error}`, `${NAME:+set}`
- * and `${NAME+set}`. `$$` becomes a dollar sign.
- *
- * @param place path of the text for errors, such as `services.web.image`
- */
-export function interpolate(text: string, environment: Environment, place: string, depth = 0): string {
-  if (depth > MAX_DEPTH) throw invalid(text, place)
-  let result = ''
-  for (let at = 0; at < text.length;) {
-    if (text[at] !== '$') {
-      result += text[at] ?? ''
-      at += 1
-    } else if (text[at + 1] === '$') {
-      result += '$'
-      at += 2
-    } else if (text[at + 1] === '{') {
-      const end = closingBrace(text, at + 2)
-      if (end < 0) throw invalid(text, place)
-      result += braced(text.slice(at + 2, end), environment, place, depth, text)
-      at = end + 1
-    } else {
-      const name = /^[A-Za-z_]\w*/.exec(text.slice(at + 1))?.[0]
-      if (name === undefined) throw invalid(text, place)
-      result += environment[name] ?? ''
-      at += name.length + 1
-    }
-  }
-  return result
+interface Interpolation {
+  readonly environment: Environment
+  readonly place: string
+  readonly onUnset: ((name: string) => void) | undefined
 }
 
-function invalid(text: string, place: string): Error {
+/**
+ * Replaces `$NAME`, `${NAME}`, `${NAME:-default}`, `${NAME-default}`, `${NAME:?error}`, `${NAME?error}`, `${NAME:+set}`
+ * and `${NAME+set}`. `$$` becomes a dollar sign, and a `$` that starts no variable stays.
+ *
+ * @param place where the text is, for errors. They do not show the text, which may be a password
+ * @param onUnset called for a variable without a default that is not set
+ */
+export function interpolate(
+  text: string,
+  environment: Environment,
+  place: string,
+  onUnset?: (name: string) => void,
+): string {
+  return expand(text, { environment, place, onUnset }, 0)
+}
+
+function expand(text: string, context: Interpolation, depth: number): string {
+  if (depth > MAX_DEPTH) throw invalid(context)
+  const start = /\$(\$|\{|[A-Za-z_]\w*)/g
+  let [result, at] = ['', 0]
+  for (let found = start.exec(text); found !== null; found = start.exec(text)) {
+    const [, word = ''] = found
+    result += text.slice(at, found.index)
+    if (word === '{') {
+      const end = closingBrace(text, start.lastIndex)
+      if (end < 0) throw invalid(context)
+      result += substitute(text.slice(start.lastIndex, end), context, depth)
+      start.lastIndex = end + 1
+    } else result += word === '$' ? word : substitute(word, context, depth)
+    at = start.lastIndex
+  }
+  return result + text.slice(at)
+}
+
+function invalid({ place }: Interpolation): Error {
   return invalidArgument(
     'interpolation',
-    `invalid interpolation format for ${place}: "${text}"; you may need to escape any $ with another $`,
+    `invalid interpolation format for ${place}: write \${NAME} or \${NAME:-default}; you may need to escape any $ with another $`,
   )
 }
 
+/** Braces in a default come in pairs, as in `${SETTINGS:-{"a":1}}`. If they do not, the last one ends the variable. */
 function closingBrace(text: string, from: number): number {
-  let depth = 1
-  for (let at = from; at < text.length; at += 1) {
-    if (text[at] === '$' && text[at + 1] === '{') depth += 1
-    else if (text[at] === '}') depth -= 1
-    if (depth === 0) return at
+  let [depth, last] = [1, -1]
+  for (let at = from; at < text.length && depth > 0; at += 1) {
+    if (text[at] === '{') depth += 1
+    else if (text[at] === '}') [depth, last] = [depth - 1, at]
   }
-  return -1
+  return last
 }
 
-function braced(inner: string, environment: Environment, place: string, depth: number, whole: string): string {
+export const valueOf = (environment: Environment, name: string): string | undefined =>
+  Object.hasOwn(environment, name) ? environment[name] : undefined
+
+function substitute(inner: string, context: Interpolation, depth: number): string {
   const found = /^([A-Za-z_]\w*)(?:(:?[-?+])(.*))?$/s.exec(inner)
-  if (found?.[1] === undefined) throw invalid(whole, place)
+  if (found?.[1] === undefined) throw invalid(context)
   const [, name, operator = '', word = ''] = found
-  const value = environment[name]
+  const value = valueOf(context.environment, name)
   const present = operator.startsWith(':') ? value !== undefined && value !== '' : value !== undefined
   switch (operator.at(-1)) {
     case '-':
-      return present ? (value ?? '') : interpolate(word, environment, place, depth + 1)
+      return present ? (value ?? '') : expand(word, context, depth + 1)
     case '+':
-      return present ? interpolate(word, environment, place, depth + 1) : ''
+      return present ? expand(word, context, depth + 1) : ''
     case '?':
       if (present) return value ?? ''
       throw invalidArgument(
         'interpolation',
-        `required variable ${name} is missing a value: ${interpolate(word, environment, place, depth + 1)}`,
-        { facts: { place } },
+        `${context.place}: required variable ${name} is missing a value: ${expand(word, context, depth + 1)}`,
       )
     default:
+      if (value === undefined) context.onUnset?.(name)
       return value ?? ''
   }
 }
 
-/**
- * Interpolates every string of a parsed file, but not the keys.
- *
- * @param where returns the file and line of a path, for errors
- */
+/** Changes every string with a `$` in a parsed file, but not the keys. */
 export function interpolateTree(
   value: unknown,
-  environment: Environment,
-  where: (path: Path) => string = () => '',
+  change: (text: string, path: Path) => string,
   path: Path = [],
 ): unknown {
-  if (typeof value === 'string') {
-    // Only look up the line for strings with a variable, because most have none.
-    return value.includes('$') ? interpolate(value, environment, `${formatPlace(path)} (${where(path)})`) : value
-  }
-  if (Array.isArray(value))
-    return value.map((each, index) => interpolateTree(each, environment, where, [...path, index]))
+  if (typeof value === 'string') return value.includes('$') ? change(value, path) : value
+  if (Array.isArray(value)) return value.map((each, index) => interpolateTree(each, change, [...path, index]))
   if (typeof value !== 'object' || value === null) return value
   return Object.fromEntries(
-    Object.entries(value).map(([key, each]) => [key, interpolateTree(each, environment, where, [...path, key])]),
+    Object.entries(value).map(([key, each]) => [key, interpolateTree(each, change, [...path, key])]),
   )
 }
 

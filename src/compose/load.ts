@@ -7,9 +7,11 @@
 import { invalidArgument } from '../base/errors.ts'
 import { readDocument, type ComposeDocument, type DocumentOptions } from './document.ts'
 import { parseEnvFile } from './env-file.ts'
-import { dirname, isAbsolute, readText, resolve, type ComposeFolder } from './files.ts'
-import type { Environment } from './interpolate.ts'
+import { dirname, isAbsolute, isRemote, readText, relative, resolve, type ComposeFolder } from './files.ts'
+import { findComposeFiles } from './find.ts'
+import { valueOf, type Environment, type Path } from './interpolate.ts'
 import { mergeTrees, withoutPath, type Tree } from './merge.ts'
+import type { Origin } from './places.ts'
 import { isRecord } from './schema.ts'
 import { parseList, parseText, tree } from './values.ts'
 
@@ -17,23 +19,49 @@ export interface ComposeFile {
   /** The folder of the first file. Relative paths start there. */
   readonly folder: ComposeFolder
   readonly tree: Tree
-  /** The client's variables, and those of the file `.env`. */
+  /** The variables of the stack, of the client and of the file `.env`, in this order of precedence. */
   readonly environment: Environment
+  readonly stackVariables: Variables
+  /** The files that were read. Later ones override earlier ones. */
+  readonly origins: readonly Origin[]
+  /** What the user should know about the choice of files and variables. */
+  readonly warnings: readonly string[]
 }
 
-export type ComposeLoadOptions = DocumentOptions
+export type Variables = Readonly<Record<string, string>>
+
+export interface ComposeLoadOptions extends DocumentOptions {
+  /** The variables that the cluster keeps for the stack. They count as part of `.env`, but nothing overrides them. */
+  readonly stackVariables?: Variables
+}
 
 /** Maximum depth of files that include or extend each other. A greater depth is reported as a cycle. */
 const MAX_DEPTH = 30
+/** Files that include each other twice would otherwise be read 2^30 times. More is an error. */
+const MAX_READS = 1_000
 
-export function loadComposeFiles(files: readonly string[], options: ComposeLoadOptions): ComposeFile {
-  const [first] = files
-  if (first === undefined) throw invalidArgument('compose-file', 'Specify a Compose file (with --compose-file)')
-  const start = options.folder.workingDir
-  const workingDir = first === '-' ? start : dirname(resolve(start, first))
-  const environment = withEnvFiles(options, workingDir)
-  const whole = withoutIncludes(loadTogether(files, { ...options, environment, workingDir, depth: 0 }))
-  return { folder: { ...options.folder, workingDir }, tree: whole, environment }
+/** @param named the files to merge. If empty, the project's file is searched as Docker Compose does it */
+export function loadComposeFiles(named: readonly string[], options: ComposeLoadOptions): ComposeFile {
+  const { files, notes } = named.length > 0 ? { files: named, notes: [] } : findComposeFiles(options)
+  const [first = '-'] = files
+  const { folder, stackVariables = {} } = options
+  const workingDir = first === '-' ? folder.workingDir : dirname(resolve(folder.workingDir, first))
+  const environment = withEnvFiles({ folder, environment: { ...options.environment, ...stackVariables } }, workingDir)
+  const origins: Origin[] = []
+  const whole = withoutIncludes(loadTogether(files, { ...options, environment, workingDir, depth: 0, origins }))
+  const warnings = [...notes, ...listVariableWarnings(origins, options)]
+  return { folder: { ...folder, workingDir }, tree: whole, environment, stackVariables, origins, warnings }
+}
+
+function listVariableWarnings(origins: readonly Origin[], options: ComposeLoadOptions): readonly string[] {
+  const unset = new Map(origins.flatMap(({ document }) => [...document.unset]))
+  const hidden = Object.entries(options.stackVariables ?? {}).filter(
+    ([name, value]) => (valueOf(options.environment, name) ?? value) !== value,
+  )
+  return [
+    ...[...unset].map(([name, where]) => `${where}: the variable ${name} is not set, and becomes empty`),
+    ...hidden.map(([name]) => `the stack has its own variable ${name}, so the value of your shell is not used`),
+  ]
 }
 
 /**
@@ -56,6 +84,14 @@ function withEnvFiles(
 interface Loading extends ComposeLoadOptions {
   readonly workingDir: string
   readonly depth: number
+  /** Collects the files that are read. */
+  readonly origins: Origin[]
+}
+
+function read(file: string, loading: Loading): ComposeDocument {
+  if (loading.origins.length > MAX_READS)
+    throw invalidArgument('compose-file', `${file}: include and extends are used more than ${MAX_READS} times`)
+  return readDocument(file, loading)
 }
 
 function loadTogether(files: readonly string[], loading: Loading): Tree {
@@ -70,14 +106,15 @@ function loadTogether(files: readonly string[], loading: Loading): Tree {
 /** Loads a file together with all files that it refers to. */
 function loadOne(file: string, loading: Loading): ComposeDocument {
   if (loading.depth > MAX_DEPTH) throw invalidArgument('compose-file', `${file}: include cycle detected`)
-  const document = readDocument(file, loading)
+  const document = read(file, loading)
   const services = Object.fromEntries(
     Object.keys(tree(document.tree['services'])).map((name) => [
       name,
-      extended({ name, file, document: document.tree, loading, depth: 0 }),
+      extended({ name, heir: name, document, loading, depth: 0 }),
     ]),
   )
   const own: Tree = 'services' in document.tree ? { ...document.tree, services } : document.tree
+  loading.origins.push({ document, isNamed: loading.depth === 0 })
   return { ...document, tree: included(file, own, loading) }
 }
 
@@ -85,39 +122,42 @@ function loadOne(file: string, loading: Loading): ComposeDocument {
 
 interface Extending {
   readonly name: string
-  readonly file: string
-  readonly document: Tree
+  /** The service of the project that gets the result. */
+  readonly heir: string
+  readonly document: ComposeDocument
   readonly loading: Loading
   readonly depth: number
 }
 
 /** Returns a service merged over the service that it extends. */
-function extended({ name, file, document, loading, depth }: Extending): unknown {
-  const service = tree(document['services'])[name]
+function extended({ name, heir, document, loading, depth }: Extending): unknown {
+  const service = tree(document.tree['services'])[name]
   if (!isRecord(service) || !('extends' in service)) return service
-  if (depth > MAX_DEPTH)
-    throw invalidArgument('compose-file', `${file}: services.${name}: circular reference in extends`)
+  const refuse = (problem: string): Error =>
+    invalidArgument('compose-file', `${document.where(['services', name, 'extends'])}: services.${name}${problem}`)
+  if (depth > MAX_DEPTH) throw refuse(': circular reference in extends')
   const { extends: reference, ...own } = service
   const base = isRecord(reference) ? reference : { service: reference }
-  const otherName = parseText(base['service'])
-  if (otherName === undefined)
-    throw invalidArgument('compose-file', `${file}: services.${name}.extends needs the name of a service`)
-  const otherFile = parseText(base['file'])
-  const path = otherFile === undefined ? file : resolve(loading.workingDir, otherFile)
-  const other = otherFile === undefined ? document : readDocument(path, loading).tree
-  if (!(otherName in tree(other['services'])))
-    throw invalidArgument(
-      'compose-file',
-      `${file}: services.${name}.extends: service "${otherName}" not found in ${path}`,
-    )
+  const [otherName, otherFile] = [parseText(base['service']), parseText(base['file'])]
+  if (otherName === undefined) throw refuse('.extends needs the name of a service')
+  const path = otherFile === undefined ? undefined : resolve(loading.workingDir, otherFile)
+  const other = path === undefined ? document : read(path, loading)
+  if (!Object.hasOwn(tree(other.tree['services']), otherName))
+    throw refuse(`.extends: service "${otherName}" not found in ${other.file}`)
+  const workingDir = path === undefined ? loading.workingDir : dirname(path)
   const from = extended({
     name: otherName,
-    file: path,
+    heir,
     document: other,
-    loading: otherFile === undefined ? loading : { ...loading, workingDir: dirname(path) },
+    loading: { ...loading, workingDir },
     depth: depth + 1,
   })
-  return mergeTrees(otherFile === undefined ? tree(from) : serviceFrom(dirname(path), tree(from)), own)
+  loading.origins.push({ document: other, extended: { name: otherName, heir } })
+  const inherited =
+    path === undefined ? tree(from) : serviceFrom({ from: workingDir, to: loading.workingDir }, tree(from))
+  const inService = (paths: readonly Path[]): readonly Path[] =>
+    paths.filter(([kind, key]) => kind === 'services' && key === name).map((each) => each.slice(2))
+  return mergeTrees(inService([...document.reset, ...document.override]).reduce(withoutPath, inherited), own)
 }
 
 // ---------------------------------------------------------------------------------------------- include
@@ -143,7 +183,7 @@ function includedTree(file: string, entry: Tree, loading: Loading): Tree {
     parseList(entry['env_file'])?.map((path) => resolve(loading.workingDir, path)),
   )
   return treeFrom(
-    workingDir,
+    { from: workingDir, to: loading.workingDir },
     withoutIncludes(loadTogether(paths, { ...loading, environment, workingDir, depth: loading.depth + 1 })),
   )
 }
@@ -176,8 +216,17 @@ function withoutIncludes(whole: Tree): Tree {
 
 // ------------------------------------------------------------------------------ paths of another folder
 
-/** Makes the relative paths of a file in another folder absolute. */
-function treeFrom(folder: string, whole: Tree): Tree {
+/** The folders in which relative paths start, before and after. */
+interface Move {
+  readonly from: string
+  readonly to: string
+}
+
+/** A relative path stays relative, because that makes it a path of the project, and not one of the nodes. */
+const moved = ({ from, to }: Move, path: string): string =>
+  isAbsolute(path) || path.startsWith('~') ? path : relative(to, resolve(from, path))
+
+function treeFrom(move: Move, whole: Tree): Tree {
   const each = (kind: string, change: (value: Tree) => Tree): Tree =>
     kind in whole
       ? {
@@ -187,34 +236,33 @@ function treeFrom(folder: string, whole: Tree): Tree {
         }
       : {}
   const payload = (value: Tree): Tree =>
-    typeof value['file'] === 'string' ? { ...value, file: resolve(folder, value['file']) } : value
+    typeof value['file'] === 'string' ? { ...value, file: moved(move, value['file']) } : value
   return {
     ...whole,
-    ...each('services', (service) => serviceFrom(folder, service)),
+    ...each('services', (service) => serviceFrom(move, service)),
     ...each('secrets', payload),
     ...each('configs', payload),
   }
 }
 
-function serviceFrom(folder: string, service: Tree): Tree {
-  const { volumes, env_file: files } = service
+function serviceFrom(move: Move, service: Tree): Tree {
+  const { volumes, build } = service
   const fileFrom = (entry: unknown): unknown =>
-    isRecord(entry) ? { ...entry, path: resolve(folder, String(entry['path'])) } : resolve(folder, String(entry))
+    isRecord(entry) ? { ...entry, path: moved(move, String(entry['path'])) } : moved(move, String(entry))
+  const files = (key: string): Tree => (service[key] ? { [key]: [service[key]].flat().map(fileFrom) } : {})
+  const context = parseText(isRecord(build) ? build['context'] : build) ?? '.'
   return {
     ...service,
-    ...(Array.isArray(volumes) && { volumes: volumes.map((entry: unknown) => volumeFrom(folder, entry)) }),
-    ...(files !== undefined && files !== null && { env_file: (Array.isArray(files) ? files : [files]).map(fileFrom) }),
+    ...(Array.isArray(volumes) && { volumes: volumes.map((entry: unknown) => volumeFrom(move, entry)) }),
+    ...(build && !isRemote(context) ? { build: { ...tree(build), context: moved(move, context) } } : {}),
+    ...files('env_file'),
+    ...files('label_file'),
   }
 }
 
-/**
- * Makes the source of a bind mount absolute, in the short form `./data:/data` or the long form. Leaves volume names
- * unchanged.
- */
-function volumeFrom(folder: string, entry: unknown): unknown {
-  if (!isRecord(entry)) return /^\.{1,2}(\/|:|$)/.test(String(entry)) ? resolve(folder, String(entry)) : entry
+/** Moves the source of a bind mount, in the short form `./data:/data` or the long form. */
+function volumeFrom(move: Move, entry: unknown): unknown {
+  if (!isRecord(entry)) return String(entry).replace(/^\.[^:]*(?=:)/, (source) => moved(move, source))
   const { type, source } = entry
-  return type === 'bind' && typeof source === 'string' && !isAbsolute(source) && !source.startsWith('~')
-    ? { ...entry, source: resolve(folder, source) }
-    : entry
+  return type === 'bind' && typeof source === 'string' ? { ...entry, source: moved(move, source) } : entry
 }

@@ -5,7 +5,6 @@
 import { splitWords } from '../syntax/words.ts'
 import { formatDuration } from '../base/units.ts'
 import { resolve, type ComposeFolder } from './files.ts'
-import type { Environment } from './interpolate.ts'
 import type { ComposeFile } from './load.ts'
 import { parseHosts, parsePairs } from './merge.ts'
 import { hostPath, shortVolume } from './mounts.ts'
@@ -16,17 +15,14 @@ import { readVariables } from './variables.ts'
 
 type Change = (value: unknown, place: string) => unknown
 
-/**
- * Returns the long form of a compose file.
- *
- * @param environment the client's variables, for variables that a service names without a value
- */
-export function longForm({ tree: whole, folder, environment }: ComposeFile): Tree {
+/** Returns the long form of a compose file. */
+export function longForm(project: ComposeFile): Tree {
+  const { tree: whole, folder } = project
   const file: Change = (value) => resolve(folder.workingDir, String(value))
   const services = Object.fromEntries(
     sortedEntries(tree(whole['services'])).map(([name, service]) => [
       name,
-      serviceForm(withVariables(tree(service), folder, environment), `services.${name}`, folder),
+      serviceForm(withVariables(`services.${name}`, tree(service), project), `services.${name}`, folder),
     ]),
   )
   const resources = (kind: string, keys: readonly string[], changes: Readonly<Record<string, Change>>): unknown =>
@@ -68,9 +64,9 @@ function withExternal(name: string, value: Tree): Tree {
 }
 
 /** Merges all variables of a service into its `environment`, including those of `env_file`. */
-function withVariables(service: Tree, folder: ComposeFolder, client: Environment): Tree {
+function withVariables(place: string, service: Tree, project: ComposeFile): Tree {
   if (service['environment'] === undefined && service['env_file'] === undefined) return service
-  return { ...service, environment: Object.fromEntries(readVariables(service, folder, client)) }
+  return { ...service, environment: Object.fromEntries(readVariables(place, service, project)) }
 }
 
 const sortedEntries = (value: Tree): readonly (readonly [string, unknown])[] =>
@@ -168,7 +164,7 @@ function ports(value: unknown, place: string): unknown {
 function serviceForm(service: Tree, place: string, folder: ComposeFolder): unknown {
   const volume: Change = (entry, at) =>
     part(['type', 'source', 'target', 'read_only', 'consistency', 'bind', 'volume', 'tmpfs'])(
-      volumeForm(isRecord(entry) ? entry : shortVolume(String(entry), folder), at, folder),
+      volumeForm(isRecord(entry) ? entry : shortVolume(String(entry)), at, folder),
       at,
     )
   return part([], {

@@ -11,26 +11,47 @@ const REPLACED = new Set(['command', 'entrypoint', 'test'])
 const PAIRS = new Set(['environment', 'labels', 'sysctls', 'annotations', 'args'])
 
 /** Keys that can be a single value or a list. */
-const ONE_OR_MORE = new Set(['env_file', 'dns', 'dns_search', 'tmpfs'])
+const ONE_OR_MORE = new Set(['env_file', 'label_file', 'dns', 'dns_search', 'tmpfs'])
+
+/** Maps whose keys the user chooses. A service named `test` is not the `test` of a health check. */
+const NAMED = new Set(['services', 'networks', 'volumes', 'secrets', 'configs', 'depends_on', 'options', 'driver_opts'])
+
+/** Lists in which equal entries are all kept. */
+const APPENDED = new Set(['pre_start', 'post_start', 'pre_stop'])
 
 /** Lists whose entries have a key. A later entry replaces an earlier one with the same key. */
 const KEYED: Readonly<Record<string, (entry: unknown) => string>> = {
   ports: (entry) =>
     isRecord(entry)
-      ? `${String(entry['host_ip'] ?? '')}${String(entry['published'])}:${String(entry['target'])}/${String(entry['protocol'] ?? 'tcp')}`
-      : portKey(String(entry)),
-  volumes: (entry) => (isRecord(entry) ? String(entry['target']) : (String(entry).split(':')[1] ?? String(entry))),
-  devices: (entry) => (isRecord(entry) ? String(entry['target']) : (String(entry).split(':')[1] ?? String(entry))),
-  secrets: (entry) => (isRecord(entry) ? String(entry['target'] ?? entry['source']) : String(entry)),
-  configs: (entry) => (isRecord(entry) ? String(entry['target'] ?? entry['source']) : String(entry)),
+      ? portKey([entry['host_ip'], entry['published'], entry['target']], entry['protocol'])
+      : portKey(String(entry).replace(/\/.*/, '').split(':'), String(entry).split('/')[1]),
+  volumes: targetOf,
+  devices: targetOf,
+  secrets: (entry) => fileKey('/run/secrets/', entry),
+  configs: (entry) => fileKey('/', entry),
 }
 
-const portKey = (text: string): string => (text.includes('/') ? text : `${text}/tcp`)
+const portKey = (parts: readonly unknown[], protocol: unknown): string =>
+  `${parts.filter(Boolean).join(':')}/${String(protocol ?? 'tcp')}`
 
-export function mergeTrees(base: Tree, over: Tree): Tree {
-  const merged: Record<string, unknown> = { ...base }
-  for (const [key, value] of Object.entries(over)) merged[key] = key in base ? mergeValue(key, base[key], value) : value
-  return merged
+/** Returns the path in the container, of a volume or a device. */
+export function targetOf(entry: unknown): string {
+  if (isRecord(entry)) return JSON.stringify(entry['target'] ?? entry['source'] ?? entry).replace(/(?<=[^"])\/+"$/, '"')
+  return targetOf({ target: String(entry).split(':')[1] ?? String(entry) })
+}
+
+function fileKey(folder: string, entry: unknown): string {
+  const name = String(isRecord(entry) ? (entry['target'] ?? entry['source']) : entry)
+  return name.startsWith('/') ? name : folder + name
+}
+
+/** @param hasNames whether the user has chosen the keys */
+export function mergeTrees(base: Tree, over: Tree, hasNames = false): Tree {
+  const merged = Object.entries(over).map(([key, value]): [string, unknown] => [
+    key,
+    Object.hasOwn(base, key) ? mergeValue(hasNames ? '' : key, base[key], value) : value,
+  ])
+  return { ...base, ...Object.fromEntries(merged) }
 }
 
 function mergeValue(key: string, before: unknown, after: unknown): unknown {
@@ -47,12 +68,17 @@ function mergeValue(key: string, before: unknown, after: unknown): unknown {
     after['driver'] !== undefined
   )
     return after
+  if (key === 'build') return mergeTrees(buildOf(before), buildOf(after))
+  if (APPENDED.has(key)) return [...listed(before), ...listed(after)]
   if (Array.isArray(before) && Array.isArray(after)) return mergeLists(key, before, after)
   if (key === 'networks' || key === 'depends_on') {
-    if (Array.isArray(before) !== Array.isArray(after)) return mergeTrees(namesOf(before), namesOf(after))
+    if (Array.isArray(before) !== Array.isArray(after)) return mergeTrees(namesOf(before), namesOf(after), true)
   }
-  return isRecord(before) && isRecord(after) ? mergeTrees(before, after) : after
+  return isRecord(before) && isRecord(after) ? mergeTrees(before, after, NAMED.has(key)) : after
 }
+
+/** Returns `build` in the long form. */
+export const buildOf = (value: unknown): Tree => (isRecord(value) ? value : value === null ? {} : { context: value })
 
 /**
  * Returns `host:address` entries, in the order of the list, or sorted by name for a map. A host can have several
@@ -61,7 +87,7 @@ function mergeValue(key: string, before: unknown, after: unknown): unknown {
 export function parseHosts(value: unknown): readonly string[] {
   const entries = isRecord(value)
     ? Object.entries(value)
-        .map(([host, address]) => `${host}=${String(address)}`)
+        .flatMap(([host, addresses]) => listed(addresses).map((address) => `${host}=${String(address)}`))
         .sort()
     : listed(value).map(String)
   return entries.map((entry) => entry.replace(/^([^:=]+)[:=]\[?(.*?)\]?$/, '$1:$2'))
@@ -70,7 +96,7 @@ export function parseHosts(value: unknown): readonly string[] {
 /** Options of one log driver are not merged with those of another. */
 const driverOf = (logging: Tree): unknown => logging['driver'] ?? 'json-file'
 
-const listed = (value: unknown): readonly unknown[] =>
+export const listed = (value: unknown): readonly unknown[] =>
   Array.isArray(value) ? value : value === null || value === undefined ? [] : [value]
 
 function mergeLists(key: string, before: readonly unknown[], after: readonly unknown[]): readonly unknown[] {

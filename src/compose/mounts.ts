@@ -2,8 +2,8 @@
  * Converts `volumes` and `tmpfs` of a service to mounts of the Engine API. Follows docker/cli,
  * cli/compose/convert/volume.go.
  */
-import { invalidArgument } from '../base/errors.ts'
 import { resolve, type ComposeFolder } from './files.ts'
+import { errorAt } from './places.ts'
 import { isRecord } from './schema.ts'
 import { nameOf, NAMESPACE_LABEL } from './names.ts'
 import {
@@ -38,15 +38,15 @@ export function mounts(
   const tmpfs = parseList(service['tmpfs']) ?? []
   if (volumes.length === 0 && tmpfs.length === 0) return undefined
   return [
-    ...volumes.map((entry) =>
-      mount(`${place}.volumes`, isRecord(entry) ? entry : shortVolume(String(entry), context.folder), context),
+    ...volumes.map((entry, index) =>
+      mount(`${place}.volumes[${index}]`, isRecord(entry) ? entry : shortVolume(String(entry)), context),
     ),
     ...tmpfs.map((text) => shortTmpfs(`${place}.tmpfs`, text)),
   ]
 }
 
 /** Parses the short form: `name:/path[:ro]`, `./folder:/path` or `/path`. */
-export function shortVolume(text: string, folder: ComposeFolder): Tree {
+export function shortVolume(text: string): Tree {
   const parts = text.split(':')
   if (parts.length === 1) return { type: 'volume', target: text }
   const [source = '', target, options = ''] = parts
@@ -55,7 +55,7 @@ export function shortVolume(text: string, folder: ComposeFolder): Tree {
   const local = /^[./~]/.test(source)
   return given({
     type: local ? 'bind' : 'volume',
-    source: local ? hostPath(source, folder) : source,
+    source,
     target,
     read_only: flags.includes('ro') ? true : undefined,
     bind: propagation === undefined ? undefined : { propagation },
@@ -93,15 +93,15 @@ function shortTmpfs(place: string, text: string): Record<string, unknown> {
 function mount(place: string, entry: Tree, context: MountContext): Record<string, unknown> {
   const type = parseText(entry['type']) ?? 'volume'
   const source = parseText(entry['source'])
-  if (!TYPES.includes(type))
-    throw invalidArgument('compose-file', `${place}: volume type must be ${TYPES.join(', ')}, not ${type}`)
+  if (!TYPES.includes(type)) throw errorAt(place, `${place}: volume type must be ${TYPES.join(', ')}, not ${type}`)
   const otherType = TYPES.find((each) => each !== type && entry[each] !== undefined && entry[each] !== null)
-  if (otherType !== undefined)
-    throw invalidArgument('compose-file', `${place}: ${otherType} options are incompatible with type ${type}`)
+  if (otherType !== undefined) throw errorAt(place, `${place}: ${otherType} options are incompatible with type ${type}`)
   if (type === 'tmpfs' && source !== undefined)
-    throw invalidArgument('compose-file', `${place}: invalid tmpfs source, source must be empty`)
+    throw errorAt(place, `${place}: invalid tmpfs source, source must be empty`)
   if ((type === 'bind' || type === 'image') && source === undefined)
-    throw invalidArgument('compose-file', `${place}: invalid ${type} source, source cannot be empty`)
+    throw errorAt(place, `${place}: invalid ${type} source, source cannot be empty`)
+  if (!/^\/|\{\{/.test(parseText(entry['target']) ?? ''))
+    throw errorAt(place, `${place}: the path in the container must start with /, as in data:/var/lib/data`)
   const options = tree(entry[type])
   const common = given({
     Type: type,
@@ -114,7 +114,7 @@ function mount(place: string, entry: Tree, context: MountContext): Record<string
       return {
         ...common,
         Source: hostPath(source ?? '', context.folder),
-        ...given({ BindOptions: filled({ Propagation: parseText(options['propagation']) }) }),
+        ...given({ BindOptions: bindOptions(options) }),
       }
     case 'tmpfs':
       return {
@@ -137,6 +137,16 @@ function mount(place: string, entry: Tree, context: MountContext): Record<string
   }
 }
 
+function bindOptions({ propagation, create_host_path: creates, recursive }: Tree): Tree | undefined {
+  return filled({
+    Propagation: parseText(propagation),
+    CreateMountpoint: parseBool(creates) || undefined,
+    NonRecursive: recursive === 'disabled' || undefined,
+    ReadOnlyNonRecursive: recursive === 'writable' || undefined,
+    ReadOnlyForceRecursive: recursive === 'readonly' || undefined,
+  })
+}
+
 function volumeMount(
   place: string,
   key: string | undefined,
@@ -145,8 +155,8 @@ function volumeMount(
 ): Record<string, unknown> {
   const nocopy = parseBool(options['nocopy'])
   if (key === undefined) return given({ VolumeOptions: filled({ NoCopy: nocopy }) })
-  if (!(key in volumes))
-    throw invalidArgument('compose-file', `${place}: undefined volume "${key}": declare it under volumes`)
+  if (!Object.hasOwn(volumes, key))
+    throw errorAt(place, `${place}: undefined volume "${key}": declare it under volumes`)
   const declared = tree(volumes[key])
   const { name, external } = nameOf('volumes', key, declared, namespace)
   const driver = filled({

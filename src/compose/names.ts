@@ -1,5 +1,5 @@
 /** Names and labels of a stack's objects. Follows docker/cli, cli/compose/convert. */
-import { invalidArgument } from '../base/errors.ts'
+import { errorAt } from './places.ts'
 import { isRecord } from './schema.ts'
 import { parseBool, parseText, type Tree } from './values.ts'
 
@@ -36,7 +36,6 @@ export function nameOf(
   const named = parseText(value['name'])
   if (isRecord(external)) return { name: parseText(external['name']) ?? named ?? key, external: true }
   if (parseBool(external) === true) return { name: named ?? key, external: true }
-  if (named !== undefined && named === '')
-    throw invalidArgument('compose-file', `${kind}.${key}.name must not be empty`)
+  if (named !== undefined && named === '') throw errorAt(`${kind}.${key}.name`, `${kind}.${key}.name must not be empty`)
   return { name: named ?? `${namespace}_${key}`, external: false }
 }

@@ -125,10 +125,43 @@ const dependsOn = either(
   map(object({ condition: text, restart: bool, required: bool })),
 )
 
+const hosts = either('a map or a list', map(strings), list(text))
+const ulimits = map(either('a number or soft and hard', number, object({ soft: number, hard: number })))
+const command = either('a string, a list or null', text, list(scalar))
+const hook = { command, user: scalar, privileged: bool, working_dir: text, environment: listOrMap }
+
+export const BUILD_KEYS: Readonly<Record<string, ComposeShape>> = {
+  context: text,
+  dockerfile: text,
+  dockerfile_inline: text,
+  args: listOrMap,
+  target: text,
+  labels: listOrMap,
+  secrets: list(fileReference),
+  no_cache: bool,
+  pull: bool,
+  platforms: list(text),
+  additional_contexts: listOrMap,
+  cache_from: list(text),
+  cache_to: list(text),
+  entitlements: list(text),
+  extra_hosts: hosts,
+  isolation: text,
+  network: text,
+  no_cache_filter: strings,
+  privileged: bool,
+  provenance: scalar,
+  sbom: scalar,
+  shm_size: size,
+  ssh: listOrMap,
+  tags: list(text),
+  ulimits,
+}
+
 export const SERVICE_KEYS: Readonly<Record<string, ComposeShape>> = {
   image: text,
-  command: either('a string, a list or null', text, list(scalar)),
-  entrypoint: either('a string, a list or null', text, list(scalar)),
+  command,
+  entrypoint: command,
   environment: listOrMap,
   env_file: either(
     'a file or a list',
@@ -163,13 +196,13 @@ export const SERVICE_KEYS: Readonly<Record<string, ComposeShape>> = {
   stop_signal: text,
   stop_grace_period: text,
   sysctls: listOrMap,
-  ulimits: map(either('a number or soft and hard', number, object({ soft: number, hard: number }))),
+  ulimits,
   cap_add: list(text),
   cap_drop: list(text),
   dns: strings,
   dns_search: strings,
   dns_opt: list(text),
-  extra_hosts: listOrMap,
+  extra_hosts: hosts,
   logging: object({ driver: text, options: map(scalar) }),
   tmpfs: strings,
   isolation: text,
@@ -178,7 +211,7 @@ export const SERVICE_KEYS: Readonly<Record<string, ComposeShape>> = {
   depends_on: dependsOn,
   restart: text,
   container_name: text,
-  build: any,
+  build: either('a folder or a map', text, object(BUILD_KEYS)),
   profiles: list(text),
   devices: list(
     either('a device or a map in the long syntax', text, object({ source: text, target: text, permissions: text })),
@@ -199,6 +232,7 @@ export const SERVICE_KEYS: Readonly<Record<string, ComposeShape>> = {
   mac_address: text,
   platform: text,
   pull_policy: text,
+  pull_refresh_after: text,
   scale: number,
   runtime: text,
   extends: either('a service name or a map with file and service', text, object({ file: text, service: text })),
@@ -221,9 +255,10 @@ export const SERVICE_KEYS: Readonly<Record<string, ComposeShape>> = {
   credential_spec: object({ config: text, file: text, registry: text }),
   develop: any,
   gpus: either('"all" or a list', text, deviceRequests),
-  label_file: any,
-  post_start: any,
-  pre_stop: any,
+  label_file: strings,
+  pre_start: list(object({ ...hook, image: text, per_replica: bool })),
+  post_start: list(object(hook)),
+  pre_stop: list(object(hook)),
   provider: any,
   volumes_from: list(text),
   volume_driver: text,
@@ -264,7 +299,7 @@ const fileObject = object({
   template_driver: text,
 })
 
-const FILE_KEYS: Readonly<Record<string, ComposeShape>> = {
+export const FILE_KEYS: Readonly<Record<string, ComposeShape>> = {
   version: scalar,
   name: text,
   services: map(object(SERVICE_KEYS)),
@@ -345,7 +380,7 @@ function objectProblem(value: unknown, keys: Readonly<Record<string, ComposeShap
   if (!isRecord(value)) return { path, message: `${formatPlace(path)} must be a map` }
   for (const [key, each] of Object.entries(value)) {
     if (key.startsWith('x-')) continue
-    const shape = keys[key]
+    const shape = Object.hasOwn(keys, key) ? keys[key] : undefined
     const inside = [...path, key]
     if (shape === undefined)
       return {

@@ -3,17 +3,17 @@
  * cli/compose/convert/service.go.
  */
 import { ALL_DEVICES, isDeviceName } from '../base/device-requests.ts'
-import { invalidArgument } from '../base/errors.ts'
 import { taggedImage } from '../syntax/image-reference.ts'
 import { capabilities } from '../syntax/capabilities.ts'
 import { toHostIp, parseServicePort } from '../syntax/ports.ts'
 import { splitWords } from '../syntax/words.ts'
 import { hostEntry } from '../syntax/entries.ts'
 import type { PortConfigObject } from '../syntax/ports.ts'
-import type { Environment } from './interpolate.ts'
+import type { ComposeFile } from './load.ts'
 import { parseHosts } from './merge.ts'
 import { mounts, type MountContext } from './mounts.ts'
-import { isRecord, SERVICE_KEYS } from './schema.ts'
+import { errorAt } from './places.ts'
+import { isRecord } from './schema.ts'
 import { NODE_NETWORKS, IMAGE_LABEL, NAMESPACE_LABEL, type StackFile, type StackNetwork } from './names.ts'
 import {
   parseBool,
@@ -33,78 +33,17 @@ import {
 import { readVariables } from './variables.ts'
 
 export interface ServiceContext extends MountContext {
-  readonly environment: Environment
+  readonly file: ComposeFile
   readonly networks: ReadonlyMap<string, StackNetwork>
   readonly secrets: ReadonlyMap<string, StackFile>
   readonly configs: ReadonlyMap<string, StackFile>
   warn(text: string): void
 }
 
-/** The keys of `SERVICE_KEYS` that have an effect in a cluster. For each service, one warning lists its other keys. */
-const WITH_EFFECT = new Set([
-  'image',
-  'command',
-  'entrypoint',
-  'environment',
-  'env_file',
-  'ports',
-  'volumes',
-  'tmpfs',
-  'networks',
-  'labels',
-  'deploy',
-  'healthcheck',
-  'secrets',
-  'configs',
-  'hostname',
-  'user',
-  'group_add',
-  'working_dir',
-  'tty',
-  'stdin_open',
-  'read_only',
-  'init',
-  'stop_signal',
-  'stop_grace_period',
-  'sysctls',
-  'ulimits',
-  'cap_add',
-  'cap_drop',
-  'dns',
-  'dns_search',
-  'dns_opt',
-  'extra_hosts',
-  'logging',
-  'isolation',
-  'oom_score_adj',
-  'depends_on',
-  'restart',
-  'profiles',
-  'extends',
-  'credential_spec',
-  'devices',
-  'gpus',
-  'privileged',
-  'shm_size',
-  'pid',
-  'ipc',
-  'security_opt',
-  'cpus',
-  'mem_limit',
-  'mem_reservation',
-  'pids_limit',
-  'scale',
-])
-const WITHOUT_EFFECT: readonly string[] = Object.keys(SERVICE_KEYS).filter((key) => !WITH_EFFECT.has(key))
-
 export function serviceSpec(name: string, service: Tree, context: ServiceContext): Record<string, unknown> {
   const place = `services.${name}`
   const image = parseText(service['image'])
-  if (image === undefined || image === '')
-    throw invalidArgument(
-      'compose-file',
-      `service "${name}": image is required in a stack (build is ignored; push the image, or build it on a node)`,
-    )
+  if (image === undefined || image === '') throw errorAt(place, `${place} needs image or build`)
   for (const text of listSurprises(service)) context.warn(`service ${name}: ${text}`)
   const deploy = tree(service['deploy'])
   const labels = { ...parseLabels(deploy['labels']), [NAMESPACE_LABEL]: context.namespace, [IMAGE_LABEL]: image }
@@ -151,7 +90,7 @@ function containerSpec(name: string, image: string, service: Tree, context: Serv
     Hosts: service['extra_hosts'] === undefined ? undefined : parseHosts(service['extra_hosts']).map(hostEntry),
     DNSConfig: dns,
     Healthcheck: health(place, service['healthcheck']),
-    Env: environment(service, context),
+    Env: environment(place, service, context),
     Labels: { ...parseLabels(service['labels']), [NAMESPACE_LABEL]: context.namespace },
     Dir: parseText(service['working_dir']),
     User: parseText(service['user']),
@@ -201,8 +140,8 @@ const credentials = (value: Tree): Record<string, unknown> | undefined =>
   filled({ Config: value['config'], File: value['file'], Registry: value['registry'] })
 
 /** Returns the variables sorted by name. A name without a value removes the image's variable. */
-function environment(service: Tree, context: ServiceContext): readonly string[] | undefined {
-  const variables = readVariables(service, context.folder, context.environment, context.warn)
+function environment(place: string, service: Tree, context: ServiceContext): readonly string[] | undefined {
+  const variables = readVariables(place, service, context.file, context.warn)
   return variables.size === 0
     ? undefined
     : [...variables].map(([name, value]) => (value === null ? name : `${name}=${value}`)).sort()
@@ -214,7 +153,7 @@ function health(place: string, value: unknown): Record<string, unknown> | undefi
   const { test } = check
   if (parseBool(check['disable']) === true) {
     if (test !== undefined)
-      throw invalidArgument('compose-file', `${place}.healthcheck: test and disable can't be set at the same time`)
+      throw errorAt(`${place}.healthcheck`, `${place}.healthcheck: test and disable can't be set at the same time`)
     return { Test: ['NONE'] }
   }
   return given({
@@ -243,11 +182,9 @@ const MISTYPED_MODES: readonly unknown[] = [400, 440, 444, 500, 550, 555, 600, 6
 
 /** Returns a sentence for each setting that is valid, but does not do what its author expects. */
 function listSurprises(service: Tree): readonly string[] {
-  const ignored = WITHOUT_EFFECT.filter((key) => key in service)
   const modes = [service['secrets'], service['configs']].flat().map((file) => tree(file)['mode'])
   const aliases = Object.values(tree(service['networks'])).flatMap((network) => tree(network)['aliases'] ?? [])
   return [
-    ...(ignored.length > 0 ? [`ignoring unsupported options: ${ignored.join(', ')}`] : []),
     // As in Docker, a service is restarted unless its restart policy says otherwise.
     ...(service['restart'] === 'no'
       ? ['restart: "no" has no effect in a stack: use deploy.restart_policy.condition: none']
@@ -283,8 +220,7 @@ function references(
     const long = isRecord(entry) ? entry : { source: entry }
     const source = String(long['source'])
     const object = declared.get(source)
-    if (object === undefined)
-      throw invalidArgument('compose-file', `${place}: undefined ${kind} "${source}": invalid compose project`)
+    if (object === undefined) throw errorAt(place, `${place}: undefined ${kind} "${source}": invalid compose project`)
     const File = {
       Name: parseText(long['target']) ?? source,
       UID: parseText(long['uid']) ?? '0',
@@ -348,7 +284,7 @@ function deviceRequests(place: string, reserved: unknown, gpus: unknown): readon
     const [ids, classes] = [parseList(request['device_ids']), parseList(request['capabilities'])]
     const count = parseText(request['count']) ?? (ids === undefined ? 'all' : '0')
     if (!/^(all|-1|\d+)$/.test(count))
-      throw invalidArgument('compose-file', `${place}: the count of devices must be a number or "all", not "${count}"`)
+      throw errorAt(place, `${place}: the count of devices must be a number or "all", not "${count}"`)
     return given({
       Driver: parseText(request['driver']),
       Count: count === 'all' ? ALL_DEVICES : Number(count),
@@ -372,8 +308,8 @@ function restartPolicy(place: string, service: Tree, policy: unknown): Record<st
   const restart = parseText(service['restart'])
   const [, condition, attempts] = /^(always|unless-stopped|no|on-failure(?::(\d+))?)$/.exec(restart ?? 'no') ?? []
   if (condition === undefined)
-    throw invalidArgument(
-      'compose-file',
+    throw errorAt(
+      `${place}.restart`,
       `${place}.restart must be no, always, unless-stopped, on-failure or on-failure:TIMES`,
     )
   if (condition === 'no') return undefined
@@ -421,8 +357,8 @@ function mode(place: string, deploy: Tree, replicas: number | undefined): Record
     case 'global':
     case 'global-job':
       if (replicas !== undefined)
-        throw invalidArgument(
-          'compose-file',
+        throw errorAt(
+          `${place}.deploy.replicas`,
           `${place}.deploy.replicas can only be used with replicated or replicated-job mode`,
         )
       return wanted === 'global' ? { Global: {} } : { GlobalJob: {} }
@@ -431,8 +367,8 @@ function mode(place: string, deploy: Tree, replicas: number | undefined): Record
     case 'replicated-job':
       return { ReplicatedJob: given({ MaxConcurrent: replicas, TotalCompletions: replicas }) }
     default:
-      throw invalidArgument(
-        'compose-file',
+      throw errorAt(
+        `${place}.deploy.mode`,
         `${place}.deploy.mode: unknown mode: ${wanted} (replicated, global, replicated-job or global-job)`,
       )
   }
@@ -456,8 +392,8 @@ export function shortPort(place: string, text: string): readonly PortConfigObjec
   try {
     return parseServicePort(text)
   } catch (cause) {
-    throw invalidArgument(
-      'compose-file',
+    throw errorAt(
+      place,
       `${place}: ${JSON.stringify(text)} is not valid: use a value such as 8080:80, 8000-8010:8000-8010 or 53:53/udp`,
       { cause },
     )
@@ -469,11 +405,11 @@ function ports(place: string, value: unknown): readonly Record<string, unknown>[
   const all = value.flatMap((entry: unknown): readonly Record<string, unknown>[] => {
     if (!isRecord(entry)) return shortPort(`${place}.ports`, String(entry)).map((port) => ({ ...port }))
     const target = parseNumber(entry['target'])
-    if (target === undefined) throw invalidArgument('compose-file', `${place}.ports: target is required`)
+    if (target === undefined) throw errorAt(`${place}.ports`, `${place}.ports: target is required`)
     const published = parseNumber(entry['published'])
     if (Number.isNaN(published))
-      throw invalidArgument(
-        'compose-file',
+      throw errorAt(
+        `${place}.ports`,
         `${place}.ports: published must be a single port, not ${JSON.stringify(entry['published'])}`,
       )
     return [

@@ -1,8 +1,11 @@
-/** Converts a compose file to the objects of a stack. Follows docker/cli, cli/compose/convert. */
-import { invalidArgument } from '../base/errors.ts'
+/**
+ * Converts a compose file to the objects of a stack. Follows docker/cli, cli/compose/convert. `release.ts` first rewrites
+ * what only Docker Compose understands.
+ */
 import { readBytes, resolve } from './files.ts'
 import type { Environment } from './interpolate.ts'
 import type { ComposeFile } from './load.ts'
+import { errorAt } from './places.ts'
 import { serviceSpec } from './service.ts'
 import { parseBool, filled, given, parseLabels, parseList, parseText, tree, type Tree } from './values.ts'
 import { nameOf, NAMESPACE_LABEL, type StackFile, type StackNetwork } from './names.ts'
@@ -25,7 +28,7 @@ export interface Stack {
   readonly services: readonly Record<string, unknown>[]
   /** Dependencies by the service's name in the swarm. Services without dependencies are omitted. */
   readonly dependencies: ReadonlyMap<string, readonly Dependency[]>
-  /** Warnings about keys that have no effect in a stack. */
+  /** Warnings about settings that do not do what their author expects. */
   readonly warnings: readonly string[]
 }
 
@@ -57,7 +60,7 @@ export function toStack(file: ComposeFile, { namespace }: { readonly namespace: 
   const networks = stackNetworks(compose, services, options)
   const context = {
     namespace: options.namespace,
-    environment: options.environment,
+    file,
     folder: file.folder,
     networks,
     secrets,
@@ -88,7 +91,7 @@ export function toStack(file: ComposeFile, { namespace }: { readonly namespace: 
  * Returns whether a service is enabled. A service with profiles needs one of them in COMPOSE_PROFILES (`a,b` or `*`).
  * Follows compose-spec, 15-profiles.md.
  */
-function isEnabled(service: Tree, environment: Environment): boolean {
+export function isEnabled(service: Tree, environment: Environment): boolean {
   const profiles = parseList(service['profiles']) ?? []
   const active = (environment['COMPOSE_PROFILES'] ?? '').split(',').map((each) => each.trim())
   return profiles.length === 0 || profiles.some((profile) => active.includes(profile)) || active.includes('*')
@@ -116,12 +119,12 @@ function parseDependencies(
         other in all
           ? `depends on "${other}", which is only in the profiles ${(parseList(tree(all[other])['profiles']) ?? []).join(', ')}`
           : `depends on undefined service "${other}"`
-      throw invalidArgument('compose-file', `service "${name}" ${why}: invalid compose project`)
+      throw errorAt(`services.${name}.depends_on`, `service "${name}" ${why}: invalid compose project`)
     }
     const condition = settings === undefined ? 'in-order' : (parseText(settings['condition']) ?? 'service_started')
     if (condition !== 'in-order' && !CONDITIONS.includes(condition))
-      throw invalidArgument(
-        'compose-file',
+      throw errorAt(
+        `services.${name}.depends_on`,
         `services.${name}.depends_on.${other}.condition must be one of ${CONDITIONS.join(', ')}`,
       )
     return [{ service: `${namespace}_${other}`, condition: condition as Dependency['condition'], required }]
@@ -142,8 +145,8 @@ function stackNetworks(
     if (names.length === 0) used.add('default')
     for (const each of names) {
       if (each !== 'default' && !(each in declared))
-        throw invalidArgument(
-          'compose-file',
+        throw errorAt(
+          `services.${name}.networks`,
           `service "${name}" refers to undefined network ${each}: invalid compose project`,
         )
       used.add(each)
@@ -220,11 +223,11 @@ function payload(
   if (typeof variable === 'string') {
     const found = environment[variable]
     if (found === undefined)
-      throw invalidArgument('compose-file', `${kind}.${key}: the environment variable ${variable} is not set`)
+      throw errorAt(`${kind}.${key}`, `${kind}.${key}: the environment variable ${variable} is not set`)
     return new TextEncoder().encode(found)
   }
   if (typeof file !== 'string')
-    throw invalidArgument('compose-file', `${kind}.${key} needs one of file, content, environment or external`)
+    throw errorAt(`${kind}.${key}`, `${kind}.${key} needs one of file, content, environment or external`)
   return readBytes(folder, resolve(folder.workingDir, file), `${kind}.${key}`)
 }
 

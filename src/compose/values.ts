@@ -1,7 +1,7 @@
 /** Converts values of compose files to those of the Engine API. */
-import { invalidArgument } from '../base/errors.ts'
 import { durationNs, sizeBytes } from '../base/units.ts'
 import { parsePairs, type Tree } from './merge.ts'
+import { errorAt } from './places.ts'
 
 export type { Tree }
 
@@ -23,7 +23,7 @@ export const parseNumber = (value: unknown): number | undefined =>
 export function parseMode(place: string, value: unknown): number | undefined {
   if (typeof value !== 'string') return parseNumber(value)
   if (!/^(0o)?[0-7]{1,5}$/.test(value))
-    throw invalidArgument('compose-file', `${place}.mode must be octal permissions such as 0440`)
+    throw errorAt(`${place}.mode`, `${place}.mode must be octal permissions such as 0440`)
   return parseInt(value.replace(/^0o/, ''), 8)
 }
 
@@ -38,7 +38,7 @@ export function parseBytes(place: string, value: unknown): number | undefined {
 }
 
 function refuse(place: string): never {
-  throw invalidArgument('compose-file', `${place} is not valid: use a value such as 64m, 1.5g, 10s or 1m30s`)
+  throw errorAt(place, `${place} is not valid: use a value such as 64m, 1.5g, 10s or 1m30s`)
 }
 
 export function nanoCpus(value: unknown): number | undefined {

@@ -1,0 +1,110 @@
+/** Converts `build`. Follows compose-spec, build.md. */
+import type { ReleaseBuild } from '../api-types/releases.ts'
+import { taggedImage } from '../syntax/image-reference.ts'
+import type { Conversion } from './conversion.ts'
+import { isRemote, readText, resolve } from './files.ts'
+import { valueOf } from './interpolate.ts'
+import { buildOf, listed, parsePairs } from './merge.ts'
+import { hostPath } from './mounts.ts'
+import { IMAGE_LABEL, nameOf } from './names.ts'
+import { isRecord } from './schema.ts'
+import { checkBuild } from './unsupported.ts'
+import { filled, given, parseBool, parseLabels, parseText, tree, type Tree } from './values.ts'
+
+/** Files that the client sends to the cluster before the release. */
+export interface Upload {
+  /** Stands in the request's `Context` fields until `withContexts` replaces it by the digest. */
+  readonly id: string
+  /** An absolute path. For a file, the tree has only this file, under its own name. */
+  readonly path: string
+  readonly kind: 'context' | 'folder' | 'file'
+  /** The text of the `.dockerignore` that applies. Empty for what is no build context. */
+  readonly ignore: string
+}
+
+export interface ServiceImage {
+  /** For a build, a name that stands for its result. */
+  readonly image: string | undefined
+  readonly build?: ReleaseBuild
+  readonly upload?: Upload
+}
+
+/** Returns where a service gets its image. It is built if the service, or another one with the same `image`, has `build`. */
+export function findImage(conversion: Conversion, name: string, service: Tree): ServiceImage {
+  const { stack, file, services, running, mayChange, refuse, warn } = conversion
+  const image = parseText(service['image']) || undefined
+  const [builder, source] = [[name, service] as const, ...services].find(
+    ([other, each]) => each['build'] && (other === name || isSameImage(parseText(each['image']), image)),
+  ) ?? [name, undefined]
+  if (source === undefined || (image !== undefined && source['pull_policy'] === 'always')) return { image }
+  const [place, build] = [`services.${builder}.build`, buildOf(source['build'])]
+  const [context, builtName] = [parseText(build['context']) ?? '.', toImageName(`${stack}_${name}`)]
+  const current = running.get(name)
+  const isPulled = image !== undefined && current !== undefined && current.labels[IMAGE_LABEL] !== builtName
+  if (isPulled && source['pull_policy'] !== 'build' && !mayChange(name, 'build', `be built, instead of using ${image}`))
+    return { image }
+  const path = hostPath(context, file.folder)
+  if (!isRemote(context) && file.folder.inspect?.(path)?.kind === 'folder')
+    return { image: builtName, ...toBuild(conversion, place, { ...build, platform: source['platform'] }, path) }
+  const problem = isRemote(context)
+    ? 'only folders of the project are built; clone the repository, and write its folder here'
+    : file.folder.inspect
+      ? `the folder ${context} does not exist`
+      : 'a build needs the files of the project; deploy it with essaim stack deploy'
+  if (image === undefined || (current !== undefined && !isPulled)) refuse(place, problem)
+  else warn(place, `the image ${image} is used: ${problem}`)
+  return { image: image ?? builtName }
+}
+
+export const isSameImage = (left: string | undefined, right: string | undefined): boolean =>
+  left !== undefined && right !== undefined && left !== '' && taggedImage(left) === taggedImage(right)
+
+const toImageName = (service: string): string =>
+  service
+    .toLowerCase()
+    .replaceAll(/[^a-z\d]+/g, '-')
+    .replace(/^-|-$/g, '')
+
+function toBuild(conversion: Conversion, place: string, build: Tree, path: string): Omit<ServiceImage, 'image'> {
+  const { folder, environment } = conversion.file
+  checkBuild(conversion, place, build)
+  const inline = parseText(build['dockerfile_inline'])
+  if (inline !== undefined && build['dockerfile'])
+    conversion.refuse(`${place}.dockerfile_inline`, 'cannot be combined with dockerfile; remove one of them')
+  const candidates = build['dockerfile'] ? [String(build['dockerfile'])] : ['Dockerfile', 'dockerfile']
+  const existing = (paths: readonly string[]): string | undefined =>
+    paths.map((each) => resolve(path, each)).find((each) => folder.read(each) !== undefined)
+  const dockerfile = existing(candidates) ?? resolve(path, candidates[0] ?? '')
+  const ignoreFile = existing([...(inline === undefined ? [`${dockerfile}.dockerignore`] : []), '.dockerignore'])
+  const ignore = ignoreFile === undefined ? '' : readText(folder, ignoreFile)
+  const upload: Upload = { id: `context ${path} ${ignoreFile ?? ''}`, path, kind: 'context', ignore }
+  // An argument without a value that the client lacks keeps the default of the Dockerfile.
+  const args = Object.entries(parsePairs(build['args'])).map(([key, value]) => [
+    key,
+    value ?? valueOf(environment, key),
+  ])
+  const platforms = listed(build['platforms'])
+  const optional = given({
+    Args: filled(Object.fromEntries(args) as Tree),
+    Target: parseText(build['target']) || undefined,
+    Labels: filled(parseLabels(build['labels'])),
+    Secrets: filled(toSecrets(conversion, `${place}.secrets`, build['secrets'])),
+    Platform: parseText(build['platform'] ?? (platforms.length === 1 ? platforms[0] : undefined)),
+    NoCache: parseBool(build['no_cache']),
+    Pull: parseBool(build['pull']),
+  })
+  const Dockerfile = inline ?? readText(folder, dockerfile, `${place}.dockerfile`)
+  return { upload, build: { Context: upload.id, Dockerfile, ...optional } }
+}
+
+function toSecrets({ file, stack, refuse }: Conversion, place: string, value: unknown): Record<string, string> {
+  const declared = tree(file.tree['secrets'])
+  return Object.fromEntries(
+    listed(value).map((entry) => {
+      const { source, target } = isRecord(entry) ? entry : { source: entry, target: undefined }
+      const key = String(source)
+      if (!Object.hasOwn(declared, key)) refuse(place, `undefined secret "${key}": declare it under secrets`)
+      return [parseText(target) ?? key, nameOf('secrets', key, tree(declared[key]), stack).name]
+    }),
+  )
+}

@@ -1,0 +1,14 @@
+/** Splits `command` and `entrypoint` as Docker Compose does (mattn/go-shellwords). No shell runs them. */
+import { splitWords } from '../syntax/words.ts'
+
+/** An escaped character, a quoted text, or an operator of the shell with the number of its file descriptor. */
+const TOKEN = /\\[^]|'[^']*'|"(?:\\[^]|[^"\\])*"|`[^`]*`|\$\([^)]*\)|((?<!\S)\d+>|[;&|<>])/g
+
+/**
+ * Returns the words before the first operator of the shell, such as `&&`. `docker stack deploy` passes the operator and
+ * the rest to the program as arguments.
+ */
+export function splitCommand(text: string): { readonly words: readonly string[]; readonly isCut: boolean } {
+  const operator = [...text.matchAll(TOKEN)].find(([, found]) => found !== undefined)
+  return { words: splitWords(text.slice(0, operator?.index), 'command'), isCut: operator !== undefined }
+}

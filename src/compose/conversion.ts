@@ -1,0 +1,23 @@
+/** What the steps from a project to a release share. */
+import type { ComposeFile } from './load.ts'
+import type { RunningService } from './running.ts'
+import type { Tree } from './values.ts'
+
+export interface Conversion {
+  readonly stack: string
+  readonly file: ComposeFile
+  /** The enabled services as they were written, by their name in the file. */
+  readonly services: ReadonlyMap<string, Tree>
+  /** The stack's services in the cluster, by their name in the file. It may no longer have some of them. */
+  readonly running: ReadonlyMap<string, RunningService>
+  /** Records why the project cannot be deployed, and the edit that helps. The user gets all reasons at once. */
+  readonly refuse: (place: string, text: string) => void
+  readonly warn: (place: string, text: string) => void
+  /**
+   * Returns whether the user has agreed that a key changes a running service. If not, it records the question. Earlier
+   * versions of Essaim, and `docker stack deploy`, ignore such keys or read them differently.
+   *
+   * @param change what would happen, to follow "it should"
+   */
+  readonly mayChange: (service: string, key: string, change: string) => boolean
+}

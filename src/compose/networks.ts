@@ -1,0 +1,103 @@
+/** Gives the networks of a single machine their nearest meaning in a cluster. */
+import type { Conversion } from './conversion.ts'
+import type { Meaning } from './meanings.ts'
+import { listed } from './merge.ts'
+import { nameOf, NODE_NETWORKS } from './names.ts'
+import type { RunningStack } from './running.ts'
+import { parseBool, parseLabels, parseList, parseText, tree, type Tree } from './values.ts'
+
+/** Returns the settings of a service by the key of each of its networks. */
+export function networksOf({ networks }: Tree): Tree {
+  const named = Array.isArray(networks)
+    ? Object.fromEntries(networks.map((key) => [String(key), null]))
+    : tree(networks)
+  return Object.keys(named).length === 0 ? { default: null } : named
+}
+
+/** Returns the network that stands for a `network_mode`. With `none` and `bridge`, the service is alone in it. */
+function networkOfMode(name: string, service: Tree): readonly [key: string, network: Tree] | undefined {
+  const mode = parseText(service['network_mode']) ?? ''
+  if (mode === 'host') return [`${name}-host`, { external: true, name: 'host' }]
+  if (mode === 'none') return [`${name}-none`, { internal: true }]
+  return mode === 'bridge' || mode === 'default' ? [`${name}-bridge`, {}] : undefined
+}
+
+const networkMode: Meaning = (service, name, { stack, refuse, warn }) => {
+  const [key, network] = networkOfMode(name, service) ?? []
+  if (key === undefined || network === undefined) return undefined
+  const [place, mode] = [`services.${name}`, String(service['network_mode'])]
+  if (listed(service['networks']).length > 0)
+    refuse(`${place}.network_mode`, 'cannot be combined with networks; remove one of them')
+  const dropsPorts = (mode === 'host' || mode === 'none') && listed(service['ports']).length > 0
+  if (dropsPorts) warn(`${place}.ports`, `has no effect with network_mode: ${mode}`)
+  return {
+    key: 'network_mode',
+    change: `leave the stack's network for network_mode: ${mode}`,
+    keys: { networks: [key], ...(dropsPorts && { ports: undefined }) },
+    isNewTo: ({ networks }) => networks.includes(`${stack}_default`),
+  }
+}
+
+/** Other services reach a container by its `container_name`, and by the names that their `links` give it. */
+const otherNames: Meaning = (service, name, { file, services, stack }) => {
+  const linked = [...services.values()].flatMap(({ links }) => (parseList(links) ?? []).map((link) => link.split(':')))
+  const ownName = parseText(service['container_name'])
+  const names = [ownName, ...linked.filter(([target]) => target === name).map(([, alias]) => alias)]
+  const aliases = [
+    ...new Set(names.flatMap((each) => (!each || each === name || each === `${stack}_${name}` ? [] : each))),
+  ]
+  // On a network of others, the name may be taken.
+  const own = Object.entries(networksOf(service)).filter(([key]) => {
+    const network = nameOf('networks', key, tree(tree(file.tree['networks'])[key]), stack)
+    return !network.external && !NODE_NETWORKS.includes(network.name)
+  })
+  if (aliases.length === 0 || own.length === 0 || service['network_mode']) return undefined
+  const renamed = own.map(([key, settings]) => [
+    key,
+    { ...tree(settings), aliases: [...new Set([...listed(tree(settings)['aliases']), ...aliases])] },
+  ])
+  return {
+    key: ownName === undefined ? 'links' : 'container_name',
+    change: `be restarted, and also answer to ${aliases.join(' and ')}`,
+    keys: { networks: { ...networksOf(service), ...(Object.fromEntries(renamed) as Tree) } },
+    isNewTo: (running) => !aliases.some((alias) => running.aliases.includes(alias)),
+  }
+}
+
+export const NETWORK_MEANINGS: readonly Meaning[] = [networkMode, otherNames]
+
+const BRIDGE_OPTION = 'com.docker.network.bridge.'
+/** Options of a bridge that an overlay network has anyway, or that only name the device. */
+const HARMLESS_OPTION = /^(name=|enable_(icc|ip_masquerade)=(true|1)$|host_binding_ipv4=0\.0\.0\.0$)/
+
+/** Returns the project's networks. A bridge connects all containers of a project, which takes an overlay in a cluster. */
+export function toClusterNetworks(conversion: Conversion, existing: RunningStack['networks']): Tree {
+  const { file, services, stack, refuse, warn } = conversion
+  const used = new Set([...services.values()].flatMap((service) => Object.keys(networksOf(service))))
+  const convert = (key: string, network: Tree): Tree => {
+    const [place, { name, external }] = [`networks.${key}`, nameOf('networks', key, network, stack)]
+    if (external || !used.has(key)) return network
+    if (parseBool(network['enable_ipv4']) === false)
+      refuse(`${place}.enable_ipv4`, 'every network has IPv4; remove this key')
+    if (tree(network['ipam'])['options']) warn(`${place}.ipam.options`, 'has no effect in a cluster')
+    const current = existing.find(({ Name }) => Name === name)
+    if (current?.Driver === 'bridge' && network['driver'] === 'bridge') {
+      warn(place, 'stays a bridge, which connects only tasks on the same node; give it another name to get an overlay')
+      return network
+    }
+    if ((network['driver'] ?? 'bridge') !== 'bridge') return network
+    const options = Object.entries(parseLabels(network['driver_opts']))
+    for (const [option, value] of options) {
+      if (option.startsWith(BRIDGE_OPTION) && !HARMLESS_OPTION.test(`${option.slice(BRIDGE_OPTION.length)}=${value}`))
+        refuse(
+          `${place}.driver_opts.${option}`,
+          'an overlay network does not have this option; remove it, and restrict access with internal: true or the address of a port',
+        )
+    }
+    return { ...network, driver: 'overlay' }
+  }
+  return Object.fromEntries([
+    ...Object.entries(tree(file.tree['networks'])).map(([key, network]) => [key, convert(key, tree(network))] as const),
+    ...[...services].map(([name, service]) => networkOfMode(name, service)).filter((each) => each !== undefined),
+  ])
+}

@@ -1,0 +1,58 @@
+/** Finds the file and line of a place in the merged project, such as `services.web.volumes[1]`. */
+import { invalidArgument, type EssaimError } from '../base/errors.ts'
+import type { ComposeDocument } from './document.ts'
+import type { Path } from './interpolate.ts'
+import { targetOf, type Tree } from './merge.ts'
+import { isRecord } from './schema.ts'
+
+/** A file that has contributed to the project. */
+export interface Origin {
+  readonly document: ComposeDocument
+  /** Whether the user has named it, or it was found by its name. */
+  readonly isNamed?: boolean
+  /** Set if it only gave its service `name` to the service `heir`, by `extends`. */
+  readonly extended?: { readonly name: string; readonly heir: string }
+}
+
+/** Returns an error about a place. `toRelease` adds the file and line. */
+export const errorAt = (place: string, message: string, { cause }: { readonly cause?: unknown } = {}): EssaimError =>
+  invalidArgument('compose-file', message, { facts: { place }, cause })
+
+/** Returns `file:line` in the last file that has the place, or else as much of it as any file has. */
+export function locate(project: { readonly tree: Tree; readonly origins: readonly Origin[] }, place: string): string {
+  const steps = follow(project.tree, place)
+  let best = { depth: -1, where: '' }
+  for (const { document, extended } of project.origins) {
+    if (extended && (steps[0]?.key !== 'services' || steps[1]?.key !== extended.heir)) continue
+    const path = findIn(document.tree, extended ? steps.with(1, { key: extended.name, value: undefined }) : steps)
+    if (path.length >= best.depth) best = { depth: path.length, where: document.where(path) }
+  }
+  return best.where
+}
+
+interface Step {
+  readonly key: string | number
+  readonly value: unknown
+}
+
+/** Splits a place into keys, as far as it exists. Names can contain dots, so the tree decides where a key ends. */
+function follow(value: unknown, place: string): readonly Step[] {
+  const keys = Array.isArray(value) ? [...value.keys()] : isRecord(value) ? Object.keys(value) : []
+  const written = (key: string | number): string => (typeof key === 'number' ? `[${key}]` : key)
+  const [key] = keys
+    .filter((each) => place.startsWith(written(each)) && /^($|[.[])/.test(place.slice(written(each).length)))
+    .sort((a, b) => written(b).length - written(a).length)
+  if (key === undefined) return []
+  const inner = (value as Tree)[key]
+  return [{ key, value: inner }, ...follow(inner, place.slice(written(key).length).replace(/^\./, ''))]
+}
+
+/** An item of a list has another position in each file, so it is found by its content. */
+function findIn(value: unknown, [step, ...rest]: readonly Step[]): Path {
+  if (step === undefined) return []
+  if (Array.isArray(value)) {
+    const index = value.findLastIndex((item) => targetOf(item) === targetOf(step.value))
+    return index < 0 ? [] : [index, ...findIn(value[index], rest)]
+  }
+  return isRecord(value) && Object.hasOwn(value, step.key) ? [step.key, ...findIn(value[step.key], rest)] : []
+}

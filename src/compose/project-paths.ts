@@ -1,0 +1,241 @@
+/**
+ * Decides what a bind mount with a relative path becomes, because that path means nothing on a node. Files and read-only
+ * folders travel with the release, and a folder for new data becomes a volume. Data is never replaced silently.
+ */
+import type { ShippedPath } from '../api-types/releases.ts'
+import type { Upload } from './builds.ts'
+import type { Conversion } from './conversion.ts'
+import { basename, isAbsolute, relative, resolve, type FolderEntry } from './files.ts'
+import { listed } from './merge.ts'
+import { hostPath, shortVolume } from './mounts.ts'
+import { nameOf } from './names.ts'
+import type { RunningService } from './running.ts'
+import { isRecord } from './schema.ts'
+import { parseBool, parseText, tree, type Tree } from './values.ts'
+
+/** What a service has instead of its `volumes`. */
+export interface ServicePaths {
+  readonly volumes: readonly unknown[]
+  /** The keys of the volumes that stand for folders. */
+  readonly newVolumes: readonly string[]
+  readonly shipped: readonly (readonly [ShippedPath, Upload])[]
+}
+
+/** An entry of `volumes` whose source is on the client's machine. */
+interface ProjectMount {
+  readonly service: string
+  readonly place: string
+  /** In the long form. */
+  readonly entry: Tree
+  /** As it was written. */
+  readonly source: string
+  readonly path: string
+  readonly target: string
+  readonly isReadOnly: boolean
+}
+
+type Outcome =
+  | { readonly entry: Tree; readonly newVolume?: string }
+  | { readonly ship: 'file' | 'folder' }
+  | { readonly refusal: string }
+
+/** Files that keep an empty folder in git, or that a Mac leaves behind. */
+const PLACEHOLDERS = ['.gitkeep', '.keep', '.gitignore', '.DS_Store']
+const DATA_FILE = /(\.(db|sqlite3?|rdb|aof|duckdb)|^acme\.json)$/i
+const LIKE_A_FILE =
+  /\.(conf|cfg|cnf|config|ini|env|json|toml|xml|ya?ml|properties|pem|crt|key|sql|sh|[jt]s|py|php|html|txt)$|file$/i
+
+const toLongForm = (entry: unknown): Tree => (isRecord(entry) ? entry : shortVolume(String(entry)))
+const cleanTarget = (target: unknown): string => resolve('/', parseText(target) ?? '')
+const isBelow = (path: string, folder: string): boolean => path.startsWith(`${folder}/`)
+
+function toProjectMount(
+  { file }: Conversion,
+  service: string,
+  written: unknown,
+  index: number,
+): ProjectMount | undefined {
+  const entry = toLongForm(written)
+  const source = parseText(entry['source']) ?? ''
+  if (entry['type'] !== 'bind' || source === '' || isAbsolute(source) || !parseText(entry['target'])?.startsWith('/'))
+    return undefined
+  const [place, path] = [`services.${service}.volumes[${index}]`, hostPath(source, file.folder)]
+  const isReadOnly = parseBool(entry['read_only']) === true
+  return { service, place, entry, source, path, target: cleanTarget(entry['target']), isReadOnly }
+}
+
+/** @param earlier the services of the stack's earlier releases */
+export function toServicePaths(conversion: Conversion, earlier: readonly RunningService[], name: string): ServicePaths {
+  const result = { volumes: [] as unknown[], newVolumes: [] as string[], shipped: [] as [ShippedPath, Upload][] }
+  for (const [index, written] of listed(conversion.services.get(name)?.['volumes']).entries()) {
+    const mount = toProjectMount(conversion, name, written, index)
+    if (mount === undefined) {
+      result.volumes.push(withRunningOptions(conversion, name, written))
+      continue
+    }
+    const outcome = keepRunning(conversion, mount) ?? decide(conversion, earlier, mount)
+    if ('refusal' in outcome) conversion.refuse(mount.place, outcome.refusal)
+    else if ('entry' in outcome) {
+      result.volumes.push(outcome.entry)
+      if (outcome.newVolume !== undefined) result.newVolumes.push(outcome.newVolume)
+    } else {
+      const upload: Upload = { id: `${outcome.ship} ${mount.path}`, path: mount.path, kind: outcome.ship, ignore: '' }
+      const Subpath = outcome.ship === 'file' ? basename(mount.path) : ''
+      result.shipped.push([{ Context: upload.id, Subpath, Target: mount.target }, upload])
+    }
+  }
+  return result
+}
+
+const runningMount = ({ running }: Conversion, service: string, target: unknown): Tree | undefined =>
+  running.get(service)?.mounts.find(({ Target }) => cleanTarget(Target) === cleanTarget(target))
+
+/** Leaves out the options of a bind mount that a running service has not got. */
+function withRunningOptions(conversion: Conversion, name: string, written: unknown): unknown {
+  const { create_host_path: creates, recursive, ...others } = tree(tree(written)['bind'])
+  const current = runningMount(conversion, name, tree(written)['target'])
+  const isNew =
+    (parseBool(creates) === true || (recursive ?? 'enabled') !== 'enabled') &&
+    current?.['Type'] === 'bind' &&
+    Object.keys(tree(current['BindOptions'])).every((option) => option === 'Propagation')
+  return isNew && !conversion.mayChange(name, 'volumes', 'be restarted with create_host_path and recursive')
+    ? { ...tree(written), bind: others }
+    : written
+}
+
+/** Returns the key of the volume for a folder: `dir-data-db` for `./data/db`. It is the same on every client. */
+function volumeKeyOf({ file }: Conversion, { path }: ProjectMount): string {
+  const names = relative(file.folder.workingDir, path).split('/')
+  const words = names.filter((name) => name !== '.').map((name) => (name === '..' ? 'up' : name))
+  return ['dir', ...words].join('-').replaceAll(/[^\w.-]/gu, (letter) => (letter.codePointAt(0) ?? 0).toString(16))
+}
+
+function asVolume(conversion: Conversion, mount: ProjectMount): Outcome {
+  const { entry, isReadOnly } = mount
+  const source = volumeKeyOf(conversion, mount)
+  return {
+    entry: { type: 'volume', source, target: entry['target'], read_only: isReadOnly || undefined },
+    newVolume: source,
+  }
+}
+
+/** Returns what the path already is in the running stack, whatever the client has there now. */
+function keepRunning(conversion: Conversion, mount: ProjectMount): Outcome | undefined {
+  const { stack, file, running, warn } = conversion
+  const mounts = [...running.values()].flatMap((service) => service.mounts)
+  const current = runningMount(conversion, mount.service, mount.target)
+  const keepBind = (source: unknown): Outcome => {
+    warn(mount.place, `stays the path ${String(source)} of the node, as the stack runs with it; write that path here`)
+    return { entry: tree(withRunningOptions(conversion, mount.service, { ...mount.entry, source })) }
+  }
+  if (mounts.some(({ Type, Source }) => Type === 'bind' && Source === mount.path)) return keepBind(mount.path)
+  const { name } = nameOf('volumes', volumeKeyOf(conversion, mount), {}, stack)
+  if (mounts.some(({ Type, Source }) => Type === 'volume' && Source === name)) return asVolume(conversion, mount)
+  if (current?.['Type'] !== 'bind') return undefined
+  // A colleague has deployed from another folder, or the user has replaced an absolute path.
+  const found = file.folder.inspect?.(mount.path)
+  const canTravel = found?.kind === 'file' || (found?.kind === 'folder' && mount.isReadOnly)
+  const change = `get ${mount.source} from the project, instead of ${String(current['Source'])} of the node`
+  return canTravel && conversion.mayChange(mount.service, 'volumes', change) ? undefined : keepBind(current['Source'])
+}
+
+const useVolume = ({ target }: ProjectMount): string => `use a named volume, as in data:${target}`
+
+function decide(conversion: Conversion, earlier: readonly RunningService[], mount: ProjectMount): Outcome {
+  const { source, path, isReadOnly } = mount
+  const { inspect } = conversion.file.folder
+  if (source.startsWith('~'))
+    return { refusal: `${source} is in your home folder, which nodes lack; ${useVolume(mount)}, or a secret for a key` }
+  if (inspect === undefined)
+    return {
+      refusal: `${source} needs the files of the project; deploy it with essaim stack deploy, or ${useVolume(mount)}`,
+    }
+  const found = inspect(path)
+  if (found?.kind === 'other')
+    return {
+      refusal: `${source} is no file or folder that you can read; ${useVolume(mount)}, or an absolute path of the node`,
+    }
+  if (found?.kind === 'file') return decideFile(conversion, mount, found)
+  const all = [...conversion.services].flatMap(([name, service]) =>
+    listed(service['volumes']).flatMap((entry, index) => toProjectMount(conversion, name, entry, index) ?? []),
+  )
+  const isEmpty = found?.names.every((name) => PLACEHOLDERS.includes(name)) ?? true
+  if (isEmpty && all.some((other) => other.path === path && !other.isReadOnly)) {
+    const refusal = findVolumeProblem(conversion, earlier, mount, all, found === undefined)
+    if (refusal !== undefined) return { refusal }
+    const { name } = nameOf('volumes', volumeKeyOf(conversion, mount), {}, conversion.stack)
+    conversion.warn(mount.place, `${source} becomes the volume ${name}, which starts without data`)
+    return asVolume(conversion, mount)
+  }
+  if (found === undefined) return { refusal: `${source} does not exist; create it, or correct the path` }
+  return isReadOnly ? decideFolder(conversion, mount) : { refusal: adviseOnFolder(conversion, mount) }
+}
+
+function decideFile({ warn }: Conversion, mount: ProjectMount, { start }: FolderEntry & { kind: 'file' }): Outcome {
+  const isData = DATA_FILE.test(basename(mount.path)) || String.fromCharCode(...start).startsWith('SQLite format 3')
+  const advice = 'keep the file in a folder, and mount a named volume there'
+  if (isData) return { refusal: `${mount.source} holds data, which each release would replace; ${advice}` }
+  if (mount.isReadOnly) return { ship: 'file' }
+  if (start.length === 0)
+    return { refusal: `${mount.source} is empty and writable; add :ro if it is only read, or ${advice}` }
+  warn(mount.place, `${mount.source} travels with the release, and is read-only; add :ro to confirm that`)
+  return { ship: 'file' }
+}
+
+/** A read-only folder must have the mount point of each mount inside it. */
+function decideFolder({ file, services }: Conversion, mount: ProjectMount): Outcome {
+  const missing = listed(services.get(mount.service)?.['volumes'])
+    .map((entry) => cleanTarget(toLongForm(entry)['target']))
+    .filter((target) => isBelow(target, mount.target))
+    .map((target) => target.slice(mount.target.length))
+    .find((rest) => file.folder.inspect?.(mount.path + rest) === undefined)
+  if (missing === undefined) return { ship: 'folder' }
+  return {
+    refusal: `${mount.source} is read-only, so ${mount.target}${missing} cannot be mounted in it; create ${mount.source}${missing}, or remove one of the mounts`,
+  }
+}
+
+function adviseOnFolder({ services }: Conversion, mount: ProjectMount): string {
+  const forDevelopment = services.get(mount.service)?.['build']
+    ? 'if the image has these files, move this line to compose.override.yaml; otherwise '
+    : ''
+  return `${mount.source} has files and is writable, but tasks cannot write to your machine; ${forDevelopment}add :ro to send the files with the release, or ${useVolume(mount)}`
+}
+
+/** Returns why a missing or empty folder must not become a new volume. */
+function findVolumeProblem(
+  conversion: Conversion,
+  earlier: readonly RunningService[],
+  mount: ProjectMount,
+  all: readonly ProjectMount[],
+  isMissing: boolean,
+): string | undefined {
+  const { source, path, target, entry } = mount
+  const current = runningMount(conversion, mount.service, target)
+  const mayCreate = parseBool(tree(entry['bind'])['create_host_path']) !== false
+  if (isMissing && (!mayCreate || LIKE_A_FILE.test(basename(path)) || DATA_FILE.test(basename(path))))
+    return `${source} does not exist; create it, or correct the path`
+  if (current?.['Type'] === 'image')
+    return `${source} is missing or empty here, but the service runs with its files; restore them, or ${useVolume(mount)}`
+  if (current?.['Type'] === 'volume' && current['Source'])
+    return `${source} would replace the volume ${String(current['Source'])} by an empty one; write a named volume here`
+  const bound = earlier
+    .flatMap(({ name, mounts }) =>
+      mounts.filter(
+        ({ Source, Target }) =>
+          Source === path || (name === `${conversion.stack}_${mount.service}` && cleanTarget(Target) === target),
+      ),
+    )
+    .find(({ Type }) => Type === 'bind')
+  if (bound !== undefined)
+    return `an earlier release kept this data in ${String(bound['Source'])} of a node; write that path, or ${useVolume(mount)} to start without it`
+  const key = volumeKeyOf(conversion, mount)
+  const isInside = (other: ProjectMount): boolean =>
+    isBelow(other.path, path) || (isBelow(path, other.path) && other.service !== mount.service)
+  const rival = all.find((other) => isInside(other) || (other.path !== path && volumeKeyOf(conversion, other) === key))
+  if (rival !== undefined)
+    return `${source} and ${rival.source} cannot become separate volumes; ${useVolume(mount)}, with volume.subpath for a part of it`
+  return Object.hasOwn(tree(conversion.file.tree['volumes']), key)
+    ? `the name ${key} for its volume is taken; ${useVolume(mount)}`
+    : undefined
+}

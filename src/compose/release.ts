@@ -1,0 +1,201 @@
+/**
+ * Turns a project into the request for a release. A file means what it means to Docker Compose, or it is refused with
+ * the line and the edit that helps (docs/reference/compose.md).
+ *
+ * Each step rewrites keys that only Compose understands to keys that Swarm has. `stack.ts` converts the result.
+ */
+import type {
+  ReleaseFile,
+  ReleaseQuestion,
+  ReleaseRequest,
+  ReleaseService,
+  ReleaseSource,
+} from '../api-types/releases.ts'
+import { EssaimError, invalidArgument } from '../base/errors.ts'
+import { findImage, type ServiceImage, type Upload } from './builds.ts'
+import type { Conversion } from './conversion.ts'
+import { relative } from './files.ts'
+import type { ComposeFile } from './load.ts'
+import { applyMeanings, SERVICE_MEANINGS, withRunningNumbers } from './meanings.ts'
+import type { StackFile } from './names.ts'
+import { NETWORK_MEANINGS, toClusterNetworks } from './networks.ts'
+import { locate } from './places.ts'
+import { toSteps } from './pre-start.ts'
+import { toServicePaths, type ServicePaths } from './project-paths.ts'
+import { toRunningService, type RunningService, type RunningStack } from './running.ts'
+import { isEnabled, toStack, type Stack } from './stack.ts'
+import { checkService } from './unsupported.ts'
+import { given, tree, type Tree } from './values.ts'
+
+export type { Upload }
+
+export interface ReleaseInput {
+  readonly stack: string
+  readonly running: RunningStack
+  /** The `ID` of each of an earlier result's `questions` to which the user has said yes. */
+  readonly confirmed?: readonly string[]
+}
+
+export interface ProjectRelease {
+  /** Its `Context` fields hold the `id` of an upload. */
+  readonly request: ReleaseRequest
+  readonly uploads: readonly Upload[]
+  readonly warnings: readonly string[]
+  /**
+   * Changes of running services that the request leaves out, because the file may only have got a new meaning. The
+   * request is valid without an answer, but the user must see them. After a yes, convert the project again.
+   */
+  readonly questions: readonly ReleaseQuestion[]
+}
+
+/** @throws invalid-argument `compose-file`, with a line `file:line: text` for each reason */
+export function toRelease(file: ComposeFile, input: ReleaseInput): ProjectRelease {
+  const findings: Findings = { refusals: new Set(), warnings: new Set(file.warnings), questions: [] }
+  const conversion = createConversion(file, input, findings)
+  try {
+    const { request, uploads, warnings } = convert(conversion, input.running)
+    if (findings.refusals.size === 0)
+      return {
+        request,
+        uploads,
+        warnings: [...new Set([...findings.warnings, ...warnings])],
+        questions: findings.questions,
+      }
+  } catch (error) {
+    if (!(error instanceof EssaimError)) throw error
+    const { place } = error.facts
+    findings.refusals.add(typeof place === 'string' ? `${locate(file, place)}: ${error.message}` : error.message)
+  }
+  throw invalidArgument('compose-file', [...findings.refusals].join('\n'))
+}
+
+/** Replaces the id of each upload by the digest that the cluster knows it by. */
+export function withContexts(request: ReleaseRequest, digestOf: (id: string) => string): ReleaseRequest {
+  const filled = <T extends { readonly Context: string }>(each: T): T => ({ ...each, Context: digestOf(each.Context) })
+  const Services = request.Services.map((service) => ({
+    ...service,
+    ...(service.Build && { Build: filled(service.Build) }),
+    ...(service.Shipped && { Shipped: service.Shipped.map(filled) }),
+  }))
+  return { ...request, Services }
+}
+
+interface Findings {
+  readonly refusals: Set<string>
+  readonly warnings: Set<string>
+  readonly questions: ReleaseQuestion[]
+}
+
+function createConversion(
+  file: ComposeFile,
+  input: ReleaseInput,
+  { refusals, warnings, questions }: Findings,
+): Conversion {
+  const { stack, running, confirmed = [] } = input
+  const services = Object.entries(tree(file.tree['services'])).map(([name, service]) => [name, tree(service)] as const)
+  const current = running.specs.map((spec) => toRunningService(spec, running))
+  const sentence = (place: string, text: string): string => `${locate(file, place)}: ${place}: ${text}`
+  return {
+    stack,
+    file,
+    services: new Map(services.filter(([, service]) => isEnabled(service, file.environment))),
+    running: new Map(current.map((service) => [service.name.slice(stack.length + 1), service])),
+    refuse: (place, text) => void refusals.add(sentence(place, text)),
+    warn: (place, text) => void warnings.add(sentence(place, text)),
+    mayChange(service, key, change) {
+      const ID = `${service}.${key}`
+      if (confirmed.includes(ID)) return true
+      const Text = sentence(
+        `services.${ID}`,
+        `the running service stays as it is, unless you confirm that it should ${change}`,
+      )
+      if (!questions.some((each) => each.Text === Text)) questions.push({ ID, Text })
+      return false
+    },
+  }
+}
+
+/** A service after all rewrites. */
+interface Prepared extends ServiceImage, ServicePaths {
+  readonly name: string
+  readonly service: Tree
+  readonly steps: readonly (readonly [string, Tree])[]
+}
+
+function prepare(conversion: Conversion, earlier: readonly RunningService[], name: string, written: Tree): Prepared {
+  checkService(conversion, name, written)
+  const [image, paths] = [findImage(conversion, name, written), toServicePaths(conversion, earlier, name)]
+  const meant = applyMeanings([...SERVICE_MEANINGS, ...NETWORK_MEANINGS], conversion, name, written)
+  const service = given({ ...withRunningNumbers(conversion, name, meant), image: image.image, volumes: paths.volumes })
+  const steps = toSteps(name, service, written['image'])
+  for (const [step] of steps)
+    if (conversion.services.has(step))
+      conversion.refuse(`services.${step}`, `a step of ${name} has this name; rename it`)
+  return { ...image, ...paths, name, service, steps }
+}
+
+function convert(conversion: Conversion, running: RunningStack): Omit<ProjectRelease, 'questions'> {
+  const { file, services, stack: namespace } = conversion
+  if (services.size === 0) conversion.refuse('services', 'the project has no service, or none without a profile')
+  const earlier = running.earlierSpecs.map((spec) => toRunningService(spec, running))
+  const prepared = [...services].map(([name, service]) => prepare(conversion, earlier, name, service))
+  const rewritten = prepared.flatMap(({ name, service, steps }) => [[name, service] as const, ...steps])
+  const newVolumes = prepared.flatMap((each) => each.newVolumes).map((key) => [key, null] as const)
+  const whole = {
+    ...file.tree,
+    services: { ...tree(file.tree['services']), ...Object.fromEntries(rewritten) },
+    networks: toClusterNetworks(conversion, running.networks),
+    volumes: { ...Object.fromEntries(newVolumes), ...tree(file.tree['volumes']) },
+  }
+  const stack = toStack({ ...file, tree: whole }, { namespace })
+  const uploads = prepared.flatMap(({ upload, shipped }) => [upload ?? [], shipped.map(([, each]) => each)].flat())
+  const request = {
+    Services: prepared.toSorted((a, b) => (a.name < b.name ? -1 : 1)).map((each) => toService(namespace, stack, each)),
+    Networks: stack.networks.map(({ name, external, request }) => ({
+      Name: name,
+      External: external,
+      Request: request,
+    })),
+    Secrets: stack.secrets.map(toFile),
+    Configs: stack.configs.map(toFile),
+    Sources: listSources(file),
+  }
+  return { request, uploads: [...new Map(uploads.map((each) => [each.id, each])).values()], warnings: stack.warnings }
+}
+
+function toService(namespace: string, stack: Stack, { name, steps, build, shipped }: Prepared): ReleaseService {
+  const specOf = (key: string): Tree => stack.services.find(({ Name }) => Name === `${namespace}_${key}`) ?? {}
+  const dependencies = stack.dependencies.get(`${namespace}_${name}`)
+  return {
+    Spec: specOf(name),
+    ...(dependencies && {
+      DependsOn: dependencies.map((each) => ({
+        Service: each.service,
+        Condition: each.condition,
+        Required: each.required,
+      })),
+    }),
+    ...(steps.length > 0 && { PreStart: steps.map(([step]) => specOf(step)) }),
+    ...(build && { Build: build }),
+    ...(shipped.length > 0 && { Shipped: shipped.map(([path]) => path) }),
+  }
+}
+
+function toFile({ name, external, labels, data, templating, driver }: StackFile): ReleaseFile {
+  return {
+    Name: name,
+    External: external,
+    Labels: labels,
+    ...given({ Data: data, Templating: templating, Driver: driver }),
+  }
+}
+
+/** Returns the files that the user has named first, in their order, and then those that they refer to. */
+function listSources({ origins, folder }: ComposeFile): readonly ReleaseSource[] {
+  const documents = origins.toSorted((a, b) => Number(a.isNamed !== true) - Number(b.isNamed !== true))
+  const texts = documents.map(({ document }): [string, string] => [
+    document.path === undefined ? 'compose.yaml' : relative(folder.workingDir, document.path).replace(/^\.\//, ''),
+    document.text,
+  ])
+  return [...new Map(texts)].map(([Name, Text]) => ({ Name, Text }))
+}

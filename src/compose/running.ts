@@ -1,0 +1,46 @@
+/** What a stack has in the cluster. A file keeps the meaning with which its services run. */
+import { listed } from './merge.ts'
+import { parseLabels, parseList, parseText, tree, type Tree } from './values.ts'
+
+/** The objects are those of the Engine API. */
+export interface RunningStack {
+  /** The `Spec` of each service of the stack. */
+  readonly specs: readonly object[]
+  /** The specs of the stack's earlier releases. */
+  readonly earlierSpecs: readonly object[]
+  /** All networks that the user sees. */
+  readonly networks: readonly { readonly Id: string; readonly Name: string; readonly Driver: string }[]
+}
+
+export const NOTHING_RUNS: RunningStack = { specs: [], earlierSpecs: [], networks: [] }
+
+export interface RunningService {
+  readonly name: string
+  readonly isJob: boolean
+  readonly labels: Readonly<Record<string, string>>
+  /** Its `ContainerSpec`. */
+  readonly container: Tree
+  readonly mounts: readonly Tree[]
+  readonly constraints: readonly string[]
+  /** The names of its networks. */
+  readonly networks: readonly string[]
+  readonly aliases: readonly string[]
+}
+
+export function toRunningService(spec: object, { networks }: RunningStack): RunningService {
+  const { Name, Labels, Mode, TaskTemplate } = tree(spec)
+  const { ContainerSpec, Networks, Placement } = tree(TaskTemplate)
+  const attachments = listed(Networks).map(tree)
+  return {
+    name: String(Name),
+    isJob: Object.keys(tree(Mode)).some((mode) => mode.endsWith('Job')),
+    labels: parseLabels(Labels),
+    container: tree(ContainerSpec),
+    mounts: listed(tree(ContainerSpec)['Mounts']).map(tree),
+    constraints: parseList(tree(Placement)['Constraints']) ?? [],
+    networks: attachments.map(
+      ({ Target }) => networks.find(({ Id }) => Id === Target)?.Name ?? parseText(Target) ?? '',
+    ),
+    aliases: attachments.flatMap(({ Aliases }) => parseList(Aliases) ?? []),
+  }
+}
