@@ -4,12 +4,13 @@ import { taggedImage } from '../syntax/image-reference.ts'
 import type { Conversion } from './conversion.ts'
 import { isRemote, readText, resolve } from './files.ts'
 import { valueOf } from './interpolate.ts'
-import { buildOf, listed, parsePairs } from './merge.ts'
+import { buildOf, listed, parseHosts, parsePairs } from './merge.ts'
 import { hostPath } from './mounts.ts'
 import { IMAGE_LABEL, nameOf } from './names.ts'
 import { isRecord } from './schema.ts'
+import { readPayload } from './stack.ts'
 import { checkBuild } from './unsupported.ts'
-import { filled, given, parseBool, parseLabels, parseText, tree, type Tree } from './values.ts'
+import { filled, given, parseBool, parseBytes, parseLabels, parseText, tree, type Tree } from './values.ts'
 
 /** Files that the client sends to the cluster before the release. */
 export interface Upload {
@@ -44,7 +45,8 @@ export function findImage(conversion: Conversion, name: string, service: Tree): 
   if (isPulled && source['pull_policy'] !== 'build' && !mayChange(name, 'build', `be built, instead of using ${image}`))
     return { image }
   const path = hostPath(context, file.folder)
-  if (!isRemote(context) && file.folder.inspect?.(path)?.kind === 'folder')
+  const isKept = conversion.keepsMissingFiles && current?.labels[IMAGE_LABEL] === builtName
+  if (!isRemote(context) && (isKept || file.folder.inspect?.(path)?.kind === 'folder'))
     return { image: builtName, ...toBuild(conversion, place, { ...build, platform: source['platform'] }, path) }
   const problem = isRemote(context)
     ? 'only folders of the project are built; clone the repository, and write its folder here'
@@ -90,21 +92,47 @@ function toBuild(conversion: Conversion, place: string, build: Tree, path: strin
     Labels: filled(parseLabels(build['labels'])),
     Secrets: filled(toSecrets(conversion, `${place}.secrets`, build['secrets'])),
     Platform: parseText(build['platform'] ?? (platforms.length === 1 ? platforms[0] : undefined)),
+    ExtraHosts: build['extra_hosts'] ? parseHosts(build['extra_hosts']) : undefined,
+    Network: build['network'] === 'none' ? 'none' : undefined,
+    ShmSize: parseBytes(`${place}.shm_size`, build['shm_size']),
     NoCache: parseBool(build['no_cache']),
     Pull: parseBool(build['pull']),
   })
-  const Dockerfile = inline ?? readText(folder, dockerfile, `${place}.dockerfile`)
+  const isLeftOpen = conversion.keepsMissingFiles && folder.read(dockerfile) === undefined
+  const Dockerfile = inline ?? (isLeftOpen ? '' : readText(folder, dockerfile, `${place}.dockerfile`))
   return { upload, build: { Context: upload.id, Dockerfile, ...optional } }
 }
 
-function toSecrets({ file, stack, refuse }: Conversion, place: string, value: unknown): Record<string, string> {
+const secretsOf = (value: unknown): readonly Tree[] =>
+  listed(value).map((each) => (isRecord(each) ? each : { source: each }))
+
+/** Returns the content of each secret by its id in the Dockerfile. */
+function toSecrets({ file, keepsMissingFiles, refuse }: Conversion, place: string, value: unknown): Tree {
   const declared = tree(file.tree['secrets'])
+  const entries = secretsOf(value).flatMap(({ source, target }) => {
+    const key = String(source)
+    if (Object.hasOwn(declared, key) && !nameOf('secrets', key, tree(declared[key]), '').external)
+      return [
+        [
+          parseText(target) ?? key,
+          readPayload(`secrets.${key}`, tree(declared[key]), file, keepsMissingFiles),
+        ] as const,
+      ]
+    refuse(place, `declare ${key} under secrets with file or environment; a build cannot read a secret of the cluster`)
+    return []
+  })
+  return Object.fromEntries(entries)
+}
+
+/** Returns the project's secrets, without those that only builds use. */
+export function withoutBuildSecrets({ file, services }: Conversion): Tree {
+  const usedBy = (users: readonly Tree[]): readonly unknown[] =>
+    users.flatMap(({ secrets }) => secretsOf(secrets).map(({ source }) => source))
+  const [byTasks, byBuilds] = [
+    usedBy([...services.values()]),
+    usedBy([...services.values()].map(({ build }) => tree(build))),
+  ]
   return Object.fromEntries(
-    listed(value).map((entry) => {
-      const { source, target } = isRecord(entry) ? entry : { source: entry, target: undefined }
-      const key = String(source)
-      if (!Object.hasOwn(declared, key)) refuse(place, `undefined secret "${key}": declare it under secrets`)
-      return [parseText(target) ?? key, nameOf('secrets', key, tree(declared[key]), stack).name]
-    }),
+    Object.entries(tree(file.tree['secrets'])).filter(([key]) => byTasks.includes(key) || !byBuilds.includes(key)),
   )
 }

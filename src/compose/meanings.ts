@@ -50,7 +50,7 @@ const job: Meaning = (service, name, { services }) => {
   const once = restart === 'no' && { restart_policy: { condition: 'none' } }
   return {
     key: 'restart',
-    change: 'become a job that runs once in a release; remove the service first, because its mode cannot change',
+    change: 'become a job that runs once in a release',
     keys: {
       ...withDeploy(service, { mode: 'replicated-job', ...once }),
       ...(once && { restart: undefined }),

@@ -131,6 +131,8 @@ function keepRunning(conversion: Conversion, mount: ProjectMount): Outcome | und
   if (mounts.some(({ Type, Source }) => Type === 'bind' && Source === mount.path)) return keepBind(mount.path)
   const { name } = nameOf('volumes', volumeKeyOf(conversion, mount), {}, stack)
   if (mounts.some(({ Type, Source }) => Type === 'volume' && Source === name)) return asVolume(conversion, mount)
+  if (conversion.keepsMissingFiles && current?.['Type'] === 'image' && file.folder.inspect?.(mount.path) === undefined)
+    return { ship: tree(current['ImageOptions'])['Subpath'] ? 'file' : 'folder' }
   if (current?.['Type'] !== 'bind') return undefined
   // A colleague has deployed from another folder, or the user has replaced an absolute path.
   const found = file.folder.inspect?.(mount.path)

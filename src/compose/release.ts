@@ -12,7 +12,7 @@ import type {
   ReleaseSource,
 } from '../api-types/releases.ts'
 import { EssaimError, invalidArgument } from '../base/errors.ts'
-import { findImage, type ServiceImage, type Upload } from './builds.ts'
+import { findImage, withoutBuildSecrets, type ServiceImage, type Upload } from './builds.ts'
 import type { Conversion } from './conversion.ts'
 import { relative } from './files.ts'
 import type { ComposeFile } from './load.ts'
@@ -34,6 +34,11 @@ export interface ReleaseInput {
   readonly running: RunningStack
   /** The `ID` of each of an earlier result's `questions` to which the user has said yes. */
   readonly confirmed?: readonly string[]
+  /**
+   * For a caller that has only the Compose file of a running stack. A secret or config whose file is missing gets no
+   * `Data`. Builds, and the paths that the stack has got from its project, are listed for the caller to fill in.
+   */
+  readonly keepsMissingFiles?: boolean
 }
 
 export interface ProjectRelease {
@@ -91,13 +96,14 @@ function createConversion(
   input: ReleaseInput,
   { refusals, warnings, questions }: Findings,
 ): Conversion {
-  const { stack, running, confirmed = [] } = input
+  const { stack, running, confirmed = [], keepsMissingFiles = false } = input
   const services = Object.entries(tree(file.tree['services'])).map(([name, service]) => [name, tree(service)] as const)
   const current = running.specs.map((spec) => toRunningService(spec, running))
   const sentence = (place: string, text: string): string => `${locate(file, place)}: ${place}: ${text}`
   return {
     stack,
     file,
+    keepsMissingFiles,
     services: new Map(services.filter(([, service]) => isEnabled(service, file.environment))),
     running: new Map(current.map((service) => [service.name.slice(stack.length + 1), service])),
     refuse: (place, text) => void refusals.add(sentence(place, text)),
@@ -135,7 +141,7 @@ function prepare(conversion: Conversion, earlier: readonly RunningService[], nam
 }
 
 function convert(conversion: Conversion, running: RunningStack): Omit<ProjectRelease, 'questions'> {
-  const { file, services, stack: namespace } = conversion
+  const { file, services, stack: namespace, keepsMissingFiles } = conversion
   if (services.size === 0) conversion.refuse('services', 'the project has no service, or none without a profile')
   const earlier = running.earlierSpecs.map((spec) => toRunningService(spec, running))
   const prepared = [...services].map(([name, service]) => prepare(conversion, earlier, name, service))
@@ -144,10 +150,11 @@ function convert(conversion: Conversion, running: RunningStack): Omit<ProjectRel
   const whole = {
     ...file.tree,
     services: { ...tree(file.tree['services']), ...Object.fromEntries(rewritten) },
+    secrets: withoutBuildSecrets(conversion),
     networks: toClusterNetworks(conversion, running.networks),
     volumes: { ...Object.fromEntries(newVolumes), ...tree(file.tree['volumes']) },
   }
-  const stack = toStack({ ...file, tree: whole }, { namespace })
+  const stack = toStack({ ...file, tree: whole }, { namespace, keepsMissingFiles })
   const uploads = prepared.flatMap(({ upload, shipped }) => [upload ?? [], shipped.map(([, each]) => each)].flat())
   const request = {
     Services: prepared.toSorted((a, b) => (a.name < b.name ? -1 : 1)).map((each) => toService(namespace, stack, each)),

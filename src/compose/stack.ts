@@ -2,9 +2,10 @@
  * Converts a compose file to the objects of a stack. Follows docker/cli, cli/compose/convert. `release.ts` first rewrites
  * what only Docker Compose understands.
  */
-import { readBytes, resolve } from './files.ts'
-import type { Environment } from './interpolate.ts'
+import { readBytes } from './files.ts'
+import { valueOf, type Environment } from './interpolate.ts'
 import type { ComposeFile } from './load.ts'
+import { hostPath } from './mounts.ts'
 import { errorAt } from './places.ts'
 import { serviceSpec } from './service.ts'
 import { parseBool, filled, given, parseLabels, parseList, parseText, tree, type Tree } from './values.ts'
@@ -34,12 +35,12 @@ export interface Stack {
 
 interface ConvertOptions {
   readonly namespace: string
-  readonly environment: Environment
+  /** Whether a secret or config whose file is missing has no `data`, instead of being an error. */
+  readonly keepsMissingFiles?: boolean
 }
 
-export function toStack(file: ComposeFile, { namespace }: { readonly namespace: string }): Stack {
+export function toStack(file: ComposeFile, options: ConvertOptions): Stack {
   const { tree: compose, environment } = file
-  const options = { namespace, environment }
   const warnings: string[] = []
   const secrets = new Map(
     Object.entries(tree(compose['secrets'])).map(([key, value]) => [
@@ -55,7 +56,7 @@ export function toStack(file: ComposeFile, { namespace }: { readonly namespace: 
   )
   const all = tree(compose['services'])
   const services = Object.entries(all)
-    .filter(([, service]) => isEnabled(tree(service), options.environment))
+    .filter(([, service]) => isEnabled(tree(service), environment))
     .sort(([a], [b]) => (a < b ? -1 : 1))
   const networks = stackNetworks(compose, services, options)
   const context = {
@@ -200,35 +201,33 @@ function fileObject(
     Name: parseText(value['driver']),
     Options: value['driver_opts'] === undefined ? undefined : parseLabels(value['driver_opts']),
   })
-  const data = driver === undefined ? toBase64(payload(kind, key, value, file, options)) : ''
+  const data = driver === undefined ? readPayload(`${kind}.${key}`, value, file, options.keepsMissingFiles) : ''
   return {
     name,
     external,
     labels,
-    data,
+    ...(data !== undefined && { data }),
     ...(template !== undefined && { templating: { Name: template } }),
     ...(driver !== undefined && { driver }),
   }
 }
 
-function payload(
-  kind: string,
-  key: string,
-  value: Tree,
-  { folder }: ComposeFile,
-  { environment }: ConvertOptions,
-): Uint8Array {
-  const { file, content, environment: variable } = value
-  if (typeof content === 'string') return new TextEncoder().encode(content)
+/** Returns the content of a secret or config in base64. Returns undefined for a file that is missing, and may be. */
+export function readPayload(
+  place: string,
+  { file, content, environment: variable }: Tree,
+  { folder, environment }: ComposeFile,
+  mayBeMissing = false,
+): string | undefined {
+  if (typeof content === 'string') return toBase64(new TextEncoder().encode(content))
   if (typeof variable === 'string') {
-    const found = environment[variable]
-    if (found === undefined)
-      throw errorAt(`${kind}.${key}`, `${kind}.${key}: the environment variable ${variable} is not set`)
-    return new TextEncoder().encode(found)
+    const found = valueOf(environment, variable)
+    if (found === undefined) throw errorAt(place, `${place}: the environment variable ${variable} is not set`)
+    return toBase64(new TextEncoder().encode(found))
   }
-  if (typeof file !== 'string')
-    throw errorAt(`${kind}.${key}`, `${kind}.${key} needs one of file, content, environment or external`)
-  return readBytes(folder, resolve(folder.workingDir, file), `${kind}.${key}`)
+  if (typeof file !== 'string') throw errorAt(place, `${place} needs one of file, content, environment or external`)
+  const path = hostPath(file, folder)
+  return mayBeMissing && folder.read(path) === undefined ? undefined : toBase64(readBytes(folder, path, place))
 }
 
 function toBase64(bytes: Uint8Array): string {

@@ -34,7 +34,7 @@ const REFUSED: Readonly<Record<string, Refusal>> = {
   network_mode: (value) =>
     ofOtherService(value) || (!/^(host|none|bridge|default)$/.test(value) && 'list the network under networks instead'),
   pid: ofOtherService,
-  platform: unless(/^linux(\/|$)/, `nodes run only Linux containers; ${REMOVE}, and use an image for Linux`),
+  platform: unless(/^linux(\/|$)/, "nodes run only Linux containers; use an image for Linux, and write its platform"),
   post_start: 'nothing is run inside a task after its start; move the command to pre_start, or into the entrypoint',
   pre_stop: `nothing is run inside a task before it stops; ${REMOVE}, and do the work when the stop signal arrives`,
   provider: 'providers are programs on your machine; create the resource yourself, and remove this service',
@@ -62,8 +62,7 @@ const PUSH_INSTEAD = `${REMOVE}, or push the image to a registry and replace bui
 const REFUSED_IN_BUILD: Readonly<Record<string, Refusal>> = {
   additional_contexts: `a build has one context; ${PUSH_INSTEAD}`,
   entitlements: `a build gets no privileges; ${PUSH_INSTEAD}`,
-  extra_hosts: `a build uses the names of its node; ${PUSH_INSTEAD}`,
-  network: unless(/^default$/, `a build has its own network; ${REMOVE}, or write RUN --network=none in the Dockerfile`),
+  network: unless(/^(default|none)$/, `a build has its own network; ${REMOVE}`),
   no_cache_filter: 'write no_cache: true instead',
   privileged: unless(/^false$/, `a build gets no privileges; ${PUSH_INSTEAD}`),
   ssh: 'the cluster cannot reach your SSH agent; pass a key under secrets instead',
@@ -72,7 +71,7 @@ const REFUSED_IN_BUILD: Readonly<Record<string, Refusal>> = {
 const IGNORED = `annotations cpu_count cpu_percent cpu_period cpu_rt_period cpu_rt_runtime cpu_shares domainname
   mem_swappiness memswap_limit oom_kill_disable pull_refresh_after`.split(/\s+/)
 const IGNORED_IN_NETWORK = ['gw_priority', 'interface_name', 'priority']
-const IGNORED_IN_BUILD = ['cache_from', 'cache_to', 'isolation', 'provenance', 'sbom', 'shm_size', 'tags', 'ulimits']
+const IGNORED_IN_BUILD = ['cache_from', 'cache_to', 'isolation', 'provenance', 'sbom', 'tags', 'ulimits']
 
 /** Labels that the cluster reads from a service only. Under `labels`, a backup would silently not happen. */
 const SERVICE_LABEL = /^essaim\.(backup|scale|schedule|update|volume)(\.|$)/

@@ -82,12 +82,16 @@ describe('variables', () => {
     $$TAG: '$TAG',
     '$${TAG}': '${TAG}',
     '100%': '100%',
+    $: '$',
+    'cost: $5': 'cost: $5',
+    '${TAG:-{"a":{}}}': '1.2',
+    '${constructor}': '',
     '${TAG:?must be there}': '1.2',
   }
   for (const [text, expected] of Object.entries(CASES))
     test(`${text} is "${expected}"`, () => assert.equal(interpolate(text, ENVIRONMENT, 'here'), expected))
 
-  for (const text of ['${', '${TAG', '$', '${1X}', '${TAG!x}', 'cost: $5']) {
+  for (const text of ['${', '${TAG', '${1X}', '${TAG!x}']) {
     test(`${text} is refused, with its place`, () =>
       assert.throws(
         () => interpolate(text, ENVIRONMENT, 'services.web.image'),
@@ -523,14 +527,14 @@ describe('an error is reported with its file, its place and what is allowed', ()
     'a map for a list': ['services: { web: { image: x, ports: { a: b } } }', /services\.web\.ports must be a list/],
     'no YAML': ['services: [', /yaml: .*f[\d.]+\.yml: /],
     'no map at all': ['- a', /top-level object must be a mapping/],
-    'no image': ['services: { web: { build: . } }', /service "web": image is required in a stack/],
+    'no image': ['services: { web: { user: me } }', /services\.web needs image or build/],
     'a network that nobody declares': [
       'services: { web: { image: x, networks: [n] } }',
       /service "web" refers to undefined network n/,
     ],
     'a volume that nobody declares': [
       'services: { web: { image: x, volumes: ["v:/v"] } }',
-      /services\.web\.volumes: undefined volume "v"/,
+      /services\.web\.volumes\[0\]: undefined volume "v"/,
     ],
     'a secret that nobody declares': [
       'services: { web: { image: x, secrets: [t] } }',
@@ -550,7 +554,7 @@ describe('an error is reported with its file, its place and what is allowed', ()
     ],
     'options of another type of volume': [
       'services: { web: { image: x, volumes: [{ type: bind, source: /a, target: /b, tmpfs: { size: 1 } }] } }',
-      /services\.web\.volumes: tmpfs options are incompatible with type bind/,
+      /services\.web\.volumes\[0\]: tmpfs options are incompatible with type bind/,
     ],
     'a policy of restarts that is none': [
       'services: { web: { image: x, restart: sometimes } }',
@@ -588,12 +592,6 @@ describe('an error is reported with its file, its place and what is allowed', ()
       () => loadComposeFiles(['/nonexistent'], { folder: currentFolder(), environment: {} }),
       /open \/nonexistent: no such file or directory/,
     ))
-})
-
-test('unsupported options are reported once per service', () => {
-  const { warnings } = stack('services: { web: { image: x, container_name: y, build: ., } }')
-  assert.equal(warnings.length, 1)
-  assert.match(warnings[0] ?? '', /web.*(build.*container_name|container_name.*build)/)
 })
 
 test('a file mode without its leading 0 gets a warning, and an octal one does not', () => {
