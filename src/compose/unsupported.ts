@@ -34,7 +34,7 @@ const REFUSED: Readonly<Record<string, Refusal>> = {
   network_mode: (value) =>
     ofOtherService(value) || (!/^(host|none|bridge|default)$/.test(value) && 'list the network under networks instead'),
   pid: ofOtherService,
-  platform: unless(/^linux(\/|$)/, "nodes run only Linux containers; use an image for Linux, and write its platform"),
+  platform: unless(/^linux(\/|$)/, 'nodes run only Linux containers; use an image for Linux, and write its platform'),
   post_start: 'nothing is run inside a task after its start; move the command to pre_start, or into the entrypoint',
   pre_stop: `nothing is run inside a task before it stops; ${REMOVE}, and do the work when the stop signal arrives`,
   provider: 'providers are programs on your machine; create the resource yourself, and remove this service',
