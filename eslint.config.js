@@ -1,5 +1,6 @@
 // Checks the direction of imports, the purity of decision code, and safe access to files of containers.
-import { globSync } from 'node:fs'
+import { globSync, readdirSync } from 'node:fs'
+import { join } from 'node:path'
 import tseslint from 'typescript-eslint'
 
 /** What each folder may import, in addition to itself, proto/ and base. */
@@ -33,7 +34,7 @@ const ALLOWED = {
   api: [
     'access',
     'problems',
-    'dashboard/secrets.ts',
+    'backup/contract.ts',
     'history',
     'peer',
     'plugins',
@@ -47,7 +48,7 @@ const ALLOWED = {
     'runtime',
     'service-spec',
   ],
-  backup: ['api', 'api-types', 'engine', 'peer', 'runtime', 'service-spec', 'worker'],
+  backup: ['api-types', 'engine', 'peer', 'runtime', 'service-spec', 'worker'],
   replication: ['overlay/contract.ts', 'peer', 'runtime', 'worker/volumes'],
   syntax: [],
   compose: ['api-types', 'syntax'],
@@ -61,10 +62,10 @@ const FOLDERS = Object.keys(ALLOWED)
 const MANAGER_ALLOWED = {
   raft: [],
   store: [],
-  placement: ['store'],
+  placement: ['store', 'constraint'],
   volumes: ['store', 'placement', 'rpc'],
-  orchestrator: ['store', 'placement', 'volumes'],
-  scheduler: ['store', 'placement', 'volumes'],
+  orchestrator: ['store', 'constraint', 'placement', 'volumes'],
+  scheduler: ['store', 'constraint', 'placement', 'volumes'],
   automation: ['store', 'rpc'],
   allocator: ['store'],
   acme: ['store'],
@@ -73,6 +74,30 @@ const MANAGER_ALLOWED = {
   logs: ['store', 'dispatcher', 'rpc'],
   ca: ['store', 'rpc'],
   rpc: [],
+  constraint: [],
+  backup: ['store', 'automation', 'placement', 'raft', 'volumes'],
+  builds: ['store', 'rpc'],
+  forecast: ['store', 'orchestrator', 'placement', 'scheduler', 'volumes'],
+  membership: ['store', 'ca', 'dispatcher', 'raft', 'rpc', 'volumes'],
+  replication: ['store', 'control', 'placement', 'raft', 'rpc', 'volumes'],
+  control: [
+    'store',
+    'acme',
+    'allocator',
+    'automation',
+    'backup',
+    'builds',
+    'ca',
+    'constraint',
+    'forecast',
+    'history',
+    'orchestrator',
+    'placement',
+    'raft',
+    'rpc',
+    'scheduler',
+    'volumes',
+  ],
 }
 
 /** The layers of src/overlay, with the layers that each may import. */
@@ -82,6 +107,16 @@ const OVERLAY_ALLOWED = {
   rules: ['ipam', 'model'],
   plan: ['ipam', 'model', 'rules'],
   linux: ['ipam', 'model'],
+}
+
+// Without a row, a folder could import anything. Only the daemon may.
+for (const [parent, rows] of [
+  ['src', [...FOLDERS, 'daemon']],
+  ['src/manager', Object.keys(MANAGER_ALLOWED)],
+]) {
+  for (const entry of readdirSync(join(import.meta.dirname, parent), { withFileTypes: true }))
+    if (entry.isDirectory() && !rows.includes(entry.name))
+      throw new Error(`${parent}/${entry.name} needs a row in eslint.config.js that says what it may import`)
 }
 
 /** Code without clock, randomness or I/O. */
@@ -226,7 +261,6 @@ function restrictOverlay(layer) {
 function restrictManager(folder) {
   const allowed = MANAGER_ALLOWED[folder]
   const group = Object.keys(MANAGER_ALLOWED)
-    .concat(['control', 'membership'])
     .filter((other) => other !== folder && !allowed.includes(other))
     .map((other) => `**/../${other}/**`)
   // A later rule replaces an earlier one, so the patterns of the whole folder are repeated.

@@ -10,17 +10,9 @@ import { ControlService } from '../../proto/gen/control.ts'
 import type { Clock } from '../base/clock.ts'
 import { EssaimError, type ErrorClass } from '../base/errors.ts'
 import { ALLOW_STALE_KEY, FORWARDED_CALLER_KEY } from '../peer/authorisation.ts'
+import type { ControlClient } from '../peer/control-client.ts'
 
-type Definition = typeof ControlService
-type Name = keyof Definition
-type RequestOf<N extends Name> = ReturnType<Definition[N]['requestDeserialize']>
-type ReplyOf<N extends Name> = ReturnType<Definition[N]['responseDeserialize']>
-
-export type ControlClient = {
-  readonly [N in Name]: Definition[N]['responseStream'] extends true
-    ? (request: RequestOf<N>, signal?: AbortSignal) => AsyncIterable<ReplyOf<N>>
-    : (request: RequestOf<N>, signal?: AbortSignal) => Promise<ReplyOf<N>>
-}
+export type { ControlClient }
 
 export interface ControlClientComponents {
   /**
@@ -55,7 +47,7 @@ export function createControlClient(
   options: ControlClientOptions = { timeoutMs: DEFAULT_CONTROL_TIMEOUT_MS },
 ): ControlClient {
   const calls = Object.keys(ControlService).map((key) => {
-    const method = ControlService[key as Name]
+    const method = ControlService[key as keyof ControlClient]
     const call = (request: unknown, signal?: AbortSignal): unknown =>
       method.responseStream
         ? streamed(components, method, request, signal)

@@ -11,9 +11,9 @@
  * while this node is the coordinator, and forwards the calls of other nodes.
  */
 import { StartRestoreRequest } from '../../proto/gen/backup.ts'
-import type { BackupCommands } from '../api/routes/backups.ts'
 import type { CallHandler, CallName, StreamHandler, StreamName } from '../peer/index.ts'
 import type { VolumeJob } from '../worker/volumes/contract.ts'
+import type { BackupCommands } from './contract.ts'
 import { Coordinator, type CoordinatorComponents } from './coordinator.ts'
 import { restoreVolume, saveImage, saveVolumes, type BackupNodeComponents } from './node.ts'
 import { recoverCluster, type RecoveryComponents } from './recovery.ts'

@@ -2,7 +2,7 @@
 import type { BackupItem, BackupOverview, BackupResult, ServiceImage } from '../../proto/gen/backup.ts'
 import { Backup, type BackupRepository } from '../../proto/gen/objects.ts'
 import { parseRegistryAuth } from '../api-types/registry-auth.ts'
-import type { ControlClient } from '../api/control-client.ts'
+import type { ControlClient } from '../peer/control-client.ts'
 import type { Clock } from '../base/clock.ts'
 import { EssaimError, failedPrecondition, hasCode, internalError, messageOf, notFound } from '../base/errors.ts'
 import type { Peers } from '../peer/index.ts'

@@ -5,18 +5,18 @@ import { pipeline } from 'node:stream/promises'
 import { StartRestoreRequest, UpdateBackupsRequest } from '../../proto/gen/backup.ts'
 import { NodeState, type Backup } from '../../proto/gen/objects.ts'
 import type { ClusterRestoreRequest, RecoveryMessage } from '../api-types/backups.ts'
-import type { SwarmCommands } from '../api/routes/swarm.ts'
 import { sleep } from '../base/clock.ts'
 import { failedPrecondition, invalidArgument, messageOf, notFound, permissionDenied } from '../base/errors.ts'
 import type { ImageService } from '../runtime/image/index.ts'
 import { findItem, repositoryOf } from './jobs.ts'
+import type { RestoreParameters } from './contract.ts'
 import { deriveSnapshotKey, parseRecoveryKey } from './keys.ts'
 import { restoreVolumes, type RestoreComponents } from './restores.ts'
 import { IMAGES, STATE, TargetSession } from './session.ts'
 import { hasWrongKey, listStates, locate, toTarget } from './settings.ts'
 
 export interface RecoveryComponents extends RestoreComponents {
-  readonly swarm: Pick<SwarmCommands, 'restore'>
+  readonly swarm: { restore(request: RestoreParameters): Promise<string> }
   readonly images: Pick<ImageService, 'load' | 'resolve' | 'tag'>
 }
 

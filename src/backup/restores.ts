@@ -2,7 +2,7 @@
 import { DumpReader, type StartRestoreRequest } from '../../proto/gen/backup.ts'
 import type { BackupChoice, BackupSettings, Volume } from '../../proto/gen/objects.ts'
 import type { RestoredVolume } from '../api-types/backups.ts'
-import type { ControlClient } from '../api/control-client.ts'
+import type { ControlClient } from '../peer/control-client.ts'
 import { sleep, type Clock } from '../base/clock.ts'
 import { EssaimError, failedPrecondition, notFound, permissionDenied } from '../base/errors.ts'
 import { KeyedQueue } from '../base/lifecycle.ts'

@@ -26,7 +26,7 @@ interface CommonOptions {
   readonly anyExitCode?: boolean
 }
 
-export interface ProgramOptions extends CommonOptions {
+export interface RunProgramOptions extends CommonOptions {
   readonly signal?: AbortSignal | undefined
   /** Without pipes, the call does not wait for processes that the program leaves in the background. */
   readonly discardOutput?: boolean
@@ -54,7 +54,7 @@ export interface ProgramResult {
 export async function runProgram(
   program: string,
   args: readonly string[],
-  options: ProgramOptions,
+  options: RunProgramOptions,
 ): Promise<ProgramResult> {
   const { timeoutMs, signal, env, input, discardOutput = false } = options
   signal?.throwIfAborted()

@@ -3,4 +3,4 @@
  * the page's calls on to the Engine API. It has no rights of its own. docs/design/dashboard.md has the design.
  */
 export { createDashboardServer, type DashboardBackend } from './server.ts'
-export { createCode, createToken, hashSecret, readBearer } from './secrets.ts'
+export { createCode, createToken, hashSecret, readBearer } from '../base/bearer-tokens.ts'

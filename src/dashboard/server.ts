@@ -11,7 +11,7 @@ import { upgradeToWebSocket } from '../api/web-socket.ts'
 import { invalidArgument, notFound, permissionDenied } from '../base/errors.ts'
 import { ApiProxy } from './api-proxy.ts'
 import { serveFile } from './files.ts'
-import { readBearer } from './secrets.ts'
+import { readBearer } from '../base/bearer-tokens.ts'
 
 /** What differs between `essaim dashboard` and a manager. */
 export interface DashboardBackend {

@@ -3,6 +3,7 @@ import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Clock } from '../base/clock.ts'
 import { messageOf, unavailable } from '../base/errors.ts'
+import { SerialQueue } from '../base/lifecycle.ts'
 import type { Logger } from '../base/logger.ts'
 import { ReconcileLoop } from '../base/reconcile-loop.ts'
 import type { Peers, RequestOf } from '../peer/index.ts'
@@ -46,7 +47,7 @@ export class ManagerHistoryStore implements HistoryStore {
   readonly #unsaved: Required<NewRecord>[] = []
   /** Results since the file last changed. The managers compare their files all the time, which must not need the thread. */
   readonly #remembered = new Map<string, unknown>()
-  #lastSave: Promise<void> = Promise.resolve()
+  readonly #saves = new SerialQueue()
   #database: DatabaseThread<HistoryDatabase, HistorySettings> | undefined
   #nextExpiryMs = 0
   #nextIdleCheckMs = 0
@@ -154,7 +155,7 @@ export class ManagerHistoryStore implements HistoryStore {
         .finally(() => this.#remembered.clear())
       this.#unsaved.splice(0, records.length)
     }
-    return (this.#lastSave = this.#lastSave.then(save, save))
+    return this.#saves.run(save)
   }
 
   async #round(): Promise<void> {

@@ -1,10 +1,10 @@
-/** The last build before this release, made from git's history. It is built once, and kept in a cache folder. */
+/** The oldest build from which a cluster can be upgraded, made from git's history. It is built once, and kept in a cache folder. */
 import { execFileSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { ROOT } from './cluster.ts'
 
-export const PREVIOUS_COMMIT = '4d60e306'
+export const PREVIOUS_COMMIT = '2a1738ca'
 
 /** Returns the folder with its bin/ and dist/. */
 export function buildPrevious(): string {

@@ -1,38 +1,21 @@
 /** The routes `/backups`, which Docker does not have. */
-import { UpdateBackupsRequest, type BackupOverview, type StartRestoreRequest } from '../../../proto/gen/backup.ts'
+import { UpdateBackupsRequest, type BackupOverview } from '../../../proto/gen/backup.ts'
 import type {
-  BackupEnableReply,
-  BackupEnableRequest,
   BackupOutcome,
   BackupSubject,
   ClusterRestoreRequest,
-  RecoveryMessage,
-  RestoredVolume,
   VolumeRestoreRequest,
 } from '../../api-types/backups.ts'
 import { failedPrecondition, invalidArgument } from '../../base/errors.ts'
 import { instantMs } from '../../base/units.ts'
+import type { BackupCommands } from '../../backup/contract.ts'
+import type { BackupCommand } from '../../peer/calls/backup.ts'
 import type { ControlClient } from '../control-client.ts'
 import { findSubject, toBackupStatus } from '../convert/backups.ts'
 import { readBody } from '../fields/index.ts'
 import type { ApiRoute, JsonStream, RouteContext } from '../route.ts'
 
-type Command = 'save' | 'verify' | 'remove'
-
-export interface BackupCommands {
-  enable(request: BackupEnableRequest, signal: AbortSignal): Promise<BackupEnableReply>
-  /** Lets the coordinator `nodeId` run a command. Returns an error or '' for each repository. */
-  run(
-    nodeId: string,
-    command: { readonly command: Command; readonly repositories: readonly string[] },
-    signal: AbortSignal,
-  ): Promise<Readonly<Record<string, string>>>
-  restore(request: StartRestoreRequest, signal: AbortSignal): Promise<readonly RestoredVolume[]>
-  recover(
-    request: ClusterRestoreRequest & { readonly atMs: number },
-    signal: AbortSignal,
-  ): AsyncIterable<RecoveryMessage>
-}
+type Command = BackupCommand['command']
 
 export interface BackupRouteDeps {
   readonly control: ControlClient

@@ -8,12 +8,13 @@ import { ownerOf } from '../../base/stack-labels.ts'
 import { instantMs } from '../../base/units.ts'
 import { toCurrentUsage, type ClusterView } from '../../history/metrics/current.ts'
 import type { MetricsRecorder } from '../../history/metrics/index.ts'
-import { formatPrometheus, PROMETHEUS_TYPE } from '../../history/metrics/prometheus.ts'
 import { combineSeries, countPoints, MAX_VALUES, planRange } from '../../history/metrics/series.ts'
 import type { SeriesQuery, TimeRange } from '../../history/metrics/tiers.ts'
 import { toShareMs, type NodeAnswer, type Peers } from '../../peer/index.ts'
 import { allowStaleReads, type ControlClient } from '../control-client.ts'
 import type { Query, RouteContext } from '../route.ts'
+
+const loadPrometheus = () => import('../../history/metrics/prometheus.ts')
 
 export interface MetricsRouteDeps {
   readonly clock: Clock
@@ -44,7 +45,7 @@ export class ClusterMetrics {
 
   async scrape(ctx: RouteContext): Promise<void> {
     const text = await this.prometheus(ctx.user)
-    ctx.stream(200, PROMETHEUS_TYPE).end(text)
+    ctx.stream(200, (await loadPrometheus()).PROMETHEUS_TYPE).end(text)
   }
 
   async prometheus(user: StoredUser | undefined): Promise<string> {
@@ -54,7 +55,7 @@ export class ClusterMetrics {
       visibleStacks(user) ? undefined : control.getHttp({}),
     ])
     const certificates = (http?.certificates ?? []).filter(({ notAfterMs }) => notAfterMs > 0)
-    return formatPrometheus(view, {
+    return (await loadPrometheus()).formatPrometheus(view, {
       certificates: certificates.map(({ domain, notAfterMs }) => ({ domain, expiresMs: notAfterMs })),
     })
   }

@@ -1,6 +1,6 @@
 /** The routes `/swarm`: inspect, init, join, leave, update, unlockkey, unlock, snapshot, restore. */
-import type { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
+import type { RestoreParameters } from '../../backup/contract.ts'
 import { invalidArgument } from '../../base/errors.ts'
 import type { SwarmInitRequest, SwarmJoinRequest, SwarmSpec } from '../../api-types/cluster.ts'
 import type { UpdateClusterRequest } from '../../../proto/gen/control.ts'
@@ -21,16 +21,6 @@ export interface InitParameters {
   readonly forceNewCluster: boolean
   readonly availability: NodeAvailability
   readonly spec: ClusterSpec
-}
-
-export interface RestoreParameters {
-  readonly listenAddr: string
-  readonly advertiseAddr: string
-  readonly dataPathAddr: string
-  /** `SWMBAK-1-…` */
-  readonly key: string
-  /** The encrypted backup. */
-  readonly backup: Readable
 }
 
 export interface JoinParameters {

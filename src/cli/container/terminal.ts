@@ -5,6 +5,7 @@
 import { once } from 'node:events'
 import type { Duplex } from 'node:stream'
 import { failedPrecondition } from '../../base/errors.ts'
+import { SerialQueue } from '../../base/lifecycle.ts'
 import type { EngineClient } from '../client.ts'
 import type { Cli } from '../command.ts'
 import { demultiplex } from '../streams.ts'
@@ -118,13 +119,13 @@ async function copyOutput({ stdout, stderr }: Cli, socket: Duplex, tty: boolean)
 export function followWindowSize(cli: Cli, client: EngineClient, path: string, redraw = false): () => void {
   const { stdout } = cli
   // Send one size after another, so that the last one remains.
-  let sent: Promise<unknown> = Promise.resolve()
+  const sending = new SerialQueue()
   const resize = (more: number): void => {
     const size = consoleSize(cli)
     if (size === undefined || size[0] === 0) return
     // Ignore errors. The container may have ended, and `copyStreams` notices that.
-    sent = sent
-      .then(() => client.json('POST', `${path}/resize`, { query: { h: size[0] + more, w: size[1] + more } }))
+    sending
+      .run(() => client.json('POST', `${path}/resize`, { query: { h: size[0] + more, w: size[1] + more } }))
       .catch(() => undefined)
   }
   const send = (): void => resize(0)

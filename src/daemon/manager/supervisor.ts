@@ -17,7 +17,7 @@ import type { Logger } from '../../base/logger.ts'
 import { identify, isAlive, signalProcess, type ProcessIdentity } from '../../base/process-identity.ts'
 import { LocalManagerService, ManagerState } from '../../../proto/gen/local.ts'
 import { callUnary, openLocalChannel, serverStream } from '../../manager/rpc/index.ts'
-import type { ServiceDefinitionOf, ReplyOf, RequestOf } from '../../manager/rpc/contract.ts'
+import type { ServiceDefinitionOf, RpcReply, RpcRequest } from '../../manager/rpc/contract.ts'
 import { writeManagerConfiguration, type ManagerConfiguration } from './configuration.ts'
 import { EXIT_FOLDER_TAKEN, launchManager, managerProgramDigest } from './launch.ts'
 
@@ -140,18 +140,18 @@ export class ManagerSupervisor {
 
   call<M extends ServiceDefinitionOf[string]>(
     method: M,
-    request: RequestOf<M>,
+    request: RpcRequest<M>,
     signal?: AbortSignal,
-  ): Promise<ReplyOf<M>> {
+  ): Promise<RpcReply<M>> {
     return callUnary(this.channel(), method, request, { timeoutMs: CALL_TIMEOUT_MS, ...(signal ? { signal } : {}) })
   }
 
   /** Returns the messages of a streaming method. The sender waits for the reader. */
   stream<M extends ServiceDefinitionOf[string]>(
     method: M,
-    request: RequestOf<M>,
+    request: RpcRequest<M>,
     signal: AbortSignal,
-  ): AsyncIterable<ReplyOf<M>> {
+  ): AsyncIterable<RpcReply<M>> {
     return serverStream(this.channel(), method, request, signal)
   }
 

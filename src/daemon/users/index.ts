@@ -7,6 +7,7 @@ import { dashboardRoutes } from '../../api/routes/dashboard.ts'
 import { userRoutes } from '../../api/routes/users.ts'
 import type { RequestObserver } from '../../api/server.ts'
 import { messageOf } from '../../base/errors.ts'
+import { SerialQueue } from '../../base/lifecycle.ts'
 import { ReconcileLoop } from '../../base/reconcile-loop.ts'
 import type { Basics, NodePart } from '../node-part.ts'
 import { AuditLog } from './audit.ts'
@@ -25,7 +26,7 @@ export function createUsers(basics: Basics, needs: UserNeeds): NodePart & { read
   const directory = new UserDirectory({ clock, logger, control, isManager, onChange: () => listening.kick() })
   const audit = new AuditLog({ clock, control, historyStore, isEnabled: () => directory.settings !== undefined })
   let entrances: Entrances | undefined
-  let lastRound: Promise<void> = Promise.resolve()
+  const rounds = new SerialQueue()
   const reconcile = (): Promise<void> => {
     const round = async (): Promise<void> => {
       if (directory.settings !== undefined && entrances === undefined) {
@@ -34,7 +35,7 @@ export function createUsers(basics: Basics, needs: UserNeeds): NodePart & { read
       }
       await entrances?.apply(directory.settings)
     }
-    return (lastRound = lastRound.then(round, round))
+    return rounds.run(round)
   }
   const listening = new ReconcileLoop(
     { clock, logger },

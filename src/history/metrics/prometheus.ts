@@ -1,12 +1,13 @@
 /**
- * Writes the cluster's metrics in Prometheus's text format. Pure. docs/reference/metrics.md lists them.
+ * Writes the cluster's metrics in Prometheus's text format. Loaded at the first scrape. docs/reference/metrics.md lists them.
  *
  * Counters have the label `node`, because each starts again at 0 with the essaimd that counts it.
  */
+import { Registry, type Metric } from 'prom-client'
 import { sumResources, toLatest, type ClusterView } from './current.ts'
 import { AT, FIRST_BUCKET, LATENCY_BOUNDS_MS, sumAmounts, toKey, toUsage, type Measurement } from './samples.ts'
 
-export const PROMETHEUS_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
+export const PROMETHEUS_TYPE = Registry.PROMETHEUS_CONTENT_TYPE
 
 export interface ScrapeFacts {
   readonly certificates: readonly { readonly domain: string; readonly expiresMs: number }[]
@@ -15,33 +16,34 @@ export interface ScrapeFacts {
 type Labels = Readonly<Record<string, string>>
 type Type = 'gauge' | 'counter' | 'histogram'
 
+interface Value {
+  readonly metricName: string
+  readonly labels: Labels
+  readonly value: number
+}
+
+/** Collects values for prom-client. Its own classes cannot take a histogram that was counted elsewhere. */
 class Exposition {
-  readonly #families = new Map<string, string[]>()
+  readonly registry = new Registry()
+  readonly #families = new Map<string, Value[]>()
 
   /** A value that was not measured is left out. */
   add(name: string, help: string, labels: Labels, value: number | undefined): void {
-    if (value !== undefined)
-      this.lines(name, name.endsWith('_total') ? 'counter' : 'gauge', help).push(formatLine(name, labels, value))
+    if (value !== undefined) this.family(name, name.endsWith('_total') ? 'counter' : 'gauge', help)('', labels, value)
   }
 
-  lines(name: string, type: Type, help: string): string[] {
-    const lines = this.#families.get(name) ?? [`# HELP essaim_${name} ${help}`, `# TYPE essaim_${name} ${type}`]
-    this.#families.set(name, lines)
-    return lines
-  }
-
-  toString(): string {
-    return [...this.#families.values()].map((lines) => `${lines.join('\n')}\n`).join('')
+  /** Returns a function that adds a value, with a suffix such as `_sum`. */
+  family(shortName: string, type: Type, help: string): (suffix: string, labels: Labels, value: number) => void {
+    const name = `essaim_${shortName}`
+    const values = this.#families.get(name) ?? []
+    if (!this.#families.has(name))
+      this.registry.registerMetric({ name, get: () => ({ name, help, type, values }) } as unknown as Metric)
+    this.#families.set(name, values)
+    return (suffix, labels, value) => void values.push({ metricName: name + suffix, labels, value })
   }
 }
 
-function formatLine(name: string, labels: Labels, value: number): string {
-  const escape = (text: string): string => text.replaceAll(/[\\"]/g, '\\$&').replaceAll('\n', '\\n')
-  const pairs = Object.entries(labels).map(([key, text]) => `${key}="${escape(text)}"`)
-  return `essaim_${name}{${pairs.join()}} ${value}`
-}
-
-export function formatPrometheus(view: ClusterView, facts: ScrapeFacts): string {
+export function formatPrometheus(view: ClusterView, facts: ScrapeFacts): Promise<string> {
   const out = new Exposition()
   const services = new Map(view.services.map((service) => [service.id, service]))
   for (const { id, name, capacity, report } of view.nodes) {
@@ -70,7 +72,7 @@ export function formatPrometheus(view: ClusterView, facts: ScrapeFacts): string 
   }
   for (const { domain, expiresMs } of facts.certificates)
     out.add('certificate_expiry_timestamp_seconds', 'When the certificate expires.', { domain }, expiresMs / 1_000)
-  return out.toString()
+  return out.registry.metrics()
 }
 
 function addResources(
@@ -109,13 +111,12 @@ function addTask(out: Exposition, labels: Labels, total: Measurement, now: reado
 function addRoute(out: Exposition, labels: Labels, { amounts }: Measurement): void {
   out.add('route_requests_total', 'HTTP requests.', labels, amounts[AT.requests] ?? 0)
   out.add('route_errors_total', 'Responses with a status of 500 or more.', labels, amounts[AT.errors] ?? 0)
-  const name = 'route_latency_seconds'
-  const lines = out.lines(name, 'histogram', 'Time until the response of the task began.')
+  const add = out.family('route_latency_seconds', 'histogram', 'Time until the response of the task began.')
   let count = 0
   for (const [index, le] of [...LATENCY_BOUNDS_MS.map((ms) => String(ms / 1_000)), '+Inf'].entries()) {
     count += amounts[FIRST_BUCKET + index] ?? 0
-    lines.push(formatLine(`${name}_bucket`, { ...labels, le }, count))
+    add('_bucket', { ...labels, le }, count)
   }
-  lines.push(formatLine(`${name}_sum`, labels, (amounts[AT.latencySumMs] ?? 0) / 1_000))
-  lines.push(formatLine(`${name}_count`, labels, count))
+  add('_sum', labels, (amounts[AT.latencySumMs] ?? 0) / 1_000)
+  add('_count', labels, count)
 }

@@ -2,6 +2,7 @@
 import { rm } from 'node:fs/promises'
 import type { Clock, Timer } from '../../base/clock.ts'
 import { messageOf, unavailable } from '../../base/errors.ts'
+import { SerialQueue } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { Peers } from '../../peer/index.ts'
 import { DatabaseThread } from '../database-thread.ts'
@@ -43,7 +44,7 @@ export class MetricsRecorder {
   /** The last two minutes, for the managers' copies. */
   #recent: readonly Sample[] = []
   #unsaved: readonly Sample[] = []
-  #lastSave: Promise<void> = Promise.resolve()
+  readonly #saves = new SerialQueue()
   #lingerUntilMs = 0
   #reads = 0
   /** The reasons of the failures since the last successful write. */
@@ -165,7 +166,7 @@ export class MetricsRecorder {
       this.#unsaved = []
       return this.#write('own', samples)
     }
-    return (this.#lastSave = this.#lastSave.then(save))
+    return this.#saves.run(save)
   }
 
   async #write(source: Source, samples: readonly Sample[]): Promise<void> {

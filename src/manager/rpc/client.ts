@@ -1,7 +1,7 @@
 /** Calls to a manager, with mutual TLS or over the local socket. */
 import { Client, credentials as grpcCredentials, Metadata, type ChannelOptions } from '@grpc/grpc-js'
 import { EssaimError } from '../../base/errors.ts'
-import type { RequestOf, ReplyOf, ServiceDefinitionOf } from './contract.ts'
+import type { RpcRequest, RpcReply, ServiceDefinitionOf } from './contract.ts'
 import type { NodeCredentials } from '../../peer/credentials.ts'
 import { MANAGER_NAME_OPTIONS, managerChannelCredentials } from '../../peer/grpc.ts'
 import type { ExpectedIdentity } from '../../peer/identity.ts'
@@ -75,9 +75,9 @@ export interface CallOptions {
 export function callUnary<M extends ServiceDefinitionOf[string]>(
   client: Client,
   method: M,
-  request: RequestOf<M>,
+  request: RpcRequest<M>,
   options: CallOptions,
-): Promise<ReplyOf<M>> {
+): Promise<RpcReply<M>> {
   const { signal } = options
   return new Promise((resolve, reject) => {
     if (signal?.aborted) {
@@ -87,8 +87,8 @@ export function callUnary<M extends ServiceDefinitionOf[string]>(
     const onAbort = (): void => call.cancel()
     const call = client.makeUnaryRequest(
       method.path,
-      method.requestSerialize as (value: RequestOf<M>) => Buffer,
-      method.responseDeserialize as (value: Buffer) => ReplyOf<M>,
+      method.requestSerialize as (value: RpcRequest<M>) => Buffer,
+      method.responseDeserialize as (value: Buffer) => RpcReply<M>,
       request,
       options.metadata ?? new Metadata(),
       // grpc-js expects a wall-clock deadline. It sends a relative one.
@@ -112,20 +112,20 @@ export function callUnary<M extends ServiceDefinitionOf[string]>(
 export async function* serverStream<M extends ServiceDefinitionOf[string]>(
   client: Client,
   method: M,
-  request: RequestOf<M>,
+  request: RpcRequest<M>,
   signal: AbortSignal,
-): AsyncGenerator<ReplyOf<M>, void> {
+): AsyncGenerator<RpcReply<M>, void> {
   signal.throwIfAborted()
   const stream = client.makeServerStreamRequest(
     method.path,
-    method.requestSerialize as (value: RequestOf<M>) => Buffer,
-    method.responseDeserialize as (value: Buffer) => ReplyOf<M>,
+    method.requestSerialize as (value: RpcRequest<M>) => Buffer,
+    method.responseDeserialize as (value: Buffer) => RpcReply<M>,
     request,
   )
   const onAbort = (): void => stream.cancel()
   signal.addEventListener('abort', onAbort, { once: true })
   try {
-    for await (const reply of stream as AsyncIterable<ReplyOf<M>>) yield reply
+    for await (const reply of stream as AsyncIterable<RpcReply<M>>) yield reply
   } catch (error) {
     throw signal.aborted ? (signal.reason as Error) : fromServiceError(error)
   } finally {

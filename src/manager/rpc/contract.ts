@@ -46,8 +46,8 @@ interface Method {
 /** A generated service definition such as `ControlService` or `DispatcherService`. */
 export type ServiceDefinitionOf = Readonly<Record<string, Method>>
 
-export type RequestOf<M extends Method> = ReturnType<M['requestDeserialize']>
-export type ReplyOf<M extends Method> = ReturnType<M['responseDeserialize']>
+export type RpcRequest<M extends Method> = ReturnType<M['requestDeserialize']>
+export type RpcReply<M extends Method> = ReturnType<M['responseDeserialize']>
 
 export type UnaryHandler<Request, Reply> = (request: Request, call: CallContext) => Promise<Reply>
 /** The stream ends when the promise resolves. */
@@ -63,10 +63,10 @@ export type ServerStreamHandler<Request, Reply> = (
 export type DuplexHandler<Request, Reply> = (stream: ServerDuplexStream<Request, Reply>, call: CallContext) => void
 
 export type HandlerOf<M extends Method> = M['requestStream'] extends true
-  ? DuplexHandler<RequestOf<M>, ReplyOf<M>>
+  ? DuplexHandler<RpcRequest<M>, RpcReply<M>>
   : M['responseStream'] extends true
-    ? ServerStreamHandler<RequestOf<M>, ReplyOf<M>>
-    : UnaryHandler<RequestOf<M>, ReplyOf<M>>
+    ? ServerStreamHandler<RpcRequest<M>, RpcReply<M>>
+    : UnaryHandler<RpcRequest<M>, RpcReply<M>>
 
 /** The handlers of all methods of a service, for example `Handlers<typeof ControlService>`. */
 export type Handlers<S extends ServiceDefinitionOf> = { readonly [Name in keyof S]: HandlerOf<S[Name]> }

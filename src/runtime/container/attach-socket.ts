@@ -5,6 +5,7 @@
 import { closeSync, constants, openSync, readSync } from 'node:fs'
 import { Socket } from 'node:net'
 import { systemErrorCode } from '../../base/errors.ts'
+import { SerialQueue } from '../../base/lifecycle.ts'
 import { connectSeqpacket } from './libc.ts'
 
 export type OutputStream = 'stdout' | 'stderr'
@@ -64,7 +65,7 @@ export class AttachSocket {
   readonly #output: Socket
   /** Separate from the output socket, because a container can close its standard input and still write output. */
   readonly #input: Socket
-  #writing: Promise<void> = Promise.resolve()
+  readonly #writes = new SerialQueue()
 
   private constructor(output: Socket, input: Socket, listener: AttachListener) {
     this.#output = output
@@ -112,7 +113,7 @@ export class AttachSocket {
    * packets never merge.
    */
   write(data: Buffer): Promise<void> {
-    this.#writing = this.#writing.then(async () => {
+    return this.#writes.run(async () => {
       for (let offset = 0; offset < data.length && this.#input.writable; offset += MAX_PACKET_BYTES) {
         const packet = data.subarray(offset, offset + MAX_PACKET_BYTES)
         await new Promise<void>((resolve) => {
@@ -122,12 +123,11 @@ export class AttachSocket {
         })
       }
     })
-    return this.#writing
   }
 
   /** Closes standard input after everything that was written. */
   closeStdin(): void {
-    void this.#writing.then(() => this.#input.end())
+    void this.#writes.run(async () => this.#input.end())
   }
 
   /** Stops reading. The container blocks when its pipes are full. */

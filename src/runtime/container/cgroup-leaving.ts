@@ -8,6 +8,7 @@ import { readFileSync } from 'node:fs'
 import { open, type FileHandle } from 'node:fs/promises'
 import type { Clock, Timer } from '../../base/clock.ts'
 import { messageOf, systemErrorCode } from '../../base/errors.ts'
+import { SerialQueue } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { CgroupMove } from './cgroups.ts'
 
@@ -28,7 +29,7 @@ export class CgroupLeaving {
   /** Pids of conmon processes, one for each container and command started since the last move. */
   #waiting: number[] = []
   #firstAtMs = 0
-  #moving: Promise<void> = Promise.resolve()
+  readonly #moving = new SerialQueue()
   #timer: Timer | undefined
 
   /**
@@ -74,8 +75,7 @@ export class CgroupLeaving {
     this.#timer = undefined
     const pids = this.#waiting
     this.#waiting = []
-    this.#moving = this.#moving.then(() => this.#move(pids))
-    return this.#moving
+    return this.#moving.run(() => this.#move(pids))
   }
 
   async #move(added: readonly number[]): Promise<void> {

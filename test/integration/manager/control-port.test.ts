@@ -42,7 +42,7 @@ import {
   type ServiceDefinitionOf,
 } from '../../../src/manager/rpc/index.ts'
 import { MAX_WORKER_STREAMS } from '../../../src/manager/rpc/limits.ts'
-import type { RequestOf, ReplyOf } from '../../../src/manager/rpc/contract.ts'
+import type { RpcRequest, RpcReply } from '../../../src/manager/rpc/contract.ts'
 import type { NodeRoleName } from '../../../src/peer/identity.ts'
 import { createStore, type Store } from '../../../src/manager/store/index.ts'
 import { MemoryProposer } from '../../kit/memory-proposer.ts'
@@ -163,8 +163,8 @@ describe('the control port', () => {
   async function call<M extends ServiceDefinitionOf[string]>(
     as: NodeCredentials,
     method: M,
-    request: RequestOf<M>,
-  ): Promise<ReplyOf<M>> {
+    request: RpcRequest<M>,
+  ): Promise<RpcReply<M>> {
     const channel = openManagerChannel(address, as, { clusterId: CLUSTER_ID })
     try {
       return await callUnary(channel, method, request, { timeoutMs: 5_000 })

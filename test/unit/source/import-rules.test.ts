@@ -1,5 +1,6 @@
 /** The rules of eslint.config.js report forbidden imports. A rule that a later one replaces would pass silently. */
 import assert from 'node:assert/strict'
+import { readdirSync } from 'node:fs'
 import { join, posix } from 'node:path'
 import { test } from 'node:test'
 import { ESLint } from 'eslint'
@@ -17,9 +18,9 @@ async function isReported(folder: string, module: string): Promise<boolean> {
   return rules.some((rule) => rule === 'no-restricted-imports' || rule === 'no-restricted-syntax')
 }
 
-const MANAGER = ['raft', 'store', 'placement', 'orchestrator', 'scheduler', 'automation', 'allocator', 'acme']
-  .concat(['dispatcher', 'logs', 'ca', 'rpc', 'control', 'membership'])
-  .map((folder) => `manager/${folder}`)
+const MANAGER = readdirSync(join(ROOT, 'src/manager'), { withFileTypes: true })
+  .filter((entry) => entry.isDirectory())
+  .map(({ name }) => `manager/${name}`)
 
 const FORBIDDEN: readonly (readonly [folders: readonly string[], module: string])[] = [
   [MANAGER, 'overlay/linux/netlink.ts'],
@@ -30,6 +31,9 @@ const FORBIDDEN: readonly (readonly [folders: readonly string[], module: string]
   [['worker', 'runtime', 'overlay', 'overlay/plan', 'cli'], 'manager/store/index.ts'],
   [['overlay', 'overlay/linux'], 'runtime/image/index.ts'],
   [['overlay/plan'], 'overlay/linux/netlink.ts'],
+  [['manager/backup', 'manager/forecast', 'manager/replication'], 'manager/dispatcher/index.ts'],
+  [['backup'], 'api/control-client.ts'],
+  [['api'], 'dashboard/server.ts'],
   [['compose', 'syntax'], 'cli/values.ts'],
   [['compose', 'syntax', 'manager/placement', 'manager/raft/core'], 'node:fs'],
   [['runtime/tree', 'overlay/linux', 'manager/store'], 'koffi'],
@@ -51,3 +55,14 @@ for (const [folder, module] of [
     assert.equal(await isReported(folder, module), false)
   })
 }
+
+test('ESLint allows spawn in src, but no other way to run a program', async () => {
+  const rulesFor = async (name: string) => {
+    const text = `import { ${name} } from 'node:child_process'\n${name}('true')\n`
+    const [result] = await eslint.lintText(text, { filePath: join(ROOT, 'src/runtime/new.ts') })
+    return result?.messages.map(({ ruleId }) => ruleId)
+  }
+  for (const name of ['exec', 'execFile', 'execFileSync', 'spawnSync'])
+    assert.deepEqual(await rulesFor(name), ['@typescript-eslint/no-restricted-imports'], name)
+  assert.deepEqual(await rulesFor('spawn'), [])
+})

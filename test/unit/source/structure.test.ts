@@ -1,6 +1,6 @@
-/** Rules for the source as a whole: no import cycles, and one name for each exported type. */
+/** Rules for the source as a whole: no import cycles, one name for each exported type, and a true map. */
 import assert from 'node:assert/strict'
-import { readdirSync, readFileSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 
@@ -43,4 +43,23 @@ test('no two exported types or classes have the same name', () => {
   assert.ok(declared.length > 500)
   const repeated = [...Map.groupBy(declared, ({ name }) => name).values()].filter((places) => places.length > 1)
   assert.deepEqual(repeated, [])
+})
+
+test('no two folders of src import each other', () => {
+  const folderOf = (file: string): string => file.split('/')[0] ?? ''
+  const edges = new Set([...imports].flatMap(([file, all]) => all.map((to) => `${folderOf(file)} ${folderOf(to)}`)))
+  const mutual = [...edges].filter((edge) => {
+    const [from, to] = edge.split(' ')
+    return from !== to && edges.has(`${to} ${from}`)
+  })
+  assert.deepEqual(mutual, [])
+})
+
+test('ARCHITECTURE.md lists every folder of src and of the manager, and names none that is gone', () => {
+  const page = readFileSync(join(SRC, '../ARCHITECTURE.md'), 'utf8')
+  const listed = [...page.matchAll(/^ {4}src\/(\S+)\/ /gm)].map(([, folder]) => folder)
+  const folders = new Set(sources.flatMap(({ name }) => /^(manager\/)?[^/]+(?=\/)/.exec(name)?.[0] ?? []))
+  const unlisted = [...folders].filter((folder) => !listed.includes(folder))
+  const gone = (page.match(/\bsrc\/[\w/-]*\w(\.ts)?/g) ?? []).filter((path) => !existsSync(join(SRC, '..', path)))
+  assert.deepEqual({ unlisted, gone }, { unlisted: [], gone: [] })
 })
