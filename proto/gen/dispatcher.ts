@@ -184,7 +184,15 @@ export interface HttpListeners {
   /** See HttpSettings. */
   readonly redirectsToHttps: boolean;
   /** Requests for this host go to essaimd, whatever the routes say. */
-  readonly dashboardDomain?: string | undefined;
+  readonly dashboardDomain?:
+    | string
+    | undefined;
+  /** The part of `trusted_proxies` that only the imported configuration names. Nodes below feature level 7 need it there. */
+  readonly onlyImported?: HttpListeners_Subnets | undefined;
+}
+
+export interface HttpListeners_Subnets {
+  readonly ranges: readonly string[];
 }
 
 /**
@@ -1773,7 +1781,14 @@ export const OverlaySubnets = {
 };
 
 function createBaseHttpListeners(): HttpListeners {
-  return { httpPort: 0, httpsPort: 0, trustedProxies: [], redirectsToHttps: false, dashboardDomain: undefined };
+  return {
+    httpPort: 0,
+    httpsPort: 0,
+    trustedProxies: [],
+    redirectsToHttps: false,
+    dashboardDomain: undefined,
+    onlyImported: undefined,
+  };
 }
 
 export const HttpListeners = {
@@ -1792,6 +1807,9 @@ export const HttpListeners = {
     }
     if (message.dashboardDomain !== undefined) {
       writer.uint32(42).string(message.dashboardDomain);
+    }
+    if (message.onlyImported !== undefined) {
+      HttpListeners_Subnets.encode(message.onlyImported, writer.uint32(50).fork()).ldelim();
     }
     return writer;
   },
@@ -1838,6 +1856,13 @@ export const HttpListeners = {
 
           message.dashboardDomain = reader.string();
           continue;
+        case 6:
+          if (tag !== 50) {
+            break;
+          }
+
+          message.onlyImported = HttpListeners_Subnets.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -1857,6 +1882,54 @@ export const HttpListeners = {
     message.trustedProxies = object.trustedProxies?.map((e) => e) || [];
     message.redirectsToHttps = object.redirectsToHttps ?? false;
     message.dashboardDomain = object.dashboardDomain ?? undefined;
+    message.onlyImported = (object.onlyImported !== undefined && object.onlyImported !== null)
+      ? HttpListeners_Subnets.fromPartial(object.onlyImported)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseHttpListeners_Subnets(): HttpListeners_Subnets {
+  return { ranges: [] };
+}
+
+export const HttpListeners_Subnets = {
+  encode(message: HttpListeners_Subnets, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.ranges) {
+      writer.uint32(10).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): HttpListeners_Subnets {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseHttpListeners_Subnets() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.ranges.push(reader.string());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<HttpListeners_Subnets>): HttpListeners_Subnets {
+    return HttpListeners_Subnets.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<HttpListeners_Subnets>): HttpListeners_Subnets {
+    const message = createBaseHttpListeners_Subnets() as any;
+    message.ranges = object.ranges?.map((e) => e) || [];
     return message;
   },
 };

@@ -1,12 +1,6 @@
 /** Judges which requests the routing labels of a service take. `CONFINED_LABEL` limits what they refer to. */
 import type { Service } from '../../proto/gen/objects.ts'
-import {
-  certificateRequests,
-  CONFINED_LABEL,
-  importedService,
-  isExactHost,
-  parseRoutes,
-} from '../ingress/routes/index.ts'
+import { certificateRequests, CONFINED_LABEL, hostOf, importedService, parseRoutes } from '../ingress/routes/index.ts'
 import {
   routeLabels,
   settingsOf,
@@ -15,7 +9,6 @@ import {
   wantsRoutes,
   type Labels,
   type Router,
-  type Term,
 } from '../ingress/routes/index.ts'
 import { grantsOf, mayDeploy, nameOf, refusal, stackOwning, type Deployer } from './users.ts'
 
@@ -34,10 +27,6 @@ function parsedLabels(service: Service): Labels {
 }
 
 const declarationsOf = (service: Service) => parseRoutes(nameOf(service), parsedLabels(service), [1])
-
-/** Returns the host, or the wildcard, to which a term is limited. */
-const hostOf = (term: Term): string | undefined =>
-  term.find(isExactHost)?.value ?? term.find(({ wildcard, negated }) => wildcard !== undefined && !negated)?.wildcard
 
 const covers = (wildcard: string, host: string): boolean =>
   wildcard.startsWith('*.') && host.endsWith(wildcard.slice(1))

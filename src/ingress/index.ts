@@ -24,7 +24,14 @@ import type { AssignedProxy, HttpAssignment, HttpEndpoint } from './contract.ts'
 import { Haproxy, type LoggedRequest, type MemoryFolders } from './haproxy/index.ts'
 import { RouteMeter, ServiceMeter, TaskMeter } from './meters.ts'
 import { OutsideHosts } from './outside-hosts.ts'
-import { certificateRequests, linkRoutes, settingsOf, sourcesOfServices, warningsOf } from './routes/index.ts'
+import {
+  certificateRequests,
+  linkRoutes,
+  settingsOf,
+  sourcesOfServices,
+  trustedBy,
+  warningsOf,
+} from './routes/index.ts'
 import type { Labels, Route, RouteSource } from './routes/index.ts'
 import { trace, type TraceRequest } from './trace.ts'
 import { WebhookServer, type WebhookComponents } from './webhooks.ts'
@@ -239,7 +246,9 @@ export class HttpProxy implements AssignedProxy {
       )
       return { route, servers: [...new Set(servers)] }
     })
-    await this.#haproxy.apply({ ...this.#assignment, routes })
+    const settings = settingsOf(this.#assignment.services)
+    const importedProxies = { http: trustedBy(settings, 'http'), https: trustedBy(settings, 'https') }
+    await this.#haproxy.apply({ ...this.#assignment, importedProxies, routes })
     await listen(this.#webhooks.server, this.#haproxy.webhookSocket)
     if (this.#dashboard !== undefined) await listen(this.#dashboard, this.#haproxy.dashboardSocket)
   }

@@ -10,6 +10,7 @@ import {
   routeLabels,
   settingsOf,
   toServiceMember,
+  trustedBy,
   wantsRoutes,
   type Labels,
 } from '../ingress/routes/index.ts'
@@ -68,19 +69,17 @@ export function httpListeners(view: ReadView): HttpListeners | undefined {
   const settings = view.cluster()?.http
   if (settings?.enabled !== true) return undefined
   const unlessPublished = (port: number): number => (findPublisher(view, port) === undefined ? port : 0)
+  const traefik = settingsOf(imported(view))
+  const ofImport = new Set([...trustedBy(traefik, 'http'), ...trustedBy(traefik, 'https')])
+  const ranges = [...ofImport.difference(new Set(settings.trustedProxies))]
   return {
     httpPort: unlessPublished(settings.httpPort),
     httpsPort: unlessPublished(settings.httpsPort),
-    trustedProxies: [...new Set([...settings.trustedProxies, ...importedProxies(view)])],
+    trustedProxies: [...settings.trustedProxies, ...ranges],
+    ...(ranges.length > 0 && { onlyImported: { ranges } }),
     redirectsToHttps: settings.redirectsToHttps,
     dashboardDomain: view.cluster()?.api?.dashboardDomain || undefined,
   }
-}
-
-/** Returns the subnets that the imported entry points trust. */
-function importedProxies(view: ReadView): readonly string[] {
-  const entryPoints = Object.values(settingsOf(imported(view)).entryPoints)
-  return entryPoints.flatMap((each) => ('problem' in each ? [] : each.trustedProxies))
 }
 
 const importCache = new WeakMap<Labels, HttpService>()

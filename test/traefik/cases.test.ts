@@ -8,7 +8,7 @@ import { test } from 'node:test'
 import type { Labels } from '../../src/ingress/routes/index.ts'
 import { startApplication } from '../integration/ingress/application.ts'
 import { TASK_PORT } from '../kit/http-proxy.ts'
-import { compare, differences, OUTSIDE, withBoth, type Request, type SetUp } from './proxies.ts'
+import { compare, differences, ENTRY_POINTS, OUTSIDE, withBoth, type Request, type SetUp } from './proxies.ts'
 
 const REFERENCE = readFileSync(new URL('../../docs/reference/http-labels.md', import.meta.url), 'utf8')
 const LOGIN_PORT = 9_091
@@ -368,6 +368,85 @@ both(
     get('https://wiki.test/', 401),
     get('https://wiki.test/', 200, { headers: { cookie: 'user=ann' } }),
     get('https://admin.test/', 404),
+  ],
+)
+
+const ADMIN_ON_WEB = {
+  open: { 'routers.open.rule': 'Host(`a.test`)' },
+  admin: {
+    ...guarded('admin', PASSWORD, 'Host(`a.test`) && PathPrefix(`/admin`)')['admin'],
+    'routers.admin.entrypoints': 'web',
+  },
+}
+const WITHOUT_TLS = 'a router without `tls`'
+
+both(
+  'a router without tls does not lead past the guards of its host over HTTPS',
+  {
+    static: { entryPoints: { web: { address: ':80' }, websecure: { address: ':443' } } },
+    services: {
+      ...ADMIN_ON_WEB,
+      safe: { ...guarded('safe', PASSWORD)['safe'], 'routers.safe.tls': 'true' },
+      ...ruled('files', 'Host(`safe.test`) && PathPrefix(`/files`)'),
+    },
+  },
+  [
+    get('a.test/admin', 401),
+    get('https://a.test/admin', 401, { differs: WITHOUT_TLS }),
+    get('https://a.test/admin', 200, { ...AS_ANN, differs: WITHOUT_TLS }),
+    get('https://a.test/', 200, { differs: WITHOUT_TLS }),
+    get('safe.test/files'),
+    get('https://safe.test/files', 401),
+  ],
+)
+
+const via = (client: string, ...hops: string[]): Partial<Case> => ({
+  client,
+  headers: { 'x-forwarded-for': hops as never },
+})
+const OFFICE = { 'ipallowlist.sourcerange': '192.0.2.0/24,2001:db8::' }
+
+both(
+  'only ipstrategy believes what an imported proxy says about the client',
+  {
+    static: {
+      entryPoints: { ...ENTRY_POINTS, web: { address: ':80', forwardedHeaders: { trustedIPs: ['127.0.0.9'] } } },
+    },
+    services: {
+      open: {},
+      ...guarded('peer', OFFICE),
+      ...ruled('rule', 'Host(`rule.test`) && ClientIP(`192.0.2.0/24`)'),
+      ...guarded('depth', {
+        ...OFFICE,
+        'ipallowlist.ipstrategy.depth': '2',
+        'ipallowlist.ipstrategy.ipv6subnet': '64',
+      }),
+      ...guarded('pool', { ...OFFICE, 'ipallowlist.ipstrategy.excludedips': '10.0.0.0/8,192.0.2.7' }),
+      ...guarded('rate', {
+        'ratelimit.average': '1',
+        'ratelimit.period': '10h',
+        'ratelimit.sourcecriterion.ipstrategy.depth': '1',
+      }),
+    },
+  },
+  [
+    get('open.test/', 200, via('127.0.0.9', '192.0.2.1', '10.0.0.1')),
+    get('open.test/', 200, { client: '127.0.0.9', headers: { 'x-real-ip': '192.0.2.1' } }),
+    get('https://open.test/', 200, via('127.0.0.9', '192.0.2.1')),
+    get('peer.test/', 403, via('127.0.0.9', '192.0.2.1')),
+    get('rule.test/', 404, via('127.0.0.9', '192.0.2.1')),
+    get('depth.test/', 200, via('127.0.0.9', '192.0.2.1, 10.0.0.1')),
+    get('depth.test/', 200, via('127.0.0.9', '10.0.0.2, 192.0.2.1:4711', '10.0.0.1')),
+    get('depth.test/', 200, via('127.0.0.9', '2001:db8::5, 10.0.0.1')),
+    get('depth.test/', 403, via('127.0.0.9', '192.0.2.1')),
+    get('depth.test/', 403, via('127.0.0.9', '192.0.2.1,", 10.0.0.2, 10.0.0.1')),
+    get('depth.test/', 403, via('127.0.0.9', '192.0.2.1x, 10.0.0.1')),
+    get('depth.test/', 403, via('127.0.0.1', '192.0.2.1, 10.0.0.1')),
+    get('pool.test/', 200, via('127.0.0.9', '192.0.2.1, 10.0.0.2, 10.0.0.1')),
+    get('pool.test/', 403, via('127.0.0.9', '192.0.2.1, 198.51.100.1, 10.0.0.1')),
+    get('pool.test/', 403, via('127.0.0.9', '192.0.2.7')),
+    get('rate.test/', 200, via('127.0.0.9', '192.0.2.1')),
+    get('rate.test/', 200, via('127.0.0.9', '192.0.2.1, 192.0.2.2')),
   ],
 )
 

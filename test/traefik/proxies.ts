@@ -52,16 +52,17 @@ execFileSync('mount', ['--bind', file('hosts'), '/etc/hosts'])
 
 /** The name of a server outside the cluster. */
 export const OUTSIDE = 'outside.test'
-const ENTRY_POINTS = { web: { address: ':80' }, websecure: { address: ':443', http: { tls: {} } } }
+export const ENTRY_POINTS = { web: { address: ':80' }, websecure: { address: ':443', http: { tls: {} } } }
 
 /** Runs the visits against both proxies. */
 export async function withBoth<T>(
   setUp: SetUp,
   visits: (send: Send) => Promise<T>,
 ): Promise<{ traefik: T; essaim: T }> {
-  const services = Object.entries({ ...setUp.services, ready: { 'routers.ready.priority': '100000' } }).map(
-    ([name, labels], at) => routed(name, labels, { addresses: [`127.0.1.${at + 1}`] }),
-  )
+  const services = Object.entries({
+    ...setUp.services,
+    ready: { 'routers.ready.priority': '100000', 'routers.ready.tls': 'true' },
+  }).map(([name, labels], at) => routed(name, labels, { addresses: [`127.0.1.${at + 1}`] }))
   const hosts = services.map(({ name, addresses }) => `${addresses.join()} ${name}\n`)
   writeFileSync(file('hosts'), `127.0.0.1 localhost\n127.0.2.1 ${OUTSIDE}\n${hosts.join('')}`)
   const providers = { docker: { endpoint: `unix://${file('docker.sock')}` }, file: { filename: file('dynamic.yml') } }

@@ -1,6 +1,7 @@
 /** The sections of HAProxy's configuration that accept requests and choose their backend. */
 import { WEBHOOK_PATH } from '../../api-types/swarm.ts'
 import type { Scheme } from '../routes/index.ts'
+import { forwardingHeaders, type TrustedProxies } from './clients.ts'
 import {
   ambiguityRules,
   HAS_HTTPS,
@@ -15,11 +16,10 @@ import { redirect, urlWith } from './middlewares.ts'
 import { IS_PLAIN_PATH, READ_LOOSELY, READ_TARGET } from './readings.ts'
 import { matches, socketFile, word } from './syntax.ts'
 
-export interface Listeners {
+export interface Listeners extends TrustedProxies {
   /** 0 if the proxy must not listen for the scheme. */
   readonly ports: Readonly<Record<Scheme, number>>
   readonly hasIpv6: boolean
-  readonly trustedProxies: readonly string[]
   readonly redirectsToHttps: boolean
   readonly dashboardDomain?: string | undefined
 }
@@ -100,7 +100,7 @@ function frontendRules(scheme: Scheme, listeners: Listeners, routes: readonly Pl
     ...READ_TARGET,
     // A client could send `Connection: X-Forwarded-For`. A task that is itself a proxy would then remove that header.
     'http-request del-header connection',
-    ...forwardingHeaders(scheme, listeners),
+    ...forwardingHeaders(scheme, listeners.ports[scheme], listeners),
     ...matchingRules(routes, scheme),
     ...(scheme === 'http' ? redirectCertified(listeners) : []),
     ...(hasCapitals(routes) ? [] : [`http-request allow if ${IS_ORDINARY}`]),
@@ -133,6 +133,8 @@ function dashboardBackend({ dashboardDomain, ports }: Listeners): readonly strin
     'http-request set-log-level silent',
     ...redirect(urlWith('https', ports.https || undefined), false, '!{ req.hdr(x-forwarded-proto) -m str https }'),
     `http-error status 503 content-type text/plain string ${word(NO_DASHBOARD)}`,
+    // The audit log must not get an address that an imported proxy has passed on.
+    'http-request set-header x-real-ip %ci',
     'retries 0',
     `server essaimd unix@${DASHBOARD_SOCKET} maxconn 512`,
   ]
@@ -156,27 +158,6 @@ function redirectCertified({ redirectsToHttps, ports }: Listeners): readonly str
     isCertified(`^,${CERTIFIED}`),
     isCertified(`"^[^.]*",${CERTIFIED}*`),
     ...redirect(urlWith('https', ports.https), false, conditions.join(' ')),
-  ]
-}
-
-/** Returns rules that replace the client's `X-Forwarded-*` headers, unless the client is a trusted proxy. */
-function forwardingHeaders(scheme: Scheme, { ports, trustedProxies }: Listeners): readonly string[] {
-  // CGI and PHP do not tell "-" from "_".
-  const claims = ['x-forwarded -m beg', 'x_forwarded -m beg', 'x_real -m beg', 'x-real_ip', 'forwarded'].map(
-    (name) => `http-request del-header ${name}`,
-  )
-  const peer = '%[var(sess.peer)]'
-  const facts = Object.entries({ host: '%[req.fhdr(host)]', for: peer, proto: scheme, port: ports[scheme] }).map(
-    ([name, value]) => ({ name, rule: `http-request add-header x-forwarded-${name} ${value}` }),
-  )
-  if (trustedProxies.length === 0)
-    return [...claims, `http-request set-header x-real-ip ${peer}`, ...facts.map(({ rule }) => rule)]
-  return [
-    ...trustedProxies.map((range) => `acl trusted src ${word(range)}`),
-    ...claims.map((rule) => `${rule} unless trusted`),
-    'http-request set-src req.hdr_ip(x-forwarded-for,-1) if trusted',
-    ...facts.map(({ name, rule }) => `${rule} unless { req.fhdr(x-forwarded-${name}) -m found }`),
-    'http-request set-header x-real-ip %ci',
   ]
 }
 

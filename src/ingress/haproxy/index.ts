@@ -15,6 +15,7 @@ import type { Clock } from '../../base/clock.ts'
 import { messageOf, unavailable } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { Route, Scheme } from '../routes/index.ts'
+import type { TrustedProxies } from './clients.ts'
 import { DASHBOARD_SOCKET, WEBHOOK_SOCKET } from './frontends.ts'
 import { Launcher, type MemoryFolders } from './launcher.ts'
 import { listEntry, formatPem, planChange, planStart } from './layout.ts'
@@ -30,6 +31,7 @@ export type { LoggedRequest, RouteLoad } from './process.ts'
 
 export interface ProxyState {
   readonly listeners: HttpListeners
+  readonly importedProxies: TrustedProxies['importedProxies']
   readonly routes: readonly Pick<WantedRoute, 'route' | 'servers'>[]
   readonly certificates: readonly HttpCertificate[]
   readonly challenges: readonly HttpChallenge[]
@@ -191,8 +193,8 @@ export class Haproxy {
     )
   }
 
-  #wanted({ listeners, routes, certificates, challenges }: ProxyState): Wanted {
-    const { httpPort, httpsPort, trustedProxies, redirectsToHttps, dashboardDomain } = listeners
+  #wanted({ listeners, importedProxies, routes, certificates, challenges }: ProxyState): Wanted {
+    const { httpPort, httpsPort, trustedProxies, onlyImported, redirectsToHttps, dashboardDomain } = listeners
     for (const port of this.busyPorts) if (port !== httpPort && port !== httpsPort) this.busyPorts.delete(port)
     const usable = (port: number): number => (this.busyPorts.has(port) ? 0 : port)
     const ports = { http: usable(httpPort), https: usable(httpsPort) }
@@ -200,7 +202,8 @@ export class Haproxy {
     return {
       listeners: {
         ports,
-        trustedProxies,
+        trustedProxies: trustedProxies.filter((range) => onlyImported?.ranges.includes(range) !== true),
+        importedProxies,
         redirectsToHttps,
         dashboardDomain,
         hasIpv6: existsSync('/proc/net/if_inet6'),

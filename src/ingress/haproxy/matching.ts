@@ -12,7 +12,7 @@
  * The path is the decoded one (readings.ts). The value is the backend and the route's priority. All other rules become conditions in the configuration. They
  * replace the result of the table if their priority is higher.
  */
-import { isExactHost, isGuard, isPlainTerm, mayRedirect, PRIORITY_LIMIT } from '../routes/index.ts'
+import { isExactHost, isGuarded, isPlainTerm, mayRedirect, PRIORITY_LIMIT } from '../routes/index.ts'
 import type { Condition, Route, Router, Scheme, Term } from '../routes/index.ts'
 import { DECODED, IS_ODD_PATH, LOOSE, loosen, RARE, REFUSE, type PathReading } from './readings.ts'
 import { bounded, fingerprint, matches } from './syntax.ts'
@@ -71,7 +71,7 @@ export const HAS_HTTPS = ':https'
 
 /** Returns `<backend>:<priority>`, then maybe `GUARDED` and `HAS_HTTPS`, and last the route's internal name if its requests may wait. */
 function valueOf({ route, backend }: PlacedRoute): string {
-  const guarded = route.problem !== '' || route.middlewares.some(isGuard) ? GUARDED : ''
+  const guarded = isGuarded(route) ? GUARDED : ''
   return `${backend}:${route.router.priority}${guarded}${mayRedirect(route) ? HAS_HTTPS : ''}${waitsForTasks(route) ? `:${fingerprint(route.id)}` : ''}`
 }
 
@@ -150,16 +150,16 @@ export const hasCapitals = (routes: readonly PlacedRoute[]): boolean =>
  * would pass an open router, and reach `/admin` without its password. They follow `matchingRules` and `READ_LOOSELY`.
  */
 export function ambiguityRules(routes: readonly PlacedRoute[], scheme: Scheme): readonly string[] {
-  const isGuarded = ({ result }: PathReading): string => `{ var(${result}) -m sub ${GUARDED} }`
+  const leadsToGuard = ({ result }: PathReading): string => `{ var(${result}) -m sub ${GUARDED} }`
   const differs = ({ result }: PathReading): string => `{ var(${DECODED.result}),strcmp(${result}) -m bool }`
   return [
     ...readingRules(routes, scheme, LOOSE),
     // Capitals are common: `/API_design` may be a page beside the service for `/api`. So they count only near a guard.
-    `${REFUSE} if ${differs(LOOSE)} ${isGuarded(LOOSE)}`,
+    `${REFUSE} if ${differs(LOOSE)} ${leadsToGuard(LOOSE)}`,
     `${REFUSE} if ${differs(LOOSE)} ${IS_ODD_PATH}`,
     `http-request allow unless { var(${RARE.path}) -m found }`,
     ...readingRules(routes, scheme, RARE),
-    `${REFUSE} if ${differs(RARE)} ${isGuarded(RARE)}`,
+    `${REFUSE} if ${differs(RARE)} ${leadsToGuard(RARE)}`,
   ]
 }
 

@@ -1,5 +1,6 @@
 /** Translates middlewares to the rules of an HAProxy backend. */
 import { escapePattern, isLimit, type Headers, type LimitKey, type Middleware } from '../routes/index.ts'
+import { findClient } from './clients.ts'
 import { answerRefusal, errorPage, pageAction, refuse } from './error-pages.ts'
 import { ROUTED_HOST } from './matching.ts'
 import { NORMAL_PATH, NORMALISE, REFUSE_DOT_DOT } from './readings.ts'
@@ -198,8 +199,12 @@ function forwardAuth(login: Of<'forwardAuth'>, { variable, pages }: Place): Rule
  */
 function track(key: LimitKey, variable: string, counter: number, table: string): readonly string[] {
   const value = key.subject === 'header' ? `req.fhdr(${key.name},1)` : { client: 'src', host: ROUTED_HOST }[key.subject]
+  const named = `${variable}_client`
+  const set = `http-request set-var-fmt(${variable}) %[be_id]:${counter}:`
+  const strategy = key.subject === 'client' ? key.strategy : undefined
   return [
-    `http-request set-var-fmt(${variable}) %[be_id]:${counter}:%[${value}]`,
+    `${set}%[${value}]`,
+    ...(strategy === undefined ? [] : [...findClient(strategy, named), `${set}%[var(${named})] if ${isSet(named)}`]),
     `http-request track-sc${counter} var(${variable}),sha1 table ${table}`,
   ]
 }
@@ -232,9 +237,14 @@ function openLimit({ requests, key }: Of<'openLimit'>, place: Place): Rules {
   }
 }
 
-function allowClients({ ranges }: Of<'allowClients'>, acl: string, place: Place): Rules {
+function allowClients({ ranges, strategy }: Of<'allowClients'>, acl: string, place: Place): Rules {
+  const client = strategy === undefined ? 'src' : `var(${place.variable}) -m ip`
   return {
-    request: [...ranges.map((range) => `acl ${acl} src ${word(range)}`), ...refuse(place, 403, 'deny', `!${acl}`)],
+    request: [
+      ...(strategy === undefined ? [] : findClient(strategy, place.variable)),
+      ...ranges.map((range) => `acl ${acl} ${client} ${word(range)}`),
+      ...refuse(place, 403, 'deny', `!${acl}`),
+    ],
   }
 }
 

@@ -56,6 +56,11 @@ core.register_action("read_parameter", { "http-req" }, function(txn, wanted)
   txn:set_var("txn.is_clear", true)
 end, 1)
 
+core.register_action("join_hops", { "http-req" }, function(txn, variable)
+  local lines = txn.http:req_get_headers()["x-forwarded-for"]
+  txn:set_var(variable, table.concat(lines, ", ", 0, #lines))
+end, 1)
+
 core.register_action("bad_gateway", { "tcp-res" }, function(txn)
   txn:done(txn:reply({ status = 502, headers = { ["content-type"] = { "text/plain" } }, body = "Bad Gateway\n" }))
 end)
@@ -130,6 +135,18 @@ end
 local accepted = {} -- hash -> SHA-256 of hash and password
 local next_check_ms = 0
 
+-- Routes take turns, so that guesses on one do not lock the users of another out.
+local turns = {} -- backend id -> { the number of its last check, when a request last asked for one }
+local checks = 0
+
+local function has_turn(backend)
+  local own, now = turns[backend], now_ms()
+  for _, other in pairs(turns) do
+    if other.check < own.check and math.abs(now - other.asked_ms) < 100 then return false end
+  end
+  return true
+end
+
 local function check_cost_ms(hash)
   local bcrypt_cost = hash:match("^%$2.%$(%d+)")
   return bcrypt_cost and (1 << tonumber(bcrypt_cost)) // 16 or 5
@@ -139,16 +156,23 @@ core.register_action("check_password", { "http-req" }, function(txn, userlist)
   local hash, password = txn:get_var("txn.hash"), txn.sf:http_auth_pass()
   if #password > 255 then return end -- The limit of htpasswd.
   local digest = txn.c:digest(hash .. password, "sha256")
-  for _ = 1, 100 do
+  local backend, waited_ms = txn.f:be_id(), 0
+  turns[backend] = turns[backend] or { check = 0, asked_ms = 0 }
+  while waited_ms < 5000 do
     if accepted[hash] == digest then return txn:set_var("txn.login", "valid") end
+    turns[backend].asked_ms = now_ms()
     local pause_ms = next_check_ms - now_ms()
     -- A pause above five seconds means that the clock was set back.
-    if pause_ms <= 0 or pause_ms > 5000 then
+    if (pause_ms <= 0 or pause_ms > 5000) and has_turn(backend) then
+      checks = checks + 1
+      turns[backend] = { check = checks, asked_ms = 0 }
       next_check_ms = now_ms() + 5 * check_cost_ms(hash)
       if not is_password(txn, password, hash, userlist) then return end
       accepted[hash] = digest
     else
-      core.msleep(math.min(pause_ms, 50))
+      pause_ms = math.max(10, math.min(pause_ms, 50))
+      core.msleep(pause_ms)
+      waited_ms = waited_ms + pause_ms
     end
   end
   txn:set_var("txn.login", "busy")

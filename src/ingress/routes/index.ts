@@ -12,8 +12,19 @@ export { isAddressRange, type Labels } from './label-tree.ts'
 export { certificateRequests, parseRoutes, PRIORITY_LIMIT, routeLabels, wantsRoutes } from './labels.ts'
 export type { Declarations, Router } from './labels.ts'
 export { linkRoutes, mayRedirect, warningsOf, type Route, type RouteSource } from './link.ts'
-export { isGuard, isLimit, parseUser, type Headers, type LimitKey, type Middleware, type User } from './middlewares.ts'
+export { isLimit, parseUser } from './middlewares.ts'
+export type { ClientStrategy, Headers, LimitKey, Middleware, User } from './middlewares.ts'
 export { escapePattern } from './pattern.ts'
-export { hostsOf, isExactHost, isPlainTerm, KEPT_ESCAPES, parseRule, type Condition, type Term } from './rule.ts'
-export { storedName, type Scheme, type TraefikSettings } from './settings.ts'
+export { isGuarded } from './plain-routers.ts'
+export {
+  hostOf,
+  hostsOf,
+  isExactHost,
+  isPlainTerm,
+  KEPT_ESCAPES,
+  parseRule,
+  type Condition,
+  type Term,
+} from './rule.ts'
+export { storedName, trustedBy, type Scheme, type TraefikSettings } from './settings.ts'
 export { CONFINED_LABEL, settingsOf, sourcesOfServices } from './sources.ts'

@@ -18,6 +18,10 @@ export interface Router {
   /** The highest priority wins. The default is the length of the rule in bytes. */
   readonly priority: number
   readonly schemes: readonly Scheme[]
+  /** Whether the router or the entry point for HTTPS has `tls`. Undefined if only Traefik's files could tell. */
+  readonly usesTls: boolean | undefined
+  /** For a router that names only HTTP: what the entry points add if it must guard HTTPS too (plain-routers.ts). */
+  readonly overHttps?: EntrySteps
   /** The names of each certificate that the router needs. */
   readonly certificates: readonly (readonly string[])[]
   /** The middlewares of the entry point, which see a request first. */
@@ -28,6 +32,8 @@ export interface Router {
   /** Why the router refuses the requests that it matches. '' if it works. */
   readonly problem: string
 }
+
+type EntrySteps = Pick<Router, 'entryMiddlewares' | 'problem'>
 
 export interface Declarations {
   readonly routers: readonly Router[]
@@ -230,7 +236,9 @@ class LabelReader {
     const priority = orElse(NaN, () => labels.integer('priority', -PRIORITY_LIMIT, PRIORITY_LIMIT) || byteLength(rule))
     // Read the label only so that it causes no warning. The cluster's certificate authority replaces every resolver.
     orElse('', () => labels.text('tls.certresolver'))
+    const { https } = this.#settings.entryPoints
     const details = {
+      usesTls: orElse(true, () => labels.isOn('tls')) || ('problem' in https ? undefined : https.usesTls),
       certificates: orElse([], () => (schemes.includes('https') ? readCertificates(labels.below('tls'), terms) : [])),
       tlsOptions: orElse('', () => labels.text('tls.options') ?? ''),
       middlewares: orElse([], () => labels.list((isMisspelled('middlewares') && unknown) || 'middlewares')),
@@ -255,15 +263,13 @@ class LabelReader {
   }
 
   /** Adds what the entry points do. If they differ in that, the router becomes two: one for each scheme. */
-  #onEntryPoints({ tlsOptions, ...router }: DeclaredRouter): readonly Router[] {
+  #onEntryPoints(declared: DeclaredRouter): readonly Router[] {
+    const { tlsOptions: _, ...own } = declared
+    const router = own.schemes.join() === 'http' ? { ...own, overHttps: this.#entrySteps(declared, 'https') } : own
     const guards = router.schemes.flatMap((scheme) => {
       const entry = this.#settings.entryPoints[scheme]
-      if ('problem' in entry) return { scheme, entryMiddlewares: [], problem: entry.problem }
       // A plain request that only an HTTPS router matches is redirected.
-      if (entry.redirects) return []
-      const problem =
-        router.problem || (scheme === 'https' ? tlsProblem(this.#settings, tlsOptions || entry.tlsOptions) : '')
-      return { scheme, entryMiddlewares: entry.middlewares, problem }
+      return 'redirects' in entry && entry.redirects ? [] : { scheme, ...this.#entrySteps(declared, scheme) }
     })
     const groups = [...Map.groupBy(guards, (guard) => [guard.problem, ...guard.entryMiddlewares].join()).values()]
     if (groups.length === 0) return [{ ...router, schemes: [], entryMiddlewares: [] }]
@@ -278,6 +284,17 @@ class LabelReader {
         problem: group[0]?.problem ?? '',
       }
     })
+  }
+
+  #entrySteps({ schemes, usesTls, tlsOptions, problem }: DeclaredRouter, scheme: Scheme): EntrySteps {
+    const { [scheme]: entry, http } = this.#settings.entryPoints
+    if ('problem' in entry) return { entryMiddlewares: [], problem: entry.problem }
+    if (scheme === 'http') return { entryMiddlewares: entry.middlewares, problem }
+    const own = problem || tlsProblem(this.#settings, tlsOptions || entry.tlsOptions)
+    if (usesTls !== false || !schemes.includes('http')) return { entryMiddlewares: entry.middlewares, problem: own }
+    // Traefik serves this router only behind the middlewares of the entry point for HTTP.
+    if ('problem' in http) return { entryMiddlewares: [], problem: http.problem }
+    return { entryMiddlewares: [...new Set([...http.middlewares, ...entry.middlewares])], problem: own }
   }
 
   /** A router on an unknown entry point gets no requests: that entry point may have been a private one. */

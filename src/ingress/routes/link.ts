@@ -9,7 +9,8 @@ import { TO_TASKS, type Balancer } from './balancers.ts'
 import { isSameStack, membersNamed, type StackMember } from './hosts.ts'
 import { badLabel, type Invalid } from './label-tree.ts'
 import type { Declarations, Router } from './labels.ts'
-import { isGuard, isLimit, parseUser, type Middleware } from './middlewares.ts'
+import { isLimit, parseUser, type Middleware } from './middlewares.ts'
+import { guardHttps, isGuarded } from './plain-routers.ts'
 import { hostsOf, isExactHost } from './rule.ts'
 import { storedName } from './settings.ts'
 import { MiddlewareBudget } from './sizes.ts'
@@ -56,7 +57,8 @@ export function linkRoutes(sources: readonly RouteSource[]): readonly Route[] {
     a.kind === b.kind ? a.name < b.name : KINDS.indexOf(a.kind) < KINDS.indexOf(b.kind)
   const ordered = sources.toSorted((a, b) => (isBefore(a, b) ? -1 : 1))
   const linker = new Linker(ordered)
-  const routes = ordered.flatMap((source) => linker.routes(source))
+  const declared = ordered.flatMap((source) => linker.routes(source))
+  const routes = guardHttps(declared, linker.copiesForHttps)
   const byRule = Map.groupBy(routes, ({ router }) => `${router.name} ${router.rule}`)
   return [...byRule.values().flatMap(mergeReplicas), ...linker.internalRoutes.values()]
 }
@@ -150,6 +152,8 @@ class Namespace<T extends object> {
 class Linker {
   /** These routes match no request. The proxy uses them to fetch error pages and to call login services. */
   readonly internalRoutes = new Map<string, Route>()
+  /** See `guardHttps`. */
+  readonly copiesForHttps: Route[] = []
   readonly #sources: readonly RouteSource[]
   readonly #imported: RouteSource | undefined
   readonly #balancers
@@ -169,17 +173,23 @@ class Linker {
     const { routers, unreadable } = source.declarations
     this.#budget = new MiddlewareBudget(source.kind)
     const lostGuards = unreadable.filter((router) => this.#mayGuard(source, router))
-    return routers.map((router) => {
+    const routes = routers.map((router) => {
       const guard = lostGuards.find((each) => mayCover(each, router))
       if (guard === undefined || router.problem !== '') return this.#route(source, router)
       const problem = `it would get the requests of the protected router ${guard.name}, whose rule is invalid`
       return this.#route(source, { ...router, problem })
     })
+    for (const { router, problem } of routes.filter(isGuarded)) {
+      const { overHttps, name } = router
+      if (overHttps === undefined) continue
+      const copy = { ...router, ...overHttps, name: `${name}.https`, problem: problem || overHttps.problem }
+      this.copiesForHttps.push(this.#route(source, { ...copy, schemes: ['https'] }))
+    }
+    return routes
   }
 
   #mayGuard(source: RouteSource, router: Router): boolean {
-    const { problem, middlewares } = this.#route(source, { ...router, problem: '', balancer: 'noop@internal' })
-    return problem !== '' || middlewares.some(isGuard)
+    return isGuarded(this.#route(source, { ...router, problem: '', balancer: 'noop@internal' }))
   }
 
   #route(source: RouteSource, router: Router): Route {
@@ -293,6 +303,7 @@ const MATCHES_NOTHING: Omit<Router, 'name'> = {
   terms: [],
   priority: 0,
   schemes: [],
+  usesTls: undefined,
   certificates: [],
   entryMiddlewares: [],
   middlewares: [],

@@ -16,7 +16,20 @@ export interface User {
 }
 
 /** Requests with the same value share a limit. */
-export type LimitKey = { readonly subject: 'client' | 'host' } | { readonly subject: 'header'; readonly name: string }
+export type LimitKey =
+  | { readonly subject: 'host' }
+  | { readonly subject: 'client'; readonly strategy?: ClientStrategy | undefined }
+  | { readonly subject: 'header'; readonly name: string }
+
+/** Traefik's `ipstrategy`: which address in a trusted proxy's `X-Forwarded-For` counts as the client. */
+export interface ClientStrategy {
+  /** The position from the right, starting at 1. With 0, `excluded` decides. */
+  readonly depth: number
+  /** The last address outside these ranges counts. Without any, the header is not read. */
+  readonly excluded: readonly string[]
+  /** Only this many bits of an IPv6 address count. */
+  readonly ipv6Bits: number
+}
 
 export type Middleware =
   | { readonly kind: 'headers'; readonly request: Headers; readonly response: Headers }
@@ -50,7 +63,11 @@ export type Middleware =
       /** Whether the login service gets the `X-Forwarded-*` headers of a trusted proxy as they are. */
       readonly trustsHeaders: boolean
     }
-  | { readonly kind: 'allowClients'; readonly ranges: readonly string[] }
+  | {
+      readonly kind: 'allowClients'
+      readonly ranges: readonly string[]
+      readonly strategy?: ClientStrategy | undefined
+    }
   | { readonly kind: 'allowHosts'; readonly hosts: readonly string[] }
   /** 0 means no limit. */
   | { readonly kind: 'bodyLimit'; readonly requestBytes: number; readonly responseBytes: number }
@@ -212,9 +229,22 @@ function allowClients(labels: LabelTree): readonly Middleware[] {
   const ranges = labels.list('sourcerange')
   if (ranges.length === 0 || !ranges.every(isAddressRange))
     throw labels.invalid('sourcerange', 'must be IP addresses or subnets, separated by commas')
-  if (labels.isOn('ipstrategy'))
-    throw labels.invalid('ipstrategy', 'is not supported; use "essaim http enable --trusted-proxy" instead')
-  return [{ kind: 'allowClients', ranges }]
+  return [{ kind: 'allowClients', ranges, strategy: clientStrategy(labels) }]
+}
+
+function clientStrategy(parent: LabelTree): ClientStrategy | undefined {
+  if (!parent.isOn('ipstrategy')) return undefined
+  const labels = parent.below('ipstrategy')
+  const options = ['depth', 'excludedips', 'ipv6subnet']
+  // Without its option, the middleware would check the address of the proxy, which is often allowed.
+  const unknown = labels.names().find((name) => !options.includes(name.replace(/\[\d+\]$/, '')))
+  if (unknown !== undefined) throw labels.invalid(unknown, `is not one of ${options.join(', ')}`)
+  const [depth = 0, ranges] = [labels.integer('depth', 0, 1_000), labels.list('excludedips')]
+  if (!ranges.every(isAddressRange))
+    throw labels.invalid('excludedips', 'must be IP addresses or subnets, separated by commas')
+  const excluded = depth > 0 ? [] : ranges
+  const bits = labels.integer('ipv6subnet', 1, 128) ?? 128
+  return { depth, excluded, ipv6Bits: excluded.length > 0 ? 128 : bits }
 }
 
 /**
@@ -236,8 +266,8 @@ function limitKey(labels: LabelTree, usual: 'client' | 'host'): LimitKey {
   const name = labels.token('sourcecriterion.requestheadername')
   if (name !== undefined) return { subject: 'header', name }
   if (labels.flag('sourcecriterion.requesthost')) return { subject: 'host' }
-  // The options of `ipstrategy` have no effect and cause warnings. `--trusted-proxy` decides who the client is.
-  return { subject: labels.isOn('sourcecriterion.ipstrategy') ? 'client' : usual }
+  const strategy = clientStrategy(labels.below('sourcecriterion'))
+  return strategy === undefined ? { subject: usual } : { subject: 'client', strategy }
 }
 
 function forwardAuth(labels: LabelTree): readonly Middleware[] {

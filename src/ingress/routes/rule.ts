@@ -54,6 +54,13 @@ export function certifiedHosts(terms: readonly Term[]): readonly string[] {
 export const isExactHost = ({ subject, test, negated }: Condition): boolean =>
   subject === 'host' && test === 'equals' && !negated
 
+/** Returns the host, or the wildcard, to which a term is limited. */
+export const hostOf = (term: Term): string | undefined =>
+  term.find(isExactHost)?.value ?? term.find(({ wildcard, negated }) => wildcard !== undefined && !negated)?.wildcard
+
+/** Returns the wildcard that matches a host: `*.example.org` for `shop.example.org`. */
+export const wildcardFor = (host: string): string => host.replace(/^[^.]*/, '*')
+
 /** A path in lower case that every application reads alike. */
 const PLAIN_PATH = /^(?!.*\/(\/|\.(\/|$)))[a-z\d/._~!$&()*+,=:@-]+$/
 

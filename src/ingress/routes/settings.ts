@@ -17,6 +17,9 @@ export interface EntryPoint {
   readonly middlewares: readonly string[]
   /** Name of the TLS options, or ''. */
   readonly tlsOptions: string
+  /** Undefined if the entry point was not imported. */
+  readonly usesTls: boolean | undefined
+  /** Their `X-Forwarded-*` headers are kept. Unlike with `--trusted-proxy`, they still count as the client. */
   readonly trustedProxies: readonly string[]
   /** Whether it answers every request with a redirect to HTTPS. */
   readonly redirects: boolean
@@ -52,7 +55,7 @@ const USUAL_NAMES: Readonly<Record<Scheme, readonly string[]>> = {
   https: ['https', 'websecure', 'web-secure', 'web-secured', 'secure'],
 }
 
-const PLAIN: EntryPoint = { middlewares: [], tlsOptions: '', trustedProxies: [], redirects: false }
+const PLAIN: EntryPoint = { middlewares: [], tlsOptions: '', usesTls: undefined, trustedProxies: [], redirects: false }
 
 /** Reads the keys below `traefik.`. Never throws. Without keys, it returns the defaults. */
 export function readSettings(traefik: LabelTree): TraefikSettings {
@@ -165,15 +168,22 @@ function readEntryPoint(
     if (!trusted.every(isAddressRange))
       throw labels.invalid('forwardedheaders.trustedips', 'must be IP addresses or subnets')
     const redirects = scheme === 'http' && readRedirect(labels.below('http.redirections.entrypoint'))
-    // Read these keys only so that they cause no warning. HTTPS always uses TLS, and the cluster's authority.
-    if (scheme === 'https') for (const key of ['http.tls', 'http.tls.certresolver']) labels.text(key)
+    // Read this key only so that it causes no warning. All certificates come from the cluster's authority.
+    if (scheme === 'https') labels.text('http.tls.certresolver')
     return {
       middlewares: [...sum.middlewares, ...labels.list('http.middlewares')],
       tlsOptions: labels.text('http.tls.options') ?? sum.tlsOptions,
+      usesTls: scheme === 'https' && labels.isOn('http.tls') && sum.usesTls !== false,
       trustedProxies: [...sum.trustedProxies, ...trusted],
       redirects: sum.redirects || redirects,
     }
   }, PLAIN)
+}
+
+/** Returns the subnets whose `X-Forwarded-*` headers the entry point keeps. */
+export function trustedBy({ entryPoints }: TraefikSettings, scheme: Scheme): readonly string[] {
+  const entry = entryPoints[scheme]
+  return 'problem' in entry ? [] : entry.trustedProxies
 }
 
 function readRedirect(labels: LabelTree): boolean {

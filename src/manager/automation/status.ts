@@ -29,15 +29,20 @@ export function withStatuses(service: Service, nowMs: number): Service {
 
 /**
  * Restores the stored number of replicas in an update's spec. Clients see the autoscaler's number in the spec and send
- * it back, which must not count as a change by the user.
+ * it back, which must not count as a change by the user. A sleeping service whose scaling labels are removed gets its
+ * own number too, and at least 1: nothing would wake it again.
  */
 export function withOwnReplicas(spec: ServiceSpec, current: Service): ServiceSpec {
-  const isEcho = parsePolicies(spec).scale !== undefined && replicasOf(spec) === current.scaling?.replicas
-  return isEcho ? { ...spec, mode: current.spec?.mode } : spec
+  if (current.scaling?.replicas !== replicasOf(spec)) return spec
+  if (parsePolicies(spec).scale !== undefined) return { ...spec, mode: current.spec?.mode }
+  if (replicasOf(spec) > 0 || spec.mode?.mode?.$case !== 'replicated') return spec
+  return { ...spec, mode: { mode: { $case: 'replicated', value: { replicas: replicasOf(current.spec) || 1 } } } }
 }
 
-/** Returns a warning if an update tries to scale an autoscaled service. */
+/** Returns a warning if an update tries to scale an autoscaled service, or ends the sleep of one. */
 export function ignoredReplicas(before: Service, { spec }: Service): readonly string[] {
+  if (before.scaling?.replicas === 0 && !parsePolicies(spec).scale)
+    return [`the service was asleep and is no longer autoscaled, so its number of replicas is now ${replicasOf(spec)}`]
   if (!before.scaling || !parsePolicies(spec).scale || replicasOf(spec) === replicasOf(before.spec)) return []
   return ['the number of replicas is ignored, because the service is autoscaled; set essaim.scale.min or .max']
 }

@@ -95,6 +95,8 @@ test('only a trusted proxy can set X-Forwarded headers', async () => {
     assert.deepEqual(await seen('127.0.0.9'), ['127.0.0.9', 'http', '127.0.0.9', undefined, undefined, 'app.test'])
   }
   assert.deepEqual(await seen('127.0.0.8'), ['192.0.2.1', 'https', '192.0.2.1', 'x', '192.0.2.3', 'app.test'])
+  const hidden = { headers: { 'x-forwarded-for': '192.0.2.1 ", 192.0.2.9' }, localAddress: '127.0.0.8' }
+  assert.equal((await received('http://app.test/', hidden)).headers['x-real-ip'], '192.0.2.9')
   assert.equal((await received('http://app.test/', { host: '::1' })).headers['x-real-ip'], '::1')
 })
 
@@ -126,6 +128,23 @@ test('basic authentication accepts every hash of htpasswd, and no other password
       assert.equal(await statusOf('http://app.test/', { auth: `${user}:${wrong}` }), 401)
   }
   assert.equal(await statusOf('http://app.test/', { auth: `nobody:${password}` }), 401)
+})
+
+test('guesses on one route do not lock out the first login on another', async () => {
+  const slow = execFileSync('perl', [
+    '-e',
+    'print crypt(shift, shift)',
+    'secret',
+    `$2y$10$${'e'.repeat(22)}`,
+  ]).toString()
+  const guarded = (name: string, password: string) =>
+    routed(name, { [`routers.${name}.middlewares`]: name, [`middlewares.${name}.basicauth.users`]: `ann:${password}` })
+  const others = ['one', 'two', 'three']
+  await node.serve([guarded('app', slow), ...others.map((name) => guarded(name, crypt('-apr1', name)))])
+  const guesses = Array.from({ length: 100 }, (_, at) => statusOf('http://app.test/', { auth: `ann:${at}` }))
+  await Promise.race(guesses)
+  for (const name of others) assert.equal(await statusOf(`http://${name}.test/`, { auth: `ann:${name}` }), 200)
+  assert.deepEqual(new Set(await Promise.all(guesses)), new Set([401, 429]))
 })
 
 /** Starts a login service that lets Ann in, and sends all others to its form. Returns the questions that it gets. */

@@ -259,3 +259,20 @@ test('labels that choose a network or one of several Traefiks cause no warning',
   const labels = Object.fromEntries(keys.map((key) => [key, 'public']))
   assert.deepEqual(source('app', { enable: 'true', ...labels }).declarations.warnings, [])
 })
+
+test('without an import, a guard for HTTP also gets HTTPS where a router without tls would pass by it', () => {
+  const schemesOfGuard = (open: Labels, rule = 'Host(`a.test`) && PathPrefix(`/admin`)'): string => {
+    const guard = { rule, entrypoints: 'web', middlewares: 'lan' }
+    const labels = Object.entries({ guard, open: { rule: 'Host(`a.test`)', ...open } }).flatMap(([name, options]) =>
+      Object.entries(options).map(([key, value]) => [`http.routers.${name}.${key}`, value] as const),
+    )
+    const app = source('app', { ...Object.fromEntries(labels), 'http.middlewares.lan.ipallowlist.sourcerange': '::1' })
+    const guards = linkRoutes([app]).filter(({ router }) => router.name.startsWith('guard'))
+    return guards.flatMap(({ router }) => router.schemes).join()
+  }
+  const exposing = [{}, { rule: 'PathPrefix(`/`)' }, { rule: 'Host(`*.test`)' }, { entrypoints: 'websecure' }]
+  for (const open of exposing) assert.equal(schemesOfGuard(open), 'https,http', JSON.stringify(open))
+  const harmless = [{ tls: 'true' }, { rule: 'Host(`b.test`)' }, { rule: 'Path(`/api`)' }, { middlewares: 'lan' }]
+  for (const open of harmless) assert.equal(schemesOfGuard(open), 'http', JSON.stringify(open))
+  assert.equal(schemesOfGuard({ entrypoints: 'websecure' }, 'Host(`a.test`)'), 'http')
+})

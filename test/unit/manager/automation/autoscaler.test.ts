@@ -72,6 +72,14 @@ test('a waiting request starts a task without delay, and an open connection keep
   assert.equal(leader.running.length, 1)
 })
 
+test('a sleeping service starts again when its scaling labels are removed, and the update says so', async () => {
+  const leader = await Leader.with({ ...ROUTE, 'essaim.scale.min': '0', 'essaim.scale.quiet': '10s' }, replicated(2))
+  assert.equal(await under(leader, 0, 20), 0)
+  // Clients send back the number that they have read.
+  assert.match((await leader.update(specOf(ROUTE, replicated(0)))).join(), /was asleep .* is now 2/)
+  assert.equal(await under(leader, 0, 2), 2)
+})
+
 test('a service that no request could start keeps one task', async () => {
   const leader = await Leader.with({ ...BY_REQUESTS, 'essaim.scale.min': '0' }, replicated(0))
   assert.equal(await under(leader, 0, 5), 0)

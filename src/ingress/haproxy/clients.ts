@@ -1,0 +1,72 @@
+/** Decides which `X-Forwarded-*` headers are kept, and which address counts as the client. */
+import type { ClientStrategy, Scheme } from '../routes/index.ts'
+import { isSet, word } from './syntax.ts'
+
+export interface TrustedProxies {
+  /** From `--trusted-proxy`. Such a proxy names the client for all purposes. */
+  readonly trustedProxies: readonly string[]
+  /** From the imported entry points. As in Traefik, only `ipstrategy` believes what they say about the client. */
+  readonly importedProxies: Readonly<Record<Scheme, readonly string[]>>
+}
+
+/** All of a trusted proxy's `X-Forwarded-For`. Not set for other clients. */
+const HOPS = 'txn.hops'
+/** `excludedips` looks at this many addresses. If all are excluded, there is no client. */
+const HOP_LIMIT = 8
+
+/** Removes spaces and a port, and replaces what is no address. HAProxy would read `192.0.2.1x` as one. */
+const TO_ADDRESS = [
+  String.raw`regsub("^\s+|\s+$",,g)`,
+  String.raw`regsub("^([\d.]+\.\d+):\d+$","\\1")`,
+  String.raw`regsub("^(?!(\d+\.){3}\d+$|[\da-f]*:[\da-f:.]+$).+",invalid,i)`,
+].join()
+
+/**
+ * Returns the sample of an address in `HOPS`, counted from the right. HAProxy's own `hdr_ip` would let a
+ * visitor hide the later addresses behind a quote.
+ */
+const hop = (position: number): string => word(`var(${HOPS}),field(-${position},","),${TO_ADDRESS}`)
+
+/** Returns rules that replace the client's `X-Forwarded-*` headers, unless the client is a trusted proxy. */
+export function forwardingHeaders(scheme: Scheme, port: number, proxies: TrustedProxies): readonly string[] {
+  // CGI and PHP do not tell "-" from "_".
+  const claims = ['x-forwarded -m beg', 'x_forwarded -m beg', 'x_real -m beg', 'x-real_ip', 'forwarded'].map(
+    (name) => `http-request del-header ${name}`,
+  )
+  const peer = '%[var(sess.peer)]'
+  const facts = Object.entries({ host: '%[req.fhdr(host)]', for: peer, proto: scheme, port }).map(([name, value]) => ({
+    name,
+    rule: `http-request add-header x-forwarded-${name} ${value}`,
+  }))
+  const trusted = [...proxies.trustedProxies, ...proxies.importedProxies[scheme]]
+  if (trusted.length === 0)
+    return [...claims, `http-request set-header x-real-ip ${peer}`, ...facts.map(({ rule }) => rule)]
+  return [
+    ...trusted.map((range) => `acl trusted src ${word(range)}`),
+    'acl names_client always_false',
+    ...proxies.trustedProxies.map((range) => `acl names_client src ${word(range)}`),
+    ...claims.map((rule) => `${rule} unless trusted`),
+    'http-request del-header x-real-ip if !trusted || names_client',
+    `http-request set-var(${HOPS}) req.fhdr(x-forwarded-for)`,
+    `http-request lua.join_hops ${HOPS} if { req.fhdr_cnt(x-forwarded-for) gt 1 }`,
+    `http-request set-header x-forwarded-for '%[var(${HOPS})], ${peer}' if ${isSet(HOPS)} !names_client`,
+    `http-request set-src ${hop(1)} if names_client`,
+    ...facts.map(({ name, rule }) => `${rule} unless { req.fhdr(x-forwarded-${name}) -m found }`),
+    'http-request set-header x-real-ip %ci unless { req.fhdr(x-real-ip) -m found }',
+  ]
+}
+
+/** Returns rules that set the variable to the client's address. It stays unset if the header does not have one. */
+export function findClient({ depth, excluded, ipv6Bits }: ClientStrategy, variable: string): readonly string[] {
+  const set = `http-request set-var(${variable})`
+  const acl = `excluded_${variable}`
+  const skipExcluded = [
+    ...excluded.map((range) => `acl ${acl} var(${variable}) -m ip ${word(range)}`),
+    ...Array.from({ length: HOP_LIMIT - 1 }, (_, at) => `${set} ${hop(at + 2)} if ${acl}`),
+    `http-request unset-var(${variable}) if ${acl}`,
+  ]
+  return [
+    ...(excluded.length > 0 ? [`${set} ${hop(1)}`, ...skipExcluded] : [`${set} ${depth > 0 ? hop(depth) : 'src'}`]),
+    ...(ipv6Bits < 128 ? [`${set} ${word(`var(${variable}),ipmask(32,${ipv6Bits})`)}`] : []),
+  ]
+}
