@@ -11,7 +11,7 @@ const ALLOWED = {
   'api-types': [],
   'service-spec': ['api-types'],
   access: ['api-types', 'ingress/routes', 'service-spec', 'syntax'],
-  problems: ['api-types'],
+  problems: ['api-types', 'service-spec/databases.ts'],
   alerts: ['api-types', 'peer', 'problems'],
   manager: [
     'access',
@@ -27,7 +27,7 @@ const ALLOWED = {
   overlay: [],
   ingress: ['api-types', 'engine/contract.ts'],
   runtime: ['api-types'],
-  engine: ['runtime', 'overlay', 'api-types'],
+  engine: ['runtime', 'overlay', 'api-types', 'service-spec/databases.ts'],
   worker: ['peer', 'engine', 'api-types', 'ingress/contract.ts', 'overlay/contract.ts', 'runtime', 'service-spec'],
   build: ['engine', 'api-types', 'runtime'],
   plugins: ['engine', 'api-types', 'overlay/contract.ts', 'overlay/ipam', 'runtime'],

@@ -756,6 +756,10 @@ export interface Service {
   readonly changedBy?:
     | string
     | undefined;
+  /** Its tasks shared files before the cluster knew the rule of one server for each database, so they may continue to. */
+  readonly keepsSharing?:
+    | boolean
+    | undefined;
   /** The update to this version of the spec starts new tasks first, although the spec does not say so. A release sets it. */
   readonly startFirstVersion?:
     | number
@@ -975,7 +979,11 @@ export interface ContainerStatus {
   readonly pid: number;
   readonly exitCode: number;
   /** The paths that the image declares as volumes, separated by commas. Without a mount, each gets an anonymous volume. */
-  readonly imageVolumes?: string | undefined;
+  readonly imageVolumes?:
+    | string
+    | undefined;
+  /** The kind of database server that the node has recognised (src/service-spec/databases.ts). */
+  readonly database?: string | undefined;
 }
 
 export interface TaskStatus {
@@ -1047,7 +1055,14 @@ export interface Task {
    */
   readonly exclusive: boolean;
   /** How many of the slot's tasks in a row have lost their node. The count starts again with one that ran for long. */
-  readonly lostNodes?: number | undefined;
+  readonly lostNodes?:
+    | number
+    | undefined;
+  /**
+   * False if the task waits while another database server uses its files. Absent without writable mounts, and in tasks
+   * of earlier versions, which do not wait.
+   */
+  readonly sharesDatabase?: boolean | undefined;
   readonly readyPorts?: ReadyPorts | undefined;
 }
 
@@ -6184,6 +6199,7 @@ function createBaseService(): Service {
     schedule: undefined,
     imageUpdate: undefined,
     changedBy: undefined,
+    keepsSharing: undefined,
     startFirstVersion: undefined,
     awaitsPorts: undefined,
   };
@@ -6229,6 +6245,9 @@ export const Service = {
     }
     if (message.changedBy !== undefined) {
       writer.uint32(242).string(message.changedBy);
+    }
+    if (message.keepsSharing !== undefined) {
+      writer.uint32(400).bool(message.keepsSharing);
     }
     if (message.startFirstVersion !== undefined) {
       writer.uint32(248).int64(message.startFirstVersion);
@@ -6337,6 +6356,13 @@ export const Service = {
 
           message.changedBy = reader.string();
           continue;
+        case 50:
+          if (tag !== 400) {
+            break;
+          }
+
+          message.keepsSharing = reader.bool();
+          continue;
         case 31:
           if (tag !== 248) {
             break;
@@ -6394,6 +6420,7 @@ export const Service = {
       ? ImageUpdateStatus.fromPartial(object.imageUpdate)
       : undefined;
     message.changedBy = object.changedBy ?? undefined;
+    message.keepsSharing = object.keepsSharing ?? undefined;
     message.startFirstVersion = object.startFirstVersion ?? undefined;
     message.awaitsPorts = object.awaitsPorts ?? undefined;
     return message;
@@ -8184,7 +8211,7 @@ export const ImageBuild_BasesEntry = {
 };
 
 function createBaseContainerStatus(): ContainerStatus {
-  return { containerId: "", pid: 0, exitCode: 0, imageVolumes: undefined };
+  return { containerId: "", pid: 0, exitCode: 0, imageVolumes: undefined, database: undefined };
 }
 
 export const ContainerStatus = {
@@ -8200,6 +8227,9 @@ export const ContainerStatus = {
     }
     if (message.imageVolumes !== undefined) {
       writer.uint32(34).string(message.imageVolumes);
+    }
+    if (message.database !== undefined) {
+      writer.uint32(402).string(message.database);
     }
     return writer;
   },
@@ -8239,6 +8269,13 @@ export const ContainerStatus = {
 
           message.imageVolumes = reader.string();
           continue;
+        case 50:
+          if (tag !== 402) {
+            break;
+          }
+
+          message.database = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -8257,6 +8294,7 @@ export const ContainerStatus = {
     message.pid = object.pid ?? 0;
     message.exitCode = object.exitCode ?? 0;
     message.imageVolumes = object.imageVolumes ?? undefined;
+    message.database = object.database ?? undefined;
     return message;
   },
 };
@@ -8565,6 +8603,7 @@ function createBaseTask(): Task {
     volumeIds: [],
     exclusive: false,
     lostNodes: undefined,
+    sharesDatabase: undefined,
     readyPorts: undefined,
   };
 }
@@ -8642,6 +8681,9 @@ export const Task = {
     }
     if (message.lostNodes !== undefined) {
       writer.uint32(240).uint32(message.lostNodes);
+    }
+    if (message.sharesDatabase !== undefined) {
+      writer.uint32(400).bool(message.sharesDatabase);
     }
     if (message.readyPorts !== undefined) {
       ReadyPorts.encode(message.readyPorts, writer.uint32(322).fork()).ldelim();
@@ -8824,6 +8866,13 @@ export const Task = {
 
           message.lostNodes = reader.uint32();
           continue;
+        case 50:
+          if (tag !== 400) {
+            break;
+          }
+
+          message.sharesDatabase = reader.bool();
+          continue;
         case 40:
           if (tag !== 322) {
             break;
@@ -8880,6 +8929,7 @@ export const Task = {
     message.volumeIds = object.volumeIds?.map((e) => e) || [];
     message.exclusive = object.exclusive ?? false;
     message.lostNodes = object.lostNodes ?? undefined;
+    message.sharesDatabase = object.sharesDatabase ?? undefined;
     message.readyPorts = (object.readyPorts !== undefined && object.readyPorts !== null)
       ? ReadyPorts.fromPartial(object.readyPorts)
       : undefined;

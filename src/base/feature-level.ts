@@ -78,6 +78,9 @@ export const SERVICE_VERSIONS_LEVEL = 6
  */
 export const RELEASES_LEVEL = 7
 
+/** Needed for `Task.shares_database`, `Service.keeps_sharing` and `ContainerStatus.database`, which an earlier build drops. */
+export const DATABASES_LEVEL = 7
+
 /**
  * Checks that the cluster supports a feature. Code that sends a request to the leader may have to call this too: a
  * leader with an earlier build does not know the feature, and would drop it instead of refusing it.

@@ -102,6 +102,8 @@ export interface TaskExtras {
   readonly stack?: string | undefined
   /** Addresses on overlay networks that the cluster assigned, as CIDR by network id. */
   readonly addresses: ReadonlyMap<string, string>
+  /** The task may start beside another server on the same database. Unlike the label, this allows nothing to others. */
+  readonly sharesDatabase?: boolean | undefined
 }
 
 /** A secret or config, which is mounted as a file in memory. It is never written to a disk. */
@@ -133,7 +135,10 @@ export interface CreateOptions {
 }
 
 /** The part of `inspect` that is available without any lookup. */
-export type BriefInspect = Pick<ContainerInspect, 'Id' | 'State' | 'Config'>
+export type BriefInspect = Pick<ContainerInspect, 'Id' | 'State' | 'Config'> & {
+  /** The kind of database server that the last start has recognised. */
+  readonly database?: string | undefined
+}
 
 /** What is needed to run containers that the engine does not manage, such as those of plugins. */
 export interface ContainerHost {
@@ -157,6 +162,7 @@ export interface ContainerEngine {
   endContainers(withinMs: number): Promise<void>
 
   create(options: CreateOptions): Promise<{ readonly id: string; readonly warnings: readonly string[] }>
+  /** @throws conflict `database-in-use` if it would be the second server on the files of a database */
   startContainer(reference: string): Promise<void>
   stopContainer(
     reference: string,

@@ -74,7 +74,22 @@ export interface ContainerFacts {
     /** Absent in records of older versions. */
     readonly stack?: string | undefined
     readonly addresses: Readonly<Record<string, string>>
+    /** See `TaskExtras`. */
+    readonly sharesDatabase?: boolean | undefined
   }
+}
+
+/** The files on which a container may run a database server. See `lifecycle/databases.ts`. */
+export interface DatabaseUse {
+  /** Absent if the command does not show what it starts. */
+  readonly kind?: string
+  readonly command: string
+  /** The data folders, each with its path on the host and its name for messages. */
+  readonly folders: readonly { readonly path: string; readonly name: string }[]
+  /** If the server's folder is not known: all paths on the host below which it may be. */
+  readonly mounts: readonly string[]
+  /** A label allows other servers on these files. */
+  readonly shared: boolean
 }
 
 /** The state of a container, which changes with each run. */
@@ -102,6 +117,8 @@ export interface ContainerProgress {
   /** Addresses on the cluster's networks that the current run holds. */
   attachments?: readonly Attachment[]
   health?: Health
+  /** Null for other programs. Absent without writable mounts, and if an earlier version has started the container. */
+  database?: DatabaseUse | null
 }
 
 export interface ContainerRecord {

@@ -16,6 +16,8 @@ export interface StatusFacts extends ProblemsRequest {
   readonly nodes: ReadonlyMap<string, Node>
   readonly services: readonly CheckedService[]
   readonly volumes: readonly Volume[]
+  /** Groups of database servers that run on the same files, without a label that allows it. */
+  readonly sharingServers: readonly (readonly Task[])[]
   readonly backups: BackupFacts
   /** Empty while the HTTP ingress is off. */
   readonly certificates: readonly CertificateState[]

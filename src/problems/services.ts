@@ -182,6 +182,7 @@ function advise(name: string, task: Task | undefined): string {
   const error = task?.status?.error ?? ''
   if (error.includes('out of memory'))
     return `Give it more memory with "docker service update --limit-memory SIZE ${name}", or make it use less`
+  if (error.startsWith('database in use')) return 'Keep one server for this database'
   if (error.startsWith('no suitable node'))
     return `Add or free a node that fits, or change the reservations and constraints of ${name}`
   if (task && (toState(task) === TaskState.FAILED || hasCompleted(task))) return `Read "docker service logs ${name}"`

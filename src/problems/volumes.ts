@@ -1,13 +1,31 @@
 /** Finds problems of the volumes that services need. */
-import { NodeAvailability, type Volume } from '../../proto/gen/objects.ts'
+import { NodeAvailability, type Task, type Volume } from '../../proto/gen/objects.ts'
 import { NO_FAILOVER } from '../base/volume-notices.ts'
+import { SHARED_LABEL } from '../service-spec/databases.ts'
 import type { StatusFacts } from './facts.ts'
-import { createFinding, toVolumeSubject, type ProblemFinding } from './finding.ts'
+import { createFinding, toServiceSubject, toVolumeSubject, type ProblemFinding } from './finding.ts'
 
 export function findVolumeProblems(facts: StatusFacts): readonly ProblemFinding[] {
-  return facts.volumes
+  const ofVolumes = facts.volumes
     .filter(({ needed, removing, operation }) => needed && !removing && operation === undefined)
     .flatMap((volume) => findVolumeProblem(facts, volume) ?? [])
+  return [...ofVolumes, ...facts.sharingServers.flatMap((tasks) => toSharedDatabase(facts, tasks))]
+}
+
+function toSharedDatabase({ services }: StatusFacts, tasks: readonly Task[]): readonly ProblemFinding[] {
+  const names = tasks.map(({ serviceAnnotations, slot }) => `${serviceAnnotations?.name ?? ''}.${slot}`).sort()
+  const first = services.find(({ service }) => tasks.some(({ serviceId }) => serviceId === service.id))?.service
+  if (first === undefined) return []
+  const subject = toServiceSubject(first)
+  return [
+    createFinding('volume', `shared/${first.id}`, {
+      critical: true,
+      subject,
+      message: `Service ${subject.name} runs a database server on files that another server uses, which damages them`,
+      detail: `the tasks are ${names.join(' and ')}`,
+      advice: `Keep one of them with "docker service scale" or "docker service rm", or allow it with the label ${SHARED_LABEL}=true`,
+    }),
+  ]
 }
 
 function findVolumeProblem({ nodes }: StatusFacts, volume: Volume): ProblemFinding | undefined {

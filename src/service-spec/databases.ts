@@ -101,7 +101,7 @@ export const DATABASES: readonly Database[] = [
 ]
 
 /** What a container is told to run. */
-export interface Launch {
+export interface ContainerCommand {
   readonly image: string
   /** Replace the image's entrypoint and its command. Empty if the image's own apply. */
   readonly command: readonly string[]
@@ -130,7 +130,7 @@ const ONLY_OPTIONS = /^(\S*entrypoint\S*( |$))?($|-|\S+\.conf( |$))/
 const MAX_SCRIPT_DEPTH = 2
 
 /** Returns undefined for other programs, also for a database's client or backup tool in the server's image. */
-export function findDatabaseServer(launch: Launch): DatabaseServer | undefined {
+export function findDatabaseServer(launch: ContainerCommand): DatabaseServer | undefined {
   const given = [...launch.command, ...launch.args].join(' ')
   const isDefault = ONLY_OPTIONS.test(given)
   const commands = listCommands(isDefault ? `${launch.imageCommand?.join(' ') ?? ''}\n${given}` : given, launch)
@@ -157,7 +157,7 @@ export function findServiceDatabase(spec: TaskSpec | undefined): DatabaseServer 
  * Splits shell text into simple commands, without wrappers, quotes and the program's folder. A script that can be read is
  * replaced by its commands. This is no shell: it only has to tell `exec postgres` from `pg_dump -U postgres`.
  */
-export function listCommands(text: string, launch: Pick<Launch, 'readScript'>, depth = 0): readonly string[] {
+export function listCommands(text: string, launch: Pick<ContainerCommand, 'readScript'>, depth = 0): readonly string[] {
   const parts = text.replaceAll(/\\\n|["']/g, '').split(/[\n;&|(`]| -- /)
   return parts.flatMap((part) => {
     let command = part.trim().replaceAll(/\s+/g, ' ')
@@ -175,4 +175,34 @@ export function listCommands(text: string, launch: Pick<Launch, 'readScript'>, d
       depth + 1,
     )
   })
+}
+
+/** The message of a task's status while its node holds it back. The error then has the text of `formatDatabaseInUse`. */
+export const HELD_BACK = 'waiting for another database server to stop'
+
+interface Party {
+  /** A slot such as `db.1`, or a container. */
+  readonly name: string
+  readonly service?: string
+}
+
+/**
+ * Returns why a server does not start, and what to do. `docker service ps` shows the first 30 characters.
+ *
+ * @param place such as "volume db-data"
+ */
+export function formatDatabaseInUse(own: Party, other: Party, place: string, cure = findCure(own, other)): string {
+  return (
+    `database in use by ${other.name}: a second server would damage the files in ${place}; ${cure} ` +
+    `(the label ${SHARED_LABEL}=true allows sharing)`
+  )
+}
+
+function findCure(own: Party, { name, service }: Party): string {
+  if (service === undefined) return `stop that container with "docker stop ${name}"`
+  if (own.name === name) return 'this task starts when the old one has stopped'
+  if (own.service === service) return `run one replica with "docker service scale ${service}=1"`
+  return own.service === undefined
+    ? `stop that service with "docker service scale ${service}=0"`
+    : `if you have renamed the service, remove the old one with "docker service rm ${service}"`
 }

@@ -52,6 +52,9 @@ const ENGINES = {
   },
 } as const
 
+type FindServer = () => Promise<Pick<RunningTask, 'host' | 'container'>>
+
+const CREATE_TABLE = 'create table if not exists ledger (session int, n int, primary key (session, n))'
 const PAUSE_SECONDS = 0.02
 /** A connection to a machine without power hangs, so each ends after this time. */
 const SESSION_SECONDS = 5
@@ -63,6 +66,7 @@ export class Database {
   readonly #cluster: TestCluster
   readonly #manager: TestHost
   readonly #engine: (typeof ENGINES)[DatabaseEngine]
+  #findServer: FindServer = () => this.task()
 
   private constructor(cluster: TestCluster, manager: TestHost, { engine, name }: DatabaseOptions) {
     this.name = name
@@ -92,7 +96,15 @@ export class Database {
         image,
       ],
     )
-    await database.query('create table if not exists ledger (session int, n int, primary key (session, n))')
+    await database.query(CREATE_TABLE)
+    return database
+  }
+
+  /** Like `create`, for a server that the test has deployed itself, under this name on the network `<name>-net`. */
+  static async adopt(cluster: TestCluster, manager: TestHost, options: DatabaseOptions, findServer: FindServer) {
+    const database = new Database(cluster, manager, options)
+    database.#findServer = findServer
+    await database.query(CREATE_TABLE)
     return database
   }
 
@@ -103,7 +115,7 @@ export class Database {
   /** Runs SQL in the database's own container, and repeats it until the database answers. */
   async query(sql: string): Promise<string> {
     const attempt = async (): Promise<{ readonly output: string }> => {
-      const { host, container } = await this.task()
+      const { host, container } = await this.#findServer()
       // While an image initialises its data, it does not listen on TCP.
       const script = `echo "$0" | ${this.#engine.client('127.0.0.1')}`
       return { output: await host.docker('exec', container, 'bash', '-c', script, sql) }

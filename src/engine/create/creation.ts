@@ -245,6 +245,7 @@ async function build(
                 taskId: options.task.taskId,
                 serviceId: options.task.serviceId,
                 stack: options.task.stack,
+                sharesDatabase: options.task.sharesDatabase,
                 addresses: Object.fromEntries(options.task.addresses),
               },
             }

@@ -46,6 +46,7 @@ import { refuseSharedMountPoints } from '../files/shared-mount-points.ts'
 import { VolumeParts } from '../files/volume-parts.ts'
 import { releaseVolumes, memoryMounts, mountShm, mountSources } from '../files/volumes.ts'
 import { inputEndsWithClient } from '../io/output.ts'
+import { DatabaseGuard } from './databases.ts'
 import { deviceNumbers, deviceRequestsOf } from './devices.ts'
 import type { HealthMonitor } from './health-monitor.ts'
 import { releaseRun } from './release.ts'
@@ -68,6 +69,7 @@ export class Lifecycle {
   readonly #health: HealthMonitor
   readonly #forwarding: LogForwarding
   readonly #launches: LimitFunction
+  readonly #databases: DatabaseGuard
   /**
    * True while the machine shuts down. Containers that end now are started at the next boot, if their restart policy
    * says so.
@@ -82,6 +84,7 @@ export class Lifecycle {
     this.#context = context
     this.#health = health
     this.#forwarding = forwarding
+    this.#databases = new DatabaseGuard(context)
     this.#launches = pLimit(context.options.launchLimit ?? DEFAULT_LAUNCH_LIMIT)
   }
 
@@ -106,6 +109,8 @@ export class Lifecycle {
         `cannot start container ${container.id}: its task has ended, and the service runs another in its place; ` +
           '"docker service update --force" starts new tasks',
       )
+    // A task that waits for another server tries again and again.
+    if (progress.startedNs === '') this.#databases.refuseSecondServer(container)
     container.restartTimer?.clear()
     container.restartTimer = undefined
     progress.stoppedByUser = false
@@ -157,6 +162,7 @@ export class Lifecycle {
       })),
       ...memoryMounts(join(bundle, 'memory'), container.memoryFiles, remapping),
     ]
+    using _admitted = await this.#databases.admit(container)
     const sandbox = await network
     await options.beforeStart?.(container.id)
     const prepared = this.#prepared(container, rootfs.merged, sandbox, mounts)

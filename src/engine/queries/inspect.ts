@@ -68,7 +68,8 @@ function mountPoints(container: Container): readonly MountPoint[] {
 
 /** Returns the part of `inspectContainer` that needs no lookups. */
 export function briefInspect(container: Container): BriefInspect {
-  return { Id: container.id, State: toState(container), Config: container.facts.config }
+  const { id, facts, progress } = container
+  return { Id: id, State: toState(container), Config: facts.config, database: progress.database?.kind }
 }
 
 export function inspectContainer(

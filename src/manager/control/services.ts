@@ -44,7 +44,9 @@ import { badField, nameTaken } from './refusals.ts'
 import { isJob, validateServiceSpec } from './validate/service.ts'
 import { checkPortAddresses, portWarnings } from './ports.ts'
 import { canonical } from '../../syntax/image-reference.ts'
-import { checkMovePolicy, findSecondWriters, volumeWarnings } from '../volumes/status.ts'
+import { withNeededSharing } from '../volumes/databases.ts'
+import { checkVolumeLabels } from '../volumes/status.ts'
+import { volumeWarnings } from '../volumes/warnings.ts'
 import { formatCause, restoreVersion } from './versions.ts'
 
 const FILTER_KEYS = ['id', 'name', 'label', 'mode', 'runtime']
@@ -69,11 +71,7 @@ export function serviceHandlers({ store, wholeStore = store, clock, random }: Co
         const service = newService(id, accepted, clock.wallMs())
         requireIngress(view, service)
         checkHttpPorts(view, service)
-        const warnings = [
-          ...checkLabels(view, service),
-          ...findSecondWriters(view, service),
-          ...portWarnings(view, service),
-        ]
+        const warnings = [...checkLabels(view, service), ...portWarnings(view, service)]
         writeService(view, withStatuses(service, clock.wallMs()), { cause: 'created', user, atMs: clock.wallMs() })
         return warnings
       })
@@ -96,7 +94,7 @@ export function serviceHandlers({ store, wholeStore = store, clock, random }: Co
         const warnings = request.rollback
           ? []
           : [...checkLabels(view, next), ...portWarnings(view, next), ...ignoredReplicas(service, next)]
-        const updated = withNextIteration(withStatuses(next, clock.wallMs()), clock.wallMs())
+        const updated = withNextIteration(withStatuses(withNeededSharing(view, next), clock.wallMs()), clock.wallMs())
         const written = request.rollback ? updated : withForcedRun(service, updated, view, clock.wallMs())
         writeService(view, written, { cause: formatCause(request), user: request.user, atMs: clock.wallMs() })
         return { id: service.id, warnings }
@@ -181,10 +179,10 @@ function acceptSpec(view: ReadView, spec: ServiceSpec & { readonly task: TaskSpe
 /** Validates the labels that the cluster acts on. Returns warnings. */
 function checkLabels(view: ReadView, service: Service): readonly string[] {
   const [{ spec }, cluster] = [service, view.cluster()]
-  checkMovePolicy(service)
+  checkVolumeLabels(service)
   if (spec === undefined) return []
   const ofBackups = checkBackupLabels(spec, cluster?.backup?.enabled ?? false)
-  return [...checkAutomation(spec, cluster), ...volumeWarnings(service), ...ofBackups]
+  return [...checkAutomation(spec, cluster), ...volumeWarnings(view, service), ...ofBackups]
 }
 
 function requireIngress(view: ReadView, service: Service): void {

@@ -16,6 +16,7 @@ import type { RaftNode } from '../raft/contract.ts'
 import { effectiveMode } from '../service-state.ts'
 import type { ReadView, Store, WriteView } from '../store/contract.ts'
 import { computeOverview, isReadOnly, toBackupFacts } from '../backup/index.ts'
+import { listSharingServers } from '../volumes/databases.ts'
 
 interface StatusComponents {
   readonly store: Store
@@ -104,6 +105,7 @@ function collectFacts(view: ReadView, { store, clock, raft }: StatusComponents, 
     nodes: new Map([...view.list('node')].map((node) => [node.id, node])),
     services: [...view.list('service')].map((service) => toCheckedService(view, service)),
     volumes: [...view.list('volume')],
+    sharingServers: listSharingServers(view),
     backups: toBackupFacts(view, computeOverview(view, nowMs).items),
     certificates: hasIngress ? certificateStates(view, dateMs) : [],
   }

@@ -39,6 +39,7 @@ function bounded(status: TaskStatus, task: Task): TaskStatus {
     container: container && {
       ...container,
       containerId: cut(container.containerId, MAX_NAME_LENGTH),
+      ...(container.database && { database: cut(container.database, MAX_NAME_LENGTH) }),
       ...(container.imageVolumes && {
         imageVolumes: cut(container.imageVolumes, MAX_TEXT_LENGTH).replace(/\p{Cc}/gu, ' '),
       }),

@@ -12,6 +12,8 @@ import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import type { Change, LeaderLoop, Store } from '../store/contract.ts'
 import { planFeatureLevel, planHandover, planRoles, type RoleStep } from './role-plan.ts'
 import { writeRole } from './roles.ts'
+import { DATABASES_LEVEL } from '../../base/feature-level.ts'
+import { keepExistingSharing } from '../volumes/index.ts'
 
 /** Pause until a step is tried again after it failed or had to wait for a quorum. */
 const RETRY_MS = 1_000
@@ -75,7 +77,9 @@ class RoleManager extends RoundLoop {
       'raise-feature-level': async ({ level }, signal) => {
         await store.update((view) => {
           const cluster = view.cluster()
-          if (cluster && cluster.featureLevel < level) view.update('cluster', { ...cluster, featureLevel: level })
+          if (cluster === undefined || cluster.featureLevel >= level) return
+          view.update('cluster', { ...cluster, featureLevel: level })
+          if (cluster.featureLevel < DATABASES_LEVEL && level >= DATABASES_LEVEL) keepExistingSharing(view)
         }, signal)
       },
     }

@@ -8,7 +8,9 @@ import {
   type TaskSpec,
 } from '../../../proto/gen/objects.ts'
 import { belongsOn } from '../placement/index.ts'
+import { hasSharedLabel } from '../volumes/index.ts'
 import { isSameEndpoint, isSameTask } from './same-spec.ts'
+import { isHeldBack, isStuck } from './task-life.ts'
 
 /**
  * Returns true when the task must be replaced. A task with an older spec version may stay if the parts of the spec that
@@ -17,6 +19,7 @@ import { isSameEndpoint, isSameTask } from './same-spec.ts'
 export function isTaskDirty(service: Service, task: Task, node: Node | undefined): boolean {
   if (isOutOfProxyReach(service, task)) return true
   if (task.specVersion === service.specVersion) return false
+  if (waitsInVain(service, task)) return true
   const wanted = service.spec?.task
   if (hasOtherEndpoint(service, task)) return true
   if (isSameTask(wanted, task.spec)) return false
@@ -27,6 +30,12 @@ export function isTaskDirty(service: Service, task: Task, node: Node | undefined
 function isOutOfProxyReach(service: Service, { endpoint, status }: Task): boolean {
   if (service.endpoint?.routed !== true || endpoint?.routed === true || status?.state === TaskState.NEW) return false
   return !(endpoint?.ports ?? []).some((port) => port.mode === PublishMode.INGRESS)
+}
+
+/** A task keeps the labels that its service had. So one that waits for a database must be replaced to get the permission. */
+function waitsInVain({ spec }: Service, task: Task): boolean {
+  if (!isHeldBack(task) && !isStuck(task)) return false
+  return hasSharedLabel({ spec: spec?.task, serviceAnnotations: spec?.annotations }) && !hasSharedLabel(task)
 }
 
 function hasOtherEndpoint(service: Service, task: Task): boolean {

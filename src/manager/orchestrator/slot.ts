@@ -20,7 +20,7 @@ import type { VolumeStanding } from '../volumes/index.ts'
 import { countLostNodes, lostNodesDelayMs, OLD_TASK_WAIT_MS, restartDelayMs, shouldRestart } from './restart.ts'
 import type { SlotState } from './scale.ts'
 import { stopStep, type StoreStep } from './steps.ts'
-import { isDead, isDrained, isLost, isStuck, isWanted, mayRun, newestFirst, stateOf } from './task-life.ts'
+import { isDead, isDrained, isHeldBack, isLost, isStuck, isWanted, mayRun, newestFirst, stateOf } from './task-life.ts'
 
 export interface SlotInput {
   /** All tasks of the slot. */
@@ -204,6 +204,8 @@ function mayRetire(old: Task, kept: Task, input: SlotInput): boolean {
   const standing = input.standingOf(old)
   if (standing === 'moving') return false
   if (stateOf(kept) >= (startsFirst(kept, input) ? TaskState.RUNNING : TaskState.READY)) return true
+  // With start-first, only the node may have recognised a database.
+  if (isHeldBack(kept)) return kept.nodeId === old.nodeId
   if (!isStuck(kept)) return false
   if (standing === 'stranded') return true
   return !(standing === 'anchored' && awaitsMove(old, kept, input)) && mayMakeRoom(old, kept, input)

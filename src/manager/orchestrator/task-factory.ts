@@ -1,9 +1,9 @@
 /** Creates tasks. */
 import { TaskState, type Cluster, type Service, type Task } from '../../../proto/gen/objects.ts'
-import { MEMORY_RESERVE_LEVEL, VOLUMES_LEVEL } from '../../base/feature-level.ts'
+import { DATABASES_LEVEL, MEMORY_RESERVE_LEVEL, VOLUMES_LEVEL } from '../../base/feature-level.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
 import type { Random } from '../../base/random.ts'
-import { isExclusive } from '../volumes/index.ts'
+import { writableMounts } from '../volumes/index.ts'
 import { readyPortsOf } from './ready-ports.ts'
 import { isStartFirst } from './update-status.ts'
 
@@ -38,6 +38,8 @@ export function newTask(input: NewTask): Task {
   const { service, cluster, slot, nodeId, volumeNodeId, desiredState, startAfterMs, nowMs, random } = input
   const id = newClusterObjectId(random)
   const spec = service.spec
+  const level = cluster?.featureLevel ?? 0
+  const writes = writableMounts(spec?.task).length > 0
   const readyPorts = readyPortsOf(service)
   return {
     id,
@@ -72,8 +74,9 @@ export function newTask(input: NewTask): Task {
     volumeNodeId,
     volumeIds: [],
     ...(readyPorts && { readyPorts }),
-    exclusive: (cluster?.featureLevel ?? 0) >= VOLUMES_LEVEL && !mayOverlap(service) && isExclusive(spec?.task),
-    ...(input.lostNodes && (cluster?.featureLevel ?? 0) >= MEMORY_RESERVE_LEVEL ? { lostNodes: input.lostNodes } : {}),
+    exclusive: writes && level >= VOLUMES_LEVEL && !mayOverlap(service),
+    ...(writes && level >= DATABASES_LEVEL && { sharesDatabase: service.keepsSharing === true }),
+    ...(input.lostNodes && level >= MEMORY_RESERVE_LEVEL ? { lostNodes: input.lostNodes } : {}),
   }
 }
 

@@ -3,6 +3,7 @@
  * Docker's.
  */
 import { FailureAction, UpdateOrder, UpdateState, type Service, type UpdateConfig } from '../../../proto/gen/objects.ts'
+import { needsStopFirst } from '../volumes/index.ts'
 
 const NO_CONFIG: UpdateConfig = {
   parallelism: 1,
@@ -37,6 +38,7 @@ export function updateConfigOf(service: Service): UpdateConfig {
 }
 
 export function isStartFirst(service: Service): boolean {
+  if (needsStopFirst(service)) return false
   return updateConfigOf(service).order === UpdateOrder.START_FIRST
 }
 

@@ -16,7 +16,7 @@ import {
   type ReadView,
   type Store,
 } from '../store/index.ts'
-import { bindingOf, claimVolumes, trackedMounts } from '../volumes/index.ts'
+import { bindingOf, claimVolumes, hasRemoteDatabase, trackedMounts } from '../volumes/index.ts'
 import { SchedulerCore, type Assignment, type Decisions, type Refusal } from './core.ts'
 import { loadCore } from './load.ts'
 
@@ -73,7 +73,9 @@ class SchedulerLoop extends RoundLoop {
 
   #setTask(task: Task, nowMs: number, core = this.#core): void {
     const waits = task.status?.state === TaskState.PENDING && task.desiredState <= TaskState.COMPLETE
-    if (waits && trackedMounts(task.spec).length > 0) {
+    const isServer = hasRemoteDatabase(task)
+    this.#bindingsChanged ||= isServer
+    if (waits && (isServer || trackedMounts(task.spec).length > 0)) {
       this.#withVolumes.add(task.id)
       this.#bindingsChanged = true
       return

@@ -4,6 +4,7 @@ import { VOLUMES_LEVEL } from '../../base/feature-level.ts'
 import { belongsOn, takesTasks } from '../placement/index.ts'
 import { effectiveMode } from '../service-state.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
+import { findRemoteServer } from './databases.ts'
 import { traitsOf } from './drivers.ts'
 import {
   driverOfMount,
@@ -32,9 +33,15 @@ export interface Binding {
 
 export const UNBOUND: Binding = { nodeId: '' }
 
-type Placed = VolumeUser & Pick<Task, 'nodeId'>
+type Placed = VolumeUser & Pick<Task, 'nodeId' | 'sharesDatabase'>
 
 export function bindingOf(view: ReadView, task: Placed): Binding {
+  const binding = bindToData(view, task)
+  const waitsFor = binding.waitsFor ?? findRemoteServer(view, task)
+  return waitsFor === undefined ? binding : { nodeId: binding.nodeId, waitsFor }
+}
+
+function bindToData(view: ReadView, task: Placed): Binding {
   if (trackedMounts(task.spec).length === 0) return UNBOUND
   const service = view.get('service', task.serviceId)
   const leavesData = movePolicyOf(service) === 'empty'

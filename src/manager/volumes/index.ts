@@ -8,7 +8,8 @@
  * `standingOf`. Neither imports the loop, which plans moves and drives operations.
  */
 export { bindingOf, claimVolumes, UNBOUND, type Binding } from './binding.ts'
+export { hasRemoteDatabase, hasSharedLabel, keepExistingSharing, needsStopFirst, runsDatabase } from './databases.ts'
 export { findVolume } from './find.ts'
-export { isExclusive, keepsData, trackedMounts } from './mounts.ts'
+export { keepsData, trackedMounts, writableMounts } from './mounts.ts'
 export { abortOperation, newVolume, startOperation, volumesOfOperation } from './operations.ts'
 export { affectsTasks, standingOf, tasksUsing, type VolumeStanding } from './standing.ts'

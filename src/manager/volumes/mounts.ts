@@ -70,9 +70,9 @@ export function listImageVolumes(view: ReadView, { id }: Service): readonly stri
   return task?.status?.container?.imageVolumes?.split(',') ?? []
 }
 
-/** Returns true if two tasks with this spec could write to the same files. */
-export function isExclusive(spec: TaskSpec | undefined): boolean {
-  return mountsOf(spec).some(
+/** Returns the mounts through which two tasks with this spec could write to the same files. */
+export function writableMounts(spec: TaskSpec | undefined): readonly Mount[] {
+  return mountsOf(spec).filter(
     ({ type, source, readOnly }) =>
       !readOnly && source !== '' && (type === MountType.VOLUME || type === MountType.BIND),
   )

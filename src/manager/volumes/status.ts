@@ -1,10 +1,8 @@
-/** Describes volumes to users: their state, what their tasks wait for, and warnings about services. Pure. */
+/** Describes volumes to users: their state, and what their tasks wait for. Pure. */
 import {
   NodeState,
   OperationPhase,
   TaskState,
-  UpdateOrder,
-  type Mount,
   type Node,
   type Service,
   type Task,
@@ -13,20 +11,12 @@ import {
 import { failedPrecondition, invalidArgument } from '../../base/errors.ts'
 import { VOLUMES_LEVEL } from '../../base/feature-level.ts'
 import { formatSize } from '../../base/units.ts'
+import { SHARED_LABEL } from '../../service-spec/databases.ts'
 import { effectiveMode } from '../service-state.ts'
 import { volumeKeys, type ReadView } from '../store/index.ts'
 import { hostnameOf } from './binding.ts'
 import { traitsOf } from './drivers.ts'
-import {
-  driverOfMount,
-  GLOBAL_SLOT,
-  listImageVolumes,
-  listVolumeNames,
-  MOVE_LABEL,
-  movePolicyOf,
-  servicesUsing,
-  trackedMounts,
-} from './mounts.ts'
+import { GLOBAL_SLOT, listVolumeNames, MOVE_LABEL } from './mounts.ts'
 import { isAlive } from './moves.ts'
 
 const LISTED_NAMES = 20
@@ -121,56 +111,15 @@ function listUnreported(view: ReadView, { description }: Node): readonly string[
   return description.volumes.filter((name) => mounted.has(name))
 }
 
-/**
- * Warns if the service writes to a volume in which another service keeps the data that its image declares, at the same
- * path. That happens when the service of a database is renamed.
- */
-export function findSecondWriters(view: ReadView, service: Service): readonly string[] {
-  const written = ({ spec }: Service): readonly Mount[] => trackedMounts(spec?.task).filter(({ readOnly }) => !readOnly)
-  return written(service).flatMap(({ source, target }) => {
-    const other = view
-      .byName('volume', source)
-      .flatMap((volume) => servicesUsing(view, volume))
-      .filter(
-        (each) =>
-          each.id !== service.id && written(each).some((mount) => mount.source === source && mount.target === target),
-      )
-      .find((each) => listImageVolumes(view, each).includes(target))
-    return other === undefined
-      ? []
-      : `${service.spec?.annotations?.name ?? ''}: service ${other.spec?.annotations?.name ?? ''} also writes to volume ` +
-          `${source}; two servers on the same files damage a database, so remove the old service first if you have renamed it`
-  })
-}
+const LABEL_VALUES = { [MOVE_LABEL]: ['never', 'empty'], [SHARED_LABEL]: ['true', 'false'] }
 
 /** @throws invalid-argument `bad-spec` */
-export function checkMovePolicy(service: Service): void {
-  const policy = movePolicyOf(service)
-  if (policy !== undefined && !['never', 'empty'].includes(policy))
-    throw invalidArgument('bad-spec', `the label ${MOVE_LABEL} must be never or empty, not "${policy}"`, {
-      facts: { field: `Labels.${MOVE_LABEL}` },
-    })
-}
-
-/** Returns the warnings that clients print when they create or update the service. */
-export function volumeWarnings(service: Service): readonly string[] {
-  const { spec } = service
-  const name = spec?.annotations?.name ?? ''
-  const written = trackedMounts(spec?.task).filter(({ readOnly }) => !readOnly)
-  const mode = effectiveMode(service)
-  const unshared = written.filter(
-    (mount) => traitsOf(driverOfMount(mount))?.oneForCluster === false && !/\.(Task|Node)\./.test(mount.source),
-  )
-  const warnings: string[] = []
-  if (mode?.$case === 'replicated' && mode.value.replicas > 1 && unshared.length > 0)
-    warnings.push(
-      `${name}: replicas on different nodes do not share their data: each node has its own volume ` +
-        unshared.map(({ source }) => source).join(', '),
-    )
-  if ([spec?.update, spec?.rollback].some((config) => config?.order === UpdateOrder.START_FIRST) && written.length > 0)
-    warnings.push(
-      `${name}: with the order start-first, the old and the new task write to volume ${written[0]?.source ?? ''} at the ` +
-        'same time, which damages a database; use stop-first unless the application allows this',
-    )
-  return warnings
+export function checkVolumeLabels({ spec }: Service): void {
+  for (const [label, allowed] of Object.entries(LABEL_VALUES)) {
+    const value = spec?.annotations?.labels[label]
+    if (value !== undefined && !allowed.includes(value))
+      throw invalidArgument('bad-spec', `the label ${label} must be ${allowed.join(' or ')}, not "${value}"`, {
+        facts: { field: `Labels.${label}` },
+      })
+  }
 }

@@ -7,6 +7,7 @@ import { copyUp } from '../volume/copy-up.ts'
 import { bindPart, mountDevice } from '../volume/device-mounts.ts'
 import { getArchive, putArchive, statArchive } from './archives.ts'
 import { findBindSource, kindOf } from './bind-sources.ts'
+import { findFoldersWith } from './marked-folders.ts'
 
 export interface JobStreams {
   readonly upload?: Readable | undefined
@@ -23,6 +24,7 @@ const JOBS = {
   unmount: (path: string) => unmount(path, MNT_DETACH),
   kindOf,
   findBindSource,
+  findFoldersWith,
   makePart: ({
     root,
     path,

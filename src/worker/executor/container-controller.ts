@@ -3,7 +3,7 @@ import type { LimitFunction } from 'p-limit'
 import type { LogOptions } from '../../../proto/gen/dispatcher.ts'
 import { TaskState, type PortConfig, type Task, type Volume } from '../../../proto/gen/objects.ts'
 import type { Clock } from '../../base/clock.ts'
-import { EssaimError, messageOf, notFound, unavailable } from '../../base/errors.ts'
+import { EssaimError, hasCode, messageOf, notFound, unavailable } from '../../base/errors.ts'
 import { untilAborted } from '../../base/lifecycle.ts'
 import { ownerOf } from '../../base/stack-labels.ts'
 import { listTcpListeners, type TcpListener } from '../../base/tcp-listeners.ts'
@@ -91,7 +91,7 @@ export function containerController(components: ControllerComponents, task: () =
     fetch: (signal) => controller.fetch(signal),
     hasRival: () => controller.hasRival(),
     prepare: (signal) => controller.prepare(signal),
-    start: (signal) => controller.start(signal),
+    start: (signal, launched) => controller.start(signal, launched),
     untilListening: (signal, explain) => controller.untilListening(signal, explain),
     wait: (signal) => controller.wait(signal),
     shutdown: () => controller.shutdown(),
@@ -215,18 +215,20 @@ class ContainerController {
         serviceId: task.serviceId,
         stack: ownerOf(task.serviceAnnotations?.labels),
         addresses: clusterAddresses(task),
+        sharesDatabase: task.sharesDatabase ?? true,
       },
       memoryFiles: memoryFiles(containerSpec(task), dependencies, context, environment),
     }
   }
 
-  async start(signal: AbortSignal): Promise<void> {
+  async start(signal: AbortSignal, launched?: () => void): Promise<void> {
     const container = await this.#existing()
     const health = this.#watchHealth(container.Id)
     try {
       await this.#startOnce(container, signal).finally(() => {
         this.#startSettled.resolve(undefined)
       })
+      launched?.()
       await this.#untilHealthy(container.Id, health, signal)
     } finally {
       health.close()
@@ -253,6 +255,7 @@ class ContainerController {
     try {
       await this.#components.engine.startContainer(id)
     } catch (error) {
+      if (hasCode(error, 'database-in-use')) throw error
       throw new EssaimError({
         class: 'internal',
         code: 'container-start-failed',
@@ -362,8 +365,10 @@ class ContainerController {
     if (container === undefined) return { container: undefined, ports: [] }
     const { Pid: pid, ExitCode: exitCode } = container.State
     const imageVolumes = Object.keys(container.Config.Volumes ?? {}).join() || undefined
+    // Managers that do not know the one field would drop the other.
+    const database = this.#task().sharesDatabase === undefined ? undefined : container.database
     return {
-      container: { containerId: container.Id, pid, exitCode, imageVolumes },
+      container: { containerId: container.Id, pid, exitCode, imageVolumes, ...(database && { database }) },
       ports: await this.#ports(container.Id),
     }
   }

@@ -14,6 +14,7 @@ import {
 import { requestsAmong } from '../../base/device-requests.ts'
 import { invalidArgument } from '../../base/errors.ts'
 import type { ContainerCreateRequest, EndpointSettings, HostConfig, Sent } from '../../api-types/containers.ts'
+import { SHARED_LABEL } from '../../service-spec/databases.ts'
 import { containerSettings } from '../../service-spec/index.ts'
 import { isPredefined } from '../network/cluster-state.ts'
 import { containerName, expandTemplate, templateContext, type TaskNode } from '../../service-spec/templates.ts'
@@ -81,6 +82,7 @@ export function withStoredDrivers(request: ContainerCreateRequest, volumes: read
 
 function systemLabels(task: Task): Record<string, string> {
   return {
+    ...(task.serviceAnnotations?.labels[SHARED_LABEL] === 'true' && { [SHARED_LABEL]: 'true' }),
     'com.docker.swarm.task': '',
     'com.docker.swarm.task.id': task.id,
     'com.docker.swarm.task.name': containerName(task),

@@ -39,9 +39,11 @@ export interface TaskController {
   prepare(signal: AbortSignal): Promise<void>
   /**
    * Starts the task. Resolves when it runs or, with a health check, when it is healthy. Rejects with the code
-   * `task-exited` if it ends before.
+   * `task-exited` if it ends before. After a rejection with the code `database-in-use`, it can be called again.
+   *
+   * @param launched called before the wait for the health check
    */
-  start(signal: AbortSignal): Promise<void>
+  start(signal: AbortSignal, launched?: () => void): Promise<void>
   /**
    * Resolves when the started task accepts connections on one of its `readyPorts`, and at once if it has none or has a
    * health check. Rejects like `start`. `explain` gets the reason of a long wait.

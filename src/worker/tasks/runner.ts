@@ -2,9 +2,10 @@
 import { TaskState, type Task, type TaskStatus } from '../../../proto/gen/objects.ts'
 import type { Clock } from '../../base/clock.ts'
 import { sleep } from '../../base/clock.ts'
-import { messageOf } from '../../base/errors.ts'
+import { hasCode, messageOf } from '../../base/errors.ts'
 import { untilAborted } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
+import { HELD_BACK } from '../../service-spec/databases.ts'
 import type { TaskController } from '../executor/contract.ts'
 import {
   afterExit,
@@ -31,6 +32,9 @@ export interface RunnerComponents {
  * `TaskSet` takes over.
  */
 const REMOVE_PAUSES_MS = [200, 1_000, 5_000, 30_000]
+
+/** The other server may be in any container of the node, so nothing announces its end to this task. */
+const HELD_BACK_RETRY_MS = 500
 
 export class TaskRunner {
   readonly #components: RunnerComponents
@@ -140,11 +144,10 @@ export class TaskRunner {
     this.#operation = operation
     let outcome: Outcome
     try {
-      if (kind === 'start') await this.#components.mayStart(operation.signal)
       if (kind === 'wait') outcome = afterExit(await this.#controller.wait(operation.signal))
       else {
         await untilAborted(
-          this.#controller[kind](operation.signal),
+          kind === 'start' ? this.#start(operation.signal) : this.#controller[kind](operation.signal),
           kind === 'shutdown' ? this.#abandoned.signal : undefined,
         )
         if (kind === 'start')
@@ -162,6 +165,26 @@ export class TaskRunner {
       this.#operation = undefined
     }
     await this.#advanceWithFacts(outcome)
+  }
+
+  /** Starts the task. While another database server uses its files, the task waits, and its status says why. */
+  async #start(signal: AbortSignal): Promise<void> {
+    const launched = (): void => {
+      if (this.#status.message === HELD_BACK)
+        this.#advance({ state: TaskState.STARTING, message: 'starting', error: '' })
+    }
+    for (;;) {
+      await this.#components.mayStart(signal)
+      try {
+        return await this.#controller.start(signal, launched)
+      } catch (thrown) {
+        if (!hasCode(thrown, 'database-in-use')) throw thrown
+        const error = messageOf(thrown)
+        if (error !== this.#status.error)
+          await this.#advanceWithFacts({ state: TaskState.STARTING, message: HELD_BACK, error })
+      }
+      await sleep(this.#components.clock, HELD_BACK_RETRY_MS, signal)
+    }
   }
 
   /**

@@ -33,23 +33,23 @@ export function withGate(executor: Executor, access: VolumeAccess, clock: Clock)
       const controller = executor.controller(task)
       const { exclusive, volumeIds } = task()
       if (!exclusive && volumeIds.length === 0) return controller
-      const startAlone = async (signal: AbortSignal): Promise<void> => {
+      const startAlone = async (signal: AbortSignal, launched?: () => void): Promise<void> => {
         signal.throwIfAborted()
         while ((await controller.hasRival?.()) === true) await sleep(clock, RIVAL_POLL_MS, signal)
-        await start(controller, task, access, signal)
+        await start(controller, task, access, signal, launched)
       }
       return {
         ...controller,
         prepare: (signal) => prepare(controller, task, access, signal),
-        async start(signal) {
-          if (!exclusive) return start(controller, task, access, signal)
+        async start(signal, launched) {
+          if (!exclusive) return start(controller, task, access, signal, launched)
           // A task that waits for its volumes must not block its slot.
           await untilUsable(task, access, signal)
           const { serviceAnnotations, slot } = task()
           const turn = Promise.withResolvers<undefined>()
           const started = slots.run(`${serviceAnnotations?.name ?? ''}.${slot}`, () => {
             turn.resolve(undefined)
-            return startAlone(signal)
+            return startAlone(signal, launched)
           })
           started.catch(() => undefined)
           await untilAborted(turn.promise, signal)
@@ -82,13 +82,14 @@ async function start(
   task: () => Task,
   access: VolumeAccess,
   signal: AbortSignal,
+  launched: (() => void) | undefined,
 ): Promise<void> {
   let volumes = access.usable(task())
   for (; volumes === undefined; volumes = access.usable(task())) await untilAborted(access.changed(), signal)
   using _held = access.hold(volumes)
   await controller.prepare(signal)
   await access.beforeStart(task(), volumes, signal)
-  await controller.start(signal)
+  await controller.start(signal, launched)
 }
 
 async function untilUsable(task: () => Task, access: VolumeAccess, signal: AbortSignal): Promise<void> {

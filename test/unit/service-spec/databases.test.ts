@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { findDatabaseServer, type Launch } from '../../../src/service-spec/databases.ts'
+import { findDatabaseServer, type ContainerCommand } from '../../../src/service-spec/databases.ts'
 
 const SCRIPTS: Readonly<Record<string, string>> = {
   '/start.sh': '#!/bin/sh\nchown -R postgres /data\nexec gosu postgres postgres \\\n  -D /data/pg\n',
@@ -11,10 +11,10 @@ const SCRIPTS: Readonly<Record<string, string>> = {
 const OFFICIAL = ['docker-entrypoint.sh', 'postgres']
 const DEFAULT = '/var/lib/postgresql/data'
 
-const find = (launch: Partial<Launch>) =>
+const find = (launch: Partial<ContainerCommand>) =>
   findDatabaseServer({ image: 'app', command: [], args: [], env: [], readScript: (path) => SCRIPTS[path], ...launch })
 
-const SERVERS: readonly (readonly [string, Partial<Launch>, string, string])[] = [
+const SERVERS: readonly (readonly [string, Partial<ContainerCommand>, string, string])[] = [
   ['the official image', { image: 'postgres:15@sha256:ab' }, 'postgres', DEFAULT],
   ['a variant in another registry', { image: 'host:5000/pgvector/pgvector:pg17' }, 'postgres', DEFAULT],
   ['options instead of a command', { image: 'postgres', args: ['-c', 'fsync=on'] }, 'postgres', DEFAULT],
@@ -33,7 +33,7 @@ for (const [what, launch, kind, folder] of SERVERS)
     assert.deepEqual([server?.database.kind, server?.folders[0]], [kind, folder])
   })
 
-const OTHERS: readonly (readonly [string, Partial<Launch>])[] = [
+const OTHERS: readonly (readonly [string, Partial<ContainerCommand>])[] = [
   ['a dump', { image: 'postgres', imageCommand: OFFICIAL, args: ['pg_dump', '-U', 'postgres', 'postgres'] }],
   ['a loop of dumps', { image: 'postgres', command: ['sh', '-c', 'while :; do gosu postgres pg_dumpall; done'] }],
   ['a backup script', { image: 'postgres', command: ['/backup.sh', 'postgres'] }],

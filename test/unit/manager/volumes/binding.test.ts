@@ -2,8 +2,9 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { NodeState, OperationPhase, TaskState } from '../../../../proto/gen/objects.ts'
 import { bindingOf, claimVolumes } from '../../../../src/manager/volumes/index.ts'
-import { dataRefusal, findSecondWriters } from '../../../../src/manager/volumes/status.ts'
+import { dataRefusal } from '../../../../src/manager/volumes/status.ts'
 import { node, service, storeWith, task, volume, type World } from './world.ts'
+import { volumeWarnings } from '../../../../src/manager/volumes/warnings.ts'
 
 const db = service('db')
 const TWO = service('db', { sources: ['data', 'log'] })
@@ -150,7 +151,7 @@ test('a renamed database is warned of the old service, but a second user of an o
   const warnings = async (imageVolumes: string): Promise<readonly string[]> => {
     const tasks = [task(db, 1, { nodeId: 'a', status: { container: { imageVolumes } } })]
     const store = await storeWith({ services: [db], tasks, volumes: [volume('data@a', { db: [1] })] })
-    return store.view((view) => findSecondWriters(view, service('postgres')))
+    return store.view((view) => volumeWarnings(view, service('postgres')))
   }
   assert.match((await warnings('/data')).join(), /^postgres: service db also writes to volume data/)
   assert.deepEqual(await warnings('/other'), [])

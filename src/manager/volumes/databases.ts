@@ -1,0 +1,175 @@
+/**
+ * The leader's part of the rule that one server uses a database. Pure. Each node enforces the rule among its own containers
+ * (src/engine/lifecycle/databases.ts). The leader adds what no node can see, and warns before a task has to wait.
+ */
+import {
+  MountType,
+  NodeState,
+  TaskState,
+  type Mount,
+  type Service,
+  type Task,
+  type TaskSpec,
+} from '../../../proto/gen/objects.ts'
+import { findServiceDatabase, formatDatabaseInUse, SHARED_LABEL } from '../../service-spec/databases.ts'
+import { effectiveMode } from '../service-state.ts'
+import { MAX_TRANSACTION_CHANGES, type ReadView, type WriteView } from '../store/index.ts'
+import { traitsOf } from './drivers.ts'
+import { driverOfMount, expandFor, serviceNameOf, writableMounts, type VolumeUser } from './mounts.ts'
+
+export interface DataFolder {
+  readonly mount: Mount
+  /** The folder within the mount's source. */
+  readonly below: string
+}
+
+/** Stored specs are immutable, and shared by the tasks of a version. */
+const dataFolders = new WeakMap<TaskSpec, readonly DataFolder[]>()
+
+/** Returns where a known database server keeps its files, if that is in a named volume or a host folder. */
+export function listDataFolders(spec: TaskSpec | undefined): readonly DataFolder[] {
+  if (spec === undefined) return []
+  const folders = dataFolders.get(spec) ?? findDataFolders(spec)
+  dataFolders.set(spec, folders)
+  return folders
+}
+
+function findDataFolders(spec: TaskSpec): readonly DataFolder[] {
+  const deepestFirst = writableMounts(spec).toSorted((left, right) => right.target.length - left.target.length)
+  if (deepestFirst.length === 0) return []
+  return (findServiceDatabase(spec)?.folders ?? []).flatMap((folder) => {
+    const mount = deepestFirst.find(({ target }) => `${folder}/`.startsWith(target.replace(/\/*$/, '/')))
+    if (mount === undefined) return []
+    const names = `${mount.volume?.subpath ?? ''}/${folder.slice(mount.target.length)}`.split('/')
+    return { mount, below: names.filter((name) => name !== '').join('/') }
+  })
+}
+
+/** Returns true if the service runs a database server, by its spec or as the node of its newest tasks has found. */
+export function runsDatabase(view: ReadView, { id, spec }: Service): boolean {
+  if (findServiceDatabase(spec?.task) !== undefined) return true
+  const tasks = [...view.tasks({ serviceId: id })].filter(({ desiredState }) => desiredState <= TaskState.COMPLETE)
+  return tasks.some(({ status }) => status?.container?.database !== undefined)
+}
+
+/** Returns true if the user has allowed several servers on the files of this service or task. */
+export function hasSharedLabel({ spec, serviceAnnotations }: Pick<Task, 'spec' | 'serviceAnnotations'>): boolean {
+  const ofContainer = spec?.runtime?.$case === 'container' ? spec.runtime.value.labels : undefined
+  const ofVolumes = listDataFolders(spec).map(({ mount }) => mount.volume?.labels)
+  return [serviceAnnotations?.labels, ofContainer, ...ofVolumes].some((labels) => labels?.[SHARED_LABEL] === 'true')
+}
+
+export function mayShareDatabase({ spec, keepsSharing }: Service): boolean {
+  return keepsSharing === true || hasSharedLabel({ spec: spec?.task, serviceAnnotations: spec?.annotations })
+}
+
+/** Returns true if a new task must not start before the old one of its slot has ended, whatever the update order says. */
+export function needsStopFirst(service: Service): boolean {
+  return listDataFolders(service.spec?.task).length > 0 && !mayShareDatabase(service)
+}
+
+/** Returns true if every node may reach the same files: on a file server, or through a plugin. */
+export function isRemote(mount: Mount): boolean {
+  const driver = driverOfMount(mount)
+  if (mount.type !== MountType.VOLUME || traitsOf(driver) !== undefined || /\.Task\.(ID|Name)/.test(mount.source))
+    return false
+  return driver.name !== 'local' || /^(\/\/|[^/]*:)/.test(driver.options['device'] ?? '')
+}
+
+export const hasRemoteDatabase = ({ spec }: Pick<Task, 'spec'>): boolean =>
+  listDataFolders(spec).some(({ mount }) => isRemote(mount))
+
+/** Returns a text that is equal for tasks that use the same files. */
+function identify(task: VolumeUser & Pick<Task, 'nodeId'>, { mount, below }: DataFolder): string {
+  const { device = '', o = '' } = driverOfMount(mount).options
+  const source = device === '' ? mount.source : `${/\baddr=([^,]*)/.exec(o)?.[1] ?? ''}${device}`
+  const path = expandFor(source, task, { nodeId: task.nodeId, hostname: task.nodeId })
+  return `${isRemote(mount) ? '' : task.nodeId} ${path}/${below}`
+}
+
+const mayRun = ({ status }: Task): boolean =>
+  status !== undefined && status.state >= TaskState.ASSIGNED && status.state <= TaskState.RUNNING
+
+/**
+ * Returns why a task must not be assigned: a server on any node may be using its remote database. A server on a node that
+ * is down counts, because that node may only be cut off.
+ */
+export function findRemoteServer(view: ReadView, task: VolumeUser & Pick<Task, 'nodeId' | 'sharesDatabase'>) {
+  if (task.sharesDatabase !== false || !hasRemoteDatabase(task) || hasSharedLabel(task)) return undefined
+  const own = new Map(listDataFolders(task.spec).map((folder) => [identify(task, folder), folder.mount.source]))
+  for (const other of view.list('task')) {
+    if (!mayRun(other) || !hasRemoteDatabase(other) || hasSharedLabel(other)) continue
+    const [volume] = listDataFolders(other.spec).flatMap((folder) => own.get(identify(other, folder)) ?? [])
+    const node = view.get('node', other.nodeId)
+    if (volume === undefined || node === undefined) continue
+    const hostname = node.description?.hostname ?? node.id
+    const cure =
+      node.status?.state === NodeState.DOWN
+        ? `its node ${hostname} is down, but may still write: start that node, or switch it off and run "docker node rm --force ${hostname}"`
+        : undefined
+    return formatDatabaseInUse(toParty(task), toParty(other), `volume ${volume}`, cure)
+  }
+  return undefined
+}
+
+const toParty = (task: VolumeUser & Pick<Task, 'nodeId'>): { readonly name: string; readonly service: string } => ({
+  name: `${serviceNameOf(task)}.${task.slot || task.nodeId}`,
+  service: serviceNameOf(task),
+})
+
+/**
+ * Returns the running tasks that write to the same files as a task of another slot, in groups. Tasks of other programs than
+ * known databases count if they have the same image and command, because their node may recognise a server in them.
+ */
+function listSharingTasks(tasks: Iterable<Task>): readonly (readonly Task[])[] {
+  const uses = [...tasks]
+    .filter(({ status, desiredState }) => status?.state === TaskState.RUNNING && desiredState <= TaskState.COMPLETE)
+    .flatMap((task) => {
+      if (task.spec?.runtime?.$case !== 'container') return []
+      const { image, command, args } = task.spec.runtime.value
+      const known = listDataFolders(task.spec).map((folder) => identify(task, folder))
+      const toKey = (mount: Mount): string => [identify(task, { mount, below: '' }), image, command, args].join(' ')
+      return (known.length > 0 ? known : writableMounts(task.spec).map(toKey)).map((key) => ({ key, task }))
+    })
+  return [...Map.groupBy(uses, ({ key }) => key).values()]
+    .map((group) => group.map(({ task }) => task))
+    .filter((group) => new Set(group.map((task) => toParty(task).name)).size > 1)
+}
+
+/** Returns the groups of database servers that run on the same files, although no label allows it. */
+export function listSharingServers(view: ReadView): readonly (readonly Task[])[] {
+  const isUnlabelled = (task: Task): boolean =>
+    !hasSharedLabel({ spec: task.spec, serviceAnnotations: view.get('service', task.serviceId)?.spec?.annotations })
+  const isServer = ({ spec, status, sharesDatabase }: Task): boolean =>
+    listDataFolders(spec).length > 0 || (sharesDatabase === true && status?.container?.database !== undefined)
+  return listSharingTasks([...view.list('task')].filter(isServer)).filter((tasks) => tasks.every(isUnlabelled))
+}
+
+/** Lets the services that share files now continue to. Call this when the cluster begins to enforce the rule. */
+export function keepExistingSharing(view: WriteView): void {
+  const ids = new Set(listSharingTasks(view.list('task')).flatMap((tasks) => tasks.map(({ serviceId }) => serviceId)))
+  const services = [...ids].flatMap((id) => view.get('service', id) ?? [])
+  // The transaction is limited. Databases come first, because no node holds back other programs.
+  const rank = ({ spec }: Service): number => listDataFolders(spec?.task).length
+  for (const service of services.sort((a, b) => rank(b) - rank(a)).slice(0, MAX_TRANSACTION_CHANGES - 1))
+    view.update('service', { ...service, keepsSharing: true })
+}
+
+/** Ends the permission of `keepExistingSharing` at an update, unless the service needs it both before and after. */
+export function withNeededSharing(view: ReadView, service: Service): Service {
+  if (service.keepsSharing !== true) return service
+  const sourcesOf = ({ spec }: Service): readonly string[] => writableMounts(spec?.task).map(({ source }) => source)
+  const hasPartner = [...view.list('service')].some(
+    (other) =>
+      other.id !== service.id &&
+      other.keepsSharing === true &&
+      sourcesOf(other).some((source) => sourcesOf(service).includes(source)),
+  )
+  const isNeeded = hasPartner || [service, view.get('service', service.id) ?? service].every(hasSeveralTasks)
+  return isNeeded ? service : { ...service, keepsSharing: undefined }
+}
+
+export function hasSeveralTasks(service: Service): boolean {
+  const mode = effectiveMode(service)
+  return mode?.$case === 'replicated' ? mode.value.replicas > 1 : mode?.$case === 'global'
+}

@@ -1,0 +1,101 @@
+/** Finds the warnings about volumes that clients print when they create or update a service. Pure. */
+import { UpdateOrder, type Mount, type Service } from '../../../proto/gen/objects.ts'
+import { SHARED_LABEL } from '../../service-spec/databases.ts'
+import type { ReadView } from '../store/index.ts'
+import { hasSeveralTasks, isRemote, listDataFolders, mayShareDatabase, runsDatabase } from './databases.ts'
+import { traitsOf } from './drivers.ts'
+import { driverOfMount, listImageVolumes, servicesUsing, trackedMounts } from './mounts.ts'
+
+const nameOf = ({ spec }: Service): string => spec?.annotations?.name ?? ''
+const listWritten = ({ spec }: Service): readonly Mount[] =>
+  trackedMounts(spec?.task).filter(({ readOnly }) => !readOnly)
+const listSources = (mounts: readonly Mount[]): string => mounts.map(({ source }) => source).join(', ')
+
+/** Returns the mounts in which the service keeps a database that no second server may use. */
+function listGuarded(view: ReadView, service: Service): readonly Mount[] {
+  if (mayShareDatabase(service)) return []
+  const known = listDataFolders(service.spec?.task).map(({ mount }) => mount)
+  return known.length === 0 && runsDatabase(view, service) ? listWritten(service) : known
+}
+
+export function volumeWarnings(view: ReadView, service: Service): readonly string[] {
+  const guarded = listGuarded(view, service)
+  return [
+    ...(hasSeveralTasks(service) ? warnOfReplicas(view, service, guarded) : []),
+    ...warnOfStartFirst(service, guarded),
+    ...warnOfSecondWriters(view, service, guarded),
+  ].map((text) => `${nameOf(service)}: ${text}`)
+}
+
+function warnOfReplicas(view: ReadView, service: Service, guarded: readonly Mount[]): readonly string[] {
+  const isCommon = ({ source }: Mount): boolean => !/\.(Task|Node)\./.test(source)
+  // A mount need not name the driver of a volume that exists.
+  const isSingle = (mount: Mount): boolean =>
+    [driverOfMount(mount), ...view.byName('volume', mount.source).map(({ driver }) => driver)].some(
+      (driver) => traitsOf(driver)?.oneForCluster === true,
+    )
+  const contested = guarded.filter((mount) => isCommon(mount) && (isSingle(mount) || isRemote(mount)))
+  if (contested.length > 0)
+    return [
+      `only one replica runs, because a second server would damage the database in volume ${listSources(contested)}; ` +
+        'the other replicas wait, so use one',
+    ]
+  const written = listWritten(service).filter(isCommon)
+  const [single, separate] = [written.filter(isSingle), written.filter((mount) => !isSingle(mount))]
+  const isLabelled = service.spec?.annotations?.labels[SHARED_LABEL] === 'true'
+  return [
+    ...(single.length > 0 && !isLabelled
+      ? [
+          `all replicas run on one node and share the files of volume ${listSources(single)}; its copies are for a ` +
+            `failover, not for the replicas; if the application allows this, set the label ${SHARED_LABEL}=true`,
+        ]
+      : []),
+    ...(separate.length > 0 && service.spec?.mode?.mode?.$case === 'replicated'
+      ? [`replicas on different nodes do not share their data: each node has its own volume ${listSources(separate)}`]
+      : []),
+  ]
+}
+
+function warnOfStartFirst(service: Service, guarded: readonly Mount[]): readonly string[] {
+  const { update, rollback } = service.spec ?? {}
+  if (![update, rollback].some((config) => config?.order === UpdateOrder.START_FIRST)) return []
+  if (guarded.length > 0)
+    return [
+      `the order stop-first is used instead of start-first, because two servers would damage the database in ${listSources(guarded)}`,
+    ]
+  return listWritten(service)
+    .slice(0, 1)
+    .map(
+      ({ source }) =>
+        `with the order start-first, the old and the new task write to volume ${source} at the same time, which ` +
+        'damages a database; use stop-first unless the application allows this',
+    )
+}
+
+/**
+ * Warns if another service keeps a database in the same volume, or the data that its image declares, at the same path. That
+ * happens when the service of a database is renamed.
+ */
+function warnOfSecondWriters(view: ReadView, service: Service, guarded: readonly Mount[]): readonly string[] {
+  return listWritten(service).flatMap((mount) => {
+    const { source, target } = mount
+    const others = view
+      .byName('volume', source)
+      .flatMap((volume) => servicesUsing(view, volume))
+      .filter((other) => other.id !== service.id)
+    const server = others.find((other) => listGuarded(view, other).some((each) => each.source === source))
+    if (server && guarded.includes(mount))
+      return (
+        `service ${nameOf(server)} has a database in volume ${source}, and only one server at a time can use it; ` +
+        `if you have renamed the service, remove the old one: docker service rm ${nameOf(server)}`
+      )
+    const isTwin = (other: Service): boolean =>
+      listWritten(other).some((each) => each.source === source && each.target === target) &&
+      listImageVolumes(view, other).includes(target)
+    const twin = server ? undefined : others.find(isTwin)
+    return twin === undefined
+      ? []
+      : `service ${nameOf(twin)} also writes to volume ${source}; two servers on the same files damage a database, ` +
+          'so remove the old service first if you have renamed it'
+  })
+}
