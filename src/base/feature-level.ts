@@ -10,10 +10,8 @@ import { failedPrecondition } from './errors.ts'
  */
 export const FEATURE_LEVEL = 7
 
-/**
- * Needed for `ClusterSpec.node_cert_expiry_ms`. An earlier build drops this field and issues certificates of 90 days.
- */
-export const LONG_CERTIFICATES_LEVEL = 2
+/** The level of the oldest build that can be in a cluster with this one. What it supports needs no check. */
+export const OLDEST_LEVEL = 6
 
 /**
  * Needed for `NodeDescription.volumes`, `NodeDescription.disk_nearly_full` and `Task.volume_node_id`. An earlier build
@@ -21,35 +19,8 @@ export const LONG_CERTIFICATES_LEVEL = 2
  */
 export const LOCAL_VOLUMES_LEVEL = 3
 
-/** Needed for networks of the cluster that are not overlays. An earlier build drops `NetworkSpec.config_from`. */
-export const NODE_NETWORKS_LEVEL = 4
-
-/** Needed for `Cluster.http` and `Endpoint.routed`. An earlier build drops these fields, and sends no routes. */
-export const HTTP_LEVEL = 4
-
 /** Needed for `ResourceRequirements.devices` and `Mount.image_subpath`, which an earlier build drops. */
 export const DEVICES_AND_IMAGE_MOUNTS_LEVEL = 4
-
-/**
- * Needed for `Service.scaling`, `Service.schedule` and `Service.image_update`. An earlier build drops these fields, and
- * runs scheduled jobs at once.
- */
-export const AUTOMATION_LEVEL = 4
-
-/** Needed for `Cluster.demoted_nodes` and `NodeCertificate.earlier_expiry_ms`, which an earlier build drops. */
-export const OLD_CERTIFICATES_LEVEL = 4
-
-/** Needed for `NetworkSpec.global_plugin` and `Network.driver_state`, which an earlier build drops. */
-export const GLOBAL_PLUGINS_LEVEL = 5
-
-/** Needed for networks with an IPAM plugin. An earlier build would assign their addresses itself. */
-export const IPAM_PLUGINS_LEVEL = 5
-
-/** Needed for `Volume` objects, which an earlier build cannot read, and for `Task.volume_ids` and `Task.exclusive`. */
-export const VOLUMES_LEVEL = 6
-
-/** Needed for `HttpSettings.imported` and `HttpSettings.redirects_to_https`, which an earlier build drops. */
-export const HTTP_IMPORT_LEVEL = 6
 
 /** Needed for `PortConfig.host_address`. An earlier build drops this field, and publishes the port to everybody. */
 export const PORT_ADDRESS_LEVEL = 6
@@ -57,20 +28,8 @@ export const PORT_ADDRESS_LEVEL = 6
 /** Needed for `NodeDescription.network_problems` and `round_trip_ms`, which an earlier build drops. */
 export const NODE_PATHS_LEVEL = 6
 
-/** Needed for `Cluster.backup`, which an earlier build drops, and for `BackupRepository` objects. */
-export const BACKUPS_LEVEL = 6
-
-/** Needed for `Cluster.alerts`, which an earlier build drops. */
-export const ALERTS_LEVEL = 6
-
-/** Needed for users. An earlier leader would serve a user's call as an admin's, and an earlier node would not confine it. */
-export const USERS_LEVEL = 6
-
 /** Needed for `NodeDescription.reserved_memory_bytes` and `Task.lost_nodes`, which an earlier build drops. */
 export const MEMORY_RESERVE_LEVEL = 6
-
-/** Needed for `ServiceVersions` objects, which an earlier build cannot read, and for `Service.changed_by`. */
-export const SERVICE_VERSIONS_LEVEL = 6
 
 /**
  * Needed for `Release` and `ReleaseContent` objects, which an earlier build cannot read, and for `JobStatus.stopped` and
@@ -95,4 +54,11 @@ export function requireLevel(inForce: number, needed: number, what: string): voi
     `${what} once every manager of the swarm runs this version of Essaim: some still run an earlier one`,
     { facts: { inForce, needed } },
   )
+}
+
+/** Checks the level of another node's build. @throws failed-precondition `node-too-old` */
+export function requireSupported(level: number): void {
+  if (level >= OLDEST_LEVEL) return
+  const message = "this node's version of Essaim is too old for the swarm: install the version that the managers run"
+  throw failedPrecondition('node-too-old', message, { facts: { level, oldest: OLDEST_LEVEL } })
 }

@@ -4,7 +4,6 @@
  */
 import { ServiceVersions } from '../../proto/gen/objects.ts'
 import type { Service, ServiceSpec, ServiceVersions_Version as Version } from '../../proto/gen/objects.ts'
-import { SERVICE_VERSIONS_LEVEL } from '../base/feature-level.ts'
 import { isSameService } from './orchestrator/same-spec.ts'
 import { containerOf } from './service-state.ts'
 import type { ReadView, WriteView } from './store/contract.ts'
@@ -25,7 +24,7 @@ export interface SpecChange {
 export function writeService(view: WriteView, service: Service, { cause, user, atMs }: SpecChange): void {
   const before = view.get('service', service.id)
   const { spec } = service
-  const isRecorded = spec !== before?.spec && (view.cluster()?.featureLevel ?? 0) >= SERVICE_VERSIONS_LEVEL
+  const isRecorded = spec !== before?.spec
   view[before ? 'update' : 'create']('service', isRecorded ? { ...service, changedBy: user } : service)
   if (!isRecorded || spec === undefined) return
   if (before?.spec && isSameService(withRunningState(before.spec, spec), withRunningState(spec, spec))) return

@@ -3,13 +3,13 @@ import { once } from 'node:events'
 import type { Socket } from 'node:net'
 import type { TLSSocket } from 'node:tls'
 import { sleep, type Clock } from '../base/clock.ts'
-import { messageOf, notImplemented } from '../base/errors.ts'
+import { messageOf } from '../base/errors.ts'
 import { untilAborted } from '../base/lifecycle.ts'
 import type { NodeContact, OwnNode } from './contract.ts'
 import {
-  CALL_PROTOCOL,
+  type CALL_PROTOCOL,
   encodeFrame,
-  HTTP_PROTOCOL,
+  type HTTP_PROTOCOL,
   MAX_REPLY_BYTES,
   MAX_REQUEST_BYTES,
   parseWireError,
@@ -98,9 +98,7 @@ export class Dialer {
     onAccepted: () => void = noop,
   ): Promise<TLSSocket> {
     const { credentials, clusterId } = this.#components.own()
-    // An older node fails the handshake unless HTTP is offered too.
-    const ALPNProtocols = [...new Set([protocol, HTTP_PROTOCOL])]
-    const socket = connectTls({ ...to, ALPNProtocols }, credentials, { clusterId, nodeId }).on('error', noop)
+    const socket = connectTls({ ...to, ALPNProtocols: [protocol] }, credentials, { clusterId, nodeId }).on('error', noop)
     socket.once('connect', onAccepted)
     // A relayed connection inherits the setting of its tunnel.
     socket.allowHalfOpen = false
@@ -120,8 +118,6 @@ export async function exchange(socket: TLSSocket, request: Frame, signal: AbortS
   signal.addEventListener('abort', stop)
   try {
     signal.throwIfAborted()
-    if (socket.alpnProtocol !== CALL_PROTOCOL)
-      throw notImplemented('call-unknown', 'the node runs an older version of Essaim; upgrade it')
     socket.allowHalfOpen = request.stream !== undefined
     socket.write(encodeFrame(request, MAX_REQUEST_BYTES))
     const { reply, error } = await readFrame(socket, MAX_REPLY_BYTES)

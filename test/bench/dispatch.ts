@@ -11,6 +11,7 @@ import { join } from 'node:path'
 import { performance } from 'node:perf_hooks'
 import type { DispatcherFrame } from '../../proto/gen/dispatcher.ts'
 import { NodeState, TaskState, TaskStatus } from '../../proto/gen/objects.ts'
+import { FEATURE_LEVEL } from '../../src/base/feature-level.ts'
 import { dispatcherClient, type AgentCredentials } from '../../src/worker/agent/connection.ts'
 import { ManagerGroup, until } from '../kit/manager-group.ts'
 import { TestAgent } from '../kit/test-agent.ts'
@@ -61,7 +62,7 @@ function simulate(address: string, credentials: AgentCredentials): SimulatedAgen
   stream.write({
     frame: {
       $case: 'hello',
-      value: { description: undefined, seenStoreIndex: 0, featureLevel: 1 },
+      value: { description: undefined, seenStoreIndex: 0, featureLevel: FEATURE_LEVEL },
     },
   })
   return {

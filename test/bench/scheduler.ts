@@ -137,7 +137,6 @@ function makeTask(view: ReadView, number: number, shape: Shape): Task {
     cluster: undefined,
     slot,
     nodeId: '',
-    volumeNodeId: '',
     desiredState: TaskState.RUNNING,
     startAfterMs: 0,
     nowMs: 1,

@@ -5,6 +5,7 @@
 import { EventEmitter } from 'node:events'
 import { NodeDescription, NodeRole, type Task } from '../../proto/gen/objects.ts'
 import { sleep, type Clock } from '../../src/base/clock.ts'
+import { FEATURE_LEVEL } from '../../src/base/feature-level.ts'
 import { silentLogger } from '../../src/base/logger.ts'
 import { seededRandom, type Random } from '../../src/base/random.ts'
 import {
@@ -88,7 +89,7 @@ export class SimWorker {
       platform: { os: 'linux', architecture: 'x86_64' },
       resources: { nanoCpus: 8e9, memoryBytes: 2 ** 34 },
       dataPathAddress: `10.9.0.${this.place.name.slice(1)}`,
-      featureLevel: 1,
+      featureLevel: FEATURE_LEVEL,
     })
   }
 

@@ -2,7 +2,6 @@
 import { X509Certificate } from 'node:crypto'
 import { DEFAULT_HISTORY_LIMIT } from '../../base/cluster-defaults.ts'
 import { invalidArgument } from '../../base/errors.ts'
-import { LONG_CERTIFICATES_LEVEL, requireLevel } from '../../base/feature-level.ts'
 import type { ClusterInfo, Swarm, SwarmSpec } from '../../api-types/cluster.ts'
 import { ClusterSpec, type Cluster, type Driver, type ExternalCa } from '../../../proto/gen/objects.ts'
 import { instant } from './nodes.ts'
@@ -69,21 +68,6 @@ function apiExternalCa(ca: ExternalCa): {
     Options: { ...ca.options },
     CACert: ca.caCertificatePem,
   }
-}
-
-/**
- * Returns the spec after an update.
- *
- * @throws failed-precondition `feature-level` for settings that a manager with an earlier version would drop
- */
-export function updatedSpec(
-  { spec: before, featureLevel }: Pick<Cluster, 'spec' | 'featureLevel'>,
-  given: SwarmSpec,
-): ClusterSpec {
-  const spec = mergeSpec(before, given)
-  if (spec.nodeCertExpiryMs !== 0)
-    requireLevel(featureLevel, LONG_CERTIFICATES_LEVEL, 'certificates may last longer than 104 days')
-  return spec
 }
 
 /** Merges a request into the current spec. Omitted fields do not change. */

@@ -1,6 +1,6 @@
 /** Replaces the image names in a service's spec with digests, so that all nodes run the same version. */
 import { MountType, Placement, type Mount, type ServiceSpec } from '../../../proto/gen/objects.ts'
-import { EssaimError, permissionDenied } from '../../base/errors.ts'
+import { permissionDenied } from '../../base/errors.ts'
 import type { ControlClient } from '../control-client.ts'
 import type { RouteContext } from '../route.ts'
 
@@ -84,13 +84,7 @@ function chooseVersion(
 
 /** Returns the login that the service has for the registry of this image, or ''. */
 async function fetchLogin(ctx: RouteContext, { control }: PinningDeps, image: string): Promise<string> {
-  try {
-    return (await control.getRegistryLogin({ reference: ctx.params['id'] ?? '', image }, ctx.signal)).registryAuth
-  } catch (error) {
-    // The leader runs an earlier build.
-    if (error instanceof EssaimError && error.class === 'not-implemented') return ''
-    throw error
-  }
+  return (await control.getRegistryLogin({ reference: ctx.params['id'] ?? '', image }, ctx.signal)).registryAuth
 }
 
 export function withImage(spec: ServiceSpec, { reference, platforms }: PinnedImage): ServiceSpec {

@@ -6,7 +6,7 @@ import type { SwarmInitRequest, SwarmJoinRequest, SwarmSpec } from '../../api-ty
 import type { UpdateClusterRequest } from '../../../proto/gen/control.ts'
 import { ClusterSpec, type Cluster, type NodeAvailability } from '../../../proto/gen/objects.ts'
 import { parseAvailability } from '../convert/nodes.ts'
-import { apiSwarm, checkAddressPool, checkDataPathPort, mergeSpec, updatedSpec } from '../convert/swarm.ts'
+import { apiSwarm, checkAddressPool, checkDataPathPort, mergeSpec } from '../convert/swarm.ts'
 import { readBody } from '../fields/index.ts'
 import type { ApiRoute, RouteContext } from '../route.ts'
 import { parseVersion } from './cluster-requests.ts'
@@ -123,7 +123,7 @@ async function update(ctx: RouteContext, { control }: SwarmRouteDeps): Promise<v
   await control.updateCluster(
     {
       version,
-      spec: updatedSpec(before, given),
+      spec: mergeSpec(before.spec, given),
       rotateWorkerToken: ctx.query.flag('rotateWorkerToken'),
       rotateManagerToken: ctx.query.flag('rotateManagerToken'),
       rotateUnlockKey: ctx.query.flag('rotateManagerUnlockKey'),

@@ -5,7 +5,7 @@
 import type { ListRequest } from '../../../proto/gen/control.ts'
 import type { Service } from '../../../proto/gen/objects.ts'
 import type { LogLineJson, LogSearchMessage, LogServices, MissingLogs } from '../../api-types/logs.ts'
-import { hasCode, resourceExhausted } from '../../base/errors.ts'
+import { resourceExhausted } from '../../base/errors.ts'
 import { ownerOf } from '../../base/stack-labels.ts'
 import type { NodeAnswer } from '../../peer/contract.ts'
 import type {
@@ -39,10 +39,7 @@ type Inventories = readonly NodeAnswer<NodeInventory>[]
 
 const toNodeName = ({ nodeId, hostname }: NodeAnswer): NamedNode => ({ NodeID: nodeId, Node: hostname })
 const listMissing = (nodes: Inventories): MissingLogs[] =>
-  nodes.flatMap((node) => {
-    const isOld = hasCode(node.error, 'call-unknown')
-    return node.error ? toMissing(toNodeName(node), isOld ? 'the node must be upgraded for searches' : node.error) : []
-  })
+  nodes.flatMap((node) => (node.error ? toMissing(toNodeName(node), node.error) : []))
 
 export class ClusterSearch implements ClusterLogs {
   readonly #components: ClusterSearchComponents
@@ -102,7 +99,7 @@ export class ClusterSearch implements ClusterLogs {
     // A node whose clock is behind still writes lines before that time, which this search would not find.
     const untilMs = Math.floor(Math.min(archivedUntilMs, ...found.map(({ nowMs }) => nowMs)))
     const until = formatTime(untilMs)
-    if (untilMs === 0 || until <= (filter.since ?? '') || nodes.some(({ error }) => hasCode(error, 'call-unknown')))
+    if (untilMs === 0 || until <= (filter.since ?? ''))
       return undefined
     return {
       untilMs,

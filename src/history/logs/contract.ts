@@ -47,7 +47,7 @@ export interface ClusterLogs {
   search(search: LogSearch, visibleStacks: VisibleStacks, signal: AbortSignal): Promise<AsyncIterable<LogSearchMessage>>
   /**
    * Returns all lines of a service up to the end of its archives, which is `untilMs`. Later lines are in containers.
-   * Returns undefined if no archive has a line in the filter's time, or if a node is too old to search.
+   * Returns undefined if no archive has a line in the filter's time.
    */
   archived(
     serviceId: string,

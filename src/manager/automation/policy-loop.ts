@@ -1,7 +1,6 @@
 /** A loop that looks at every service with one kind of policy, once per second and after each change of a spec. */
 import { UpdateState, type Service } from '../../../proto/gen/objects.ts'
 import type { Clock } from '../../base/clock.ts'
-import { AUTOMATION_LEVEL } from '../../base/feature-level.ts'
 import type { Logger } from '../../base/logger.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import { writeService } from '../service-versions.ts'
@@ -59,7 +58,6 @@ export abstract class PolicyLoop extends RoundLoop {
 
   protected async round(signal: AbortSignal): Promise<void> {
     if (this.#ids.size > 0) this.wakeWithin(PERIOD_MS)
-    if (this.store.view((view) => view.cluster()?.featureLevel ?? 0) < AUTOMATION_LEVEL) return
     const decide = this.prepare(this.#ids, signal)
     await Promise.all([...this.#ids].map((id) => this.#change(id, decide, signal)))
   }

@@ -2,7 +2,6 @@
 import { distance } from 'fastest-levenshtein'
 import type { Cluster, ServiceSpec } from '../../../proto/gen/objects.ts'
 import { hasCode } from '../../base/errors.ts'
-import { AUTOMATION_LEVEL, requireLevel } from '../../base/feature-level.ts'
 import { wantsRoutes } from '../../ingress/routes/index.ts'
 import { containerOf } from '../service-state.ts'
 import { badLabel, LabelReader, PERIOD, periodMs } from './labels.ts'
@@ -45,13 +44,11 @@ export function parsePolicies(spec: ServiceSpec | undefined): Policies {
 /**
  * Validates the labels of a new spec. Returns warnings about labels that have no effect.
  *
- * @throws invalid-argument `bad-label`, failed-precondition `feature-level`
+ * @throws invalid-argument `bad-label`
  */
 export function checkAutomation(spec: ServiceSpec, cluster: Cluster | undefined): readonly string[] {
   for (const name of Object.keys(spec.annotations?.labels ?? {})) refuseMisspelled(name)
-  const { scale, schedule, image } = readPolicies(spec)
-  if (scale ?? schedule ?? image)
-    requireLevel(cluster?.featureLevel ?? 0, AUTOMATION_LEVEL, 'autoscaling, schedules and image updates are available')
+  const { scale } = readPolicies(spec)
   const ofContainers = new LabelReader(containerOf(spec)?.labels ?? {})
   const misplaced = [...OWN_PREFIXES, 'swarm.cronjob'].flatMap((prefix) => ofContainers.under(prefix))
   return [

@@ -15,7 +15,6 @@ import type {
 } from '../../../proto/gen/backup.ts'
 import { BackupTarget, type BackupSettings, type Node } from '../../../proto/gen/objects.ts'
 import { failedPrecondition, invalidArgument, messageOf, notFound } from '../../base/errors.ts'
-import { BACKUPS_LEVEL, requireLevel } from '../../base/feature-level.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
 import type { Random } from '../../base/random.ts'
 import { countRestores } from './state/index.ts'
@@ -45,7 +44,6 @@ export function backupHandlers({ store, random, findNode }: HandlerComponents) {
     async updateBackups(request: UpdateBackupsRequest): Promise<BackupOverview> {
       await store.update((view) => {
         const cluster = view.cluster()
-        requireLevel(cluster?.featureLevel ?? 0, BACKUPS_LEVEL, 'backups are available')
         const backup = changeSettings(view, request, store.clock.wallMs())
         if (cluster && !request.dryRun) view.update('cluster', { ...cluster, backup })
       })

@@ -3,7 +3,6 @@
  * copy of the store.
  */
 import { EssaimError, failedPrecondition, messageOf, unavailable } from '../../base/errors.ts'
-import { OLD_CERTIFICATES_LEVEL } from '../../base/feature-level.ts'
 import type { Clock } from '../../base/clock.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
 import type { Logger } from '../../base/logger.ts'
@@ -145,9 +144,7 @@ class Issuer {
       if (known) {
         if (issuance.role === 'manager' && known.role !== role)
           throw unavailable('role-changed', `node ${nodeId} was demoted while its certificate was signed: ask again`)
-        const isStored = (view.cluster()?.featureLevel ?? 0) >= OLD_CERTIFICATES_LEVEL
-        const earlierExpiryMs = isStored ? lastExpiryMs(known) : 0
-        view.update('node', { ...known, certificate: { ...certificate, earlierExpiryMs } })
+        view.update('node', { ...known, certificate: { ...certificate, earlierExpiryMs: lastExpiryMs(known) } })
         return
       }
       if (issuance.kind === 'renewal')

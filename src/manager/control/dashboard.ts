@@ -11,7 +11,7 @@ import { httpServices } from '../http-services.ts'
 import type { ReadView, WriteView } from '../store/contract.ts'
 import type { ControlParts } from './parts.ts'
 import { badField, missing } from './refusals.ts'
-import { changeSettings, createSettings, findUser, requireCurrentNodes, setDashboardDomain } from './users.ts'
+import { changeSettings, createSettings, findUser, setDashboardDomain } from './users.ts'
 
 /** Long enough to send a link to a colleague. */
 const LINK_MS = 3_600_000
@@ -82,7 +82,6 @@ function requireCaller(view: ReadView, { callerId, callerFingerprints: known }: 
 function checkDomain(view: ReadView, domain: string): void {
   if (!isDomain(domain) || isWildcard(domain))
     throw badField('Domain', `Domain must be a host name such as cluster.example.org, not ${JSON.stringify(domain)}`)
-  requireCurrentNodes(view)
   if (view.cluster()?.http?.enabled !== true)
     throw failedPrecondition(
       'http-disabled',

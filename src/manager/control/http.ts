@@ -1,4 +1,5 @@
 /** Handlers for the settings of the HTTP ingress, and its checks of services. */
+import assert from 'node:assert/strict'
 import type {
   HttpImports,
   HttpState,
@@ -8,7 +9,6 @@ import type {
 } from '../../../proto/gen/control.ts'
 import { AcmeSettings, HttpSettings, type Cluster, type Service } from '../../../proto/gen/objects.ts'
 import { failedPrecondition, invalidArgument, notFound } from '../../base/errors.ts'
-import { HTTP_IMPORT_LEVEL, HTTP_LEVEL, requireLevel } from '../../base/feature-level.ts'
 import { addImport, importedItems, itemOf } from '../../ingress/routes/index.ts'
 import { isAddressRange, linkRoutes, sourcesOfServices, wantsRoutes, warningsOf } from '../../ingress/routes/index.ts'
 import { certificateStates, validateAcmeSettings } from '../acme/index.ts'
@@ -28,8 +28,7 @@ import { badField } from './refusals.ts'
 
 /** The defaults apply only to a cluster that has never had settings, so an upgrade changes no running site. */
 function httpSettings(cluster: Cluster | undefined): HttpSettings {
-  const redirectsToHttps = (cluster?.featureLevel ?? 0) >= HTTP_IMPORT_LEVEL
-  return cluster?.http ?? HttpSettings.create({ httpPort: 80, httpsPort: 443, redirectsToHttps })
+  return cluster?.http ?? HttpSettings.create({ httpPort: 80, httpsPort: 443, redirectsToHttps: true })
 }
 
 export function httpHandlers({ store, systemClock }: ControlParts) {
@@ -46,9 +45,6 @@ export function httpHandlers({ store, systemClock }: ControlParts) {
           const command = 'docker network create --driver overlay --ingress ingress'
           throw failedPrecondition('no-ingress', `the HTTP ingress needs the ingress network: run "${command}"`)
         }
-        requireLevel(cluster.featureLevel, HTTP_LEVEL, 'the HTTP ingress is available')
-        if (request.redirectsToHttps)
-          requireLevel(cluster.featureLevel, HTTP_IMPORT_LEVEL, 'the redirect to HTTPS is available')
         const http = changed(httpSettings(cluster), request)
         if (http.enabled && http.acme) validateAcmeSettings(view, http.acme)
         view.update('cluster', { ...cluster, http })
@@ -58,7 +54,8 @@ export function httpHandlers({ store, systemClock }: ControlParts) {
 
     async importHttp({ values }: ImportHttpRequest): Promise<HttpImports> {
       const { names, skipped } = await store.update((view) => {
-        const cluster = requireImports(view)
+        const cluster = view.cluster()
+        assert(cluster !== undefined)
         const result = addImport(httpSettings(cluster).imported, values)
         view.update('cluster', { ...cluster, http: { ...httpSettings(cluster), imported: result.labels } })
         return result
@@ -91,23 +88,6 @@ export function httpHandlers({ store, systemClock }: ControlParts) {
 
 const listImports = (view: ReadView) => importedItems(declaredHttpServices(view))
 
-/** The proxy of an earlier build would serve every route without the middlewares of the imported entry points. */
-function requireImports(view: ReadView): Cluster {
-  const cluster = view.cluster()
-  requireLevel(cluster?.featureLevel ?? 0, HTTP_IMPORT_LEVEL, "Traefik's configuration can be imported")
-  const [old] = oldNodes(view)
-  if (cluster !== undefined && old === undefined) return cluster
-  throw failedPrecondition(
-    'feature-level',
-    `the node ${old ?? ''} runs an earlier version of Essaim; upgrade or remove it first`,
-  )
-}
-
-const oldNodes = (view: ReadView): readonly string[] =>
-  [...view.list('node')].flatMap(({ description }) =>
-    description && description.featureLevel < HTTP_IMPORT_LEVEL ? description.hostname : [],
-  )
-
 function changed(current: HttpSettings, request: UpdateHttpRequest): HttpSettings {
   const { enabled, httpPort = current.httpPort, httpsPort = current.httpsPort } = request
   for (const [field, port] of Object.entries({ HttpPort: httpPort, HttpsPort: httpsPort })) {
@@ -134,13 +114,10 @@ function toState(view: ReadView, dateMs: number): HttpState {
     if (name === undefined) return []
     return `the service ${name} publishes port ${port} and keeps it; remove the service or its port, and the proxy takes over`
   })
-  const ignoring = (Object.keys(httpSettings(view.cluster()).imported).length > 0 ? oldNodes(view) : []).map(
-    (name) => `the node ${name} serves routes without the imported entry points and their middlewares; upgrade it`,
-  )
   return {
     settings,
     certificates: certificateStates(view, dateMs),
-    warnings: [...taken, ...ignoring, ...[...view.list('service')].flatMap((service) => specWarnings(view, service))],
+    warnings: [...taken, ...[...view.list('service')].flatMap((service) => specWarnings(view, service))],
   }
 }
 

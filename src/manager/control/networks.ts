@@ -11,14 +11,8 @@ import type {
 } from '../../../proto/gen/control.ts'
 import { Network, TaskState, type NetworkAttachment, type NetworkSpec } from '../../../proto/gen/objects.ts'
 import { alreadyExists, failedPrecondition, invalidArgument } from '../../base/errors.ts'
-import {
-  GLOBAL_PLUGINS_LEVEL,
-  IPAM_PLUGINS_LEVEL,
-  NODE_NETWORKS_LEVEL,
-  requireLevel,
-} from '../../base/feature-level.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
-import { hasPlugin, ipamPluginOf, networkPluginOf } from '../../base/plugin-names.ts'
+import { hasPlugin, networkPluginOf } from '../../base/plugin-names.ts'
 import { cidrTextsOverlap } from '../../overlay/ipam/index.ts'
 import { PREDEFINED_LABEL, findIngress, needsIngress } from '../allocator/index.ts'
 import type { ReadView, WriteView } from '../store/contract.ts'
@@ -146,12 +140,6 @@ function checkPlugin(view: ReadView, { driver }: NetworkSpec): void {
 }
 
 function checkNew(view: ReadView, spec: NetworkSpec): void {
-  const level = view.cluster()?.featureLevel ?? 0
-  if (isNodeLocal(spec))
-    requireLevel(level, NODE_NETWORKS_LEVEL, 'networks of the cluster can have other drivers than overlay')
-  if (spec.globalPlugin) requireLevel(level, GLOBAL_PLUGINS_LEVEL, 'networks can have a plugin with the scope global')
-  if (ipamPluginOf(spec.ipam?.driver?.name) !== undefined)
-    requireLevel(level, IPAM_PLUGINS_LEVEL, 'networks of the cluster can have an IPAM plugin')
   checkPlugin(view, spec)
   const name = spec.annotations?.name ?? ''
   if (view.byName('network', name).length > 0) throw nameTaken('network', `network with name ${name} already exists`)

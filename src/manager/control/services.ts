@@ -42,7 +42,7 @@ import { redactService } from './redact.ts'
 import { find } from './references.ts'
 import { badField, nameTaken } from './refusals.ts'
 import { isJob, validateServiceSpec } from './validate/service.ts'
-import { checkPortAddresses, portWarnings } from './ports.ts'
+import { portWarnings } from './ports.ts'
 import { canonical } from '../../syntax/image-reference.ts'
 import { withNeededSharing } from '../volumes/databases.ts'
 import { checkVolumeLabels } from '../volumes/status.ts'
@@ -171,7 +171,6 @@ function acceptSpec(view: ReadView, spec: ServiceSpec & { readonly task: TaskSpe
   const accepted = { ...spec, networks: [], task: { ...spec.task, networks: resolveNetworks(view, named) } }
   requireFieldLevels(accepted, view.cluster()?.featureLevel ?? 0)
   checkReferences(view, accepted.task)
-  checkPortAddresses(view, accepted)
   checkPorts(view, accepted.endpoint?.ports ?? [], serviceId)
   return accepted
 }

@@ -4,7 +4,6 @@ import { TaskState, type AlertSettings, type AlertTarget, type Service, type Tas
 import type { ProblemList, ProblemsRequest } from '../../../proto/gen/status.ts'
 import type { Clock } from '../../base/clock.ts'
 import { alreadyExists, notFound, resourceExhausted } from '../../base/errors.ts'
-import { ALERTS_LEVEL, requireLevel } from '../../base/feature-level.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
 import type { Random } from '../../base/random.ts'
 import { ownerOf } from '../../base/stack-labels.ts'
@@ -71,7 +70,6 @@ const listActiveTargets = (view: ReadView): readonly AlertTarget[] =>
 
 function writeTargets(view: WriteView, targets: readonly AlertTarget[]): void {
   const cluster = view.cluster()
-  requireLevel(cluster?.featureLevel ?? 0, ALERTS_LEVEL, 'alerts are available')
   if (targets.length > MAX_TARGETS)
     throw resourceExhausted('too-many-alert-targets', `a cluster can have ${MAX_TARGETS} alert targets; remove one`)
   if (cluster) view.update('cluster', { ...cluster, alerts: { targets } })

@@ -6,7 +6,6 @@ import type { Empty, PutUserRequest, RemoveRequest, UpdateApiRequest } from '../
 import { ApiSettings, type StoredUser, type Task } from '../../../proto/gen/objects.ts'
 import { nameOf, validateUserSpec } from '../../access/index.ts'
 import { failedPrecondition, notImplemented } from '../../base/errors.ts'
-import { requireLevel, USERS_LEVEL } from '../../base/feature-level.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
 import { createRoot, signApiLeaf } from '../ca/authority.ts'
 import type { ReadView, WriteView } from '../store/contract.ts'
@@ -97,8 +96,7 @@ async function updateApi(parts: ControlParts, request: UpdateApiRequest): Promis
   const initial = await createSettings(parts)
   await parts.store.update((view) => {
     const known = view.cluster()?.api
-    if (enabled) requireCurrentNodes(view)
-    else if (known === undefined) return
+    if (!enabled && known === undefined) return
     const api = known ?? initial
     changeSettings(view, { ...api, enabled, port: port ?? api.port, names: names?.names ?? api.names })
     // An admin who shuts the users out must not have to remember a second door.
@@ -119,16 +117,6 @@ export function setDashboardDomain(view: WriteView, dashboardDomain: string, api
   for (const user of [...view.list('user')])
     if (user.sessions.length > 0) view.update('user', { ...user, sessions: [] })
   changeSettings(view, { ...api, dashboardDomain })
-}
-
-/** A node of an earlier build would not keep a deployer's routes and volumes apart from those of others. */
-export function requireCurrentNodes(view: ReadView): void {
-  requireLevel(view.cluster()?.featureLevel ?? 0, USERS_LEVEL, 'users are available')
-  for (const { description } of view.list('node')) {
-    if (description === undefined || description.featureLevel >= USERS_LEVEL) continue
-    const message = `the node ${description.hostname} runs an earlier version of Essaim; upgrade or remove it first`
-    throw failedPrecondition('feature-level', message)
-  }
 }
 
 async function issueCertificate(parts: ControlParts, request: ApiCertificateRequest): Promise<ApiCertificate> {

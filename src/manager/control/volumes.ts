@@ -9,7 +9,6 @@ import type {
 } from '../../../proto/gen/control.ts'
 import { NodeState, TaskState, type Volume } from '../../../proto/gen/objects.ts'
 import { conflict, failedPrecondition } from '../../base/errors.ts'
-import { requireLevel, VOLUMES_LEVEL } from '../../base/feature-level.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
 import type { CallContext } from '../rpc/contract.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
@@ -37,17 +36,17 @@ export function volumeHandlers({ store, clock, random, replication }: ControlPar
   return {
     async listVolumes(request: ListRequest): Promise<VolumeList> {
       const filters = new ListFilters(request, FILTER_KEYS)
-      return store.view((view) => ({ volumes: listVolumes(known(view), filters).map(withSafety(view)) }))
+      return store.view((view) => ({ volumes: listVolumes(view, filters).map(withSafety(view)) }))
     },
 
     async getVolume({ reference }: GetRequest): Promise<VolumeDetails> {
-      return store.view((view) => withSafety(view)(toDetails(view, findVolume(known(view), reference))))
+      return store.view((view) => withSafety(view)(toDetails(view, findVolume(view, reference))))
     },
 
     /** Resolves when the removal is recorded. The volume is listed until its node has deleted the data. */
     async removeVolume({ reference, force }: RemoveRequest, { signal }: CallContext): Promise<VolumeDetails> {
       return await store.update((view) => {
-        const volume = findVolume(known(view), reference)
+        const volume = findVolume(view, reference)
         const details = toDetails(view, volume)
         removeVolume(view, volume, force)
         return details
@@ -56,18 +55,13 @@ export function volumeHandlers({ store, clock, random, replication }: ControlPar
 
     async moveVolume({ reference, node, cancel }: MoveVolumeRequest, { signal }: CallContext): Promise<VolumeDetails> {
       return await store.update((view) => {
-        const volume = findVolume(known(view), reference)
+        const volume = findVolume(view, reference)
         if (cancel) cancelMove(view, volume, clock.wallMs())
         else moveVolume(view, volume, node, { id: newClusterObjectId(random), nowMs: clock.wallMs() })
         return toDetails(view, view.get('volume', volume.id) ?? volume)
       }, signal)
     },
   }
-}
-
-function known(view: ReadView): ReadView {
-  requireLevel(view.cluster()?.featureLevel ?? 0, VOLUMES_LEVEL, 'the swarm keeps track of volumes')
-  return view
 }
 
 function listVolumes(view: ReadView, filters: ListFilters): readonly VolumeDetails[] {

@@ -23,6 +23,7 @@ import {
   unavailable,
   type EssaimError,
 } from '../../base/errors.ts'
+import { requireSupported } from '../../base/feature-level.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
 import type { Commit, ReadView } from '../store/contract.ts'
 import { untilConfirmed, untilServable } from './admission.ts'
@@ -320,6 +321,7 @@ class ManagerDispatcher implements Dispatcher {
     gone: AbortSignal,
   ): Promise<AgentSession | undefined> {
     try {
+      requireSupported(hello.featureLevel)
       const refusal = descriptionRefusal(hello.description)
       if (refusal) throw refusal
       await untilServable(this.#components, { nodeId: caller.nodeId, seenStoreIndex: hello.seenStoreIndex }, gone)

@@ -57,7 +57,7 @@ function replace(scenario: Scenario, service: Service, task: Task): Task | Outco
 
 /** Returns a replacement as the allocator would pass it on. The scheduler reads only its networks and ports. */
 function createPending({ draft, nowMs, random }: Scenario, service: Service, old: Task): Task {
-  const place = { slot: old.slot, nodeId: '', volumeNodeId: '' }
+  const place = { slot: old.slot, nodeId: '' }
   const start = { desiredState: TaskState.RUNNING, startAfterMs: 0 }
   const task = newTask({ service, cluster: draft.cluster(), nowMs, random, ...place, ...start })
   const status = TaskStatus.fromPartial({ state: TaskState.PENDING })

@@ -8,7 +8,6 @@
  */
 import { IssuanceState, NodeRole, type Cluster, type Node } from '../../../proto/gen/objects.ts'
 import { parseCertificates } from '../../base/certificate-chain.ts'
-import { OLD_CERTIFICATES_LEVEL } from '../../base/feature-level.ts'
 import type { WriteView } from '../store/contract.ts'
 
 /** Writes the node with another role. The node must not be a member of the Raft group. */
@@ -17,7 +16,7 @@ export function writeRole(view: WriteView, node: Node, role: NodeRole): void {
   let { certificate } = node
   if (cluster && role === NodeRole.WORKER) {
     const [last] = parseCertificates(certificate?.certificatePem ?? '')
-    if (last && cluster.featureLevel >= OLD_CERTIFICATES_LEVEL) {
+    if (last) {
       const demotedNodes = { ...cluster.demotedNodes, [node.id]: last.validFromDate.getTime() }
       view.update('cluster', { ...cluster, demotedNodes })
     }

@@ -143,7 +143,6 @@ export function createRebalancer(components: LoopComponents): LeaderLoop {
             cluster: view.cluster(),
             slot: balance.slot,
             nodeId: balance.nodeId,
-            volumeNodeId: '',
             desiredState,
             startAfterMs: 0,
             nowMs,

@@ -7,12 +7,11 @@
  */
 import { type Node, type Service, type Task } from '../../../proto/gen/objects.ts'
 import type { Clock } from '../../base/clock.ts'
-import { VOLUMES_LEVEL } from '../../base/feature-level.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { Random } from '../../base/random.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import type { Change, Commit, LeaderLoop, Store, WriteView } from '../store/index.ts'
-import { affectsTasks, bindingOf, tasksUsing } from '../volumes/index.ts'
+import { affectsTasks, tasksUsing } from '../volumes/index.ts'
 import type { ModeStrategy, ServiceSlots } from './service-mode.ts'
 import { applySteps, type StoreStep } from './steps.ts'
 import { newTask } from './task-factory.ts'
@@ -284,10 +283,6 @@ class ServiceLoop extends RoundLoop {
     const { clock, random } = this.#components
     const nowMs = clock.wallMs()
     const cluster = view.cluster()
-    const user = { serviceId: service.id, serviceAnnotations: service.spec?.annotations, spec: service.spec?.task }
-    // The scheduler decides again. This is for a leader of an earlier version, which may follow this one.
-    const volumeNodeOf = (slot: number): string =>
-      (cluster?.featureLevel ?? 0) < VOLUMES_LEVEL ? bindingOf(view, { ...user, slot, nodeId: '' }).nodeId : ''
     const make = (key: SlotKey, desiredState: Task['desiredState'], startAfterMs: number, lostNodes = 0): Task =>
       newTask({
         lostNodes,
@@ -295,7 +290,6 @@ class ServiceLoop extends RoundLoop {
         cluster,
         slot: typeof key === 'number' ? key : 0,
         nodeId: typeof key === 'number' ? '' : key,
-        volumeNodeId: typeof key === 'number' ? volumeNodeOf(key) : '',
         desiredState,
         startAfterMs,
         nowMs,

@@ -1,6 +1,6 @@
 /** Creates tasks. */
 import { TaskState, type Cluster, type Service, type Task } from '../../../proto/gen/objects.ts'
-import { DATABASES_LEVEL, MEMORY_RESERVE_LEVEL, VOLUMES_LEVEL } from '../../base/feature-level.ts'
+import { DATABASES_LEVEL } from '../../base/feature-level.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
 import type { Random } from '../../base/random.ts'
 import { writableMounts } from '../volumes/index.ts'
@@ -14,8 +14,6 @@ export interface NewTask {
   readonly slot: number
   /** Node on which the task must run; '' lets the scheduler choose. */
   readonly nodeId: string
-  /** Node that holds the data of its local volumes; '' if there is none. */
-  readonly volumeNodeId: string
   readonly desiredState: TaskState
   /** End of the restart delay; 0 without a delay. */
   readonly startAfterMs: number
@@ -35,7 +33,7 @@ export function taskName(serviceName: string, slot: number, nodeId: string, task
  * that the store keeps them only once.
  */
 export function newTask(input: NewTask): Task {
-  const { service, cluster, slot, nodeId, volumeNodeId, desiredState, startAfterMs, nowMs, random } = input
+  const { service, cluster, slot, nodeId, desiredState, startAfterMs, nowMs, random } = input
   const id = newClusterObjectId(random)
   const spec = service.spec
   const level = cluster?.featureLevel ?? 0
@@ -71,12 +69,12 @@ export function newTask(input: NewTask): Task {
     drainingSinceMs: 0,
     startAfterMs,
     drainTo: TaskState.NEW,
-    volumeNodeId,
+    volumeNodeId: '',
     volumeIds: [],
     ...(readyPorts && { readyPorts }),
-    exclusive: writes && level >= VOLUMES_LEVEL && !mayOverlap(service),
+    exclusive: writes && !mayOverlap(service),
     ...(writes && level >= DATABASES_LEVEL && { sharesDatabase: service.keepsSharing === true }),
-    ...(input.lostNodes && level >= MEMORY_RESERVE_LEVEL ? { lostNodes: input.lostNodes } : {}),
+    ...(input.lostNodes ? { lostNodes: input.lostNodes } : {}),
   }
 }
 

@@ -9,7 +9,7 @@ import {
   type Task,
 } from '../../../proto/gen/objects.ts'
 import { failedPrecondition } from '../../base/errors.ts'
-import { FEATURE_LEVEL } from '../../base/feature-level.ts'
+import { FEATURE_LEVEL, OLDEST_LEVEL } from '../../base/feature-level.ts'
 import type { ObjectKind } from './contract.ts'
 import type { StoredObject } from './kinds.ts'
 import { KNOWN_SHARED_BITS, originInService, strip } from './sharing.ts'
@@ -60,7 +60,8 @@ export class ActionWriter {
     actions: readonly ByteRange[] = [{ start: 0, end: this.length }],
   ): Uint8Array {
     const writer = protobuf.Writer.create()
-    writer.uint32(FEATURE_LEVEL_TAG).int64(cluster?.featureLevel ?? FEATURE_LEVEL)
+    // A manager that is too old must stop at this entry, because it would drop fields of it.
+    writer.uint32(FEATURE_LEVEL_TAG).int64(Math.max(OLDEST_LEVEL, cluster?.featureLevel ?? FEATURE_LEVEL))
     const written = this.#writer.finish(true)
     // Adjacent actions are copied in one step.
     let from = 0

@@ -1,6 +1,5 @@
 /** Decides on which node a task finds the data of its slot, and records the volumes that a slot uses. Pure. */
 import { TaskState, type Node, type Service, type Task, type Volume } from '../../../proto/gen/objects.ts'
-import { VOLUMES_LEVEL } from '../../base/feature-level.ts'
 import { belongsOn, takesTasks } from '../placement/index.ts'
 import { effectiveMode } from '../service-state.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
@@ -142,7 +141,7 @@ function explainer(task: VolumeUser, name: string, hostname: string, unmovable: 
 interface Holding {
   readonly node: Node
   readonly name: string
-  /** Undefined if only the node's description names it: the node or the cluster is of an earlier version. */
+  /** Undefined if only the node's description names it: the node has not reported it yet. */
   readonly volume: Volume | undefined
   /** How many of the task's volumes the node has. */
   readonly count: number
@@ -220,7 +219,6 @@ function pickUnused(view: ReadView, holdings: readonly Holding[], task: Placed, 
  * @param newId creates the volumes that the node lacks. Without it, they are left out.
  */
 export function claimVolumes(view: WriteView, task: Placed, node: Node, newId?: () => string): readonly string[] {
-  if ((view.cluster()?.featureLevel ?? 0) < VOLUMES_LEVEL) return []
   const ids = new Set<string>()
   for (const mount of trackedMounts(task.spec)) {
     const expand = (text: string): string => expandFor(text, task, nameOfNode(node))

@@ -1,6 +1,5 @@
 /** Decides which volumes move together, whether they can, and where to. Pure. */
 import { NodeState, TaskState, type Node, type Service, type Task, type Volume } from '../../../proto/gen/objects.ts'
-import { VOLUMES_LEVEL } from '../../base/feature-level.ts'
 import { hasPlugin } from '../../base/plugin-names.ts'
 import { belongsOn, refusalOfAll, takesTasks } from '../placement/index.ts'
 import { containerOf } from '../service-state.ts'
@@ -94,7 +93,6 @@ export function whyFixed(view: ReadView, group: VolumeGroup, automatic: boolean)
   const { owner, volumes, services } = group
   const hostname = volumes[0]?.hostname ?? ''
   if (owner === undefined) return `node ${hostname} was removed from the swarm`
-  if (!knowsVolumes(owner)) return `node ${hostname} runs an earlier version of Essaim`
   if (owner.status?.state === NodeState.DOWN) return `node ${hostname} is down`
   if (volumes.length > MAX_GROUP_SIZE) return `more than ${MAX_GROUP_SIZE} volumes would have to move together`
   const pinned = automatic ? services.find((service) => movePolicyOf(service) === 'never') : undefined
@@ -111,12 +109,9 @@ function whyVolumeIsFixed(view: ReadView, volume: Volume, automatic: boolean): s
   return global && `the global service ${global.spec?.annotations?.name ?? ''} uses volume ${name}`
 }
 
-const knowsVolumes = (node: Node): boolean => (node.description?.featureLevel ?? 0) >= VOLUMES_LEVEL
-
 /** Returns why the group cannot move to this node. */
 export function whyNotTo(view: ReadView, { volumes, services, tasks }: VolumeGroup, node: Node): string | undefined {
   if (!takesTasks(node)) return 'it is not available for new tasks'
-  if (!knowsVolumes(node)) return 'it runs an earlier version of Essaim'
   if (node.description?.diskNearlyFull === true) return 'its disk is nearly full'
   const there = view.byName('volume', volumeKeys.node(node.id))
   for (const volume of volumes) {

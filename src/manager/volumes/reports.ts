@@ -8,7 +8,6 @@ import { NodeState, OperationPhase, TaskState, type Node, type Task, type Volume
 import type { AbsentVolume, FoundVolume, OperationReport, VolumesService } from '../../../proto/gen/volumes.ts'
 import type { Clock } from '../../base/clock.ts'
 import { invalidArgument, permissionDenied } from '../../base/errors.ts'
-import { requireLevel, VOLUMES_LEVEL } from '../../base/feature-level.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
 import type { Random } from '../../base/random.ts'
 import { MAX_REPORT_ITEMS } from '../../base/volume-limits.ts'
@@ -42,8 +41,6 @@ export function createReportHandlers(components: {
       if (caller.kind !== 'node') throw permissionDenied('role-not-authorized', 'only a node can report volumes')
       if (found.length + absent.length + operations.length > MAX_REPORT_ITEMS)
         throw invalidArgument('report-too-large', `a report has at most ${MAX_REPORT_ITEMS} items`)
-      const level = store.view((view) => view.cluster()?.featureLevel ?? 0)
-      requireLevel(level, VOLUMES_LEVEL, 'the cluster keeps track of volumes')
       const write = (change: (view: WriteView, node: Node) => void): Promise<void> =>
         store.update((view) => {
           const node = view.get('node', caller.nodeId)

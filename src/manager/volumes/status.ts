@@ -9,14 +9,12 @@ import {
   type Volume,
 } from '../../../proto/gen/objects.ts'
 import { failedPrecondition, invalidArgument } from '../../base/errors.ts'
-import { VOLUMES_LEVEL } from '../../base/feature-level.ts'
 import { formatSize } from '../../base/units.ts'
 import { SHARED_LABEL } from '../../service-spec/databases.ts'
-import { effectiveMode } from '../service-state.ts'
 import { volumeKeys, type ReadView } from '../store/index.ts'
 import { hostnameOf } from './binding.ts'
 import { traitsOf } from './drivers.ts'
-import { GLOBAL_SLOT, listVolumeNames, MOVE_LABEL } from './mounts.ts'
+import { GLOBAL_SLOT, MOVE_LABEL } from './mounts.ts'
 import { isAlive } from './moves.ts'
 
 const LISTED_NAMES = 20
@@ -91,7 +89,6 @@ export function dataRefusal(view: ReadView, node: Node): Error | undefined {
     .filter((volume) => volume.nodeId === node.id && hasData(volume) && !isOfNode(volume))
     .filter((volume) => traitsOf(volume.driver)?.hasCopy?.(volume) !== true)
     .map(({ name }) => name)
-    .concat(listUnreported(view, node))
     .sort()
   if (names.length === 0) return undefined
   const listed = [...names.slice(0, LISTED_NAMES), ...(names.length > LISTED_NAMES ? ['and more'] : [])].join(', ')
@@ -101,14 +98,6 @@ export function dataRefusal(view: ReadView, node: Node): Error | undefined {
       'let it join again; with --force, the node is removed and their tasks keep waiting',
     { facts: { nodeId: node.id } },
   )
-}
-
-/** Returns the volumes of services on a node of an earlier version, which only names them in its description. */
-function listUnreported(view: ReadView, { description }: Node): readonly string[] {
-  if (description === undefined || description.featureLevel >= VOLUMES_LEVEL) return []
-  const services = [...view.list('service')].filter((service) => effectiveMode(service)?.$case === 'replicated')
-  const mounted = new Set(services.flatMap((service) => [...listVolumeNames(service)]))
-  return description.volumes.filter((name) => mounted.has(name))
 }
 
 const LABEL_VALUES = { [MOVE_LABEL]: ['never', 'empty'], [SHARED_LABEL]: ['true', 'false'] }

@@ -261,7 +261,7 @@ export class NodeVolumes implements VolumeAccess {
       }
       for (const report of split(all)) await this.#components.report(report, signal)
     } catch (error) {
-      // This is normal without a leader, and while a manager of an earlier version is in the cluster.
+      // This is normal without a leader.
       logger.debug({ error: messageOf(error) }, "cannot report the node's volumes")
       this.#retry?.clear()
       if (view.assigned.length > 0 && !signal.aborted)

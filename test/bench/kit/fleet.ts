@@ -10,6 +10,7 @@ import type { Assignments } from '../../../proto/gen/dispatcher.ts'
 import { NodeDescription, TaskState, TaskStatus, type Task } from '../../../proto/gen/objects.ts'
 import { systemClock } from '../../../src/base/clock.ts'
 import { hasCode } from '../../../src/base/errors.ts'
+import { FEATURE_LEVEL } from '../../../src/base/feature-level.ts'
 import { systemRandom } from '../../../src/base/ids.ts'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { requestFirstCertificate, type IssuedIdentity } from '../../../src/manager/ca/index.ts'
@@ -48,7 +49,7 @@ const tell = (message: FleetMessage): void => void process.send?.(message)
 const DESCRIPTION = {
   platform: { architecture: 'x86_64', os: 'linux' },
   resources: { nanoCpus: 64e9, memoryBytes: 256 * 2 ** 30 },
-  featureLevel: 1,
+  featureLevel: FEATURE_LEVEL,
 }
 
 /** As in essaimd, heartbeats have their own thread. Otherwise a busy process would look like failed nodes. */

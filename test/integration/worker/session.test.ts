@@ -6,6 +6,7 @@ import { test } from 'node:test'
 import type { LogsReply } from '../../../proto/gen/control.ts'
 import type { DispatcherFrame } from '../../../proto/gen/dispatcher.ts'
 import { NodeState, TaskState, TaskStatus } from '../../../proto/gen/objects.ts'
+import { FEATURE_LEVEL } from '../../../src/base/feature-level.ts'
 import { AgentStore } from '../../../src/worker/state/agent-store.ts'
 import { dispatcherClient } from '../../../src/worker/agent/connection.ts'
 import { ManagerGroup } from '../../kit/manager-group.ts'
@@ -202,7 +203,7 @@ test('the status of another node is refused', LIMIT, async () => {
   stream.write({
     frame: {
       $case: 'hello',
-      value: { description: undefined, seenStoreIndex: 0, featureLevel: 1 },
+      value: { description: undefined, seenStoreIndex: 0, featureLevel: FEATURE_LEVEL },
     },
   })
   const status = TaskStatus.fromPartial({ state: TaskState.FAILED, error: 'forged' })

@@ -1,4 +1,4 @@
-/** A manager's search, with nodes that are slow, old or hostile. */
+/** A manager's search, with nodes that are slow, lost or hostile. */
 import assert from 'node:assert/strict'
 import type { Socket } from 'node:net'
 import { PassThrough } from 'node:stream'
@@ -6,7 +6,7 @@ import { test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
 import { Service } from '../../../proto/gen/objects.ts'
 import type { LogSearchMessage } from '../../../src/api-types/logs.ts'
-import { notImplemented } from '../../../src/base/errors.ts'
+import { unavailable } from '../../../src/base/errors.ts'
 import { ClusterSearch } from '../../../src/history/logs/cluster-search.ts'
 import { LogJobs } from '../../../src/history/logs/index.ts'
 import { formatTime } from '../../../src/history/logs/merge.ts'
@@ -26,7 +26,7 @@ const toLine = (ms: number, Text: string) => ({
   Text,
 })
 
-/** @param reports what each node sends for a search, before it falls silent. An old node has none. */
+/** @param reports what each node sends for a search, before it falls silent. An unreachable node has none. */
 function createCluster(reports: Readonly<Record<string, readonly unknown[] | undefined>>) {
   const clock = new ManualClock()
   const peers: Pick<Peers, 'askEach' | 'call' | 'stream'> = {
@@ -40,7 +40,7 @@ function createCluster(reports: Readonly<Record<string, readonly unknown[] | und
         ),
       ),
     call: (nodeId) =>
-      reports[nodeId] ? Promise.resolve(INVENTORY as never) : Promise.reject(notImplemented('call-unknown', '')),
+      reports[nodeId] ? Promise.resolve(INVENTORY as never) : Promise.reject(unavailable('node-unreachable', 'no answer')),
     async stream(nodeId) {
       const socket = new PassThrough()
       socket.write((reports[nodeId] ?? []).map((report) => `${JSON.stringify(report)}\n`).join(''))
@@ -82,7 +82,7 @@ for (const [name, reports, reason] of [
   ['sends invalid lines', [{ lines: [{ Time: 1 }] }], /invalid list of lines/],
   ['sends no object', [null], /./],
   ['reports for ever without a line', Array.from({ length: 400 }, () => ({})), /too long without a result/],
-  ['is too old to search', undefined, /must be upgraded/],
+  ['cannot be reached', undefined, /no answer/],
 ] as const)
   test(`a search returns the other nodes' lines, and names a node that ${name}`, async () => {
     const [line, missing = ''] = await createCluster({
@@ -101,9 +101,8 @@ test('a search gives up on a node that falls silent', async () => {
   assert.deepEqual(await searching, ['silent! the node has not answered for 15 s'])
 })
 
-test('docker service logs leaves all lines to the log broker while a node is too old to search', async () => {
+test('docker service logs reads the archives up to their end', async () => {
   assert.equal((await createCluster({ a: [DONE] }).cluster.archived('web', {}, signal))?.untilMs, 5_000)
-  assert.equal(await createCluster({ a: [DONE], old: undefined }).cluster.archived('web', {}, signal), undefined)
 })
 
 test('the reason for missing lines does not repeat the id of their node', () => {

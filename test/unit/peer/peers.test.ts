@@ -2,7 +2,6 @@
 import assert from 'node:assert/strict'
 import { createHash, randomBytes } from 'node:crypto'
 import { once } from 'node:events'
-import { createServer as createHttpsServer } from 'node:https'
 import { connect, createServer, type AddressInfo, type Server, type Socket } from 'node:net'
 import { pipeline } from 'node:stream'
 import { buffer, text } from 'node:stream/consumers'
@@ -21,7 +20,6 @@ import type {
   StreamContext,
 } from '../../../src/peer/index.ts'
 import { roundTripMs } from '../../../src/peer/tcp.ts'
-import { toSecureOptions } from '../../../src/peer/tls.ts'
 import { TestPeers } from '../../kit/peers.ts'
 
 const ANY = 'test.any'
@@ -128,13 +126,6 @@ describe('calls between nodes', () => {
     await assert.rejects(endless, /enough/)
     await aborted.promise
     await assert.rejects(m1.call('w1', ANY, {}, { timeoutMs: 200 }), { code: 'node-unreachable' })
-  })
-
-  test('a node of the previous build is reported as too old for calls', async (t) => {
-    const { cluster, m1 } = await start(t)
-    const peerAddress = await listen(t, createHttpsServer(toSecureOptions(cluster.identity('w1').credentials)))
-    await cluster.change('w1', { peerAddress })
-    await assert.rejects(m1.call('w1', ANY, {}), { class: 'not-implemented', code: 'call-unknown' })
   })
 
   test('no request is sent to another node that now has the address', async (t) => {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Cluster, ClusterSpec } from '../../../../proto/gen/objects.ts'
-import { apiClusterInfo, mergeSpec, updatedSpec } from '../../../../src/api/convert/swarm.ts'
+import { apiClusterInfo, mergeSpec } from '../../../../src/api/convert/swarm.ts'
 import { completeSpec } from '../../../../src/manager/membership/index.ts'
 import { ROOT_CERTIFICATE } from '../../../sim/root.ts'
 
@@ -37,16 +37,12 @@ test("a validity beyond Docker's maximum duration is refused", () => {
   assert.throws(() => mergeSpec(undefined, { CAConfig: { NodeCertExpiry: 2 ** 63 } }), { code: 'certificate-expiry' })
 })
 
-test('a validity beyond 104 days requires that all managers support it', () => {
+test('a validity beyond 104 days is stored in milliseconds', () => {
   const long = { CAConfig: { NodeCertExpiry: 8760 * HOUR_NS } }
   const spec = mergeSpec(undefined, {})
-  assert.throws(() => updatedSpec({ spec, featureLevel: 1 }, long), {
-    code: 'feature-level',
-    message: /some still run an earlier one/,
-  })
   assert.equal(
-    updatedSpec({ spec, featureLevel: 1 }, { CAConfig: { NodeCertExpiry: 2160 * HOUR_NS } }).nodeCertExpiryNs,
+    mergeSpec(spec, { CAConfig: { NodeCertExpiry: 2160 * HOUR_NS } }).nodeCertExpiryNs,
     2160 * HOUR_NS,
   )
-  assert.equal(updatedSpec({ spec, featureLevel: 2 }, long).nodeCertExpiryMs, 8760 * 3_600_000)
+  assert.equal(mergeSpec(spec, long).nodeCertExpiryMs, 8760 * 3_600_000)
 })

@@ -317,6 +317,4 @@ test('networks that cannot have an IPAM plugin are refused', async () => {
   const lab = await PluginCluster.start()
   await assert.rejects(lab.addNetwork('x', { ipam: { driver: { name: 'null' } } }), /needs addresses/)
   await assert.rejects(lab.addNetwork('x', { driver: { name: 'bridge' } }), /each node assigns the addresses/)
-  await lab.cluster.store.update((view) => view.update('cluster', { ...view.cluster()!, featureLevel: 4 }))
-  await assert.rejects(lab.addNetwork('x'), { code: 'feature-level' })
 })

@@ -2,7 +2,7 @@
 import { IpamAnswer, IpamQuery_Method as Method, type IpamQuery } from '../../../../proto/gen/control.ts'
 import { NetworkSpec, TaskState, type Network, type Service, type Task } from '../../../../proto/gen/objects.ts'
 import { messageOf } from '../../../../src/base/errors.ts'
-import { IPAM_PLUGINS_LEVEL } from '../../../../src/base/feature-level.ts'
+import { FEATURE_LEVEL } from '../../../../src/base/feature-level.ts'
 import { silentLogger } from '../../../../src/base/logger.ts'
 import { createAllocator, IpamQueries } from '../../../../src/manager/allocator/index.ts'
 import type { LeaderLoop } from '../../../../src/manager/store/index.ts'
@@ -39,7 +39,7 @@ export class PluginCluster {
   static async start(): Promise<PluginCluster> {
     const started = new PluginCluster(await startCluster({ loops: false }))
     await started.cluster.store.update((view) =>
-      view.update('cluster', { ...view.cluster()!, featureLevel: IPAM_PLUGINS_LEVEL }),
+      view.update('cluster', { ...view.cluster()!, featureLevel: FEATURE_LEVEL }),
     )
     await started.#allocator.start()
     await started.cluster.addNode(makeNode('n1'))

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Cluster } from '../../../../proto/gen/objects.ts'
-import { AUTOMATION_LEVEL } from '../../../../src/base/feature-level.ts'
+import { FEATURE_LEVEL } from '../../../../src/base/feature-level.ts'
 import { checkAutomation } from '../../../../src/manager/automation/index.ts'
 import { JOB, specOf, withImage, type SpecChanges } from './leader.ts'
 
-const CLUSTER = Cluster.fromPartial({ featureLevel: AUTOMATION_LEVEL })
+const CLUSTER = Cluster.fromPartial({ featureLevel: FEATURE_LEVEL })
 
 const REFUSED: readonly (readonly [Record<string, string>, RegExp, SpecChanges?])[] = [
   [{ 'essaim.scale.mini': '1' }, /mini: unknown label; use essaim.scale.min, /],
@@ -38,15 +38,6 @@ for (const [labels, message, changes] of REFUSED) {
     assert.throws(() => checkAutomation(specOf(labels, changes), CLUSTER), { code: 'bad-label', message })
   })
 }
-
-test('the labels are refused while a manager runs an earlier version', () => {
-  assert.throws(
-    () => checkAutomation(specOf({ 'essaim.update': '5m' }), { ...CLUSTER, featureLevel: AUTOMATION_LEVEL - 1 }),
-    {
-      code: 'feature-level',
-    },
-  )
-})
 
 test('labels on the containers instead of the service cause a warning', () => {
   const spec = specOf({}, { task: { runtime: { $case: 'container', value: { labels: { 'essaim.update': '5m' } } } } })

@@ -36,7 +36,6 @@ async function setUp(t: TestContext, featureLevel = FEATURE_LEVEL) {
   const service = () => control.getService({ reference: 'web' }, call)
   return {
     ...cluster,
-    setLevel,
     service,
     told: async () => (await cluster.settle(), told.slice(1)),
     async update(request: Partial<UpdateServiceRequest>) {
@@ -107,18 +106,6 @@ test('a service with a very large spec can still be updated, and keeps fewer ver
   for (let tag = 2; tag <= 12; tag++)
     await update({ spec: specWith({ image: `app:${tag}`, args: ['x'.repeat(100_000)] }) })
   assert.deepEqual(await versions(), ['11 app:11', '12 app:12'])
-})
-
-test('no version is stored while a manager of an earlier build could not read it', async (t) => {
-  const { update, versions, store, setLevel } = await setUp(t, 5)
-  await update({ spec: specWith({ image: 'app:2' }), user: 'anna' })
-  assert.equal(
-    store.view((view) => view.count('serviceVersions')),
-    0,
-  )
-  await setLevel(FEATURE_LEVEL)
-  await update({ spec: specWith({ image: 'app:3' }) })
-  assert.deepEqual(await versions(), ['1 app:2', '2 app:3'])
 })
 
 test('changed fields show no value that may be a password', () => {

@@ -17,6 +17,7 @@ import {
   TaskState,
   TaskStatus,
 } from '../../../../proto/gen/objects.ts'
+import { FEATURE_LEVEL, OLDEST_LEVEL } from '../../../../src/base/feature-level.ts'
 import { seededRandom } from '../../../../src/base/random.ts'
 import { silentLogger } from '../../../../src/base/logger.ts'
 import { meetsConstraints } from '../../../kit/constraints.ts'
@@ -125,7 +126,7 @@ interface TestSession {
   heard(): HeartbeatReply | undefined
 }
 
-function connect(manager: Manager | undefined, nodeId: string, seenStoreIndex = 0): TestSession {
+function connect(manager: Manager | undefined, nodeId: string, seenStoreIndex = 0, featureLevel = FEATURE_LEVEL): TestSession {
   if (manager === undefined) throw new Error('no such manager')
   const { near, far } = channelPair<DispatcherFrame, AgentFrame>('192.0.2.9:4711')
   const heartbeats = channelPair<HeartbeatReply, HeartbeatRequest>()
@@ -169,7 +170,7 @@ function connect(manager: Manager | undefined, nodeId: string, seenStoreIndex = 
   near.send({
     frame: {
       $case: 'hello',
-      value: { description: undefined, seenStoreIndex, featureLevel: 1 },
+      value: { description: undefined, seenStoreIndex, featureLevel },
     },
   })
   return session
@@ -665,4 +666,12 @@ test('a large batch is acknowledged when all its parts are written', async () =>
   assert.deepEqual(acks(), [0, 0, 1])
   assert.ok(ids.every((id) => statusOf(group, id)?.state === TaskState.RUNNING))
   await group.close()
+})
+
+test('a node that is too old for this build gets no session, and one of the oldest supported build does', async () => {
+  const group = await setUp(1)
+  const tooOld = connect(group.managers[0], 'w1', 0, OLDEST_LEVEL - 1)
+  const oldest = connect(group.managers[0], 'w2', 0, OLDEST_LEVEL)
+  await settle()
+  assert.deepEqual([tooOld.closed, tooOld.frames, oldest.frames[0]?.$case], [true, [], 'welcome'])
 })

@@ -23,7 +23,6 @@ test('tasks are named after service, slot or node, and themselves', () => {
   const base = {
     service: service(),
     cluster: undefined,
-    volumeNodeId: '',
     desiredState: RUNNING,
     startAfterMs: 0,
     nowMs: NOW_MS,

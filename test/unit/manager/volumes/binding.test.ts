@@ -2,7 +2,6 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { NodeState, OperationPhase, TaskState } from '../../../../proto/gen/objects.ts'
 import { bindingOf, claimVolumes } from '../../../../src/manager/volumes/index.ts'
-import { dataRefusal } from '../../../../src/manager/volumes/status.ts'
 import { node, service, storeWith, task, volume, type World } from './world.ts'
 import { volumeWarnings } from '../../../../src/manager/volumes/warnings.ts'
 
@@ -102,9 +101,8 @@ const CASES: Readonly<Record<string, readonly [World, string | RegExp]>> = {
     },
     'b',
   ],
-  'before the cluster keeps track of volumes, a slot stays on the node of its earlier task': [
+  'before the nodes have reported their volumes, a slot stays on the node of its earlier task': [
     {
-      level: 5,
       nodes: [node('a', DESCRIBED), node('b', DESCRIBED)],
       tasks: [task(db, 1, { nodeId: 'b', desiredState: TaskState.SHUTDOWN })],
     },
@@ -142,11 +140,6 @@ test('a slot that starts empty on another node gives up its old volume', async (
   ])
 })
 
-test('no volume is stored while a manager of an earlier version is in the cluster', async () => {
-  const store = await storeWith({ level: 5, services: [db] })
-  assert.deepEqual(await store.update((view) => claimVolumes(view, task(db, 1), node('b'), () => 'new')), [])
-})
-
 test('a renamed database is warned of the old service, but a second user of an ordinary folder is not', async () => {
   const warnings = async (imageVolumes: string): Promise<readonly string[]> => {
     const tasks = [task(db, 1, { nodeId: 'a', status: { container: { imageVolumes } } })]
@@ -155,10 +148,4 @@ test('a renamed database is warned of the old service, but a second user of an o
   }
   assert.match((await warnings('/data')).join(), /^postgres: service db also writes to volume data/)
   assert.deepEqual(await warnings('/other'), [])
-})
-
-test('a node of an earlier version is not removed while it has the volume of a service', async () => {
-  const old = node('a', { description: { featureLevel: 5, volumes: ['data', 'unused'] } })
-  const store = await storeWith({ nodes: [old], services: [db] })
-  assert.match(store.view((view) => dataRefusal(view, old))?.message ?? '', /only copy of these volumes: data;/)
 })

@@ -34,10 +34,6 @@ const PLANS: Readonly<Record<string, readonly [World, RegExp]>> = {
     { volumes: [{ ...own, failures: [failure('b', 0), failure('c', 99_000)] }] },
     /^b$/,
   ],
-  'a volume does not move to a node of an earlier version': [
-    { nodes: [node('b', { description: { featureLevel: 5 } })] },
-    /^c$/,
-  ],
   'a volume that a plain container uses stays': [
     { volumes: [{ ...own, hasContainers: true }] },
     /a container that belongs to no service/,
