@@ -1,10 +1,17 @@
-/** Upgrades a running cluster from the previous build to this one, node by node, under load. */
+/**
+ * Upgrades a running cluster from the previous build to this one, node by node, under load. It has a deployer with a
+ * stack behind the HTTP ingress, a local and a replicated volume, and backups.
+ */
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
-import { PRODUCT, TestCluster, eventually, type TestHost } from '../kit/cluster.ts'
+import { join } from 'node:path'
+import { after, before, test } from 'node:test'
+import { backupsOf } from '../kit/backup-cluster.ts'
+import { PRODUCT, runCommand, TestCluster, eventually, type TestHost } from '../kit/cluster.ts'
 import { importServers, NODE_MOUNTS, SERVER_HEALTH } from '../kit/graceful-server.ts'
 import { buildPrevious, PREVIOUS_COMMIT } from '../kit/previous-build.ts'
+import { protectedVolume, replicated } from '../kit/replicated.ts'
 import { startLoad } from '../kit/steady-load.ts'
+import { TestUsers } from '../kit/users.ts'
 import { essaim, runningTask, volumesNamed } from '../kit/volumes.ts'
 
 const IMAGE = 'upgrade:1'
@@ -12,16 +19,34 @@ const MANAGERS = ['m1', 'm2', 'm3']
 /** Each version gets to be a worker and a manager beside the other version. */
 const ORDER = ['w1', 'm1', 'm2', 'm3', 'w2']
 
+/** Serves its volume, and adds a line to it at each start. */
+const KEEPER = 'trap exit TERM; echo started >>/data/log; /busybox httpd -f -p 80 -h /data & wait'
+const SHOP = `
+services:
+  site:
+    image: upgrade-shop:1
+    command: [sh, -c, 'trap exit TERM; echo open; echo shop >/tmp/index.html; httpd -f -p 80 -h /tmp & wait']
+    healthcheck: { disable: true }
+    deploy:
+      update_config: { monitor: 1ms }
+      labels:
+        traefik.http.routers.site.rule: Host(\`shop.example.org\`)
+        traefik.http.services.site.loadbalancer.server.port: 80
+`
+let cluster: TestCluster
+let users: TestUsers
+let m1: TestHost
+
 /** Lists each container with its process and start time. */
-async function containers({ hosts }: TestCluster): Promise<readonly string[]> {
+async function containers(): Promise<readonly string[]> {
   const format = '{{.Name}} {{.State.Status}} {{.State.Pid}} {{.State.StartedAt}}'
   const list = async (host: TestHost): Promise<string> =>
     host.docker('inspect', '--format', format, ...(await host.docker('ps', '--all', '--quiet')).split('\n').sort())
-  return Promise.all(hosts.map(list))
+  return Promise.all(cluster.hosts.map(list))
 }
 
 const tasks = (manager: TestHost): Promise<string> =>
-  manager.docker('service', 'ps', '--format', '{{.ID}} {{.Node}} {{.DesiredState}}', 'web')
+  manager.docker('service', 'ps', '--format', '{{.ID}} {{.Node}} {{.DesiredState}}', 'web', 'db', 'files', 'shop_site')
 
 async function upgrade(host: TestHost): Promise<void> {
   await host.killDaemon('SIGTERM')
@@ -38,7 +63,7 @@ async function untilWhole(manager: TestHost): Promise<void> {
 }
 
 /** Runs a command in each worker's task, which reaches the other tasks by name over the overlay. */
-async function execOnWorkers(cluster: TestCluster, manager: TestHost): Promise<void> {
+async function execOnWorkers(manager: TestHost): Promise<void> {
   for (const worker of ['w1', 'w2']) {
     const id = await cluster.host(worker).docker('ps', '--quiet', '--no-trunc', '--filter', 'name=web')
     const fetch = ['/busybox', 'wget', '-q', '-O', '-', 'http://web/']
@@ -46,57 +71,120 @@ async function execOnWorkers(cluster: TestCluster, manager: TestHost): Promise<v
   }
 }
 
-test(`a cluster of ${PREVIOUS_COMMIT} is upgraded node by node: no request fails and no container restarts`, async () => {
-  await using cluster = await TestCluster.start({
-    name: 'e2up',
-    prefix: '198.18.141',
-    hosts: ORDER,
-    product: buildPrevious(),
-  })
-  const [m1, m3] = [cluster.host('m1'), cluster.host('m3')]
-  await cluster.formSwarm(MANAGERS)
+/** Runs the `essaim` command of the previous build on m1, as a user who has not upgraded the laptop. */
+async function oldEssaim(line: string): Promise<string> {
+  const args = ['-H', `unix://${m1.socket}`, ...line.split(' ')]
+  const { status, stdout, stderr } = await runCommand(join(buildPrevious(), 'bin/essaim'), args, { timeoutMs: 240_000 })
+  assert.equal(status, 0, `essaim ${line}: ${stderr}${stdout}`)
+  return stdout
+}
+
+async function createServices(): Promise<void> {
+  const create = (flags: string, ...rest: readonly string[]): Promise<string> =>
+    m1.docker('service', 'create', '--detach', ...flags.split(' '), ...rest)
+  const keep = (flags: string): Promise<string> =>
+    create(`${flags} --constraint node.role==worker`, IMAGE, '/busybox', 'sh', '-c', KEEPER)
   await importServers([m1], 'upgrade', 1)
   await m1.docker('network', 'create', '--driver', 'overlay', 'back')
-  await m1.docker(
-    ...'service create --detach --name web --mode global --network back --publish 8080:80'.split(' '),
-    ...NODE_MOUNTS,
-    ...SERVER_HEALTH,
-    IMAGE,
-  )
-  await m1.docker(
-    ...'service create --detach --name db --constraint node.role==worker --mount source=db,target=/data'.split(' '),
-    ...['--stop-grace-period', '1s', IMAGE, '/busybox', 'sh', '-c', 'echo started >> /data/log; /busybox sleep 3600'],
-  )
-  const database = await runningTask(cluster, m1, 'db')
+  await create('--name web --mode global --network back --publish 8080:80', ...NODE_MOUNTS, ...SERVER_HEALTH, IMAGE)
+  await keep('--name db --mount source=db,target=/data')
+  await keep(`--name files --publish 8081:80 --mount source=files,target=/data,${replicated('every=2s')}`)
   await m1.docker('run', '--detach', '--name', 'alone', IMAGE, '/busybox', 'sleep', '3600')
+}
+
+async function addDeployer(): Promise<void> {
+  await cluster.importDemoImage('upgrade-shop:1', [m1])
+  await oldEssaim('http enable')
+  await oldEssaim('api enable')
+  const context = join(users.folder, 'ci.dockercontext')
+  await oldEssaim(`user add ci --role deployer --stack shop --domain shop.example.org --output ${context}`)
+  await users.run('local', `docker context import ci ${context}\ndocker save --output shop.tar upgrade-shop:1`)
+  users.write('shop.yml', SHOP)
+  await users.run('ci', 'docker load --input shop.tar\ndocker stack deploy --compose-file shop.yml shop')
+}
+
+const readLog = async (service: string): Promise<string> => {
+  const { host, container } = await runningTask(cluster, m1, service)
+  return host.docker('exec', container, '/busybox', 'cat', '/data/log')
+}
+const untilLog = (service: string, text: string): Promise<boolean> =>
+  eventually(`the volume of ${service} to have ${JSON.stringify(text)}`, async () => (await readLog(service)) === text)
+const askShop = ({ address }: TestHost): Promise<string> =>
+  cluster.curl(`http://${address}/`, '--fail', '--header', 'Host: shop.example.org')
+
+before(async () => {
+  cluster = await TestCluster.start({ name: 'e2up', prefix: '198.18.141', hosts: ORDER, product: buildPrevious() })
+  m1 = cluster.host('m1')
+  users = new TestUsers(cluster, m1)
+  await cluster.formSwarm(MANAGERS)
+  await createServices()
+  await addDeployer()
+  for (const name of ['db', 'files']) await untilLog(name, 'started')
+  await protectedVolume(m1, 'files')
+  await oldEssaim(`backup enable --to ${join(users.folder, 'backups')} --schedule @yearly`)
+  for (const name of ['db', 'files']) await backupsOf(m1, name)
+  await oldEssaim('backup now db files')
+})
+after(async () => {
+  users[Symbol.dispose]()
+  await cluster[Symbol.asyncDispose]()
+})
+
+test(`a cluster of ${PREVIOUS_COMMIT} is upgraded node by node: no request fails and no container restarts`, async () => {
   await eventually('five tasks', async () =>
     (await m1.docker('service', 'ls', '--format', '{{.Replicas}}')).includes('5/5'),
   )
-  const urls = cluster.hosts.map(({ address }) => `http://${address}:8080/`)
+  const urls = cluster.hosts.flatMap(({ address }) => [`http://${address}:8080/`, `http://${address}:8081/log`])
   for (const url of urls) await eventually(`an answer from ${url}`, () => cluster.curl(url))
-  const before = { containers: await containers(cluster), tasks: await tasks(m1) }
+  for (const host of cluster.hosts) await eventually(`the route on ${host.name}`, () => askShop(host))
+  const atStart = { containers: await containers(), tasks: await tasks(m1) }
 
   using load = startLoad(cluster, urls, 100)
   for (const name of ORDER) {
     await upgrade(cluster.host(name))
     await untilWhole(MANAGERS.includes(name) ? cluster.host(name) : m1)
-    for (const manager of [m1, m3]) await execOnWorkers(cluster, manager)
-    await m3.docker('config', 'create', `after-${name}`, '/etc/hostname')
+    for (const manager of [m1, cluster.host('m3')]) await execOnWorkers(manager)
+    await cluster.host('m3').docker('config', 'create', `after-${name}`, '/etc/hostname')
+    for (const host of cluster.hosts) assert.equal(await askShop(host), 'shop', `the route on ${host.name}`)
+    const logs = 'docker service logs --raw shop_site'
+    await eventually('the deployer to read logs', async () => (await users.run('ci', logs)) === 'open')
+    assert.equal(await users.run('ci', "docker service ls --format '{{.Name}}'"), 'shop_site')
+    await protectedVolume(m1, 'files')
+    // Here the coordinator and the workers have different builds.
+    if (name === 'm1') await essaim(m1, 'backup', 'now', 'db', 'files')
   }
   const { answered, failures, losses } = await load.stop()
 
   assert.deepEqual(failures, {}, `the first failed requests: ${JSON.stringify(losses)}`)
   assert.ok(answered > 100, `only ${answered} requests were answered`)
-  assert.deepEqual({ containers: await containers(cluster), tasks: await tasks(m1) }, before)
+  assert.deepEqual({ containers: await containers(), tasks: await tasks(m1) }, atStart)
   assert.equal((await m1.docker('config', 'ls', '--quiet')).split('\n').length, ORDER.length)
-  await eventually('the volume to be adopted', async () => (await volumesNamed(m1, 'db'))[0]?.Users.join() === 'db.1')
-  await essaim(m1, 'node', 'drain', database.host.name)
-  const { host, container } = await runningTask(cluster, m1, 'db')
-  const readLog = (): Promise<string> => host.docker('exec', container, '/busybox', 'cat', '/data/log')
-  await eventually('the moved task to have its data', async () => (await readLog()) === 'started\nstarted')
+})
+
+test('the upgraded cluster restores a backup of the previous build', async () => {
+  const [oldest] = (await backupsOf(m1, 'db')).Backups
+  await essaim(m1, 'backup', 'restore', '--at', oldest?.Time ?? '', '--as', 'db-copy', 'db')
+  const [copy] = await volumesNamed(m1, 'db-copy')
+  const read = ['run', '--rm', '--volume', 'db-copy:/data', IMAGE, '/busybox', 'cat', '/data/log']
+  assert.equal(await cluster.host(copy?.Node ?? '').docker(...read), 'started')
+})
+
+test('the upgraded cluster moves both volumes of the previous build with their tasks', async () => {
+  for (const name of ['db', 'files']) {
+    const [found, { host }] = [await readLog(name), await runningTask(cluster, m1, name)]
+    await essaim(m1, 'volume', 'move', name, host.name === 'w1' ? 'w2' : 'w1')
+    await untilLog(name, `${found}\nstarted`)
+    assert.notEqual((await runningTask(cluster, m1, name)).host, host)
+  }
+})
+
+test('the upgraded cluster updates a service, and the deployer deploys its stack again', async () => {
   await m1.docker('service', 'update', '--detach', '--update-parallelism', '0', '--env-add', 'AFTER=1', 'web')
   await eventually(
     'the upgraded cluster to update the service',
     async () => (await m1.docker('service', 'inspect', '--format', '{{.UpdateStatus.State}}', 'web')) === 'completed',
   )
+  users.write('shop.yml', SHOP.replace('echo shop', 'echo new'))
+  await users.run('ci', 'docker stack deploy --compose-file shop.yml shop')
+  await eventually('the new version of the shop', async () => (await askShop(m1)) === 'new')
 })
