@@ -98,7 +98,10 @@ export class Dialer {
     onAccepted: () => void = noop,
   ): Promise<TLSSocket> {
     const { credentials, clusterId } = this.#components.own()
-    const socket = connectTls({ ...to, ALPNProtocols: [protocol] }, credentials, { clusterId, nodeId }).on('error', noop)
+    const socket = connectTls({ ...to, ALPNProtocols: [protocol] }, credentials, { clusterId, nodeId }).on(
+      'error',
+      noop,
+    )
     socket.once('connect', onAccepted)
     // A relayed connection inherits the setting of its tunnel.
     socket.allowHalfOpen = false

@@ -8,8 +8,10 @@
 import { randomUUID } from 'node:crypto'
 import { connectTls } from './tls.ts'
 
-/** Time limit for an answer. It delays the start of a node whose address has really changed. */
-const ANSWER_TIMEOUT_MS = 4_000
+/** Time limit for the TCP connection. It delays the start of a node whose address has really changed. */
+const CONNECT_TIMEOUT_MS = 4_000
+/** A machine that has accepted the connection may only be busy. Taking it for absent would let its copy replace it. */
+const HANDSHAKE_TIMEOUT_MS = 20_000
 
 export interface TwinQuery {
   readonly host: string
@@ -42,12 +44,16 @@ export class TwinSearch {
     const isNode = await new Promise<boolean>((resolve) => {
       const onlyRoot = { ca: rootCaPem, certificate: '', privateKey: '' }
       const socket = connectTls({ host, port: this.#port, servername }, onlyRoot, { nodeId })
-      const limit = AbortSignal.timeout(ANSWER_TIMEOUT_MS)
       const finish = (found: boolean): void => {
+        clearTimeout(limit)
         resolve(found)
         socket.destroy()
       }
-      limit.addEventListener('abort', () => finish(false))
+      let limit = setTimeout(finish, CONNECT_TIMEOUT_MS, false).unref()
+      socket.once('connect', () => {
+        clearTimeout(limit)
+        limit = setTimeout(finish, HANDSHAKE_TIMEOUT_MS, false).unref()
+      })
       socket.on('error', () => finish(false))
       socket.once('secureConnect', () => finish(true))
     })

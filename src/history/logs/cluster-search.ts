@@ -99,8 +99,7 @@ export class ClusterSearch implements ClusterLogs {
     // A node whose clock is behind still writes lines before that time, which this search would not find.
     const untilMs = Math.floor(Math.min(archivedUntilMs, ...found.map(({ nowMs }) => nowMs)))
     const until = formatTime(untilMs)
-    if (untilMs === 0 || until <= (filter.since ?? ''))
-      return undefined
+    if (untilMs === 0 || until <= (filter.since ?? '')) return undefined
     return {
       untilMs,
       messages: this.#rememberTasks(

@@ -46,6 +46,7 @@ const executors: Executors = {
     spaces.withWireguard((socket) => socket.removePeer(step.name, step.publicKey)),
   'link.change': (spaces, step) => spaces.route(step.ns).changeLink(step.change),
   'link.move': (spaces, step) => spaces.route(step.ns).moveLink(step.name, spaces.descriptor(step.toNs), step.rename),
+  'link.settle': (spaces, step) => spaces.route(step.ns).settleLink(step.name),
   'link.delete': (spaces, step) => spaces.route(step.ns).deleteLink(step.name),
   'port.flags': (spaces, step) => spaces.route(step.ns).setPortFlags(step.name, step.flags),
   'address.add': (spaces, step) =>

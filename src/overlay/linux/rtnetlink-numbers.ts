@@ -34,6 +34,8 @@ export const VETH_INFO_PEER = 1
 export const IFF_UP = 1
 /** Disables the detection of duplicate addresses. */
 export const IFA_F_NODAD = 2
+export const IFF_RUNNING = 0x40
+export const IFF_LOWER_UP = 0x1_0000
 export const IN6_ADDR_GEN_MODE_NONE = 1
 
 export const IFLA_BR_GROUP_FWD_MASK = 9

@@ -32,6 +32,8 @@ import {
   IFLA_INET6_ADDR_GEN_MODE,
   VETH_INFO_PEER,
   IFA_F_NODAD,
+  IFF_LOWER_UP,
+  IFF_RUNNING,
   IFF_UP,
   IN6_ADDR_GEN_MODE_NONE,
   BR_GROUPFWD_LLDP,
@@ -85,6 +87,9 @@ import { addressBytes, familyOf, macBytes } from './addresses.ts'
 import { observe } from './rtnetlink-read.ts'
 import type { Observation, ObservationDepth } from '../model/steps.ts'
 
+/** `linkwatch` runs at least once a second. */
+const SETTLE = { tries: 220, pauseMs: 5 }
+
 function linkMessage(type: number, flags: number, index: number, family = 0, up?: boolean): MessageWriter {
   const writer = new MessageWriter(type, flags).u8(family).u8(0).u16(0).i32(index)
   return writer.u32(up === true ? IFF_UP : 0).u32(up === undefined ? 0 : IFF_UP)
@@ -111,6 +116,22 @@ export class RouteSocket {
   /** Clears the cached indexes, because another program may have created links again. */
   forgetIndexes(): void {
     this.#indexes.clear()
+  }
+
+  /**
+   * Blocks while a link has a carrier but is not running yet, for about a second at most. Since Linux 6.8, the first
+   * question already ends this state.
+   */
+  settleLink(name: string): void {
+    for (let tries = 0; tries < SETTLE.tries; tries += 1) {
+      let flags = 0
+      const message = linkMessage(RTM_GETLINK, 0, 0).attrString(IFLA_IFNAME, name)
+      this.#socket.query(withAcknowledgement(message), `look up ${name}`, (type, payload) => {
+        if (type === RTM_NEWLINK) flags = payload.readUInt32LE(8)
+      })
+      if ((flags & (IFF_LOWER_UP | IFF_RUNNING)) !== IFF_LOWER_UP) return
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, SETTLE.pauseMs)
+    }
   }
 
   /** Returns the index of a link, or 0 when there is none. */

@@ -97,6 +97,8 @@ export type KernelStep = Tolerant &
         readonly toNs: string
         readonly rename: string
       }
+    /** Waits until the kernel has noticed that the link has a carrier. */
+    | { readonly do: 'link.settle'; readonly ns: string; readonly name: string }
     | { readonly do: 'link.delete'; readonly ns: string; readonly name: string }
     | { readonly do: 'port.flags'; readonly ns: string; readonly name: string; readonly flags: PortFlags }
     | {

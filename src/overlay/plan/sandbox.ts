@@ -95,12 +95,15 @@ export function announcementSteps(
 ): KernelStep[] {
   // In this mode, the interface has the MAC address of its parent. Setting it would change the parent's too.
   if (network?.options['macvlan_mode'] === 'passthru') return []
-  const { driver, interfaceName: name, macAddress } = endpoint
+  const { driver, interfaceName: name, hostInterface, macAddress } = endpoint
   const isChosen = driver === 'bridge' && macAddress !== macOfAddress(endpointAddresses(endpoint)[0] ?? '')
   if (!isChosen && driver !== 'macvlan') return []
   const keys = [`net/ipv4/conf/${name}/arp_notify`, ...(endpoint.ipv6 ? [`net/ipv6/conf/${name}/ndisc_notify`] : [])]
   return [
     ...keys.map((key): KernelStep => ({ do: 'sysctl', ns: path, key, value: '1' })),
+    // A bridge drops the frames of a port until the kernel's `linkwatch` has run, which a busy machine delays.
+    { do: 'link.settle', ns: path, name },
+    ...(hostInterface === '' ? [] : [{ do: 'link.settle', ns: '', name: hostInterface } as const]),
     // The kernel now announces the addresses when the MAC address is set, even to the same value.
     { do: 'link.change', ns: path, change: { name, macAddress } },
   ]

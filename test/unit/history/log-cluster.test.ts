@@ -40,7 +40,9 @@ function createCluster(reports: Readonly<Record<string, readonly unknown[] | und
         ),
       ),
     call: (nodeId) =>
-      reports[nodeId] ? Promise.resolve(INVENTORY as never) : Promise.reject(unavailable('node-unreachable', 'no answer')),
+      reports[nodeId]
+        ? Promise.resolve(INVENTORY as never)
+        : Promise.reject(unavailable('node-unreachable', 'no answer')),
     async stream(nodeId) {
       const socket = new PassThrough()
       socket.write((reports[nodeId] ?? []).map((report) => `${JSON.stringify(report)}\n`).join(''))

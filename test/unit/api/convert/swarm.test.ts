@@ -40,9 +40,6 @@ test("a validity beyond Docker's maximum duration is refused", () => {
 test('a validity beyond 104 days is stored in milliseconds', () => {
   const long = { CAConfig: { NodeCertExpiry: 8760 * HOUR_NS } }
   const spec = mergeSpec(undefined, {})
-  assert.equal(
-    mergeSpec(spec, { CAConfig: { NodeCertExpiry: 2160 * HOUR_NS } }).nodeCertExpiryNs,
-    2160 * HOUR_NS,
-  )
+  assert.equal(mergeSpec(spec, { CAConfig: { NodeCertExpiry: 2160 * HOUR_NS } }).nodeCertExpiryNs, 2160 * HOUR_NS)
   assert.equal(mergeSpec(spec, long).nodeCertExpiryMs, 8760 * 3_600_000)
 })

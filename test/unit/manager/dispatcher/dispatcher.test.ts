@@ -126,7 +126,12 @@ interface TestSession {
   heard(): HeartbeatReply | undefined
 }
 
-function connect(manager: Manager | undefined, nodeId: string, seenStoreIndex = 0, featureLevel = FEATURE_LEVEL): TestSession {
+function connect(
+  manager: Manager | undefined,
+  nodeId: string,
+  seenStoreIndex = 0,
+  featureLevel = FEATURE_LEVEL,
+): TestSession {
   if (manager === undefined) throw new Error('no such manager')
   const { near, far } = channelPair<DispatcherFrame, AgentFrame>('192.0.2.9:4711')
   const heartbeats = channelPair<HeartbeatReply, HeartbeatRequest>()
