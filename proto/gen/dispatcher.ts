@@ -212,7 +212,11 @@ export interface HttpService {
   readonly autoscaled: boolean;
   readonly scalesToZero: boolean;
   /** Name of its stack, or "". Unset if the leader is below feature level 6. */
-  readonly stack?: string | undefined;
+  readonly stack?:
+    | string
+    | undefined;
+  /** Only for the service of a deployer. */
+  readonly grants?: HttpService_Grants | undefined;
 }
 
 export interface HttpService_LabelsEntry {
@@ -223,6 +227,14 @@ export interface HttpService_LabelsEntry {
 export interface HttpService_UserFilesEntry {
   readonly key: string;
   readonly value: string;
+}
+
+/** Its routes lose all other hosts to the stacks that name them. */
+export interface HttpService_Grants {
+  /** The hosts that a deployer of its stack was granted by name. */
+  readonly hosts: readonly string[];
+  /** The stacks with which it may share a host. */
+  readonly stacks: readonly string[];
 }
 
 export interface HttpCertificate {
@@ -272,6 +284,8 @@ export interface ServiceEndpoint {
   readonly ports: readonly PortConfig[];
   /** Name of the service's stack, or "". */
   readonly stack: string;
+  /** Whether a deployer has chosen the aliases. */
+  readonly confined?: boolean | undefined;
 }
 
 /** A task on one network. */
@@ -291,6 +305,8 @@ export interface TaskEndpoint {
   readonly hostnames: readonly string[];
   /** Name of the task's stack or Compose project, or "". */
   readonly stack: string;
+  /** Whether a deployer has chosen the aliases and the hostname. */
+  readonly confined?: boolean | undefined;
 }
 
 /** Log lines that a manager asks an agent for. */
@@ -1944,6 +1960,7 @@ function createBaseHttpService(): HttpService {
     autoscaled: false,
     scalesToZero: false,
     stack: undefined,
+    grants: undefined,
   };
 }
 
@@ -1974,6 +1991,9 @@ export const HttpService = {
     }
     if (message.stack !== undefined) {
       writer.uint32(98).string(message.stack);
+    }
+    if (message.grants !== undefined) {
+      HttpService_Grants.encode(message.grants, writer.uint32(162).fork()).ldelim();
     }
     return writer;
   },
@@ -2057,6 +2077,13 @@ export const HttpService = {
 
           message.stack = reader.string();
           continue;
+        case 20:
+          if (tag !== 162) {
+            break;
+          }
+
+          message.grants = HttpService_Grants.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -2092,6 +2119,9 @@ export const HttpService = {
     message.autoscaled = object.autoscaled ?? false;
     message.scalesToZero = object.scalesToZero ?? false;
     message.stack = object.stack ?? undefined;
+    message.grants = (object.grants !== undefined && object.grants !== null)
+      ? HttpService_Grants.fromPartial(object.grants)
+      : undefined;
     return message;
   },
 };
@@ -2204,6 +2234,62 @@ export const HttpService_UserFilesEntry = {
     const message = createBaseHttpService_UserFilesEntry() as any;
     message.key = object.key ?? "";
     message.value = object.value ?? "";
+    return message;
+  },
+};
+
+function createBaseHttpService_Grants(): HttpService_Grants {
+  return { hosts: [], stacks: [] };
+}
+
+export const HttpService_Grants = {
+  encode(message: HttpService_Grants, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.hosts) {
+      writer.uint32(10).string(v!);
+    }
+    for (const v of message.stacks) {
+      writer.uint32(18).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): HttpService_Grants {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseHttpService_Grants() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.hosts.push(reader.string());
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.stacks.push(reader.string());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<HttpService_Grants>): HttpService_Grants {
+    return HttpService_Grants.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<HttpService_Grants>): HttpService_Grants {
+    const message = createBaseHttpService_Grants() as any;
+    message.hosts = object.hosts?.map((e) => e) || [];
+    message.stacks = object.stacks?.map((e) => e) || [];
     return message;
   },
 };
@@ -2510,7 +2596,17 @@ export const NodePeer = {
 };
 
 function createBaseServiceEndpoint(): ServiceEndpoint {
-  return { serviceId: "", networkId: "", name: "", aliases: [], virtualAddress: "", mode: 0, ports: [], stack: "" };
+  return {
+    serviceId: "",
+    networkId: "",
+    name: "",
+    aliases: [],
+    virtualAddress: "",
+    mode: 0,
+    ports: [],
+    stack: "",
+    confined: undefined,
+  };
 }
 
 export const ServiceEndpoint = {
@@ -2538,6 +2634,9 @@ export const ServiceEndpoint = {
     }
     if (message.stack !== "") {
       writer.uint32(66).string(message.stack);
+    }
+    if (message.confined !== undefined) {
+      writer.uint32(160).bool(message.confined);
     }
     return writer;
   },
@@ -2605,6 +2704,13 @@ export const ServiceEndpoint = {
 
           message.stack = reader.string();
           continue;
+        case 20:
+          if (tag !== 160) {
+            break;
+          }
+
+          message.confined = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -2627,6 +2733,7 @@ export const ServiceEndpoint = {
     message.mode = object.mode ?? 0;
     message.ports = object.ports?.map((e) => PortConfig.fromPartial(e)) || [];
     message.stack = object.stack ?? "";
+    message.confined = object.confined ?? undefined;
     return message;
   },
 };
@@ -2643,6 +2750,7 @@ function createBaseTaskEndpoint(): TaskEndpoint {
     serving: false,
     hostnames: [],
     stack: "",
+    confined: undefined,
   };
 }
 
@@ -2677,6 +2785,9 @@ export const TaskEndpoint = {
     }
     if (message.stack !== "") {
       writer.uint32(82).string(message.stack);
+    }
+    if (message.confined !== undefined) {
+      writer.uint32(160).bool(message.confined);
     }
     return writer;
   },
@@ -2758,6 +2869,13 @@ export const TaskEndpoint = {
 
           message.stack = reader.string();
           continue;
+        case 20:
+          if (tag !== 160) {
+            break;
+          }
+
+          message.confined = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -2782,6 +2900,7 @@ export const TaskEndpoint = {
     message.serving = object.serving ?? false;
     message.hostnames = object.hostnames?.map((e) => e) || [];
     message.stack = object.stack ?? "";
+    message.confined = object.confined ?? undefined;
     return message;
   },
 };

@@ -44,6 +44,8 @@ export interface RouteReport {
   readonly problem: string;
   readonly requestsPerSecond: number;
   readonly errorsPerSecond: number;
+  /** See `NodeRoute.Loss`. */
+  readonly loss: string;
 }
 
 export interface ProblemList {
@@ -317,7 +319,7 @@ export const NodeReport = {
 };
 
 function createBaseRouteReport(): RouteReport {
-  return { id: "", problem: "", requestsPerSecond: 0, errorsPerSecond: 0 };
+  return { id: "", problem: "", requestsPerSecond: 0, errorsPerSecond: 0, loss: "" };
 }
 
 export const RouteReport = {
@@ -333,6 +335,9 @@ export const RouteReport = {
     }
     if (message.errorsPerSecond !== 0) {
       writer.uint32(33).double(message.errorsPerSecond);
+    }
+    if (message.loss !== "") {
+      writer.uint32(42).string(message.loss);
     }
     return writer;
   },
@@ -372,6 +377,13 @@ export const RouteReport = {
 
           message.errorsPerSecond = reader.double();
           continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.loss = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -390,6 +402,7 @@ export const RouteReport = {
     message.problem = object.problem ?? "";
     message.requestsPerSecond = object.requestsPerSecond ?? 0;
     message.errorsPerSecond = object.errorsPerSecond ?? 0;
+    message.loss = object.loss ?? "";
     return message;
   },
 };

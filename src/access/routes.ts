@@ -1,5 +1,5 @@
 /** Judges which requests the routing labels of a service take. `CONFINED_LABEL` limits what they refer to. */
-import type { Service } from '../../proto/gen/objects.ts'
+import type { Service, StoredUser } from '../../proto/gen/objects.ts'
 import { certificateRequests, CONFINED_LABEL, hostOf, importedService, parseRoutes } from '../ingress/routes/index.ts'
 import {
   routeLabels,
@@ -7,6 +7,7 @@ import {
   sourcesOfServices,
   storedName,
   wantsRoutes,
+  type Declarations,
   type Labels,
   type Router,
 } from '../ingress/routes/index.ts'
@@ -28,6 +29,9 @@ function parsedLabels(service: Service): Labels {
 
 const declarationsOf = (service: Service) => parseRoutes(nameOf(service), parsedLabels(service), [1])
 
+const listHosts = ({ routers }: Declarations): readonly string[] =>
+  routers.flatMap(({ terms }) => terms.flatMap((term) => hostOf(term) ?? []))
+
 const covers = (wildcard: string, host: string): boolean =>
   wildcard.startsWith('*.') && host.endsWith(wildcard.slice(1))
 
@@ -44,9 +48,15 @@ export function judgeRoutes(deployer: Deployer, stack: string, before: Service |
   // The imported settings can hide routers, and they may be removed later.
   const readings = [undefined, settingsOf([imported])].map((each) => parseRoutes(nameOf(service), labels, [1], each))
   let taken: readonly string[] | undefined
-  const hostsOfOthers = (): readonly string[] => (taken ??= listHostsOfOthers(deployer, imported))
+  // The nodes take these hosts away if another stack has named them since. That must not block the next deployment.
+  const kept = before !== undefined && CONFINED_LABEL in labelsOf(before) ? listHosts(declarationsOf(before)) : []
+  const isTaken = (host: string): boolean =>
+    !kept.includes(host) &&
+    (taken ??= listHostsOfOthers(deployer, imported)).some(
+      (other) => other === host || covers(host, other) || covers(other, host),
+    )
   for (const router of readings.flatMap(({ routers, unreadable }) => [...routers, ...unreadable]))
-    judgeRouter(deployer, router, hostsOfOthers)
+    judgeRouter(deployer, router, isTaken)
   if (new Set(readings.flatMap(certificateRequests).flat()).size > MAX_CERTIFICATE_NAMES) {
     const action = `ask for certificates for more than ${MAX_CERTIFICATE_NAMES} names in one service`
     throw refusal(user, 'Labels', action, { advice: 'use a wildcard' })
@@ -63,7 +73,7 @@ function judgeAdoption({ user, facts }: Deployer, stack: string, service: Servic
   if (missing !== undefined) throw refusal(user, 'Labels', `use the middleware ${missing}`, ['Middlewares', missing])
 }
 
-function judgeRouter({ user, facts }: Deployer, router: Router, hostsOfOthers: () => readonly string[]): void {
+function judgeRouter({ user, facts }: Deployer, router: Router, isTaken: (host: string) => boolean): void {
   const field = `Labels: router ${router.name}`
   if (router.terms.length === 0) throw refusal(user, field, 'use an invalid rule', { advice: router.problem })
   const domains = grantsOf(user, 'Domains')
@@ -74,8 +84,7 @@ function judgeRouter({ user, facts }: Deployer, router: Router, hostsOfOthers: (
     if (host === facts.cluster()?.api?.dashboardDomain) throw refusal(user, field, `use the dashboard's domain ${host}`)
     if (!host.startsWith('*.') && domains.includes(host)) continue
     if (!domains.some((domain) => covers(domain, host))) throw refused(`use the domain ${host}`)
-    if (hostsOfOthers().some((other) => other === host || covers(host, other) || covers(other, host)))
-      throw refused(`use the domain ${host}, which another stack serves`)
+    if (isTaken(host)) throw refused(`use the domain ${host}, which another stack serves`)
   }
 }
 
@@ -86,7 +95,26 @@ function listHostsOfOthers({ user, facts }: Deployer, imported: ReturnType<typeo
     ...services.map(declarationsOf),
   ]
   return [
-    ...declared.flatMap(({ routers }) => routers.flatMap(({ terms }) => terms.flatMap((term) => hostOf(term) ?? []))),
+    ...declared.flatMap(listHosts),
     ...[...facts.list('node')].flatMap(({ description }) => description?.httpDomains ?? []),
   ]
+}
+
+/**
+ * Returns a function that gives, for a stack, what the nodes need to judge its routes again whenever another stack changes:
+ * the hosts that a deployer of the stack has by name, and the stacks that all its deployers with a wildcard may deploy.
+ */
+export function listDomainGrants(users: Iterable<StoredUser>) {
+  const pairs = [...users].flatMap((user) => grantsOf(user, 'Stacks').map((stack) => ({ stack, user })))
+  const byStack = Map.groupBy(pairs, ({ stack }) => stack)
+  const isWildcard = (domain: string): boolean => domain.startsWith('*.')
+  return (stack: string): { readonly hosts: readonly string[]; readonly stacks: readonly string[] } => {
+    const deployers = (byStack.get(stack) ?? []).map(({ user }) => user)
+    const hosts = deployers.flatMap((user) => grantsOf(user, 'Domains')).filter((domain) => !isWildcard(domain))
+    const [first, ...others] = deployers.filter((user) => grantsOf(user, 'Domains').some(isWildcard))
+    const stacks = first
+      ? grantsOf(first, 'Stacks').filter((each) => others.every((user) => mayDeploy(user, each)))
+      : []
+    return { hosts: [...new Set(hosts)].sort(), stacks: [...new Set([stack, ...stacks])].sort() }
+  }
 }

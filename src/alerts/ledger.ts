@@ -47,8 +47,8 @@ export interface DueMessage {
 export const EMPTY_LEDGER: Ledger = { alerts: [], attempts: {} }
 /** A message that has not arrived this long after the end of its problem is given up. */
 const KEEP_MS = 3 * 86_400_000
-/** Beyond this number, the oldest ended alerts are forgotten. If all are open, further problems wait. */
-const MAX_ALERTS = 500
+/** Beyond this number, the oldest ended alerts are forgotten. It leaves room beside all open ones (`listQuotas`). */
+const MAX_ALERTS = 700
 /** Each alert of the same problem within this time makes its next recovery wait four times as long. */
 const FLAP_WINDOW_MS = 6 * 3_600_000
 const MAX_FLAP_FACTOR = 60
@@ -66,12 +66,40 @@ export function observe(before: readonly Alert[], seen: Sightings, observation: 
     return isOver ? { ...alert, endedMs: Math.max(alert.startedMs, nowMs - absentMs) } : alert
   })
   const open = listOpenProblems(updated)
-  const begun = problems
-    .filter(({ ID }) => !open.has(ID) && (sightings.get(ID)?.presentMs ?? 0) >= delayMs)
-    .slice(0, Math.max(0, MAX_ALERTS - open.size))
-    .map((problem) => ({ id: observation.createId(), problem, startedMs: nowMs - delayMs, endedMs: 0, sent: [] }))
+  const due = problems.filter(({ ID }) => !open.has(ID) && (sightings.get(ID)?.presentMs ?? 0) >= delayMs)
+  const begun = withinQuotas(due, updated).map((problem) => ({
+    id: observation.createId(),
+    problem,
+    startedMs: nowMs - delayMs,
+    endedMs: 0,
+    sent: [],
+  }))
   const remembered = [...sightings].filter(([id, { absentMs }]) => open.has(id) || absentMs < delayMs)
   return { alerts: [...updated, ...begun], sightings: new Map(remembered) as Sightings }
+}
+
+/** Returns the groups to which a problem belongs, each with the number of alerts that may be open in it. */
+function listQuotas({ Stack, Severity, Subject, Kind }: Problem): readonly (readonly [group: string, limit: number])[] {
+  if (Subject.Type === 'node' || Kind === 'network') return [['nodes', 100]]
+  if (!Stack) return [[Severity, 100]]
+  return [
+    [`stack ${Stack} ${Severity}`, 10],
+    [`stacks ${Severity}`, 150],
+  ]
+}
+
+/** Further problems wait for the end of an alert in their group. So no stack floods a target, or silences the others. */
+function withinQuotas(problems: readonly Problem[], alerts: readonly Alert[]): readonly Problem[] {
+  const counts = new Map<string, number>()
+  const add = (problem: Problem): void => {
+    for (const [group] of listQuotas(problem)) counts.set(group, (counts.get(group) ?? 0) + 1)
+  }
+  for (const { problem, endedMs } of alerts) if (endedMs === 0) add(problem)
+  return problems.filter((problem) => {
+    const fits = listQuotas(problem).every(([group, limit]) => (counts.get(group) ?? 0) < limit)
+    if (fits) add(problem)
+    return fits
+  })
 }
 
 const isCritical = ({ problem }: Alert): boolean => problem.Severity === 'critical'

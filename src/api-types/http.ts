@@ -33,8 +33,12 @@ export interface NodeRoute extends RouteFigures {
   /** The names for which the route needs certificates. */
   readonly Domains: readonly string[]
   readonly Service: string
+  /** The stack of the service or container that declares the route, or ''. */
+  readonly Stack: string
   /** Why the route serves no requests, or ''. */
   readonly Problem: string
+  /** Which hosts the route of a deployer has lost to other stacks, as the rest of a sentence, or ''. */
+  readonly Loss: string
   readonly Tasks: number
   readonly HealthyTasks: number
 }

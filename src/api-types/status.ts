@@ -13,6 +13,7 @@ export type ProblemKind =
   | 'job-failed'
   | 'proxy'
   | 'route-invalid'
+  | 'route-lost'
   | 'route-errors'
   | 'certificate'
   | 'backup'

@@ -26,6 +26,7 @@ import { RouteMeter, ServiceMeter, TaskMeter } from './meters.ts'
 import { OutsideHosts } from './outside-hosts.ts'
 import {
   certificateRequests,
+  describeLoss,
   linkRoutes,
   settingsOf,
   sourcesOfServices,
@@ -173,7 +174,7 @@ export class HttpProxy implements AssignedProxy {
   async report(): Promise<NodeHttpReport> {
     const nowMs = this.#components.clock.monotonicMs()
     const served = (await this.#haproxy.routes()).filter(({ route }) => route.router.terms.length > 0)
-    const broken = served.map(({ route }) => route).filter(({ problem }) => problem !== '')
+    const broken = served.map(({ route }) => route).filter(({ problem, router }) => problem !== '' || router.lostHosts)
     return {
       Problem: this.#problem(),
       Warnings: [
@@ -186,7 +187,9 @@ export class HttpProxy implements AssignedProxy {
         Schemes: router.schemes,
         Domains: router.certificates.flat(),
         Service: (targets.length > 0 ? targets : [source]).map(({ name }) => name).join(', '),
+        Stack: source.stack,
         Problem: problem,
+        Loss: describeLoss(router),
         Tasks: servers.length,
         HealthyTasks: servers.length - unhealthy.length,
         ...this.#routeMeter.figures(id, nowMs),
@@ -238,7 +241,7 @@ export class HttpProxy implements AssignedProxy {
       return
     }
     this.#taskMeter.follow(this.#assignment.endpoints, this.#components.clock.monotonicMs())
-    const linked = linkRoutes(this.#sources())
+    const linked = linkRoutes(this.#sources(), this.#assignment.listeners.dashboardDomain)
     this.#outsideHosts.follow(linked.flatMap(({ balancer }) => balancer?.servers.map(({ host }) => host) ?? []))
     const routes = linked.map((route) => {
       const servers = this.#endpointsOf(route).map(

@@ -2,13 +2,16 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { HttpListeners, HttpService } from '../../proto/gen/dispatcher.ts'
 import { PortProtocol, type Secret, type Service } from '../../proto/gen/objects.ts'
+import { listDomainGrants } from '../access/index.ts'
 import {
+  certificateRequests,
   importedService,
   loginHosts,
   loginMembers,
   parseUser,
   routeLabels,
   settingsOf,
+  sourcesOfServices,
   toServiceMember,
   trustedBy,
   wantsRoutes,
@@ -114,7 +117,27 @@ export function declaredHttpServices(view: ReadView): readonly HttpService[] {
   const services = [...view.list('service')]
     .filter((service) => logins.has(service.id) || wantsRoutes(labelsOf(service)))
     .map((service) => cache.get(service) ?? toHttpService(service, view))
-  return [...imported(view), ...services]
+  const grantsOfStack = listDomainGrants(view.list('user'))
+  return [...imported(view), ...services.map((service) => withGrants(service, grantsOfStack))]
+}
+
+const grantedCache = new WeakMap<HttpService, HttpService>()
+
+function withGrants(service: HttpService, grantsOfStack: ReturnType<typeof listDomainGrants>): HttpService {
+  if (!(CONFINED_LABEL in service.labels)) return service
+  const [known, grants] = [grantedCache.get(service), grantsOfStack(service.stack ?? '')]
+  const granted = known !== undefined && isDeepStrictEqual(known.grants, grants) ? known : { ...service, grants }
+  grantedCache.set(service, granted)
+  return granted
+}
+
+/** Returns the stack of each name for which only deployers ask for a certificate. */
+export function findDeployerDomains(view: ReadView): ReadonlyMap<string, string> {
+  const requests = sourcesOfServices(httpServices(view)).flatMap(({ declarations, grants, stack }) =>
+    certificateRequests(declarations).flatMap((names) => names.map((name) => ({ name, stack: grants ? stack : '' }))),
+  )
+  const ofAdmins = new Set(requests.flatMap(({ name, stack }) => (stack === '' ? name : [])))
+  return new Map(requests.flatMap(({ name, stack }) => (ofAdmins.has(name) ? [] : [[name, stack] as const])))
 }
 
 function toHttpService(service: Service, view: ReadView): HttpService {

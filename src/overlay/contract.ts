@@ -221,6 +221,8 @@ export interface ClusterNetworkState {
     readonly name: string
     readonly aliases: readonly string[]
     readonly stack?: string
+    /** Whether a deployer has chosen the aliases. */
+    readonly confined?: boolean | undefined
     /** Address without prefix length; absent in dnsrr mode. */
     readonly virtualAddress?: string
     readonly mode: 'vip' | 'dnsrr'
@@ -245,6 +247,8 @@ export interface ClusterNetworkState {
     /** The container's hostname and short id. */
     readonly hostnames?: readonly string[]
     readonly stack?: string
+    /** Whether a deployer has chosen the aliases and the hostname. */
+    readonly confined?: boolean | undefined
     /** Whether the endpoint receives traffic for the service. Otherwise only its own names and address lead to it. */
     readonly serving: boolean
     /**

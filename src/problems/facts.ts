@@ -21,6 +21,8 @@ export interface StatusFacts extends ProblemsRequest {
   readonly backups: BackupFacts
   /** Empty while the HTTP ingress is off. */
   readonly certificates: readonly CertificateState[]
+  /** The stack of each name for which only deployers ask for a certificate. */
+  readonly deployerDomains?: ReadonlyMap<string, string>
 }
 
 export interface CheckedService {

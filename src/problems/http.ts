@@ -4,7 +4,7 @@ import type { Problem, RouteReport } from '../../proto/gen/status.ts'
 import type { NodeRoute } from '../api-types/http.ts'
 import { formatRfc3339 } from '../base/units.ts'
 import type { StatusFacts } from './facts.ts'
-import { CLUSTER, createFinding, toServiceSubject, type ProblemFinding } from './finding.ts'
+import { CLUSTER, createFinding, formatCount, toServiceSubject, type ProblemFinding } from './finding.ts'
 
 /** A route has a problem if both limits are reached. Single errors on a quiet site are none. */
 const MIN_ERRORS_PER_MINUTE = 10
@@ -16,17 +16,32 @@ const EXPIRY_NOTICE_MS = 14 * 86_400_000
 export const concernsHttp = ({ id, covers }: Problem): boolean =>
   [id, ...covers].some((each) => /^(proxy|route|certificate)\//.test(each))
 
-/** Returns the routes of a node that are invalid or have requests, the worst first. */
+/**
+ * Returns the routes of a node that are broken or have requests, the worst first. A report is cut, so the stacks take
+ * turns, and within a stack the services: many bad routes of one must not hide those of others.
+ */
 export function toRouteReports(routes: readonly NodeRoute[]): readonly RouteReport[] {
-  return routes
-    .filter((route) => route.Problem !== '' || route.RequestsPerSecond > 0)
-    .sort((a, b) => Number(b.Problem !== '') - Number(a.Problem !== '') || b.ErrorsPerSecond - a.ErrorsPerSecond)
-    .map((route) => ({
-      id: route.ID,
-      problem: route.Problem,
-      requestsPerSecond: route.RequestsPerSecond,
-      errorsPerSecond: route.ErrorsPerSecond,
-    }))
+  const isBroken = ({ Problem, Loss }: NodeRoute): boolean => Problem !== '' || Loss !== ''
+  const sorted = routes
+    .filter((route) => isBroken(route) || route.RequestsPerSecond > 0)
+    .sort((a, b) => Number(isBroken(b)) - Number(isBroken(a)) || b.ErrorsPerSecond - a.ErrorsPerSecond)
+  const isBad = (route: NodeRoute): boolean => isBroken(route) || route.ErrorsPerSecond > 0
+  const byService = takeTurns(sorted.filter(isBad), ({ ID }) => toSourceName(ID))
+  return [...takeTurns(byService, ({ Stack }) => Stack), ...sorted.filter((route) => !isBad(route))].map((route) => ({
+    id: route.ID,
+    problem: route.Problem,
+    loss: route.Loss,
+    requestsPerSecond: route.RequestsPerSecond,
+    errorsPerSecond: route.ErrorsPerSecond,
+  }))
+}
+
+const toSourceName = (routeId: string): string => routeId.split('/')[0] ?? ''
+
+/** Returns the first item of each group, then the second of each, and so on. */
+function takeTurns<T>(items: readonly T[], groupOf: (item: T) => string): readonly T[] {
+  const numbered = [...Map.groupBy(items, groupOf).values()].flatMap((group) => [...group.entries()])
+  return numbered.sort(([a], [b]) => a - b).map(([, item]) => item)
 }
 
 export function findRouteProblems({ reports, services }: StatusFacts): readonly ProblemFinding[] {
@@ -35,15 +50,39 @@ export function findRouteProblems({ reports, services }: StatusFacts): readonly 
     reports.flatMap(({ routes }) => routes),
     ({ id }) => id,
   )
-  return [...byRoute.values()].flatMap((views) => {
+  const findings = [...byRoute.values()].flatMap((views) => {
     const route = views.reduce((sum, view) => ({
       ...sum,
       problem: sum.problem || view.problem,
+      loss: sum.loss || view.loss,
       requestsPerSecond: sum.requestsPerSecond + view.requestsPerSecond,
       errorsPerSecond: sum.errorsPerSecond + view.errorsPerSecond,
     }))
-    const service = byName.get(route.id.split('/')[0] ?? '')
-    return (route.problem === '' ? findRouteErrors(route, service) : toInvalidRoute(route, service)) ?? []
+    const service = byName.get(toSourceName(route.id))
+    if (route.problem !== '') return toInvalidRoute(route, service)
+    return findRouteErrors(route, service) ?? (route.loss === '' ? [] : toLostRoute(route, service))
+  })
+  return foldRouters(findings)
+}
+
+/** Makes one problem of those that the routers of a service have in the same way. */
+function foldRouters(findings: readonly ProblemFinding[]): readonly ProblemFinding[] {
+  const sorted = findings.toSorted((a, b) => (a.id < b.id ? -1 : 1))
+  const groups = Map.groupBy(sorted, ({ id, kind, subject }) => (subject?.id ? `${kind} ${subject.id}` : id))
+  return [...groups.values()].flatMap(([first, ...others]) => {
+    if (first === undefined || others.length === 0) return first ?? []
+    const message = `${first.message} (and ${formatCount(others.length, 'more route')} of this service)`
+    const critical = [first, ...others].some((each) => each.critical)
+    return { ...first, message, critical, covers: others.map(({ id }) => id) }
+  })
+}
+
+function toLostRoute({ id, loss }: RouteReport, service: Service | undefined): ProblemFinding {
+  return createFinding('route-lost', `route/${id}`, {
+    subject: service ? toServiceSubject(service) : CLUSTER,
+    message: `Route ${id} ${loss}`,
+    advice:
+      'Change its rule; or, to let both stacks share the host, an admin runs "essaim user update USER --domain-add HOST"',
   })
 }
 
@@ -70,7 +109,11 @@ function findRouteErrors(route: RouteReport, service: Service | undefined): Prob
   })
 }
 
-export function findCertificateProblems({ certificates, dateMs }: StatusFacts): readonly ProblemFinding[] {
+export function findCertificateProblems({
+  certificates,
+  deployerDomains,
+  dateMs,
+}: StatusFacts): readonly ProblemFinding[] {
   const endsSoon = ({ source, notAfterMs }: CertificateState): boolean =>
     source.startsWith('secret ') && notAfterMs - dateMs < EXPIRY_NOTICE_MS
   const troubled = certificates.filter((each) => each.state === 'expired' || each.retryAtMs > 0 || endsSoon(each))
@@ -82,7 +125,7 @@ export function findCertificateProblems({ certificates, dateMs }: StatusFacts): 
     const first = troubled.find((other) => reason !== '' && other.reason === reason)
     return createFinding('certificate', `certificate/${domain}`, {
       critical: state !== 'valid',
-      subject: { type: 'domain', id: '', name: domain, stack: '' },
+      subject: { type: 'domain', id: '', name: domain, stack: deployerDomains?.get(domain) ?? '' },
       message: `The certificate of ${domain} ${text ?? 'cannot be ordered'}`,
       detail: reason,
       advice: endsSoon(certificate)

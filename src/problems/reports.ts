@@ -21,9 +21,10 @@ export function parseNodeReport(reply: unknown): NodeReport {
     proxyProblem: toText(proxyProblem),
     routes: toList(routes)
       .map(toFields)
-      .map(({ id, problem, requestsPerSecond, errorsPerSecond }) => ({
+      .map(({ id, problem, loss, requestsPerSecond, errorsPerSecond }) => ({
         id: toText(id),
         problem: toText(problem),
+        loss: toText(loss),
         requestsPerSecond: toNumber(requestsPerSecond),
         errorsPerSecond: toNumber(errorsPerSecond),
       })),

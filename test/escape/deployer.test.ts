@@ -420,6 +420,31 @@ test('a deployer cannot take the traffic of others with rules, ports, aliases or
   )
 })
 
+test('a deployer that was first loses a host of its wildcard grant to the stack that names it, and status says so', async () => {
+  const first = (Name: string, text: string): unknown =>
+    merge(PLAIN, { Name, ...rule(text, { 'traefik.http.routers.r.priority': '9999' }) })
+  await admin(`essaim user update mallory --domain-add '*.example.net'`)
+  const wildcard = first('shop_all', 'Host(`*.example.net`)')
+  await mallory.ok('POST /services/create', wildcard)
+  await mallory.ok('POST /services/create', first('shop_try', 'Host(`pay.example.net`) && Path(`/login`)'))
+  const routerOf = (url: string): Promise<string> =>
+    users.try('local', `essaim http trace ${url}`).then(({ stdout }) => /(\S+) matches with/.exec(stdout)?.[1] ?? '')
+  const leads = (url: string, id: string) => eventually(`${url} at ${id}`, async () => (await routerOf(url)) === id)
+  await leads('http://pay.example.net/', 'shop_all/r')
+  await admin(`docker service create ${RUN} --replicas 0 --name pay -l 'traefik.http.routers.r.rule=Host(\`pay.example.net\`)' \
+    -l traefik.http.services.pay.loadbalancer.server.port=80 demo:1`)
+  for (const url of ['http://pay.example.net/', 'https://PAY.example.net/login']) await leads(url, 'pay/r')
+  assert.equal(await routerOf('http://other.example.net/login'), 'shop_all/r')
+  const { stdout } = await users.try('local', 'essaim status')
+  for (const name of ['shop_all', 'shop_try'])
+    assert.match(stdout.replaceAll(/\s+/g, ' '), new RegExp(`Route ${name}/r gets no requests for pay.example.net`))
+  assert.match((await update('shop_all', wildcard)).text, /Warnings.*gets no requests for pay.example.net/)
+  await admin('essaim user update mallory --domain-add pay.example.net')
+  await leads('http://pay.example.net/login', 'shop_try/r')
+  assert.equal(await routerOf('http://pay.example.net/'), 'pay/r')
+  await admin('docker service rm pay shop_all')
+})
+
 test("a deployer's routes neither use nor replace the middlewares, balancers, login services and users of others", async () => {
   const warningsFor = async (labels: Json): Promise<string> => {
     const { text } = await mallory.ok('POST /services/create', merge(PLAIN, rule('Host(`shop.example.org`)', labels)))

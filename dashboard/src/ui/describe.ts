@@ -30,6 +30,7 @@ const SERVICE_PROBLEMS: Partial<Record<Problem['Kind'], string>> = {
   'update-paused': 'Update paused',
   'job-failed': 'Failed',
   'route-errors': 'Answers with errors',
+  'route-lost': 'Lost a domain',
   'route-invalid': 'Route is invalid',
 }
 

@@ -11,7 +11,7 @@ export { addImport, importedItems, importedService, itemOf } from './imported.ts
 export { isAddressRange, type Labels } from './label-tree.ts'
 export { certificateRequests, parseRoutes, PRIORITY_LIMIT, routeLabels, wantsRoutes } from './labels.ts'
 export type { Declarations, Router } from './labels.ts'
-export { linkRoutes, mayRedirect, warningsOf, type Route, type RouteSource } from './link.ts'
+export { describeLoss, linkRoutes, mayRedirect, warningsOf, type Route, type RouteSource } from './link.ts'
 export { isLimit, parseUser } from './middlewares.ts'
 export type { ClientStrategy, Headers, LimitKey, Middleware, User } from './middlewares.ts'
 export { escapePattern } from './pattern.ts'

@@ -21,7 +21,9 @@ export interface Router {
   /** Whether the router or the entry point for HTTPS has `tls`. Undefined if only Traefik's files could tell. */
   readonly usesTls: boolean | undefined
   /** For a router that names only HTTP: what the entry points add if it must guard HTTPS too (plain-routers.ts). */
-  readonly overHttps?: EntrySteps
+  readonly overHttps?: EntrySteps | undefined
+  /** The hosts of its rule that belong to other stacks (host-claims.ts). */
+  readonly lostHosts?: readonly string[]
   /** The names of each certificate that the router needs. */
   readonly certificates: readonly (readonly string[])[]
   /** The middlewares of the entry point, which see a request first. */

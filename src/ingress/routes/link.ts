@@ -6,6 +6,7 @@
  */
 import { hasCode } from '../../base/errors.ts'
 import { TO_TASKS, type Balancer } from './balancers.ts'
+import { HostClaims } from './host-claims.ts'
 import { isSameStack, membersNamed, type StackMember } from './hosts.ts'
 import { badLabel, type Invalid } from './label-tree.ts'
 import type { Declarations, Router } from './labels.ts'
@@ -25,6 +26,8 @@ export interface RouteSource extends StackMember {
   readonly scalesToZero: boolean
   /** Set for the service of a deployer: see `CONFINED_LABEL`. */
   readonly sharedMiddlewares?: readonly string[] | undefined
+  /** Also only for the service of a deployer: the hosts that it has by name, and the stacks that may share its others. */
+  readonly grants?: { readonly hosts: readonly string[]; readonly stacks: readonly string[] } | undefined
 }
 
 export interface Route {
@@ -51,12 +54,16 @@ const MOST_LIMITS = 3
 
 const KINDS: readonly RouteSource['kind'][] = ['service', 'file', 'container']
 
-/** Returns the routes. If two routes have the same priority, the first one wins. */
-export function linkRoutes(sources: readonly RouteSource[]): readonly Route[] {
+/**
+ * Returns the routes. If two routes have the same priority, the first one wins.
+ *
+ * @param dashboardDomain deployers lose this host too
+ */
+export function linkRoutes(sources: readonly RouteSource[], dashboardDomain?: string): readonly Route[] {
   const isBefore = (a: RouteSource, b: RouteSource): boolean =>
     a.kind === b.kind ? a.name < b.name : KINDS.indexOf(a.kind) < KINDS.indexOf(b.kind)
   const ordered = sources.toSorted((a, b) => (isBefore(a, b) ? -1 : 1))
-  const linker = new Linker(ordered)
+  const linker = new Linker(ordered, new HostClaims(sources, dashboardDomain ? [dashboardDomain] : []))
   const declared = ordered.flatMap((source) => linker.routes(source))
   const routes = guardHttps(declared, linker.copiesForHttps)
   const byRule = Map.groupBy(routes, ({ router }) => `${router.name} ${router.rule}`)
@@ -156,12 +163,14 @@ class Linker {
   readonly copiesForHttps: Route[] = []
   readonly #sources: readonly RouteSource[]
   readonly #imported: RouteSource | undefined
+  readonly #claims: HostClaims
   readonly #balancers
   readonly #middlewares
   /** What the source whose routes are being linked may still use. */
   #budget = new MiddlewareBudget('service')
 
-  constructor(sources: readonly RouteSource[]) {
+  constructor(sources: readonly RouteSource[], claims: HostClaims) {
+    this.#claims = claims
     this.#sources = sources
     this.#imported = sources.find(({ kind }) => kind === 'file')
     this.#balancers = new Namespace('service', sources, (source) => source.declarations.balancers)
@@ -173,7 +182,8 @@ class Linker {
     const { routers, unreadable } = source.declarations
     this.#budget = new MiddlewareBudget(source.kind)
     const lostGuards = unreadable.filter((router) => this.#mayGuard(source, router))
-    const routes = routers.map((router) => {
+    const routes = routers.map((declared) => {
+      const router = this.#claims.restrict(source, declared)
       const guard = lostGuards.find((each) => mayCover(each, router))
       if (guard === undefined || router.problem !== '') return this.#route(source, router)
       const problem = `it would get the requests of the protected router ${guard.name}, whose rule is invalid`
@@ -335,11 +345,19 @@ function findHost(host: string, from: RouteSource, sources: readonly RouteSource
 
 /** Returns a sentence for each label of the source that has no effect, and for each of its routes that cannot work. */
 export function warningsOf(source: RouteSource, routes: readonly Route[]): readonly string[] {
-  const broken = routes.filter((route) => route.source === source && route.problem !== '')
+  const own = routes.filter((route) => route.source === source)
+  const broken = own.filter(({ problem }) => problem !== '')
   return [
     ...source.declarations.warnings.filter((warning) => !broken.some(({ problem }) => problem === warning)),
     ...broken.map(({ router, problem }) => `router ${router.name} serves no requests: ${problem}`),
+    ...own.flatMap(({ router }) => (router.lostHosts ? `router ${router.name} ${describeLoss(router)}` : [])),
   ]
+}
+
+/** Continues "the router", or is '' if it has all its hosts. The result names no other stack. */
+export function describeLoss({ lostHosts: [first, ...others] = [] }: Router): string {
+  const more = others.length > 0 ? ` and ${others.length} more` : ''
+  return first === undefined ? '' : `gets no requests for ${first}${more}, which another stack serves`
 }
 
 /** Returns whether the route's plain requests may be redirected: its source has the same rule for HTTPS. */

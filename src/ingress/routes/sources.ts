@@ -41,11 +41,18 @@ export function sourcesOfServices(services: readonly HttpService[]): readonly Ro
 }
 
 function toSource(service: HttpService, settings: TraefikSettings): RouteSource {
-  const { id, name, ports, userFiles, scalesToZero } = service
+  const { id, name, ports, userFiles, scalesToZero, grants } = service
   const { [CONFINED_LABEL]: shared, ...labels } = service.labels
   // A leader below feature level 6 does not tell the stack.
   const stack = service.stack ?? name.slice(0, Math.max(name.indexOf('_'), 0))
-  const facts = { ...toServiceMember(name, stack), id, userFiles, scalesToZero, sharedMiddlewares: shared?.split(',') }
+  const facts = {
+    ...toServiceMember(name, stack),
+    id,
+    userFiles,
+    scalesToZero,
+    grants,
+    sharedMiddlewares: shared?.split(','),
+  }
   if (id !== IMPORTED_ID) return { ...facts, declarations: parseRoutes(name, labels, ports, settings) }
   // The warnings belong to the list of imported items. The status would repeat them for ever.
   const declarations = { ...readImported(LabelTree.of(labels, 'option'), settings), warnings: [] }

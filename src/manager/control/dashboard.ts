@@ -87,8 +87,11 @@ function checkDomain(view: ReadView, domain: string): void {
       'http-disabled',
       'the dashboard needs the HTTP ingress: run "essaim http enable --email ADDRESS"',
     )
-  const owner = sourcesOfServices(httpServices(view)).find(({ declarations }) =>
-    declarations.routers.some(({ terms }) => hostsOf(terms).includes(domain)),
+  // A deployer that has the host only through a wildcard loses it.
+  const owner = sourcesOfServices(httpServices(view)).find(
+    ({ declarations, grants }) =>
+      grants?.hosts.includes(domain) !== false &&
+      declarations.routers.some(({ terms }) => hostsOf(terms).includes(domain)),
   )
   if (owner !== undefined)
     throw badField('Domain', `${owner.name} serves ${domain}; the dashboard needs a domain of its own`)

@@ -144,9 +144,8 @@ export function routeWarnings(view: ReadView, serviceId: string): readonly strin
   if (!hasRoutes(service, view)) return specWarnings(view, service)
   const sources = sourcesOfServices(httpServices(view))
   const own = sources.filter(({ id }) => id === serviceId)
-  const ofLabels = own.flatMap((source) =>
-    warningsOf(source, linkRoutes(sources)).map((text) => `${source.name}: ${text}`),
-  )
+  const routes = linkRoutes(sources, view.cluster()?.api?.dashboardDomain)
+  const ofLabels = own.flatMap((source) => warningsOf(source, routes).map((text) => `${source.name}: ${text}`))
   return [...ofLabels, ...specWarnings(view, service)]
 }
 

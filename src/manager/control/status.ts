@@ -9,6 +9,7 @@ import type { Random } from '../../base/random.ts'
 import { ownerOf } from '../../base/stack-labels.ts'
 import { findProblems, type StatusFacts, type CheckedService } from '../../problems/index.ts'
 import { certificateStates } from '../acme/index.ts'
+import { findDeployerDomains } from '../http-services.ts'
 import { eligibility } from '../orchestrator/eligibility.ts'
 import { isWanted, newestFirst } from '../orchestrator/task-life.ts'
 import type { RaftNode } from '../raft/contract.ts'
@@ -106,6 +107,7 @@ function collectFacts(view: ReadView, { store, clock, raft }: StatusComponents, 
     sharingServers: listSharingServers(view),
     backups: toBackupFacts(view, computeOverview(view, nowMs).items),
     certificates: hasIngress ? certificateStates(view, dateMs) : [],
+    deployerDomains: findDeployerDomains(view),
   }
 }
 

@@ -3,6 +3,9 @@
  *
  * Several services and containers can claim one name. A client then gets, in this order: the claims of its own stack,
  * the claims with the best `Rank`, and those on its first network. The addresses of equal claims are joined.
+ *
+ * A deployer may choose any alias on a network of its own, and an admin may add other stacks to that network later. So for
+ * those stacks, its aliases and hostnames come last, and cannot stand for a domain or for the full name of a service.
  */
 import { shortId } from '../../base/ids.ts'
 import type { ClusterNetworkState } from '../contract.ts'
@@ -30,6 +33,8 @@ interface Claim {
   readonly rank: (typeof Rank)[keyof typeof Rank]
   /** Name of the stack or Compose project, if any. */
   readonly stack: string | undefined
+  /** Whether a deployer has made the claim. */
+  readonly confined?: boolean | undefined
   /** IPv4 and IPv6 addresses, except those that `partnerOf` computes. */
   readonly addresses: readonly string[]
   readonly ttlS: number
@@ -46,12 +51,18 @@ interface NetworkNames {
   readonly pointers: Map<string, string>
 }
 
+function isOpenToOthers({ confined, stack }: Claim, name: string): boolean {
+  const plain = name.replace(/^tasks\./, '')
+  return !confined || plain.startsWith(`${stack?.toLowerCase() ?? ''}_`) || !/[._]/.test(plain)
+}
+
 /** The names on all networks of this node, for one version of the model. */
 export class NameTable {
   readonly #networks = new Map<string, NetworkNames>()
   /** Has no hostnames: a task may have its node's hostname, which other networks must still look up outside. */
   readonly #allNames = new Set<string>()
   readonly #stacksOfTasks = new Map<string, string | undefined>()
+  readonly #confinedTasks = new Set<string>()
 
   /** @param newVips VIPs that the kernel does not translate yet. Their names have no address */
   constructor(model: Model, newVips: ReadonlySet<string> = new Set()) {
@@ -105,7 +116,8 @@ export class NameTable {
       const { networkId } = endpoint
       const isShared = endpoint.driver === 'overlay' || this.#networks.get(networkId)?.isShared === true
       const addresses = isShared ? [endpoint.address] : endpointAddresses(endpoint)
-      const claim = { stack: this.#stackOf(sandbox), addresses, ttlS: BRIEF_TTL_S }
+      const confined = this.#confinedTasks.has(sandbox.taskId)
+      const claim = { stack: this.#stackOf(sandbox), confined, addresses, ttlS: BRIEF_TTL_S }
       // This node knows these names before the managers do.
       const hostnames = [sandbox.hostname, shortId(sandbox.containerId)]
       this.#put(networkId, hostnames, { ...claim, rank: Rank.HOSTNAME_NOT_SERVING })
@@ -119,8 +131,14 @@ export class NameTable {
   #addServices(cluster: ClusterNetworkState, newVips: ReadonlySet<string>): void {
     const backends = backendsOf(cluster)
     for (const service of cluster.services) {
-      const { networkId, stack, virtualAddress: vip } = service
-      const tasks = { rank: Rank.NAME, stack, addresses: backends.get(service)?.addresses ?? [], ttlS: BRIEF_TTL_S }
+      const { networkId, stack, confined, virtualAddress: vip } = service
+      const tasks = {
+        rank: Rank.NAME,
+        stack,
+        confined,
+        addresses: backends.get(service)?.addresses ?? [],
+        ttlS: BRIEF_TTL_S,
+      }
       const names = [service.name, ...service.aliases]
       if (service.mode === 'vip' && vip !== undefined) {
         this.#put(networkId, names, { ...tasks, addresses: newVips.has(vip) ? [] : [vip], ttlS: STABLE_TTL_S })
@@ -136,14 +154,15 @@ export class NameTable {
 
   #addEndpoints(cluster: ClusterNetworkState): void {
     for (const endpoint of cluster.endpoints) {
-      const { networkId, name, stack, serving, hostnames = [] } = endpoint
+      const { networkId, name, stack, confined, serving, hostnames = [] } = endpoint
       const address = addressPart(endpoint.address)
-      const claim = { stack, addresses: [address], ttlS: BRIEF_TTL_S }
+      const claim = { stack, confined, addresses: [address], ttlS: BRIEF_TTL_S }
       const aliases = serving && endpoint.serviceId === '' ? endpoint.aliases : []
       this.#put(networkId, [name, ...aliases], { ...claim, rank: serving ? Rank.NAME : Rank.HOSTNAME_NOT_SERVING })
       this.#put(networkId, hostnames, { ...claim, rank: serving ? Rank.HOSTNAME : Rank.HOSTNAME_NOT_SERVING })
       this.#putPointer(networkId, address, name)
       this.#stacksOfTasks.set(endpoint.taskId, stack)
+      if (confined) this.#confinedTasks.add(endpoint.taskId)
     }
   }
 
@@ -153,10 +172,12 @@ export class NameTable {
       const network = this.#networks.get(id)
       if (network === undefined) return []
       const bare = name.endsWith(`.${network.name}`) ? name.slice(0, -network.name.length - 1) : name
-      return (network.claims.get(name) ?? network.claims.get(bare) ?? []).map((claim) => ({ ...claim, network }))
+      const claimed = network.claims.has(name) ? name : bare
+      const claims = (network.claims.get(claimed) ?? []).map((claim) => ({ ...claim, network }))
+      return claims.filter((claim) => claim.stack === stack || isOpenToOthers(claim, claimed))
     })
     const own = stack ? all.filter((claim) => claim.stack === stack) : []
-    const candidates = own.length > 0 ? own : all
+    const candidates = [own, all.filter(({ confined }) => !confined)].find((each) => each.length > 0) ?? all
     const [best] = candidates.toSorted((left, right) => left.rank - right.rank)
     if (best === undefined) return undefined
     const equal = candidates.filter(({ rank, network }) => rank === best.rank && network === best.network)

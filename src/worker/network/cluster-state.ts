@@ -49,6 +49,7 @@ export function clusterState(items: AssignedItems, facts: NodeNetworkFacts): Clu
       name: service.name,
       aliases: service.aliases,
       stack: service.stack,
+      ...(service.confined && { confined: true }),
       mode: service.mode === ResolutionMode.DNSRR ? 'dnsrr' : 'vip',
       ...(service.virtualAddress === '' ? {} : { virtualAddress: withoutPrefixLength(service.virtualAddress) }),
       ports: service.ports.map(meshPort),

@@ -52,6 +52,26 @@ test('a problem that comes and goes for a day sends few alerts', () => {
   assert.ok(play(`${'w'.repeat(8)}${'.'.repeat(8)}`.repeat(360)).length <= 3)
 })
 
+test('many problems of one stack send few alerts, and silence neither other stacks nor a node', () => {
+  const problem = (ID: string, Type: string, Stack = '') =>
+    ({ ID, Severity: 'critical', Subject: { Type }, Stack }) as Problem
+  const many = (stack: string) => Array.from({ length: 600 }, (_, at) => problem(`${stack}${at}`, 'service', stack))
+  const observation = { isHidden: () => false, elapsedMs: 1, nowMs: 1, delayMs: 1, createId: () => 'a' }
+  const observeTwice = (before: readonly Alert[], problems: readonly Problem[]): readonly Alert[] => {
+    const { sightings } = observe(before, new Map(), { ...observation, problems })
+    return observe(before, sightings, { ...observation, problems }).alerts
+  }
+  const flood = [...many('shop'), ...many('')]
+  const alerts = observeTwice([], flood)
+  assert.equal(alerts.filter((alert) => alert.problem.Stack === 'shop').length, 10)
+  const problems = [...flood, problem('bank', 'service', 'bank'), problem('down', 'node')]
+  const added = observeTwice(alerts, problems).slice(alerts.length)
+  assert.deepEqual(
+    added.map((alert) => alert.problem.ID),
+    ['bank', 'down'],
+  )
+})
+
 test('a target that was unreachable gets the alert before its recovery, and a later target gets neither', () => {
   const ended = [{ ...ALERT, endedMs: 5 }]
   const states = (createdAtMs: number) => listDueMessages(ended, { ...TARGET, createdAtMs }).map(({ state }) => state)

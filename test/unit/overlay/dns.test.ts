@@ -484,3 +484,21 @@ it('the DNS server does not decode a query that is far longer than a name needs,
   assert.equal(parseQuery(withRecords(4)), undefined)
   assert.equal(parseQuery(withRecords(1, 3_000)), undefined)
 })
+
+it("a deployer's aliases stand for no domain and no other service, if an admin adds another stack to its network", () => {
+  const service = (name: string, networkId: string, aliases: readonly string[], virtualAddress: string) =>
+    ({ serviceId: name, name, networkId, aliases, virtualAddress, mode: 'vip', ports: [] }) as const
+  const aliases = ['api.stripe.com', 'bank_db', 'postgres', 'cache']
+  const services = [
+    { ...service('shop_x', 'mesh', aliases, '10.2.0.9'), stack: 'shop', confined: true },
+    service('postgres', 'other', [], '10.4.0.9'),
+  ]
+  const networks = [network('mesh', 'overlay'), network('other', 'overlay')]
+  const names = new NameTable({ ...model, cluster: { ...model.cluster!, networks, services, endpoints: [] } })
+  const lookUp = (stack: string): unknown[] => {
+    const client = { ...sandbox('client', endpoint('mesh', '10.2.0.3'), endpoint('other', '10.4.0.3')), stack }
+    return [...aliases, 'shop_x'].map((name) => names.lookup(client, name)?.addresses[0])
+  }
+  assert.deepEqual(lookUp('bank'), [undefined, undefined, '10.4.0.9', '10.2.0.9', '10.2.0.9'])
+  assert.deepEqual(new Set(lookUp('shop')), new Set(['10.2.0.9']))
+})

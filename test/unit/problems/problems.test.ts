@@ -12,7 +12,8 @@ import { createStatusHandlers } from '../../../src/manager/control/index.ts'
 import { BackupItem } from '../../../proto/gen/backup.ts'
 import { findBackupProblems } from '../../../src/problems/backups.ts'
 import { findCertificateProblems } from '../../../src/problems/http.ts'
-import { formatMessage, type StatusFacts } from '../../../src/problems/index.ts'
+import type { NodeRoute } from '../../../src/api-types/http.ts'
+import { formatMessage, parseNodeReport, toRouteReports, type StatusFacts } from '../../../src/problems/index.ts'
 import { ManualClock, memoryStore } from '../manager/control/cluster.ts'
 
 interface Scene {
@@ -243,6 +244,23 @@ test("a viewer sees the problems of nodes and of its stacks, without details or 
   const visible = problems.flatMap((problem) => toVisibleProblem(viewer, problem) ?? [])
   assert.deepEqual([problems.length, ...visible.map(({ id }) => id)], [5, 'node/w1', 'route/web/site'])
   assert.doesNotMatch(JSON.stringify(visible), /bank|hash/)
+})
+
+test('many broken routers of one stack are one problem for each service, and hide no route of another stack', async () => {
+  const quiet = { Loss: '', Problem: '', RequestsPerSecond: 0, ErrorsPerSecond: 0 }
+  const routes = [
+    ...Array.from({ length: 300 }, (_, at) => ({ ...quiet, ID: `web/r${at}`, Stack: 'web', Problem: 'wrong' })),
+    { ...quiet, ID: 'bank/site', Stack: 'bank', RequestsPerSecond: 1, ErrorsPerSecond: 1 },
+  ] as NodeRoute[]
+  const problems = await findProblems({
+    services: [service('web'), service('bank')],
+    tasks: [running, { ...running, serviceId: 'bank' }],
+    request: { reports: [{ ...parseNodeReport({ routes: toRouteReports(routes) }), nodeId: 'm1' }] },
+  })
+  assert.deepEqual(
+    problems.map(({ id }) => id),
+    ['route/bank/site', 'route/web/r0'],
+  )
 })
 
 test('a dead node names its service also before the scheduler has refused the replacement', async () => {

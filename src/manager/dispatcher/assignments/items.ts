@@ -26,6 +26,7 @@ import {
   type Service,
 } from '../../../../proto/gen/objects.ts'
 import { stackOf } from '../../../base/stack-labels.ts'
+import { CONFINED_LABEL } from '../../../ingress/routes/index.ts'
 import { hostnamesOf } from '../../hostnames.ts'
 
 /** The objects that a task needs on its node while it may run. */
@@ -95,6 +96,9 @@ export function taskName(task: Task): string {
   return `${service}.${task.slot > 0 ? task.slot : task.nodeId}.${task.id}`
 }
 
+const markConfined = (labels: Readonly<Record<string, string>> = {}) =>
+  CONFINED_LABEL in labels ? { confined: true } : {}
+
 /** Returns a task's endpoint on one network, or undefined if it has no address there. */
 export function toEndpoint(task: Task, networkId: string, node: Node | undefined): TaskEndpoint | undefined {
   if (!isLive(task)) return undefined
@@ -113,6 +117,7 @@ export function toEndpoint(task: Task, networkId: string, node: Node | undefined
     serving: stateOf(task) === TaskState.RUNNING && wanted && !task.draining,
     hostnames: hostnamesOf(task, node),
     stack: stackOf((task.serviceAnnotations ?? task.annotations)?.labels),
+    ...markConfined(task.serviceAnnotations?.labels),
   }
 }
 
@@ -148,6 +153,7 @@ export function toServiceEndpoint(service: Service, networkId: string, ingress: 
     mode,
     ports,
     stack: stackOf(service.spec?.annotations?.labels),
+    ...markConfined(service.spec?.annotations?.labels),
   }
 }
 
@@ -188,6 +194,7 @@ export function sameService(a: ServiceEndpoint | undefined, b: ServiceEndpoint |
     a.virtualAddress === b.virtualAddress &&
     a.mode === b.mode &&
     a.stack === b.stack &&
+    a.confined === b.confined &&
     a.aliases.join() === b.aliases.join() &&
     portsText(a.ports) === portsText(b.ports)
   )
