@@ -16,6 +16,7 @@ const ALLOWED = {
   manager: [
     'access',
     'api-types',
+    'compose/spec-changes.ts',
     'problems',
     'peer',
     'overlay/ipam',
@@ -78,6 +79,7 @@ const MANAGER_ALLOWED = {
   backup: ['store', 'automation', 'placement', 'raft', 'volumes'],
   builds: ['store', 'rpc'],
   forecast: ['store', 'orchestrator', 'placement', 'scheduler', 'volumes'],
+  releases: ['store', 'acme', 'automation', 'builds', 'control', 'history', 'orchestrator', 'rpc', 'volumes'],
   membership: ['store', 'ca', 'dispatcher', 'raft', 'rpc', 'volumes'],
   replication: ['store', 'control', 'placement', 'raft', 'rpc', 'volumes'],
   control: [

@@ -59,6 +59,7 @@ import {
   UserSpec,
   Volume,
 } from "./objects.ts";
+import { ReleaseReply, ReleaseRequest, ReleaseSelector } from "./releases.ts";
 import { ForceTakeoverRequest, UpdateVolumeRequest } from "./replication.ts";
 import { ProblemList, ProblemsRequest } from "./status.ts";
 
@@ -5692,6 +5693,60 @@ export const ControlService = {
     responseSerialize: (value: RegistryLogin) => Buffer.from(RegistryLogin.encode(value).finish()),
     responseDeserialize: (value: Buffer) => RegistryLogin.decode(value),
   },
+  planRelease: {
+    path: "/essaim.v1.Control/PlanRelease",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: ReleaseRequest) => Buffer.from(ReleaseRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => ReleaseRequest.decode(value),
+    responseSerialize: (value: ReleaseReply) => Buffer.from(ReleaseReply.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => ReleaseReply.decode(value),
+  },
+  createRelease: {
+    path: "/essaim.v1.Control/CreateRelease",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: ReleaseRequest) => Buffer.from(ReleaseRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => ReleaseRequest.decode(value),
+    responseSerialize: (value: ReleaseReply) => Buffer.from(ReleaseReply.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => ReleaseReply.decode(value),
+  },
+  listReleases: {
+    path: "/essaim.v1.Control/ListReleases",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: ReleaseSelector) => Buffer.from(ReleaseSelector.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => ReleaseSelector.decode(value),
+    responseSerialize: (value: ReleaseReply) => Buffer.from(ReleaseReply.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => ReleaseReply.decode(value),
+  },
+  getRelease: {
+    path: "/essaim.v1.Control/GetRelease",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: ReleaseSelector) => Buffer.from(ReleaseSelector.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => ReleaseSelector.decode(value),
+    responseSerialize: (value: ReleaseReply) => Buffer.from(ReleaseReply.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => ReleaseReply.decode(value),
+  },
+  getReleaseContent: {
+    path: "/essaim.v1.Control/GetReleaseContent",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: ReleaseSelector) => Buffer.from(ReleaseSelector.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => ReleaseSelector.decode(value),
+    responseSerialize: (value: ReleaseReply) => Buffer.from(ReleaseReply.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => ReleaseReply.decode(value),
+  },
+  cancelRelease: {
+    path: "/essaim.v1.Control/CancelRelease",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: ReleaseSelector) => Buffer.from(ReleaseSelector.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => ReleaseSelector.decode(value),
+    responseSerialize: (value: ReleaseReply) => Buffer.from(ReleaseReply.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => ReleaseReply.decode(value),
+  },
   issueWebhook: {
     path: "/essaim.v1.Control/IssueWebhook",
     requestStream: false,
@@ -6269,6 +6324,12 @@ export interface ControlServer extends UntypedServiceImplementation {
   listServiceVersions: handleUnaryCall<GetRequest, VersionSummaries>;
   /** For essaimd, which looks up the new image of a service. Clients never receive the login. */
   getRegistryLogin: handleUnaryCall<RegistryLoginRequest, RegistryLogin>;
+  planRelease: handleUnaryCall<ReleaseRequest, ReleaseReply>;
+  createRelease: handleUnaryCall<ReleaseRequest, ReleaseReply>;
+  listReleases: handleUnaryCall<ReleaseSelector, ReleaseReply>;
+  getRelease: handleUnaryCall<ReleaseSelector, ReleaseReply>;
+  getReleaseContent: handleUnaryCall<ReleaseSelector, ReleaseReply>;
+  cancelRelease: handleUnaryCall<ReleaseSelector, ReleaseReply>;
   issueWebhook: handleUnaryCall<WebhookRequest, Webhook>;
   /** Only for the essaimd of this manager's machine. */
   watchTagQueries: handleServerStreamingCall<Empty, TagQuery>;
@@ -6538,6 +6599,96 @@ export interface ControlClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: RegistryLogin) => void,
+  ): ClientUnaryCall;
+  planRelease(
+    request: ReleaseRequest,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  planRelease(
+    request: ReleaseRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  planRelease(
+    request: ReleaseRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  createRelease(
+    request: ReleaseRequest,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  createRelease(
+    request: ReleaseRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  createRelease(
+    request: ReleaseRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  listReleases(
+    request: ReleaseSelector,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  listReleases(
+    request: ReleaseSelector,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  listReleases(
+    request: ReleaseSelector,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  getRelease(
+    request: ReleaseSelector,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  getRelease(
+    request: ReleaseSelector,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  getRelease(
+    request: ReleaseSelector,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  getReleaseContent(
+    request: ReleaseSelector,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  getReleaseContent(
+    request: ReleaseSelector,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  getReleaseContent(
+    request: ReleaseSelector,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  cancelRelease(
+    request: ReleaseSelector,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  cancelRelease(
+    request: ReleaseSelector,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  cancelRelease(
+    request: ReleaseSelector,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
   ): ClientUnaryCall;
   issueWebhook(
     request: WebhookRequest,

@@ -830,6 +830,8 @@ export interface ReleaseStep {
   readonly serviceId: string;
   /** It starts when these services fulfil their conditions. */
   readonly needs: readonly ReleaseDependency[];
+  /** It starts tasks, by which the release is judged. */
+  readonly watched: boolean;
 }
 
 export interface ReleaseDependency {
@@ -848,7 +850,7 @@ export interface ReleaseContent {
     | undefined;
   /** All services that the stack has before, during or after the release. */
   readonly services: readonly ReleaseService[];
-  /** The stack's own networks that these services use, by id. A rollback creates them again. */
+  /** The networks that these services use, by id. A rollback creates the stack's own ones again. */
   readonly networks: { [key: string]: NetworkSpec };
   readonly sources: readonly ReleaseContent_Source[];
   /** `ReleaseChange[]` of src/api-types/releases.ts. */
@@ -6849,7 +6851,7 @@ export const Release = {
 };
 
 function createBaseReleaseStep(): ReleaseStep {
-  return { kind: 0, name: "", state: 0, startedAtMs: 0, serviceId: "", needs: [] };
+  return { kind: 0, name: "", state: 0, startedAtMs: 0, serviceId: "", needs: [], watched: false };
 }
 
 export const ReleaseStep = {
@@ -6871,6 +6873,9 @@ export const ReleaseStep = {
     }
     for (const v of message.needs) {
       ReleaseDependency.encode(v!, writer.uint32(50).fork()).ldelim();
+    }
+    if (message.watched !== false) {
+      writer.uint32(56).bool(message.watched);
     }
     return writer;
   },
@@ -6924,6 +6929,13 @@ export const ReleaseStep = {
 
           message.needs.push(ReleaseDependency.decode(reader, reader.uint32()));
           continue;
+        case 7:
+          if (tag !== 56) {
+            break;
+          }
+
+          message.watched = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -6944,6 +6956,7 @@ export const ReleaseStep = {
     message.startedAtMs = object.startedAtMs ?? 0;
     message.serviceId = object.serviceId ?? "";
     message.needs = object.needs?.map((e) => ReleaseDependency.fromPartial(e)) || [];
+    message.watched = object.watched ?? false;
     return message;
   },
 };

@@ -43,6 +43,9 @@ export interface WantedStack {
   readonly prune: boolean;
   readonly dataFrom: string;
   readonly builds: readonly BuildSpec[];
+  /** Names of the stack's own files that keep their current data. */
+  readonly keptSecrets: readonly string[];
+  readonly keptConfigs: readonly string[];
 }
 
 export interface RollbackTarget {
@@ -207,6 +210,8 @@ function createBaseWantedStack(): WantedStack {
     prune: false,
     dataFrom: "",
     builds: [],
+    keptSecrets: [],
+    keptConfigs: [],
   };
 }
 
@@ -247,6 +252,12 @@ export const WantedStack = {
     }
     for (const v of message.builds) {
       BuildSpec.encode(v!, writer.uint32(162).fork()).ldelim();
+    }
+    for (const v of message.keptSecrets) {
+      writer.uint32(98).string(v!);
+    }
+    for (const v of message.keptConfigs) {
+      writer.uint32(106).string(v!);
     }
     return writer;
   },
@@ -342,6 +353,20 @@ export const WantedStack = {
 
           message.builds.push(BuildSpec.decode(reader, reader.uint32()));
           continue;
+        case 12:
+          if (tag !== 98) {
+            break;
+          }
+
+          message.keptSecrets.push(reader.string());
+          continue;
+        case 13:
+          if (tag !== 106) {
+            break;
+          }
+
+          message.keptConfigs.push(reader.string());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -368,6 +393,8 @@ export const WantedStack = {
     message.prune = object.prune ?? false;
     message.dataFrom = object.dataFrom ?? "";
     message.builds = object.builds?.map((e) => BuildSpec.fromPartial(e)) || [];
+    message.keptSecrets = object.keptSecrets?.map((e) => e) || [];
+    message.keptConfigs = object.keptConfigs?.map((e) => e) || [];
     return message;
   },
 };

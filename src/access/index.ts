@@ -17,6 +17,6 @@ export { isSharedImage, judgeRegistry, loadedName, loadedPrefix } from './images
 export { judgeSize } from './limits.ts'
 export { listDomainGrants } from './routes.ts'
 export { imagesIn, judgeShell } from './tasks.ts'
-export { hasRole, limitsOf, maySee, nameOf, refusal, roleOf, validateUserSpec, visibleStacks } from './users.ts'
+export { hasRole, limitsOf, mayDeploy, maySee, nameOf, refusal, roleOf, validateUserSpec, visibleStacks } from './users.ts'
 export type { WholeStore, Deployer } from './users.ts'
 export { harmlessLabels, toVisible, toVisibleEvent } from './visible.ts'

@@ -36,6 +36,8 @@ export interface ReleaseRequest extends ReleaseOptions {
 export interface RollbackRequest extends ReleaseOptions {
   /** The number of a release, or 0 for the newest complete one that differs from what runs. */
   readonly RollbackTo: number
+  /** Whether known databases get the images of that release too. By default, they never get an older one. */
+  readonly OlderDatabases?: boolean
 }
 
 export interface ReleaseOptions {
@@ -115,7 +117,7 @@ export interface ReleaseFile {
   readonly Name: string
   readonly External: boolean
   readonly Labels: Readonly<Record<string, string>>
-  /** Base64. No route returns the data of a secret. */
+  /** Base64. If it is missing, the current data is kept. No route returns the data of a secret. */
   readonly Data?: string
   readonly Templating?: { readonly Name: string }
   readonly Driver?: Json
@@ -150,10 +152,10 @@ export interface ReleaseChange {
   readonly Name: string
   /** What it means for the running stack, such as `replaces its tasks`. */
   readonly Effect?: string
-  readonly Fields?: readonly FieldChange[]
+  readonly Fields?: readonly ReleaseFieldChange[]
 }
 
-export interface FieldChange {
+export interface ReleaseFieldChange {
   /** The key of the Compose file if it has a common one, and otherwise the field of the API. */
   readonly Field: string
   /** Missing if the field is added. The values of variables are never shown. */
@@ -183,6 +185,8 @@ export interface Release {
   readonly Error?: string
   /** The task that made it fail. Its log has the details. */
   readonly FailedTask?: string
+  /** The end of that log. It is kept here, because going back may remove the task. */
+  readonly LastLines?: readonly string[]
   /** Sentences about the result: a database that stays, migrations that have run, too few requests to judge by. */
   readonly Notes: readonly string[]
   readonly Changes: readonly ReleaseChange[]

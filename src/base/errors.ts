@@ -96,3 +96,20 @@ export function systemErrorCode(thrown: unknown): string | undefined {
   if (!(thrown instanceof Error) || !('code' in thrown)) return undefined
   return typeof thrown.code === 'string' ? thrown.code : undefined
 }
+
+/** Returns the error with its subject, such as `service shop_web`, before the message. Other values stay as they are. */
+export function withSubject(subject: string, error: unknown): unknown {
+  if (!(error instanceof EssaimError)) return error
+  const { code, facts, hint, retryable } = error
+  const message = `${subject}: ${error.message}`
+  return new EssaimError({ class: error.class, code, message, facts, retryable, cause: error, ...(hint && { hint }) })
+}
+
+/** Runs `act`, and adds the subject to its error. For requests with many objects, whose checks expect only one. */
+export function naming<T>(subject: string, act: () => T): T {
+  try {
+    return act()
+  } catch (error) {
+    throw withSubject(subject, error)
+  }
+}

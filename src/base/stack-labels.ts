@@ -1,6 +1,8 @@
 /** The labels that say which application an object belongs to. */
 
 export const STACK_LABEL = 'com.docker.stack.namespace'
+/** The image of a stack's service as its file names it. */
+export const IMAGE_LABEL = 'com.docker.stack.image'
 const COMPOSE_LABEL = 'com.docker.compose.project'
 
 /** Returns the name of an object's stack or Compose project, or ''. */

@@ -3,8 +3,7 @@ import { errorAt } from './places.ts'
 import { isRecord } from './schema.ts'
 import { parseBool, parseText, type Tree } from './values.ts'
 
-export { STACK_LABEL as NAMESPACE_LABEL } from '../base/stack-labels.ts'
-export const IMAGE_LABEL = 'com.docker.stack.image'
+export { IMAGE_LABEL, STACK_LABEL as NAMESPACE_LABEL } from '../base/stack-labels.ts'
 
 /** Networks that exist on every node. Services have no DNS names in them. */
 export const NODE_NETWORKS: readonly string[] = ['host', 'bridge', 'none']

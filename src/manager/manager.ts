@@ -44,6 +44,7 @@ import {
 } from './membership/index.ts'
 import { createOrchestration } from './orchestrator/index.ts'
 import type { RaftEvents, RaftNode, StateMachine } from './raft/contract.ts'
+import { releaseHandlers, ReleaseLoop } from './releases/index.ts'
 import { createReplicationHandlers, leasesService, ReplicationLoop } from './replication/index.ts'
 import {
   LeaderProxy,
@@ -187,6 +188,7 @@ class ComposedManager implements Manager {
           logBroker: this.#logBroker,
           replication: this.#replication,
         }),
+        ...releaseHandlers({ store: this.store, clock, random, usage: this.dispatcher.usage }),
         watchHappenings: this.#history.watch,
         ...this.#tagQueries.handlers,
         ...this.#ipamQueries.handlers,
@@ -315,6 +317,7 @@ class ComposedManager implements Manager {
       createAcmeLoop({ store, clock, logger, programmed: this.dispatcher.programmed }),
       this.#replication,
       new Autoscaler({ store, clock, logger, usage: this.dispatcher.usage }),
+      new ReleaseLoop({ store, clock, random, logger, usage: this.dispatcher.usage, logs: this.#logBroker }),
       new ScheduleLoop({ store, clock, logger }),
       new ImageUpdater({ store, clock, logger, registry: this.#tagQueries }),
     ]

@@ -62,6 +62,14 @@ const CONTROL_CALLS: Readonly<Record<string, Readonly<Record<string, MethodRule>
     ListServiceVersions: forUsers(reading(CONTROL)),
     GetRegistryLogin: forUsers(reading(CONTROL)),
   },
+  releases: {
+    PlanRelease: forUsers(reading(CONTROL)),
+    CreateRelease: forUsers(CONTROL),
+    ListReleases: forUsers(reading(CONTROL)),
+    GetRelease: forUsers(reading(CONTROL)),
+    GetReleaseContent: forUsers(reading(CONTROL)),
+    CancelRelease: forUsers(CONTROL),
+  },
   automation: {
     IssueWebhook: forUsers(CONTROL),
     WatchTagQueries: LOCAL,

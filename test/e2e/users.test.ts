@@ -146,11 +146,14 @@ const FOR_VIEWERS = `
   GET /tasks | GET /tasks/{id} | GET /tasks/{id}/logs | GET /logs | GET /logs/services
   GET /containers/json | GET /containers/{id}/json | GET /containers/{id}/logs | GET /containers/{id}/stats
   GET /networks | GET /networks/{id} | GET /status
+  GET /stacks/{name}/releases | GET /stacks/{name}/releases/{number}
   GET /metrics | GET /metrics/current | GET /metrics/series
   GET /volumes | GET /volumes/{name...} | GET /swarm/volumes | GET /swarm/volumes/{id}`
 const FOR_DEPLOYERS = `${FOR_VIEWERS}
   POST /services/create | POST /services/{id}/update | POST /services/{id}/webhook | DELETE /services/{id}
   GET /secrets | GET /secrets/{id} | POST /secrets/create | POST /secrets/{id}/update | DELETE /secrets/{id}
+  POST /stacks/{name}/plan | POST /stacks/{name}/releases
+  GET /stacks/{name}/releases/{number}/content | POST /stacks/{name}/releases/{number}/cancel
   POST /services/{id}/preview | POST /secrets/{id}/compare
   GET /configs | GET /configs/{id} | POST /configs/create | POST /configs/{id}/update | DELETE /configs/{id}
   POST /networks/create | DELETE /networks/{id} | DELETE /volumes/{name...} | DELETE /swarm/volumes/{id}

@@ -23,6 +23,7 @@ import { silentLogger } from '../../src/base/logger.ts'
 import { createClusterHandlers, createNodeHandlers } from '../../src/manager/membership/index.ts'
 import { HistoryRecorder } from '../../src/manager/history/index.ts'
 import { createReplicationHandlers, ReplicationLoop } from '../../src/manager/replication/index.ts'
+import { releaseHandlers } from '../../src/manager/releases/index.ts'
 import { createStatusHandlers } from '../../src/manager/control/index.ts'
 import { LeaderProxy, LocalServer, fromServiceError, mount, openLocalChannel } from '../../src/manager/rpc/index.ts'
 import { makeNode } from '../unit/manager/scheduler/builders.ts'
@@ -65,6 +66,7 @@ export class ManagerApi implements AsyncDisposable {
       ...createReplicationHandlers({ ...parts, loop: new ReplicationLoop(parts) }),
       ...cluster.control,
       ...createStatusHandlers(parts),
+      ...releaseHandlers({ ...parts, usage: { reports: () => new Map() } }),
       ...createClusterHandlers({ store, clock: systemClock(), random: systemRandom }),
       ...createNodeHandlers({ store, clock: systemClock(), raft }),
       ...new IpamQueries(systemClock()).handlers,

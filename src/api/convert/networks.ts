@@ -139,7 +139,7 @@ export function withDefaults(request: NetworkCreateRequest, defaults: NetworkDef
   return { ...request, Options: Object.fromEntries(options), EnableIPv4, EnableIPv6 }
 }
 
-function toNetworkSpec(request: SwarmNetworkRequest): NetworkSpec {
+export function toNetworkSpec(request: SwarmNetworkRequest): NetworkSpec {
   if (request.ConfigOnly === true)
     throw invalidArgument(
       'config-only',

@@ -1,18 +1,10 @@
 /** Converts services between the Engine API's JSON and the cluster's objects. */
 import type { ServiceList_TaskCounts } from '../../../proto/gen/control.ts'
 import {
-  DnsConfig,
-  FailureAction,
-  Placement,
-  ResourceRequirements,
-  RestartCondition,
-  UpdateOrder,
   UpdateState,
   type Endpoint,
   type Service,
   type ServiceSpec,
-  type TaskSpec,
-  type UpdateConfig,
   type UpdateStatus,
 } from '../../../proto/gen/objects.ts'
 import type { Service as ServiceJson, ServiceAutomation, ServiceSpec as SpecJson } from '../../api-types/swarm.ts'
@@ -129,55 +121,5 @@ function updateStatusToJson({
     ...(startedAtMs === 0 ? {} : { StartedAt: timeToJson(startedAtMs) }),
     ...(completedAtMs === 0 ? {} : { CompletedAt: timeToJson(completedAtMs) }),
     Message: message,
-  }
-}
-
-const SECOND_NS = 1_000_000_000
-
-const UPDATE_DEFAULTS: UpdateConfig = {
-  parallelism: 1,
-  delayNs: 0,
-  failureAction: FailureAction.PAUSE,
-  monitorNs: 5 * SECOND_NS,
-  maxFailureRatio: 0,
-  order: UpdateOrder.STOP_FIRST,
-}
-
-/** Fills in the default values of a spec, for `inspect` with `insertDefaults`. */
-export function withDefaults(spec: ServiceSpec): ServiceSpec {
-  const job = spec.mode?.mode?.$case === 'replicatedJob' || spec.mode?.mode?.$case === 'globalJob'
-  return {
-    ...spec,
-    task: spec.task && taskDefaults(spec.task),
-    update: job ? spec.update : updateDefaults(spec.update),
-    rollback: job ? spec.rollback : updateDefaults(spec.rollback),
-  }
-}
-
-function updateDefaults(config: UpdateConfig | undefined): UpdateConfig {
-  return config === undefined
-    ? UPDATE_DEFAULTS
-    : { ...config, monitorNs: config.monitorNs ?? UPDATE_DEFAULTS.monitorNs }
-}
-
-function taskDefaults(task: TaskSpec): TaskSpec {
-  const { runtime, restart } = task
-  return {
-    ...task,
-    resources: task.resources ?? ResourceRequirements.create(),
-    restart: restart
-      ? { ...restart, delayNs: restart.delayNs ?? 5 * SECOND_NS }
-      : { condition: RestartCondition.ANY, delayNs: 5 * SECOND_NS, maxAttempts: 0 },
-    placement: task.placement ?? Placement.create(),
-    ...(runtime?.$case === 'container' && {
-      runtime: {
-        $case: 'container',
-        value: {
-          ...runtime.value,
-          stopGracePeriodNs: runtime.value.stopGracePeriodNs ?? 10 * SECOND_NS,
-          dns: runtime.value.dns ?? DnsConfig.create(),
-        },
-      },
-    }),
   }
 }

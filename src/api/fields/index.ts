@@ -19,6 +19,7 @@ import {
   EXEC_START_FIELDS,
 } from './containers.ts'
 import { NETWORK_CONNECT_FIELDS, NETWORK_CREATE_FIELDS, NETWORK_DISCONNECT_FIELDS } from './networks.ts'
+import { RELEASE_FIELDS } from './releases.ts'
 import {
   NODE_UPDATE_FIELDS,
   SWARM_INIT_FIELDS,
@@ -157,6 +158,7 @@ export const REQUESTS = {
   'POST /nodes/{id}/update': { fields: NODE_UPDATE_FIELDS, test: SWARM },
   'POST /services/create': { fields: SERVICE_FIELDS, test: SERVICES },
   'POST /services/{id}/update': { fields: SERVICE_FIELDS, test: SERVICES },
+  'POST /stacks/{name}/releases': { fields: RELEASE_FIELDS, test: 'test/e2e/release-api.test.ts' },
   'POST /secrets/create': { fields: SECRET_FIELDS, test: PAYLOAD },
   'POST /secrets/{id}/update': { fields: SECRET_FIELDS, test: PAYLOAD },
   'POST /configs/create': { fields: CONFIG_FIELDS, test: PAYLOAD },

@@ -6,7 +6,8 @@
  */
 import { EssaimError, hasCode, notFound } from '../../base/errors.ts'
 import type { ControlClient } from '../control-client.ts'
-import { serviceToJson, withDefaults } from '../convert/services.ts'
+import { serviceToJson } from '../convert/services.ts'
+import { withDefaults } from '../../service-spec/defaults.ts'
 import type { ApiRoute, RouteContext } from '../route.ts'
 import { fetchTaskJson } from './tasks.ts'
 

@@ -1,8 +1,13 @@
 /** Replaces the image names in a service's spec with digests, so that all nodes run the same version. */
 import { MountType, Placement, type Mount, type ServiceSpec } from '../../../proto/gen/objects.ts'
+import { isPlaceholder } from '../../base/built-images.ts'
 import { permissionDenied } from '../../base/errors.ts'
+import { IMAGE_LABEL } from '../../base/stack-labels.ts'
 import type { ControlClient } from '../control-client.ts'
 import type { RouteContext } from '../route.ts'
+
+/** What pinning needs of a request. `params` has the `id` of the service, if that exists. */
+export type PinRequest = Pick<RouteContext, 'signal' | 'version' | 'headers' | 'query' | 'params'>
 
 export interface PinnedImage {
   /** For example `name:tag@sha256:…`. */
@@ -43,14 +48,14 @@ const CLIENT_PINS_SINCE = 30
  * @throws permission-denied `registry-refused` if the service would otherwise keep an old version of its image
  */
 export async function pinImages(
-  ctx: RouteContext,
+  ctx: PinRequest,
   deps: PinningDeps,
   sent: ServiceSpec,
   current?: ServiceSpec,
 ): Promise<PinnedSpec> {
   if (sent.task?.runtime?.$case !== 'container') return { spec: sent, warnings: [] }
   const { image: named, registryAuth } = sent.task.runtime.value
-  const isPinned = named === '' || named.includes('@')
+  const isPinned = named === '' || named.includes('@') || isPlaceholder(named)
   const storedAuth = isPinned || registryAuth !== '' || current === undefined ? '' : await fetchLogin(ctx, deps, named)
   const mayKnowMore = storedAuth !== '' || pinnedBefore(named, current) !== undefined || deps.hasPulled(named)
   if (!isPinned && (await staysUnpinned(ctx, deps, sent, mayKnowMore))) return { spec: sent, warnings: [] }
@@ -83,7 +88,7 @@ function chooseVersion(
 }
 
 /** Returns the login that the service has for the registry of this image, or ''. */
-async function fetchLogin(ctx: RouteContext, { control }: PinningDeps, image: string): Promise<string> {
+async function fetchLogin(ctx: PinRequest, { control }: PinningDeps, image: string): Promise<string> {
   return (await control.getRegistryLogin({ reference: ctx.params['id'] ?? '', image }, ctx.signal)).registryAuth
 }
 
@@ -105,7 +110,7 @@ export function withImage(spec: ServiceSpec, { reference, platforms }: PinnedIma
  * @param mayKnowMore whether this daemon could find a version after the client's lookup has failed
  */
 async function staysUnpinned(
-  ctx: RouteContext,
+  ctx: PinRequest,
   deps: PinningDeps,
   { task, annotations }: ServiceSpec,
   mayKnowMore: boolean,
@@ -126,8 +131,19 @@ async function staysUnpinned(
  */
 function pinnedBefore(image: string, current: ServiceSpec | undefined): PinnedImage | undefined {
   const { runtime, placement } = current?.task ?? {}
-  if (runtime?.$case !== 'container' || !runtime.value.image.startsWith(`${image}@`)) return undefined
+  if (runtime?.$case !== 'container' || !runtime.value.image.startsWith(`${image}@`)) return findRenamedImage(image, current)
   return { reference: runtime.value.image, platforms: placement?.platforms ?? [] }
+}
+
+/**
+ * Returns the service's image if the stack's file calls it `image`, but it runs under a name that no registry has: a
+ * deployer has loaded it, or the cluster has built it.
+ */
+export function findRenamedImage(image: string, current: ServiceSpec | undefined): PinnedImage | undefined {
+  const { runtime, placement } = current?.task ?? {}
+  if (runtime?.$case !== 'container' || current?.annotations?.labels[IMAGE_LABEL] !== image) return undefined
+  const reference = runtime.value.image
+  return /^[^/]+\.invalid\/.*@/.test(reference) ? { reference, platforms: placement?.platforms ?? [] } : undefined
 }
 
 /** Pins mounted images to their digests, so that all nodes use the same files and can fetch them from each other. */
@@ -139,7 +155,7 @@ async function withPinnedMounts(
   const container = spec.task.runtime.value
   const mounts: Mount[] = []
   for (const mount of container.mounts) {
-    const resolved = mount.type === MountType.IMAGE ? (await resolve(mount.source)).pinned : undefined
+    const resolved = mount.type === MountType.IMAGE && !isPlaceholder(mount.source) ? (await resolve(mount.source)).pinned : undefined
     mounts.push({ ...mount, source: resolved?.reference ?? mount.source })
   }
   return { ...spec, task: { ...spec.task, runtime: { $case: 'container', value: { ...container, mounts } } } }

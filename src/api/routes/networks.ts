@@ -1,6 +1,7 @@
 /**
  * The routes `/networks`, for the node's own networks and, on managers, the cluster's. Source: Engine API 1.24 to 1.55.
  */
+import type { NetworkSpec } from '../../../proto/gen/objects.ts'
 import {
   conflict,
   EssaimError,
@@ -28,12 +29,13 @@ import {
   containersOf,
   localNetworkRequest,
   localNetworkToJson,
+  toNetworkSpec,
   withDefaults,
   type SwarmNetworkRequest,
   type SwarmNetworks,
   type NetworkDefaults,
 } from '../convert/networks.ts'
-import { readBody } from '../fields/index.ts'
+import { readBody, readFields } from '../fields/index.ts'
 import { checkFilterKeys, type ApiRoute, type RouteContext } from '../route.ts'
 
 export { clusterNetworks, type SwarmNetworks }
@@ -181,8 +183,7 @@ async function create(ctx: RouteContext, deps: NetworkRouteDeps): Promise<void> 
   const sent = (await readBody(ctx, 'POST /networks/create')) as NetworkCreateRequest
   const request = withDefaults(sent, deps.defaults ?? new Map())
   if ((request.Name ?? '').trim() === '') throw invalidArgument('name-missing', 'network name is required')
-  const plugin = request.ConfigOnly === true ? undefined : networkPluginOf(request.Driver ?? '')
-  const globalPlugin = plugin !== undefined && (await deps.isGlobalPlugin?.(plugin)) === true
+  const globalPlugin = await hasGlobalPlugin(request, deps)
   const shared = globalPlugin || request.Driver === 'overlay' || request.Scope === 'swarm' || request.Ingress === true
   const id = await (shared ? createShared(ctx, deps, { ...request, globalPlugin }) : createLocal(ctx, deps, request))
   if (!shared)
@@ -190,9 +191,31 @@ async function create(ctx: RouteContext, deps: NetworkRouteDeps): Promise<void> 
   ctx.json(201, { Id: id, Warning: '' })
 }
 
+export type SharedNetworkDeps = Pick<NetworkRouteDeps, 'defaults' | 'isGlobalPlugin' | 'findIpamPlugin'> & {
+  readonly plane?: Pick<NetworkPlane, 'networks'>
+}
+
+/** Reads and checks the body of `POST /networks/create`, for a network that the leader is to create. */
+export async function readSharedNetwork(body: unknown, version: number, deps: SharedNetworkDeps): Promise<NetworkSpec> {
+  const sent = readFields('POST /networks/create', body, version) as NetworkCreateRequest
+  const request = withDefaults({ ...sent, Driver: sent.Driver || 'overlay' }, deps.defaults ?? new Map())
+  await checkShared(request, deps)
+  return toNetworkSpec({ ...request, globalPlugin: await hasGlobalPlugin(request, deps) })
+}
+
+async function hasGlobalPlugin(request: NetworkCreateRequest, deps: SharedNetworkDeps): Promise<boolean> {
+  const plugin = request.ConfigOnly === true ? undefined : networkPluginOf(request.Driver ?? '')
+  return plugin !== undefined && (await deps.isGlobalPlugin?.(plugin)) === true
+}
+
 async function createShared(ctx: RouteContext, deps: NetworkRouteDeps, request: SwarmNetworkRequest): Promise<string> {
   const cluster = deps.requireCluster()
-  if (deps.plane.networks().some((network) => network.scope === 'local' && network.name === request.Name))
+  await checkShared(request, deps)
+  return await cluster.create(request, ctx.signal)
+}
+
+async function checkShared(request: NetworkCreateRequest, deps: SharedNetworkDeps): Promise<void> {
+  if (deps.plane?.networks().some((network) => network.scope === 'local' && network.name === request.Name))
     throw nameTaken(request)
   const plugin = ipamPluginOf(request.IPAM?.Driver ?? '')
   // The managers refuse the driver `null` with a better message.
@@ -200,7 +223,6 @@ async function createShared(ctx: RouteContext, deps: NetworkRouteDeps, request: 
     await deps.findIpamPlugin?.(plugin).catch((error: unknown) => {
       throw invalidArgument('ipam-driver', `IPAM.Driver: error during lookup of plugin ${plugin}: ${messageOf(error)}`)
     })
-  return await cluster.create(request, ctx.signal)
 }
 
 /**

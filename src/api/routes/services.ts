@@ -5,17 +5,18 @@ import { hasCode, invalidArgument, permissionDenied } from '../../base/errors.ts
 import { endpointOptions } from '../../overlay/plan/endpoint-options.ts'
 import { planLog } from '../../runtime/log/index.ts'
 import { ALL_CAPABILITIES, planCapabilities } from '../../runtime/spec/index.ts'
+import { withDefaults } from '../../service-spec/defaults.ts'
 import type { ServicePreview } from '../../api-types/forecast.ts'
 import { WEBHOOK_PATH, type ServiceCreateResponse, type ServiceUpdateResponse } from '../../api-types/swarm.ts'
-import { serviceSpecFromJson, serviceSpecToJson, serviceToJson, withDefaults } from '../convert/services.ts'
+import { serviceSpecFromJson, serviceSpecToJson, serviceToJson } from '../convert/services.ts'
 import { checkFilterKeys, follows, type ApiRoute, type RouteContext } from '../route.ts'
 import { writeClusterLogs, type ClusterLogDeps } from './cluster-logs.ts'
 import { listRequest, requiredBody, parseVersion } from './cluster-requests.ts'
-import type { PinnedSpec } from './image-pinning.ts'
+import type { PinnedSpec, PinRequest } from './image-pinning.ts'
 
 export interface ServiceRouteDeps extends ClusterLogDeps {
   /** Adds digests to the images of a spec. @param current the current spec, for an update */
-  pinImages(ctx: RouteContext, sent: ServiceSpec, current: ServiceSpec | undefined): Promise<PinnedSpec>
+  pinImages(ctx: PinRequest, sent: ServiceSpec, current: ServiceSpec | undefined): Promise<PinnedSpec>
   /** Returns the name of a network that only exists on this node, by its name or id. */
   localNetworkName(reference: string): string | undefined
   /** Returns a name such as `adjective_name`, for services without one. */
@@ -183,7 +184,7 @@ async function explainingLocalNetworks<T>(deps: ServiceRouteDeps, act: () => Pro
  * on the machine, because another node may have features that this one lacks.
  * @throws invalid-argument `unknown-log-driver`, `bad-log-option`, `unknown-capability`
  */
-function checkTaskSettings(task: TaskSpec): void {
+export function checkTaskSettings(task: TaskSpec): void {
   for (const { driverOptions } of task.networks) endpointOptions(driverOptions)
   // Without a name, each node uses its own default driver.
   if (task.logDriver !== undefined && task.logDriver.name !== '') planLog(task.logDriver.name, task.logDriver.options)

@@ -10,11 +10,12 @@ import { withForwarding, type RemoteContainers } from '../../api/routes/remote-c
 import { httpRoutes } from '../../api/routes/http.ts'
 import { pinImages } from '../../api/routes/image-pinning.ts'
 import { distributionRoutes, imageRoutes, type CommitSource } from '../../api/routes/images.ts'
-import { networkRoutes } from '../../api/routes/networks.ts'
+import { networkRoutes, type SharedNetworkDeps } from '../../api/routes/networks.ts'
 import { nodeRoutes } from '../../api/routes/nodes.ts'
 import { pluginRoutes } from '../../api/routes/plugins.ts'
 import { secretRoutes } from '../../api/routes/secrets.ts'
-import { serviceRoutes } from '../../api/routes/services.ts'
+import { releaseRoutes } from '../../api/routes/releases.ts'
+import { serviceRoutes, type ServiceRouteDeps } from '../../api/routes/services.ts'
 import { swarmRoutes } from '../../api/routes/swarm.ts'
 import { systemRoutes, type SystemDeps } from '../../api/routes/system.ts'
 import { taskRoutes } from '../../api/routes/tasks.ts'
@@ -121,13 +122,28 @@ export function createRoutes(parts: RouteParts): readonly ApiRoute[] {
 /** Returns the routes whose answers depend on this node's manager. */
 function clusterRoutes(parts: RouteParts, control: ControlClient, resolver: ImageResolver): readonly ApiRoute[] {
   const { engine, plane, swarm, bus, clock, clusterLogs } = parts
+  const networks: SharedNetworkDeps = {
+    plane,
+    defaults: parts.configuration().networkDefaults,
+    isGlobalPlugin: (driver) => parts.plugins.globalDrivers.isGlobal(driver),
+    findIpamPlugin: (name) => parts.plugins.directory.find('ipamdriver', name),
+  }
+  const services: ServiceRouteDeps = {
+    control,
+    clusterLogs,
+    pinImages: async (ctx, spec, current) =>
+      // As in dockerd, this variable turns off the resolution of tags to digests.
+      process.env['DOCKER_SERVICE_PREFER_OFFLINE_IMAGE'] === '1'
+        ? { spec, warnings: [] }
+        : pinImages(ctx, { control, resolveImage: resolver.resolve, hasPulled: resolver.hasPulled }, spec, current),
+    localNetworkName: (reference) => localNetwork(plane, reference),
+    generateName: () => madeUpName(systemRandom, 0),
+  }
   return [
     ...networkRoutes({
+      ...networks,
       plane,
       engine,
-      defaults: parts.configuration().networkDefaults,
-      isGlobalPlugin: (driver) => parts.plugins.globalDrivers.isGlobal(driver),
-      findIpamPlugin: (name) => parts.plugins.directory.find('ipamdriver', name),
       cluster: () => (swarm.status().manager ? clusterNetworks(control) : undefined),
       requireCluster: () => {
         // Throws unless this node has a running manager.
@@ -139,17 +155,8 @@ function clusterRoutes(parts: RouteParts, control: ControlClient, resolver: Imag
     }),
     ...swarmRoutes({ swarm, control }),
     ...nodeRoutes({ control }),
-    ...serviceRoutes({
-      control,
-      clusterLogs,
-      pinImages: async (ctx, spec, current) =>
-        // As in dockerd, this variable turns off the resolution of tags to digests.
-        process.env['DOCKER_SERVICE_PREFER_OFFLINE_IMAGE'] === '1'
-          ? { spec, warnings: [] }
-          : pinImages(ctx, { control, resolveImage: resolver.resolve, hasPulled: resolver.hasPulled }, spec, current),
-      localNetworkName: (reference) => localNetwork(plane, reference),
-      generateName: () => madeUpName(systemRandom, 0),
-    }),
+    ...serviceRoutes(services),
+    ...releaseRoutes({ ...services, networks }),
     ...taskRoutes({ control, clusterLogs, localNodeId: () => swarm.identity()?.nodeId }),
     ...secretRoutes({ control }),
     ...configRoutes({ control }),

@@ -26,8 +26,8 @@ const MAX_TEXT_LENGTH = 400
 const LOOKUP_TIMEOUT_MS = 1_000
 /** Reads that give away keys or files. */
 const SENSITIVE = /^GET \/(swarm(\/unlockkey)?|containers\/\{id\}\/(archive|export|attach\/ws)|images\/(.*\/)?get)$/
-/** These only belong to a request that has its own entry. */
-const UNINTERESTING = /^POST .*\/(resize|wait)$|^POST \/exec\//
+/** These only belong to a request that has its own entry, or change nothing. */
+const UNINTERESTING = /^POST .*\/(resize|wait|plan)$|^POST \/exec\//
 const REFUSALS =
   /^(not-granted|user-removed|(users|sessions)-unconfirmed|session-unknown|certificate-(required|unknown|expired))$/
 const ENABLING = ['/api/enable', '/dashboard/enable']

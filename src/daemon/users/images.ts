@@ -18,10 +18,11 @@ import type { DistributionInspect, ImageSummary } from '../../api-types/images.t
 import { parseRegistryAuth } from '../../api-types/registry-auth.ts'
 import type { ControlClient } from '../../api/control-client.ts'
 import type { ApiRoute, RouteContext } from '../../api/route.ts'
-import { withImage, type PinnedImage, type PinnedSpec } from '../../api/routes/image-pinning.ts'
+import { findRenamedImage, withImage, type PinnedImage, type PinnedSpec, type PinRequest } from '../../api/routes/image-pinning.ts'
 import { progressTo } from '../../api/routes/images.ts'
 import { imageFor, imageSummaryFor } from '../../api/versions/images.ts'
 import { Allowance } from '../../base/allowance.ts'
+import { isPlaceholder } from '../../base/built-images.ts'
 import { conflict, EssaimError, invalidArgument, messageOf, notFound } from '../../base/errors.ts'
 import { QUOTA_BYTES_PER_NAME, type ImageService } from '../../runtime/image/contract.ts'
 import { familiarName, parseReference } from '../../runtime/image/reference.ts'
@@ -31,7 +32,7 @@ import { createImageResolver, type ImageResolver } from '../serve-api/image-reso
 export interface ImageCall {
   readonly user: StoredUser
   readonly control: ControlClient
-  readonly ctx: RouteContext
+  readonly ctx: PinRequest
   /** Gets the images that the leader may accept in this request. */
   readonly proven: string[]
 }
@@ -61,13 +62,18 @@ export class UserImages {
     // Scaling must not replace the tasks of a service whose image has no digest.
     if (isScaling(current, spec) && !isDeepStrictEqual(current?.mode, spec.mode)) return { spec, warnings: [] }
     const [container, running] = [spec.task.runtime.value, imagesIn(current?.task)]
+    const warnings: string[] = []
     const pin = async (image: string, registryAuth: string): Promise<PinnedImage> => {
-      if (image.includes('@') && running.includes(image)) return { reference: image, platforms: [] }
+      // The leader accepts a placeholder only if the release builds it.
+      if (isPlaceholder(image) || (image.includes('@') && running.includes(image))) return { reference: image, platforms: [] }
       const login = registryAuth || (await storedLogin(call, image, running[0]))
       const pinned = await this.#prove(call.user, image, login, call.ctx.signal).catch((error: unknown) => {
         // An admin has chosen this name without a digest, and the user only leaves it as it is.
         if (running.includes(image)) return { reference: image, platforms: [] }
-        throw error
+        const renamed = findRenamedImage(image, current)
+        if (renamed === undefined) throw error
+        warnings.push(`image ${image} is not available to this user; the service keeps its version`)
+        return renamed
       })
       call.proven.push(pinned.reference)
       return pinned
@@ -81,7 +87,7 @@ export class UserImages {
     const pinned = await pin(container.image, container.registryAuth)
     return {
       spec: pinned.reference === container.image ? { ...spec, task } : withImage({ ...spec, task }, pinned),
-      warnings: [],
+      warnings,
     }
   }
 

@@ -14,7 +14,8 @@ import { configRoutes } from '../../api/routes/configs.ts'
 import { networkRoutes } from '../../api/routes/networks.ts'
 import { nodeRoutes } from '../../api/routes/nodes.ts'
 import { secretRoutes } from '../../api/routes/secrets.ts'
-import { serviceRoutes } from '../../api/routes/services.ts'
+import { releaseRoutes } from '../../api/routes/releases.ts'
+import { serviceRoutes, type ServiceRouteDeps } from '../../api/routes/services.ts'
 import { swarmVolumeRoutes, swarmVolumesAsLocal } from '../../api/routes/swarm-volumes.ts'
 import { systemRoutes, type SystemDeps } from '../../api/routes/system.ts'
 import { taskRoutes } from '../../api/routes/tasks.ts'
@@ -55,16 +56,18 @@ export class ScopedRoutes {
       clock,
       user: { userId: user.id, images },
     })
+    const services: ServiceRouteDeps = {
+      control,
+      clusterLogs,
+      pinImages: (ctx, spec, current) => this.#images.pin({ user, control, ctx, proven: images }, spec, current),
+      localNetworkName: () => undefined,
+      generateName: () => '',
+    }
     return [
       ...systemRoutes(scopedSystem(this.#system, user)),
       ...nodeRoutes({ control }),
-      ...serviceRoutes({
-        control,
-        clusterLogs,
-        pinImages: (ctx, spec, current) => this.#images.pin({ user, control, ctx, proven: images }, spec, current),
-        localNetworkName: () => undefined,
-        generateName: () => '',
-      }),
+      ...serviceRoutes(services),
+      ...releaseRoutes({ ...services, networks: {} }),
       ...taskRoutes({ control, clusterLogs, localNodeId: () => swarm.identity()?.nodeId }),
       ...secretRoutes({ control }),
       ...configRoutes({ control }),

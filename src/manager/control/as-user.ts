@@ -3,7 +3,7 @@
  * asks `src/access` before each write. So a handler needs no checks of its own.
  */
 import type { FindContainerRequest, WebhookRequest } from '../../../proto/gen/control.ts'
-import type { ServiceSpec, StoredUser, Task } from '../../../proto/gen/objects.ts'
+import type { ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec, StoredUser, Task } from '../../../proto/gen/objects.ts'
 import { claimObject, claimService, hasRole, judgeChange, judgeShell, judgeSize } from '../../access/index.ts'
 import { refusal, toVisible, type Deployer } from '../../access/index.ts'
 import { EssaimError, invalidArgument, notFound, permissionDenied } from '../../base/errors.ts'
@@ -30,6 +30,36 @@ export function withUsers(store: Store, createService: (store: Store) => Mounted
     return [name, async (request: never, ...rest: never[]) => await serve(request, ...rest)] as const
   })
   return { definition, handlers: Object.fromEntries(wrapped) }
+}
+
+/** The rights of whoever has asked for a change, within one transaction. */
+export interface Actor {
+  /** Undefined for an admin. */
+  readonly user: StoredUser | undefined
+  /** Finds only what the user may see, and judges each write. */
+  readonly view: WriteView
+  /** Return the spec with its owner. */
+  claimService(spec: ServiceSpec, currentId: string | undefined): ServiceSpec
+  claimObject<S extends NetworkSpec | SecretSpec | ConfigSpec>(spec: S): S
+}
+
+/**
+ * For code that writes on behalf of a user outside the user's own call.
+ *
+ * @param userId '' for an admin
+ * @param images see `Deployer`
+ * @throws permission-denied if the user was removed, or is no deployer
+ */
+export function actAs(view: WriteView, userId: string, images: readonly string[]): Actor {
+  if (userId === '') return { user: undefined, view, claimService: (spec) => spec, claimObject: (spec) => spec }
+  const deployer = toDeployer(view, { kind: 'user', userId, images })
+  return {
+    user: deployer.user,
+    view: judgedView(view, deployer),
+    claimService: (spec, reference) =>
+      claim(deployer, view, 'updateService', { spec, ...(reference !== undefined && { reference }) }).spec ?? spec,
+    claimObject: (spec) => claimObject(deployer, spec),
+  }
 }
 
 /** Reads the user in each transaction, so that no write follows its removal. */

@@ -39,12 +39,14 @@ export { createStatusHandlers } from './status.ts'
 export { taskName } from './tasks.ts'
 
 type ClusterHandlers = 'getCluster' | 'updateCluster' | 'listNodes' | 'getNode' | 'updateNode' | 'removeNode'
+type ReleaseHandlers = `${'plan' | 'create' | 'get' | 'cancel'}Release` | 'listReleases' | 'getReleaseContent'
 
 /** The handlers of `ControlService` that this folder implements. */
 export type ControlHandlers = Omit<
   Handlers<typeof ControlService>,
   | ClusterHandlers
   | keyof StatusHandlers
+  | ReleaseHandlers
   | 'updateVolume'
   | 'forceTakeover'
   | 'watchHappenings'

@@ -30,12 +30,8 @@ const MAX_ERROR_LENGTH = 1_000
 export function networkHandlers({ store, random }: ControlParts) {
   return {
     async createNetwork({ spec }: CreateNetworkRequest): Promise<Network> {
-      validateNetworkSpec(spec)
       const id = newClusterObjectId(random)
-      await store.update((view) => {
-        checkNew(view, spec)
-        view.create('network', Network.fromPartial({ id, spec, nodeLocal: isNodeLocal(spec) }))
-      })
+      await store.update((view) => addNetwork(view, id, spec))
       return store.view((view) => find(view, 'network', id))
     },
 
@@ -72,6 +68,12 @@ export function networkHandlers({ store, random }: ControlParts) {
       return {}
     },
   }
+}
+
+export function addNetwork(view: WriteView, id: string, spec: NetworkSpec | undefined): void {
+  validateNetworkSpec(spec)
+  checkNew(view, spec)
+  view.create('network', Network.fromPartial({ id, spec, nodeLocal: isNodeLocal(spec) }))
 }
 
 function takeReport(view: WriteView, { id, options, error }: NetworkDriverReport): void {
@@ -157,7 +159,7 @@ function checkNew(view: ReadView, spec: NetworkSpec): void {
   }
 }
 
-function checkUnused(view: ReadView, network: Network): void {
+export function checkUnused(view: ReadView, network: Network): void {
   const name = network.spec?.annotations?.name ?? ''
   if (Object.hasOwn(network.spec?.annotations?.labels ?? {}, PREDEFINED_LABEL)) {
     throw failedPrecondition(

@@ -18,7 +18,7 @@ import type { ConfigSpec, Driver, SecretSpec, Annotations, Config, Secret } from
 import { notImplemented, invalidArgument } from '../../base/errors.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
 import { secretsUsedBy, validateOwnCertificate } from '../acme/index.ts'
-import type { ReadView } from '../store/contract.ts'
+import type { ReadView, WriteView } from '../store/contract.ts'
 import { requireSpecSeen } from '../store/spec-lock.ts'
 import { ListFilters } from './filters.ts'
 import type { ControlParts } from './parts.ts'
@@ -65,18 +65,26 @@ function validateTemplating(templating: Driver | undefined): void {
   }
 }
 
+export function addSecret(view: WriteView, id: string, spec: SecretSpec | undefined): void {
+  validateSecretSpec(spec)
+  validateOwnCertificate(spec)
+  checkName(view, 'secret', spec.annotations)
+  view.create('secret', { id, meta: undefined, spec })
+}
+
+export function addConfig(view: WriteView, id: string, spec: ConfigSpec | undefined): void {
+  validateConfigSpec(spec)
+  checkName(view, 'config', spec.annotations)
+  view.create('config', { id, meta: undefined, spec })
+}
+
 const FILTER_KEYS = ['id', 'name', 'names', 'label']
 
 export function secretHandlers({ store, random }: ControlParts) {
   return {
     async createSecret({ spec }: CreateSecretRequest): Promise<Secret> {
-      validateSecretSpec(spec)
-      validateOwnCertificate(spec)
       const id = newClusterObjectId(random)
-      await store.update((view) => {
-        checkName(view, 'secret', spec.annotations)
-        view.create('secret', { id, meta: undefined, spec })
-      })
+      await store.update((view) => addSecret(view, id, spec))
       return store.view((view) => redactSecret(find(view, 'secret', id)))
     },
 
@@ -117,12 +125,8 @@ export function secretHandlers({ store, random }: ControlParts) {
 export function configHandlers({ store, random }: ControlParts) {
   return {
     async createConfig({ spec }: CreateConfigRequest): Promise<Config> {
-      validateConfigSpec(spec)
       const id = newClusterObjectId(random)
-      await store.update((view) => {
-        checkName(view, 'config', spec.annotations)
-        view.create('config', { id, meta: undefined, spec })
-      })
+      await store.update((view) => addConfig(view, id, spec))
       return store.view((view) => find(view, 'config', id))
     },
 

@@ -30,8 +30,8 @@ import { checkAutomation, ignoredReplicas, withForcedRun, withOwnReplicas, withS
 import { isSameService } from '../orchestrator/same-spec.ts'
 import { createdAtMs } from '../orchestrator/task-life.ts'
 import { effectiveMode, nextSpecVersion } from '../service-state.ts'
-import { removeService, writeService } from '../service-versions.ts'
-import type { ReadView } from '../store/contract.ts'
+import { removeService, writeService, type SpecChange } from '../service-versions.ts'
+import type { ReadView, WriteView } from '../store/contract.ts'
 import { requireSpecSeen } from '../store/spec-lock.ts'
 import { checkBackupLabels } from '../backup/index.ts'
 import type { ControlParts } from './parts.ts'
@@ -62,19 +62,9 @@ export function serviceHandlers({ store, wholeStore = store, clock, random }: Co
     async createService({ spec, user }: CreateServiceRequest): Promise<ServiceReply> {
       validateServiceSpec(spec)
       const id = newClusterObjectId(random)
-      const warnings = await store.update((view) => {
-        const accepted = acceptSpec(view, spec, '')
-        const name = accepted.annotations?.name ?? ''
-        if (view.byName('service', name).length > 0) {
-          throw nameTaken('service', `name conflicts with an existing object: service ${name} already exists`)
-        }
-        const service = newService(id, accepted, clock.wallMs())
-        requireIngress(view, service)
-        checkHttpPorts(view, service)
-        const warnings = [...checkLabels(view, service), ...portWarnings(view, service)]
-        writeService(view, withStatuses(service, clock.wallMs()), { cause: 'created', user, atMs: clock.wallMs() })
-        return warnings
-      })
+      const warnings = await store.update((view) =>
+        addService(view, id, spec, { cause: 'created', user, atMs: clock.wallMs() }),
+      )
       return store.view((view) => ({
         service: reread(view, id),
         warnings: [...warnings, ...wholeStore.view((all) => routeWarnings(all, id))],
@@ -86,18 +76,8 @@ export function serviceHandlers({ store, wholeStore = store, clock, random }: Co
       const { id, warnings } = await store.update((view) => {
         const service = find(view, 'service', request.reference)
         requireSpecSeen(service.meta, request.version)
-        const next = request.rollback
-          ? rolledBack(view, service, clock.wallMs())
-          : withNewSpec(view, service, request, clock.wallMs())
-        requireIngress(view, next)
-        checkHttpPorts(view, next)
-        const warnings = request.rollback
-          ? []
-          : [...checkLabels(view, next), ...portWarnings(view, next), ...ignoredReplicas(service, next)]
-        const updated = withNextIteration(withStatuses(withNeededSharing(view, next), clock.wallMs()), clock.wallMs())
-        const written = request.rollback ? updated : withForcedRun(service, updated, view, clock.wallMs())
-        writeService(view, written, { cause: formatCause(request), user: request.user, atMs: clock.wallMs() })
-        return { id: service.id, warnings }
+        const change = { cause: formatCause(request), user: request.user, atMs: clock.wallMs() }
+        return { id: service.id, warnings: changeService(view, service, request, change) }
       })
       return store.view((view) => ({
         service: reread(view, id),
@@ -130,6 +110,43 @@ export function serviceHandlers({ store, wholeStore = store, clock, random }: Co
       })
     },
   }
+}
+
+type ValidSpec = ServiceSpec & { readonly task: TaskSpec }
+type ServiceUpdate = Pick<UpdateServiceRequest, 'spec' | 'rollback' | 'toVersion' | 'registryAuthFrom'>
+
+/** Checks a new service against the other objects, and creates it. Returns warnings. Writes nothing if it throws. */
+export function addService(view: WriteView, id: string, spec: ValidSpec, change: SpecChange): readonly string[] {
+  const accepted = acceptSpec(view, spec, '')
+  const name = accepted.annotations?.name ?? ''
+  if (view.byName('service', name).length > 0) {
+    throw nameTaken('service', `name conflicts with an existing object: service ${name} already exists`)
+  }
+  const service = newService(id, accepted, change.atMs)
+  requireIngress(view, service)
+  checkHttpPorts(view, service)
+  const warnings = [...checkLabels(view, service), ...portWarnings(view, service)]
+  writeService(view, withStatuses(service, change.atMs), change)
+  return warnings
+}
+
+/** As `addService`, for an update or a rollback. */
+export function changeService(
+  view: WriteView,
+  service: Service,
+  request: ServiceUpdate,
+  change: SpecChange,
+): readonly string[] {
+  const { atMs } = change
+  const next = request.rollback ? rolledBack(view, service, atMs) : withNewSpec(view, service, request, atMs)
+  requireIngress(view, next)
+  checkHttpPorts(view, next)
+  const warnings = request.rollback
+    ? []
+    : [...checkLabels(view, next), ...portWarnings(view, next), ...ignoredReplicas(service, next)]
+  const updated = withNextIteration(withStatuses(withNeededSharing(view, next), atMs), atMs)
+  writeService(view, request.rollback ? updated : withForcedRun(service, updated, view, atMs), change)
+  return warnings
 }
 
 function newService(id: string, spec: ServiceSpec, nowMs: number): Service {
@@ -166,7 +183,7 @@ function serviceMatches({ id, spec }: Service, filters: ListFilters): boolean {
 }
 
 /** Returns the spec as it is stored: with network ids instead of names, and all networks in the task's spec. */
-function acceptSpec(view: ReadView, spec: ServiceSpec & { readonly task: TaskSpec }, serviceId: string): ServiceSpec {
+function acceptSpec(view: ReadView, spec: ValidSpec, serviceId: string): ServiceSpec {
   const named = spec.task.networks.length > 0 ? spec.task.networks : spec.networks
   const accepted = { ...spec, networks: [], task: { ...spec.task, networks: resolveNetworks(view, named) } }
   requireFieldLevels(accepted, view.cluster()?.featureLevel ?? 0)
@@ -190,7 +207,7 @@ function requireIngress(view: ReadView, service: Service): void {
   }
 }
 
-function withNewSpec(view: ReadView, service: Service, request: UpdateServiceRequest, nowMs: number): Service {
+function withNewSpec(view: ReadView, service: Service, request: ServiceUpdate, nowMs: number): Service {
   const wanted = request.toVersion === undefined ? request.spec : restoreVersion(view, service, request.toVersion)
   validateServiceSpec(wanted)
   const spec = withRegistryAuth(

@@ -18,9 +18,9 @@ function iterationOf(service: Service): number {
   return service.jobStatus?.iteration ?? 0
 }
 
-/** Returns true between the runs of a scheduled job. Empty slots and new nodes then get no task. */
+/** Returns true between the runs of a scheduled job, and for a stopped one. Empty slots and new nodes then get no task. */
 function isBetweenRuns(service: Service): boolean {
-  return service.schedule?.running === false
+  return service.schedule?.running === false || service.jobStatus?.stopped === true
 }
 
 /**
@@ -35,6 +35,10 @@ function decideJobSlot(service: Service, input: SlotInput): KeyDecision {
     .filter(({ desiredState }) => desiredState !== TaskState.REMOVE)
     .flatMap((task) => endFormer(service, task, input))
   if (current.some((task) => stateOf(task) === TaskState.COMPLETE)) return { ...DONE, steps: clearing }
+  if (service.jobStatus?.stopped === true) {
+    const stops = current.filter(isWanted).map((task) => stopStep(task, TaskState.SHUTDOWN, input.nowMs))
+    return { ...DONE, steps: [...clearing, ...stops] }
+  }
   const decision = decideSlot({ ...input, tasks: current, job: true, startFirst: false, isDirty: () => false })
   const active = decision.occupied && hasActive(current, decision.steps)
   return { ...decision, steps: [...clearing, ...decision.steps], outdated: false, incomingId: undefined, active }

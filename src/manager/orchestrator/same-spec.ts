@@ -14,6 +14,7 @@ import {
   type ServiceSpec,
   type TaskSpec,
 } from '../../../proto/gen/objects.ts'
+import { OWNER_LABEL, STACK_LABEL } from '../../base/stack-labels.ts'
 import { DEFAULT_RESTART_DELAY_MS } from './restart.ts'
 
 /** Default of `StopGracePeriod`, in nanoseconds. */
@@ -63,7 +64,8 @@ function normaliseSpec({ runtime, resources, restart, placement, logDriver, netw
       maxAttempts: restart?.maxAttempts,
       windowNs: restart?.windowNs,
     }),
-    placement: withoutEmpty(placement),
+    // The platforms follow from the image, and clients differ in whether they send them.
+    placement: withoutEmpty(placement && { ...placement, constraints: sorted(placement.constraints), platforms: [] }),
     logDriver: withoutEmpty(logDriver),
     networks: sorted(networks.map((network) => withoutEmpty({ ...network, aliases: sorted(network.aliases) }))),
   }
@@ -71,23 +73,57 @@ function normaliseSpec({ runtime, resources, restart, placement, logDriver, netw
 
 function containerMeaning({ stopGracePeriodNs, init, mounts, secrets, configs, ...spec }: ContainerSpec): unknown {
   return {
-    ...(withoutEmpty(spec) as object),
+    ...(withoutEmpty({
+      ...spec,
+      // A digest names the files, whatever the client or the user calls the image.
+      image: digestOrName(spec.image),
+      // The login is needed only to fetch the image, and the next task gets the new one.
+      registryAuth: '',
+      labels: without(spec.labels, STACK_LABEL),
+      // The last value of a variable counts.
+      env: sorted([...new Map(spec.env.map((line) => [line.replace(/=.*/s, ''), line])).values()]),
+      hosts: groupHosts(spec.hosts),
+      capabilityAdd: capabilitySet(spec.capabilityAdd),
+      capabilityDrop: capabilitySet(spec.capabilityDrop),
+      ulimits: sorted(spec.ulimits),
+    }) as object),
     // Docker's client sends these in random order.
     secrets: sorted(secrets.map(withoutEmpty)),
     configs: sorted(configs.map(withoutEmpty)),
     stopGracePeriodNs: stopGracePeriodNs ?? DEFAULT_STOP_GRACE_NS,
     // If absent, the node's setting applies, so false differs from an absent value.
     init,
-    mounts: mounts.map(mountMeaning),
+    // The runtime mounts them in the order of their targets.
+    mounts: mounts.toSorted((a, b) => (a.target < b.target ? -1 : 1)).map(mountMeaning),
   }
+}
+
+const digestOrName = (image: string): string => image.slice(image.indexOf('@') + 1)
+
+const without = (labels: Readonly<Record<string, string>>, ...keys: readonly string[]): Record<string, string> =>
+  Object.fromEntries(Object.entries(labels).filter(([key]) => !keys.includes(key)))
+
+const capabilitySet = (names: readonly string[]): readonly unknown[] =>
+  sorted([...new Set(names.map((name) => name.toUpperCase().replace(/^CAP_/, '')))])
+
+/** Only the order of the addresses of one name counts. */
+function groupHosts(lines: readonly string[]): readonly unknown[] {
+  return sorted([...Map.groupBy(lines, (line) => line.replace(/^\S+/, '')).values()])
 }
 
 /** Removes the options that belong to other mount types, because they have no effect. */
 function mountMeaning({ type, bind, volume, tmpfs, ...mount }: Mount): unknown {
-  const own = { [MountType.BIND]: bind, [MountType.VOLUME]: volume, [MountType.TMPFS]: tmpfs } as Readonly<
+  // The labels for the owner matter only when the volume is created or first used.
+  const ofVolume = volume && {
+    ...volume,
+    labels: without(volume.labels, OWNER_LABEL),
+    driverName: volume.driverName === 'local' ? '' : volume.driverName,
+  }
+  const own = { [MountType.BIND]: bind, [MountType.VOLUME]: ofVolume, [MountType.TMPFS]: tmpfs } as Readonly<
     Partial<Record<MountType, object>>
   >
-  return { type, own: withoutEmpty(own[type]), ...(withoutEmpty(mount) as object) }
+  const source = type === MountType.IMAGE ? digestOrName(mount.source) : mount.source
+  return { type, own: withoutEmpty(own[type]), ...(withoutEmpty({ ...mount, source }) as object) }
 }
 
 /** Removes zero and empty values at any depth. Returns undefined if nothing is left. */

@@ -39,7 +39,7 @@ export function updateConfigOf(service: Service): UpdateConfig {
 
 export function isStartFirst(service: Service): boolean {
   if (needsStopFirst(service)) return false
-  return updateConfigOf(service).order === UpdateOrder.START_FIRST
+  return service.startFirstVersion === service.specVersion || updateConfigOf(service).order === UpdateOrder.START_FIRST
 }
 
 export function updateStarted(service: Service, nowMs: number): Service {

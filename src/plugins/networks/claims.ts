@@ -14,7 +14,7 @@ import { callPlugin } from '../call.ts'
 import type { PluginDirectory } from '../directory.ts'
 import { nothing } from '../shape.ts'
 
-export interface Release {
+export interface ClaimRelease {
   readonly plugin: string
   readonly method: `${'NetworkDriver' | 'IpamDriver'}.${string}`
   readonly body: object
@@ -32,14 +32,14 @@ export interface Claim {
   readonly subnets?: string
   isComplete: boolean
   /** In the order of acquisition. They are sent from the last to the first. */
-  readonly releases: Release[]
+  readonly releases: ClaimRelease[]
 }
 
 /**
  * Adds a release call to a claim. Where possible, add it before making the call that it undoes. Then a crash between
  * the two leaves nothing allocated for good.
  */
-export type Defer = (release: Release) => void
+export type Defer = (release: ClaimRelease) => void
 
 /** A plugin that hangs delays the stop of a container by this time. */
 const RELEASE_TIMEOUT_MS = 10_000

@@ -12,7 +12,7 @@ import { familyOf, Prefix, type Family } from '../../overlay/ipam/index.ts'
 import type { PluginDirectory } from '../directory.ts'
 import { flag, nothing, object, text, type Shape } from '../shape.ts'
 import { addressIn, cidrIn, everyAddress, required, subnet, type HostAddress } from './addresses.ts'
-import type { Defer, Release } from './claims.ts'
+import type { Defer, ClaimRelease } from './claims.ts'
 
 export const GATEWAY = 'com.docker.network.gateway'
 const MAC_ADDRESS = 'com.docker.network.endpoint.macaddress'
@@ -36,7 +36,7 @@ export class IpamPlugin {
    * Requests again the pools and addresses that are held from before essaimd's start. Does so only if the plugin
    * reports `RequiresRequestReplay`, which means that it does not store them.
    */
-  async replay(held: readonly Release[]): Promise<void> {
+  async replay(held: readonly ClaimRelease[]): Promise<void> {
     const requests = held.flatMap(({ plugin, replay }) => (plugin === this.#ipam.driver && replay ? [replay] : []))
     if (requests.length === 0 || !(await this.#capabilities()).RequiresRequestReplay) return
     for (const { method, body } of requests) {

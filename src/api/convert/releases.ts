@@ -1,0 +1,95 @@
+/** Converts the request for a release to the leader's call. */
+import { DependencyCondition, ReleaseService, type ServiceSpec } from '../../../proto/gen/objects.ts'
+import { WantedStack } from '../../../proto/gen/releases.ts'
+import type * as Json from '../../api-types/releases.ts'
+import { invalidArgument, naming } from '../../base/errors.ts'
+import { readFields } from '../fields/index.ts'
+import { configSpecFromJson, secretSpecFromJson } from './payloads.ts'
+import { toBuilds } from './release-builds.ts'
+import { serviceSpecFromJson } from './services.ts'
+
+/** A request as `RELEASE_FIELDS` reads it: every field has its type, but may be missing. */
+type Sent<T> = { readonly [K in keyof T]?: T[K] extends readonly (infer Item extends object)[] ? readonly Sent<Item>[] : T[K] }
+export type SentRelease = Sent<Json.ReleaseRequest & Json.RollbackRequest>
+
+const CONDITIONS: Readonly<Record<Json.ReleaseDependency['Condition'], DependencyCondition>> = {
+  'in-order': DependencyCondition.IN_ORDER,
+  service_started: DependencyCondition.STARTED,
+  service_healthy: DependencyCondition.HEALTHY,
+  service_completed_successfully: DependencyCondition.COMPLETED,
+}
+const MAX_COMMIT_LENGTH = 100
+
+export const badRelease = (field: string, problem: string): Error =>
+  invalidArgument('bad-release', `${field} ${problem}`, { facts: { field } })
+
+const isObject = (value: unknown): value is Readonly<Record<string, unknown>> =>
+  typeof value === 'object' && value !== null && !Array.isArray(value)
+
+/**
+ * Returns the stack without its own networks, and with the images as they were sent.
+ *
+ * @param version of the client's API
+ * @throws invalid-argument; the fact `field` names the field
+ */
+export function wantedStackFromJson(stack: string, sent: SentRelease, version: number): WantedStack {
+  const { Networks = [], Secrets = [], Configs = [], Sources = [], Commit = '' } = sent
+  if (Commit.length > MAX_COMMIT_LENGTH || /\p{C}/u.test(Commit))
+    throw badRelease('Commit', `must be one line of at most ${MAX_COMMIT_LENGTH} characters`)
+  const { services, builds } = toBuilds(stack, (sent.Services ?? []).map(checkService))
+  const namesOf = (objects: readonly { readonly Name?: string }[]): string[] => objects.map(({ Name = '' }) => Name)
+  const isKept = ({ External, Data }: Sent<Json.ReleaseFile>): boolean => External !== true && Data === undefined
+  const hasData = (file: Sent<Json.ReleaseFile>): boolean => file.External !== true && !isKept(file)
+  return {
+    ...WantedStack.create({ commit: Commit, prune: sent.Prune === true, dataFrom: sent.DataFrom ?? '' }),
+    services: services.flatMap((service) => toServices(service, sent.RegistryAuth ?? {}, version)),
+    builds,
+    secrets: Secrets.filter(hasData).map((file) => secretSpecFromJson(file, version)),
+    configs: Configs.filter(hasData).map((file) => configSpecFromJson(file, version)),
+    externalNetworks: namesOf(Networks.filter(({ External }) => External)),
+    externalSecrets: namesOf(Secrets.filter(({ External }) => External)),
+    externalConfigs: namesOf(Configs.filter(({ External }) => External)),
+    keptSecrets: namesOf(Secrets.filter(isKept)),
+    keptConfigs: namesOf(Configs.filter(isKept)),
+    sources: Sources.map(({ Name = '', Text = '' }) => ({ name: Name, text: Text })),
+  }
+}
+
+function checkService({ Spec, PreStart = [], DependsOn = [], ...rest }: Sent<Json.ReleaseService>): Json.ReleaseService {
+  if (!isObject(Spec)) throw badRelease('Services[].Spec', 'must be an object')
+  if (!Array.isArray(PreStart) || !PreStart.every(isObject)) throw badRelease('Services[].PreStart', 'must be a list of specs')
+  const dependencies = DependsOn.map(({ Service = '', Condition = 'in-order', Required = true }) => {
+    if (Object.hasOwn(CONDITIONS, Condition)) return { Service, Condition, Required }
+    throw badRelease('Services[].DependsOn[].Condition', `must be one of ${Object.keys(CONDITIONS).join(', ')}`)
+  })
+  // `toBuilds` checks the rest.
+  return { ...rest, Spec, PreStart, DependsOn: dependencies } as Json.ReleaseService
+}
+
+/** Returns the service, followed by the jobs of its `pre_start`. */
+function toServices(
+  { Spec, PreStart = [], DependsOn = [] }: Json.ReleaseService,
+  logins: Readonly<Record<string, string>>,
+  version: number,
+): readonly ReleaseService[] {
+  const toEntry = (json: unknown): ReleaseService =>
+    naming(`service ${String(Spec['Name'])}`, () => {
+      const spec = withLogin(serviceSpecFromJson(json, { version, registryAuth: '', generateName: () => '' }), logins)
+      const { Order, FailureAction } = (readFields('POST /services/create', json, version)['UpdateConfig'] ?? {}) as Record<string, unknown>
+      const name = spec.annotations?.name ?? ''
+      return { ...ReleaseService.create({ name, hasOrder: Boolean(Order), hasFailureAction: Boolean(FailureAction) }), spec }
+    })
+  const dependsOn = DependsOn.map(({ Service, Condition, Required }) => ({ service: Service, condition: CONDITIONS[Condition], optional: !Required }))
+  const service = { ...toEntry(Spec), dependsOn }
+  const steps = PreStart.map((json) => ({ ...toEntry(json), preStartOf: service.name }))
+  if (steps.some(({ spec }) => spec?.mode?.mode?.$case.endsWith('Job') !== true))
+    throw badRelease('Services[].PreStart[].Mode', 'must be ReplicatedJob or GlobalJob')
+  return [service, ...steps]
+}
+
+function withLogin(spec: ServiceSpec, logins: Readonly<Record<string, string>>): ServiceSpec {
+  const { task } = spec
+  if (task?.runtime?.$case !== 'container' || !Object.hasOwn(logins, task.runtime.value.image)) return spec
+  const value = { ...task.runtime.value, registryAuth: logins[task.runtime.value.image] ?? '' }
+  return { ...spec, task: { ...task, runtime: { $case: 'container', value } } }
+}

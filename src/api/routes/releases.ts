@@ -1,0 +1,115 @@
+/** The routes `/stacks/{name}/plan` and `/stacks/{name}/releases` (Essaim only): see `api-types/releases.ts`. */
+import type { NetworkSpec, ReleaseService, ServiceSpec } from '../../../proto/gen/objects.ts'
+import type { ReleaseReply, ReleaseRequest, ReleaseSelector, WantedStack } from '../../../proto/gen/releases.ts'
+import { nameOf } from '../../access/index.ts'
+import { EssaimError, failedPrecondition, invalidArgument, naming, withSubject } from '../../base/errors.ts'
+import { RELEASES_LEVEL, requireLevel } from '../../base/feature-level.ts'
+import { IMAGE_LABEL, STACK_LABEL } from '../../base/stack-labels.ts'
+import { badRelease, wantedStackFromJson, type SentRelease } from '../convert/releases.ts'
+import { readBody } from '../fields/index.ts'
+import { Query, type ApiRoute, type RouteContext } from '../route.ts'
+import { withImage, type PinnedSpec } from './image-pinning.ts'
+import { readSharedNetwork, type SharedNetworkDeps } from './networks.ts'
+import { checkTaskSettings, type ServiceRouteDeps } from './services.ts'
+
+export interface ReleaseRouteDeps extends Pick<ServiceRouteDeps, 'control' | 'pinImages' | 'localNetworkName'> {
+  readonly networks: SharedNetworkDeps
+}
+
+/** It is the start of names of services and networks. */
+const STACK_NAME = /^[a-zA-Z\d][\w-]{0,60}$/
+/** Registries limit the requests of one client. */
+const LOOKUPS_AT_ONCE = 6
+
+export function releaseRoutes(deps: ReleaseRouteDeps): readonly ApiRoute[] {
+  const { control } = deps
+  const route = (method: ApiRoute['method'], path: string, role: ApiRoute['role'], call: (ctx: RouteContext) => Promise<ReleaseReply>): ApiRoute => ({
+    method,
+    path: `/stacks/{name}/${path}`,
+    role,
+    handle: async (ctx) => ctx.json(method === 'POST' && path === 'releases' ? 201 : 200, JSON.parse((await call(ctx).catch(explainOldLeader)).json)),
+  })
+  return [
+    route('POST', 'plan', 'deployer', async (ctx) => control.planRelease(await readRequest(ctx, deps), ctx.signal)),
+    route('POST', 'releases', 'deployer', async (ctx) => control.createRelease(await readRequest(ctx, deps), ctx.signal)),
+    route('GET', 'releases', 'viewer', (ctx) => control.listReleases(readSelector(ctx), ctx.signal)),
+    route('GET', 'releases/{number}', 'viewer', (ctx) => control.getRelease(readSelector(ctx), ctx.signal)),
+    route('GET', 'releases/{number}/content', 'deployer', (ctx) => control.getReleaseContent(readSelector(ctx), ctx.signal)),
+    route('POST', 'releases/{number}/cancel', 'deployer', (ctx) => control.cancelRelease(readSelector(ctx), ctx.signal)),
+  ]
+}
+
+/** A leader of an earlier build does not know these calls. */
+function explainOldLeader(error: unknown): never {
+  if (error instanceof EssaimError && error.class === 'not-implemented' && error.code === 'rpc-failed')
+    requireLevel(RELEASES_LEVEL - 1, RELEASES_LEVEL, 'stacks can have releases')
+  throw error
+}
+
+function readSelector({ params, user }: RouteContext): ReleaseSelector {
+  const { name: stack = '', number = '0' } = params
+  if (!/^\d{1,15}$/.test(number)) throw invalidArgument('bad-parameter', `invalid release "${number}": a number is expected`)
+  return { stack, number: Number(number), user: user ? nameOf(user) : '' }
+}
+
+async function readRequest(ctx: RouteContext, deps: ReleaseRouteDeps): Promise<ReleaseRequest> {
+  const { stack, user } = readSelector(ctx)
+  if (!STACK_NAME.test(stack))
+    throw invalidArgument('stack-name', `invalid stack name: "${stack}"; use up to 61 letters, digits, "-" and "_"`)
+  const sent = (await readBody(ctx, 'POST /stacks/{name}/releases')) as SentRelease
+  const options = { stack, user, confirmed: sent.Confirmed ?? [], planDigest: sent.PlanDigest ?? '', timeoutMs: sent.TimeoutMs ?? 0 }
+  if ((sent.Services === undefined) === (sent.RollbackTo === undefined))
+    throw badRelease('Services', 'or RollbackTo must be given, but not both')
+  if (sent.RollbackTo !== undefined) {
+    const value = { number: sent.RollbackTo, olderDatabases: sent.OlderDatabases === true }
+    return { ...options, target: { $case: 'rollback', value }, warnings: [] }
+  }
+  const wanted = wantedStackFromJson(stack, sent, ctx.version)
+  for (const { name, spec } of wanted.services) naming(`service ${name}`, () => spec?.task && checkTaskSettings(spec.task))
+  const networks = await readNetworks(ctx, deps, sent)
+  const { services, warnings } = await pinAll(ctx, deps, stack, { ...wanted, resolve: sent.ResolveImage ?? 'always' })
+  return { ...options, target: { $case: 'wanted', value: { ...wanted, services, networks } }, warnings }
+}
+
+async function readNetworks(ctx: RouteContext, deps: ReleaseRouteDeps, { Networks = [] }: SentRelease) {
+  const specs: NetworkSpec[] = []
+  for (const { Name = '', External, Request } of Networks) {
+    if (External !== true) specs.push(await readSharedNetwork({ ...Request, Name }, ctx.version, deps.networks).catch(rethrowFor(`network ${Name}`)))
+    else if (!['host', 'bridge', 'none'].includes(Name) && deps.localNetworkName(Name) !== undefined)
+      throw failedPrecondition(
+        'network-scope',
+        `network "${Name}" is declared as external, but it is not in the right scope: "local" instead of "swarm"`,
+      )
+  }
+  return specs
+}
+
+const rethrowFor = (subject: string) => (error: unknown): never => {
+  throw withSubject(subject, error)
+}
+
+async function pinAll(ctx: RouteContext, deps: ReleaseRouteDeps, stack: string, wanted: WantedStack & { readonly resolve: string }) {
+  const { resolve } = wanted
+  if (!['always', 'changed', 'never'].includes(resolve)) throw badRelease('ResolveImage', 'must be always, changed or never')
+  const existing = (await deps.control.listServices({ filters: { label: { values: [`${STACK_LABEL}=${stack}`] } } }, ctx.signal)).services
+  const query = new Query(new URLSearchParams(resolve === 'never' ? { resolveImage: '0' } : {}))
+  const pin = async ({ name, spec, preStartOf }: ReleaseService): Promise<PinnedSpec | undefined> => {
+    // A step of `pre_start` has the image and the login of its service, as a rule.
+    const current = existing.find((service) => nameOf(service) === (preStartOf || name))
+    const request = { signal: ctx.signal, version: ctx.version, headers: {}, query, params: { id: current?.id ?? '' } }
+    const sent = spec && (resolve === 'always' ? spec : withCurrentImage(spec, current?.spec))
+    return sent && (await deps.pinImages(request, sent, current?.spec).catch(rethrowFor(`service ${name}`)))
+  }
+  const pinned: (PinnedSpec | undefined)[] = []
+  for (let from = 0; from < wanted.services.length; from += LOOKUPS_AT_ONCE)
+    pinned.push(...(await Promise.all(wanted.services.slice(from, from + LOOKUPS_AT_ONCE).map(pin))))
+  const services = wanted.services.map((service, index) => ({ ...service, spec: pinned[index]?.spec }))
+  return { services, warnings: pinned.flatMap((each) => each?.warnings ?? []) }
+}
+
+/** Keeps the digest if the file still names the same image. */
+function withCurrentImage(spec: ServiceSpec, current: ServiceSpec | undefined): ServiceSpec {
+  const [sent, running] = [spec, current].map((each) => (each?.task?.runtime?.$case === 'container' ? each.task.runtime.value.image : ''))
+  if (!running || sent !== current?.annotations?.labels[IMAGE_LABEL]) return spec
+  return withImage(spec, { reference: running, platforms: current?.task?.placement?.platforms ?? [] })
+}

@@ -1,0 +1,200 @@
+/**
+ * Carries out the steps of a running release. Each call looks at the store, and makes at most one change to a service,
+ * in the transaction that records it. So a new leader repeats nothing, and leaves nothing out.
+ */
+import { DependencyCondition, FailureAction, StepKind, StepState } from '../../../proto/gen/objects.ts'
+import type { ReleaseDependency, ReleaseStep } from '../../../proto/gen/objects.ts'
+import { EssaimError } from '../../base/errors.ts'
+import { formatDuration } from '../../base/units.ts'
+import { imagesState, withBuiltImages } from '../builds/index.ts'
+import { isPaused } from '../orchestrator/update-status.ts'
+import { finish, goBack } from './ending.ts'
+import { CRASHES_AT_FIRST_START, failureActionOf, findInterference, isProven } from './judge.ts'
+import { judgeStep, noteFewRequests, type Verdict } from './judge.ts'
+import { findFailure, findLiveTask, isSettled, observe, type Failure } from './observe.ts'
+import { isAwaited, listWaiting } from './order.ts'
+import { describeProgress } from './progress.ts'
+import { hasEnded, isWrite } from './records.ts'
+import type { Run } from './run.ts'
+import { deployService, dropService, stopJob } from './writes.ts'
+
+/** For a job that is restarted without a limit. */
+const JOB_ATTEMPTS = 3
+/** A job that no service waits for may be a batch of many hours. After this time, it runs on without the release. */
+const UNAWAITED_JOB_MS = 5 * 60_000
+
+/** `wrote`: the step has changed another object, and the transaction has no room for a second one. */
+type Result = Verdict | 'wrote' | undefined
+
+export function advance(run: Run): void {
+  const result = findInterference(run) ?? takeSteps(run)
+  if (result === 'wrote') return
+  const verdict = result ?? findTimeOut(run)
+  if (verdict !== undefined) goBack(run, verdict)
+  else if (run.release.steps.every(hasEnded)) finish(run)
+}
+
+function takeSteps(run: Run): Result {
+  for (const index of run.release.steps.keys()) {
+    const { steps } = run.release
+    const step = steps[index]
+    if (step === undefined) break
+    // Steps of one phase run at the same time. A phase begins when the earlier ones have ended.
+    const isDue = steps.slice(0, index).every((each) => hasEnded(each) || phaseOf(each) === phaseOf(step))
+    const result = isDue || step.state !== StepState.PENDING ? STEPS[step.kind]?.(run, step) : undefined
+    if (result !== undefined) return result
+  }
+  return undefined
+}
+
+const phaseOf = (step: ReleaseStep): StepKind => (isWrite(step) ? StepKind.UPDATE : step.kind)
+
+function findTimeOut(run: Run): Verdict | undefined {
+  const { steps, deadlineMs, meta } = run.release
+  const open = steps.find(({ state }) => state === StepState.RUNNING) ?? steps.find((step) => !hasEnded(step))
+  if (open === undefined || run.nowMs < deadlineMs) return undefined
+  const limit = formatDuration(Math.round((deadlineMs - (meta?.createdAtMs ?? 0)) / 1000) * 1e9)
+  const where = [open.name, describeProgress(run.view, run.release, open)].filter(Boolean).join(': ')
+  return { name: '', error: `the release did not end within ${limit}${where && ` (${where})`}`, taskId: '' }
+}
+
+const STEPS: Readonly<Partial<Record<StepKind, (run: Run, step: ReleaseStep) => Result>>> = {
+  [StepKind.BUILD]: build,
+  [StepKind.DISTRIBUTE]: distribute,
+  [StepKind.JOB]: (run, step) => (step.state === StepState.PENDING ? write(run, step) : followJob(run, step)),
+  [StepKind.UPDATE]: (run, step) => (step.state === StepState.PENDING ? write(run, step) : followUpdate(run, step)),
+  [StepKind.REMOVE]: remove,
+  [StepKind.WATCH]: watch,
+}
+
+function build(run: Run, step: ReleaseStep): Result {
+  if (hasEnded(step)) return undefined
+  const { builds, state, error } = imagesState(run.view, run.release.id)
+  const own = builds.filter(({ service }) => service === step.name).map((each) => each.state)
+  if (own.includes('failed')) return { name: step.name, error, taskId: '' }
+  if (own.every((each) => each === 'done')) run.end(step)
+  else if (step.state === StepState.PENDING && own.includes('running')) run.start(step)
+  else if (state === 'failed' && builds.every((each) => each.state !== 'failed')) return { name: '', error, taskId: '' }
+  return undefined
+}
+
+function distribute(run: Run, step: ReleaseStep): Result {
+  if (hasEnded(step)) return undefined
+  const { view, content } = run
+  const { state, error } = imagesState(view, content.id)
+  if (step.state === StepState.PENDING) run.start(step)
+  if (state !== 'done') return state === 'failed' ? { name: '', error, taskId: '' } : undefined
+  run.end(step)
+  const services = content.services.map((each) => ({ ...each, spec: each.spec && withBuiltImages(view, content.id, each.spec) }))
+  if (services.every(({ spec }, index) => spec === content.services[index]?.spec)) return undefined
+  view.update('releaseContent', { ...content, services })
+  return 'wrote'
+}
+
+function write(run: Run, step: ReleaseStep): Result {
+  const { name } = step
+  for (const need of step.needs) {
+    const state = checkNeed(run, need)
+    if (state === 'waiting') return undefined
+    if (state === 'met') continue
+    if (!need.optional) return { ...state, name: '', error: `${name} waits for ${need.service}, but ${state.error}` }
+    run.note(`${name} did not wait for ${need.service}: ${state.error}`)
+  }
+  const [{ spec, ...entry }, current] = [run.entryOf(name), run.serviceOf(name)]
+  // A migration must not run twice at the same time, so its earlier run has to end first.
+  const isMigration = step.kind === StepKind.JOB && isAwaited(run.entryOf(name), run.content.services)
+  if (isMigration && current && findLiveTask(run.view, current.id, true)) return undefined
+  return attempt(step, () => {
+    if (spec === undefined) return
+    const task = spec.task && { ...spec.task, forceUpdate: current?.spec?.task?.forceUpdate ?? 0 }
+    run.start(step, deployService(run.writer, { ...entry, spec: { ...spec, task } }).service.id)
+  })
+}
+
+/** The cluster may have changed since the plan. The checks come before the write, so a refusal leaves nothing behind. */
+function attempt({ name }: ReleaseStep, change: () => void): Result {
+  try {
+    change()
+    return 'wrote'
+  } catch (error) {
+    if (!(error instanceof EssaimError)) throw error
+    return { name, error: `${name} cannot be changed: ${error.message}`, taskId: '' }
+  }
+}
+
+function checkNeed(run: Run, { service: name, condition }: ReleaseDependency): 'met' | 'waiting' | Failure {
+  const step = run.release.steps.find((each) => each.name === name && isWrite(each))
+  if (step?.state === StepState.PENDING) return 'waiting'
+  if (condition === DependencyCondition.AFTER) return step === undefined || hasEnded(step) ? 'met' : 'waiting'
+  const service = run.serviceOf(name)
+  if (service === undefined || step?.state === StepState.FAILED) return { error: 'it has failed', taskId: '' }
+  const observation = observe(run.view, service)
+  const { started, ready, completed, wanted } = observation
+  const needsHealth = condition === DependencyCondition.HEALTHY && service.jobStatus === undefined
+  const count = condition === DependencyCondition.COMPLETED ? completed : needsHealth ? ready : started
+  if (count >= wanted) return 'met'
+  // Its own step reports its failure.
+  if (step !== undefined && !hasEnded(step)) return 'waiting'
+  const patience = { sinceMs: run.release.meta?.createdAtMs ?? 0, nowMs: run.nowMs, crashes: CRASHES_AT_FIRST_START, ratio: 0 }
+  return findFailure(run.view, observation, patience) ?? 'waiting'
+}
+
+function followJob(run: Run, step: ReleaseStep): Result {
+  const service = run.serviceOf(step.name)
+  if (hasEnded(step) || service === undefined) return undefined
+  const [observation, entry, all] = [observe(run.view, service), run.entryOf(step.name), run.content.services]
+  const crashes = service.spec?.task?.restart?.maxAttempts ? Infinity : JOB_ATTEMPTS
+  const failure = findFailure(run.view, observation, { sinceMs: step.startedAtMs, nowMs: run.nowMs, crashes, ratio: 0 })
+  if (isSettled(observation)) run.end(step)
+  else if (failure !== undefined) {
+    const waiting = listWaiting(entry, all)
+    if (waiting.length === 0 || waiting.some(({ optional }) => !optional)) return { ...failure, name: step.name }
+    run.end(step, StepState.FAILED)
+    run.note(`${failure.error}; no service requires it`)
+    return stopJob(run.view, service) ? 'wrote' : undefined
+  } else if (!isAwaited(entry, all) && run.nowMs - step.startedAtMs > UNAWAITED_JOB_MS) {
+    run.end(step)
+    run.note(`the job ${step.name} still runs; the release did not wait for it, because no service does`)
+  }
+  return undefined
+}
+
+/** A step that is done is still judged, until the watch has ended. */
+function followUpdate(run: Run, step: ReleaseStep): Result {
+  const service = run.serviceOf(step.name)
+  const isOver = run.release.steps.some((each) => each.kind === StepKind.WATCH && hasEnded(each))
+  if (!step.watched && !hasEnded(step)) run.end(step)
+  if (!step.watched || isOver || service === undefined || step.state === StepState.FAILED) return undefined
+  const observation = observe(run.view, service)
+  const failure = judgeStep(run, step, observation)
+  if (failure !== undefined && failureActionOf(run, step.name) !== FailureAction.CONTINUE) return { ...failure, name: step.name }
+  if (failure !== undefined && (observation.outdated === 0 || isPaused(service))) {
+    run.end(step, StepState.FAILED)
+    run.note(`${failure.error}; the release continues, because its failure_action is continue`)
+  } else if (!hasEnded(step) && isSettled(observation)) run.end(step)
+  return undefined
+}
+
+function watch(run: Run, step: ReleaseStep): Result {
+  if (hasEnded(step)) return undefined
+  if (step.state === StepState.PENDING) run.start(step)
+  const watched = run.release.steps.flatMap((each) => {
+    const service = each.watched && each.state === StepState.DONE ? run.serviceOf(each.name) : undefined
+    return service ? { each, service } : []
+  })
+  if (!watched.every(({ each, service }) => isProven(run, each, observe(run.view, service)))) return undefined
+  for (const { each, service } of watched) noteFewRequests(run, each, service)
+  run.end(step)
+  return undefined
+}
+
+function remove(run: Run, step: ReleaseStep): Result {
+  const service = step.state === StepState.PENDING ? run.serviceOf(step.name) : undefined
+  if (service !== undefined)
+    return attempt(step, () => {
+      dropService(run.writer, service)
+      run.start(step, service.id)
+    })
+  if (!hasEnded(step) && findLiveTask(run.view, step.serviceId, false) === undefined) run.end(step)
+  return undefined
+}

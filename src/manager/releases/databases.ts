@@ -1,0 +1,25 @@
+/** Keeps an older database server away from files that a newer one has opened. Pure. */
+import type { ServiceSpec } from '../../../proto/gen/objects.ts'
+import { findServiceDatabase } from '../../service-spec/databases.ts'
+import { containerOf } from '../service-state.ts'
+import { sharesData } from './specs.ts'
+
+export const imageOf = (spec: ServiceSpec | undefined): string => containerOf(spec)?.image ?? ''
+
+/** Returns the image without its digest, for messages. */
+export const formatImage = (spec: ServiceSpec | undefined): string => imageOf(spec).replace(/@.*/, '')
+
+/** Returns true if both specs run a known database on the same files, with different images. */
+export function isOtherServer(left: ServiceSpec | undefined, right: ServiceSpec | undefined): boolean {
+  const [a, b] = [left, right].map((spec) => imageOf(spec).replace(/.*@/, ''))
+  return a !== b && [left, right].some((spec) => findServiceDatabase(spec?.task) !== undefined) && sharesData(left, right)
+}
+
+/** Returns true if the tags show that `spec` has an older version. `16` and `16.4` cannot be compared. */
+export function hasOlderTag(spec: ServiceSpec | undefined, than: ServiceSpec | undefined): boolean {
+  const [own = [], other = []] = [spec, than].map((each) =>
+    /:(?:v|pg)?(\d+(?:\.\d+)*)[^/]*$/.exec(formatImage(each))?.[1]?.split('.').map(Number),
+  )
+  const at = own.findIndex((part, index) => part !== other[index])
+  return at >= 0 && (own[at] ?? 0) < (other[at] ?? 0)
+}

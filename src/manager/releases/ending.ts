@@ -1,0 +1,194 @@
+/** Ends a release: goes back after a failure, and removes what is no longer needed. */
+import { FailureAction, ReleaseState, StepKind, StepState, TaskState } from '../../../proto/gen/objects.ts'
+import type { ReleaseService, ReleaseStep, Service } from '../../../proto/gen/objects.ts'
+import { EssaimError } from '../../base/errors.ts'
+import { endImages } from '../builds/index.ts'
+import { checkUnused } from '../control/networks.ts'
+import { shorten } from '../history/changes.ts'
+import { createdAtMs, stateOf } from '../orchestrator/task-life.ts'
+import { isPaused } from '../orchestrator/update-status.ts'
+import { removeService } from '../service-versions.ts'
+import { formatImage, isOtherServer } from './databases.ts'
+import { CRASHES_AT_FIRST_START, failureActionOf, type Verdict } from './judge.ts'
+import { findFailure, findLiveTask, formatLostNode, isSettled, observe } from './observe.ts'
+import { FILE_KINDS, listNeededFiles } from './plan-files.ts'
+import { hasEnded, isChange, isSameVersion, newStep } from './records.ts'
+import type { Run } from './run.ts'
+import { runsOnce, sharesData, withManualScaling } from './specs.ts'
+import { restoreService, stopJob } from './writes.ts'
+
+/** After this time the release ends all the same. The orchestrator keeps working towards the restored specs. */
+const GO_BACK_LIMIT_MS = 10 * 60_000
+const MAX_ERROR_LENGTH = 1_000
+/** Further objects stay until the next release. A transaction has 200 changes. */
+const MAX_REMOVALS = 150
+
+/** Stops the release's steps, and adds one for each change that has to be undone. */
+export function goBack(run: Run, { name, error, taskId, cancelled = false }: Verdict): void {
+  const { steps, id } = run.release
+  const changed = steps.filter((step) => isChange(step) && step.startedAtMs > 0)
+  const isHeld = !cancelled && failureActionOf(run, name) === FailureAction.PAUSE && changed.some((step) => step.name === name)
+  const toEnded = (step: ReleaseStep): ReleaseStep => {
+    const isCause = step.name === name && (name !== '' || (!cancelled && step.state === StepState.RUNNING))
+    if (isCause && (step.kind !== StepKind.BUILD || !hasEnded(step)) && !isAfterFailedBuild(steps, step))
+      return { ...step, state: StepState.FAILED }
+    return hasEnded(step) ? step : { ...step, state: StepState.SKIPPED }
+  }
+  // If a service is missing, somebody may be removing the stack.
+  const isRemoved = run.content.services.some((each) => isMissing(run, each))
+  const undone = changed.filter((step) => (isHeld ? step.kind === StepKind.JOB && !hasEnded(step) : !isRemoved || step.kind !== StepKind.REMOVE))
+  const staying = listDatabasesThatStay(run, undone)
+  const reverts = undone.filter((step) => !staying.includes(step.name)).map((step) => newStep(StepKind.REVERT, step.name))
+  if (isHeld) run.note(`nothing has gone back, because the failure_action of ${name} is pause`)
+  for (const job of changed.filter(({ kind, state }) => kind === StepKind.JOB && state === StepState.DONE))
+    run.note(`the job ${job.name} has run; what it has done to the data stays`)
+  endImages(run.view, id, 'the release has ended')
+  run.change({
+    state: ReleaseState.REVERTING,
+    deadlineMs: run.nowMs + GO_BACK_LIMIT_MS,
+    error: shorten(error, MAX_ERROR_LENGTH),
+    cancelled,
+    failedTaskId: taskId,
+    steps: [...steps.map(toEnded), ...reverts.reverse()],
+  })
+}
+
+const isAfterFailedBuild = (steps: readonly ReleaseStep[], step: ReleaseStep): boolean =>
+  step.kind !== StepKind.BUILD && steps.some((each) => each.kind === StepKind.BUILD && !hasEnded(each))
+
+function isMissing(run: Run, { name, spec, before }: ReleaseService): boolean {
+  const step = run.release.steps.find((each) => each.name === name && isChange(each))
+  return (step?.startedAtMs === 0 ? before : spec) !== undefined && run.serviceOf(name) === undefined
+}
+
+/** Returns the databases whose new server may have opened the files, and their predecessors under another name. */
+function listDatabasesThatStay(run: Run, changed: readonly ReleaseStep[]): readonly string[] {
+  const entries = changed.map(({ name }) => run.entryOf(name))
+  return changed.flatMap((step) => {
+    const { name, spec } = run.entryOf(step.name)
+    const old = entries.find(({ before }) => isOtherServer(spec, before))
+    if (old === undefined || !mayHaveStarted(run, step)) return []
+    run.note(`the database ${name} stays on ${formatImage(spec)}, because an older server may not be able to read its files now`)
+    return [name, old.name]
+  })
+}
+
+function mayHaveStarted(run: Run, { serviceId, startedAtMs }: ReleaseStep): boolean {
+  return [...run.view.tasks({ serviceId })].some(
+    (task) =>
+      createdAtMs(task) >= startedAtMs &&
+      task.desiredState > TaskState.READY &&
+      stateOf(task) >= TaskState.ASSIGNED &&
+      stateOf(task) !== TaskState.REJECTED,
+  )
+}
+
+/** Carries out the steps that go back. Like `advance`, it changes at most one service. */
+export function revert(run: Run): void {
+  const isLate = run.nowMs >= run.release.deadlineMs
+  for (const step of run.release.steps.filter((each) => each.kind === StepKind.REVERT && !hasEnded(each))) {
+    if (step.state === StepState.PENDING) {
+      if (undo(run, step, isLate)) return
+    } else follow(run, step, isLate)
+  }
+  if (run.release.steps.every(hasEnded) && !awaitsLog(run)) finish(run)
+}
+
+const awaitsLog = ({ release }: Run): boolean => release.failedTaskId !== '' && release.lastLines === undefined
+
+/** Returns true if it has changed a service. */
+function undo(run: Run, step: ReleaseStep, isLate: boolean): boolean {
+  const [entry, service] = [run.entryOf(step.name), run.serviceOf(step.name)]
+  if (stopJob(run.view, service)) return true
+  const isOurs = isSameVersion(entry.spec, service?.spec)
+  if (!isOurs && isSameVersion(entry.before, service?.spec)) run.start(step, service?.id)
+  else if (!isOurs) run.end(step, StepState.SKIPPED)
+  else if (service !== undefined && (entry.before === undefined || runsOnce(entry.spec) !== runsOnce(entry.before)))
+    return withdraw(run, step, service, isLate)
+  else return restore(run, step, service, isLate)
+  return false
+}
+
+/** Removes a service that the release has created. One that it has turned into a job stays a job, or it would run again. */
+function withdraw(run: Run, step: ReleaseStep, service: Service, isLate: boolean): boolean {
+  if (!isLate && (awaitsLog(run) || (runsOnce(service.spec) && findLiveTask(run.view, service.id, false)))) return false
+  // The next release has to know of a run that may not have ended.
+  const lost = runsOnce(service.spec) ? findLiveTask(run.view, service.id, true) : undefined
+  if (lost !== undefined) run.note(`the job ${step.name} stays: ${formatLostNode(run.view, lost)}`)
+  if (lost !== undefined || run.entryOf(step.name).before !== undefined) {
+    run.end(step, StepState.SKIPPED)
+    return false
+  }
+  removeService(run.view, service.id)
+  run.start(step, service.id)
+  return true
+}
+
+function restore(run: Run, step: ReleaseStep, service: Service | undefined, isLate: boolean): boolean {
+  const entry = run.entryOf(step.name)
+  // A service that was removed returns when its successor has given up its files.
+  const hasSuccessor = (each: ReleaseStep): boolean =>
+    each.kind === StepKind.REVERT && !hasEnded(each) && run.entryOf(each.name).spec !== undefined && sharesData(entry.before, run.entryOf(each.name).spec)
+  if (entry.before === undefined || (service === undefined && !isLate && run.release.steps.some(hasSuccessor))) return false
+  try {
+    run.start(step, restoreService(run.writer, entry, withManualScaling(entry.before, entry.spec, service?.spec)).id)
+    return true
+  } catch (error) {
+    if (!(error instanceof EssaimError)) throw error
+    // Another service of the release may still have to give the port back.
+    const isEarly = run.release.steps.some((each) => each.kind === StepKind.REVERT && each.name !== step.name && !hasEnded(each))
+    if (error.code === 'port-in-use' && isEarly && !isLate) return false
+    fail(run, step, error.message)
+    return false
+  }
+}
+
+function follow(run: Run, step: ReleaseStep, isLate: boolean): void {
+  const service = run.view.get('service', step.serviceId)
+  const observation = service && service.jobStatus === undefined ? observe(run.view, service) : undefined
+  const hasStopped = (): boolean => service?.schedule !== undefined || findLiveTask(run.view, step.serviceId, false) === undefined
+  const patience = { sinceMs: step.startedAtMs, nowMs: run.nowMs, crashes: CRASHES_AT_FIRST_START, ratio: 0 }
+  const failure = observation && findFailure(run.view, observation, isPaused(observation.service) ? { ...patience, crashes: 1 } : patience)
+  if (observation ? isSettled(observation) : hasStopped()) run.end(step)
+  else if (failure !== undefined) fail(run, step, failure.error)
+  else if (isLate) fail(run, step, 'its tasks were not replaced in time')
+}
+
+function fail(run: Run, step: ReleaseStep, why: string): void {
+  run.end(step, StepState.FAILED)
+  run.note(shorten(`${step.name} has not gone back completely: ${why}`, MAX_ERROR_LENGTH))
+}
+
+/** Removes the jobs of `pre_start` and the objects that are no longer needed, and gives the release its final state. */
+export function finish(run: Run): void {
+  const { view, content, release } = run
+  for (const { name, preStartOf } of content.services) {
+    const job = preStartOf === '' ? undefined : run.serviceOf(name)
+    if (job === undefined || findLiveTask(view, job.id, true)) continue
+    removeService(view, job.id)
+    return
+  }
+  const hasFailed = release.state === ReleaseState.REVERTING
+  const state = !hasFailed ? ReleaseState.COMPLETE : release.cancelled ? ReleaseState.CANCELLED : ReleaseState.FAILED
+  run.change({ state, endedAtMs: run.context.dateMs })
+  // What the release itself needed in order to go back is free now.
+  run.save()
+  removeUnused(run, (hasFailed ? content.created : content.obsolete).slice(0, MAX_REMOVALS))
+}
+
+function removeUnused({ view, release }: Run, objects: Run['content']['created']): void {
+  for (const kind of FILE_KINDS) {
+    const files = objects.filter((each) => each.kind === kind && view.get(kind, each.id) !== undefined)
+    const needed = files.length === 0 ? undefined : listNeededFiles(view, release.stack, kind)
+    for (const { id } of files) if (needed?.has(id) === false) view.remove(kind, id)
+  }
+  for (const network of objects.flatMap(({ kind, id }) => (kind === 'network' ? (view.get(kind, id) ?? []) : []))) {
+    try {
+      checkUnused(view, network)
+      view.remove('network', network.id)
+    } catch (error) {
+      // A container has joined it. The next deployment reports it.
+      if (!(error instanceof EssaimError)) throw error
+    }
+  }
+}

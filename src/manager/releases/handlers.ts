@@ -1,0 +1,188 @@
+/** The calls that plan, start, show and cancel releases. */
+import { isDeepStrictEqual } from 'node:util'
+import { Release, ReleaseOrigin, ReleaseState, StepKind } from '../../../proto/gen/objects.ts'
+import type { ReleaseReply, ReleaseRequest, ReleaseSelector } from '../../../proto/gen/releases.ts'
+import { mayDeploy, maySee, refusal } from '../../access/index.ts'
+import type { Clock } from '../../base/clock.ts'
+import { conflict, failedPrecondition, invalidArgument, notFound, permissionDenied } from '../../base/errors.ts'
+import type { Random } from '../../base/random.ts'
+import { startImages } from '../builds/index.ts'
+import { nsToMs } from '../orchestrator/task-life.ts'
+import type { CallContext } from '../rpc/contract.ts'
+import type { ReadView, Store, WriteView } from '../store/index.ts'
+import type { ClusterUsage } from '../usage.ts'
+import { toContentJson, toReleaseJson } from './describe.ts'
+import { goBack } from './ending.ts'
+import { planRelease, type Plan } from './plan.ts'
+import { watch } from './recording.ts'
+import { addRelease, contentOf, isInProgress, listReleases, releaseId } from './records.ts'
+import { Run } from './run.ts'
+import { replicasOf } from './specs.ts'
+import { actorOf } from './writes.ts'
+
+export interface ReleaseHandlerParts {
+  /** The whole store. The handlers check the user's rights themselves. */
+  readonly store: Store
+  /** The machine's clock. */
+  readonly clock: Clock
+  readonly random: Random
+  readonly usage: Pick<ClusterUsage, 'reports'>
+}
+
+/** Enough for a slow build and a long migration. Failures are usually noticed within seconds. */
+const DEFAULT_TIMEOUT_MS = 30 * 60_000
+const MAX_TIMEOUT_MS = 24 * 3_600_000
+
+const reply = (value: unknown): ReleaseReply => ({ json: JSON.stringify(value) })
+const deployerOf = ({ caller }: CallContext): string => (caller.kind === 'user' ? caller.userId : '')
+
+export function releaseHandlers(parts: ReleaseHandlerParts) {
+  const { store } = parts
+  const show = (selector: Omit<ReleaseSelector, 'user'>, call: CallContext): ReleaseReply =>
+    store.view((view) => reply(toReleaseJson(view, findRelease(view, selector, call), rightsOf(view, selector, call).deploys)))
+  return {
+    async planRelease(request: ReleaseRequest, call: CallContext): Promise<ReleaseReply> {
+      return reply(plan(parts, request, call).shown)
+    },
+
+    async createRelease(request: ReleaseRequest, call: CallContext): Promise<ReleaseReply> {
+      return show({ stack: request.stack, number: await create(parts, request, call) }, call)
+    },
+
+    async listReleases(selector: ReleaseSelector, call: CallContext): Promise<ReleaseReply> {
+      return store.view((view) => {
+        const { sees, deploys } = rightsOf(view, selector, call)
+        return reply(sees ? listReleases(view, selector.stack).map((release) => toReleaseJson(view, release, deploys)) : [])
+      })
+    },
+
+    async getRelease(selector: ReleaseSelector, call: CallContext): Promise<ReleaseReply> {
+      return show(selector, call)
+    },
+
+    async getReleaseContent(selector: ReleaseSelector, call: CallContext): Promise<ReleaseReply> {
+      return store.view((view) => reply(toContentJson(contentOf(view, findOwnRelease(view, selector, call)))))
+    },
+
+    async cancelRelease(selector: ReleaseSelector, call: CallContext): Promise<ReleaseReply> {
+      await store.update((view) => cancel(toRun(parts, view, findOwnRelease(view, selector, call)), selector.user))
+      return show(selector, call)
+    },
+  }
+}
+
+function rightsOf(view: ReadView, { stack }: Pick<ReleaseSelector, 'stack'>, call: CallContext) {
+  if (deployerOf(call) === '') return { user: undefined, sees: true, deploys: true }
+  const user = view.get('user', deployerOf(call))
+  if (user === undefined) throw permissionDenied('user-removed', 'the user was removed')
+  return { user, sees: maySee(user, stack), deploys: mayDeploy(user, stack) }
+}
+
+/** A release that the user may not see does not exist. */
+function findRelease(view: ReadView, selector: Omit<ReleaseSelector, 'user'>, call: CallContext): Release {
+  const { stack, number } = selector
+  const release = rightsOf(view, selector, call).sees ? view.get('release', releaseId(stack, number)) : undefined
+  if (release === undefined) throw notFound('release-not-found', `stack ${stack} has no release ${number}`)
+  return release
+}
+
+function findOwnRelease(view: ReadView, selector: ReleaseSelector, call: CallContext): Release {
+  const [release, { user, deploys }] = [findRelease(view, selector, call), rightsOf(view, selector, call)]
+  if (user === undefined || deploys) return release
+  throw refusal(user, '', `change the stack ${selector.stack}, or read its files`, ['Stacks', selector.stack])
+}
+
+function toRun({ store, clock, random, usage }: ReleaseHandlerParts, view: WriteView, release: Release): Run {
+  return new Run({ view, random, usage, nowMs: store.clock.wallMs(), dateMs: clock.wallMs() }, release)
+}
+
+function cancel(run: Run, user: string): void {
+  const { stack, number, state, origin } = run.release
+  if (state === ReleaseState.REVERTING) return
+  const refuse = (why: string): Error => conflict('release-ended', `release ${number} of ${stack} cannot be cancelled: ${why}`)
+  if (state !== ReleaseState.RUNNING) throw refuse(`it has ended; "essaim stack rollback ${stack}" goes back`)
+  if (origin === ReleaseOrigin.SERVICES)
+    throw refuse(`its services were changed one by one; "essaim stack rollback ${stack}" goes back`)
+  goBack(run, { name: '', error: `it was cancelled${user && ` by ${user}`}`, taskId: '', cancelled: true })
+  run.save()
+}
+
+function plan({ store, random }: ReleaseHandlerParts, request: ReleaseRequest, call: CallContext): Plan {
+  if (request.timeoutMs < 0 || request.timeoutMs > MAX_TIMEOUT_MS)
+    throw invalidArgument('bad-release', 'TimeoutMs must be at most 24 hours', { facts: { field: 'TimeoutMs' } })
+  const images = call.caller.kind === 'user' ? call.caller.images : []
+  const context = { random, nowMs: store.clock.wallMs(), deployerId: deployerOf(call), images }
+  return store.draft((view) => planRelease({ ...context, view }, request))
+}
+
+/** Returns the number of the new release, or of the newest one if nothing at all differs from it. */
+async function create(parts: ReleaseHandlerParts, request: ReleaseRequest, call: CallContext): Promise<number> {
+  const { store, random } = parts
+  const { stack, user } = request
+  const writerOf = (view: WriteView) => ({ view, random, nowMs: 0, stack, number: 0, user, deployerId: deployerOf(call) })
+  store.draft((view) => {
+    actorOf(writerOf(view))
+    requireNoRelease(view, stack)
+  })
+  const planned = plan(parts, request, call)
+  requireConsent(planned, request)
+  if (store.view((view) => isRepetition(view, stack, planned))) return planned.number - 1
+  for (const prepare of planned.preparations) await store.update((view) => prepare(actorOf(writerOf(view))))
+  return await store.update((view) => start(parts, view, planned, { ...request, deployerId: deployerOf(call) }))
+}
+
+/** A release that is only being watched does not hold up the next one. */
+function requireNoRelease(view: ReadView, stack: string): void {
+  const [newest] = listReleases(view, stack)
+  if (newest === undefined || !isInProgress(newest) || newest.origin === ReleaseOrigin.SERVICES) return
+  const what = `release ${newest.number} of ${stack}${newest.user && ` by ${newest.user}`}`
+  const advice = newest.state === ReleaseState.RUNNING ? `is in progress; wait for it, or run "essaim stack cancel ${stack}"` : 'is going back; wait for it'
+  throw conflict('release-in-progress', `${what} ${advice}`)
+}
+
+function requireConsent({ shown }: Plan, { planDigest, confirmed }: ReleaseRequest): void {
+  if (planDigest !== '' && planDigest !== shown.Digest)
+    throw conflict('plan-changed', 'the stack has changed since the plan was made; look at the new plan, and deploy again')
+  const open = shown.Questions.find(({ ID }) => !confirmed.includes(ID))
+  if (open !== undefined)
+    throw failedPrecondition('not-confirmed', `${open.Text}. Nothing was deployed, because ${open.ID} was not confirmed`)
+}
+
+function isRepetition(view: ReadView, stack: string, { steps, shown, commit, content }: Plan): boolean {
+  const [newest] = listReleases(view, stack)
+  if (newest?.state !== ReleaseState.COMPLETE || newest.commit !== commit) return false
+  const hasWork = steps.some(({ kind }) => kind !== StepKind.DISTRIBUTE) || shown.Changes.length + content.obsolete.length > 0
+  return !hasWork && isDeepStrictEqual(contentOf(view, newest).sources, content.sources)
+}
+
+function start(parts: ReleaseHandlerParts, view: WriteView, planned: Plan, request: ReleaseRequest & { deployerId: string }): number {
+  const { stack, user, deployerId, timeoutMs } = request
+  const { rollbackTo, commit, steps, content, builds } = planned
+  requireNoRelease(view, stack)
+  const [newest] = listReleases(view, stack)
+  if (newest !== undefined && isInProgress(newest)) {
+    const run = toRun(parts, view, newest)
+    watch(run, true)
+    run.save()
+  }
+  const number = (newest?.number ?? 0) + 1
+  const origin = rollbackTo > 0 ? ReleaseOrigin.ROLLBACK : ReleaseOrigin.DEPLOY
+  const release = {
+    ...Release.create({ id: releaseId(stack, number), stack, number, origin, rollbackTo, user, deployerId, commit }),
+    createdAtMs: parts.clock.wallMs(),
+    deadlineMs: parts.store.clock.wallMs() + (timeoutMs || DEFAULT_TIMEOUT_MS + sumPausesMs(planned)),
+    steps,
+  }
+  if (builds.length > 0) startImages(view, release, builds)
+  addRelease(view, release, content)
+  return number
+}
+
+/** Returns the time for which the file itself asks the updates to pause. */
+function sumPausesMs({ content }: Plan): number {
+  return content.services.reduce((sum, { spec, before }) => {
+    const { delayNs = 0, monitorNs = 0, parallelism = 0 } = (before && spec?.update) ?? {}
+    const batches = parallelism === 0 ? 1 : Math.ceil((replicasOf(spec) ?? 1) / parallelism)
+    return Math.min(MAX_TIMEOUT_MS, sum + Math.ceil(nsToMs(delayNs * batches + monitorNs)))
+  }, 0)
+}

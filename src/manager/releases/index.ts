@@ -1,0 +1,12 @@
+/**
+ * The releases of stacks. docs/design/releases.md explains the design.
+ *
+ * - `plan.ts` makes all changes of a release on a draft of the store. `stack diff` and the release use the same plan.
+ * - `loop.ts` carries the plan's steps out, and goes back after a failure. It writes only services and their objects. Each
+ *   change is in one transaction with the record of its step, so the next leader continues where this one has stopped.
+ * - `recording.ts` turns changes of single services into releases, so that every stack has a history.
+ *
+ * Callers must run the handlers on the leader, with the whole store.
+ */
+export { releaseHandlers } from './handlers.ts'
+export { ReleaseLoop } from './loop.ts'

@@ -1,0 +1,116 @@
+/** Judges the services that a release has changed, by their tasks and by their answers. */
+import { FailureAction, ReleaseOrigin, TaskState, UpdateState } from '../../../proto/gen/objects.ts'
+import type { ReleaseStep, Service } from '../../../proto/gen/objects.ts'
+import { hasRoutes } from '../http-services.ts'
+import { createdAtMs, nsToMs, stateOf } from '../orchestrator/task-life.ts'
+import { DEFAULT_MONITOR_MS } from '../orchestrator/update.ts'
+import { isPaused } from '../orchestrator/update-status.ts'
+import { countAnswers, isWorse, MIN_REQUESTS } from './answers.ts'
+import { changedAtMs, describeCrash, findFailure, hasCrashed, isSettled, observe } from './observe.ts'
+import type { Failure, TaskCensus } from './observe.ts'
+import { isChange, isSameVersion, isWrite } from './records.ts'
+import type { Run } from './run.ts'
+
+/** The proxies report their counts every second, and a small site needs some seconds for enough requests. */
+const WATCH_REQUESTS_MS = 10_000
+/** Many applications end while their new database initialises, and rely on a restart. This gives them 15 s. */
+export const CRASHES_AT_FIRST_START = 4
+
+export interface Verdict extends Failure {
+  /** The service, if one is to blame. */
+  readonly name: string
+  /** Somebody has stopped the release, for example by removing a service. */
+  readonly cancelled?: boolean
+}
+
+/** Returns a verdict if somebody else has changed or removed a service that the release is about. */
+export function findInterference(run: Run): Verdict | undefined {
+  for (const { name, spec, before, preStartOf } of run.content.services) {
+    const step = run.release.steps.find((each) => each.name === name && isChange(each))
+    const [expected, service] = [step?.startedAtMs === 0 ? before : spec, run.serviceOf(name)]
+    if (expected !== undefined && service === undefined)
+      return { name: '', error: `${name} was removed during the release`, taskId: '', cancelled: true }
+    // The job of an earlier release stays while its node is down.
+    if (step === undefined || preStartOf !== '' || isSameVersion(expected, service?.spec)) continue
+    const failure = service && findRollbackCause(run, step, service)
+    if (failure !== undefined) return { ...failure, name }
+    const user = service?.changedBy === undefined ? '' : ` by ${service.changedBy}`
+    return { name: '', error: `${name} was changed${user} during the release`, taskId: '', cancelled: true }
+  }
+  return undefined
+}
+
+/** With `failure_action: rollback`, the orchestrator may have restored the service before the release saw the crash. */
+export function findRollbackCause(run: Run, step: ReleaseStep, service: Service): Failure | undefined {
+  const { updateStatus } = service
+  if (step.startedAtMs === 0 || updateStatus === undefined || updateStatus.state < UpdateState.ROLLBACK_STARTED) return undefined
+  const task = run.view.get('task', /task (\w+)$/.exec(updateStatus.message)?.[1] ?? '') ?? findCrashSince(run, service, step)
+  if (task === undefined) return undefined
+  return hasCrashed(task) ? describeCrash(service, task) : { error: `${step.name} cannot start: ${task.status?.error ?? ''}`, taskId: task.id }
+}
+
+function findCrashSince(run: Run, { id }: Service, { startedAtMs }: ReleaseStep) {
+  return [...run.view.tasks({ serviceId: id })].find((task) => hasCrashed(task) && createdAtMs(task) >= startedAtMs)
+}
+
+/** Returns what the user wants to happen when a task of the service fails; undefined if the file does not say. */
+export function failureActionOf(run: Run, name: string): FailureAction | undefined {
+  const { spec, hasFailureAction } = run.entryOf(name)
+  return hasFailureAction ? spec?.update?.failureAction : undefined
+}
+
+/** Returns why the new tasks of a step have failed, or undefined. */
+export function judgeStep(run: Run, step: ReleaseStep, observation: TaskCensus): Failure | undefined {
+  const { service, slots } = observation
+  const isCreated = run.entryOf(step.name).before === undefined
+  const hasCompany = run.release.origin === ReleaseOrigin.SERVICES || run.release.steps.filter(isWrite).length > 1
+  const failure = findFailure(run.view, observation, {
+    sinceMs: step.startedAtMs,
+    nowMs: run.nowMs,
+    crashes: isCreated && hasCompany ? CRASHES_AT_FIRST_START : 1,
+    ratio: service.spec?.update?.maxFailureRatio ?? 0,
+  })
+  if (failure !== undefined) return failure
+  if (isPaused(service)) {
+    const task = slots.flat().find((each) => each.status?.error)
+    const error = `${step.name} cannot start: ${task?.status?.error ?? service.updateStatus?.message ?? ''}`
+    return task && hasCrashed(task) ? describeCrash(service, task) : { error, taskId: task?.id ?? '' }
+  }
+  return judgeAnswers(run, step, observation)
+}
+
+function answersOf(run: Run, { startedAtMs }: ReleaseStep, { service, slots }: TaskCensus) {
+  const fresh = new Set(slots.flat().flatMap((task) => (createdAtMs(task) >= startedAtMs ? task.id : [])))
+  return { taskIds: fresh, ...countAnswers(run.context.usage.reports().values(), service.id, (id) => fresh.has(id)) }
+}
+
+/** A new service has no earlier version that would answer better. */
+const isJudgedByAnswers = (run: Run, { name }: ReleaseStep, service: Service): boolean =>
+  run.entryOf(name).before !== undefined && hasRoutes(service, run.view)
+
+function judgeAnswers(run: Run, step: ReleaseStep, observation: TaskCensus): Failure | undefined {
+  if (!isJudgedByAnswers(run, step, observation.service)) return undefined
+  const { old, fresh, taskIds } = answersOf(run, step, observation)
+  if (!isWorse(old, fresh)) return undefined
+  const before = old.requests === 0 ? '' : `; the old tasks did so for ${old.errors} of ${old.requests}`
+  const error = `the new tasks of ${step.name} answered ${fresh.errors} of ${fresh.requests} requests with a server error${before}`
+  const running = observation.slots.flat().find((task) => taskIds.has(task.id) && stateOf(task) === TaskState.RUNNING)
+  return { error, taskId: running?.id ?? '' }
+}
+
+/** Returns true when all new tasks of the step have run for long enough. */
+export function isProven(run: Run, step: ReleaseStep, observation: TaskCensus): boolean {
+  const { service, slots } = observation
+  const monitorNs = service.spec?.update?.monitorNs
+  const byDefault = isJudgedByAnswers(run, step, service) ? WATCH_REQUESTS_MS : DEFAULT_MONITOR_MS
+  const watchMs = monitorNs === undefined ? byDefault : nsToMs(monitorNs)
+  const running = slots.flat().filter((task) => stateOf(task) === TaskState.RUNNING)
+  return isSettled(observation) && running.every((task) => run.nowMs - changedAtMs(task) >= watchMs)
+}
+
+/** Says so if the requests were too few to judge the service by. */
+export function noteFewRequests(run: Run, step: ReleaseStep, service: Service): void {
+  if (!isJudgedByAnswers(run, step, service)) return
+  if (answersOf(run, step, observe(run.view, service)).fresh.requests < MIN_REQUESTS)
+    run.note(`${step.name} got too few requests to judge its answers, so only its health was checked`)
+}

@@ -1,0 +1,192 @@
+/** The leader's loop that carries out, records and forgets releases. All of its state is in the store. */
+import type { LogsReply, LogsRequest } from '../../../proto/gen/control.ts'
+import { ReleaseOrigin, ReleaseState, type Release } from '../../../proto/gen/objects.ts'
+import type { Clock } from '../../base/clock.ts'
+import { hasCode } from '../../base/errors.ts'
+import { RELEASES_LEVEL } from '../../base/feature-level.ts'
+import { untilAborted } from '../../base/lifecycle.ts'
+import type { Logger } from '../../base/logger.ts'
+import type { Random } from '../../base/random.ts'
+import { shorten } from '../history/changes.ts'
+import { RoundLoop, type Cleanup } from '../round-loop.ts'
+import type { MessageSink } from '../rpc/contract.ts'
+import type { Change, ReadView, Store, WriteView } from '../store/index.ts'
+import type { ClusterUsage } from '../usage.ts'
+import { advance } from './advance.ts'
+import { goBack, revert } from './ending.ts'
+import { record } from './recording.ts'
+import { isInProgress, listReleases, removeRelease, stackOfSpec } from './records.ts'
+import { Run, type RunContext } from './run.ts'
+
+export interface ReleaseLoopComponents {
+  readonly store: Store
+  /** The machine's clock. */
+  readonly clock: Clock
+  readonly random: Random
+  readonly logger: Logger
+  readonly usage: Pick<ClusterUsage, 'reports'>
+  readonly logs: { logs(request: LogsRequest, replies: MessageSink<LogsReply>, call: { signal: AbortSignal }): Promise<void> }
+}
+
+/** For time limits and the proxies' counts, of which no commit tells. */
+const PERIOD_MS = 500
+/** Changes of tasks come in bursts, and each look reads all tasks of the changed services. */
+const TASK_DELAY_MS = 20
+/** A stack without services keeps its history for this long, so that a user can read why it has none. */
+const FORGET_AFTER_MS = 24 * 3_600_000
+const LOG_LINES = 20
+const LOG_LINE_LENGTH = 300
+/** A node that does not answer delays the end of a failed release by this time. */
+const LOG_TIMEOUT_MS = 3_000
+
+export class ReleaseLoop extends RoundLoop {
+  readonly #components: ReleaseLoopComponents
+  /** Stacks to look at in the next round. */
+  readonly #due = new Set<string>()
+  /** Stacks whose release the leader carries out. */
+  readonly #active = new Set<string>()
+  /** When to look at a stack again if nothing changes, by the store's clock. */
+  readonly #nextMs = new Map<string, number>()
+  /** The ids of each stack's services. */
+  readonly #services = new Map<string, Set<string>>()
+  /** Releases whose failed task's log is being read. */
+  readonly #reading = new Set<string>()
+
+  constructor(components: ReleaseLoopComponents) {
+    super(components, { name: 'releases' })
+    this.#components = components
+  }
+
+  protected follow(): readonly Cleanup[] {
+    const { store } = this.#components
+    store.view((view) => {
+      for (const object of view.list('service')) this.#onService({ kind: 'service', type: 'create', object })
+      for (const { stack } of view.list('release')) this.#due.add(stack)
+    })
+    const unsubscribe = store.onCommit(({ changes }) => {
+      for (const change of changes) this.#onChange(change)
+    })
+    return [unsubscribe, ...[this.#due, this.#active, this.#nextMs, this.#services].map((state) => () => state.clear())]
+  }
+
+  #onChange(change: Change): void {
+    if (change.kind === 'service') this.#onService(change as Change<'service'>)
+    else if (change.kind === 'release' || change.kind === 'releaseImages') this.#mark((change as Change<'release'>).object.stack)
+    else if (change.kind === 'cluster') this.wake()
+    else if (change.kind === 'task' && this.#active.size > 0) {
+      const stack = stackOfSpec({ annotations: (change as Change<'task'>).object.serviceAnnotations })
+      if (!this.#active.has(stack)) return
+      this.#due.add(stack)
+      this.wakeWithin(TASK_DELAY_MS)
+    }
+  }
+
+  #onService({ type, object, previous }: Change<'service'>): void {
+    const [stack, before] = [stackOfSpec(object.spec), stackOfSpec((previous ?? object).spec)]
+    if (type === 'update' && previous?.specVersion === object.specVersion && !this.#active.has(stack)) return
+    this.#services.get(before)?.delete(object.id)
+    if (this.#services.get(before)?.size === 0) this.#services.delete(before)
+    if (type !== 'remove' && stack !== '') this.#services.set(stack, (this.#services.get(stack) ?? new Set<string>()).add(object.id))
+    for (const each of [stack, before]) this.#mark(each)
+  }
+
+  #mark(stack: string): void {
+    if (stack === '') return
+    this.#due.add(stack)
+    this.wake()
+  }
+
+  protected async round(signal: AbortSignal): Promise<void> {
+    const { store } = this.#components
+    if (store.view((view) => view.cluster()?.featureLevel ?? 0) < RELEASES_LEVEL) return
+    for (const [stack, atMs] of this.#nextMs) if (atMs <= store.clock.wallMs()) this.#due.add(stack)
+    const stacks = [...this.#due].sort()
+    this.#due.clear()
+    const results = await Promise.allSettled(stacks.map((stack) => this.#work(stack, signal)))
+    for (const atMs of this.#nextMs.values()) this.wakeWithin(Math.max(0, atMs - store.clock.wallMs()))
+    for (const result of results) if (result.status === 'rejected') throw result.reason
+  }
+
+  async #work(stack: string, signal: AbortSignal): Promise<void> {
+    const { store } = this.#components
+    try {
+      await store.update((view) => this.#step(view, stack), signal)
+    } catch (error) {
+      if (!hasCode(error, 'transaction-too-large')) {
+        this.#due.add(stack)
+        throw error
+      }
+      await store.update((view) => this.#giveUp(view, stack, error.message), signal)
+    }
+    store.view((view) => this.#schedule(view, stack, signal))
+  }
+
+  #contextOf(view: WriteView): RunContext {
+    const { store, clock, random, usage } = this.#components
+    return { view, random, usage, nowMs: store.clock.wallMs(), dateMs: clock.wallMs() }
+  }
+
+  #step(view: WriteView, stack: string): void {
+    const [context, releases] = [this.#contextOf(view), listReleases(view, stack)]
+    const [newest] = releases
+    if (newest !== undefined && isCarriedOut(newest)) {
+      const run = new Run(context, newest)
+      if (newest.state === ReleaseState.RUNNING) advance(run)
+      else revert(run)
+      run.save()
+      return
+    }
+    const services = [...(this.#services.get(stack) ?? [])].flatMap((id) => view.get('service', id) ?? [])
+    record(context, stack, services.filter(({ spec }) => stackOfSpec(spec) === stack))
+    if (services.length === 0 && newest && forgetAtMs(listReleases(view, stack)[0] ?? newest) <= context.nowMs)
+      for (const release of releases) removeRelease(view, release)
+  }
+
+  /** A step that does not fit into a transaction would never succeed. */
+  #giveUp(view: WriteView, stack: string, error: string): void {
+    const [newest] = listReleases(view, stack)
+    if (newest?.state !== ReleaseState.RUNNING || !isCarriedOut(newest)) return
+    const run = new Run(this.#contextOf(view), newest)
+    goBack(run, { name: '', error, taskId: '' })
+    run.save()
+  }
+
+  #schedule(view: ReadView, stack: string, signal: AbortSignal): void {
+    const [newest] = listReleases(view, stack)
+    this.#active.delete(stack)
+    this.#nextMs.delete(stack)
+    if (newest === undefined || signal.aborted) return
+    if (isCarriedOut(newest)) this.#active.add(stack)
+    if (isInProgress(newest)) this.#nextMs.set(stack, this.#components.store.clock.wallMs() + PERIOD_MS)
+    else if (!this.#services.has(stack)) this.#nextMs.set(stack, forgetAtMs(newest))
+    if (newest.failedTaskId === '' || newest.lastLines !== undefined || this.#reading.has(newest.id)) return
+    this.#reading.add(newest.id)
+    // If this fails, the leadership is lost, and the next leader reads the log.
+    void this.#keepLastLines(newest, signal)
+      .catch(() => undefined)
+      .finally(() => this.#reading.delete(newest.id))
+  }
+
+  async #keepLastLines({ id, failedTaskId }: Release, signal: AbortSignal): Promise<void> {
+    const { store, clock, logs } = this.#components
+    let text = ''
+    const write = async ({ lines }: LogsReply): Promise<void> => {
+      for (const { data } of lines) text = `${text}${data.toString().trimEnd().slice(0, LOG_LINE_LENGTH * 2)}\n`.slice(-LOG_LINES * LOG_LINE_LENGTH * 2)
+    }
+    const limit = new AbortController()
+    const timer = clock.after(LOG_TIMEOUT_MS, () => limit.abort())
+    const options = { follow: false, stdout: true, stderr: true, tail: LOG_LINES, sinceMs: 0, untilMs: 0 }
+    const reading = logs.logs({ serviceIds: [], taskIds: [failedTaskId], options }, { write }, { signal: AbortSignal.any([signal, limit.signal]) })
+    await untilAborted(reading, limit.signal).catch(() => undefined)
+    timer.clear()
+    const lastLines = text.trimEnd().split('\n').slice(-LOG_LINES).map((line) => shorten(line, LOG_LINE_LENGTH)).join('\n')
+    await store.update((view) => {
+      const release = view.get('release', id)
+      if (release !== undefined) view.update('release', { ...release, lastLines })
+    }, signal)
+  }
+}
+
+const isCarriedOut = (release: Release): boolean => isInProgress(release) && release.origin !== ReleaseOrigin.SERVICES
+
+const forgetAtMs = ({ meta }: Release): number => (meta?.updatedAtMs ?? 0) + FORGET_AFTER_MS

@@ -1,0 +1,165 @@
+/** Tells from the tasks of a service how far its update or its run has come, and whether it has failed. Pure. */
+import { NodeState, RestartCondition, TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
+import { nameOf } from '../../access/index.ts'
+import { shorten } from '../history/changes.ts'
+import { isTaskDirty } from '../orchestrator/dirty.ts'
+import { eligibility } from '../orchestrator/eligibility.ts'
+import { historyLimit } from '../orchestrator/reaper.ts'
+import { shouldRestart } from '../orchestrator/restart.ts'
+import { createdAtMs, endedByItself, isDead, isLost, isStuck } from '../orchestrator/task-life.ts'
+import { isWanted, mayRun, newestFirst, stateOf } from '../orchestrator/task-life.ts'
+import { effectiveMode } from '../service-state.ts'
+import type { ReadView } from '../store/index.ts'
+
+/** A task without a node may wait for an old task that holds the resources, for as long as a stop can take. */
+const UNPLACED_LIMIT_MS = 70_000
+/** For a task without a health check whose port stays closed. Large Java applications need two minutes. */
+const CLOSED_PORT_LIMIT_MS = 180_000
+const MAX_ERROR_LENGTH = 400
+
+export interface TaskCensus {
+  readonly service: Service
+  /** Number of slots, or of nodes for a global service. */
+  readonly wanted: number
+  /** Slots whose task has the current spec and runs, or has done its work. For a job, only the latter. */
+  readonly ready: number
+  /** The same with tasks that are not healthy yet. */
+  readonly started: number
+  readonly completed: number
+  /** Tasks of another spec that still get requests. */
+  readonly outdated: number
+  /** The tasks of the current spec or run, by slot, newest first. */
+  readonly slots: readonly (readonly Task[])[]
+}
+
+export interface Failure {
+  readonly error: string
+  readonly taskId: string
+}
+
+export function observe(view: ReadView, service: Service): TaskCensus {
+  const tasks = [...view.tasks({ serviceId: service.id })].filter(({ desiredState }) => desiredState !== TaskState.REMOVE)
+  const isCurrent = createCurrentCheck(view, service)
+  const isThere = (task: Task): boolean => task.nodeId === '' || !isLost(view.get('node', task.nodeId))
+  const slots = [...Map.groupBy(tasks.filter(isCurrent), ({ slot, nodeId }) => slot || nodeId).values()]
+  for (const slot of slots) slot.sort(newestFirst)
+  const isJob = service.jobStatus !== undefined
+  const count = (states: readonly number[]): number =>
+    slots.filter((slot) =>
+      slot.some((task) => hasDoneItsWork(task) || (states.includes(stateOf(task)) && isWanted(task) && isThere(task))),
+    ).length
+  const isOld = (task: Task): boolean => !isDead(task) && task.desiredState <= TaskState.COMPLETE && !isCurrent(task)
+  return {
+    service,
+    wanted: countWanted(view, service),
+    ready: count(isJob ? [] : [TaskState.RUNNING]),
+    started: count([TaskState.STARTING, TaskState.RUNNING]),
+    completed: count([]),
+    outdated: isJob ? 0 : tasks.filter((task) => isOld(task) && isThere(task)).length,
+    slots,
+  }
+}
+
+/** Comparing specs is slow, and the tasks of one version on one node have the same answer. */
+function createCurrentCheck(view: ReadView, service: Service): (task: Task) => boolean {
+  const { jobStatus } = service
+  if (jobStatus !== undefined) return (task) => (task.jobIteration ?? 0) === jobStatus.iteration
+  const known = new Map<string, boolean>()
+  return (task) => {
+    const key = [task.specVersion, task.nodeId, task.endpoint?.routed, stateOf(task) === TaskState.NEW].join()
+    const isCurrent = known.get(key) ?? !isTaskDirty(service, task, view.get('node', task.nodeId))
+    known.set(key, isCurrent)
+    return isCurrent
+  }
+}
+
+function countWanted(view: ReadView, service: Service): number {
+  const mode = effectiveMode(service)
+  if (mode?.$case === 'replicated') return mode.value.replicas
+  if (mode?.$case === 'replicatedJob') return mode.value.totalCompletions
+  return [...view.list('node')].filter((node) => eligibility(service, node) === 'takes').length
+}
+
+/** Returns true for a task that is meant to run once, and has succeeded. */
+function hasDoneItsWork(task: Task): boolean {
+  const runsForEver = (task.spec?.restart?.condition ?? RestartCondition.ANY) === RestartCondition.ANY
+  return stateOf(task) === TaskState.COMPLETE && (task.jobIteration !== undefined || !runsForEver)
+}
+
+export const isSettled = ({ ready, wanted, outdated }: TaskCensus): boolean => ready >= wanted && outdated === 0
+
+/** Returns when the task entered its state, by the store's clock. */
+export const changedAtMs = (task: Task): number => task.status?.appliedAtMs || createdAtMs(task)
+
+export const hasCrashed = (task: Task): boolean => endedByItself(task) && !hasDoneItsWork(task)
+
+export interface Patience {
+  /** Earlier crashes do not count. */
+  readonly sinceMs: number
+  readonly nowMs: number
+  /** A slot has failed after this many crashes. */
+  readonly crashes: number
+  /** The share of the slots that may fail. */
+  readonly ratio: number
+}
+
+/** Returns why the service will not get its tasks running, or undefined while it may. */
+export function findFailure(view: ReadView, observation: TaskCensus, patience: Patience): Failure | undefined {
+  const { service, slots, wanted } = observation
+  const failures = slots.flatMap((slot) => findSlotFailure(view, service, slot, patience) ?? [])
+  return failures.length > patience.ratio * Math.max(1, wanted) ? failures[0] : undefined
+}
+
+function findSlotFailure(view: ReadView, service: Service, slot: readonly Task[], patience: Patience): Failure | undefined {
+  const [newest] = slot
+  if (newest === undefined || slot.some(hasDoneItsWork)) return undefined
+  const isJob = service.jobStatus !== undefined
+  const crashes = slot.filter((task) => hasCrashed(task) && changedAtMs(task) >= patience.sinceMs)
+  // The reaper keeps only so many tasks, and one of them is the next attempt.
+  const kept = historyLimit(view.cluster(), service)
+  const limit = kept < 0 ? patience.crashes : Math.max(1, Math.min(patience.crashes, kept - 1))
+  const cause = crashes.length >= limit ? crashes[0] : crashes.find((task) => stateOf(task) === TaskState.REJECTED)
+  if (cause !== undefined) return describeCrash(service, cause)
+  if (isDead(newest) && !shouldRestart(newest, slot, isJob)) return describeCrash(service, newest)
+  const waitedMs = patience.nowMs - Math.max(patience.sinceMs, changedAtMs(newest))
+  const error = newest.status?.error ?? ''
+  const isHopeless = isStuck(newest)
+    ? waitedMs > UNPLACED_LIMIT_MS && error.startsWith('no suitable node') && !isNodeMissing(view)
+    : waitedMs > CLOSED_PORT_LIMIT_MS && error !== '' && stateOf(newest) === TaskState.STARTING
+  if (!isHopeless || !isWanted(newest)) return undefined
+  return { error: `${nameOf(service)} cannot start: ${shorten(error, MAX_ERROR_LENGTH)}`, taskId: newest.id }
+}
+
+/** A lost node is no failure of a release: its tasks may find room when it returns. */
+const isNodeMissing = (view: ReadView): boolean =>
+  [...view.list('node')].some(({ status }) => status?.state !== NodeState.READY)
+
+export function describeCrash(service: Service, task: Task): Failure {
+  const [name, state] = [nameOf(service), stateOf(task)]
+  const reason = shorten(task.status?.error ?? '', MAX_ERROR_LENGTH)
+  if (state === TaskState.REJECTED) return { error: `${name} cannot start: ${reason}`, taskId: task.id }
+  const subject = service.jobStatus === undefined ? `a task of ${name}` : `the job ${name}`
+  if (state === TaskState.FAILED) return { error: `${subject} has failed: ${reason}`, taskId: task.id }
+  const what = state === TaskState.COMPLETE ? 'has ended with the exit code 0, but should keep running' : 'was interrupted'
+  return { error: `${subject} ${what}`, taskId: task.id }
+}
+
+/** Returns a task of the service that may still have processes, also on a node that is down. */
+export function findLiveTask(view: ReadView, serviceId: string, alsoLost: boolean): Task | undefined {
+  return [...view.tasks({ serviceId })].find((task) => mayRun(task) && (alsoLost || !isLost(view.get('node', task.nodeId))))
+}
+
+/** Returns what the service is waiting for, for people. */
+export function formatProgress(view: ReadView, { service, ready, wanted, slots }: TaskCensus): string {
+  const counted = `${Math.min(ready, wanted)} of ${wanted} tasks ${service.jobStatus ? 'have completed' : 'run'}`
+  const tasks = slots.flatMap(([newest]) => newest ?? [])
+  const lost = tasks.find((task) => mayRun(task) && isLost(view.get('node', task.nodeId)))
+  if (lost !== undefined) return `${counted}; ${formatLostNode(view, lost)}`
+  const reason = tasks.find((task) => task.status?.error)?.status?.error
+  return reason === undefined ? counted : `${counted}; ${shorten(reason, MAX_ERROR_LENGTH)}`
+}
+
+export function formatLostNode(view: ReadView, { nodeId }: Task): string {
+  const hostname = shorten(view.get('node', nodeId)?.description?.hostname ?? nodeId)
+  return `a task may still run on the node ${hostname}, which is down; start the node, or remove it`
+}

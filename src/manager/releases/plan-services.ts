@@ -1,0 +1,240 @@
+/** Plans the changes of a stack's services, by making them on the draft in the order of the release. */
+import { isDeepStrictEqual } from 'node:util'
+import { DependencyCondition, MountType, PublishMode, ReleaseService, StepKind } from '../../../proto/gen/objects.ts'
+import type { BuildSpec, ReleaseDependency, ReleaseStep, Service, ServiceSpec } from '../../../proto/gen/objects.ts'
+import type { WantedStack } from '../../../proto/gen/releases.ts'
+import { imagesIn, nameOf } from '../../access/index.ts'
+import type { ReleaseChange } from '../../api-types/releases.ts'
+import { isPlaceholder } from '../../base/built-images.ts'
+import { invalidArgument, naming } from '../../base/errors.ts'
+import { provenImages, withKnownImages } from '../builds/index.ts'
+import { hasRoutes } from '../http-services.ts'
+import { isSameEndpoint, isSameService, isSameTask } from '../orchestrator/same-spec.ts'
+import { isPaused } from '../orchestrator/update-status.ts'
+import { containerOf } from '../service-state.ts'
+import type { ReadView } from '../store/index.ts'
+import type { Draft } from './draft.ts'
+import { observe } from './observe.ts'
+import { after, isAwaited, listDeclaredNeeds, sortByNeeds } from './order.ts'
+import { withFiles, type ChosenFiles } from './plan-files.ts'
+import { findService, listServices, newStep, releaseId } from './records.ts'
+import { listFieldChanges, replicasOf, runsOnce, sharesData, sharesPort } from './specs.ts'
+import { becomesJob, deployService, dropService } from './writes.ts'
+
+type Wanted = ReleaseService & { readonly spec: ServiceSpec }
+
+/** A service as the release would write it. */
+interface Outcome {
+  readonly entry: Wanted
+  readonly current: Service | undefined
+  /** The spec must be written, if only for a new login to the registry. */
+  readonly differs: boolean
+  readonly replacesTasks: boolean
+  readonly startsTasks: boolean
+  readonly change: ReleaseChange | undefined
+}
+
+export interface ServicePlan {
+  readonly services: readonly ReleaseService[]
+  readonly steps: readonly ReleaseStep[]
+}
+
+export function planServices(draft: Draft, wanted: WantedStack, files: ChosenFiles): ServicePlan {
+  const { view, stack } = draft.writer
+  const all = wanted.services.flatMap(({ spec, ...rest }): Wanted[] => (spec ? [{ ...rest, spec }] : []))
+  const existing = listServices(view, stack)
+  const others = existing.filter((service) => all.every(({ name }) => name !== nameOf(service)))
+  const removed = wanted.prune ? others : []
+  // A renamed service must give up its ports and its files before its successor starts.
+  const first = removed.filter((old) => all.some(({ spec }) => sharesPort(old.spec, spec) || sharesData(old.spec, spec)))
+  const last = removed.filter((service) => !first.includes(service))
+  const needs = listNeeds(all, existing)
+  for (const service of first) remove(draft, service)
+  const outcomes = tryAll(draft, sortServices(all, needs), wanted.builds, files)
+  const written = chooseWritten(draft, outcomes)
+  draft.changes.push(...written.flatMap(({ change }) => change ?? []))
+  for (const service of last) remove(draft, service)
+  if (!wanted.prune) for (const service of others) draft.reportLeftover('service', nameOf(service))
+  const toRemoval = (service: Service): ReleaseStep => newStep(StepKind.REMOVE, nameOf(service))
+  const watched = written.filter(({ entry, startsTasks }) => startsTasks || runsOnce(entry.spec))
+  const unbuilt = wanted.builds.filter(({ name }) => written.some(({ entry }) => imagesIn(entry.spec.task).includes(name)))
+  return {
+    services: [
+      ...outcomes.flatMap((outcome) => toEntry(outcome, written.includes(outcome))),
+      ...others.map(({ spec }) =>
+        ReleaseService.create({ name: nameOf({ spec }), hasOrder: true, ...(wanted.prune ? { before: spec } : { spec }) }),
+      ),
+    ],
+    steps: [
+      ...[...new Set(unbuilt.map(({ service }) => service))].map((name) => newStep(StepKind.BUILD, name)),
+      ...(watched.length + wanted.builds.length > 0 ? [newStep(StepKind.DISTRIBUTE)] : []),
+      ...first.map(toRemoval),
+      ...toWriteSteps(written, all, needs),
+      ...(watched.some(({ entry }) => !runsOnce(entry.spec)) ? [newStep(StepKind.WATCH)] : []),
+      ...last.map(toRemoval),
+    ],
+  }
+}
+
+function remove(draft: Draft, service: Service): void {
+  const Name = nameOf(service)
+  naming(`service ${Name}`, () => dropService(draft.writer, service))
+  draft.changes.push({ Action: 'remove', Kind: 'service', Name, Effect: 'stops its tasks; its volumes stay' })
+}
+
+type Needs = ReadonlyMap<string, readonly ReleaseDependency[]>
+
+/** A service also waits for the one whose port it takes. @throws invalid-argument `compose-file` */
+function listNeeds(all: readonly Wanted[], existing: readonly Service[]): Needs {
+  const declared = listDeclaredNeeds(all)
+  const givesUpPort = (service: Service, taker: ServiceSpec): boolean =>
+    sharesPort(service.spec, taker) && all.some(({ name, spec }) => name === nameOf(service) && !sharesPort(spec, taker))
+  return new Map(
+    all.map(({ name, spec }) => {
+      const own = declared.get(name) ?? []
+      const unknown = own.find(({ service }) => !declared.has(service))
+      if (unknown) throw invalidArgument('compose-file', `service ${name} depends on undefined service ${unknown.service}`)
+      const holders = existing.filter((service) => givesUpPort(service, spec)).map(nameOf)
+      // Two services that swap ports get the error of the port.
+      const isSwap = (holder: string): boolean =>
+        all.some((other) => other.name === holder && existing.some((each) => nameOf(each) === name && sharesPort(each.spec, other.spec)))
+      return [name, [...own, ...holders.filter((holder) => !isSwap(holder)).map(after)]]
+    }),
+  )
+}
+
+/** Migrations come first, after what they depend on. */
+function sortServices(all: readonly Wanted[], needs: Needs): readonly Wanted[] {
+  const migrations = all.filter((each) => runsOnce(each.spec) && isAwaited(each, all))
+  const names = sortByNeeds([...migrations, ...all].map(({ name }) => name), (name) => needs.get(name) ?? [])
+  return names.flatMap((name) => all.find((each) => each.name === name) ?? [])
+}
+
+function tryAll(draft: Draft, all: readonly Wanted[], builds: readonly BuildSpec[], files: ChosenFiles): readonly Outcome[] {
+  const { view, stack, number } = draft.writer
+  const networks = new Map([...view.list('network')].map((network) => [network.id, nameOf(network)]))
+  // The user needs no proof for what the cluster builds from the stack's files.
+  const images = [...draft.images, ...provenImages(view, releaseId(stack, number)), ...builds.map(({ name }) => name)]
+  return all.map((entry) => {
+    const spec = withFiles(withKnownImages(view, stack, builds, entry.spec), files)
+    return naming(`service ${entry.name}`, () => tryOne(draft, { ...entry, spec }, { networks, images }))
+  })
+}
+
+interface Facts {
+  /** Names by id. */
+  readonly networks: ReadonlyMap<string, string>
+  readonly images: readonly string[]
+}
+
+function tryOne(draft: Draft, sent: Wanted, { networks, images }: Facts): Outcome {
+  const { view, stack } = draft.writer
+  const current = findService(view, stack, sent.name)
+  const task = sent.spec.task && { ...sent.spec.task, forceUpdate: current?.spec?.task?.forceUpdate ?? 0 }
+  // A rollback leaves jobs as they are, also if the user could not deploy them.
+  if (draft.isRollback && runsOnce(sent.spec) && current?.spec)
+    return { ...UNCHANGED, current, entry: { ...sent, spec: current.spec } }
+  const { service, warnings } = deployService(draft.writer, { ...sent, spec: { ...sent.spec, task } }, images)
+  // The allocator frees the old ports before the next service asks for them.
+  view.update('service', { ...service, endpoint: undefined })
+  const entry = { ...sent, spec: service.spec ?? sent.spec }
+  draft.warnings.push(...warnings, ...listChangedVolumes(current?.spec, entry.spec))
+  const Kind = runsOnce(entry.spec) ? 'job' : 'service'
+  const about = { Action: Kind === 'job' ? 'run' : current ? 'update' : 'create', Kind, Name: entry.name } as const
+  if (current?.spec === undefined)
+    return { entry, current, differs: true, replacesTasks: true, startsTasks: true, change: about }
+  const Fields = listFieldChanges(current.spec, entry.spec, networks).map((field) =>
+    isPlaceholder(field.After ?? '') ? { ...field, After: '(to be built)' } : field,
+  )
+  const { Effect, ...effects } = describeEffect(view, current, service)
+  const hasNewLogin = containerOf(current.spec)?.registryAuth !== containerOf(entry.spec)?.registryAuth
+  const isSame = isSameService(current.spec, entry.spec)
+  const isShown = Kind === 'job' || effects.startsTasks || (!isSame && Fields.length > 0)
+  const change = isShown ? { ...about, Effect, Fields } : undefined
+  return { entry, current, differs: !isSame || hasNewLogin || effects.startsTasks, ...effects, change }
+}
+
+const UNCHANGED = { differs: false, replacesTasks: false, startsTasks: false, change: undefined }
+
+function describeEffect(view: ReadView, current: Service, next: Service) {
+  const effect = (Effect: string, replacesTasks: boolean, startsTasks = replacesTasks) => ({ Effect, replacesTasks, startsTasks })
+  const [before, wanted] = [current.spec?.task, next.spec?.task]
+  const isOther =
+    !isSameTask(before && { ...before, placement: wanted?.placement }, wanted) ||
+    !isSameEndpoint(current.spec?.endpoint, next.spec?.endpoint)
+  if (next.spec && becomesJob(current.spec, next.spec)) return effect('replaces the service by a job', true)
+  if (runsOnce(next.spec)) return effect('runs the job again', isOther)
+  if (next.jobStatus !== undefined) return effect('applies from its next run', false)
+  const isInMesh = next.spec?.endpoint?.ports.some(({ mode }) => mode === PublishMode.INGRESS) === true
+  const joinsIngress = hasRoutes(next, view) && current.endpoint?.routed !== true && !isInMesh
+  if (isOther || joinsIngress) return effect('replaces its tasks', true)
+  if (isPaused(current) || observe(view, current).outdated > 0) return effect('continues its unfinished update', true)
+  if (!isSameTask(before, wanted)) return effect('moves the tasks that no longer fit their nodes', false, true)
+  const [from = 0, to = 0] = [current, next].map((each) => each.scaling?.replicas ?? replicasOf(each.spec))
+  return from === to ? effect('its tasks keep running', false) : effect('adds or removes tasks', false, to > from)
+}
+
+/** Returns a warning for each volume that gets other options. */
+function listChangedVolumes(before: ServiceSpec | undefined, spec: ServiceSpec): readonly string[] {
+  const optionsOf = (of: ServiceSpec | undefined) =>
+    new Map(
+      (containerOf(of)?.mounts ?? [])
+        .filter(({ type, source, volume }) => type === MountType.VOLUME && source !== '' && (volume?.driverName || 'local') === 'local')
+        .map(({ source, volume }) => [source, { ...volume?.driverOptions }]),
+    )
+  const old = optionsOf(before)
+  return [...optionsOf(spec)]
+    .filter(([name, options]) => old.has(name) && !isDeepStrictEqual(old.get(name), options))
+    .map(([name]) => `volume ${name} has other driver_opts than before; nodes that already have it keep the old ones`)
+}
+
+/** Returns the services that get a step. Removes the jobs from the draft that do not outlive the release. */
+function chooseWritten(draft: Draft, outcomes: readonly Outcome[]): readonly Outcome[] {
+  const { view, stack } = draft.writer
+  const all = outcomes.map(({ entry }) => entry)
+  const isNewCode = outcomes.some(({ entry, replacesTasks }) => replacesTasks && entry.preStartOf === '')
+  const runs = ({ entry, current, differs }: Outcome): boolean => {
+    if (draft.isRollback) return false
+    if (entry.preStartOf !== '') return outcomes.some((each) => each.entry.name === entry.preStartOf && each.replacesTasks)
+    if (isNewCode || current === undefined || !isAwaited(entry, all)) return true
+    const { ready, wanted } = observe(view, current)
+    return ready < wanted || (differs && !isSameService(current.spec, entry.spec))
+  }
+  const written = outcomes.filter((each) => (runsOnce(each.entry.spec) ? runs(each) : each.differs))
+  for (const { entry, current } of outcomes) {
+    const temporary = entry.preStartOf === '' ? undefined : findService(view, stack, entry.name)
+    if (temporary) view.remove('service', temporary.id)
+    if (current && !runsOnce(entry.spec) && written.every((each) => each.entry !== entry)) warnOfFailures(draft, current)
+  }
+  return written
+}
+
+function warnOfFailures(draft: Draft, service: Service): void {
+  const { ready, wanted } = observe(draft.writer.view, service)
+  if (ready < wanted && service.jobStatus === undefined)
+    draft.warnings.push(`service ${nameOf(service)} is unchanged, but only ${ready} of its ${wanted} tasks run`)
+}
+
+function toEntry({ entry, current }: Outcome, isWritten: boolean): readonly ReleaseService[] {
+  if (isWritten) return [{ ...entry, before: entry.preStartOf === '' ? current?.spec : undefined }]
+  return current && entry.preStartOf === '' ? [{ ...entry, spec: current.spec, before: undefined }] : []
+}
+
+function toWriteSteps(written: readonly Outcome[], all: readonly Wanted[], needs: Needs): readonly ReleaseStep[] {
+  const hasStep = (name: string): boolean => written.some(({ entry }) => entry.name === name)
+  const isJob = (name: string): boolean => all.some((each) => each.name === name && runsOnce(each.spec))
+  const migrations = written.filter(({ entry }) => runsOnce(entry.spec) && isAwaited(entry, all)).map(({ entry }) => entry.name)
+  const early = sortByNeeds(migrations, (name) => needs.get(name) ?? [])
+  return written.map(({ entry: { name }, current, startsTasks }) => {
+    const own = (needs.get(name) ?? []).flatMap((need) => {
+      // As in Compose, a list of names waits for the containers to start. But it never makes the release fail.
+      if (need.condition !== DependencyCondition.IN_ORDER)
+        return hasStep(need.service) || ((startsTasks || isJob(name)) && !isJob(need.service)) ? need : []
+      return hasStep(need.service) ? { ...need, condition: DependencyCondition.STARTED, optional: true } : []
+    })
+    // A migration that fails must find the running services unchanged. It may need a new one without saying so.
+    const waits = current !== undefined && !early.includes(name) ? migrations.map(after) : []
+    const kind = isJob(name) ? StepKind.JOB : StepKind.UPDATE
+    return newStep(kind, name, { needs: [...own, ...waits], watched: startsTasks && !isJob(name) })
+  })
+}

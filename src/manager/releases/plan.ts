@@ -1,0 +1,141 @@
+/**
+ * The planner: what a release would change, and in which steps. It makes every change on a draft of the store, with the
+ * checks and the rights of the control API. So a release that has a plan meets no refusal later, unless the cluster changes.
+ */
+import { hash } from 'node:crypto'
+import { ReleaseContent, StepKind, type BuildSpec, type NetworkSpec } from '../../../proto/gen/objects.ts'
+import type { ReleaseService, ReleaseStep } from '../../../proto/gen/objects.ts'
+import type { ReleaseRequest, WantedStack } from '../../../proto/gen/releases.ts'
+import { maySee, nameOf } from '../../access/index.ts'
+import type { ReleasePlan } from '../../api-types/releases.ts'
+import { failedPrecondition, invalidArgument, notImplemented } from '../../base/errors.ts'
+import { RELEASES_LEVEL, requireLevel } from '../../base/feature-level.ts'
+import { STACK_LABEL } from '../../base/stack-labels.ts'
+import { routeWarnings } from '../control/http.ts'
+import { findRouteConflicts, SHARED_ROUTE_LABEL, type RouteConflict } from '../route-conflicts.ts'
+import type { ReadView } from '../store/index.ts'
+import { formatImage, hasOlderTag, isOtherServer } from './databases.ts'
+import { Draft, type Preparation } from './draft.ts'
+import { planFiles, planUnusedFiles } from './plan-files.ts'
+import { planNetworks, planUnusedNetworks } from './plan-networks.ts'
+import { planServices } from './plan-services.ts'
+import { findService, listReleases, MAX_CONTENT_BYTES, sizeOf, stackOfSpec } from './records.ts'
+import { planRollback } from './rollback.ts'
+import { actorOf, type Writer } from './writes.ts'
+
+/** The leader serves nobody else while it plans. */
+const MAX_SERVICES = 300
+const MAX_FILES = 500
+
+export interface Plan {
+  readonly number: number
+  readonly rollbackTo: number
+  readonly commit: string
+  /** What the user sees. */
+  readonly shown: ReleasePlan
+  readonly preparations: readonly Preparation[]
+  readonly builds: readonly BuildSpec[]
+  readonly content: ReleaseContent
+  readonly steps: readonly ReleaseStep[]
+}
+
+export interface PlanContext extends Pick<Writer, 'view' | 'random' | 'nowMs' | 'deployerId'> {
+  /** The images that a deployer has proven. */
+  readonly images: readonly string[]
+}
+
+/** @param context its view must be a draft @throws every refusal of the release */
+export function planRelease(context: PlanContext, request: ReleaseRequest): Plan {
+  const { view } = context
+  const { stack, user, target } = request
+  requireLevel(view.cluster()?.featureLevel ?? 0, RELEASES_LEVEL, 'stacks can have releases')
+  const writer = { ...context, stack, user, number: (listReleases(view, stack)[0]?.number ?? 0) + 1 }
+  actorOf(writer)
+  if (target === undefined) throw invalidArgument('bad-release', 'a release needs Services or RollbackTo')
+  const draft = new Draft(writer, [...context.images], target.$case === 'rollback')
+  draft.warnings.push(...request.warnings)
+  if (target.$case === 'wanted') return planStack(draft, target.value, 0)
+  const rollback = planRollback(draft, target.value)
+  draft.images.push(...rollback.images)
+  return planStack(draft, rollback.wanted, rollback.target.number)
+}
+
+function planStack(draft: Draft, wanted: WantedStack, rollbackTo: number): Plan {
+  const { view, number } = draft.writer
+  validate(draft, wanted)
+  const conflicts = findRouteConflicts(view)
+  planNetworks(draft, wanted)
+  const files = planFiles(draft, wanted)
+  const { services, steps } = planServices(draft, wanted, files)
+  if (!draft.isRollback) {
+    planUnusedFiles(draft, files, wanted.prune)
+    planUnusedNetworks(draft, wanted)
+    askAboutDatabases(draft, services)
+  }
+  checkRoutes(draft, conflicts, steps)
+  const { changes: Changes, questions: Questions, created, obsolete, preparations } = draft
+  const content = {
+    ...ReleaseContent.create(),
+    ...{ services, networks: listNetworks(view, services), sources: wanted.sources, created, obsolete },
+    changesJson: JSON.stringify(Changes),
+  }
+  if (sizeOf(content) > MAX_CONTENT_BYTES) {
+    const advice = 'put large values into configs, or divide the stack'
+    throw invalidArgument('release-too-large', `the specs and files of a release may have ${MAX_CONTENT_BYTES >> 10} KiB; ${advice}`)
+  }
+  const Digest = hash('sha256', JSON.stringify([rollbackTo, Changes, Questions]))
+  const shown = { Digest, Changes, Warnings: [...new Set(draft.warnings)], Questions }
+  return { number, rollbackTo, commit: wanted.commit, shown, preparations, builds: wanted.builds, content, steps }
+}
+
+function validate({ writer: { stack } }: Draft, wanted: WantedStack): void {
+  const { services, networks, secrets, configs } = wanted
+  const bad = (message: string): Error => invalidArgument('bad-release', message)
+  if (services.length > MAX_SERVICES) throw bad(`a release may have ${MAX_SERVICES} services`)
+  if (networks.length + secrets.length + configs.length > MAX_FILES)
+    throw bad(`a release may have ${MAX_FILES} networks, secrets and configs`)
+  if (wanted.dataFrom !== '') throw notImplemented('data-from', 'DataFrom is not supported')
+  const lists = { service: services.map(({ spec }) => spec), network: networks, secret: secrets, config: configs }
+  for (const [kind, specs] of Object.entries(lists)) {
+    const names = specs.map((spec) => nameOf({ spec }))
+    const twice = names.find((name, index) => kind === 'service' && names.indexOf(name) !== index)
+    if (twice !== undefined) throw bad(`the release has two services with the name ${twice}`)
+    const foreign = specs.find((spec) => stackOfSpec(spec) !== stack)
+    if (foreign) throw bad(`${kind} ${nameOf({ spec: foreign })} must have the label ${STACK_LABEL}=${stack}`)
+  }
+}
+
+/** Returns the specs of the networks that the services use, by id. */
+export function listNetworks(view: ReadView, services: readonly ReleaseService[]): Record<string, NetworkSpec> {
+  const ids = services.flatMap(({ spec }) => spec?.task?.networks.map(({ target }) => target) ?? [])
+  return Object.fromEntries(ids.flatMap((id) => [view.get('network', id)?.spec ?? []].flat().map((spec) => [id, spec])))
+}
+
+function askAboutDatabases(draft: Draft, services: readonly ReleaseService[]): void {
+  for (const { name, spec } of services) {
+    const newer = services.find(({ before }) => isOtherServer(spec, before) && hasOlderTag(spec, before))?.before
+    if (newer === undefined) continue
+    const Text =
+      `${name} would start ${formatImage(spec)} on files that the newer ${formatImage(newer)} has opened. ` +
+      'An older database may refuse such files, or damage them'
+    draft.questions.push({ ID: `older-database:${name}`, Text })
+  }
+}
+
+/** @param known conflicts that exist already. They are only reported, so that such a stack can still be deployed */
+function checkRoutes(draft: Draft, known: readonly RouteConflict[], steps: readonly ReleaseStep[]): void {
+  const { view, stack } = draft.writer
+  const keyOf = ({ services }: RouteConflict): string => services.map(({ name, rule }) => `${name} ${rule}`).join()
+  for (const conflict of findRouteConflicts(view)) {
+    const own = conflict.services.find((each) => each.stack === stack)
+    const other = conflict.services.find((each) => each !== own)
+    if (own === undefined || other === undefined) continue
+    const rival = maySee(actorOf(draft.writer).user, other.stack) ? `the service ${other.name}` : 'another stack'
+    const advice = `change its rule, or add the label ${SHARED_ROUTE_LABEL}=true if that is intended`
+    const text = `service ${own.name} and ${rival} compete for the requests of ${own.rule}; ${advice}`
+    if (!known.map(keyOf).includes(keyOf(conflict))) throw failedPrecondition('route-conflict', text)
+    draft.warnings.push(text)
+  }
+  for (const { name } of steps.filter(({ kind }) => kind === StepKind.UPDATE))
+    draft.warnings.push(...routeWarnings(view, findService(view, stack, name)?.id ?? ''))
+}

@@ -1,0 +1,151 @@
+/**
+ * Gives a history to stacks that are changed service by service: by the stock client, `service update` or an image update.
+ *
+ * The leader compares a stack's services with what its newest release has left, and records the difference as a release.
+ * So nothing is missed if a leader dies, and stacks from before the upgrade need no migration. Such a release is watched
+ * like any other, but never goes back.
+ */
+import { FailureAction, Release, ReleaseContent, ReleaseOrigin, ReleaseService } from '../../../proto/gen/objects.ts'
+import { ReleaseState, StepKind, StepState, type Service, type ServiceSpec } from '../../../proto/gen/objects.ts'
+import { nameOf } from '../../access/index.ts'
+import type { ReleaseChange } from '../../api-types/releases.ts'
+import { isSameEndpoint, isSameTask } from '../orchestrator/same-spec.ts'
+import type { ReadView } from '../store/index.ts'
+import { CRASHES_AT_FIRST_START, findRollbackCause, isProven, judgeStep } from './judge.ts'
+import { findFailure, isSettled, observe, type Failure } from './observe.ts'
+import { listNetworks } from './plan.ts'
+import { addRelease, contentOf, hasEnded, isInProgress, isSameVersion, listReleases } from './records.ts'
+import { MAX_CONTENT_BYTES, newStep, releaseId, sizeOf, specLeftBy } from './records.ts'
+import { Run, type RunContext } from './run.ts'
+import { listFieldChanges, runsOnce } from './specs.ts'
+
+/** Changes by one user with shorter pauses are one release. The stock client looks up each image in between. */
+const GROUP_MS = 5_000
+/** A release whose tasks have not all started by then counts as failed. */
+const WATCH_LIMIT_MS = 30 * 60_000
+
+/** Records what has changed since the newest release, and watches it. @param services all of the stack */
+export function record(context: RunContext, stack: string, services: readonly Service[]): void {
+  const { view } = context
+  const [newest] = listReleases(view, stack)
+  const known = newest ? contentOf(view, newest).services : []
+  const left = new Map(known.map((entry) => [entry.name, newest && specLeftBy(newest, entry)]))
+  const current = new Map(services.map((service) => [nameOf(service), service]))
+  const names = [...new Set([...left.keys(), ...current.keys()])].sort()
+  const changed = names.filter((name) => !isSameVersion(left.get(name), current.get(name)?.spec))
+  const open = newest && isInProgress(newest) ? new Run(context, newest) : undefined
+  const user = changed.map((name) => current.get(name)).find((service) => service !== undefined)
+  const continues = open !== undefined && changed.length > 0 && belongsTo(open, changed, user)
+  if (open !== undefined && !continues) {
+    watch(open, changed.length > 0)
+    open.save()
+  }
+  if (changed.length === 0) return
+  const entries = names.flatMap((name) => {
+    const earlier = known.find((entry) => entry.name === name)
+    const before = changed.includes(name) ? left.get(name) : continues ? earlier?.before : undefined
+    const spec = current.get(name)?.spec
+    return (spec ?? before) ? { ...toEntry(name, spec, changed.includes(name) ? undefined : earlier), spec, before } : []
+  })
+  const steps = changed.map((name) => toStep(context, name, left.get(name), current.get(name)))
+  store(context, { stack, newest, continues, entries, steps, user: user?.changedBy ?? '' })
+}
+
+function belongsTo({ release, nowMs }: Run, changed: readonly string[], first: Service | undefined): boolean {
+  const isSameUser = first === undefined || (first.changedBy ?? '') === release.user
+  const isRecent = release.steps.some(({ startedAtMs }) => nowMs - startedAtMs < GROUP_MS)
+  return isSameUser && isRecent && release.steps.every(({ name }) => !changed.includes(name))
+}
+
+/** A stored spec does not tell whether the user has written a default, so an update's settings are taken as they are. */
+function toEntry(name: string, spec: ServiceSpec | undefined, known: ReleaseService | undefined): ReleaseService {
+  const hasFailureAction = (spec?.update?.failureAction ?? FailureAction.PAUSE) !== FailureAction.PAUSE
+  return known ?? ReleaseService.create({ name, hasOrder: spec?.update !== undefined, hasFailureAction })
+}
+
+function toStep({ nowMs }: RunContext, name: string, before: ServiceSpec | undefined, service: Service | undefined) {
+  if (service === undefined) return newStep(StepKind.REMOVE, name, { state: StepState.DONE, startedAtMs: nowMs })
+  const watched = service.jobStatus === undefined ? replacesTasks(before, service.spec) : runsOnce(service.spec)
+  return newStep(runsOnce(service.spec) ? StepKind.JOB : StepKind.UPDATE, name, {
+    state: watched ? StepState.RUNNING : StepState.DONE,
+    // The change was made a moment ago, and its first tasks may exist already.
+    startedAtMs: Math.max(nowMs - 1_000, Math.min(nowMs, service.meta?.updatedAtMs ?? nowMs)),
+    serviceId: service.id,
+    watched,
+  })
+}
+
+function replacesTasks(before: ServiceSpec | undefined, spec: ServiceSpec | undefined): boolean {
+  const task = before?.task && { ...before.task, forceUpdate: spec?.task?.forceUpdate ?? 0 }
+  return !isSameTask(task, spec?.task) || !isSameEndpoint(before?.endpoint, spec?.endpoint)
+}
+
+interface Recording {
+  readonly stack: string
+  readonly newest: Release | undefined
+  /** The changes belong to the newest release. */
+  readonly continues: boolean
+  readonly entries: readonly ReleaseService[]
+  readonly steps: Release['steps']
+  readonly user: string
+}
+
+function store({ view, nowMs, dateMs }: RunContext, { stack, newest, continues, entries, user, ...added }: Recording): void {
+  const steps = [...(continues ? (newest?.steps ?? []) : []), ...added.steps]
+  const changes = entries.filter(({ name }) => steps.some((step) => step.name === name)).map((entry) => toChange(view, entry))
+  const content = { ...ReleaseContent.create(), services: entries, networks: listNetworks(view, entries), changesJson: JSON.stringify(changes) }
+  // Such a stack has several hundred services. It works as before, without a history.
+  if (sizeOf(content) > MAX_CONTENT_BYTES) return
+  if (newest !== undefined && continues) {
+    view.update('release', { ...newest, steps })
+    view.update('releaseContent', { ...content, id: newest.id, meta: contentOf(view, newest).meta })
+    return
+  }
+  const number = (newest?.number ?? 0) + 1
+  const about = { id: releaseId(stack, number), stack, number, user, origin: ReleaseOrigin.SERVICES }
+  addRelease(view, { ...Release.create(about), createdAtMs: dateMs, deadlineMs: nowMs + WATCH_LIMIT_MS, steps }, content)
+}
+
+function toChange(view: ReadView, { name: Name, spec, before }: ReleaseService): ReleaseChange {
+  if (spec === undefined) return { Action: 'remove', Kind: 'service', Name }
+  const about = runsOnce(spec) ? ({ Action: 'run', Kind: 'job' } as const) : ({ Action: before ? 'update' : 'create', Kind: 'service' } as const)
+  if (before === undefined) return { ...about, Name }
+  const networks = Object.entries(listNetworks(view, [spec, before].map((each) => ({ ...ReleaseService.create(), spec: each }))))
+  const Fields = listFieldChanges(before, spec, new Map(networks.map(([id, each]) => [id, nameOf({ spec: each })])))
+  return { ...about, Name, Effect: replacesTasks(before, spec) ? 'replaces its tasks' : 'its tasks keep running', Fields }
+}
+
+/** @param isReplaced another release follows now, so this one must end with what is known */
+export function watch(run: Run, isReplaced: boolean): void {
+  const { steps, deadlineMs } = run.release
+  let [isSettledNow, isProvenNow] = [true, true]
+  for (const step of steps.filter(({ watched }) => watched)) {
+    const service = run.view.get('service', step.serviceId)
+    const isOurs = service !== undefined && isSameVersion(run.entryOf(step.name).spec, service.spec)
+    const observation = isOurs ? observe(run.view, service) : undefined
+    const patience = { sinceMs: step.startedAtMs, nowMs: run.nowMs, crashes: CRASHES_AT_FIRST_START, ratio: 0 }
+    const failure = !observation
+      ? service && findRollbackCause(run, step, service)
+      : step.kind === StepKind.JOB
+        ? findFailure(run.view, observation, patience)
+        : judgeStep(run, step, observation)
+    if (failure !== undefined) {
+      run.end(step, StepState.FAILED)
+      return close(run, ReleaseState.FAILED, failure)
+    }
+    // A job may run for hours.
+    const isUp = observation && (step.kind === StepKind.JOB ? observation.started >= Math.min(1, observation.wanted) : isSettled(observation))
+    if (isUp === true && !hasEnded(step)) run.end(step)
+    isSettledNow &&= isUp ?? hasEnded(step)
+    isProvenNow &&= observation !== undefined && (step.kind === StepKind.JOB || isProven(run, step, observation))
+  }
+  const isQuiet = steps.every(({ startedAtMs }) => run.nowMs - startedAtMs >= GROUP_MS)
+  if (isSettledNow && (isReplaced || (isProvenNow && isQuiet))) close(run, ReleaseState.COMPLETE)
+  else if (isReplaced) close(run, ReleaseState.CANCELLED, { error: 'a later change came before all its tasks had started', taskId: '' })
+  else if (run.nowMs >= deadlineMs) close(run, ReleaseState.FAILED, { error: 'its tasks did not start within 30 minutes', taskId: '' })
+}
+
+function close(run: Run, state: ReleaseState, failure?: Failure): void {
+  const steps = run.release.steps.map((step) => (hasEnded(step) ? step : { ...step, state: StepState.SKIPPED }))
+  run.change({ state, steps, endedAtMs: run.context.dateMs, error: failure?.error ?? '', failedTaskId: failure?.taskId ?? '' })
+}

@@ -1,0 +1,138 @@
+/** Turns an earlier release into the request of a new one. */
+import { ReleaseState, type FileReference, type Release } from '../../../proto/gen/objects.ts'
+import type { ReleaseContent, ReleaseService, ServiceSpec } from '../../../proto/gen/objects.ts'
+import { WantedStack, type RollbackTarget } from '../../../proto/gen/releases.ts'
+import { imagesIn, nameOf } from '../../access/index.ts'
+import { isPlaceholder } from '../../base/built-images.ts'
+import { failedPrecondition, notFound } from '../../base/errors.ts'
+import { isSameService } from '../orchestrator/same-spec.ts'
+import { containerOf } from '../service-state.ts'
+import { formatImage, hasOlderTag, isOtherServer } from './databases.ts'
+import type { Draft } from './draft.ts'
+import { baseNameOf, findCurrentVersion, referencesOf } from './plan-files.ts'
+import { contentOf, findService, isInProgress, isSameVersion, listReleases, listServices } from './records.ts'
+import { specLeftBy, stackOfSpec } from './records.ts'
+import { replicasOf, runsOnce, withContainer, withManualScaling } from './specs.ts'
+
+type Entry = ReleaseService & { readonly spec: ServiceSpec }
+
+export interface Rollback {
+  readonly target: Release
+  readonly wanted: WantedStack
+  /** They have run in this stack, so its deployers need no other proof. */
+  readonly images: readonly string[]
+}
+
+/** @throws not-found `release-not-found`, failed-precondition `no-rollback` */
+export function planRollback(draft: Draft, request: RollbackTarget): Rollback {
+  const { view, stack } = draft.writer
+  const target = chooseTarget(draft, request.number)
+  const content = contentOf(view, target)
+  const restored = listRestored(draft, target)
+  const entries = request.olderDatabases ? restored : keepDatabases(draft, target, restored)
+  const images = entries.flatMap(({ spec }) => imagesIn(spec.task))
+  if (images.some(isPlaceholder)) throw refuse(target, 'its images were never built')
+  for (const { spec } of entries) requireConfigs(draft, target, spec)
+  const services = entries.map((entry) => ({
+    ...entry,
+    spec: withNetworkNames(draft, content, entry.spec),
+    dependsOn: entry.dependsOn.filter(({ service }) => entries.some(({ name }) => name === service)),
+  }))
+  const names = new Set(services.flatMap(({ spec }) => spec.task?.networks.map(({ target }) => target) ?? []))
+  const isMissing = (name: string): boolean => names.has(name) && view.byName('network', name).length === 0
+  const networks = Object.values(content.networks).filter((spec) => stackOfSpec(spec) === stack && isMissing(nameOf({ spec })))
+  const filesOf = (kind: 'secret' | 'config'): readonly string[] =>
+    services.flatMap(({ spec }) => referencesOf(kind, spec).map(({ objectName }) => objectName))
+  const files = { externalSecrets: filesOf('secret'), externalConfigs: filesOf('config') }
+  const about = { sources: content.sources, commit: target.commit, prune: true }
+  return { target, images, wanted: { ...WantedStack.create(), services, networks, ...files, ...about } }
+}
+
+const refuse = ({ stack, number }: Release, why: string): Error =>
+  failedPrecondition('no-rollback', `cannot go back to release ${number} of ${stack}: ${why}`)
+
+function chooseTarget(draft: Draft, number: number): Release {
+  const { view, stack } = draft.writer
+  const releases = listReleases(view, stack)
+  const found = releases.find((release) =>
+    number === 0 ? release.state === ReleaseState.COMPLETE && differs(draft, release) : release.number === number,
+  )
+  if (found !== undefined && listRestored(draft, found).length === 0) throw refuse(found, 'it has no services')
+  if (found !== undefined) return found
+  if (releases.length === 0) throw notFound('release-not-found', `stack ${stack} has no releases`)
+  if (number === 0)
+    throw failedPrecondition('no-rollback', `stack ${stack} has no complete release that differs from what runs`)
+  const kept = releases.map((each) => each.number).reverse()
+  throw notFound('release-not-found', `stack ${stack} has no release ${number}; it has ${kept.join(', ')}`)
+}
+
+function differs(draft: Draft, release: Release): boolean {
+  const { view, stack } = draft.writer
+  const wanted = listRestored(draft, release).filter(({ spec }) => !runsOnce(spec))
+  const running = listServices(view, stack).filter(({ spec }) => !runsOnce(spec))
+  const runs = ({ spec }: Entry): boolean =>
+    running.some((each) => isSameVersion(spec, each.spec) && (each.scaling !== undefined || replicasOf(spec) === replicasOf(each.spec)))
+  return wanted.length > 0 && (wanted.length !== running.length || !wanted.every(runs))
+}
+
+/** Returns the release's services with what a rollback keeps: secrets, logins and manual scaling. Jobs stay as they are. */
+function listRestored(draft: Draft, target: Release): readonly Entry[] {
+  const { view, stack } = draft.writer
+  const newest = listReleases(view, stack).find((release) => !isInProgress(release))
+  const deployed = newest && new Map(contentOf(view, newest).services.map((each) => [each.name, specLeftBy(newest, each)]))
+  return contentOf(view, target).services.flatMap(({ spec, ...entry }) => {
+    const current = findService(view, stack, entry.name)?.spec
+    if (spec === undefined || entry.preStartOf !== '') return []
+    if ([spec, current].some(runsOnce)) return current ? { ...entry, spec: current } : []
+    const secrets = referencesOf('secret', spec).map((reference) => toCurrentSecret(draft, reference, current))
+    // Without a login, the service keeps the one that it has.
+    const registryAuth = containerOf(current)?.registryAuth ? '' : (containerOf(spec)?.registryAuth ?? '')
+    return { ...entry, spec: withManualScaling(withContainer(spec, { secrets, registryAuth }), deployed?.get(entry.name), current) }
+  })
+}
+
+/** A key that was replaced stays replaced, whether the new one is a version of the same file or has another name. */
+function toCurrentSecret(draft: Draft, reference: FileReference, current: ServiceSpec | undefined): FileReference {
+  const mounted = referencesOf('secret', current).find(({ file }) => file?.name === reference.file?.name)
+  if (mounted !== undefined) return { ...reference, objectId: mounted.objectId, objectName: mounted.objectName }
+  const old = draft.writer.view.get('secret', reference.objectId)
+  const bases = old ? [baseNameOf(old)] : [reference.objectName, reference.objectName.replace(/_v\d+$/, '')]
+  const [found] = bases.flatMap((base) => findCurrentVersion(draft, 'secret', base) ?? [])
+  return found ? { ...reference, objectId: found.id, objectName: nameOf(found) } : reference
+}
+
+/** Leaves each database as it is if the release had an older server, or one whose age cannot be told. */
+function keepDatabases(draft: Draft, target: Release, entries: readonly Entry[]): readonly Entry[] {
+  const { view, stack } = draft.writer
+  const running = listServices(view, stack).flatMap(({ spec }) => spec ?? [])
+  // A database that was removed since has left its files.
+  const since = listReleases(view, stack)
+    .filter(({ number }) => number > target.number)
+    .flatMap((release) => contentOf(view, release).services.flatMap((each) => specLeftBy(release, each) ?? []))
+  return entries.map((entry) => {
+    const last = [...running, ...since].find((spec) => isOtherServer(entry.spec, spec) || isSameService(entry.spec, spec))
+    if (last === undefined || !isOtherServer(entry.spec, last) || hasOlderTag(last, entry.spec)) return entry
+    const risk = `${formatImage(entry.spec)} may not be able to read files that ${formatImage(last)} has opened`
+    if (nameOf({ spec: last }) !== entry.name || !running.includes(last))
+      throw refuse(target, `${risk}; --older-databases starts ${entry.name} all the same`)
+    draft.warnings.push(`the database ${entry.name} stays as it is: ${risk}; --older-databases changes it too`)
+    return { ...entry, spec: last }
+  })
+}
+
+/** Another config of the same name may have other data. */
+function requireConfigs({ writer: { view, stack } }: Draft, target: Release, spec: ServiceSpec): void {
+  for (const { objectId, objectName } of referencesOf('config', spec)) {
+    const [found] = view.byName('config', objectName)
+    if (found === undefined || (found.id !== objectId && stackOfSpec(found.spec) === stack))
+      throw refuse(target, `its config ${objectName} was removed; deploy the files of that release instead`)
+  }
+}
+
+function withNetworkNames({ writer }: Draft, content: ReleaseContent, spec: ServiceSpec): ServiceSpec {
+  const networks = (spec.task?.networks ?? []).map((config) => {
+    const known = writer.view.get('network', config.target)?.spec ?? content.networks[config.target]
+    return { ...config, target: nameOf({ spec: known }) || config.target }
+  })
+  return { ...spec, task: spec.task && { ...spec.task, networks } }
+}

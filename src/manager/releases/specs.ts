@@ -1,0 +1,78 @@
+/** Reads and changes parts of service specs. Pure. */
+import { MountType, PublishMode, type ContainerSpec, type ServiceSpec } from '../../../proto/gen/objects.ts'
+import type { ReleaseFieldChange } from '../../api-types/releases.ts'
+import { compareSpecs } from '../../compose/spec-changes.ts'
+import { wantsRoutes } from '../../ingress/routes/index.ts'
+import { withDefaults } from '../../service-spec/defaults.ts'
+import { SERVICE } from '../../service-spec/service.ts'
+import { parsePolicies } from '../automation/policy.ts'
+import { isJob } from '../control/validate/service.ts'
+import { shorten } from '../history/changes.ts'
+import { containerOf } from '../service-state.ts'
+import { isExclusive } from '../volumes/index.ts'
+
+/** The changes of all services are stored with the release, so each has a limit. */
+const MAX_FIELDS = 50
+const MAX_VALUE_LENGTH = 200
+
+export function withContainer(spec: ServiceSpec, fields: Partial<ContainerSpec>): ServiceSpec {
+  const container = containerOf(spec)
+  if (spec.task === undefined || container === undefined) return spec
+  return { ...spec, task: { ...spec.task, runtime: { $case: 'container', value: { ...container, ...fields } } } }
+}
+
+/** Returns true for a job that runs when it is deployed, and not by a schedule. */
+export function runsOnce(spec: ServiceSpec | undefined): boolean {
+  return spec !== undefined && isJob(spec) && parsePolicies(spec).schedule === undefined
+}
+
+export function replicasOf(spec: ServiceSpec | undefined): number | undefined {
+  return spec?.mode?.mode?.$case === 'replicated' ? spec.mode.mode.value.replicas : undefined
+}
+
+/** Returns `spec` with the replicas of `current`, if somebody has scaled the service since it was `deployed`. */
+export function withManualScaling(spec: ServiceSpec, deployed?: ServiceSpec, current?: ServiceSpec): ServiceSpec {
+  const [wanted, then, now] = [spec, deployed, current].map(replicasOf)
+  return [wanted, then, now].includes(undefined) || then === now ? spec : { ...spec, mode: current?.mode }
+}
+
+/** Returns true if the service takes requests, and a second task in its slot can do no harm. */
+export function mayStartFirst({ annotations, endpoint, task }: ServiceSpec): boolean {
+  const ports = endpoint?.ports ?? []
+  if (isExclusive(task) || ports.some(({ mode }) => mode === PublishMode.HOST)) return false
+  return ports.length > 0 || wantsRoutes(annotations?.labels ?? {})
+}
+
+/** Returns the volumes and host folders that the service writes to. */
+export function listWritten(spec: ServiceSpec | undefined): readonly string[] {
+  return (containerOf(spec)?.mounts ?? []).flatMap(({ type, source, readOnly }) =>
+    !readOnly && source !== '' && (type === MountType.VOLUME || type === MountType.BIND) ? source : [],
+  )
+}
+
+export function sharesData(left: ServiceSpec | undefined, right: ServiceSpec | undefined): boolean {
+  return listWritten(left).some((source) => listWritten(right).includes(source))
+}
+
+export function sharesPort(left: ServiceSpec | undefined, right: ServiceSpec | undefined): boolean {
+  const portsOf = (spec: ServiceSpec | undefined): readonly string[] =>
+    (spec?.endpoint?.ports ?? []).flatMap(({ protocol, publishedPort: port }) => (port ? `${port}/${protocol}` : []))
+  return portsOf(left).some((port) => portsOf(right).includes(port))
+}
+
+/** @param networks names by id */
+export function listFieldChanges(
+  before: ServiceSpec,
+  after: ServiceSpec,
+  networks: ReadonlyMap<string, string>,
+): readonly ReleaseFieldChange[] {
+  const toJson = (spec: ServiceSpec): object => SERVICE.write(withDefaults(spec)) as object
+  const { fields } = compareSpecs(toJson(before), toJson(after), networks)
+  // The image comes first, because it is what most readers look for.
+  const sorted = fields.toSorted((a, b) => Number(b.field === 'image') - Number(a.field === 'image'))
+  return sorted.slice(0, MAX_FIELDS).map(({ field, before, after }) => ({
+    Field: shorten(field),
+    ...(before !== undefined && { Before: shorten(before, MAX_VALUE_LENGTH) }),
+    ...(after !== undefined && { After: shorten(after, MAX_VALUE_LENGTH) }),
+  }))
+}
