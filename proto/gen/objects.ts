@@ -891,6 +891,8 @@ export interface ReleaseService {
   /** Whether the user has set `order` and `failure_action`. A spec cannot tell them from their defaults. */
   readonly hasOrder: boolean;
   readonly hasFailureAction: boolean;
+  /** Before the release, a node had recognised a database server in it, or its spec showed one. */
+  readonly wasDatabase: boolean;
 }
 
 /** How the cluster makes an image from files of a project. See docs/design/builds.md. */
@@ -7349,6 +7351,7 @@ function createBaseReleaseService(): ReleaseService {
     preStartOf: "",
     hasOrder: false,
     hasFailureAction: false,
+    wasDatabase: false,
   };
 }
 
@@ -7374,6 +7377,9 @@ export const ReleaseService = {
     }
     if (message.hasFailureAction !== false) {
       writer.uint32(56).bool(message.hasFailureAction);
+    }
+    if (message.wasDatabase !== false) {
+      writer.uint32(64).bool(message.wasDatabase);
     }
     return writer;
   },
@@ -7434,6 +7440,13 @@ export const ReleaseService = {
 
           message.hasFailureAction = reader.bool();
           continue;
+        case 8:
+          if (tag !== 64) {
+            break;
+          }
+
+          message.wasDatabase = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -7459,6 +7472,7 @@ export const ReleaseService = {
     message.preStartOf = object.preStartOf ?? "";
     message.hasOrder = object.hasOrder ?? false;
     message.hasFailureAction = object.hasFailureAction ?? false;
+    message.wasDatabase = object.wasDatabase ?? false;
     return message;
   },
 };

@@ -14,9 +14,19 @@
 export { isScaling, judgeChange, type StoreWrite } from './changes.ts'
 export { claimObject, claimService } from './claims.ts'
 export { isSharedImage, judgeRegistry, loadedName, loadedPrefix } from './images.ts'
-export { judgeSize } from './limits.ts'
 export { listDomainGrants } from './routes.ts'
+export { judgeResources, judgeSize } from './limits.ts'
 export { imagesIn, judgeShell } from './tasks.ts'
-export { hasRole, limitsOf, mayDeploy, maySee, nameOf, refusal, roleOf, validateUserSpec, visibleStacks } from './users.ts'
+export {
+  hasRole,
+  limitsOf,
+  mayDeploy,
+  maySee,
+  nameOf,
+  refusal,
+  roleOf,
+  validateUserSpec,
+  visibleStacks,
+} from './users.ts'
 export type { WholeStore, Deployer } from './users.ts'
 export { harmlessLabels, toVisible, toVisibleEvent } from './visible.ts'

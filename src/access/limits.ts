@@ -58,8 +58,17 @@ export function judgeSize({ user }: Deployer, spec: ServiceSpec): void {
 const rolledBack = (service: Service): Service | undefined =>
   service.updateStatus?.state === UpdateState.UPDATING ? { ...service, spec: service.previousSpec } : undefined
 
-/** A change that uses no more than before is always allowed, so that a user can get below a lowered limit. */
-export function judgeResources({ user, facts }: Deployer, before: Service | undefined, after: Service): void {
+/**
+ * A change that uses no more than before is always allowed, so that a user can get below a lowered limit.
+ *
+ * @param isRestored the service gets back a spec that it had, which may be an admin's without limits
+ */
+export function judgeResources(
+  { user, facts }: Deployer,
+  before: Service | undefined,
+  after: Service,
+  isRestored = false,
+): void {
   const nodes = [...facts.list('node')].length
   const others = [...facts.list('service')].filter((each) => each.id !== after.id && mayDeploy(user, stackOwning(each)))
   for (const { key, field, noun, option } of RESOURCES) {
@@ -68,7 +77,7 @@ export function judgeResources({ user, facts }: Deployer, before: Service | unde
       const each = key === 'tasks' ? 1 : Math.max(limits?.[key] || ifUnlimited, reservations?.[key] ?? 0)
       return service === undefined ? 0 : each * countTasks(service, nodes) || 0
     }
-    const [limit, wanted] = [limitsOf(user)[key], usedBy(after, Infinity)]
+    const [limit, wanted] = [limitsOf(user)[key], usedBy(after, isRestored ? 0 : Infinity)]
     if (wanted === Infinity && limit < Infinity)
       throw refusal(user, field, `run a service without a limit of ${noun}`, { advice: 'set deploy.resources.limits' })
     const total = others.reduce(

@@ -11,6 +11,8 @@ export type ProblemKind =
   | 'crash-loop'
   | 'update-paused'
   | 'job-failed'
+  | 'release-failed'
+  | 'route-conflict'
   | 'proxy'
   | 'route-invalid'
   | 'route-lost'
@@ -23,7 +25,7 @@ export type ProblemKind =
   | 'alert-undelivered'
 
 export interface ProblemSubject {
-  readonly Type: 'cluster' | 'node' | 'service' | 'volume' | 'domain' | 'alert'
+  readonly Type: 'cluster' | 'node' | 'stack' | 'service' | 'volume' | 'domain' | 'alert'
   /** '' if the subject has no id. */
   readonly ID: string
   readonly Name: string

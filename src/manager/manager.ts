@@ -34,7 +34,7 @@ import {
 import { linearizable } from './control/linearizable.ts'
 import { HistoryRecorder } from './history/index.ts'
 import { LeaderLoops, createLeadership } from './leadership.ts'
-import { createLogBroker, logRelayService, type LogBroker } from './logs/index.ts'
+import { createLogBroker, logRelayService, type LogBroker, type LogBrokerComponents } from './logs/index.ts'
 import {
   createClusterHandlers,
   createMembershipHandlers,
@@ -71,6 +71,8 @@ export interface ManagerComponents {
   readonly managers: ManagerCaller
   /** Connects the dispatcher to the leader. */
   readonly relay: RelayConnector
+  /** Replaces the connections between log brokers in a simulation. */
+  readonly connectLogs?: LogBrokerComponents['connect']
   /** Credentials for calls to other managers and an external CA. */
   readonly credentials: CredentialSource
   readonly events: RaftEvents
@@ -168,7 +170,7 @@ class ComposedManager implements Manager {
       { ...options.dispatcher, nodeId: options.nodeId },
     )
     this.#logBroker = createLogBroker(
-      { store, clock, random, logger, credentials, sessions: this.dispatcher.logs },
+      { store, clock, random, logger, credentials, sessions: this.dispatcher.logs, connect: components.connectLogs },
       options,
     )
     this.#history = new HistoryRecorder({ store, clock, logger }, options.nodeId)

@@ -1,21 +1,11 @@
 /** Finds services of different stacks that compete for the same requests. Pure. */
 import { hostsOf, sourcesOfServices, type Router, type RouteSource, type Term } from '../ingress/routes/index.ts'
+import type { Competitor, RouteConflict } from '../problems/index.ts'
 import { httpServices } from './http-services.ts'
 import type { ReadView } from './store/contract.ts'
 
 /** With `true` on either service, a route may be shared with another stack, or taken from it. */
 export const SHARED_ROUTE_LABEL = 'essaim.http.shared'
-
-export interface RouteConflict {
-  readonly services: readonly [Competitor, Competitor]
-}
-
-export interface Competitor {
-  readonly name: string
-  /** '' for a service outside stacks. */
-  readonly stack: string
-  readonly rule: string
-}
 
 interface Claim {
   readonly source: RouteSource
@@ -31,7 +21,9 @@ interface Claim {
  */
 export function findRouteConflicts(view: ReadView): readonly RouteConflict[] {
   const services = httpServices(view)
-  const allowed = services.filter(({ labels }) => /^(t|true|1)$/i.test(labels[SHARED_ROUTE_LABEL] ?? '')).map(({ id }) => id)
+  const allowed = services
+    .filter(({ labels }) => /^(t|true|1)$/i.test(labels[SHARED_ROUTE_LABEL] ?? ''))
+    .map(({ id }) => id)
   const sources = sourcesOfServices(services).filter(({ id, kind }) => kind === 'service' && !allowed.includes(id))
   const byHost = Map.groupBy(sources.flatMap(listClaims), ({ host }) => host)
   const conflicts = new Map<string, RouteConflict>()
@@ -56,8 +48,12 @@ function listClaims(source: RouteSource): readonly Claim[] {
 }
 
 function toConditions(term: Term): ReadonlySet<string> {
-  const limiting = term.filter(({ subject, test, value, negated }) => negated || subject !== 'path' || test !== 'prefix' || value !== '/')
-  return new Set(limiting.map(({ subject, name, test, value, negated }) => JSON.stringify([subject, name, test, value, negated])))
+  const limiting = term.filter(
+    ({ subject, test, value, negated }) => negated || subject !== 'path' || test !== 'prefix' || value !== '/',
+  )
+  return new Set(
+    limiting.map(({ subject, name, test, value, negated }) => JSON.stringify([subject, name, test, value, negated])),
+  )
 }
 
 function shadows(broad: Claim, narrow: Claim): boolean {
@@ -66,4 +62,9 @@ function shadows(broad: Claim, narrow: Claim): boolean {
   return broad.router.priority >= narrow.router.priority
 }
 
-const toCompetitor = ({ source: { name, stack }, router: { rule } }: Claim): Competitor => ({ name, stack, rule })
+const toCompetitor = ({ source: { id, name, stack }, router: { rule } }: Claim): Competitor => ({
+  id,
+  name,
+  stack,
+  rule,
+})

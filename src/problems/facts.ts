@@ -1,6 +1,6 @@
 /** The input of `findProblems`. */
 import type { BackupItem } from '../../proto/gen/backup.ts'
-import type { BackupSettings, CertificateState, Node, Service, Task, Volume } from '../../proto/gen/objects.ts'
+import type { BackupSettings, CertificateState, Node, Release, Service, Task, Volume } from '../../proto/gen/objects.ts'
 import type { ProblemsRequest } from '../../proto/gen/status.ts'
 
 export interface StatusFacts extends ProblemsRequest {
@@ -19,6 +19,9 @@ export interface StatusFacts extends ProblemsRequest {
   /** Groups of database servers that run on the same files, without a label that allows it. */
   readonly sharingServers: readonly (readonly Task[])[]
   readonly backups: BackupFacts
+  /** The newest release of each stack. */
+  readonly releases: readonly Release[]
+  readonly routeConflicts: readonly RouteConflict[]
   /** Empty while the HTTP ingress is off. */
   readonly certificates: readonly CertificateState[]
   /** The stack of each name for which only deployers ask for a certificate. */
@@ -30,6 +33,19 @@ export interface CheckedService {
   readonly isJob: boolean
   /** The tasks of each slot or node that should have a task now, the newest first. A job has all of its slots. */
   readonly slots: readonly (readonly Task[])[]
+}
+
+/** Two services of different stacks whose routers match the same requests. */
+export interface RouteConflict {
+  readonly services: readonly [Competitor, Competitor]
+}
+
+export interface Competitor {
+  readonly id: string
+  readonly name: string
+  /** '' for a service outside stacks. */
+  readonly stack: string
+  readonly rule: string
 }
 
 export interface BackupFacts {

@@ -11,11 +11,13 @@ import type { StatusFacts } from './facts.ts'
 import { createFinding, type ProblemFinding } from './finding.ts'
 import { findCertificateProblems, findRouteProblems } from './http.ts'
 import { findLostMajority, findNodeProblems } from './nodes.ts'
+import { findReleaseProblems } from './releases.ts'
 import { findServiceProblem } from './services.ts'
 import { findVolumeProblems } from './volumes.ts'
 
 export { findBackupProblems } from './backups.ts'
 export type { BackupFacts, StatusFacts, CheckedService, ShadowedData, UncoveredData } from './facts.ts'
+export type { Competitor, RouteConflict } from './facts.ts'
 export { formatMessage, formatProblem, toApiProblem } from './finding.ts'
 export { concernsHttp, toRouteReports } from './http.ts'
 export { parseNodeReport } from './reports.ts'
@@ -27,6 +29,7 @@ export function findProblems(facts: StatusFacts): readonly Problem[] {
   return foldEffects([
     ...findNodeProblems(facts),
     ...facts.services.flatMap((service) => findServiceProblem(facts, service) ?? []),
+    ...findReleaseProblems(facts),
     ...findVolumeProblems(facts),
     ...findBackupProblems(facts.backups),
     ...findRouteProblems(facts),

@@ -60,7 +60,9 @@ export function findServiceProblem(facts: StatusFacts, subject: CheckedService):
   })
 }
 
-function findFailedJob(facts: StatusFacts, { slots }: CheckedService): Diagnosis | undefined {
+function findFailedJob(facts: StatusFacts, { service, slots }: CheckedService): Diagnosis | undefined {
+  // A release has given this run up, and reports that itself.
+  if (service.jobStatus?.stopped === true) return undefined
   const hasEnded = (task: Task): boolean => hasFailed(task) || hasCompleted(task)
   // A scheduled job stays failed during its next run, until that has a result.
   const run = slots.flat().reduce((last, task) => (hasEnded(task) ? Math.max(last, task.jobIteration ?? 0) : last), 0)

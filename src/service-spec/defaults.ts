@@ -1,6 +1,12 @@
 /** The default values of a service's spec. */
 import { DnsConfig, FailureAction, Placement, ResourceRequirements } from '../../proto/gen/objects.ts'
-import { RestartCondition, UpdateOrder, type ServiceSpec, type TaskSpec, type UpdateConfig } from '../../proto/gen/objects.ts'
+import {
+  RestartCondition,
+  UpdateOrder,
+  type ServiceSpec,
+  type TaskSpec,
+  type UpdateConfig,
+} from '../../proto/gen/objects.ts'
 
 const SECOND_NS = 1_000_000_000
 

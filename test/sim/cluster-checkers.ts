@@ -7,7 +7,17 @@ import type { RaftConfiguration } from '../../src/manager/raft/core/index.ts'
 import type { SimManager } from './cluster-manager.ts'
 import type { SimWorker } from './cluster-worker.ts'
 
-const KINDS: readonly ObjectKind[] = ['cluster', 'node', 'service', 'task', 'network', 'volume', 'secret', 'config']
+const KINDS: readonly ObjectKind[] = [
+  'cluster',
+  'node',
+  'service',
+  'task',
+  'network',
+  'volume',
+  'secret',
+  'config',
+  'release',
+]
 
 /** A task in the newest commit that any manager has applied. */
 interface KnownTask {

@@ -86,6 +86,8 @@ export class SimManager {
         credentials: new RotatingCredentials({ ca: '', certificate: '', privateKey: '' }),
         managers: this.#caller(),
         relay: this.#relay(),
+        // Only the logs of this manager's own sessions are simulated.
+        connectLogs: () => this.#around.wires.open(place, place, (far) => far.close()),
         events: {
           onFatal: (error) => this.#around.onFatal(this, error),
           // The daemon stops a manager that was removed.

@@ -4,7 +4,8 @@
  * - `--minutes M` is the simulated time for each seed (default 10).
  * - `--part raft` runs only Raft, under the hardest faults. `--part cluster` runs managers with their loops and agents.
  * `--part roles` runs nodes that change their roles, and ignores `--minutes`. `--part volumes` runs services with
- * volumes that move, and `--part replication` the protocol of replicated volumes. The default is all parts.
+ * volumes that move, and `--part replication` the protocol of replicated volumes. `--part releases` kills the leader at
+ * the steps of releases. The default is all parts.
  * - `--plant NAME` plants a bug (plants.ts, volume-plants.ts, replication-plants.ts, ../kit/old-bugs.ts), and stops at
  * the first seed that finds it.
  */
@@ -39,6 +40,7 @@ const NO_FAULTS = new Set([
   'moves',
   'pauses',
   'copiesReplaced',
+  'releases',
 ])
 
 const { values } = parseArgs({
@@ -64,6 +66,7 @@ const PARTS: Readonly<Record<string, (seed: number, minutes: number, plant?: Pla
   cluster: (await import('./cluster-run.ts')).runClusterSeed,
   roles: (await import('./roles-run.ts')).runRolesSeed,
   volumes: (await import('./volume-run.ts')).runVolumesSeed,
+  releases: (await import('./release-run.ts')).runReleasesSeed,
   replication: (await import('./replication-run.ts')).runReplicationSeed,
 }
 

@@ -139,7 +139,8 @@ export class SimChannel<In, Out> implements Channel<In, Out> {
     return !this.isClosed
   }
 
-  send(frame: Out): void {
+  /** Callers pass it on without its object. */
+  readonly send = (frame: Out): void => {
     if (!this.isClosed && this.place.lives(this.life)) this.transmit(() => this.other.#receive(frame))
   }
 

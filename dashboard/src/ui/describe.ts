@@ -29,6 +29,8 @@ const SERVICE_PROBLEMS: Partial<Record<Problem['Kind'], string>> = {
   'crash-loop': 'Keeps crashing',
   'update-paused': 'Update paused',
   'job-failed': 'Failed',
+  'release-failed': 'Release failed',
+  'route-conflict': 'Route conflict',
   'route-errors': 'Answers with errors',
   'route-lost': 'Lost a domain',
   'route-invalid': 'Route is invalid',

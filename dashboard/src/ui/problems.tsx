@@ -19,6 +19,7 @@ function findHelp(
     return ['Raise the limit', href('services', Name, { action: 'resources' })]
   if (Kind === 'crash-loop' || Kind === 'job-failed') return ['Read the logs', href('services', Name, { tab: 'logs' })]
   if (Type === 'service') return ['Open the service', href('services', Name)]
+  if (Type === 'stack') return ['Open the stack', href('stacks', Name)]
   if (Type === 'node') return ['Open the node', href('nodes', ID)]
   if (Type === 'volume') return ['Open the volume', href('volumes', ID)]
   if (Type === 'domain') return ['Open the routes', href('routes')]

@@ -9,7 +9,9 @@ import { toBuilds } from './release-builds.ts'
 import { serviceSpecFromJson } from './services.ts'
 
 /** A request as `RELEASE_FIELDS` reads it: every field has its type, but may be missing. */
-type Sent<T> = { readonly [K in keyof T]?: T[K] extends readonly (infer Item extends object)[] ? readonly Sent<Item>[] : T[K] }
+type Sent<T> = {
+  readonly [K in keyof T]?: T[K] extends readonly (infer Item extends object)[] ? readonly Sent<Item>[] : T[K]
+}
 export type SentRelease = Sent<Json.ReleaseRequest & Json.RollbackRequest>
 
 const CONDITIONS: Readonly<Record<Json.ReleaseDependency['Condition'], DependencyCondition>> = {
@@ -55,9 +57,15 @@ export function wantedStackFromJson(stack: string, sent: SentRelease, version: n
   }
 }
 
-function checkService({ Spec, PreStart = [], DependsOn = [], ...rest }: Sent<Json.ReleaseService>): Json.ReleaseService {
+function checkService({
+  Spec,
+  PreStart = [],
+  DependsOn = [],
+  ...rest
+}: Sent<Json.ReleaseService>): Json.ReleaseService {
   if (!isObject(Spec)) throw badRelease('Services[].Spec', 'must be an object')
-  if (!Array.isArray(PreStart) || !PreStart.every(isObject)) throw badRelease('Services[].PreStart', 'must be a list of specs')
+  if (!Array.isArray(PreStart) || !PreStart.every(isObject))
+    throw badRelease('Services[].PreStart', 'must be a list of specs')
   const dependencies = DependsOn.map(({ Service = '', Condition = 'in-order', Required = true }) => {
     if (Object.hasOwn(CONDITIONS, Condition)) return { Service, Condition, Required }
     throw badRelease('Services[].DependsOn[].Condition', `must be one of ${Object.keys(CONDITIONS).join(', ')}`)
@@ -75,11 +83,19 @@ function toServices(
   const toEntry = (json: unknown): ReleaseService =>
     naming(`service ${String(Spec['Name'])}`, () => {
       const spec = withLogin(serviceSpecFromJson(json, { version, registryAuth: '', generateName: () => '' }), logins)
-      const { Order, FailureAction } = (readFields('POST /services/create', json, version)['UpdateConfig'] ?? {}) as Record<string, unknown>
+      const { Order, FailureAction } = (readFields('POST /services/create', json, version)['UpdateConfig'] ??
+        {}) as Record<string, unknown>
       const name = spec.annotations?.name ?? ''
-      return { ...ReleaseService.create({ name, hasOrder: Boolean(Order), hasFailureAction: Boolean(FailureAction) }), spec }
+      return {
+        ...ReleaseService.create({ name, hasOrder: Boolean(Order), hasFailureAction: Boolean(FailureAction) }),
+        spec,
+      }
     })
-  const dependsOn = DependsOn.map(({ Service, Condition, Required }) => ({ service: Service, condition: CONDITIONS[Condition], optional: !Required }))
+  const dependsOn = DependsOn.map(({ Service, Condition, Required }) => ({
+    service: Service,
+    condition: CONDITIONS[Condition],
+    optional: !Required,
+  }))
   const service = { ...toEntry(Spec), dependsOn }
   const steps = PreStart.map((json) => ({ ...toEntry(json), preStartOf: service.name }))
   if (steps.some(({ spec }) => spec?.mode?.mode?.$case.endsWith('Job') !== true))

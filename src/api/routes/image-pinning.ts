@@ -131,7 +131,8 @@ async function staysUnpinned(
  */
 function pinnedBefore(image: string, current: ServiceSpec | undefined): PinnedImage | undefined {
   const { runtime, placement } = current?.task ?? {}
-  if (runtime?.$case !== 'container' || !runtime.value.image.startsWith(`${image}@`)) return findRenamedImage(image, current)
+  if (runtime?.$case !== 'container' || !runtime.value.image.startsWith(`${image}@`))
+    return findRenamedImage(image, current)
   return { reference: runtime.value.image, platforms: placement?.platforms ?? [] }
 }
 
@@ -155,7 +156,8 @@ async function withPinnedMounts(
   const container = spec.task.runtime.value
   const mounts: Mount[] = []
   for (const mount of container.mounts) {
-    const resolved = mount.type === MountType.IMAGE && !isPlaceholder(mount.source) ? (await resolve(mount.source)).pinned : undefined
+    const resolved =
+      mount.type === MountType.IMAGE && !isPlaceholder(mount.source) ? (await resolve(mount.source)).pinned : undefined
     mounts.push({ ...mount, source: resolved?.reference ?? mount.source })
   }
   return { ...spec, task: { ...spec.task, runtime: { $case: 'container', value: { ...container, mounts } } } }

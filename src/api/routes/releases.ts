@@ -23,19 +23,34 @@ const LOOKUPS_AT_ONCE = 6
 
 export function releaseRoutes(deps: ReleaseRouteDeps): readonly ApiRoute[] {
   const { control } = deps
-  const route = (method: ApiRoute['method'], path: string, role: ApiRoute['role'], call: (ctx: RouteContext) => Promise<ReleaseReply>): ApiRoute => ({
+  const route = (
+    method: ApiRoute['method'],
+    path: string,
+    role: ApiRoute['role'],
+    call: (ctx: RouteContext) => Promise<ReleaseReply>,
+  ): ApiRoute => ({
     method,
     path: `/stacks/{name}/${path}`,
     role,
-    handle: async (ctx) => ctx.json(method === 'POST' && path === 'releases' ? 201 : 200, JSON.parse((await call(ctx).catch(explainOldLeader)).json)),
+    handle: async (ctx) =>
+      ctx.json(
+        method === 'POST' && path === 'releases' ? 201 : 200,
+        JSON.parse((await call(ctx).catch(explainOldLeader)).json),
+      ),
   })
   return [
     route('POST', 'plan', 'deployer', async (ctx) => control.planRelease(await readRequest(ctx, deps), ctx.signal)),
-    route('POST', 'releases', 'deployer', async (ctx) => control.createRelease(await readRequest(ctx, deps), ctx.signal)),
+    route('POST', 'releases', 'deployer', async (ctx) =>
+      control.createRelease(await readRequest(ctx, deps), ctx.signal),
+    ),
     route('GET', 'releases', 'viewer', (ctx) => control.listReleases(readSelector(ctx), ctx.signal)),
     route('GET', 'releases/{number}', 'viewer', (ctx) => control.getRelease(readSelector(ctx), ctx.signal)),
-    route('GET', 'releases/{number}/content', 'deployer', (ctx) => control.getReleaseContent(readSelector(ctx), ctx.signal)),
-    route('POST', 'releases/{number}/cancel', 'deployer', (ctx) => control.cancelRelease(readSelector(ctx), ctx.signal)),
+    route('GET', 'releases/{number}/content', 'deployer', (ctx) =>
+      control.getReleaseContent(readSelector(ctx), ctx.signal),
+    ),
+    route('POST', 'releases/{number}/cancel', 'deployer', (ctx) =>
+      control.cancelRelease(readSelector(ctx), ctx.signal),
+    ),
   ]
 }
 
@@ -48,7 +63,8 @@ function explainOldLeader(error: unknown): never {
 
 function readSelector({ params, user }: RouteContext): ReleaseSelector {
   const { name: stack = '', number = '0' } = params
-  if (!/^\d{1,15}$/.test(number)) throw invalidArgument('bad-parameter', `invalid release "${number}": a number is expected`)
+  if (!/^\d{1,15}$/.test(number))
+    throw invalidArgument('bad-parameter', `invalid release "${number}": a number is expected`)
   return { stack, number: Number(number), user: user ? nameOf(user) : '' }
 }
 
@@ -57,7 +73,13 @@ async function readRequest(ctx: RouteContext, deps: ReleaseRouteDeps): Promise<R
   if (!STACK_NAME.test(stack))
     throw invalidArgument('stack-name', `invalid stack name: "${stack}"; use up to 61 letters, digits, "-" and "_"`)
   const sent = (await readBody(ctx, 'POST /stacks/{name}/releases')) as SentRelease
-  const options = { stack, user, confirmed: sent.Confirmed ?? [], planDigest: sent.PlanDigest ?? '', timeoutMs: sent.TimeoutMs ?? 0 }
+  const options = {
+    stack,
+    user,
+    confirmed: sent.Confirmed ?? [],
+    planDigest: sent.PlanDigest ?? '',
+    timeoutMs: sent.TimeoutMs ?? 0,
+  }
   if ((sent.Services === undefined) === (sent.RollbackTo === undefined))
     throw badRelease('Services', 'or RollbackTo must be given, but not both')
   if (sent.RollbackTo !== undefined) {
@@ -65,7 +87,8 @@ async function readRequest(ctx: RouteContext, deps: ReleaseRouteDeps): Promise<R
     return { ...options, target: { $case: 'rollback', value }, warnings: [] }
   }
   const wanted = wantedStackFromJson(stack, sent, ctx.version)
-  for (const { name, spec } of wanted.services) naming(`service ${name}`, () => spec?.task && checkTaskSettings(spec.task))
+  for (const { name, spec } of wanted.services)
+    naming(`service ${name}`, () => spec?.task && checkTaskSettings(spec.task))
   const networks = await readNetworks(ctx, deps, sent)
   const { services, warnings } = await pinAll(ctx, deps, stack, { ...wanted, resolve: sent.ResolveImage ?? 'always' })
   return { ...options, target: { $case: 'wanted', value: { ...wanted, services, networks } }, warnings }
@@ -74,7 +97,10 @@ async function readRequest(ctx: RouteContext, deps: ReleaseRouteDeps): Promise<R
 async function readNetworks(ctx: RouteContext, deps: ReleaseRouteDeps, { Networks = [] }: SentRelease) {
   const specs: NetworkSpec[] = []
   for (const { Name = '', External, Request } of Networks) {
-    if (External !== true) specs.push(await readSharedNetwork({ ...Request, Name }, ctx.version, deps.networks).catch(rethrowFor(`network ${Name}`)))
+    if (External !== true)
+      specs.push(
+        await readSharedNetwork({ ...Request, Name }, ctx.version, deps.networks).catch(rethrowFor(`network ${Name}`)),
+      )
     else if (!['host', 'bridge', 'none'].includes(Name) && deps.localNetworkName(Name) !== undefined)
       throw failedPrecondition(
         'network-scope',
@@ -84,14 +110,24 @@ async function readNetworks(ctx: RouteContext, deps: ReleaseRouteDeps, { Network
   return specs
 }
 
-const rethrowFor = (subject: string) => (error: unknown): never => {
-  throw withSubject(subject, error)
-}
+const rethrowFor =
+  (subject: string) =>
+  (error: unknown): never => {
+    throw withSubject(subject, error)
+  }
 
-async function pinAll(ctx: RouteContext, deps: ReleaseRouteDeps, stack: string, wanted: WantedStack & { readonly resolve: string }) {
+async function pinAll(
+  ctx: RouteContext,
+  deps: ReleaseRouteDeps,
+  stack: string,
+  wanted: WantedStack & { readonly resolve: string },
+) {
   const { resolve } = wanted
-  if (!['always', 'changed', 'never'].includes(resolve)) throw badRelease('ResolveImage', 'must be always, changed or never')
-  const existing = (await deps.control.listServices({ filters: { label: { values: [`${STACK_LABEL}=${stack}`] } } }, ctx.signal)).services
+  if (!['always', 'changed', 'never'].includes(resolve))
+    throw badRelease('ResolveImage', 'must be always, changed or never')
+  const existing = (
+    await deps.control.listServices({ filters: { label: { values: [`${STACK_LABEL}=${stack}`] } } }, ctx.signal)
+  ).services
   const query = new Query(new URLSearchParams(resolve === 'never' ? { resolveImage: '0' } : {}))
   const pin = async ({ name, spec, preStartOf }: ReleaseService): Promise<PinnedSpec | undefined> => {
     // A step of `pre_start` has the image and the login of its service, as a rule.
@@ -109,7 +145,9 @@ async function pinAll(ctx: RouteContext, deps: ReleaseRouteDeps, stack: string, 
 
 /** Keeps the digest if the file still names the same image. */
 function withCurrentImage(spec: ServiceSpec, current: ServiceSpec | undefined): ServiceSpec {
-  const [sent, running] = [spec, current].map((each) => (each?.task?.runtime?.$case === 'container' ? each.task.runtime.value.image : ''))
+  const [sent, running] = [spec, current].map((each) =>
+    each?.task?.runtime?.$case === 'container' ? each.task.runtime.value.image : '',
+  )
   if (!running || sent !== current?.annotations?.labels[IMAGE_LABEL]) return spec
   return withImage(spec, { reference: running, platforms: current?.task?.placement?.platforms ?? [] })
 }

@@ -18,7 +18,13 @@ import type { DistributionInspect, ImageSummary } from '../../api-types/images.t
 import { parseRegistryAuth } from '../../api-types/registry-auth.ts'
 import type { ControlClient } from '../../api/control-client.ts'
 import type { ApiRoute, RouteContext } from '../../api/route.ts'
-import { findRenamedImage, withImage, type PinnedImage, type PinnedSpec, type PinRequest } from '../../api/routes/image-pinning.ts'
+import {
+  findRenamedImage,
+  withImage,
+  type PinnedImage,
+  type PinnedSpec,
+  type PinRequest,
+} from '../../api/routes/image-pinning.ts'
 import { progressTo } from '../../api/routes/images.ts'
 import { imageFor, imageSummaryFor } from '../../api/versions/images.ts'
 import { Allowance } from '../../base/allowance.ts'
@@ -65,7 +71,8 @@ export class UserImages {
     const warnings: string[] = []
     const pin = async (image: string, registryAuth: string): Promise<PinnedImage> => {
       // The leader accepts a placeholder only if the release builds it.
-      if (isPlaceholder(image) || (image.includes('@') && running.includes(image))) return { reference: image, platforms: [] }
+      if (isPlaceholder(image) || (image.includes('@') && running.includes(image)))
+        return { reference: image, platforms: [] }
       const login = registryAuth || (await storedLogin(call, image, running[0]))
       const pinned = await this.#prove(call.user, image, login, call.ctx.signal).catch((error: unknown) => {
         // An admin has chosen this name without a digest, and the user only leaves it as it is.

@@ -1,6 +1,13 @@
 /** Handlers for the cluster's problems, and for the targets of alerts. */
 import type { RemoveRequest } from '../../../proto/gen/control.ts'
-import { TaskState, type AlertSettings, type AlertTarget, type Service, type Task } from '../../../proto/gen/objects.ts'
+import {
+  TaskState,
+  type AlertSettings,
+  type AlertTarget,
+  type Release,
+  type Service,
+  type Task,
+} from '../../../proto/gen/objects.ts'
 import type { ProblemList, ProblemsRequest } from '../../../proto/gen/status.ts'
 import type { Clock } from '../../base/clock.ts'
 import { alreadyExists, notFound, resourceExhausted } from '../../base/errors.ts'
@@ -13,6 +20,7 @@ import { findDeployerDomains } from '../http-services.ts'
 import { eligibility } from '../orchestrator/eligibility.ts'
 import { isWanted, newestFirst } from '../orchestrator/task-life.ts'
 import type { RaftNode } from '../raft/contract.ts'
+import { findRouteConflicts } from '../route-conflicts.ts'
 import { effectiveMode } from '../service-state.ts'
 import type { ReadView, Store, WriteView } from '../store/contract.ts'
 import { computeOverview, isReadOnly, toBackupFacts } from '../backup/index.ts'
@@ -106,9 +114,16 @@ function collectFacts(view: ReadView, { store, clock, raft }: StatusComponents, 
     volumes: [...view.list('volume')],
     sharingServers: listSharingServers(view),
     backups: toBackupFacts(view, computeOverview(view, nowMs).items),
+    releases: listNewestReleases(view),
+    routeConflicts: findRouteConflicts(view),
     certificates: hasIngress ? certificateStates(view, dateMs) : [],
     deployerDomains: findDeployerDomains(view),
   }
+}
+
+function listNewestReleases(view: ReadView): readonly Release[] {
+  const byStack = Map.groupBy(view.list('release'), ({ stack }) => stack)
+  return [...byStack.values()].map((releases) => releases.reduce((a, b) => (a.number > b.number ? a : b)))
 }
 
 function toCheckedService(view: ReadView, service: Service): CheckedService {

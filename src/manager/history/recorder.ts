@@ -8,6 +8,7 @@ import type { CallContext, MessageSink } from '../rpc/contract.ts'
 import type { Change, Commit, LeaderLoop, ObjectKind, ReadView, Store } from '../store/index.ts'
 import { shorten } from './changes.ts'
 import { describeBackups, describeCertificate, describeNode, describeVolume } from './cluster.ts'
+import { describeRelease } from './releases.ts'
 import { describeService } from './services.ts'
 import { describeTask, findHostname } from './tasks.ts'
 
@@ -21,6 +22,7 @@ type Describe<K extends ObjectKind> = (change: Change<K>, view: ReadView) => rea
 const DESCRIBERS: { readonly [K in ObjectKind]?: Describe<K> } = {
   node: describeNode,
   service: describeService,
+  release: describeRelease,
   task: describeTask,
   volume: describeVolume,
   backupRepository: describeBackups,

@@ -1,5 +1,5 @@
 /** Describes the changes of a service. Pure. */
-import { UpdateState, type Service } from '../../../proto/gen/objects.ts'
+import { TaskState, UpdateState, type Service } from '../../../proto/gen/objects.ts'
 import { nameOf } from '../../access/index.ts'
 import type { HistoryEvent } from '../../api-types/history.ts'
 import { ownerOf } from '../../base/stack-labels.ts'
@@ -17,7 +17,11 @@ export function describeService(
   const events =
     previous === undefined
       ? [byUser(object, 'deploy', `${name} was created with the image ${containerOf(object.spec)?.image ?? ''}`)]
-      : [describeSpec(previous, object, view), describeUpdate(previous, object), ...describePolicies(previous, object)]
+      : [
+          describeSpec(previous, object, view),
+          describeUpdate(previous, object, view),
+          ...describePolicies(previous, object),
+        ]
   return events.flatMap((event) => (event ? { ...about, ...event } : []))
 }
 
@@ -57,13 +61,25 @@ const UPDATE_ENDS: Readonly<Partial<Record<UpdateState, readonly [what: string, 
   [UpdateState.ROLLBACK_PAUSED]: ['rollback', true],
 }
 
-function describeUpdate(before: Service, after: Service): HistoryEvent | undefined {
+function describeUpdate(before: Service, after: Service, view: ReadView): HistoryEvent | undefined {
   const state = after.updateStatus?.state
   const end = state === undefined || state === before.updateStatus?.state ? undefined : UPDATE_ENDS[state]
   if (end === undefined) return undefined
   const [what, isPaused] = end
+  // An update also ends if its failure action is `continue`, or if it finds only tasks that keep crashing.
+  if (!isPaused && hasFailingTasks(view, after))
+    return { Kind: 'update', Level: 'error', Text: `The ${what} of ${nameOf(after)} has ended, but its new tasks fail` }
   const Text = `The ${what} of ${nameOf(after)} ${isPaused ? 'was paused, because a new task failed' : 'is complete'}`
   return { Kind: 'update', Level: isPaused ? 'error' : 'info', Text }
+}
+
+function hasFailingTasks(view: ReadView, { id, specVersion }: Service): boolean {
+  const tasks = [...view.tasks({ serviceId: id })].filter(({ desiredState }) => desiredState !== TaskState.REMOVE)
+  return [...Map.groupBy(tasks, ({ slot, nodeId }) => slot || nodeId).values()].some((slot) => {
+    const states = slot.filter((task) => task.specVersion === specVersion).map(({ status }) => status?.state)
+    const hasFailed = states.includes(TaskState.FAILED) || states.includes(TaskState.REJECTED)
+    return hasFailed && !states.includes(TaskState.RUNNING) && !states.includes(TaskState.COMPLETE)
+  })
 }
 
 function* describePolicies(before: Service, after: Service): Generator<HistoryEvent> {

@@ -37,6 +37,8 @@ export interface LogBrokerComponents {
   readonly clock: Clock
   readonly random: Random
   readonly logger: Logger
+  /** Opens a stream to another manager's broker. Default: over gRPC. */
+  readonly connect?: ((address: string) => Channel<LogBatch, LogSubscription>) | undefined
 }
 
 export interface LogBroker extends Startable {
@@ -63,7 +65,8 @@ export function createLogBroker(
     components.store.view((view) => {
       for (const node of view.list('node')) {
         if (node.manager === undefined || node.id === options.nodeId || node.manager.address === '') continue
-        channels.push(remote(components, node.manager.address, options.clusterId))
+        const { address } = node.manager
+        channels.push(components.connect?.(address) ?? remote(components, address, options.clusterId))
       }
     })
     return channels

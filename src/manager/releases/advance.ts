@@ -10,7 +10,7 @@ import { imagesState, withBuiltImages } from '../builds/index.ts'
 import { isPaused } from '../orchestrator/update-status.ts'
 import { finish, goBack } from './ending.ts'
 import { CRASHES_AT_FIRST_START, failureActionOf, findInterference, isProven } from './judge.ts'
-import { judgeStep, noteFewRequests, type Verdict } from './judge.ts'
+import { judgeStep, noteFewRequests, type ReleaseVerdict } from './judge.ts'
 import { findFailure, findLiveTask, isSettled, observe, type Failure } from './observe.ts'
 import { isAwaited, listWaiting } from './order.ts'
 import { describeProgress } from './progress.ts'
@@ -24,7 +24,7 @@ const JOB_ATTEMPTS = 3
 const UNAWAITED_JOB_MS = 5 * 60_000
 
 /** `wrote`: the step has changed another object, and the transaction has no room for a second one. */
-type Result = Verdict | 'wrote' | undefined
+type Result = ReleaseVerdict | 'wrote' | undefined
 
 export function advance(run: Run): void {
   const result = findInterference(run) ?? takeSteps(run)
@@ -49,7 +49,7 @@ function takeSteps(run: Run): Result {
 
 const phaseOf = (step: ReleaseStep): StepKind => (isWrite(step) ? StepKind.UPDATE : step.kind)
 
-function findTimeOut(run: Run): Verdict | undefined {
+function findTimeOut(run: Run): ReleaseVerdict | undefined {
   const { steps, deadlineMs, meta } = run.release
   const open = steps.find(({ state }) => state === StepState.RUNNING) ?? steps.find((step) => !hasEnded(step))
   if (open === undefined || run.nowMs < deadlineMs) return undefined
@@ -85,7 +85,10 @@ function distribute(run: Run, step: ReleaseStep): Result {
   if (step.state === StepState.PENDING) run.start(step)
   if (state !== 'done') return state === 'failed' ? { name: '', error, taskId: '' } : undefined
   run.end(step)
-  const services = content.services.map((each) => ({ ...each, spec: each.spec && withBuiltImages(view, content.id, each.spec) }))
+  const services = content.services.map((each) => ({
+    ...each,
+    spec: each.spec && withBuiltImages(view, content.id, each.spec),
+  }))
   if (services.every(({ spec }, index) => spec === content.services[index]?.spec)) return undefined
   view.update('releaseContent', { ...content, services })
   return 'wrote'
@@ -135,7 +138,12 @@ function checkNeed(run: Run, { service: name, condition }: ReleaseDependency): '
   if (count >= wanted) return 'met'
   // Its own step reports its failure.
   if (step !== undefined && !hasEnded(step)) return 'waiting'
-  const patience = { sinceMs: run.release.meta?.createdAtMs ?? 0, nowMs: run.nowMs, crashes: CRASHES_AT_FIRST_START, ratio: 0 }
+  const patience = {
+    sinceMs: run.release.meta?.createdAtMs ?? 0,
+    nowMs: run.nowMs,
+    crashes: CRASHES_AT_FIRST_START,
+    ratio: 0,
+  }
   return findFailure(run.view, observation, patience) ?? 'waiting'
 }
 
@@ -167,7 +175,8 @@ function followUpdate(run: Run, step: ReleaseStep): Result {
   if (!step.watched || isOver || service === undefined || step.state === StepState.FAILED) return undefined
   const observation = observe(run.view, service)
   const failure = judgeStep(run, step, observation)
-  if (failure !== undefined && failureActionOf(run, step.name) !== FailureAction.CONTINUE) return { ...failure, name: step.name }
+  if (failure !== undefined && failureActionOf(run, step.name) !== FailureAction.CONTINUE)
+    return { ...failure, name: step.name }
   if (failure !== undefined && (observation.outdated === 0 || isPaused(service))) {
     run.end(step, StepState.FAILED)
     run.note(`${failure.error}; the release continues, because its failure_action is continue`)

@@ -21,7 +21,10 @@ export function countAnswers(
   serviceId: string,
   isNew: (taskId: string) => boolean,
 ): { readonly old: Answers; readonly fresh: Answers } {
-  const [old, fresh] = [{ requests: 0, errors: 0 }, { requests: 0, errors: 0 }]
+  const [old, fresh] = [
+    { requests: 0, errors: 0 },
+    { requests: 0, errors: 0 },
+  ]
   for (const { answers } of reports) {
     for (const { serviceId: id, taskId, requests, errors } of answers) {
       if (id !== serviceId) continue

@@ -9,10 +9,21 @@ export const imageOf = (spec: ServiceSpec | undefined): string => containerOf(sp
 /** Returns the image without its digest, for messages. */
 export const formatImage = (spec: ServiceSpec | undefined): string => imageOf(spec).replace(/@.*/, '')
 
-/** Returns true if both specs run a known database on the same files, with different images. */
-export function isOtherServer(left: ServiceSpec | undefined, right: ServiceSpec | undefined): boolean {
+/**
+ * Returns true if both specs run a known database on the same files, with different images.
+ *
+ * @param isDatabase a node has recognised a server in one of them. Specs show only the common images
+ */
+export function isOtherServer(
+  left: ServiceSpec | undefined,
+  right: ServiceSpec | undefined,
+  isDatabase: boolean,
+): boolean {
   const [a, b] = [left, right].map((spec) => imageOf(spec).replace(/.*@/, ''))
-  return a !== b && [left, right].some((spec) => findServiceDatabase(spec?.task) !== undefined) && sharesData(left, right)
+  const servers = [left, right].filter((spec) => findServiceDatabase(spec?.task) !== undefined).length
+  // Another service on the same volume may be a tool, such as one for backups.
+  const isKnown = left?.annotations?.name === right?.annotations?.name ? isDatabase || servers > 0 : servers === 2
+  return a !== b && isKnown && sharesData(left, right)
 }
 
 /** Returns true if the tags show that `spec` has an older version. `16` and `16.4` cannot be compared. */

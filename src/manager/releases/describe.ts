@@ -14,7 +14,8 @@ const STEP_KINDS = ['build', 'distribute', 'copy', 'job', 'update', 'remove', 'w
 const STEP_STATES = ['pending', 'running', 'done', 'failed', 'skipped'] as const
 
 /** The fields whose values viewers see in a service too. Commands and labels may contain passwords. */
-const PUBLIC_FIELD = /^(image$|deploy\.(replicas|resources|placement|restart_policy|update_config|rollback_config)|ports)/
+const PUBLIC_FIELD =
+  /^(image$|deploy\.(replicas|resources|placement|restart_policy|update_config|rollback_config)|ports)/
 
 /** @param showsValues false for a user who may only view the stack */
 export function toReleaseJson(view: ReadView, release: Release, showsValues: boolean): Json.Release {
@@ -37,7 +38,12 @@ export function toReleaseJson(view: ReadView, release: Release, showsValues: boo
     Changes: showsValues ? changes : changes.map(withoutValues),
     Steps: release.steps.map((step) => {
       const Progress = describeProgress(view, release, step)
-      return { Kind: STEP_KINDS[step.kind], Name: step.name, State: STEP_STATES[step.state], ...(Progress && { Progress }) }
+      return {
+        Kind: STEP_KINDS[step.kind],
+        Name: step.name,
+        State: STEP_STATES[step.state],
+        ...(Progress && { Progress }),
+      }
     }),
   }
 }
@@ -46,7 +52,11 @@ function withoutValues({ Fields, ...change }: Json.ReleaseChange): Json.ReleaseC
   const hide = (field: Json.ReleaseFieldChange): Json.ReleaseFieldChange =>
     PUBLIC_FIELD.test(field.Field)
       ? field
-      : { Field: field.Field, ...(field.Before !== undefined && { Before: '(hidden)' }), ...(field.After !== undefined && { After: '(hidden)' }) }
+      : {
+          Field: field.Field,
+          ...(field.Before !== undefined && { Before: '(hidden)' }),
+          ...(field.After !== undefined && { After: '(hidden)' }),
+        }
   return { ...change, ...(Fields && { Fields: Fields.map(hide) }) }
 }
 
@@ -54,7 +64,10 @@ function withoutValues({ Fields, ...change }: Json.ReleaseChange): Json.ReleaseC
 export function toContentJson({ sources, services, networks }: ReleaseContent): Json.ReleaseContent {
   const Specs = services.flatMap(({ spec }) => {
     if (spec?.task === undefined) return []
-    const named = spec.task.networks.map((each) => ({ ...each, target: nameOf({ spec: networks[each.target] }) || each.target }))
+    const named = spec.task.networks.map((each) => ({
+      ...each,
+      target: nameOf({ spec: networks[each.target] }) || each.target,
+    }))
     return [SERVICE.write({ ...spec, task: { ...spec.task, networks: named } }) as Json.ReleaseContent['Specs'][number]]
   })
   return { Sources: sources.map(({ name, text }) => ({ Name: name, Text: text })), Specs }

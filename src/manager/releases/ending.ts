@@ -1,6 +1,6 @@
 /** Ends a release: goes back after a failure, and removes what is no longer needed. */
 import { FailureAction, ReleaseState, StepKind, StepState, TaskState } from '../../../proto/gen/objects.ts'
-import type { ReleaseService, ReleaseStep, Service } from '../../../proto/gen/objects.ts'
+import type { ReleaseStep, Service } from '../../../proto/gen/objects.ts'
 import { EssaimError } from '../../base/errors.ts'
 import { endImages } from '../builds/index.ts'
 import { checkUnused } from '../control/networks.ts'
@@ -9,7 +9,7 @@ import { createdAtMs, stateOf } from '../orchestrator/task-life.ts'
 import { isPaused } from '../orchestrator/update-status.ts'
 import { removeService } from '../service-versions.ts'
 import { formatImage, isOtherServer } from './databases.ts'
-import { CRASHES_AT_FIRST_START, failureActionOf, type Verdict } from './judge.ts'
+import { CRASHES_AT_FIRST_START, failureActionOf, isMissing, type ReleaseVerdict } from './judge.ts'
 import { findFailure, findLiveTask, formatLostNode, isSettled, observe } from './observe.ts'
 import { FILE_KINDS, listNeededFiles } from './plan-files.ts'
 import { hasEnded, isChange, isSameVersion, newStep } from './records.ts'
@@ -24,10 +24,11 @@ const MAX_ERROR_LENGTH = 1_000
 const MAX_REMOVALS = 150
 
 /** Stops the release's steps, and adds one for each change that has to be undone. */
-export function goBack(run: Run, { name, error, taskId, cancelled = false }: Verdict): void {
+export function goBack(run: Run, { name, error, taskId, cancelled = false }: ReleaseVerdict): void {
   const { steps, id } = run.release
   const changed = steps.filter((step) => isChange(step) && step.startedAtMs > 0)
-  const isHeld = !cancelled && failureActionOf(run, name) === FailureAction.PAUSE && changed.some((step) => step.name === name)
+  const isHeld =
+    !cancelled && failureActionOf(run, name) === FailureAction.PAUSE && changed.some((step) => step.name === name)
   const toEnded = (step: ReleaseStep): ReleaseStep => {
     const isCause = step.name === name && (name !== '' || (!cancelled && step.state === StepState.RUNNING))
     if (isCause && (step.kind !== StepKind.BUILD || !hasEnded(step)) && !isAfterFailedBuild(steps, step))
@@ -36,9 +37,13 @@ export function goBack(run: Run, { name, error, taskId, cancelled = false }: Ver
   }
   // If a service is missing, somebody may be removing the stack.
   const isRemoved = run.content.services.some((each) => isMissing(run, each))
-  const undone = changed.filter((step) => (isHeld ? step.kind === StepKind.JOB && !hasEnded(step) : !isRemoved || step.kind !== StepKind.REMOVE))
+  const undone = changed.filter((step) =>
+    isHeld ? step.kind === StepKind.JOB && !hasEnded(step) : !isRemoved || step.kind !== StepKind.REMOVE,
+  )
   const staying = listDatabasesThatStay(run, undone)
-  const reverts = undone.filter((step) => !staying.includes(step.name)).map((step) => newStep(StepKind.REVERT, step.name))
+  const reverts = undone
+    .filter((step) => !staying.includes(step.name))
+    .map((step) => newStep(StepKind.REVERT, step.name))
   if (isHeld) run.note(`nothing has gone back, because the failure_action of ${name} is pause`)
   for (const job of changed.filter(({ kind, state }) => kind === StepKind.JOB && state === StepState.DONE))
     run.note(`the job ${job.name} has run; what it has done to the data stays`)
@@ -56,19 +61,16 @@ export function goBack(run: Run, { name, error, taskId, cancelled = false }: Ver
 const isAfterFailedBuild = (steps: readonly ReleaseStep[], step: ReleaseStep): boolean =>
   step.kind !== StepKind.BUILD && steps.some((each) => each.kind === StepKind.BUILD && !hasEnded(each))
 
-function isMissing(run: Run, { name, spec, before }: ReleaseService): boolean {
-  const step = run.release.steps.find((each) => each.name === name && isChange(each))
-  return (step?.startedAtMs === 0 ? before : spec) !== undefined && run.serviceOf(name) === undefined
-}
-
 /** Returns the databases whose new server may have opened the files, and their predecessors under another name. */
 function listDatabasesThatStay(run: Run, changed: readonly ReleaseStep[]): readonly string[] {
   const entries = changed.map(({ name }) => run.entryOf(name))
   return changed.flatMap((step) => {
     const { name, spec } = run.entryOf(step.name)
-    const old = entries.find(({ before }) => isOtherServer(spec, before))
+    const old = entries.find(({ before, wasDatabase }) => isOtherServer(spec, before, wasDatabase))
     if (old === undefined || !mayHaveStarted(run, step)) return []
-    run.note(`the database ${name} stays on ${formatImage(spec)}, because an older server may not be able to read its files now`)
+    run.note(
+      `the database ${name} stays on ${formatImage(spec)}, because an older server may not be able to read its files now`,
+    )
     return [name, old.name]
   })
 }
@@ -128,15 +130,21 @@ function restore(run: Run, step: ReleaseStep, service: Service | undefined, isLa
   const entry = run.entryOf(step.name)
   // A service that was removed returns when its successor has given up its files.
   const hasSuccessor = (each: ReleaseStep): boolean =>
-    each.kind === StepKind.REVERT && !hasEnded(each) && run.entryOf(each.name).spec !== undefined && sharesData(entry.before, run.entryOf(each.name).spec)
-  if (entry.before === undefined || (service === undefined && !isLate && run.release.steps.some(hasSuccessor))) return false
+    each.kind === StepKind.REVERT &&
+    !hasEnded(each) &&
+    run.entryOf(each.name).spec !== undefined &&
+    sharesData(entry.before, run.entryOf(each.name).spec)
+  if (entry.before === undefined || (service === undefined && !isLate && run.release.steps.some(hasSuccessor)))
+    return false
   try {
     run.start(step, restoreService(run.writer, entry, withManualScaling(entry.before, entry.spec, service?.spec)).id)
     return true
   } catch (error) {
     if (!(error instanceof EssaimError)) throw error
     // Another service of the release may still have to give the port back.
-    const isEarly = run.release.steps.some((each) => each.kind === StepKind.REVERT && each.name !== step.name && !hasEnded(each))
+    const isEarly = run.release.steps.some(
+      (each) => each.kind === StepKind.REVERT && each.name !== step.name && !hasEnded(each),
+    )
     if (error.code === 'port-in-use' && isEarly && !isLate) return false
     fail(run, step, error.message)
     return false
@@ -146,9 +154,12 @@ function restore(run: Run, step: ReleaseStep, service: Service | undefined, isLa
 function follow(run: Run, step: ReleaseStep, isLate: boolean): void {
   const service = run.view.get('service', step.serviceId)
   const observation = service && service.jobStatus === undefined ? observe(run.view, service) : undefined
-  const hasStopped = (): boolean => service?.schedule !== undefined || findLiveTask(run.view, step.serviceId, false) === undefined
+  const hasStopped = (): boolean =>
+    service?.schedule !== undefined || findLiveTask(run.view, step.serviceId, false) === undefined
   const patience = { sinceMs: step.startedAtMs, nowMs: run.nowMs, crashes: CRASHES_AT_FIRST_START, ratio: 0 }
-  const failure = observation && findFailure(run.view, observation, isPaused(observation.service) ? { ...patience, crashes: 1 } : patience)
+  const failure =
+    observation &&
+    findFailure(run.view, observation, isPaused(observation.service) ? { ...patience, crashes: 1 } : patience)
   if (observation ? isSettled(observation) : hasStopped()) run.end(step)
   else if (failure !== undefined) fail(run, step, failure.error)
   else if (isLate) fail(run, step, 'its tasks were not replaced in time')

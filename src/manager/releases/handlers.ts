@@ -13,7 +13,7 @@ import type { ReadView, Store, WriteView } from '../store/index.ts'
 import type { ClusterUsage } from '../usage.ts'
 import { toContentJson, toReleaseJson } from './describe.ts'
 import { goBack } from './ending.ts'
-import { planRelease, type Plan } from './plan.ts'
+import { planRelease, type PlannedRelease } from './plan.ts'
 import { watch } from './recording.ts'
 import { addRelease, contentOf, isInProgress, listReleases, releaseId } from './records.ts'
 import { Run } from './run.ts'
@@ -39,7 +39,9 @@ const deployerOf = ({ caller }: CallContext): string => (caller.kind === 'user' 
 export function releaseHandlers(parts: ReleaseHandlerParts) {
   const { store } = parts
   const show = (selector: Omit<ReleaseSelector, 'user'>, call: CallContext): ReleaseReply =>
-    store.view((view) => reply(toReleaseJson(view, findRelease(view, selector, call), rightsOf(view, selector, call).deploys)))
+    store.view((view) =>
+      reply(toReleaseJson(view, findRelease(view, selector, call), rightsOf(view, selector, call).deploys)),
+    )
   return {
     async planRelease(request: ReleaseRequest, call: CallContext): Promise<ReleaseReply> {
       return reply(plan(parts, request, call).shown)
@@ -52,7 +54,9 @@ export function releaseHandlers(parts: ReleaseHandlerParts) {
     async listReleases(selector: ReleaseSelector, call: CallContext): Promise<ReleaseReply> {
       return store.view((view) => {
         const { sees, deploys } = rightsOf(view, selector, call)
-        return reply(sees ? listReleases(view, selector.stack).map((release) => toReleaseJson(view, release, deploys)) : [])
+        return reply(
+          sees ? listReleases(view, selector.stack).map((release) => toReleaseJson(view, release, deploys)) : [],
+        )
       })
     },
 
@@ -99,7 +103,8 @@ function toRun({ store, clock, random, usage }: ReleaseHandlerParts, view: Write
 function cancel(run: Run, user: string): void {
   const { stack, number, state, origin } = run.release
   if (state === ReleaseState.REVERTING) return
-  const refuse = (why: string): Error => conflict('release-ended', `release ${number} of ${stack} cannot be cancelled: ${why}`)
+  const refuse = (why: string): Error =>
+    conflict('release-ended', `release ${number} of ${stack} cannot be cancelled: ${why}`)
   if (state !== ReleaseState.RUNNING) throw refuse(`it has ended; "essaim stack rollback ${stack}" goes back`)
   if (origin === ReleaseOrigin.SERVICES)
     throw refuse(`its services were changed one by one; "essaim stack rollback ${stack}" goes back`)
@@ -107,7 +112,7 @@ function cancel(run: Run, user: string): void {
   run.save()
 }
 
-function plan({ store, random }: ReleaseHandlerParts, request: ReleaseRequest, call: CallContext): Plan {
+function plan({ store, random }: ReleaseHandlerParts, request: ReleaseRequest, call: CallContext): PlannedRelease {
   if (request.timeoutMs < 0 || request.timeoutMs > MAX_TIMEOUT_MS)
     throw invalidArgument('bad-release', 'TimeoutMs must be at most 24 hours', { facts: { field: 'TimeoutMs' } })
   const images = call.caller.kind === 'user' ? call.caller.images : []
@@ -119,7 +124,15 @@ function plan({ store, random }: ReleaseHandlerParts, request: ReleaseRequest, c
 async function create(parts: ReleaseHandlerParts, request: ReleaseRequest, call: CallContext): Promise<number> {
   const { store, random } = parts
   const { stack, user } = request
-  const writerOf = (view: WriteView) => ({ view, random, nowMs: 0, stack, number: 0, user, deployerId: deployerOf(call) })
+  const writerOf = (view: WriteView) => ({
+    view,
+    random,
+    nowMs: 0,
+    stack,
+    number: 0,
+    user,
+    deployerId: deployerOf(call),
+  })
   store.draft((view) => {
     actorOf(writerOf(view))
     requireNoRelease(view, stack)
@@ -136,26 +149,41 @@ function requireNoRelease(view: ReadView, stack: string): void {
   const [newest] = listReleases(view, stack)
   if (newest === undefined || !isInProgress(newest) || newest.origin === ReleaseOrigin.SERVICES) return
   const what = `release ${newest.number} of ${stack}${newest.user && ` by ${newest.user}`}`
-  const advice = newest.state === ReleaseState.RUNNING ? `is in progress; wait for it, or run "essaim stack cancel ${stack}"` : 'is going back; wait for it'
+  const advice =
+    newest.state === ReleaseState.RUNNING
+      ? `is in progress; wait for it, or run "essaim stack cancel ${stack}"`
+      : 'is going back; wait for it'
   throw conflict('release-in-progress', `${what} ${advice}`)
 }
 
-function requireConsent({ shown }: Plan, { planDigest, confirmed }: ReleaseRequest): void {
+function requireConsent({ shown }: PlannedRelease, { planDigest, confirmed }: ReleaseRequest): void {
   if (planDigest !== '' && planDigest !== shown.Digest)
-    throw conflict('plan-changed', 'the stack has changed since the plan was made; look at the new plan, and deploy again')
+    throw conflict(
+      'plan-changed',
+      'the stack has changed since the plan was made; look at the new plan, and deploy again',
+    )
   const open = shown.Questions.find(({ ID }) => !confirmed.includes(ID))
   if (open !== undefined)
-    throw failedPrecondition('not-confirmed', `${open.Text}. Nothing was deployed, because ${open.ID} was not confirmed`)
+    throw failedPrecondition(
+      'not-confirmed',
+      `${open.Text}. Nothing was deployed, because ${open.ID} was not confirmed`,
+    )
 }
 
-function isRepetition(view: ReadView, stack: string, { steps, shown, commit, content }: Plan): boolean {
+function isRepetition(view: ReadView, stack: string, { steps, shown, commit, content }: PlannedRelease): boolean {
   const [newest] = listReleases(view, stack)
   if (newest?.state !== ReleaseState.COMPLETE || newest.commit !== commit) return false
-  const hasWork = steps.some(({ kind }) => kind !== StepKind.DISTRIBUTE) || shown.Changes.length + content.obsolete.length > 0
+  const hasWork =
+    steps.some(({ kind }) => kind !== StepKind.DISTRIBUTE) || shown.Changes.length + content.obsolete.length > 0
   return !hasWork && isDeepStrictEqual(contentOf(view, newest).sources, content.sources)
 }
 
-function start(parts: ReleaseHandlerParts, view: WriteView, planned: Plan, request: ReleaseRequest & { deployerId: string }): number {
+function start(
+  parts: ReleaseHandlerParts,
+  view: WriteView,
+  planned: PlannedRelease,
+  request: ReleaseRequest & { deployerId: string },
+): number {
   const { stack, user, deployerId, timeoutMs } = request
   const { rollbackTo, commit, steps, content, builds } = planned
   requireNoRelease(view, stack)
@@ -179,7 +207,7 @@ function start(parts: ReleaseHandlerParts, view: WriteView, planned: Plan, reque
 }
 
 /** Returns the time for which the file itself asks the updates to pause. */
-function sumPausesMs({ content }: Plan): number {
+function sumPausesMs({ content }: PlannedRelease): number {
   return content.services.reduce((sum, { spec, before }) => {
     const { delayNs = 0, monitorNs = 0, parallelism = 0 } = (before && spec?.update) ?? {}
     const batches = parallelism === 0 ? 1 : Math.ceil((replicasOf(spec) ?? 1) / parallelism)

@@ -1,6 +1,6 @@
 /** Judges the services that a release has changed, by their tasks and by their answers. */
-import { FailureAction, ReleaseOrigin, TaskState, UpdateState } from '../../../proto/gen/objects.ts'
-import type { ReleaseStep, Service } from '../../../proto/gen/objects.ts'
+import { FailureAction, ReleaseOrigin, StepState, TaskState, UpdateState } from '../../../proto/gen/objects.ts'
+import type { ReleaseService, ReleaseStep, Service, ServiceSpec } from '../../../proto/gen/objects.ts'
 import { hasRoutes } from '../http-services.ts'
 import { createdAtMs, nsToMs, stateOf } from '../orchestrator/task-life.ts'
 import { DEFAULT_MONITOR_MS } from '../orchestrator/update.ts'
@@ -16,7 +16,7 @@ const WATCH_REQUESTS_MS = 10_000
 /** Many applications end while their new database initialises, and rely on a restart. This gives them 15 s. */
 export const CRASHES_AT_FIRST_START = 4
 
-export interface Verdict extends Failure {
+export interface ReleaseVerdict extends Failure {
   /** The service, if one is to blame. */
   readonly name: string
   /** Somebody has stopped the release, for example by removing a service. */
@@ -24,14 +24,13 @@ export interface Verdict extends Failure {
 }
 
 /** Returns a verdict if somebody else has changed or removed a service that the release is about. */
-export function findInterference(run: Run): Verdict | undefined {
-  for (const { name, spec, before, preStartOf } of run.content.services) {
-    const step = run.release.steps.find((each) => each.name === name && isChange(each))
-    const [expected, service] = [step?.startedAtMs === 0 ? before : spec, run.serviceOf(name)]
-    if (expected !== undefined && service === undefined)
+export function findInterference(run: Run): ReleaseVerdict | undefined {
+  for (const entry of run.content.services) {
+    const { name, preStartOf } = entry
+    if (isMissing(run, entry))
       return { name: '', error: `${name} was removed during the release`, taskId: '', cancelled: true }
-    // The job of an earlier release stays while its node is down.
-    if (step === undefined || preStartOf !== '' || isSameVersion(expected, service?.spec)) continue
+    const [step, service] = [findChange(run, name), run.serviceOf(name)]
+    if (step === undefined || preStartOf !== '' || isSameVersion(expectedSpec(run, entry), service?.spec)) continue
     const failure = service && findRollbackCause(run, step, service)
     if (failure !== undefined) return { ...failure, name }
     const user = service?.changedBy === undefined ? '' : ` by ${service.changedBy}`
@@ -40,13 +39,29 @@ export function findInterference(run: Run): Verdict | undefined {
   return undefined
 }
 
+const findChange = ({ release }: Run, name: string): ReleaseStep | undefined =>
+  release.steps.find((step) => step.name === name && isChange(step))
+
+const expectedSpec = (run: Run, { name, spec, before }: ReleaseService): ServiceSpec | undefined =>
+  findChange(run, name)?.startedAtMs === 0 ? before : spec
+
+/** Returns true if somebody else has removed the service. The release itself removes the finished jobs of `pre_start`. */
+export function isMissing(run: Run, entry: ReleaseService): boolean {
+  if (entry.preStartOf !== '' && findChange(run, entry.name)?.state !== StepState.RUNNING) return false
+  return expectedSpec(run, entry) !== undefined && run.serviceOf(entry.name) === undefined
+}
+
 /** With `failure_action: rollback`, the orchestrator may have restored the service before the release saw the crash. */
 export function findRollbackCause(run: Run, step: ReleaseStep, service: Service): Failure | undefined {
   const { updateStatus } = service
-  if (step.startedAtMs === 0 || updateStatus === undefined || updateStatus.state < UpdateState.ROLLBACK_STARTED) return undefined
-  const task = run.view.get('task', /task (\w+)$/.exec(updateStatus.message)?.[1] ?? '') ?? findCrashSince(run, service, step)
+  if (step.startedAtMs === 0 || updateStatus === undefined || updateStatus.state < UpdateState.ROLLBACK_STARTED)
+    return undefined
+  const task =
+    run.view.get('task', /task (\w+)$/.exec(updateStatus.message)?.[1] ?? '') ?? findCrashSince(run, service, step)
   if (task === undefined) return undefined
-  return hasCrashed(task) ? describeCrash(service, task) : { error: `${step.name} cannot start: ${task.status?.error ?? ''}`, taskId: task.id }
+  return hasCrashed(task)
+    ? describeCrash(service, task)
+    : { error: `${step.name} cannot start: ${task.status?.error ?? ''}`, taskId: task.id }
 }
 
 function findCrashSince(run: Run, { id }: Service, { startedAtMs }: ReleaseStep) {

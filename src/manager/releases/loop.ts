@@ -25,7 +25,9 @@ export interface ReleaseLoopComponents {
   readonly random: Random
   readonly logger: Logger
   readonly usage: Pick<ClusterUsage, 'reports'>
-  readonly logs: { logs(request: LogsRequest, replies: MessageSink<LogsReply>, call: { signal: AbortSignal }): Promise<void> }
+  readonly logs: {
+    logs(request: LogsRequest, replies: MessageSink<LogsReply>, call: { signal: AbortSignal }): Promise<void>
+  }
 }
 
 /** For time limits and the proxies' counts, of which no commit tells. */
@@ -71,7 +73,8 @@ export class ReleaseLoop extends RoundLoop {
 
   #onChange(change: Change): void {
     if (change.kind === 'service') this.#onService(change as Change<'service'>)
-    else if (change.kind === 'release' || change.kind === 'releaseImages') this.#mark((change as Change<'release'>).object.stack)
+    else if (change.kind === 'release' || change.kind === 'releaseImages')
+      this.#mark((change as Change<'release'>).object.stack)
     else if (change.kind === 'cluster') this.wake()
     else if (change.kind === 'task' && this.#active.size > 0) {
       const stack = stackOfSpec({ annotations: (change as Change<'task'>).object.serviceAnnotations })
@@ -86,7 +89,8 @@ export class ReleaseLoop extends RoundLoop {
     if (type === 'update' && previous?.specVersion === object.specVersion && !this.#active.has(stack)) return
     this.#services.get(before)?.delete(object.id)
     if (this.#services.get(before)?.size === 0) this.#services.delete(before)
-    if (type !== 'remove' && stack !== '') this.#services.set(stack, (this.#services.get(stack) ?? new Set<string>()).add(object.id))
+    if (type !== 'remove' && stack !== '')
+      this.#services.set(stack, (this.#services.get(stack) ?? new Set<string>()).add(object.id))
     for (const each of [stack, before]) this.#mark(each)
   }
 
@@ -137,7 +141,11 @@ export class ReleaseLoop extends RoundLoop {
       return
     }
     const services = [...(this.#services.get(stack) ?? [])].flatMap((id) => view.get('service', id) ?? [])
-    record(context, stack, services.filter(({ spec }) => stackOfSpec(spec) === stack))
+    record(
+      context,
+      stack,
+      services.filter(({ spec }) => stackOfSpec(spec) === stack),
+    )
     if (services.length === 0 && newest && forgetAtMs(listReleases(view, stack)[0] ?? newest) <= context.nowMs)
       for (const release of releases) removeRelease(view, release)
   }
@@ -171,15 +179,28 @@ export class ReleaseLoop extends RoundLoop {
     const { store, clock, logs } = this.#components
     let text = ''
     const write = async ({ lines }: LogsReply): Promise<void> => {
-      for (const { data } of lines) text = `${text}${data.toString().trimEnd().slice(0, LOG_LINE_LENGTH * 2)}\n`.slice(-LOG_LINES * LOG_LINE_LENGTH * 2)
+      for (const { data } of lines)
+        text = `${text}${data
+          .toString()
+          .trimEnd()
+          .slice(0, LOG_LINE_LENGTH * 2)}\n`.slice(-LOG_LINES * LOG_LINE_LENGTH * 2)
     }
     const limit = new AbortController()
     const timer = clock.after(LOG_TIMEOUT_MS, () => limit.abort())
     const options = { follow: false, stdout: true, stderr: true, tail: LOG_LINES, sinceMs: 0, untilMs: 0 }
-    const reading = logs.logs({ serviceIds: [], taskIds: [failedTaskId], options }, { write }, { signal: AbortSignal.any([signal, limit.signal]) })
+    const reading = logs.logs(
+      { serviceIds: [], taskIds: [failedTaskId], options },
+      { write },
+      { signal: AbortSignal.any([signal, limit.signal]) },
+    )
     await untilAborted(reading, limit.signal).catch(() => undefined)
     timer.clear()
-    const lastLines = text.trimEnd().split('\n').slice(-LOG_LINES).map((line) => shorten(line, LOG_LINE_LENGTH)).join('\n')
+    const lastLines = text
+      .trimEnd()
+      .split('\n')
+      .slice(-LOG_LINES)
+      .map((line) => shorten(line, LOG_LINE_LENGTH))
+      .join('\n')
     await store.update((view) => {
       const release = view.get('release', id)
       if (release !== undefined) view.update('release', { ...release, lastLines })

@@ -6,8 +6,9 @@ import { isTaskDirty } from '../orchestrator/dirty.ts'
 import { eligibility } from '../orchestrator/eligibility.ts'
 import { historyLimit } from '../orchestrator/reaper.ts'
 import { shouldRestart } from '../orchestrator/restart.ts'
-import { createdAtMs, endedByItself, isDead, isLost, isStuck } from '../orchestrator/task-life.ts'
+import { createdAtMs, endedByItself, isDead, isDrained, isLost, isStuck } from '../orchestrator/task-life.ts'
 import { isWanted, mayRun, newestFirst, stateOf } from '../orchestrator/task-life.ts'
+import { belongsOn } from '../placement/index.ts'
 import { effectiveMode } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
 
@@ -38,7 +39,9 @@ export interface Failure {
 }
 
 export function observe(view: ReadView, service: Service): TaskCensus {
-  const tasks = [...view.tasks({ serviceId: service.id })].filter(({ desiredState }) => desiredState !== TaskState.REMOVE)
+  const tasks = [...view.tasks({ serviceId: service.id })].filter(
+    ({ desiredState }) => desiredState !== TaskState.REMOVE,
+  )
   const isCurrent = createCurrentCheck(view, service)
   const isThere = (task: Task): boolean => task.nodeId === '' || !isLost(view.get('node', task.nodeId))
   const slots = [...Map.groupBy(tasks.filter(isCurrent), ({ slot, nodeId }) => slot || nodeId).values()]
@@ -110,7 +113,12 @@ export function findFailure(view: ReadView, observation: TaskCensus, patience: P
   return failures.length > patience.ratio * Math.max(1, wanted) ? failures[0] : undefined
 }
 
-function findSlotFailure(view: ReadView, service: Service, slot: readonly Task[], patience: Patience): Failure | undefined {
+function findSlotFailure(
+  view: ReadView,
+  service: Service,
+  slot: readonly Task[],
+  patience: Patience,
+): Failure | undefined {
   const [newest] = slot
   if (newest === undefined || slot.some(hasDoneItsWork)) return undefined
   const isJob = service.jobStatus !== undefined
@@ -124,15 +132,17 @@ function findSlotFailure(view: ReadView, service: Service, slot: readonly Task[]
   const waitedMs = patience.nowMs - Math.max(patience.sinceMs, changedAtMs(newest))
   const error = newest.status?.error ?? ''
   const isHopeless = isStuck(newest)
-    ? waitedMs > UNPLACED_LIMIT_MS && error.startsWith('no suitable node') && !isNodeMissing(view)
+    ? waitedMs > UNPLACED_LIMIT_MS && error.startsWith('no suitable node') && !awaitsNode(view, newest)
     : waitedMs > CLOSED_PORT_LIMIT_MS && error !== '' && stateOf(newest) === TaskState.STARTING
   if (!isHopeless || !isWanted(newest)) return undefined
   return { error: `${nameOf(service)} cannot start: ${shorten(error, MAX_ERROR_LENGTH)}`, taskId: newest.id }
 }
 
-/** A lost node is no failure of a release: its tasks may find room when it returns. */
-const isNodeMissing = (view: ReadView): boolean =>
-  [...view.list('node')].some(({ status }) => status?.state !== NodeState.READY)
+/** A lost node is no failure of a release: the task may find room when it returns. */
+const awaitsNode = (view: ReadView, { spec }: Task): boolean =>
+  [...view.list('node')].some(
+    (node) => node.status?.state !== NodeState.READY && !isDrained(node) && belongsOn(spec, node),
+  )
 
 export function describeCrash(service: Service, task: Task): Failure {
   const [name, state] = [nameOf(service), stateOf(task)]
@@ -140,13 +150,17 @@ export function describeCrash(service: Service, task: Task): Failure {
   if (state === TaskState.REJECTED) return { error: `${name} cannot start: ${reason}`, taskId: task.id }
   const subject = service.jobStatus === undefined ? `a task of ${name}` : `the job ${name}`
   if (state === TaskState.FAILED) return { error: `${subject} has failed: ${reason}`, taskId: task.id }
-  const what = state === TaskState.COMPLETE ? 'has ended with the exit code 0, but should keep running' : 'was interrupted'
+  const what =
+    state === TaskState.COMPLETE ? 'has ended with the exit code 0, but should keep running' : 'was interrupted'
   return { error: `${subject} ${what}`, taskId: task.id }
 }
 
-/** Returns a task of the service that may still have processes, also on a node that is down. */
+/** Returns a task of the service that may have processes. One that waits for its restart delay has none. */
 export function findLiveTask(view: ReadView, serviceId: string, alsoLost: boolean): Task | undefined {
-  return [...view.tasks({ serviceId })].find((task) => mayRun(task) && (alsoLost || !isLost(view.get('node', task.nodeId))))
+  return [...view.tasks({ serviceId })].find(
+    (task) =>
+      mayRun(task) && task.desiredState !== TaskState.READY && (alsoLost || !isLost(view.get('node', task.nodeId))),
+  )
 }
 
 /** Returns what the service is waiting for, for people. */

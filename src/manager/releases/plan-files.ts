@@ -21,10 +21,12 @@ import { withContainer } from './specs.ts'
 import { actorOf } from './writes.ts'
 
 export const FILE_KINDS = ['secret', 'config'] as const
-export type FileKind = (typeof FILE_KINDS)[number]
+export type PayloadKind = (typeof FILE_KINDS)[number]
 
 /** The object that each name of the request stands for. */
-export type ChosenFiles = Readonly<Record<FileKind, ReadonlyMap<string, Pick<FileReference, 'objectId' | 'objectName'>>>>
+export type ChosenFiles = Readonly<
+  Record<PayloadKind, ReadonlyMap<string, Pick<FileReference, 'objectId' | 'objectName'>>>
+>
 
 /** Label of the second and later versions. Its value is the name of the first version. */
 const FILE_LABEL = 'essaim.stack.file'
@@ -32,7 +34,12 @@ const MAX_NAME_LENGTH = 64
 
 /** @throws not-found `secret`, `config`, and the errors of creating one */
 export function planFiles(draft: Draft, wanted: WantedStack): ChosenFiles {
-  const choose = (kind: FileKind, specs: readonly SecretSpec[], external: readonly string[], kept: readonly string[]) =>
+  const choose = (
+    kind: PayloadKind,
+    specs: readonly SecretSpec[],
+    external: readonly string[],
+    kept: readonly string[],
+  ) =>
     new Map([
       ...external.map((name) => [name, findExternal(draft, kind, name)] as const),
       ...kept.map((name) => [name, findKept(draft, kind, name)] as const),
@@ -47,12 +54,12 @@ export function planFiles(draft: Draft, wanted: WantedStack): ChosenFiles {
 
 /** Replaces the names of secrets and configs by their chosen versions. */
 export function withFiles(spec: ServiceSpec, files: ChosenFiles): ServiceSpec {
-  const resolve = (kind: FileKind): readonly FileReference[] =>
+  const resolve = (kind: PayloadKind): readonly FileReference[] =>
     referencesOf(kind, spec).map((each) => ({ ...each, objectId: '', ...files[kind].get(each.objectName) }))
   return withContainer(spec, { secrets: resolve('secret'), configs: resolve('config') })
 }
 
-export function referencesOf(kind: FileKind, spec: ServiceSpec | undefined): readonly FileReference[] {
+export function referencesOf(kind: PayloadKind, spec: ServiceSpec | undefined): readonly FileReference[] {
   return containerOf(spec)?.[kind === 'secret' ? 'secrets' : 'configs'] ?? []
 }
 
@@ -68,7 +75,7 @@ function versionOf(file: Config, base: string): number {
 }
 
 /** Returns the versions of a file that the user sees, newest first. */
-function listVersions({ writer }: Draft, kind: FileKind, base: string): readonly Config[] {
+function listVersions({ writer }: Draft, kind: PayloadKind, base: string): readonly Config[] {
   const { view } = actorOf(writer)
   return [...writer.view.list(kind)]
     .filter((file) => versionOf(file, base) > 0 && view.get(kind, file.id) !== undefined)
@@ -76,7 +83,7 @@ function listVersions({ writer }: Draft, kind: FileKind, base: string): readonly
 }
 
 /** Returns the version that the stack's services use, or else the newest one. */
-export function findCurrentVersion(draft: Draft, kind: FileKind, base: string): Config | undefined {
+export function findCurrentVersion(draft: Draft, kind: PayloadKind, base: string): Config | undefined {
   const { view, stack } = draft.writer
   const versions = listVersions(draft, kind, base)
   const isUsed = ({ id }: Config): boolean =>
@@ -84,7 +91,7 @@ export function findCurrentVersion(draft: Draft, kind: FileKind, base: string): 
   return versions.find(isUsed) ?? versions[0]
 }
 
-function findExternal({ writer }: Draft, kind: FileKind, name: string) {
+function findExternal({ writer }: Draft, kind: PayloadKind, name: string) {
   const [found] = actorOf(writer).view.byName(kind, name)
   if (found !== undefined) return toReference(found)
   // The check of each service names the grant that a deployer lacks.
@@ -92,13 +99,13 @@ function findExternal({ writer }: Draft, kind: FileKind, name: string) {
   throw notFound(kind, `${kind} not found: ${name}`)
 }
 
-function findKept(draft: Draft, kind: FileKind, name: string) {
+function findKept(draft: Draft, kind: PayloadKind, name: string) {
   const found = findCurrentVersion(draft, kind, name)
   if (found !== undefined) return toReference(found)
   throw notFound(kind, `${kind} ${name} does not exist yet, so the release needs its data`)
 }
 
-function chooseVersion(draft: Draft, kind: FileKind, spec: SecretSpec) {
+function chooseVersion(draft: Draft, kind: PayloadKind, spec: SecretSpec) {
   const base = nameOf({ spec })
   const versions = listVersions(draft, kind, base)
   const same = versions.find((file) => hasData(file, spec))
@@ -118,7 +125,12 @@ function chooseVersion(draft: Draft, kind: FileKind, spec: SecretSpec) {
   const add = kind === 'secret' ? addSecret : addConfig
   draft.prepare(`${kind} ${name}`, (actor) => add(actor.view, id, actor.claimObject({ ...spec, annotations })))
   draft.created.push({ kind, id })
-  draft.changes.push({ Action: 'create', Kind: kind, Name: name, ...(number > 1 && { Effect: `new content of ${base}` }) })
+  draft.changes.push({
+    Action: 'create',
+    Kind: kind,
+    Name: name,
+    ...(number > 1 && { Effect: `new content of ${base}` }),
+  })
   return { objectId: id, objectName: name }
 }
 
@@ -127,7 +139,7 @@ function hasData({ spec }: Config, { data, templating }: SecretSpec): boolean {
   return timingSafeEqual(hash('sha256', spec.data, 'buffer'), hash('sha256', data, 'buffer'))
 }
 
-function relabel(draft: Draft, kind: FileKind, id: string, spec: SecretSpec): void {
+function relabel(draft: Draft, kind: PayloadKind, id: string, spec: SecretSpec): void {
   const Name = nameOf({ spec })
   draft.prepare(`${kind} ${Name}`, ({ view }) => {
     if (kind === 'secret') validateOwnCertificate(spec)
@@ -158,7 +170,7 @@ export function planUnusedFiles(draft: Draft, files: ChosenFiles, prunes: boolea
 }
 
 /** Returns the ids of the files that a service uses, or that a rollback needs. A rollback needs no old secrets. */
-export function listNeededFiles(view: ReadView, stack: string, kind: FileKind): ReadonlySet<string> {
+export function listNeededFiles(view: ReadView, stack: string, kind: PayloadKind): ReadonlySet<string> {
   const ofServices = [...view.list('service')].flatMap(({ spec, previousSpec }) => [spec, previousSpec])
   const ofReleases = kind === 'config' ? listKeptSpecs(view, listReleases(view, stack)) : []
   const forCertificates = kind === 'secret' ? secretsUsedBy(view).flatMap((name) => view.byName(kind, name)) : []

@@ -13,6 +13,7 @@ import { isSameEndpoint, isSameService, isSameTask } from '../orchestrator/same-
 import { isPaused } from '../orchestrator/update-status.ts'
 import { containerOf } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
+import { runsDatabase } from '../volumes/index.ts'
 import type { Draft } from './draft.ts'
 import { observe } from './observe.ts'
 import { after, isAwaited, listDeclaredNeeds, sortByNeeds } from './order.ts'
@@ -46,7 +47,9 @@ export function planServices(draft: Draft, wanted: WantedStack, files: ChosenFil
   const others = existing.filter((service) => all.every(({ name }) => name !== nameOf(service)))
   const removed = wanted.prune ? others : []
   // A renamed service must give up its ports and its files before its successor starts.
-  const first = removed.filter((old) => all.some(({ spec }) => sharesPort(old.spec, spec) || sharesData(old.spec, spec)))
+  const first = removed.filter((old) =>
+    all.some(({ spec }) => sharesPort(old.spec, spec) || sharesData(old.spec, spec)),
+  )
   const last = removed.filter((service) => !first.includes(service))
   const needs = listNeeds(all, existing)
   for (const service of first) remove(draft, service)
@@ -57,12 +60,18 @@ export function planServices(draft: Draft, wanted: WantedStack, files: ChosenFil
   if (!wanted.prune) for (const service of others) draft.reportLeftover('service', nameOf(service))
   const toRemoval = (service: Service): ReleaseStep => newStep(StepKind.REMOVE, nameOf(service))
   const watched = written.filter(({ entry, startsTasks }) => startsTasks || runsOnce(entry.spec))
-  const unbuilt = wanted.builds.filter(({ name }) => written.some(({ entry }) => imagesIn(entry.spec.task).includes(name)))
+  const unbuilt = wanted.builds.filter(({ name }) =>
+    written.some(({ entry }) => imagesIn(entry.spec.task).includes(name)),
+  )
   return {
     services: [
       ...outcomes.flatMap((outcome) => toEntry(outcome, written.includes(outcome))),
       ...others.map(({ spec }) =>
-        ReleaseService.create({ name: nameOf({ spec }), hasOrder: true, ...(wanted.prune ? { before: spec } : { spec }) }),
+        ReleaseService.create({
+          name: nameOf({ spec }),
+          hasOrder: true,
+          ...(wanted.prune ? { before: spec } : { spec }),
+        }),
       ),
     ],
     steps: [
@@ -88,16 +97,22 @@ type Needs = ReadonlyMap<string, readonly ReleaseDependency[]>
 function listNeeds(all: readonly Wanted[], existing: readonly Service[]): Needs {
   const declared = listDeclaredNeeds(all)
   const givesUpPort = (service: Service, taker: ServiceSpec): boolean =>
-    sharesPort(service.spec, taker) && all.some(({ name, spec }) => name === nameOf(service) && !sharesPort(spec, taker))
+    sharesPort(service.spec, taker) &&
+    all.some(({ name, spec }) => name === nameOf(service) && !sharesPort(spec, taker))
   return new Map(
     all.map(({ name, spec }) => {
       const own = declared.get(name) ?? []
       const unknown = own.find(({ service }) => !declared.has(service))
-      if (unknown) throw invalidArgument('compose-file', `service ${name} depends on undefined service ${unknown.service}`)
+      if (unknown)
+        throw invalidArgument('compose-file', `service ${name} depends on undefined service ${unknown.service}`)
       const holders = existing.filter((service) => givesUpPort(service, spec)).map(nameOf)
       // Two services that swap ports get the error of the port.
       const isSwap = (holder: string): boolean =>
-        all.some((other) => other.name === holder && existing.some((each) => nameOf(each) === name && sharesPort(each.spec, other.spec)))
+        all.some(
+          (other) =>
+            other.name === holder &&
+            existing.some((each) => nameOf(each) === name && sharesPort(each.spec, other.spec)),
+        )
       return [name, [...own, ...holders.filter((holder) => !isSwap(holder)).map(after)]]
     }),
   )
@@ -106,11 +121,19 @@ function listNeeds(all: readonly Wanted[], existing: readonly Service[]): Needs 
 /** Migrations come first, after what they depend on. */
 function sortServices(all: readonly Wanted[], needs: Needs): readonly Wanted[] {
   const migrations = all.filter((each) => runsOnce(each.spec) && isAwaited(each, all))
-  const names = sortByNeeds([...migrations, ...all].map(({ name }) => name), (name) => needs.get(name) ?? [])
+  const names = sortByNeeds(
+    [...migrations, ...all].map(({ name }) => name),
+    (name) => needs.get(name) ?? [],
+  )
   return names.flatMap((name) => all.find((each) => each.name === name) ?? [])
 }
 
-function tryAll(draft: Draft, all: readonly Wanted[], builds: readonly BuildSpec[], files: ChosenFiles): readonly Outcome[] {
+function tryAll(
+  draft: Draft,
+  all: readonly Wanted[],
+  builds: readonly BuildSpec[],
+  files: ChosenFiles,
+): readonly Outcome[] {
   const { view, stack, number } = draft.writer
   const networks = new Map([...view.list('network')].map((network) => [network.id, nameOf(network)]))
   // The user needs no proof for what the cluster builds from the stack's files.
@@ -137,7 +160,11 @@ function tryOne(draft: Draft, sent: Wanted, { networks, images }: Facts): Outcom
   const { service, warnings } = deployService(draft.writer, { ...sent, spec: { ...sent.spec, task } }, images)
   // The allocator frees the old ports before the next service asks for them.
   view.update('service', { ...service, endpoint: undefined })
-  const entry = { ...sent, spec: service.spec ?? sent.spec }
+  const entry = {
+    ...sent,
+    spec: service.spec ?? sent.spec,
+    wasDatabase: current !== undefined && runsDatabase(view, current),
+  }
   draft.warnings.push(...warnings, ...listChangedVolumes(current?.spec, entry.spec))
   const Kind = runsOnce(entry.spec) ? 'job' : 'service'
   const about = { Action: Kind === 'job' ? 'run' : current ? 'update' : 'create', Kind, Name: entry.name } as const
@@ -157,7 +184,11 @@ function tryOne(draft: Draft, sent: Wanted, { networks, images }: Facts): Outcom
 const UNCHANGED = { differs: false, replacesTasks: false, startsTasks: false, change: undefined }
 
 function describeEffect(view: ReadView, current: Service, next: Service) {
-  const effect = (Effect: string, replacesTasks: boolean, startsTasks = replacesTasks) => ({ Effect, replacesTasks, startsTasks })
+  const effect = (Effect: string, replacesTasks: boolean, startsTasks = replacesTasks) => ({
+    Effect,
+    replacesTasks,
+    startsTasks,
+  })
   const [before, wanted] = [current.spec?.task, next.spec?.task]
   const isOther =
     !isSameTask(before && { ...before, placement: wanted?.placement }, wanted) ||
@@ -179,7 +210,10 @@ function listChangedVolumes(before: ServiceSpec | undefined, spec: ServiceSpec):
   const optionsOf = (of: ServiceSpec | undefined) =>
     new Map(
       (containerOf(of)?.mounts ?? [])
-        .filter(({ type, source, volume }) => type === MountType.VOLUME && source !== '' && (volume?.driverName || 'local') === 'local')
+        .filter(
+          ({ type, source, volume }) =>
+            type === MountType.VOLUME && source !== '' && (volume?.driverName || 'local') === 'local',
+        )
         .map(({ source, volume }) => [source, { ...volume?.driverOptions }]),
     )
   const old = optionsOf(before)
@@ -193,18 +227,20 @@ function chooseWritten(draft: Draft, outcomes: readonly Outcome[]): readonly Out
   const { view, stack } = draft.writer
   const all = outcomes.map(({ entry }) => entry)
   const isNewCode = outcomes.some(({ entry, replacesTasks }) => replacesTasks && entry.preStartOf === '')
-  const runs = ({ entry, current, differs }: Outcome): boolean => {
+  const runs = ({ entry, current, change }: Outcome): boolean => {
     if (draft.isRollback) return false
-    if (entry.preStartOf !== '') return outcomes.some((each) => each.entry.name === entry.preStartOf && each.replacesTasks)
+    if (entry.preStartOf !== '')
+      return outcomes.some((each) => each.entry.name === entry.preStartOf && each.replacesTasks)
     if (isNewCode || current === undefined || !isAwaited(entry, all)) return true
     const { ready, wanted } = observe(view, current)
-    return ready < wanted || (differs && !isSameService(current.spec, entry.spec))
+    return ready < wanted || (change?.Fields ?? []).length > 0
   }
   const written = outcomes.filter((each) => (runsOnce(each.entry.spec) ? runs(each) : each.differs))
   for (const { entry, current } of outcomes) {
     const temporary = entry.preStartOf === '' ? undefined : findService(view, stack, entry.name)
     if (temporary) view.remove('service', temporary.id)
-    if (current && !runsOnce(entry.spec) && written.every((each) => each.entry !== entry)) warnOfFailures(draft, current)
+    if (current && !runsOnce(entry.spec) && written.every((each) => each.entry !== entry))
+      warnOfFailures(draft, current)
   }
   return written
 }
@@ -223,7 +259,9 @@ function toEntry({ entry, current }: Outcome, isWritten: boolean): readonly Rele
 function toWriteSteps(written: readonly Outcome[], all: readonly Wanted[], needs: Needs): readonly ReleaseStep[] {
   const hasStep = (name: string): boolean => written.some(({ entry }) => entry.name === name)
   const isJob = (name: string): boolean => all.some((each) => each.name === name && runsOnce(each.spec))
-  const migrations = written.filter(({ entry }) => runsOnce(entry.spec) && isAwaited(entry, all)).map(({ entry }) => entry.name)
+  const migrations = written
+    .filter(({ entry }) => runsOnce(entry.spec) && isAwaited(entry, all))
+    .map(({ entry }) => entry.name)
   const early = sortByNeeds(migrations, (name) => needs.get(name) ?? [])
   return written.map(({ entry: { name }, current, startsTasks }) => {
     const own = (needs.get(name) ?? []).flatMap((need) => {

@@ -11,8 +11,9 @@ import type { ReleasePlan } from '../../api-types/releases.ts'
 import { failedPrecondition, invalidArgument, notImplemented } from '../../base/errors.ts'
 import { RELEASES_LEVEL, requireLevel } from '../../base/feature-level.ts'
 import { STACK_LABEL } from '../../base/stack-labels.ts'
+import type { RouteConflict } from '../../problems/index.ts'
 import { routeWarnings } from '../control/http.ts'
-import { findRouteConflicts, SHARED_ROUTE_LABEL, type RouteConflict } from '../route-conflicts.ts'
+import { findRouteConflicts, SHARED_ROUTE_LABEL } from '../route-conflicts.ts'
 import type { ReadView } from '../store/index.ts'
 import { formatImage, hasOlderTag, isOtherServer } from './databases.ts'
 import { Draft, type Preparation } from './draft.ts'
@@ -27,7 +28,7 @@ import { actorOf, type Writer } from './writes.ts'
 const MAX_SERVICES = 300
 const MAX_FILES = 500
 
-export interface Plan {
+export interface PlannedRelease {
   readonly number: number
   readonly rollbackTo: number
   readonly commit: string
@@ -45,7 +46,7 @@ export interface PlanContext extends Pick<Writer, 'view' | 'random' | 'nowMs' | 
 }
 
 /** @param context its view must be a draft @throws every refusal of the release */
-export function planRelease(context: PlanContext, request: ReleaseRequest): Plan {
+export function planRelease(context: PlanContext, request: ReleaseRequest): PlannedRelease {
   const { view } = context
   const { stack, user, target } = request
   requireLevel(view.cluster()?.featureLevel ?? 0, RELEASES_LEVEL, 'stacks can have releases')
@@ -60,7 +61,7 @@ export function planRelease(context: PlanContext, request: ReleaseRequest): Plan
   return planStack(draft, rollback.wanted, rollback.target.number)
 }
 
-function planStack(draft: Draft, wanted: WantedStack, rollbackTo: number): Plan {
+function planStack(draft: Draft, wanted: WantedStack, rollbackTo: number): PlannedRelease {
   const { view, number } = draft.writer
   validate(draft, wanted)
   const conflicts = findRouteConflicts(view)
@@ -81,7 +82,10 @@ function planStack(draft: Draft, wanted: WantedStack, rollbackTo: number): Plan 
   }
   if (sizeOf(content) > MAX_CONTENT_BYTES) {
     const advice = 'put large values into configs, or divide the stack'
-    throw invalidArgument('release-too-large', `the specs and files of a release may have ${MAX_CONTENT_BYTES >> 10} KiB; ${advice}`)
+    throw invalidArgument(
+      'release-too-large',
+      `the specs and files of a release may have ${MAX_CONTENT_BYTES >> 10} KiB; ${advice}`,
+    )
   }
   const Digest = hash('sha256', JSON.stringify([rollbackTo, Changes, Questions]))
   const shown = { Digest, Changes, Warnings: [...new Set(draft.warnings)], Questions }
@@ -113,7 +117,9 @@ export function listNetworks(view: ReadView, services: readonly ReleaseService[]
 
 function askAboutDatabases(draft: Draft, services: readonly ReleaseService[]): void {
   for (const { name, spec } of services) {
-    const newer = services.find(({ before }) => isOtherServer(spec, before) && hasOlderTag(spec, before))?.before
+    const newer = services.find(
+      ({ before, wasDatabase }) => isOtherServer(spec, before, wasDatabase) && hasOlderTag(spec, before),
+    )?.before
     if (newer === undefined) continue
     const Text =
       `${name} would start ${formatImage(spec)} on files that the newer ${formatImage(newer)} has opened. ` +

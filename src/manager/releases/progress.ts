@@ -11,7 +11,10 @@ export function describeProgress(view: ReadView, release: Release, step: Release
   if (step.state === StepState.PENDING) return isWrite(step) ? describeWait(view, release, step) : ''
   if (step.state !== StepState.RUNNING) return ''
   if (step.kind === StepKind.BUILD)
-    return imagesState(view, release.id).builds.find(({ service, state }) => service === step.name && state === 'running')?.progress ?? ''
+    return (
+      imagesState(view, release.id).builds.find(({ service, state }) => service === step.name && state === 'running')
+        ?.progress ?? ''
+    )
   const service = view.get('service', step.serviceId)
   if (service === undefined) return step.serviceId === '' ? '' : 'its tasks are stopping'
   return service.jobStatus?.stopped === true ? 'its tasks are stopping' : formatProgress(view, observe(view, service))
@@ -29,7 +32,8 @@ function describeWait(view: ReadView, { stack, steps }: Release, { kind, name, n
     const count = condition === DependencyCondition.COMPLETED ? observation.completed : observation.ready
     if (count < observation.wanted) return `waits for ${other}: ${formatProgress(view, observation)}`
   }
-  const earlier = kind === StepKind.JOB ? findLiveTask(view, findService(view, stack, name)?.id ?? name, true) : undefined
+  const earlier =
+    kind === StepKind.JOB ? findLiveTask(view, findService(view, stack, name)?.id ?? name, true) : undefined
   if (earlier === undefined) return ''
   return `waits for its earlier run to end${isLost(view.get('node', earlier.nodeId)) ? `: ${formatLostNode(view, earlier)}` : ''}`
 }

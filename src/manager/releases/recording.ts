@@ -45,7 +45,9 @@ export function record(context: RunContext, stack: string, services: readonly Se
     const earlier = known.find((entry) => entry.name === name)
     const before = changed.includes(name) ? left.get(name) : continues ? earlier?.before : undefined
     const spec = current.get(name)?.spec
-    return (spec ?? before) ? { ...toEntry(name, spec, changed.includes(name) ? undefined : earlier), spec, before } : []
+    return (spec ?? before)
+      ? { ...toEntry(name, spec, changed.includes(name) ? undefined : earlier), spec, before }
+      : []
   })
   const steps = changed.map((name) => toStep(context, name, left.get(name), current.get(name)))
   store(context, { stack, newest, continues, entries, steps, user: user?.changedBy ?? '' })
@@ -90,10 +92,20 @@ interface Recording {
   readonly user: string
 }
 
-function store({ view, nowMs, dateMs }: RunContext, { stack, newest, continues, entries, user, ...added }: Recording): void {
+function store(
+  { view, nowMs, dateMs }: RunContext,
+  { stack, newest, continues, entries, user, ...added }: Recording,
+): void {
   const steps = [...(continues ? (newest?.steps ?? []) : []), ...added.steps]
-  const changes = entries.filter(({ name }) => steps.some((step) => step.name === name)).map((entry) => toChange(view, entry))
-  const content = { ...ReleaseContent.create(), services: entries, networks: listNetworks(view, entries), changesJson: JSON.stringify(changes) }
+  const changes = entries
+    .filter(({ name }) => steps.some((step) => step.name === name))
+    .map((entry) => toChange(view, entry))
+  const content = {
+    ...ReleaseContent.create(),
+    services: entries,
+    networks: listNetworks(view, entries),
+    changesJson: JSON.stringify(changes),
+  }
   // Such a stack has several hundred services. It works as before, without a history.
   if (sizeOf(content) > MAX_CONTENT_BYTES) return
   if (newest !== undefined && continues) {
@@ -103,16 +115,32 @@ function store({ view, nowMs, dateMs }: RunContext, { stack, newest, continues, 
   }
   const number = (newest?.number ?? 0) + 1
   const about = { id: releaseId(stack, number), stack, number, user, origin: ReleaseOrigin.SERVICES }
-  addRelease(view, { ...Release.create(about), createdAtMs: dateMs, deadlineMs: nowMs + WATCH_LIMIT_MS, steps }, content)
+  addRelease(
+    view,
+    { ...Release.create(about), createdAtMs: dateMs, deadlineMs: nowMs + WATCH_LIMIT_MS, steps },
+    content,
+  )
 }
 
 function toChange(view: ReadView, { name: Name, spec, before }: ReleaseService): ReleaseChange {
   if (spec === undefined) return { Action: 'remove', Kind: 'service', Name }
-  const about = runsOnce(spec) ? ({ Action: 'run', Kind: 'job' } as const) : ({ Action: before ? 'update' : 'create', Kind: 'service' } as const)
+  const about = runsOnce(spec)
+    ? ({ Action: 'run', Kind: 'job' } as const)
+    : ({ Action: before ? 'update' : 'create', Kind: 'service' } as const)
   if (before === undefined) return { ...about, Name }
-  const networks = Object.entries(listNetworks(view, [spec, before].map((each) => ({ ...ReleaseService.create(), spec: each }))))
+  const networks = Object.entries(
+    listNetworks(
+      view,
+      [spec, before].map((each) => ({ ...ReleaseService.create(), spec: each })),
+    ),
+  )
   const Fields = listFieldChanges(before, spec, new Map(networks.map(([id, each]) => [id, nameOf({ spec: each })])))
-  return { ...about, Name, Effect: replacesTasks(before, spec) ? 'replaces its tasks' : 'its tasks keep running', Fields }
+  return {
+    ...about,
+    Name,
+    Effect: replacesTasks(before, spec) ? 'replaces its tasks' : 'its tasks keep running',
+    Fields,
+  }
 }
 
 /** @param isReplaced another release follows now, so this one must end with what is known */
@@ -134,18 +162,28 @@ export function watch(run: Run, isReplaced: boolean): void {
       return close(run, ReleaseState.FAILED, failure)
     }
     // A job may run for hours.
-    const isUp = observation && (step.kind === StepKind.JOB ? observation.started >= Math.min(1, observation.wanted) : isSettled(observation))
+    const isUp =
+      observation &&
+      (step.kind === StepKind.JOB ? observation.started >= Math.min(1, observation.wanted) : isSettled(observation))
     if (isUp === true && !hasEnded(step)) run.end(step)
     isSettledNow &&= isUp ?? hasEnded(step)
     isProvenNow &&= observation !== undefined && (step.kind === StepKind.JOB || isProven(run, step, observation))
   }
   const isQuiet = steps.every(({ startedAtMs }) => run.nowMs - startedAtMs >= GROUP_MS)
   if (isSettledNow && (isReplaced || (isProvenNow && isQuiet))) close(run, ReleaseState.COMPLETE)
-  else if (isReplaced) close(run, ReleaseState.CANCELLED, { error: 'a later change came before all its tasks had started', taskId: '' })
-  else if (run.nowMs >= deadlineMs) close(run, ReleaseState.FAILED, { error: 'its tasks did not start within 30 minutes', taskId: '' })
+  else if (isReplaced)
+    close(run, ReleaseState.CANCELLED, { error: 'a later change came before all its tasks had started', taskId: '' })
+  else if (run.nowMs >= deadlineMs)
+    close(run, ReleaseState.FAILED, { error: 'its tasks did not start within 30 minutes', taskId: '' })
 }
 
 function close(run: Run, state: ReleaseState, failure?: Failure): void {
   const steps = run.release.steps.map((step) => (hasEnded(step) ? step : { ...step, state: StepState.SKIPPED }))
-  run.change({ state, steps, endedAtMs: run.context.dateMs, error: failure?.error ?? '', failedTaskId: failure?.taskId ?? '' })
+  run.change({
+    state,
+    steps,
+    endedAtMs: run.context.dateMs,
+    error: failure?.error ?? '',
+    failedTaskId: failure?.taskId ?? '',
+  })
 }

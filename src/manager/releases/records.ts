@@ -58,7 +58,10 @@ export function isSameVersion(left: ServiceSpec | undefined, right: ServiceSpec 
 }
 
 /** Returns the spec that the release has left a service with; undefined if it has left no such service. */
-export function specLeftBy({ steps }: Release, { name, spec, before, preStartOf }: ReleaseService): ServiceSpec | undefined {
+export function specLeftBy(
+  { steps }: Release,
+  { name, spec, before, preStartOf }: ReleaseService,
+): ServiceSpec | undefined {
   const own = steps.filter((step) => step.name === name)
   const change = own.find(isChange)
   const hasGoneBack = own.some(({ kind, startedAtMs }) => kind === StepKind.REVERT && startedAtMs > 0)

@@ -5,14 +5,14 @@ import { WantedStack, type RollbackTarget } from '../../../proto/gen/releases.ts
 import { imagesIn, nameOf } from '../../access/index.ts'
 import { isPlaceholder } from '../../base/built-images.ts'
 import { failedPrecondition, notFound } from '../../base/errors.ts'
-import { isSameService } from '../orchestrator/same-spec.ts'
 import { containerOf } from '../service-state.ts'
+import { runsDatabase } from '../volumes/index.ts'
 import { formatImage, hasOlderTag, isOtherServer } from './databases.ts'
 import type { Draft } from './draft.ts'
 import { baseNameOf, findCurrentVersion, referencesOf } from './plan-files.ts'
 import { contentOf, findService, isInProgress, isSameVersion, listReleases, listServices } from './records.ts'
 import { specLeftBy, stackOfSpec } from './records.ts'
-import { replicasOf, runsOnce, withContainer, withManualScaling } from './specs.ts'
+import { replicasOf, runsOnce, sharesData, withContainer, withManualScaling } from './specs.ts'
 
 type Entry = ReleaseService & { readonly spec: ServiceSpec }
 
@@ -40,7 +40,9 @@ export function planRollback(draft: Draft, request: RollbackTarget): Rollback {
   }))
   const names = new Set(services.flatMap(({ spec }) => spec.task?.networks.map(({ target }) => target) ?? []))
   const isMissing = (name: string): boolean => names.has(name) && view.byName('network', name).length === 0
-  const networks = Object.values(content.networks).filter((spec) => stackOfSpec(spec) === stack && isMissing(nameOf({ spec })))
+  const networks = Object.values(content.networks).filter(
+    (spec) => stackOfSpec(spec) === stack && isMissing(nameOf({ spec })),
+  )
   const filesOf = (kind: 'secret' | 'config'): readonly string[] =>
     services.flatMap(({ spec }) => referencesOf(kind, spec).map(({ objectName }) => objectName))
   const files = { externalSecrets: filesOf('secret'), externalConfigs: filesOf('config') }
@@ -71,7 +73,10 @@ function differs(draft: Draft, release: Release): boolean {
   const wanted = listRestored(draft, release).filter(({ spec }) => !runsOnce(spec))
   const running = listServices(view, stack).filter(({ spec }) => !runsOnce(spec))
   const runs = ({ spec }: Entry): boolean =>
-    running.some((each) => isSameVersion(spec, each.spec) && (each.scaling !== undefined || replicasOf(spec) === replicasOf(each.spec)))
+    running.some(
+      (each) =>
+        isSameVersion(spec, each.spec) && (each.scaling !== undefined || replicasOf(spec) === replicasOf(each.spec)),
+    )
   return wanted.length > 0 && (wanted.length !== running.length || !wanted.every(runs))
 }
 
@@ -79,7 +84,8 @@ function differs(draft: Draft, release: Release): boolean {
 function listRestored(draft: Draft, target: Release): readonly Entry[] {
   const { view, stack } = draft.writer
   const newest = listReleases(view, stack).find((release) => !isInProgress(release))
-  const deployed = newest && new Map(contentOf(view, newest).services.map((each) => [each.name, specLeftBy(newest, each)]))
+  const deployed =
+    newest && new Map(contentOf(view, newest).services.map((each) => [each.name, specLeftBy(newest, each)]))
   return contentOf(view, target).services.flatMap(({ spec, ...entry }) => {
     const current = findService(view, stack, entry.name)?.spec
     if (spec === undefined || entry.preStartOf !== '') return []
@@ -87,7 +93,10 @@ function listRestored(draft: Draft, target: Release): readonly Entry[] {
     const secrets = referencesOf('secret', spec).map((reference) => toCurrentSecret(draft, reference, current))
     // Without a login, the service keeps the one that it has.
     const registryAuth = containerOf(current)?.registryAuth ? '' : (containerOf(spec)?.registryAuth ?? '')
-    return { ...entry, spec: withManualScaling(withContainer(spec, { secrets, registryAuth }), deployed?.get(entry.name), current) }
+    return {
+      ...entry,
+      spec: withManualScaling(withContainer(spec, { secrets, registryAuth }), deployed?.get(entry.name), current),
+    }
   })
 }
 
@@ -110,8 +119,14 @@ function keepDatabases(draft: Draft, target: Release, entries: readonly Entry[])
     .filter(({ number }) => number > target.number)
     .flatMap((release) => contentOf(view, release).services.flatMap((each) => specLeftBy(release, each) ?? []))
   return entries.map((entry) => {
-    const last = [...running, ...since].find((spec) => isOtherServer(entry.spec, spec) || isSameService(entry.spec, spec))
-    if (last === undefined || !isOtherServer(entry.spec, last) || hasOlderTag(last, entry.spec)) return entry
+    const service = findService(view, stack, entry.name)
+    const isOther = (spec: ServiceSpec): boolean =>
+      isOtherServer(entry.spec, spec, entry.wasDatabase || (service !== undefined && runsDatabase(view, service)))
+    // The server that has opened the files last decides.
+    const last = [...running, ...since].find(
+      (spec) => isOther(spec) || (nameOf({ spec }) === entry.name && sharesData(entry.spec, spec)),
+    )
+    if (last === undefined || !isOther(last) || hasOlderTag(last, entry.spec)) return entry
     const risk = `${formatImage(entry.spec)} may not be able to read files that ${formatImage(last)} has opened`
     if (nameOf({ spec: last }) !== entry.name || !running.includes(last))
       throw refuse(target, `${risk}; --older-databases starts ${entry.name} all the same`)

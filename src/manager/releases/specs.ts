@@ -1,6 +1,7 @@
 /** Reads and changes parts of service specs. Pure. */
-import { MountType, PublishMode, type ContainerSpec, type ServiceSpec } from '../../../proto/gen/objects.ts'
+import { PublishMode, type ContainerSpec, type ServiceSpec } from '../../../proto/gen/objects.ts'
 import type { ReleaseFieldChange } from '../../api-types/releases.ts'
+import { IMAGE_LABEL } from '../../base/stack-labels.ts'
 import { compareSpecs } from '../../compose/spec-changes.ts'
 import { wantsRoutes } from '../../ingress/routes/index.ts'
 import { withDefaults } from '../../service-spec/defaults.ts'
@@ -9,7 +10,7 @@ import { parsePolicies } from '../automation/policy.ts'
 import { isJob } from '../control/validate/service.ts'
 import { shorten } from '../history/changes.ts'
 import { containerOf } from '../service-state.ts'
-import { isExclusive } from '../volumes/index.ts'
+import { writableMounts } from '../volumes/index.ts'
 
 /** The changes of all services are stored with the release, so each has a limit. */
 const MAX_FIELDS = 50
@@ -39,19 +40,14 @@ export function withManualScaling(spec: ServiceSpec, deployed?: ServiceSpec, cur
 /** Returns true if the service takes requests, and a second task in its slot can do no harm. */
 export function mayStartFirst({ annotations, endpoint, task }: ServiceSpec): boolean {
   const ports = endpoint?.ports ?? []
-  if (isExclusive(task) || ports.some(({ mode }) => mode === PublishMode.HOST)) return false
+  if (writableMounts(task).length > 0 || ports.some(({ mode }) => mode === PublishMode.HOST)) return false
   return ports.length > 0 || wantsRoutes(annotations?.labels ?? {})
 }
 
-/** Returns the volumes and host folders that the service writes to. */
-export function listWritten(spec: ServiceSpec | undefined): readonly string[] {
-  return (containerOf(spec)?.mounts ?? []).flatMap(({ type, source, readOnly }) =>
-    !readOnly && source !== '' && (type === MountType.VOLUME || type === MountType.BIND) ? source : [],
-  )
-}
-
+/** Returns true if both write to the same volume or host folder. */
 export function sharesData(left: ServiceSpec | undefined, right: ServiceSpec | undefined): boolean {
-  return listWritten(left).some((source) => listWritten(right).includes(source))
+  const sources = writableMounts(right?.task).map(({ source }) => source)
+  return writableMounts(left?.task).some(({ source }) => sources.includes(source))
 }
 
 export function sharesPort(left: ServiceSpec | undefined, right: ServiceSpec | undefined): boolean {
@@ -67,7 +63,16 @@ export function listFieldChanges(
   networks: ReadonlyMap<string, string>,
 ): readonly ReleaseFieldChange[] {
   const toJson = (spec: ServiceSpec): object => SERVICE.write(withDefaults(spec)) as object
-  const { fields } = compareSpecs(toJson(before), toJson(after), networks)
+  const [old = '', image = ''] = [before, after].map((spec) => containerOf(spec)?.image)
+  // A deployer's copy of an image has another name.
+  const isRenamed =
+    old.replace(/.*@/, '') === image.replace(/.*@/, '') &&
+    before.annotations?.labels[IMAGE_LABEL] === after.annotations?.labels[IMAGE_LABEL]
+  const { fields } = compareSpecs(
+    toJson(before),
+    toJson(isRenamed ? withContainer(after, { image: old }) : after),
+    networks,
+  )
   // The image comes first, because it is what most readers look for.
   const sorted = fields.toSorted((a, b) => Number(b.field === 'image') - Number(a.field === 'image'))
   return sorted.slice(0, MAX_FIELDS).map(({ field, before, after }) => ({

@@ -1,6 +1,6 @@
 /** Writes the services of a release. The plan does this on a draft of the store, and the loop on the store itself. */
-import { UpdateOrder, UpdateState, type ReleaseService, type Service, type ServiceSpec } from '../../../proto/gen/objects.ts'
-import { imagesIn, mayDeploy, refusal } from '../../access/index.ts'
+import { Service, UpdateOrder, UpdateState, type ReleaseService, type ServiceSpec } from '../../../proto/gen/objects.ts'
+import { imagesIn, judgeResources, mayDeploy, refusal } from '../../access/index.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
 import type { Random } from '../../base/random.ts'
 import { actAs, type Actor } from '../control/as-user.ts'
@@ -70,14 +70,18 @@ export function dropService(writer: Writer, { id }: Service): void {
 }
 
 /**
- * Gives a service the spec that it had before the release. This is not judged, because a release must be able to go back
- * whatever has become of its user. A job does not run again.
+ * Gives a service the spec that it had before the release. A job does not run again.
+ *
+ * A release must be able to go back whatever has become of its user's grants. Only the limits are checked: otherwise a
+ * deployer could free resources in a release, use them elsewhere, and cancel.
  */
 export function restoreService(writer: Writer, entry: ReleaseService, spec: ServiceSpec): Service {
   const { view, nowMs } = writer
   const current = findService(view, writer.stack, entry.name)
   const change = { cause: `rolled back, because release ${writer.number} did not succeed`, atMs: nowMs }
+  const user = view.get('user', writer.deployerId)
   validateServiceSpec(spec)
+  if (user) judgeResources({ user, facts: view, images: [] }, current, { ...(current ?? Service.create()), spec }, true)
   if (current === undefined) {
     const id = newClusterObjectId(writer.random)
     addService(view, id, spec, change)

@@ -1,0 +1,37 @@
+/** Describes the start and the end of a release. Pure. */
+import { ReleaseOrigin, ReleaseState, StepKind, StepState, type Release } from '../../../proto/gen/objects.ts'
+import type { HistoryEvent } from '../../api-types/history.ts'
+import type { Change } from '../store/index.ts'
+
+export function describeRelease({ type, object, previous }: Change<'release'>): readonly HistoryEvent[] {
+  if (type === 'remove' || object.state === previous?.state) return []
+  // The changes of single services have their own entries. Only the verdict is news.
+  if (object.origin === ReleaseOrigin.SERVICES && object.state !== ReleaseState.FAILED) return []
+  const { stack, number, user, state } = object
+  const event = describeState(object)
+  const isByUser = state === ReleaseState.RUNNING && user !== ''
+  return [
+    { ...event, Text: `Release ${number} of ${stack} ${event.Text}`, Stack: stack, ...(isByUser && { User: user }) },
+  ]
+}
+
+function describeState(release: Release): Pick<HistoryEvent, 'Kind' | 'Level' | 'Text'> {
+  const { state, origin, rollbackTo, commit, error, cancelled, steps } = release
+  if (state === ReleaseState.RUNNING) {
+    if (origin === ReleaseOrigin.ROLLBACK)
+      return { Kind: 'rollback', Level: 'warning', Text: `has started, as a rollback to release ${rollbackTo}` }
+    return { Kind: 'deploy', Level: 'info', Text: `has started${commit && `, with the commit ${commit}`}` }
+  }
+  if (state === ReleaseState.COMPLETE) return { Kind: 'update', Level: 'info', Text: 'is complete' }
+  if (state === ReleaseState.REVERTING || origin === ReleaseOrigin.SERVICES)
+    return {
+      Kind: 'update',
+      Level: cancelled ? 'warning' : 'error',
+      Text: `${cancelled ? 'stops' : 'has failed'}: ${error}`,
+    }
+  const reverts = steps.filter(({ kind }) => kind === StepKind.REVERT)
+  const count = reverts.filter((step) => step.state === StepState.DONE).length
+  const result =
+    count === 0 ? 'has ended' : `has ended, and ${count === 1 ? 'one service has' : `${count} services have`} gone back`
+  return { Kind: 'rollback', Level: 'warning', Text: [result, ...release.notes].join('; ') }
+}

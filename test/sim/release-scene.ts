@@ -1,0 +1,284 @@
+/** A simulated cluster to which stacks are deployed. A task does what its variables say: see `ServiceSketch`. */
+import { ControlService } from '../../proto/gen/control.ts'
+import { ConfigSpec, DependencyCondition, MountType, NetworkSpec, NodeRole } from '../../proto/gen/objects.ts'
+import { ReleaseService, RestartCondition, SecretSpec, ServiceSpec, TaskState } from '../../proto/gen/objects.ts'
+import type { DeepPartial, Service, Task } from '../../proto/gen/objects.ts'
+import { ReleaseRequest, WantedStack, type ReleaseReply } from '../../proto/gen/releases.ts'
+import { isInProgress, type Release, type ReleasePlan } from '../../src/api-types/releases.ts'
+import { STACK_LABEL } from '../../src/base/stack-labels.ts'
+import type { Caller } from '../../src/manager/rpc/index.ts'
+import { containerOf } from '../../src/manager/service-state.ts'
+import type { ReadView } from '../../src/manager/store/index.ts'
+import { ClusterCheckers } from './cluster-checkers.ts'
+import type { Method } from './cluster-manager.ts'
+import { ClusterScene } from './cluster-scene.ts'
+import { SimWorker } from './cluster-worker.ts'
+
+export interface ServiceSketch {
+  /** Default: `app:1`. */
+  readonly image?: string
+  readonly replicas?: number | 'global' | 'job'
+  /** Each task exits with this code after `runsMs`. A job exits with 0 by default. */
+  readonly exits?: number
+  readonly runsMs?: number
+  readonly port?: number
+  readonly host?: string
+  /** A host folder that it writes to. */
+  readonly folder?: string
+  readonly secret?: string
+  readonly config?: string
+  /** Default: `default`. */
+  readonly network?: string
+  readonly labels?: Readonly<Record<string, string>>
+  readonly needs?: Readonly<Record<string, keyof typeof DependencyCondition>>
+  readonly preStart?: readonly ServiceSketch[]
+  readonly constraint?: string
+  readonly update?: DeepPartial<NonNullable<ServiceSpec['update']>>
+}
+
+export interface StackSketch {
+  /** Default: `shop`. */
+  readonly name?: string
+  readonly services: Readonly<Record<string, ServiceSketch>>
+  /** The data of each. */
+  readonly secrets?: Readonly<Record<string, string>>
+  readonly configs?: Readonly<Record<string, string>>
+  readonly prune?: boolean
+}
+
+export interface TaskStart {
+  readonly service: string
+  readonly image: string
+  readonly taskId: string
+  readonly worker: SimWorker
+  /** The tasks of the same service that were running at that moment. */
+  readonly beside: readonly string[]
+}
+
+function toSpec(stack: string, name: string, sketch: ServiceSketch): ServiceSpec {
+  const { image = 'app:1', replicas = 1, port, host, folder, network = 'default', runsMs = 1_000 } = sketch
+  const exits = sketch.exits ?? (replicas === 'job' ? 0 : undefined)
+  const files = (key: string | undefined) =>
+    key ? [{ objectName: `${stack}_${key}`, file: { name: key, uid: '0', gid: '0' } }] : []
+  const route = host && {
+    'traefik.http.routers.r.rule': `Host(\`${host}\`)`,
+    'traefik.http.services.s.loadbalancer.server.port': '80',
+  }
+  const container = {
+    image,
+    env: exits === undefined ? [] : [`EXITS=${exits}`, `RUNS_MS=${runsMs}`],
+    mounts: folder ? [{ type: MountType.BIND, source: folder, target: '/data' }] : [],
+    secrets: files(sketch.secret),
+    configs: files(sketch.config),
+  }
+  const modes = {
+    job: { $case: 'replicatedJob', value: { maxConcurrent: 1, totalCompletions: 1 } },
+    global: { $case: 'global', value: {} },
+  } as const
+  return ServiceSpec.fromPartial({
+    annotations: { name: `${stack}_${name}`, labels: { [STACK_LABEL]: stack, ...route, ...sketch.labels } },
+    task: {
+      runtime: { $case: 'container', value: container },
+      networks: [{ target: `${stack}_${network}` }],
+      restart: { condition: replicas === 'job' ? RestartCondition.NONE : RestartCondition.ANY },
+      placement: { constraints: sketch.constraint ? [sketch.constraint] : [] },
+    },
+    mode: { mode: typeof replicas === 'number' ? { $case: 'replicated', value: { replicas } } : modes[replicas] },
+    endpoint: { ports: port ? [{ targetPort: 80, publishedPort: port }] : [] },
+    update: sketch.update && { parallelism: 1, ...sketch.update },
+  })
+}
+
+function toEntries(stack: string, name: string, sketch: ServiceSketch): readonly ReleaseService[] {
+  const needs = Object.entries(sketch.needs ?? {})
+  const service = ReleaseService.fromPartial({
+    name: `${stack}_${name}`,
+    spec: toSpec(stack, name, sketch),
+    dependsOn: needs.map(([other, condition]) => ({
+      service: `${stack}_${other}`,
+      condition: DependencyCondition[condition],
+    })),
+    hasOrder: sketch.update?.order !== undefined,
+    hasFailureAction: sketch.update?.failureAction !== undefined,
+  })
+  const steps = (sketch.preStart ?? []).flatMap((step, at) =>
+    toEntries(stack, `${name}-pre-start-${at + 1}`, { ...step, replicas: 'job' }),
+  )
+  return [service, ...steps.map((step) => ({ ...step, preStartOf: service.name }))]
+}
+
+export function toRequest({
+  name: stack = 'shop',
+  services,
+  secrets = {},
+  configs = {},
+  prune = false,
+}: StackSketch): ReleaseRequest {
+  const annotations = (key: string) => ({ name: `${stack}_${key}`, labels: { [STACK_LABEL]: stack } })
+  const toFile = ([key, text]: [string, string]) => ({ annotations: annotations(key), data: Buffer.from(text) })
+  const all = Object.values(services).flatMap((service) => [service, ...(service.preStart ?? [])])
+  const value = {
+    ...WantedStack.create({ prune }),
+    services: Object.entries(services).flatMap(([name, sketch]) => toEntries(stack, name, sketch)),
+    networks: [...new Set(all.map(({ network = 'default' }) => network))].map((key) =>
+      NetworkSpec.fromPartial({ annotations: annotations(key) }),
+    ),
+    secrets: Object.entries(secrets).map((file) => SecretSpec.fromPartial(toFile(file))),
+    configs: Object.entries(configs).map((file) => ConfigSpec.fromPartial(toFile(file))),
+  }
+  return { ...ReleaseRequest.create({ stack }), target: { $case: 'wanted', value } }
+}
+
+export const toRollback = (number: number, olderDatabases = false): ReleaseRequest =>
+  ReleaseRequest.create({ stack: 'shop', target: { $case: 'rollback', value: { number, olderDatabases } } })
+
+export class ReleaseScene {
+  readonly checkers = new ClusterCheckers()
+  readonly cluster: ClusterScene
+  readonly starts: TaskStart[] = []
+  /** Who makes the calls. */
+  caller: Caller = { kind: 'local' }
+
+  constructor(seed: number) {
+    this.cluster = new ClusterScene(seed, this.checkers, undefined, (around, nodeId) => {
+      const onStart = (worker: SimWorker, taskId: string): void => {
+        around.onStart(worker, taskId)
+        this.#runProgram(worker, taskId)
+      }
+      return new SimWorker({ ...around, onStart }, nodeId)
+    })
+  }
+
+  /** Starts one manager and the workers. */
+  static async start(seed = 1): Promise<ReleaseScene> {
+    const scene = new ReleaseScene(seed)
+    await scene.cluster.found()
+    for (const worker of scene.cluster.workers) {
+      await scene.cluster.createNode(worker.nodeId, NodeRole.WORKER)
+      await scene.cluster.drive(worker.start())
+    }
+    await scene.run(2_000)
+    return scene
+  }
+
+  #runProgram(worker: SimWorker, taskId: string): void {
+    const stores = [...this.cluster.managers.values()].flatMap(({ manager }) => manager?.store ?? [])
+    const task = stores.map((store) => store.view((view) => view.get('task', taskId))).find(Boolean)
+    if (task?.spec?.runtime?.$case !== 'container' || this.starts.some((each) => each.taskId === taskId)) return
+    const [{ image, env }, service] = [task.spec.runtime.value, task.serviceAnnotations?.name ?? '']
+    this.starts.push({ service, image, taskId, worker, beside: this.running(service).map((each) => each.taskId) })
+    const [exitCode, runsMs = 0] = env.map((line) => Number(line.split('=')[1]))
+    if (exitCode === undefined) return
+    this.cluster.clock.after(runsMs, () => {
+      worker.containers.log(taskId, `exits with ${exitCode}\n`, 1n)
+      worker.containers.exit(taskId, { exitCode, error: '' })
+    })
+  }
+
+  /** The store of the leader, or else of the manager that knows most. */
+  get view(): ReadView {
+    const views = this.cluster.up().map((manager) => this.cluster.viewOf(manager))
+    return views.reduce((a, b) => (a.index >= b.index ? a : b))
+  }
+
+  run(ms: number): Promise<void> {
+    return this.cluster.clock.run(ms)
+  }
+
+  /** Returns the containers that run, of one service or of all. */
+  running(service?: string): readonly TaskStart[] {
+    return this.starts.filter(
+      (each) => (service ?? each.service) === each.service && each.worker.containers.isRunning(each.taskId),
+    )
+  }
+
+  /** Returns lines such as `shop_web app:1`, one for each running container, sorted. */
+  listRunning(): readonly string[] {
+    return this.running()
+      .map(({ service, image }) => `${service} ${image}`)
+      .sort()
+  }
+
+  service(name: string): Service | undefined {
+    return this.view.byName('service', name)[0]
+  }
+
+  imageOf(name: string): string | undefined {
+    return containerOf(this.service(name)?.spec)?.image
+  }
+
+  /** Returns the tasks of a service that are meant to run. */
+  tasks(name: string): readonly Task[] {
+    return [...this.view.tasks({ serviceId: this.service(name)?.id ?? name })].filter(
+      ({ desiredState }) => desiredState <= TaskState.RUNNING,
+    )
+  }
+
+  names(kind: 'service' | 'network' | 'secret' | 'config'): readonly string[] {
+    const names = [...this.view.list(kind)].map(({ spec }) => spec?.annotations?.name ?? '')
+    return names.filter((name) => name.includes('_')).sort()
+  }
+
+  /** Calls the leader, and lets the time pass until it answers. */
+  async ask<T>(method: Method, request: unknown): Promise<T> {
+    await this.cluster.clock.runUntil(() => this.cluster.leader() !== undefined, 60_000)
+    const sent = method.requestDeserialize(method.requestSerialize(request as never))
+    const answer = this.cluster.leader()?.askAs(this.caller, method, sent) ?? Promise.reject(new Error('no leader'))
+    let isSettled = false
+    await this.cluster.drive(answer.finally(() => (isSettled = true)))
+    if (!(isSettled as boolean)) throw new Error(`no answer to ${method.path}`)
+    return (await answer) as T
+  }
+
+  async #json<T>(method: Method, request: unknown): Promise<T> {
+    return JSON.parse((await this.ask<ReleaseReply>(method, request)).json) as T
+  }
+
+  plan(stack: StackSketch | ReleaseRequest): Promise<ReleasePlan> {
+    return this.#json(ControlService.planRelease, 'services' in stack ? toRequest(stack) : stack)
+  }
+
+  begin(stack: StackSketch | ReleaseRequest): Promise<Release> {
+    return this.#json(ControlService.createRelease, 'services' in stack ? toRequest(stack) : stack)
+  }
+
+  get({ Stack: stack, Number: number }: Pick<Release, 'Stack' | 'Number'>): Promise<Release> {
+    return this.#json(ControlService.getRelease, { stack, number, user: '' })
+  }
+
+  cancel({ Stack: stack, Number: number }: Release): Promise<Release> {
+    return this.#json(ControlService.cancelRelease, { stack, number, user: 'anna' })
+  }
+
+  history(stack = 'shop'): Promise<readonly Release[]> {
+    return this.#json(ControlService.listReleases, { stack, number: 0, user: '' })
+  }
+
+  /** Waits for the end of a release, and for its old tasks to stop. */
+  async end(release: Release): Promise<Release> {
+    const hasEnded = (): boolean => (this.view.get('release', `${release.Stack}/${release.Number}`)?.endedAtMs ?? 0) > 0
+    for (let seconds = 0; seconds < 3_600 && !hasEnded(); seconds += 1) await this.run(1_000)
+    await this.run(3_000)
+    const ended = await this.get(release)
+    if (isInProgress(ended)) throw new Error(`the release does not end: ${JSON.stringify(ended)}`)
+    return ended
+  }
+
+  async deploy(stack: StackSketch | ReleaseRequest): Promise<Release> {
+    return this.end(await this.begin(stack))
+  }
+
+  /** Changes a service as `service update` does. */
+  async update(name: string, change: (spec: ServiceSpec) => ServiceSpec, user?: string): Promise<void> {
+    const { spec = ServiceSpec.create(), meta } = this.service(name) ?? {}
+    const request = {
+      reference: name,
+      version: meta?.version ?? 0,
+      spec: change(spec),
+      rollback: false,
+      registryAuthFrom: '',
+      user,
+    }
+    await this.ask(ControlService.updateService, request)
+  }
+}
