@@ -8,6 +8,7 @@
  *     GET  /stacks/{name}/releases/{number}/content → ReleaseContent
  *     GET  /stacks/{name}/releases/{number}/log     → text of its builds, from the byte `offset` to what exists now
  *     POST /stacks/{name}/releases/{number}/cancel  → Release
+ *     POST /stacks/{name}/files/{tree}              a pack of files (src/file-trees/transfer.ts) → MissingFiles
  */
 
 type Json = Readonly<Record<string, unknown>>
@@ -93,6 +94,11 @@ export interface ReleaseBuild {
   readonly Platform?: string
   readonly NoCache?: boolean
   readonly Pull?: boolean
+}
+
+export interface MissingFiles {
+  /** The digests of the objects that the next pack must have. Empty when the tree is complete. */
+  readonly Missing: readonly string[]
 }
 
 export interface ShippedPath {

@@ -1,0 +1,86 @@
+/**
+ * Writes a stored tree into a folder. If the folder has an earlier tree, only the differences are written.
+ *
+ * No link is followed: names are unique in their folder, and an entry is removed before another type takes its name.
+ * No other process may write to the folder.
+ */
+import { chmodSync, closeSync, mkdirSync, openSync, readdirSync, symlinkSync, writeFileSync } from 'node:fs'
+import { rm } from 'node:fs/promises'
+import { join } from 'node:path'
+import { setImmediate } from 'node:timers/promises'
+import { isDeepStrictEqual } from 'node:util'
+import type { FolderEntry } from './format.ts'
+import type { StackFiles } from './store.ts'
+
+/** More than the builder keeps. Beyond it, the oldest is forgotten, and written anew at its next use. */
+const MAX_FOLDERS = 100
+
+export class Checkouts {
+  /** The tree in each folder. After a restart it is unknown, and so a crash cannot leave a wrong file. */
+  readonly #trees = new Map<string, string>()
+
+  /**
+   * @param tree a tree for which `files.has` has returned true
+   * @param folder empty, or as an earlier call has left it
+   * @throws data-loss `object-damaged`
+   */
+  async write(files: StackFiles, tree: string, folder: string, signal: AbortSignal): Promise<void> {
+    const before = readdirSync(folder).length === 0 ? undefined : this.#trees.get(folder)
+    this.#trees.delete(folder)
+    await writeFolder({ files, signal }, folder, tree, before)
+    this.#trees.set(folder, tree)
+    for (const oldest of [...this.#trees.keys()].slice(0, -MAX_FOLDERS)) this.#trees.delete(oldest)
+  }
+}
+
+interface Writing {
+  readonly files: StackFiles
+  readonly signal: AbortSignal
+}
+
+/** @param before the digest of what the folder has now; undefined if that is unknown */
+async function writeFolder(writing: Writing, path: string, digest: string, before: string | undefined): Promise<void> {
+  if (digest === before) return
+  const { files, signal } = writing
+  const entries = files.readFolder(digest)
+  if (entries === undefined) throw files.lost(digest)
+  const old = new Map((before === undefined ? [] : files.readFolder(before))?.map((entry) => [entry.Name, entry]))
+  const kept = new Set(entries.filter((entry) => canKeep(old.get(entry.Name), entry)).map(({ Name }) => Name))
+  for (const name of readdirSync(path)) if (!kept.has(name)) await rm(join(path, name), { recursive: true })
+  for (const entry of entries) {
+    signal.throwIfAborted()
+    const present = kept.has(entry.Name) ? old.get(entry.Name) : undefined
+    if (!isDeepStrictEqual(present, entry)) await writeEntry(writing, join(path, entry.Name), entry, present)
+  }
+}
+
+const canKeep = (old: FolderEntry | undefined, entry: FolderEntry): boolean =>
+  (old?.Type === 'folder' && entry.Type === 'folder') || isDeepStrictEqual(old, entry)
+
+async function writeEntry(writing: Writing, path: string, entry: FolderEntry, present: FolderEntry | undefined) {
+  await setImmediate()
+  if (entry.Type === 'link') {
+    symlinkSync(entry.Target, path)
+    return
+  }
+  if (entry.Type === 'file') await writeContent(writing, path, entry.Digest)
+  else {
+    if (present === undefined) mkdirSync(path)
+    await writeFolder(writing, path, entry.Digest, present?.Type === 'folder' ? present.Digest : undefined)
+  }
+  chmodSync(path, entry.Mode)
+}
+
+async function writeContent({ files, signal }: Writing, path: string, digest: string): Promise<void> {
+  const object = files.open(digest)
+  if (object === undefined) throw files.lost(digest)
+  const fd = openSync(path, 'wx', 0o600)
+  try {
+    for await (const chunk of object.content) {
+      signal.throwIfAborted()
+      writeFileSync(fd, chunk)
+    }
+  } finally {
+    closeSync(fd)
+  }
+}

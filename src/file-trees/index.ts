@@ -1,0 +1,16 @@
+/**
+ * Trees of files that are addressed by their content, as in git. They carry a project's files from a client to the
+ * cluster, and from node to node. docs/design/builds.md describes the design.
+ *
+ * - `format.ts` defines the objects: the content of a file, or the list of a folder.
+ * - `local.ts` turns a folder into objects. It runs on every system on which the `essaim` command runs.
+ * - `transfer.ts` sends the objects that the other side lacks.
+ * - `store.ts` keeps the objects of each stack on a node, and `checkout.ts` turns them into a folder again.
+ *
+ * Promises: the store treats every object as hostile. No stack can read, or learn about, the objects of another.
+ */
+export { Checkouts } from './checkout.ts'
+export { TREE_DIGEST } from './format.ts'
+export { LocalTrees, type ScanOptions } from './local.ts'
+export { FileStore, type FileStoreOptions, type StackFiles } from './store.ts'
+export { sendTree, type ObjectSource } from './transfer.ts'
