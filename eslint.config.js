@@ -40,6 +40,7 @@ const ALLOWED = {
     'peer',
     'plugins',
     'build',
+    'file-trees',
     'engine',
     'api-types',
     'ingress',
@@ -54,7 +55,9 @@ const ALLOWED = {
   syntax: [],
   compose: ['api-types', 'syntax'],
   dashboard: ['api-types', 'api/status.ts', 'api/web-socket.ts'],
-  cli: ['api-types', 'compose', 'dashboard', 'preflight', 'syntax'],
+  'file-trees': [],
+  'release-images': ['access', 'api-types', 'build', 'file-trees', 'peer', 'runtime'],
+  cli: ['api-types', 'compose', 'dashboard', 'file-trees', 'preflight', 'syntax'],
   preflight: [],
 }
 const FOLDERS = Object.keys(ALLOWED)
@@ -77,7 +80,7 @@ const MANAGER_ALLOWED = {
   rpc: [],
   constraint: [],
   backup: ['store', 'automation', 'placement', 'raft', 'volumes'],
-  builds: ['store', 'rpc'],
+  builds: ['store', 'placement', 'rpc'],
   forecast: ['store', 'orchestrator', 'placement', 'scheduler', 'volumes'],
   releases: [
     'store',

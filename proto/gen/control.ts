@@ -30,7 +30,16 @@ import {
   StartRestoreRequest,
   UpdateBackupsRequest,
 } from "./backup.ts";
-import { LogLine, LogOptions } from "./dispatcher.ts";
+import {
+  ImageResult,
+  ImageStep,
+  ImageStepRequest,
+  ImageTicketRequest,
+  ImageWork,
+  KeptImages,
+  OpenImageWork,
+} from "./builds.ts";
+import { ImageTicket, LogLine, LogOptions } from "./dispatcher.ts";
 import { Forecast, ForecastRequest } from "./forecast.ts";
 import {
   AlertSettings,
@@ -5747,6 +5756,65 @@ export const ControlService = {
     responseSerialize: (value: ReleaseReply) => Buffer.from(ReleaseReply.encode(value).finish()),
     responseDeserialize: (value: Buffer) => ReleaseReply.decode(value),
   },
+  /**
+   * --- Builds ---
+   * Only for essaimd: a step has the secrets of its build.
+   */
+  watchImageWork: {
+    path: "/essaim.v1.Control/WatchImageWork",
+    requestStream: false,
+    responseStream: true,
+    requestSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => Empty.decode(value),
+    responseSerialize: (value: OpenImageWork) => Buffer.from(OpenImageWork.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => OpenImageWork.decode(value),
+  },
+  /** Assigns the release's next build to a node. After the last build, plans the delivery. */
+  nextImageStep: {
+    path: "/essaim.v1.Control/NextImageStep",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: ImageStepRequest) => Buffer.from(ImageStepRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => ImageStepRequest.decode(value),
+    responseSerialize: (value: ImageStep) => Buffer.from(ImageStep.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => ImageStep.decode(value),
+  },
+  recordImageResult: {
+    path: "/essaim.v1.Control/RecordImageResult",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: ImageResult) => Buffer.from(ImageResult.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => ImageResult.decode(value),
+    responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => Empty.decode(value),
+  },
+  getImageWork: {
+    path: "/essaim.v1.Control/GetImageWork",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: ImageStepRequest) => Buffer.from(ImageStepRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => ImageStepRequest.decode(value),
+    responseSerialize: (value: ImageWork) => Buffer.from(ImageWork.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => ImageWork.decode(value),
+  },
+  listKeptImages: {
+    path: "/essaim.v1.Control/ListKeptImages",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => Empty.decode(value),
+    responseSerialize: (value: KeptImages) => Buffer.from(KeptImages.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => KeptImages.decode(value),
+  },
+  issueImageTicket: {
+    path: "/essaim.v1.Control/IssueImageTicket",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: ImageTicketRequest) => Buffer.from(ImageTicketRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => ImageTicketRequest.decode(value),
+    responseSerialize: (value: ImageTicket) => Buffer.from(ImageTicket.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => ImageTicket.decode(value),
+  },
   issueWebhook: {
     path: "/essaim.v1.Control/IssueWebhook",
     requestStream: false,
@@ -6330,6 +6398,17 @@ export interface ControlServer extends UntypedServiceImplementation {
   getRelease: handleUnaryCall<ReleaseSelector, ReleaseReply>;
   getReleaseContent: handleUnaryCall<ReleaseSelector, ReleaseReply>;
   cancelRelease: handleUnaryCall<ReleaseSelector, ReleaseReply>;
+  /**
+   * --- Builds ---
+   * Only for essaimd: a step has the secrets of its build.
+   */
+  watchImageWork: handleServerStreamingCall<Empty, OpenImageWork>;
+  /** Assigns the release's next build to a node. After the last build, plans the delivery. */
+  nextImageStep: handleUnaryCall<ImageStepRequest, ImageStep>;
+  recordImageResult: handleUnaryCall<ImageResult, Empty>;
+  getImageWork: handleUnaryCall<ImageStepRequest, ImageWork>;
+  listKeptImages: handleUnaryCall<Empty, KeptImages>;
+  issueImageTicket: handleUnaryCall<ImageTicketRequest, ImageTicket>;
   issueWebhook: handleUnaryCall<WebhookRequest, Webhook>;
   /** Only for the essaimd of this manager's machine. */
   watchTagQueries: handleServerStreamingCall<Empty, TagQuery>;
@@ -6689,6 +6768,89 @@ export interface ControlClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  /**
+   * --- Builds ---
+   * Only for essaimd: a step has the secrets of its build.
+   */
+  watchImageWork(request: Empty, options?: Partial<CallOptions>): ClientReadableStream<OpenImageWork>;
+  watchImageWork(
+    request: Empty,
+    metadata?: Metadata,
+    options?: Partial<CallOptions>,
+  ): ClientReadableStream<OpenImageWork>;
+  /** Assigns the release's next build to a node. After the last build, plans the delivery. */
+  nextImageStep(
+    request: ImageStepRequest,
+    callback: (error: ServiceError | null, response: ImageStep) => void,
+  ): ClientUnaryCall;
+  nextImageStep(
+    request: ImageStepRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: ImageStep) => void,
+  ): ClientUnaryCall;
+  nextImageStep(
+    request: ImageStepRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: ImageStep) => void,
+  ): ClientUnaryCall;
+  recordImageResult(
+    request: ImageResult,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  recordImageResult(
+    request: ImageResult,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  recordImageResult(
+    request: ImageResult,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  getImageWork(
+    request: ImageStepRequest,
+    callback: (error: ServiceError | null, response: ImageWork) => void,
+  ): ClientUnaryCall;
+  getImageWork(
+    request: ImageStepRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: ImageWork) => void,
+  ): ClientUnaryCall;
+  getImageWork(
+    request: ImageStepRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: ImageWork) => void,
+  ): ClientUnaryCall;
+  listKeptImages(request: Empty, callback: (error: ServiceError | null, response: KeptImages) => void): ClientUnaryCall;
+  listKeptImages(
+    request: Empty,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: KeptImages) => void,
+  ): ClientUnaryCall;
+  listKeptImages(
+    request: Empty,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: KeptImages) => void,
+  ): ClientUnaryCall;
+  issueImageTicket(
+    request: ImageTicketRequest,
+    callback: (error: ServiceError | null, response: ImageTicket) => void,
+  ): ClientUnaryCall;
+  issueImageTicket(
+    request: ImageTicketRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: ImageTicket) => void,
+  ): ClientUnaryCall;
+  issueImageTicket(
+    request: ImageTicketRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: ImageTicket) => void,
   ): ClientUnaryCall;
   issueWebhook(
     request: WebhookRequest,

@@ -118,6 +118,8 @@ export const KNOWN_ROUTES: readonly `${Method} /${string}`[] = [
   'POST /services/{id}/webhook',
   'GET /services/{id}/versions',
   'GET /services/{id}/logs',
+  'POST /stacks/{name}/files/{tree}',
+  'GET /stacks/{name}/releases/{number}/log',
   'DELETE /services/{id}',
   'GET /tasks',
   'GET /tasks/{id}',

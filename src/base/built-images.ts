@@ -8,6 +8,9 @@
  */
 export const BUILT_PREFIX = 'build.invalid/'
 
+/** Makes an image of a file or folder that tasks mount. */
+export const SHIPPED_DOCKERFILE = 'FROM scratch\nCOPY . /\n'
+
 /** Returns the placeholder of an image. Parts of an image's name allow fewer characters than the names of services. */
 export function toPlaceholder(stack: string, name: string): string {
   const toPart = (text: string): string =>

@@ -10,6 +10,7 @@ import {
   contextPaths,
   expandWord,
   instructionAllowance,
+  neededImages,
   neededStages,
   parseDockerfile,
   parseTriggers,
@@ -63,6 +64,7 @@ export async function runBuild(services: BuildServices, run: BuildRun): Promise<
     dockerfile: request.dockerfile,
     openUrl,
     caches: services.caches,
+    scope: request.confinement?.scope,
     signal,
   })
   const dockerfile = readDockerfile(context.dockerfile, request.dockerfile)
@@ -82,6 +84,32 @@ export async function runBuild(services: BuildServices, run: BuildRun): Promise<
     build.close()
     context.close()
   }
+}
+
+function declareGlobals({ escape, globals }: Dockerfile, known: BuildArguments): void {
+  const work = instructionAllowance()
+  for (const { name, value } of globals.flatMap(({ arguments: declared }) => declared))
+    known.declareGlobal(
+      name,
+      value === undefined ? undefined : expandWord(value, escape, (other) => known.global(other), work),
+    )
+}
+
+/**
+ * Returns the images that a build needs, by their names in the Dockerfile.
+ *
+ * @param platform that of the node that builds, such as `linux/arm64`
+ * @throws invalid-argument `bad-dockerfile`, `no-such-target`
+ */
+export function listSourceImages(
+  text: string,
+  { target, args, platform }: { target: string; args: Readonly<Record<string, string>>; platform: string },
+): readonly string[] {
+  const dockerfile = parseDockerfile(text)
+  const machine = parsePlatform(platform, machinePlatform(process.arch))
+  const known = new BuildArguments({ given: args, platform: platformArguments('', machine) })
+  declareGlobals(dockerfile, known)
+  return neededImages(dockerfile, findTarget(dockerfile.stages, target), (name) => known.global(name))
 }
 
 function parseTag(text: string): string {
@@ -162,15 +190,8 @@ class Build {
     this.#target = target
     const { reporter } = this.#parts
     for (const text of this.#dockerfile.gaps) await reporter.emptyContinuation(text)
-    const { escape, globals } = this.#dockerfile
-    const work = instructionAllowance()
-    for (const { arguments: declared } of globals) {
-      for (const { name, value } of declared)
-        this.#arguments.declareGlobal(
-          name,
-          value === undefined ? undefined : expandWord(value, escape, (other) => this.#arguments.global(other), work),
-        )
-    }
+    const { globals } = this.#dockerfile
+    declareGlobals(this.#dockerfile, this.#arguments)
     const needed = this.#parts.request.allStages
       ? Array.from({ length: target + 1 }, (_, index) => index)
       : neededStages(this.#dockerfile, target, (name) => this.#arguments.global(name))
@@ -293,7 +314,8 @@ class Build {
   async #fetch(name: string, platform: string, { reporter, signal }: Running): Promise<StageResult> {
     const { library, request, holds } = this.#parts
     let writing = 0
-    const image = await library.ensure(name, {
+    const ensure = request.confinement?.findImage ?? library.ensure.bind(library)
+    const image = await ensure(name, {
       policy: request.pull ? 'always' : 'missing',
       auth: await credentialsFor(name, request.credentials, signal),
       signal,
@@ -348,8 +370,7 @@ class Build {
  * Returns the ARGs that every Dockerfile may use. Source: Dockerfile reference, "Automatic platform ARGs in the global
  * scope".
  */
-function platformArguments(asked: string): Readonly<Record<string, string>> {
-  const machine = machinePlatform(process.arch)
+function platformArguments(asked: string, machine = machinePlatform(process.arch)): Readonly<Record<string, string>> {
   const of = (
     prefix: string,
     { os, architecture, variant = '' }: OciPlatform,

@@ -27,6 +27,8 @@ import { deleteTree } from '../runtime/tree/index.ts'
 
 export interface CacheRequest {
   readonly id: string
+  /** See `BuildConfinement`. */
+  readonly scope?: string | undefined
   /** `context`: files that a client sent. Default: `mount`. */
   readonly holds?: 'mount' | 'context'
   /** What happens if the folder is in use. `shared`: use it too. `private`: create another one. `locked`: wait. */
@@ -38,6 +40,7 @@ export interface CacheRequest {
 
 interface CacheFacts {
   readonly id: string
+  readonly scope?: string | undefined
   readonly holds?: 'mount' | 'context'
   readonly createdMs: number
   readonly usedMs: number
@@ -77,11 +80,12 @@ export class CacheFolders {
     request: CacheRequest,
     signal: AbortSignal,
   ): Promise<{ readonly folder: string; readonly release: () => void }> {
-    const unlock = request.sharing === 'locked' ? await this.#lock(request.id, signal) : () => undefined
-    const isFree = (id: string): boolean => !this.#users.has(nameOf(id, request.holds))
+    const unlock =
+      request.sharing === 'locked' ? await this.#lock(nameOf(request.id, request), signal) : () => undefined
+    const isFree = (id: string): boolean => !this.#users.has(nameOf(id, request))
     let id = request.id
     for (let other = 1; request.sharing === 'private' && !isFree(id); other += 1) id = `${request.id} (${other})`
-    const name = nameOf(id, request.holds)
+    const name = nameOf(id, request)
     this.#users.set(name, (this.#users.get(name) ?? 0) + 1)
     const release = (): void => {
       const left = (this.#users.get(name) ?? 1) - 1
@@ -107,6 +111,13 @@ export class CacheFolders {
   retire(folder: string): void {
     const name = basename(dirname(folder))
     writeFileSync(join(this.#root, name, 'cache.json'), JSON.stringify({ ...this.#facts(name), isRetired: true }))
+  }
+
+  async keepScopes(scopes: readonly string[]): Promise<void> {
+    for (const name of readdirSync(this.#root).filter((each) => !each.endsWith(REMOVING_SUFFIX))) {
+      const scope = this.#facts(name)?.scope
+      if (scope !== undefined && !scopes.includes(scope) && !this.#users.has(name)) await this.#remove(name)
+    }
   }
 
   #isReusable(name: string): boolean {
@@ -157,7 +168,7 @@ export class CacheFolders {
   }
 
   /** Creates the folder if it is new, and updates its `cache.json`. */
-  #recordUse(name: string, id: string, { holds, mode, uid, gid }: CacheRequest): void {
+  #recordUse(name: string, id: string, { scope, holds, mode, uid, gid }: CacheRequest): void {
     const folder = join(this.#root, name, 'data')
     const known = this.#facts(name)
     if (known === undefined) {
@@ -169,6 +180,7 @@ export class CacheFolders {
     const nowMs = this.#clock.wallMs()
     const facts: CacheFacts = {
       id,
+      scope,
       holds: holds ?? 'mount',
       createdMs: known?.createdMs ?? nowMs,
       usedMs: nowMs,
@@ -228,9 +240,11 @@ export class CacheFolders {
 /**
  * Returns the name of a cache's folder. It has 25 characters, the length that `docker builder prune` prints. A
  * Dockerfile could give a cache mount the id of another build's context, to read its files. To prevent this, only the
- * names of contexts start with `x`, which is not a hex digit.
+ * names of contexts start with `x`, which is not a hex digit. For the same reason, only those with a scope have `s`.
  */
-function nameOf(id: string, holds?: CacheRequest['holds']): string {
-  const digits = createHash('sha256').update(id).digest('hex')
-  return holds === 'context' ? `x${digits.slice(0, 24)}` : digits.slice(0, 25)
+function nameOf(id: string, { holds, scope }: CacheRequest): string {
+  const digits = createHash('sha256')
+    .update(scope === undefined ? id : JSON.stringify([scope, id]))
+    .digest('hex')
+  return `${holds === 'context' ? 'x' : ''}${scope === undefined ? '' : 's'}${digits}`.slice(0, 25)
 }

@@ -23,6 +23,7 @@ export interface ContextOptions {
   readonly openUrl: (url: string, signal: AbortSignal) => Promise<Readable>
   /** Keeps contexts for the next build. */
   readonly caches: CacheFolders
+  readonly scope?: string | undefined
   readonly signal: AbortSignal
 }
 
@@ -86,7 +87,7 @@ export async function receiveContext(options: ContextOptions): Promise<BuildCont
 async function folderFor(
   source: ContextSource,
   paths: readonly string[] | undefined,
-  { folder: scratch, caches, signal }: ContextOptions,
+  { folder: scratch, caches, scope, signal }: ContextOptions,
   kept: KeptFolders,
 ): Promise<string> {
   // With `RUN --mount`, commands of any user must be able to read it.
@@ -98,7 +99,7 @@ async function folderFor(
   }
   const id = `context ${source.key}${paths === undefined ? '' : ` ${JSON.stringify(paths)}`}`
   const { folder, release } = await caches.take(
-    { id, holds: 'context', sharing: 'private', mode, uid: 0, gid: 0 },
+    { id, scope, holds: 'context', sharing: 'private', mode, uid: 0, gid: 0 },
     signal,
   )
   kept.set(folder, release)

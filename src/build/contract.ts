@@ -3,6 +3,7 @@ import type { Duplex, Readable } from 'node:stream'
 import type { HostConfig } from '../api-types/containers.ts'
 import type { AuthConfig } from '../api-types/images.ts'
 import type { BuildCacheRecord } from '../api-types/system.ts'
+import type { EnsureOptions, ResolvedImage } from '../runtime/image/contract.ts'
 import type { ImageTree, ImageUser } from '../runtime/image/index.ts'
 import type { BuildReporter } from './reporter.ts'
 
@@ -48,6 +49,17 @@ export interface BuildRequest {
   readonly secret?: (id: string, signal: AbortSignal) => Promise<Uint8Array | undefined>
   /** Returns an agent of `--ssh`, or undefined if the client does not have it. Absent in the same case as `secret`. */
   readonly sshAgent?: (id: string, signal: AbortSignal) => Promise<SshAgent | undefined>
+  readonly confinement?: BuildConfinement
+}
+
+/** Separates a build from the other builds and images of the node. */
+export interface BuildConfinement {
+  /** Steps and cache mounts are shared only with builds of the same scope. */
+  readonly scope: string
+  /** Refuses `ADD` from addresses that are not public. It uses the host's network, which reaches more than a container. */
+  readonly onlyPublicDownloads: boolean
+  /** Returns an image that the Dockerfile names, instead of the node's image of that name. */
+  findImage(name: string, options: EnsureOptions): Promise<ResolvedImage>
 }
 
 /** Joins a connection to an SSH agent, until one of them ends. */
@@ -102,4 +114,6 @@ export interface Builder {
   usersOf(imageId: string): readonly ImageUser[]
   cache(): Promise<readonly BuildCacheRecord[]>
   prune(options: BuildCachePrune): Promise<BuildCachePruneReport>
+  /** Removes the cache mounts and contexts of confined builds, except those of these scopes. */
+  keepScopes(scopes: readonly string[]): Promise<void>
 }

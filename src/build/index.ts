@@ -23,6 +23,7 @@ import { CacheFolders } from './cache-folders.ts'
 import type { BuildCachePrune, BuildCachePruneReport, Builder, BuildRequest } from './contract.ts'
 import type { BuildReporter } from './reporter.ts'
 
+export { listSourceImages } from './build.ts'
 export type * from './contract.ts'
 export type * from './reporter.ts'
 
@@ -117,6 +118,10 @@ class ImageBuilder implements Builder {
 
   async cache(): Promise<readonly BuildCacheRecord[]> {
     return [...this.#options.images.steps(), ...(await this.#caches.records())]
+  }
+
+  keepScopes(scopes: readonly string[]): Promise<void> {
+    return this.#caches.keepScopes(scopes)
   }
 
   async prune(wanted: BuildCachePrune): Promise<BuildCachePruneReport> {

@@ -98,7 +98,7 @@ async function agentMount(
 
 async function prepare(
   requested: RunMount,
-  { images, caches, treeOf, signal }: MountParts,
+  { request, images, caches, treeOf, signal }: MountParts,
   releases: (() => void)[],
 ): Promise<Mount> {
   const { type, target } = requested
@@ -109,7 +109,7 @@ async function prepare(
       ...(requested.size === 0 ? {} : { TmpfsOptions: { SizeBytes: requested.size } }),
     }
   if (type === 'cache') {
-    const { folder, release } = await caches.take(requested, signal)
+    const { folder, release } = await caches.take({ ...requested, scope: request.confinement?.scope }, signal)
     releases.push(release)
     return { Type: 'bind', Source: folder, Target: target, ReadOnly: requested.readOnly }
   }

@@ -26,6 +26,7 @@ import {
 } from '../runtime/dockerfile/index.ts'
 import type { BuildStep } from '../runtime/image/index.ts'
 import type { ChangedFolder } from '../runtime/layers/contract.ts'
+import type { LoopbackAccess } from '../runtime/registry/index.ts'
 import { makeFolderInRoot } from '../runtime/tree/index.ts'
 import type { BuildRequest } from './contract.ts'
 import type { BuildParts } from './parts.ts'
@@ -116,7 +117,8 @@ export class StageRun {
   }
 
   #bareStep(createdBy: string, config = this.#config): BuildStep {
-    return { parentId: this.#imageId, config, createdBy, author: this.#author, platform: this.#platform }
+    const scope = this.#context.request.confinement?.scope
+    return { parentId: this.#imageId, config, createdBy, author: this.#author, platform: this.#platform, scope }
   }
 
   /** Returns whether the step is in the cache. If so, its image becomes the current one. */
@@ -209,7 +211,7 @@ export class StageRun {
       treeOf,
       scratch,
       openUrl: this.#context.openUrl,
-      loopback: mayUseHostNetwork(this.#context.request) ? 'if-named' : 'never',
+      loopback: loopbackAccessOf(this.#context.request),
     })
     const destination = expand(instruction.destination)
     const isFolder = /(?:^|\/)\.?$/.test(destination)
@@ -363,13 +365,20 @@ export class StageRun {
 const mayUseHostNetwork = ({ container, allowsHostNetwork }: BuildRequest): boolean =>
   allowsHostNetwork || container.NetworkMode === 'host'
 
+function loopbackAccessOf(request: BuildRequest): LoopbackAccess {
+  if (request.confinement?.onlyPublicDownloads === true) return 'only-public'
+  return mayUseHostNetwork(request) ? 'if-named' : 'never'
+}
+
 /** Returns the settings of a command's container. @throws permission-denied `host-network` */
 function containerFor({ network }: Run, request: BuildRequest): Partial<HostConfig> {
   const { container } = request
   if (network === 'host' && !mayUseHostNetwork(request))
     throw permissionDenied(
       'host-network',
-      'network.host is not allowed: RUN --network=host needs a build with --allow network.host or --network host',
+      request.confinement === undefined
+        ? 'network.host is not allowed: RUN --network=host needs a build with --allow network.host or --network host'
+        : "the build of a release cannot use the host's network: remove --network=host from RUN",
     )
   return ['', 'default'].includes(network) ? container : { ...container, NetworkMode: network }
 }

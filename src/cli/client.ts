@@ -116,6 +116,7 @@ export function createEngineClient(endpoint: EngineEndpoint, apiVersion?: string
 function sendStream(stream: Readable, request: ClientRequest): void {
   stream.pipe(request)
   stream.once('error', (error) => request.destroy(error))
+  request.once('close', () => stream.destroy())
   request.once('response', (response: IncomingMessage) => {
     request.on('error', () => undefined)
     response.once('close', () => {

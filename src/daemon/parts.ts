@@ -21,6 +21,7 @@ import * as cluster from './wiring/cluster.ts'
 import * as local from './wiring/engine.ts'
 import { createLogPart } from './wiring/logs.ts'
 import type { MachineFacts } from './wiring/machine.ts'
+import { createReleaseImagesPart } from './wiring/release-images.ts'
 import { createUsagePart } from './wiring/metrics.ts'
 import { createVolumeComponents, createVolumeMoves } from './wiring/volumes.ts'
 import { createReplicator, replicationFeature, restartAnnouncement } from './wiring/replication.ts'
@@ -138,6 +139,7 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
     createHistoryPart(basics, { control, swarm, historyStore }),
     logs,
     backups,
+    createReleaseImagesPart(basics, { control, peers, swarm, builder, images, plane, collection }),
     cluster.createNodeRoutes(basics, { machine, node, peers, images, engine, proxy }),
     replicationFeature(replicator),
     createVolumeMoves(basics, { peers, volumes, disk }),

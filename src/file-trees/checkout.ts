@@ -9,7 +9,7 @@ import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setImmediate } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
-import type { FolderEntry } from './format.ts'
+import type { TreeMember } from './format.ts'
 import type { StackFiles } from './store.ts'
 
 /** More than the builder keeps. Beyond it, the oldest is forgotten, and written anew at its next use. */
@@ -54,10 +54,10 @@ async function writeFolder(writing: Writing, path: string, digest: string, befor
   }
 }
 
-const canKeep = (old: FolderEntry | undefined, entry: FolderEntry): boolean =>
+const canKeep = (old: TreeMember | undefined, entry: TreeMember): boolean =>
   (old?.Type === 'folder' && entry.Type === 'folder') || isDeepStrictEqual(old, entry)
 
-async function writeEntry(writing: Writing, path: string, entry: FolderEntry, present: FolderEntry | undefined) {
+async function writeEntry(writing: Writing, path: string, entry: TreeMember, present: TreeMember | undefined) {
   await setImmediate()
   if (entry.Type === 'link') {
     symlinkSync(entry.Target, path)

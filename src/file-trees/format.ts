@@ -5,7 +5,7 @@
  */
 import { invalidArgument, messageOf } from '../base/errors.ts'
 
-export type FolderEntry = { readonly Name: string } & (
+export type TreeMember = { readonly Name: string } & (
   | { readonly Type: 'file'; readonly Mode: number; readonly Digest: string; readonly Size: number }
   | { readonly Type: 'folder'; readonly Mode: number; readonly Digest: string }
   | { readonly Type: 'link'; readonly Target: string }
@@ -22,14 +22,14 @@ export const MAX_PATH_BYTES = 2_048
 export const MAX_FOLDER_BYTES = 8 << 20
 const MAX_NAME_BYTES = 255
 
-export function formatFolder(entries: readonly FolderEntry[]): Buffer {
+export function formatFolder(entries: readonly TreeMember[]): Buffer {
   return Buffer.from(JSON.stringify(entries.toSorted((a, b) => (a.Name < b.Name ? -1 : 1))))
 }
 
 export const badTree = (why: string): Error => invalidArgument('bad-tree', `invalid tree of files: ${why}`)
 
 /** @throws invalid-argument `bad-tree` */
-export function parseFolder(content: Buffer): readonly FolderEntry[] {
+export function parseFolder(content: Buffer): readonly TreeMember[] {
   let entries: unknown
   try {
     entries = JSON.parse(content.toString())
@@ -50,7 +50,7 @@ const isText = (value: unknown, maxBytes: number): value is string =>
 const isUpTo = (value: unknown, max: number): boolean =>
   typeof value === 'number' && Number.isInteger(value) && value >= 0 && value <= max
 
-function isEntry(entry: unknown): entry is FolderEntry {
+function isEntry(entry: unknown): entry is TreeMember {
   const { Name, Type, Mode, Digest, Size, Target } = Object(entry) as Record<string, unknown>
   if (!isText(Name, MAX_NAME_BYTES) || Name.includes('/') || Name === '.' || Name === '..') return false
   if (Type === 'link') return isText(Target, MAX_PATH_BYTES)

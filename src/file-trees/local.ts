@@ -5,7 +5,7 @@ import type { Stats } from 'node:fs'
 import { join, sep } from 'node:path'
 import { setImmediate } from 'node:timers/promises'
 import { failedPrecondition, invalidArgument, systemErrorCode } from '../base/errors.ts'
-import { formatFolder, MAX_TREE_BYTES, MAX_TREE_ENTRIES, type FolderEntry } from './format.ts'
+import { formatFolder, MAX_TREE_BYTES, MAX_TREE_ENTRIES, type TreeMember } from './format.ts'
 import type { ObjectSource, TreeObject } from './transfer.ts'
 
 export interface ScanOptions {
@@ -57,15 +57,15 @@ export class LocalTrees implements ObjectSource {
     return { size: object.size, content: readUnchanged(object.path, object.size, digest) }
   }
 
-  #addEntries(entries: readonly FolderEntry[]): string {
+  #addEntries(entries: readonly TreeMember[]): string {
     const content = formatFolder(entries)
     const digest = `sha256:${hash('sha256', content)}`
     this.#objects.set(digest, content)
     return digest
   }
 
-  async #entriesOf(scan: Scan, folder: string): Promise<readonly FolderEntry[]> {
-    const entries: FolderEntry[] = []
+  async #entriesOf(scan: Scan, folder: string): Promise<readonly TreeMember[]> {
+    const entries: TreeMember[] = []
     for (const name of readdirSync(join(scan.root, folder))) {
       const entry = await this.#entryOf(scan, folder === '' ? name : `${folder}/${name}`, name)
       if (entry !== undefined) entries.push(entry)
@@ -73,7 +73,7 @@ export class LocalTrees implements ObjectSource {
     return entries
   }
 
-  async #entryOf(scan: Scan, path: string, Name: string): Promise<FolderEntry | undefined> {
+  async #entryOf(scan: Scan, path: string, Name: string): Promise<TreeMember | undefined> {
     const isExcluded = scan.excludes(path)
     if (isExcluded && !scan.mayKeepBelow(path)) return undefined
     const whole = join(scan.root, path)

@@ -18,7 +18,7 @@ import type { Clock } from '../base/clock.ts'
 import { dataLoss, invalidArgument, resourceExhausted, systemErrorCode } from '../base/errors.ts'
 import { newLocalId } from '../base/ids.ts'
 import { SerialQueue } from '../base/lifecycle.ts'
-import { badTree, MAX_FOLDER_BYTES, parseFolder, type FolderEntry } from './format.ts'
+import { badTree, MAX_FOLDER_BYTES, parseFolder, type TreeMember } from './format.ts'
 import { Survey, type StoredObjects, type Totals } from './survey.ts'
 import { readPack, type ObjectSource, type TreeObject } from './transfer.ts'
 
@@ -131,7 +131,7 @@ export class StackFiles implements ObjectSource, StoredObjects {
     return statSync(this.#pathOf(digest), { throwIfNoEntry: false })?.size
   }
 
-  readFolder(digest: string): readonly FolderEntry[] | undefined {
+  readFolder(digest: string): readonly TreeMember[] | undefined {
     const size = this.sizeOf(digest)
     if (size === undefined) return undefined
     if (size > MAX_FOLDER_BYTES) throw badTree('a folder has too many entries')
@@ -175,7 +175,7 @@ export class StackFiles implements ObjectSource, StoredObjects {
     const files = new Set<string>()
     for (const folder of folders) {
       await setImmediate()
-      let entries: readonly FolderEntry[] = []
+      let entries: readonly TreeMember[] = []
       try {
         entries = this.readFolder(folder) ?? []
       } catch {
@@ -288,4 +288,5 @@ export class StackFiles implements ObjectSource, StoredObjects {
 }
 
 const noSpace = (): Error => resourceExhausted('no-space', "the node's disk has no room for the project's files")
-const damaged = (digest: string): Error => dataLoss('object-damaged', `the node's copy of the file ${digest} was damaged`)
+const damaged = (digest: string): Error =>
+  dataLoss('object-damaged', `the node's copy of the file ${digest} was damaged`)

@@ -2,13 +2,13 @@
 import { setImmediate } from 'node:timers/promises'
 import { Allowance } from '../base/allowance.ts'
 import { invalidArgument } from '../base/errors.ts'
-import { badTree, MAX_PATH_BYTES, MAX_TREE_BYTES, MAX_TREE_ENTRIES, type FolderEntry } from './format.ts'
+import { badTree, MAX_PATH_BYTES, MAX_TREE_BYTES, MAX_TREE_ENTRIES, type TreeMember } from './format.ts'
 
 export interface StoredObjects {
   /** Returns undefined if the object is missing. */
   sizeOf(digest: string): number | undefined
   /** Returns undefined if the object is missing or damaged. */
-  readFolder(digest: string): readonly FolderEntry[] | undefined
+  readFolder(digest: string): readonly TreeMember[] | undefined
 }
 
 /** The sums for a folder and all below it. An object counts each time that it is used, as it does in a checkout. */
@@ -59,7 +59,7 @@ export class Survey {
     return totals
   }
 
-  async #entry(entry: FolderEntry, depth: number): Promise<Totals> {
+  async #entry(entry: TreeMember, depth: number): Promise<Totals> {
     if (entry.Type === 'link') return { ...NOTHING, isComplete: true }
     if (entry.Type === 'folder') return await this.folder(entry.Digest, depth + 1)
     // After a power failure, an object may be shorter than it was.

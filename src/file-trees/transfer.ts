@@ -89,8 +89,9 @@ export async function* readPack(pack: Readable): AsyncGenerator<TreeObject & { r
   const reader = new ByteReader(plain)
   try {
     while (await reader.hasMore()) {
-      const header = Buffer.concat(await Array.fromAsync(reader.take(HEADER_BYTES)))
-      const [, digest, size] = HEADER.exec(header.toString('latin1')) ?? []
+      let header = ''
+      for await (const part of reader.take(HEADER_BYTES)) header += part.toString('latin1')
+      const [, digest, size] = HEADER.exec(header) ?? []
       if (digest === undefined) throw badPack('an object has no header')
       yield { digest, size: Number(size), content: reader.take(Number(size)) }
     }
@@ -118,7 +119,7 @@ class ByteReader {
   }
 
   async *take(bytes: number): AsyncGenerator<Buffer> {
-    for (let left = bytes; left > 0; ) {
+    for (let left = bytes; left > 0;) {
       if (!(await this.hasMore())) throw badPack('it ends within an object')
       const part = this.#rest.subarray(0, left)
       this.#rest = this.#rest.subarray(part.length)

@@ -11,6 +11,7 @@ import type { Startable } from '../base/lifecycle.ts'
 import type { Logger } from '../base/logger.ts'
 import type { Random } from '../base/random.ts'
 import { createAcmeLoop } from './acme/index.ts'
+import { createBuildHandlers } from './builds/index.ts'
 import { roleName } from './ca/issuance.ts'
 import { createRootRotation } from './ca/root-rotation.ts'
 import { createCaHandlers } from './ca/service.ts'
@@ -155,6 +156,7 @@ class ComposedManager implements Manager {
     this.raft = components.createRaft(createStateMachine(store), components.events)
     this.leadership = createLeadership(this.raft)
     this.leaderProxy = new LeaderProxy({ leadership: this.leadership, managers: components.managers, clock })
+    const issueTicket = ticketIssuer({ credentials, clock })
     this.dispatcher = createDispatcher(
       {
         store,
@@ -165,7 +167,7 @@ class ComposedManager implements Manager {
         leadership: this.leadership,
         stalledMs: () => this.raft.stalledMs(),
         readIndex: (signal) => this.raft.readIndex(signal),
-        issueTicket: ticketIssuer({ credentials, clock }),
+        issueTicket,
       },
       { ...options.dispatcher, nodeId: options.nodeId },
     )
@@ -194,6 +196,7 @@ class ComposedManager implements Manager {
         watchHappenings: this.#history.watch,
         ...this.#tagQueries.handlers,
         ...this.#ipamQueries.handlers,
+        ...createBuildHandlers({ store, nodeId: options.nodeId, issueTicket }),
         ...createReplicationHandlers({ store, random, loop: this.#replication, recoveredAtMs }),
         ...createClusterHandlers({ store, random, clock, credentials }),
         ...createNodeHandlers({ store, clock: store.clock, raft: this.raft }),

@@ -70,6 +70,14 @@ const CONTROL_CALLS: Readonly<Record<string, Readonly<Record<string, MethodRule>
     GetReleaseContent: forUsers(reading(CONTROL)),
     CancelRelease: forUsers(CONTROL),
   },
+  builds: {
+    WatchImageWork: LOCAL,
+    NextImageStep: CONTROL,
+    RecordImageResult: CONTROL,
+    GetImageWork: reading(CONTROL),
+    ListKeptImages: reading(CONTROL),
+    IssueImageTicket: LOCAL,
+  },
   automation: {
     IssueWebhook: forUsers(CONTROL),
     WatchTagQueries: LOCAL,

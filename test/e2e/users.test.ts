@@ -156,6 +156,7 @@ const FOR_DEPLOYERS = `${FOR_VIEWERS}
   GET /stacks/{name}/releases/{number}/content | POST /stacks/{name}/releases/{number}/cancel
   POST /services/{id}/preview | POST /secrets/{id}/compare
   GET /configs | GET /configs/{id} | POST /configs/create | POST /configs/{id}/update | DELETE /configs/{id}
+  POST /stacks/{name}/files/{tree} | GET /stacks/{name}/releases/{number}/log
   POST /networks/create | DELETE /networks/{id} | DELETE /volumes/{name...} | DELETE /swarm/volumes/{id}
   POST /containers/{id}/exec | POST /exec/{id}/start | POST /exec/{id}/resize | GET /exec/{id}/json
   HEAD /containers/{id}/archive | GET /containers/{id}/archive | PUT /containers/{id}/archive

@@ -17,6 +17,7 @@ import type { ApiRoute } from '../../src/api/route.ts'
 import { createApiServer } from '../../src/api/server.ts'
 import { systemClock } from '../../src/base/clock.ts'
 import { IpamQueries } from '../../src/manager/allocator/index.ts'
+import { createBuildHandlers } from '../../src/manager/builds/index.ts'
 import { TagQueries } from '../../src/manager/automation/index.ts'
 import { systemRandom } from '../../src/base/ids.ts'
 import { silentLogger } from '../../src/base/logger.ts'
@@ -67,6 +68,7 @@ export class ManagerApi implements AsyncDisposable {
       ...cluster.control,
       ...createStatusHandlers(parts),
       ...releaseHandlers({ ...parts, usage: { reports: () => new Map() } }),
+      ...createBuildHandlers({ store, nodeId: '', issueTicket: () => '' }),
       ...createClusterHandlers({ store, clock: systemClock(), random: systemRandom }),
       ...createNodeHandlers({ store, clock: systemClock(), raft }),
       ...new IpamQueries(systemClock()).handlers,

@@ -2,7 +2,7 @@
 import * as z from 'zod/mini'
 import { BuildSpec } from '../../../proto/gen/objects.ts'
 import type { ReleaseService } from '../../api-types/releases.ts'
-import { toPlaceholder } from '../../base/built-images.ts'
+import { SHIPPED_DOCKERFILE, toPlaceholder } from '../../base/built-images.ts'
 import { invalidArgument } from '../../base/errors.ts'
 
 type Json = ReleaseService['Spec']
@@ -55,7 +55,7 @@ export function toBuilds(
     const { Build, Shipped = [] } = parseSources(service, each)
     const mounts = Shipped.map(({ Context, Subpath, Target }) => {
       const name = toPlaceholder(stack, `files-${Context.slice(7, 31)}`)
-      const dockerfile = 'FROM scratch\nCOPY . /\n'
+      const dockerfile = SHIPPED_DOCKERFILE
       if (!builds.has(name)) builds.set(name, BuildSpec.fromPartial({ name, service, context: Context, dockerfile }))
       return { Type: 'image', Source: name, Target, ReadOnly: true, ...(Subpath && { ImageOptions: { Subpath } }) }
     })

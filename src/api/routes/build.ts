@@ -62,7 +62,8 @@ function upgraded(ctx: RouteContext): Duplex {
   // HTTP/2 ends its streams with frames, and never half-closes the connection. So a client that closes its side is
   // gone.
   connection.allowHalfOpen = false
-  return connection
+  // Node's server refuses a TLS connection that has not chosen HTTP/2 in its handshake. This one has chosen it just now.
+  return 'alpnProtocol' in connection ? Object.assign(connection, { alpnProtocol: 'h2' }) : connection
 }
 
 async function session(ctx: RouteContext, { buildkit }: BuildRouteDeps): Promise<void> {

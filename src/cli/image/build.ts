@@ -3,7 +3,7 @@
  * cli/command/image/build.go.
  */
 import { existsSync, rmSync, writeFileSync } from 'node:fs'
-import { Transform, type Readable } from 'node:stream'
+import { pipeline, Transform, type Readable } from 'node:stream'
 import { createGzip } from 'node:zlib'
 import { EssaimError, invalidArgument, messageOf } from '../../base/errors.ts'
 import type { CommandSpec, Cli } from '../command.ts'
@@ -122,9 +122,9 @@ function sent(archive: Readable, { stdout }: Cli, quiet: boolean, compress: bool
       done()
     },
   })
-  archive.once('error', (error) => counter.destroy(error))
-  const counted = archive.pipe(counter)
-  return compress ? counted.pipe(createGzip()) : counted
+  // If the request ends early, this also ends tar, for which the command would otherwise wait. The request reports errors.
+  const ignore = (): void => undefined
+  return compress ? pipeline(archive, counter, createGzip(), ignore) : pipeline(archive, counter, ignore)
 }
 
 /**

@@ -51,6 +51,7 @@ import type { ImageConfig } from '../../api-types/images.ts'
 import { readBuildFacts, swarmHeader, swarmInfo, systemInfo, versionReply, type ProductVersion } from './info.ts'
 import { createImageResolver, type OtherManagers, type ImageResolver } from './image-resolver.ts'
 import type { HostInfo } from './host-info.ts'
+import { findReleasedImage } from './released-images.ts'
 import { imagesOfServices } from './service-images.ts'
 import { toolVersions } from './tool-versions.ts'
 import { withClusterFields } from '../../api/routes/cluster-fields.ts'
@@ -165,8 +166,13 @@ function clusterRoutes(parts: RouteParts, control: ControlClient, resolver: Imag
   ]
 }
 
-export function otherNodes({ peers }: RouteParts): OtherManagers {
-  return { peers, remoteEngine: (nodeId) => remoteEngine(peers, nodeId) }
+export function otherNodes({ peers, swarm, clock }: Pick<RouteParts, 'peers' | 'swarm' | 'clock'>): OtherManagers {
+  const control = createControlClient({ channel: () => swarm.controlChannel(), errorOf: fromServiceError, clock })
+  return {
+    peers,
+    remoteEngine: (nodeId) => remoteEngine(peers, nodeId),
+    findReleased: (name, signal) => findReleasedImage({ control, peers }, name, signal),
+  }
 }
 
 /** Returns the routes for this node's own containers. */

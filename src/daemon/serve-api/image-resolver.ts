@@ -35,6 +35,8 @@ type RegistryImages = Pick<ImageService, 'resolve' | 'distribution'>
 export interface OtherManagers {
   readonly peers: Pick<Peers, 'askEach'>
   remoteEngine(nodeId: string): RemoteEngine
+  /** Asked if no manager has the name. */
+  findReleased?(name: string, signal: AbortSignal): Promise<DistributionInspect | undefined>
 }
 
 /**
@@ -118,9 +120,9 @@ export function ownImageRoute(images: Pick<ImageService, 'resolve'>): ApiRoute {
   }
 }
 
-/** Returns undefined if this node is a worker, if no manager has the image, or if managers have different ones. */
+/** Returns undefined if this node is a worker, if neither a manager nor a release has the image, or if managers have different ones. */
 async function ofOtherManagers(
-  { peers, remoteEngine }: OtherManagers,
+  { peers, remoteEngine, findReleased }: OtherManagers,
   name: string,
   caller: AbortSignal,
 ): Promise<Copy | undefined> {
@@ -135,7 +137,8 @@ async function ofOtherManagers(
     .askEach(ask, { onlyManagers: true, signal: caller, timeoutMs: MANAGERS_TIMEOUT_MS })
     .catch(() => [])
   const [first, ...others] = answers.flatMap(({ reply }) => reply ?? [])
-  return others.every(({ Descriptor }) => Descriptor.digest === first?.Descriptor.digest) ? first : undefined
+  if (first === undefined) return await findReleased?.(name, caller)
+  return others.every(({ Descriptor }) => Descriptor.digest === first.Descriptor.digest) ? first : undefined
 }
 
 function timeoutFor({ repoDigests }: ResolvedImage): AbortSignal {

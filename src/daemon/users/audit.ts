@@ -27,7 +27,7 @@ const LOOKUP_TIMEOUT_MS = 1_000
 /** Reads that give away keys or files. */
 const SENSITIVE = /^GET \/(swarm(\/unlockkey)?|containers\/\{id\}\/(archive|export|attach\/ws)|images\/(.*\/)?get)$/
 /** These only belong to a request that has its own entry, or change nothing. */
-const UNINTERESTING = /^POST .*\/(resize|wait|plan)$|^POST \/exec\//
+const UNINTERESTING = /^POST .*\/(resize|wait|plan)$|^POST \/(exec|stacks\/\{name\}\/files)\//
 const REFUSALS =
   /^(not-granted|user-removed|(users|sessions)-unconfirmed|session-unknown|certificate-(required|unknown|expired))$/
 const ENABLING = ['/api/enable', '/dashboard/enable']

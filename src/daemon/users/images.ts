@@ -170,6 +170,11 @@ export class UserImages {
     })
   }
 
+  /** Leaves out the old versions that releases keep. The user cannot remove them, so they do not count against its quota. */
+  #counted(user: StoredUser): readonly OwnImage[] {
+    return this.#own(user).filter(({ Id, RepoTags }) => RepoTags.length > 0 || !this.#images.isProtected(Id))
+  }
+
   #findOwn(user: StoredUser, { params }: RouteContext): OwnImage & { readonly tag: string | undefined } {
     const name = params['name'] ?? ''
     const isId = /^(sha256:)?[a-f\d]{12,64}$/.test(name)
@@ -191,14 +196,14 @@ export class UserImages {
     return [...tags.map((Untagged) => ({ Untagged })), ...deleted.map((Deleted) => ({ Deleted }))]
   }
 
-  /** Removes the user's images that have lost their tags, unless a service needs them, also for a rollback. */
+  /** Removes the user's images that have lost their tags, unless a service or a kept release needs them. */
   async #collect(user: StoredUser, control: ControlClient, signal: AbortSignal): Promise<readonly string[]> {
     const { services } = await control.listServices({ filters: {} }, signal)
     const used = services.flatMap(({ spec, previousSpec }) =>
       [spec, previousSpec].flatMap((each) => imagesIn(each?.task)),
     )
     const deleted: string[] = []
-    for (const { Id } of this.#own(user).filter(({ RepoTags }) => RepoTags.length === 0)) {
+    for (const { Id } of this.#counted(user).filter(({ RepoTags }) => RepoTags.length === 0)) {
       const name = idName(user, Id)
       if (used.some((image) => image.endsWith(`@${this.#images.resolve(name).targetDigest}`))) continue
       await this.#images.remove(name, { force: false, prune: false }).then(
@@ -234,7 +239,7 @@ export class UserImages {
 
   #quota(user: StoredUser): Allowance {
     const { imageBytes } = limitsOf(user)
-    const sizes = this.#own(user).map(({ Size, RepoTags }) => Size + QUOTA_BYTES_PER_NAME * (1 + RepoTags.length))
+    const sizes = this.#counted(user).map(({ Size, RepoTags }) => Size + QUOTA_BYTES_PER_NAME * (1 + RepoTags.length))
     const action = `load more than ${Math.round(imageBytes / 2 ** 20)} MiB of images, unless it removes some with "docker rmi"`
     return new Allowance(imageBytes - sizes.reduce((sum, size) => sum + size, 0), () =>
       refusal(user, '', action, { option: '--limit-images SIZE' }),

@@ -38,14 +38,16 @@ export function imagesOfStack(view: ReadView, stack: string): readonly ReleaseIm
 }
 
 /**
- * Returns the newest build with the same inputs. A release that has failed to deliver its images does not count: they
- * may be lost.
+ * Returns the newest build with the same inputs. Returns undefined if its release has failed to deliver the images,
+ * because they may be lost.
  */
 function findKnown(view: ReadView, stack: string, spec: BuildSpec): ImageBuild | undefined {
   if (spec.noCache || spec.pull) return undefined
   const key = computeKey(spec)
-  const newest = imagesOfStack(view, stack).find(({ builds }) => builds.some((build) => build.key === key))
-  return newest?.ended && newest.error === '' ? newest.builds.find((build) => build.key === key) : undefined
+  const isBuilt = ({ image }: ImageBuild): boolean => image !== ''
+  const isSame = (build: ImageBuild): boolean => build.key === key && isBuilt(build)
+  const newest = imagesOfStack(view, stack).find(({ builds }) => builds.some(isSame))
+  return newest?.error !== '' && newest?.builds.every(isBuilt) ? undefined : newest?.builds.find(isSame)
 }
 
 /** Replaces the placeholders of images that need no build, because a kept release has built them from the same inputs. */

@@ -2,11 +2,12 @@
  * The images of releases, as the store sees them. docs/design/builds.md describes the design.
  *
  * The loop of releases calls `startImages`, and waits until `imagesState` has ended. The leader's essaimd does the work
- * in between (src/stack-images), and stores each result through the calls of `handlers.ts`. So the next leader continues
+ * in between (src/release-images), and stores each result through the calls of `handlers.ts`. So the next leader continues
  * with the first image that is missing.
  *
  * Callers must remove a `ReleaseImages` object together with its release.
  */
+export { createBuildHandlers, type BuildHandlers } from './handlers.ts'
 export {
   endImages,
   imagesState,

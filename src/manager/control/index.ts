@@ -13,6 +13,7 @@ import type { ControlService } from '../../../proto/gen/control.ts'
 import { systemRandom } from '../../base/ids.ts'
 import type { IpamQueries } from '../allocator/index.ts'
 import type { TagQueries } from '../automation/index.ts'
+import type { BuildHandlers } from '../builds/index.ts'
 import type { Handlers } from '../rpc/contract.ts'
 import { backupHandlers } from '../backup/index.ts'
 import { forecastHandlers } from './forecast.ts'
@@ -47,6 +48,7 @@ export type ControlHandlers = Omit<
   | ClusterHandlers
   | keyof StatusHandlers
   | ReleaseHandlers
+  | keyof BuildHandlers
   | 'updateVolume'
   | 'forceTakeover'
   | 'watchHappenings'

@@ -174,7 +174,7 @@ const constraints: Filter = (requirement) =>
 /** Maps architecture names reported by nodes to the names used by images. */
 const SAME_ARCHITECTURE: Readonly<Record<string, string>> = { x86_64: 'amd64', aarch64: 'arm64' }
 
-const imageArchitecture = (architecture: string): string =>
+export const imageArchitecture = (architecture: string): string =>
   SAME_ARCHITECTURE[architecture.toLowerCase()] ?? architecture.toLowerCase()
 
 /** Refuses nodes that support none of the image's platforms. An empty field matches every node. */

@@ -9,6 +9,7 @@ export {
   checksFor,
   explainRefusals,
   firstRefusal,
+  imageArchitecture,
   type ClusterFacts,
   type NodeCheck,
   type NodeRoom,

@@ -5,6 +5,7 @@
 import * as z from 'zod/mini'
 import { invalidArgument } from '../../base/errors.ts'
 import { BACKUP_CALLS } from './backup.ts'
+import { BUILD_CALLS } from './builds.ts'
 import type { CallDeclaration, CallTable, MessageOf } from './declaration.ts'
 import { HISTORY_CALLS } from './history.ts'
 import { METRICS_CALLS } from './metrics.ts'
@@ -15,6 +16,7 @@ import { VOLUME_CALLS } from './volumes.ts'
 
 export const NODE_CALLS = {
   ...BACKUP_CALLS,
+  ...BUILD_CALLS,
   ...HISTORY_CALLS,
   ...METRICS_CALLS,
   ...REPLICATION_CALLS,

@@ -20,6 +20,7 @@ export { readLines, type HereDocument } from './lines.ts'
 export { readMount, type RunMount } from './mount.ts'
 export {
   contextPaths,
+  neededImages,
   neededStages,
   parseDockerfile,
   parseTriggers,

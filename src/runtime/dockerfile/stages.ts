@@ -123,6 +123,23 @@ export function neededStages(
   return [...needed].sort((a, b) => a - b)
 }
 
+/** Returns the names of the images that the target's stages are based on, copy from, or mount. */
+export function neededImages(dockerfile: Dockerfile, target: number, lookup: VariableLookup): readonly string[] {
+  const { stages, escape } = dockerfile
+  const work = instructionAllowance()
+  const names = neededStages(dockerfile, target, lookup).flatMap((index) => {
+    const base = expandWord(stages[index]?.from.base ?? '', escape, lookup, work)
+    const sources = (stages[index]?.instructions ?? [])
+      .flatMap(sourcesOf)
+      .map((each) => expandWord(each, escape, lookup, work))
+    return [
+      ...(base === 'scratch' || stageNamed(stages, base, index, false) !== undefined ? [] : [base]),
+      ...sources.filter((source) => stageNamed(stages, source, index, true) === undefined),
+    ]
+  })
+  return [...new Set(names)].filter((name) => name !== '')
+}
+
 /**
  * Returns the paths and patterns that the instructions read from the context. Returns undefined when the paths cannot
  * be determined: the whole context is then needed.

@@ -29,6 +29,8 @@ export interface BuildStep {
   readonly createdBy: string
   /** Other inputs of the step, as a JSON value. Different instructions can have the same text in the history. */
   readonly inputs?: unknown
+  /** Only builds with the same scope find the step again. */
+  readonly scope?: string | undefined
   /** '' keeps the parent's author. */
   readonly author: string
   /** Platform of the image. Only used for a step without a parent. */
@@ -170,8 +172,9 @@ export class BuildSteps implements BuildImages {
   }
 }
 
-function computeKey({ parentId, platform, createdBy, inputs, author, config }: BuildStep): string {
-  return sha256Digest(JSON.stringify([parentId || platform, createdBy, inputs, author, config]))
+function computeKey({ parentId, platform, createdBy, inputs, author, config, scope }: BuildStep): string {
+  const scopes = scope === undefined ? [] : [scope]
+  return sha256Digest(JSON.stringify([parentId || platform, createdBy, inputs, author, config, ...scopes]))
 }
 
 /**

@@ -45,6 +45,8 @@ export interface ResolvedImage {
   readonly targetDigest: string
   readonly repoTags: readonly string[]
   readonly repoDigests: readonly string[]
+  /** Whether this node has downloaded the image from a registry. */
+  readonly isPulled: boolean
   /** Default settings for containers. */
   readonly config: ImageConfig
   readonly os: string
@@ -214,6 +216,11 @@ export interface ImageService {
    * @param kept references of images that stay with all their tags
    */
   prune(filters: ImageFilters, kept?: readonly string[]): Promise<ImagesPruneReport>
+  /** Sets the digests of the images that `prune` and `removeOldestOfTasks` leave alone. They last until the next start. */
+  protect(digests: readonly string[]): void
+  isProtected(imageId: string): boolean
+  /** Returns the digests of all manifests and indexes by which an image of this node can be found. */
+  digests(): readonly string[]
   /**
    * Removes one image that was fetched for tasks: the least recently used. Skips images that have a container, that a
    * user has used, or that were requested after `beforeMs` (monotonic clock).

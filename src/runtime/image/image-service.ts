@@ -103,6 +103,7 @@ export class Images implements ImageService {
   readonly #repair: BlobRepair
   /** Runs only if the start could not unpack all missing layers. */
   readonly #unpacking: ReconcileLoop
+  #protected: ReadonlySet<string> = new Set()
   #started = false
 
   constructor(parts: ImageServiceParts) {
@@ -282,9 +283,25 @@ export class Images implements ImageService {
   }
 
   async prune(filters: ImageFilters, kept: readonly string[] = []): Promise<ImagesPruneReport> {
-    const report = await pruneImages(this.#store, filters, kept, this.#removal())
+    const report = await pruneImages(this.#store, filters, [...kept, ...this.#protected], this.#removal())
     this.#emit('prune', '', undefined, undefined, { reclaimed: String(report.SpaceReclaimed) })
     return report
+  }
+
+  protect(digests: readonly string[]): void {
+    this.#protected = new Set(digests)
+  }
+
+  isProtected(imageId: string): boolean {
+    const forms = this.#store.records.image(imageId)?.forms ?? []
+    return forms.some(
+      ({ target, manifest }) => this.#protected.has(target.digest) || this.#protected.has(manifest.digest),
+    )
+  }
+
+  digests(): readonly string[] {
+    const forms = [...this.#store.records.images()].flatMap((image) => image.forms)
+    return [...new Set(forms.flatMap(({ target, manifest }) => [target.digest, manifest.digest]))]
   }
 
   #removal(): {
@@ -298,7 +315,8 @@ export class Images implements ImageService {
     const { records } = this.#store
     const parents = new Set([...records.images()].map(({ parent }) => parent))
     const unused = [...records.images()].filter(
-      ({ id, ofTasks }) => ofTasks === true && !parents.has(id) && this.#usersOf(id).length === 0,
+      ({ id, ofTasks }) =>
+        ofTasks === true && !parents.has(id) && !this.isProtected(id) && this.#usersOf(id).length === 0,
     )
     const usedMs = (id: string): number => this.#ensuredMs.get(id) ?? 0
     const [oldest] = unused.filter(({ id }) => usedMs(id) < beforeMs).sort((a, b) => usedMs(a.id) - usedMs(b.id))

@@ -48,6 +48,7 @@ export function resolved(store: ImageStore, image: StoredImage, reference: strin
     targetDigest: form?.target.digest ?? '',
     repoTags: repoTags(names),
     repoDigests: repoDigests(names),
+    isPulled: image.forms.some(({ pulledFrom = [] }) => pulledFrom.length > 0),
     config: image.document.config ?? {},
     os: image.document.os,
     architecture: image.document.architecture,

@@ -5,7 +5,8 @@
  */
 import { lookup } from 'node:dns'
 import { BlockList, isIP, type LookupFunction } from 'node:net'
-import { hostname } from 'node:os'
+import { hostname, networkInterfaces } from 'node:os'
+import ipaddr from 'ipaddr.js'
 import type { Dispatcher } from 'undici'
 import { permissionDenied } from '../../base/errors.ts'
 
@@ -38,6 +39,14 @@ function isIn(list: BlockList, host: string): boolean {
 }
 
 const isLoopback = (host: string): boolean => isIn(LOOPBACK, host) || /(^|\.)localhost\.?$/.test(host)
+
+/** Returns true for private and reserved addresses, and for this machine's own. Returns false for host names. */
+function isInner(host: string): boolean {
+  if (isIP(bareHost(host)) === 0) return false
+  const address = ipaddr.process(bareHost(host))
+  const own = Object.values(networkInterfaces()).flatMap((list = []) => list.map((each) => each.address))
+  return address.range() !== 'unicast' || own.includes(address.toString())
+}
 
 /** Returns whether the host plainly names this machine: a loopback address, `localhost` or the machine's host name. */
 function namesThisMachine(host: string): boolean {
@@ -103,28 +112,35 @@ export function pinned(host: string, addresses: readonly string[], others: Looku
 
 /**
  * Whether a download may reach the loopback interface. `if-named` is for addresses that the user has given or allowed.
- * `never` is for those of a Dockerfile.
+ * `never` is for those of a Dockerfile. `only-public` also refuses private networks, for a deployer's Dockerfile.
  */
-export type LoopbackAccess = 'if-named' | 'never'
+export type LoopbackAccess = 'if-named' | 'never' | 'only-public'
 
 const LOOPBACK_HINTS: Readonly<Record<LoopbackAccess, string>> = {
   'if-named': 'to download from this machine, name it as localhost or 127.0.0.1',
   never: 'if you trust the Dockerfile, build with --network host',
+  'only-public': 'download it with RUN, which has the network of a container',
 }
 
 /** Refuses link-local addresses. Allows loopback addresses only if the user has asked for this machine. */
 export class DownloadPolicy extends DestinationPolicy {
   readonly #isLocal: boolean
+  readonly #onlyPublic: boolean
   readonly #hint: string
 
   /** @param firstHost host in the address at which the download starts */
   constructor(firstHost: string, loopback: LoopbackAccess) {
     super()
     this.#isLocal = loopback === 'if-named' && namesThisMachine(firstHost)
+    this.#onlyPublic = loopback === 'only-public'
     this.#hint = LOOPBACK_HINTS[loopback]
   }
 
   protected refusal(host: string, address: string): Error | undefined {
+    if (this.#onlyPublic && isInner(address))
+      return permissionDenied('private-address', `refused to connect to ${host}: its address is not public`, {
+        hint: this.#hint,
+      })
     // The name is checked too, because an HTTP proxy on this machine would resolve it.
     if (this.#isLocal || !isLoopback(address)) return linkLocalRefusal(host, address)
     return permissionDenied('loopback-address', `refused to connect to ${host}: it leads to this machine's loopback`, {

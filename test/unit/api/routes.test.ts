@@ -53,6 +53,7 @@ test('exactly the routes that stream, hijack or read archives are marked as long
     'POST /images/load',
     'POST /images/{name...}/push',
     'POST /session',
+    'POST /stacks/{name}/files/{tree}',
     'POST /swarm/restore',
     'POST /swarm/snapshot',
     'PUT /containers/{id}/archive',

@@ -13,6 +13,7 @@ const LOCAL: ResolvedImage = {
   targetDigest: 'sha256:2',
   repoTags: ['web:1'],
   repoDigests: [],
+  isPulled: false,
   config: {},
   os: 'linux',
   architecture: 'amd64',

@@ -1,0 +1,60 @@
+/** The routes for the files and the build log of releases. src/api-types/releases.ts lists them. */
+import type { Readable } from 'node:stream'
+import { mayDeploy, hasRole, refusal } from '../../access/index.ts'
+import type { MissingFiles } from '../../api-types/releases.ts'
+import { invalidArgument } from '../../base/errors.ts'
+import { RELEASES_LEVEL, requireLevel } from '../../base/feature-level.ts'
+import { TREE_DIGEST } from '../../file-trees/format.ts'
+import type { ControlClient } from '../../peer/control-client.ts'
+import type { ApiRoute, RouteContext } from '../route.ts'
+
+export interface ReleaseBuildDeps {
+  readonly control: ControlClient
+  /** Takes one round of an upload, and returns the objects that are still missing. */
+  upload(stack: string, tree: string, pack: Readable): Promise<readonly string[]>
+  readLog(key: string, offset: number, signal: AbortSignal): Promise<Buffer>
+}
+
+export function releaseBuildRoutes(deps: ReleaseBuildDeps): readonly ApiRoute[] {
+  return [
+    {
+      method: 'POST',
+      path: '/stacks/{name}/files/{tree}',
+      role: 'deployer',
+      long: true,
+      handle: (ctx) => upload(ctx, deps),
+    },
+    // A log shows the Dockerfile, which can contain passwords. So viewers may not read it.
+    {
+      method: 'GET',
+      path: '/stacks/{name}/releases/{number}/log',
+      role: 'deployer',
+      handle: (ctx) => readLog(ctx, deps),
+    },
+  ]
+}
+
+/** @throws permission-denied `not-granted` */
+function requireStack({ user, params }: RouteContext): string {
+  const stack = params['name'] ?? ''
+  if (user === undefined || hasRole(user, 'admin') || mayDeploy(user, stack)) return stack
+  throw refusal(user, '', `deploy the stack ${stack}`, ['Stacks', stack])
+}
+
+async function upload(ctx: RouteContext, deps: ReleaseBuildDeps): Promise<void> {
+  const [stack, tree = ''] = [requireStack(ctx), ctx.params['tree']]
+  if (!TREE_DIGEST.test(tree))
+    throw invalidArgument('bad-tree', 'the name of a tree is sha256: and 64 hexadecimal digits')
+  const { featureLevel } = await deps.control.getCluster({ reference: '' }, ctx.signal)
+  requireLevel(featureLevel, RELEASES_LEVEL, 'the cluster can build images')
+  ctx.json(200, { Missing: await deps.upload(stack, tree, ctx.bodyStream) } satisfies MissingFiles)
+}
+
+async function readLog(ctx: RouteContext, deps: ReleaseBuildDeps): Promise<void> {
+  const releaseId = `${requireStack(ctx)}/${Number(ctx.params['number'])}`
+  const offset = ctx.query.integer('offset') ?? 0
+  if (offset < 0) throw invalidArgument('bad-parameter', 'offset must not be negative')
+  const { key } = await deps.control.getImageWork({ releaseId, key: '', failedNodeIds: [] }, ctx.signal)
+  const text = key === '' ? '' : await deps.readLog(key, offset, ctx.signal)
+  ctx.stream(200, 'text/plain; charset=utf-8').end(text)
+}

@@ -1,0 +1,61 @@
+/** Finds the base images of a release's builds. A deployer may build on the images that it may run (`images.ts`). */
+import type { StoredUser } from '../../../proto/gen/objects.ts'
+import { isSharedImage, judgeRegistry, loadedName } from '../../access/index.ts'
+import type { DistributionInspect } from '../../api-types/images.ts'
+import { parseRegistryAuth } from '../../api-types/registry-auth.ts'
+import { dataLoss, EssaimError, failedPrecondition, messageOf } from '../../base/errors.ts'
+import type { ImageNames } from '../../release-images/contract.ts'
+import type { ImageService } from '../../runtime/image/contract.ts'
+import { familiarName, parseReference } from '../../runtime/image/reference.ts'
+import { createImageResolver, type OtherManagers } from '../serve-api/image-resolver.ts'
+
+const FIELD = 'FROM'
+
+/** Nodes find an image by its digest alone. So a digest in the name must be what the name leads to. */
+function toPinned(
+  name: string,
+  digest: string | undefined,
+  found: DistributionInspect | undefined,
+): string | undefined {
+  if (found === undefined || (digest !== undefined && digest !== found.Descriptor.digest)) return undefined
+  return `${name}@${found.Descriptor.digest}`
+}
+
+function namesFor(deployer: StoredUser | undefined, repository: string): readonly string[] {
+  if (deployer === undefined) return [repository]
+  return [loadedName(deployer, repository), ...(isSharedImage(deployer, repository) ? [repository] : [])]
+}
+
+export function createImageNames(images: ImageService, managers: OtherManagers): ImageNames {
+  const resolver = createImageResolver(images, managers)
+  return {
+    async findOnManagers(deployer, name, signal) {
+      const reference = parseReference(name)
+      for (const repository of namesFor(deployer, familiarName(reference))) {
+        const tagged = `${repository}:${reference.tag ?? 'latest'}`
+        const pinned = toPinned(tagged, reference.digest, await resolver.onManagers(tagged, signal))
+        if (pinned !== undefined) return pinned
+      }
+      return undefined
+    },
+
+    async findInRegistry(deployer, name, login, signal) {
+      const reference = parseReference(name)
+      const repository = familiarName(reference)
+      if (deployer !== undefined && !isSharedImage(deployer, repository))
+        judgeRegistry(deployer, FIELD, reference.domain)
+      const found = await images
+        .distribution(name, { auth: parseRegistryAuth(login), signal })
+        .catch((error: unknown) => {
+          if (!(error instanceof EssaimError)) throw error
+          const advice = 'check its name; for a private image, log in and add --with-registry-auth'
+          throw failedPrecondition('no-base-image', `cannot find the image ${name}: ${messageOf(error)}; ${advice}`, {
+            cause: error,
+          })
+        })
+      const pinned = toPinned(name.split('@')[0] ?? '', reference.digest, found)
+      if (pinned === undefined) throw dataLoss('wrong-digest', `the registry of ${name} answers with another digest`)
+      return pinned
+    },
+  }
+}

@@ -1,0 +1,172 @@
+/** Connects src/release-images to the daemon. Its code is loaded when the node first takes part in a release. */
+import { localNetworkRequest } from '../../api/convert/networks.ts'
+import { releaseBuildRoutes } from '../../api/routes/release-builds.ts'
+import { messageOf } from '../../base/errors.ts'
+import { SerialQueue } from '../../base/lifecycle.ts'
+import { ReconcileLoop } from '../../base/reconcile-loop.ts'
+import type { NetworkPlane } from '../../overlay/index.ts'
+import { OPTION_INTER_CONTAINER } from '../../overlay/plan/model.ts'
+import type { PeerLayer } from '../../peer/index.ts'
+import type { ImageComponents, ReleaseImageWork } from '../../release-images/index.ts'
+import { readKept, writeKept } from '../../release-images/kept-file.ts'
+import type { DiskCollection } from '../disk/collection.ts'
+import type { Basics, NodePart } from '../node-part.ts'
+import { createBlobSources } from '../node/node-routes.ts'
+import type { SwarmNode } from '../node/swarm.ts'
+import { otherNodes } from '../serve-api/api-routes.ts'
+import { createImageNames } from '../users/image-names.ts'
+
+interface ReleaseImageNeeds extends Pick<ImageComponents, 'control' | 'builder' | 'images'> {
+  readonly peers: PeerLayer
+  readonly swarm: SwarmNode
+  readonly plane: NetworkPlane
+  readonly collection: DiskCollection
+}
+
+type Load = () => Promise<ReleaseImageWork>
+
+const RECONNECT_MS = 1_000
+/** An image that has lost a copy gets a new one within this time. */
+const KEEP_PERIOD_MS = 60_000
+const BUILD_NETWORK = 'essaim-builds'
+
+export function createReleaseImagesPart(basics: Basics, needs: ReleaseImageNeeds): NodePart {
+  const { clock, configuration } = basics
+  const { control, peers, swarm, images, plane, collection } = needs
+  const { dataRoot } = configuration
+  const logger = basics.logger.child({ part: 'builds' })
+  const networkChanges = new SerialQueue()
+  const components: ImageComponents = {
+    ...needs,
+    ...{ clock, logger, dataRoot },
+    names: createImageNames(images, otherNodes({ peers, swarm, clock })),
+    nodeId: () => swarm.identity()?.nodeId ?? '',
+    blobSources: createBlobSources(peers, clock),
+    withRoom: (work) => collection.withRoom(work),
+    isolatedNetwork: () => networkChanges.run(() => ensureBuildNetwork(plane)),
+    onWorkEnded: () => leading.keep(),
+  }
+  let loaded: Promise<ReleaseImageWork> | undefined
+  const load: Load = () =>
+    (loaded ??= import('../../release-images/index.ts').then(({ createReleaseImages }) =>
+      createReleaseImages(components),
+    ))
+  const leading = new Leading(components, swarm, load)
+  serveCalls(peers, load)
+  return {
+    async start() {
+      // A node that has left its cluster keeps nothing for it.
+      if (swarm.status().state === 'inactive') await writeKept(dataRoot, [])
+      images.protect(readKept(dataRoot))
+      swarm.onManagerState(() => leading.follow())
+      leading.follow()
+    },
+    async stop() {
+      await leading.stop()
+      await (await loaded)?.builds.stop()
+    },
+    routes: releaseBuildRoutes({
+      control,
+      upload: async (stack, tree, pack) => (await load()).trees.upload({ stack, tree }, pack),
+      readLog: async (key, offset, signal) => (await load()).logs.read(key, offset, signal),
+    }),
+  }
+}
+
+async function ensureBuildNetwork(plane: NetworkPlane): Promise<string> {
+  const request = { Name: BUILD_NETWORK, Options: { [OPTION_INTER_CONTAINER]: 'false' } }
+  const present = plane.networks().find(({ name, scope }) => name === BUILD_NETWORK && scope === 'local')
+  return (present ?? (await plane.createNetwork(localNetworkRequest(request)))).id
+}
+
+function serveCalls(peers: PeerLayer, load: Load): void {
+  const done = (): Record<string, never> => ({})
+  peers.onCall('files.has', async (request) => (await load()).trees.has(request))
+  peers.onCall('files.send', async (request, { signal }) => (await load()).trees.send(request, signal).then(done))
+  peers.onStream('files.receive', async (request, context) => (await load()).trees.receive(request, context))
+  peers.onStream('build.run', async (request, context) => (await load()).builds.serve(request, context))
+  peers.onCall('build.cancel', ({ key }) =>
+    load()
+      .then(({ builds }) => builds.cancel(key))
+      .then(done),
+  )
+  peers.onCall('build.log', async ({ key, offset }) => (await load()).logs.readOwn(key, offset).toString('base64'))
+  peers.onCall('build.copy-log', async ({ key }, { signal }) => (await load()).logs.copy(key, signal).then(done))
+  peers.onCall('images.find', async ({ reference }) => (await load()).images.find(reference))
+  peers.onCall('images.fetch', async (source, { signal }) => (await load()).images.fetch(source, signal).then(done))
+  peers.onCall('images.list', async () => (await load()).images.list())
+  peers.onStream('images.keep', async (_, context) => (await load()).images.keep(context))
+}
+
+/** Runs the coordinator and the keeper while this node is the leader. */
+class Leading {
+  readonly #components: ImageComponents
+  readonly #swarm: SwarmNode
+  readonly #load: Load
+  readonly #watching: ReconcileLoop
+  readonly #keeping: ReconcileLoop
+  /** Undefined while another node is the leader. */
+  #term: AbortController | undefined
+  /** After the last release is gone, the nodes still have to remove what it has left. */
+  #hasSeenReleases = false
+
+  constructor(components: ImageComponents, swarm: SwarmNode, load: Load) {
+    this.#components = components
+    this.#swarm = swarm
+    this.#load = load
+    const whileLeader = (run: (signal: AbortSignal) => Promise<void>) => async (stopped: AbortSignal) => {
+      const term = this.#term?.signal
+      if (term === undefined) return
+      // The calls fail whenever the manager stops or has no majority, so this is no warning.
+      await run(AbortSignal.any([stopped, term])).catch((error: unknown) =>
+        components.logger.debug({ reason: messageOf(error) }, 'the work on the images of releases is interrupted'),
+      )
+    }
+    const failed = 'cannot work on the images of releases'
+    this.#watching = new ReconcileLoop(components, {
+      failed,
+      periodMs: RECONNECT_MS,
+      round: whileLeader((signal) => this.#watch(signal)),
+    })
+    this.#keeping = new ReconcileLoop(components, {
+      failed,
+      periodMs: KEEP_PERIOD_MS,
+      round: whileLeader((signal) => this.#keep(signal)),
+    })
+  }
+
+  follow(): void {
+    const { manager, managerState } = this.#swarm.status()
+    const isLeader = manager && managerState?.leaderNodeId === this.#components.nodeId()
+    if (isLeader === (this.#term !== undefined)) return
+    this.#term?.abort(new Error('this manager is no longer the leader'))
+    this.#term = isLeader ? new AbortController() : undefined
+    this.#watching.kick()
+    this.#keeping.kick()
+  }
+
+  keep(): void {
+    this.#keeping.kick()
+  }
+
+  async stop(): Promise<void> {
+    await Promise.all([this.#watching.stop(), this.#keeping.stop()])
+  }
+
+  async #watch(signal: AbortSignal): Promise<void> {
+    let work: ReleaseImageWork | undefined
+    try {
+      for await (const { works } of this.#components.control.watchImageWork({}, signal)) {
+        if (works.length > 0) work ??= await this.#load()
+        work?.coordinator.follow(works)
+      }
+    } finally {
+      await work?.coordinator.resign()
+    }
+  }
+
+  async #keep(signal: AbortSignal): Promise<void> {
+    this.#hasSeenReleases ||= (await this.#components.control.listKeptImages({}, signal)).stacks.length > 0
+    if (this.#hasSeenReleases) await (await this.#load()).keeper.round(signal)
+  }
+}

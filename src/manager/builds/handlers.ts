@@ -1,0 +1,205 @@
+/** The calls by which the leader's essaimd works on the images of releases. */
+import { createHash } from 'node:crypto'
+import { isDeepStrictEqual } from 'node:util'
+import type * as calls from '../../../proto/gen/builds.ts'
+import type { Empty } from '../../../proto/gen/control.ts'
+import type { ImageTicket } from '../../../proto/gen/dispatcher.ts'
+import { ReleaseState, type ImageBuild, type ReleaseImages, type ServiceSpec } from '../../../proto/gen/objects.ts'
+import type { BuildSpec, StoredUser } from '../../../proto/gen/objects.ts'
+import { imagesIn, mayDeploy } from '../../access/index.ts'
+import { notFound, permissionDenied } from '../../base/errors.ts'
+import type { CallContext, MessageSink } from '../rpc/contract.ts'
+import type { ReadView, Store, WriteView } from '../store/index.ts'
+import { endImages, imagesOfStack, withBuiltImages } from './images.ts'
+import { architectureOf, chooseBuildNode, keeperIds, nodesForService } from './nodes.ts'
+
+export interface BuildHandlerParts {
+  readonly store: Store
+  /** This manager. Only the leader serves the call that needs it. */
+  readonly nodeId: string
+  issueTicket(nodeId: string, digest: string): string
+}
+
+/** A new task may start beside the old one, on a node that has none yet. */
+const SPARE_NODES = 2
+/** Nodes beyond this number fetch the image when they get a task. */
+const MAX_DELIVERY_NODES = 100
+
+export function createBuildHandlers({ store, nodeId, issueTicket }: BuildHandlerParts) {
+  return {
+    async watchImageWork(_: Empty, replies: MessageSink<calls.OpenImageWork>, { signal }: CallContext): Promise<void> {
+      const { initial, watch } = store.watch(findOpenWork, { kinds: ['release', 'releaseImages'] })
+      const close = (): void => watch.close()
+      signal.addEventListener('abort', close, { once: true })
+      try {
+        let sent = initial
+        await replies.write(sent)
+        for await (const _commit of watch.commits) {
+          const open = store.view(findOpenWork)
+          if (!isDeepStrictEqual(open, sent)) await replies.write((sent = open))
+        }
+      } finally {
+        signal.removeEventListener('abort', close)
+        close()
+      }
+    },
+
+    nextImageStep: (request: calls.ImageStepRequest, { signal }: CallContext): Promise<calls.ImageStep> =>
+      store.update((view) => planStep(view, request, nodeId), signal),
+
+    async recordImageResult(result: calls.ImageResult, { signal }: CallContext): Promise<Empty> {
+      await store.update((view) => record(view, result), signal)
+      return {}
+    },
+
+    async getImageWork({ releaseId }: calls.ImageStepRequest): Promise<calls.ImageWork> {
+      return store.view((view) => {
+        if (view.get('release', releaseId) === undefined)
+          throw notFound('no-such-release', `no such release: ${releaseId}`)
+        const images = view.get('releaseImages', releaseId)
+        return images === undefined ? { releaseId, key: '', wanted: false } : toWork(view, images)
+      })
+    },
+
+    listKeptImages: async (): Promise<calls.KeptImages> => store.view(listKept),
+
+    async issueImageTicket({ nodeId: holder, digest }: calls.ImageTicketRequest): Promise<ImageTicket> {
+      return { digest, ticket: issueTicket(holder, digest) }
+    },
+  }
+}
+
+export type BuildHandlers = ReturnType<typeof createBuildHandlers>
+
+const toKey = ({ id, meta }: ReleaseImages): string =>
+  createHash('sha256')
+    .update(`${id} ${meta?.createdAtMs ?? 0}`)
+    .digest('hex')
+    .slice(0, 32)
+
+function toWork(view: ReadView, images: ReleaseImages): calls.ImageWork {
+  const wanted = !images.ended && view.get('release', images.id)?.state === ReleaseState.RUNNING
+  return { releaseId: images.id, key: toKey(images), wanted }
+}
+
+function findOpenWork(view: ReadView): calls.OpenImageWork {
+  return { works: [...view.list('releaseImages')].filter(({ ended }) => !ended).map((images) => toWork(view, images)) }
+}
+
+function findOpen(view: ReadView, { releaseId, key }: { releaseId: string; key: string }): ReleaseImages | undefined {
+  const images = view.get('releaseImages', releaseId)
+  return images !== undefined && !images.ended && toKey(images) === key ? images : undefined
+}
+
+function planStep(view: WriteView, request: calls.ImageStepRequest, leaderId: string): calls.ImageStep {
+  const images = findOpen(view, request)
+  if (images === undefined) return {}
+  const build = images.builds.find(({ image }) => image === '')
+  if (build?.spec === undefined) return { step: { $case: 'delivery', value: planDelivery(view, images.id) } }
+  const value = assignBuild(view, images, { ...build, spec: build.spec }, { ...request, leaderId })
+  return { step: { $case: 'build', value } }
+}
+
+function assignBuild(
+  view: WriteView,
+  images: ReleaseImages,
+  build: ImageBuild & { readonly spec: BuildSpec },
+  options: { readonly failedNodeIds: readonly string[]; readonly leaderId: string },
+): calls.BuildStep {
+  const { id, stack } = images
+  const { spec, key, name } = build
+  const deployer = findDeployer(view, images)
+  const all = imagesOfStack(view, stack)
+  const [earlier, others] = [true, false].map((isSame) =>
+    all.flatMap(({ builds }) => builds.filter((each) => (each.name === name) === isSame)),
+  )
+  const node = chooseBuildNode(view, {
+    ...options,
+    spec,
+    service: view.get('releaseContent', id)?.services.find((service) => service.name === build.service)?.spec,
+    // The stack's other images often share base images and steps with this one.
+    cacheNodeIds: [...(earlier ?? []), ...(others ?? [])].flatMap(({ nodeId }) => nodeId || []),
+    architecture: earlier?.find(({ image }) => image !== '')?.architecture ?? '',
+  })
+  if (node.id !== build.nodeId) updateBuild(view, images, key, { nodeId: node.id })
+  // Another user's login may have been needed for a base image.
+  const own = all.filter((each) => view.get('release', each.id)?.deployerId === (deployer?.id ?? ''))
+  const bases = own.toReversed().flatMap(({ builds }) => builds.flatMap((each) => Object.entries(each.bases)))
+  const hasBegun = images.builds.some(({ nodeId }) => nodeId !== '')
+  const facts = {
+    knownBases: Object.fromEntries(bases),
+    keeperIds: keeperIds(view),
+    architecture: architectureOf(node),
+  }
+  return { stack, spec, key, node, deployer, hasBegun, ...facts }
+}
+
+/** @throws permission-denied `not-granted` */
+function findDeployer(view: ReadView, { id, stack }: ReleaseImages): StoredUser | undefined {
+  const { deployerId = '', user: name = '' } = view.get('release', id) ?? {}
+  const user = view.get('user', deployerId)
+  if (deployerId === '' || (user !== undefined && mayDeploy(user, stack))) return user
+  throw permissionDenied('not-granted', `user ${name} may no longer deploy the stack ${stack}`)
+}
+
+function updateBuild(view: WriteView, images: ReleaseImages, key: string, change: Partial<ImageBuild>): void {
+  const builds = images.builds.map((build) => (build.key === key ? { ...build, ...change } : build))
+  view.update('releaseImages', { ...images, builds })
+}
+
+function record(view: WriteView, { result, ...work }: calls.ImageResult): void {
+  const images = findOpen(view, work)
+  if (images === undefined || result === undefined) return
+  if (result.$case === 'error') endImages(view, images.id, result.value)
+  else {
+    const { key, image, architecture, bases } = result.value
+    updateBuild(view, images, key, { image, architecture, bases, spec: undefined })
+  }
+}
+
+/** Lists the images that the release brings to a service for the first time. */
+function planDelivery(view: ReadView, releaseId: string): calls.DeliveryStep {
+  const services = view.get('releaseContent', releaseId)?.services ?? []
+  const images = services.flatMap(({ name, spec: stored }) => {
+    if (stored === undefined) return []
+    const spec = withBuiltImages(view, releaseId, stored)
+    const present = imagesIn(view.byName('service', name)[0]?.spec?.task)
+    const container = spec.task?.runtime?.$case === 'container' ? spec.task.runtime.value : undefined
+    const nodeIds = nodesForService(view, spec)
+      .map(({ id }) => id)
+      .slice(0, MAX_DELIVERY_NODES)
+    return imagesIn(spec.task)
+      .filter((reference) => !present.includes(reference))
+      .map((reference) => {
+        const registryAuth = reference === container?.image ? container.registryAuth : ''
+        return { reference, registryAuth, nodeIds, count: Math.min(countNodes(spec), nodeIds.length) }
+      })
+  })
+  return { images }
+}
+
+function countNodes(spec: ServiceSpec): number {
+  const mode = spec.mode?.mode
+  if (mode?.$case === 'replicated') return mode.value.replicas + SPARE_NODES
+  return mode?.$case === 'replicatedJob' ? 1 + SPARE_NODES : Infinity
+}
+
+function listKept(view: ReadView): calls.KeptImages {
+  const pinned = (specs: readonly (ServiceSpec | undefined)[]): readonly string[] =>
+    specs.flatMap((spec) => imagesIn(spec?.task)).filter((image) => image.includes('@'))
+  const releases = [...view.list('release')].sort((a, b) => b.createdAtMs - a.createdAtMs)
+  const references = releases.flatMap(({ id }) => [
+    ...pinned(view.get('releaseContent', id)?.services.map(({ spec }) => spec) ?? []),
+    ...(view.get('releaseImages', id)?.builds.flatMap(({ image }) => image || []) ?? []),
+  ])
+  const versions = [...view.list('serviceVersions')].flatMap(({ versions: each }) => each.map(({ spec }) => spec))
+  const current = [...view.list('service')].flatMap(({ spec, previousSpec }) => [spec, previousSpec])
+  return {
+    references: [...new Set(references)],
+    ofServices: [...new Set(pinned([...current, ...versions]))],
+    stacks: [...new Set(releases.map(({ stack }) => stack))],
+    workKeys: [...view.list('releaseImages')].map(toKey),
+    keeperIds: keeperIds(view),
+    building: [...view.list('releaseImages')].flatMap(({ builds }) => builds.flatMap(({ spec }) => spec?.name ?? [])),
+  }
+}

@@ -1,0 +1,104 @@
+/** Chooses the nodes that build an image, receive it, and keep it. */
+import { NodeAvailability, NodeRole, NodeState, TaskState } from '../../../proto/gen/objects.ts'
+import type { BuildSpec, Node, ServiceSpec } from '../../../proto/gen/objects.ts'
+import { failedPrecondition, unavailable } from '../../base/errors.ts'
+import { RELEASES_LEVEL } from '../../base/feature-level.ts'
+import { belongsOn, imageArchitecture, memoryForTasks, takesTasks } from '../placement/index.ts'
+import type { ReadView } from '../store/index.ts'
+
+/** If any node has this label with the value `true`, only those nodes build. */
+export const BUILDER_LABEL = 'essaim.builder'
+
+export const architectureOf = (node: Node): string => imageArchitecture(node.description?.platform?.architecture ?? '')
+const isManager = (node: Node): boolean => node.role === NodeRole.MANAGER
+const isLabelled = (node: Node): boolean => node.spec?.annotations?.labels[BUILDER_LABEL] === 'true'
+
+/** Returns whether a node answers, serves the calls for images, and has room. */
+const isUsable = ({ status, description }: Node): boolean =>
+  status?.state === NodeState.READY &&
+  (description?.featureLevel ?? 0) >= RELEASES_LEVEL &&
+  description?.diskNearlyFull !== true
+
+/** Sorts by the first rank that differs, highest first. Ties keep their order. */
+function ranked<T>(items: readonly T[], ranks: (item: T) => readonly (number | boolean)[]): readonly T[] {
+  return items
+    .map((item) => ({ item, ranks: ranks(item).map(Number) }))
+    .sort((a, b) => b.ranks.map((rank, index) => rank - (a.ranks[index] ?? 0)).find((order) => order !== 0) ?? 0)
+    .map(({ item }) => item)
+}
+
+/** Returns the nodes on which a service can run, those with its tasks first. */
+export function nodesForService(view: ReadView, spec: ServiceSpec | undefined): readonly Node[] {
+  const [service] = view.byName('service', spec?.annotations?.name ?? '')
+  const tasks = service === undefined ? [] : [...view.tasks({ serviceId: service.id })]
+  const running = new Set(
+    tasks.filter(({ desiredState }) => desiredState <= TaskState.RUNNING).map(({ nodeId }) => nodeId),
+  )
+  const architectures = (spec?.task?.placement?.platforms ?? []).map(({ architecture }) =>
+    imageArchitecture(architecture),
+  )
+  const fits = (node: Node): boolean =>
+    architectures.length === 0 || architectures.some((each) => each === '' || each === architectureOf(node))
+  const nodes = [...view.list('node')].filter((node) => takesTasks(node) && belongsOn(spec?.task, node) && fits(node))
+  return ranked(nodes, (node) => [running.has(node.id)])
+}
+
+/** Returns the nodes that can take a copy of an image. Managers come first, because every node can fetch from them. */
+export function keeperIds(view: ReadView): readonly string[] {
+  const nodes = [...view.list('node')].filter(isUsable)
+  return ranked(nodes, (node) => [isManager(node), takesTasks(node)]).map(({ id }) => id)
+}
+
+export interface BuildPlace {
+  readonly spec: BuildSpec
+  readonly service: ServiceSpec | undefined
+  /** The nodes that have worked on this image, the latest first. */
+  readonly cacheNodeIds: readonly string[]
+  /** That of the image's latest build; '' if there is none. */
+  readonly architecture: string
+  readonly failedNodeIds: readonly string[]
+  readonly leaderId: string
+}
+
+/**
+ * Chooses the node for a build. That node decides what the service runs, and gets the build's secrets. So a worker builds
+ * only if it has the label, or if it may run the service and no manager can build.
+ *
+ * @throws failed-precondition `no-build-node`; unavailable `no-other-node` if all suitable nodes have failed
+ */
+export function chooseBuildNode(view: ReadView, place: BuildPlace): Node {
+  const { spec, cacheNodeIds, failedNodeIds, leaderId } = place
+  const all = [...view.list('node')]
+  const ofService = nodesForService(view, place.service)
+  const architecture = spec.platform.split('/')[1] ?? chooseArchitecture(place, ofService.length > 0 ? ofService : all)
+  const hasLabels = all.some(isLabelled)
+  const isActive = (node: Node): boolean => node.spec?.availability === NodeAvailability.ACTIVE
+  const isAllowed = (node: Node): boolean =>
+    hasLabels ? isLabelled(node) : isManager(node) || ofService.includes(node)
+  const suitable = all.filter(
+    (node) => isAllowed(node) && isUsable(node) && architectureOf(node) === imageArchitecture(architecture),
+  )
+  if (suitable.length === 0) {
+    const which = hasLabels ? `has the label ${BUILDER_LABEL}=true` : 'is a manager or can run the service'
+    const why = `no ${architecture} node that ${which} is ready and has free disk space`
+    throw failedPrecondition('no-build-node', `no node can build the image of ${spec.service}: ${why}`)
+  }
+  const [best] = ranked(
+    suitable.filter(({ id }) => !failedNodeIds.includes(id)),
+    (node) => [
+      isActive(node),
+      isManager(node) && !hasLabels,
+      cacheNodeIds.includes(node.id) ? -cacheNodeIds.indexOf(node.id) : -cacheNodeIds.length,
+      Math.round(memoryForTasks(node) / 2 ** 30),
+      node.id !== leaderId,
+    ],
+  )
+  if (best === undefined) throw unavailable('no-other-node', 'the build has failed on every suitable node')
+  return best
+}
+
+/** Keeps the architecture that the service has, because its data may be on such a node. Otherwise takes the commonest. */
+function chooseArchitecture({ architecture }: BuildPlace, nodes: readonly Node[]): string {
+  const groups = [...Map.groupBy(nodes, architectureOf)]
+  return ranked(groups, ([name, group]) => [name === architecture, group.length])[0]?.[0] ?? ''
+}

@@ -1,0 +1,88 @@
+/** Brings images to nodes. */
+import pLimit from 'p-limit'
+import type { DeliveryStep, DeliveryStep_Image } from '../../proto/gen/builds.ts'
+import { EssaimError, failedPrecondition, messageOf } from '../base/errors.ts'
+import type { ImageSource } from '../peer/calls/builds.ts'
+import type { ImageParts } from './contract.ts'
+
+/** A node that answers later is left out. Its tasks fetch the image themselves. */
+const FIND_TIMEOUT_MS = 5_000
+/** Half of what one node serves at once. */
+const FETCHES_AT_ONCE = 8
+
+export const digestIn = (reference: string): string => reference.split('@')[1] ?? ''
+
+/** Returns whether an error says that a node was not reached, or has not understood the call. */
+export const isOfTransport = (error: unknown): boolean =>
+  error instanceof EssaimError &&
+  ['node-unreachable', 'node-down', 'node-not-found', 'call-unknown', 'daemon-stops'].includes(error.code)
+
+/** Returns how a node gets an image from these other nodes. */
+export async function toSource(
+  { control }: ImageParts,
+  nodeId: string,
+  image: Omit<ImageSource, 'ticket'>,
+  signal: AbortSignal,
+): Promise<ImageSource> {
+  const digest = digestIn(image.reference)
+  return { ...image, ticket: digest && (await control.issueImageTicket({ nodeId, digest }, signal)).ticket }
+}
+
+/** Has a node fetch an image. It has no time limit of its own: the release has one, and a stalled transfer fails. */
+export async function copyImage(
+  parts: ImageParts,
+  nodeId: string,
+  image: Omit<ImageSource, 'ticket'>,
+  signal: AbortSignal,
+): Promise<void> {
+  await parts.peers.call(nodeId, 'images.fetch', await toSource(parts, nodeId, image, signal), {
+    signal,
+    timeoutMs: Infinity,
+  })
+}
+
+/** Returns for each node that answers whether it has the image. */
+export async function askWhoHas(
+  { peers }: ImageParts,
+  reference: string,
+  nodeIds: readonly string[],
+  signal: AbortSignal,
+): Promise<ReadonlyMap<string, boolean>> {
+  const ask = async (nodeId: string, limited: AbortSignal) =>
+    nodeIds.includes(nodeId) ? await peers.call(nodeId, 'images.find', { reference }, { signal: limited }) : undefined
+  const answers = await peers.askEach(ask, { signal, timeoutMs: FIND_TIMEOUT_MS })
+  return new Map(answers.flatMap(({ nodeId, reply }) => (reply ? [[nodeId, reply.image !== undefined]] : [])))
+}
+
+export const holdersIn = (answers: ReadonlyMap<string, boolean>): readonly string[] =>
+  [...answers].flatMap(([nodeId, has]) => (has ? [nodeId] : []))
+
+/**
+ * Brings the new images of a release to the nodes that are likely to run them. A node that fails is left out, because the
+ * scheduler may not need it.
+ *
+ * @throws failed-precondition `image-unavailable` if no node can get an image
+ */
+export async function deliver(parts: ImageParts, { images }: DeliveryStep, signal: AbortSignal): Promise<void> {
+  const limit = pLimit(FETCHES_AT_ONCE)
+  const deliverOne = async ({ reference, registryAuth, nodeIds, count }: DeliveryStep_Image): Promise<void> => {
+    const answers = await askWhoHas(parts, reference, [...nodeIds, ...parts.peers.managers()], signal)
+    const holders = holdersIn(answers)
+    const source = { reference, registryAuth, nodeIds: holders }
+    const targets = nodeIds
+      .filter((id) => answers.has(id))
+      .slice(0, count)
+      .filter((id) => !holders.includes(id))
+    const results = await Promise.allSettled(targets.map((id) => limit(() => copyImage(parts, id, source, signal))))
+    signal.throwIfAborted()
+    if (nodeIds.some((id) => holders.includes(id)) || results.some(({ status }) => status === 'fulfilled')) return
+    const errors = results.flatMap((result): unknown[] => (result.status === 'rejected' ? [result.reason] : []))
+    const cause = errors.find((error) => !isOfTransport(error))
+    if (cause !== undefined)
+      throw failedPrecondition(
+        'image-unavailable',
+        `no node can get the image ${reference.split('@')[0] ?? ''}: ${messageOf(cause)}`,
+      )
+  }
+  await Promise.all(images.map(deliverOne))
+}
