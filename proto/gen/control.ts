@@ -60,6 +60,7 @@ import {
   SecretSpec,
   Service,
   ServiceSpec,
+  StackVariables,
   StoreAction,
   StoredUser,
   Task,
@@ -228,6 +229,18 @@ export interface HistoryEvents_Item {
   readonly count: number;
   /** `HistoryEvent` of src/api-types/history.ts. */
   readonly json: string;
+}
+
+export interface StackVariablesRequest {
+  readonly stack: string;
+  /** Only for an update. Other variables stay. */
+  readonly set: { [key: string]: string };
+  readonly remove: readonly string[];
+}
+
+export interface StackVariablesRequest_SetEntry {
+  readonly key: string;
+  readonly value: string;
 }
 
 export interface WebhookRequest {
@@ -2060,6 +2073,137 @@ export const HistoryEvents_Item = {
     message.atMs = object.atMs ?? 0;
     message.count = object.count ?? 0;
     message.json = object.json ?? "";
+    return message;
+  },
+};
+
+function createBaseStackVariablesRequest(): StackVariablesRequest {
+  return { stack: "", set: {}, remove: [] };
+}
+
+export const StackVariablesRequest = {
+  encode(message: StackVariablesRequest, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.stack !== "") {
+      writer.uint32(10).string(message.stack);
+    }
+    Object.entries(message.set).forEach(([key, value]) => {
+      StackVariablesRequest_SetEntry.encode({ key: key as any, value }, writer.uint32(18).fork()).ldelim();
+    });
+    for (const v of message.remove) {
+      writer.uint32(26).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): StackVariablesRequest {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseStackVariablesRequest() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.stack = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          const entry2 = StackVariablesRequest_SetEntry.decode(reader, reader.uint32());
+          if (entry2.value !== undefined) {
+            message.set[entry2.key] = entry2.value;
+          }
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.remove.push(reader.string());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<StackVariablesRequest>): StackVariablesRequest {
+    return StackVariablesRequest.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<StackVariablesRequest>): StackVariablesRequest {
+    const message = createBaseStackVariablesRequest() as any;
+    message.stack = object.stack ?? "";
+    message.set = Object.entries(object.set ?? {}).reduce<{ [key: string]: string }>((acc, [key, value]) => {
+      if (value !== undefined) {
+        acc[key] = globalThis.String(value);
+      }
+      return acc;
+    }, {});
+    message.remove = object.remove?.map((e) => e) || [];
+    return message;
+  },
+};
+
+function createBaseStackVariablesRequest_SetEntry(): StackVariablesRequest_SetEntry {
+  return { key: "", value: "" };
+}
+
+export const StackVariablesRequest_SetEntry = {
+  encode(message: StackVariablesRequest_SetEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== "") {
+      writer.uint32(18).string(message.value);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): StackVariablesRequest_SetEntry {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseStackVariablesRequest_SetEntry() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.value = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<StackVariablesRequest_SetEntry>): StackVariablesRequest_SetEntry {
+    return StackVariablesRequest_SetEntry.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<StackVariablesRequest_SetEntry>): StackVariablesRequest_SetEntry {
+    const message = createBaseStackVariablesRequest_SetEntry() as any;
+    message.key = object.key ?? "";
+    message.value = object.value ?? "";
     return message;
   },
 };
@@ -5815,6 +5959,24 @@ export const ControlService = {
     responseSerialize: (value: ImageTicket) => Buffer.from(ImageTicket.encode(value).finish()),
     responseDeserialize: (value: Buffer) => ImageTicket.decode(value),
   },
+  getStackVariables: {
+    path: "/essaim.v1.Control/GetStackVariables",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: StackVariablesRequest) => Buffer.from(StackVariablesRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => StackVariablesRequest.decode(value),
+    responseSerialize: (value: StackVariables) => Buffer.from(StackVariables.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => StackVariables.decode(value),
+  },
+  updateStackVariables: {
+    path: "/essaim.v1.Control/UpdateStackVariables",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: StackVariablesRequest) => Buffer.from(StackVariablesRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => StackVariablesRequest.decode(value),
+    responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => Empty.decode(value),
+  },
   issueWebhook: {
     path: "/essaim.v1.Control/IssueWebhook",
     requestStream: false,
@@ -6409,6 +6571,8 @@ export interface ControlServer extends UntypedServiceImplementation {
   getImageWork: handleUnaryCall<ImageStepRequest, ImageWork>;
   listKeptImages: handleUnaryCall<Empty, KeptImages>;
   issueImageTicket: handleUnaryCall<ImageTicketRequest, ImageTicket>;
+  getStackVariables: handleUnaryCall<StackVariablesRequest, StackVariables>;
+  updateStackVariables: handleUnaryCall<StackVariablesRequest, Empty>;
   issueWebhook: handleUnaryCall<WebhookRequest, Webhook>;
   /** Only for the essaimd of this manager's machine. */
   watchTagQueries: handleServerStreamingCall<Empty, TagQuery>;
@@ -6851,6 +7015,36 @@ export interface ControlClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: ImageTicket) => void,
+  ): ClientUnaryCall;
+  getStackVariables(
+    request: StackVariablesRequest,
+    callback: (error: ServiceError | null, response: StackVariables) => void,
+  ): ClientUnaryCall;
+  getStackVariables(
+    request: StackVariablesRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: StackVariables) => void,
+  ): ClientUnaryCall;
+  getStackVariables(
+    request: StackVariablesRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: StackVariables) => void,
+  ): ClientUnaryCall;
+  updateStackVariables(
+    request: StackVariablesRequest,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  updateStackVariables(
+    request: StackVariablesRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  updateStackVariables(
+    request: StackVariablesRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Empty) => void,
   ): ClientUnaryCall;
   issueWebhook(
     request: WebhookRequest,

@@ -978,6 +978,19 @@ export interface ImageBuild_BasesEntry {
   readonly value: string;
 }
 
+/** The variables for the Compose files of a stack. They are passwords as a rule, and no node gets them. */
+export interface StackVariables {
+  /** The name of the stack. */
+  readonly id: string;
+  readonly meta: Meta | undefined;
+  readonly values: { [key: string]: string };
+}
+
+export interface StackVariables_ValuesEntry {
+  readonly key: string;
+  readonly value: string;
+}
+
 export interface ContainerStatus {
   readonly containerId: string;
   readonly pid: number;
@@ -1879,6 +1892,7 @@ export interface StoreAction {
     | { readonly $case: "serviceVersions"; readonly value: ServiceVersions }
     | { readonly $case: "release"; readonly value: Release }
     | { readonly $case: "releaseContent"; readonly value: ReleaseContent }
+    | { readonly $case: "stackVariables"; readonly value: StackVariables }
     | { readonly $case: "releaseImages"; readonly value: ReleaseImages }
     | undefined;
   /**
@@ -8231,6 +8245,137 @@ export const ImageBuild_BasesEntry = {
   },
   fromPartial(object: DeepPartial<ImageBuild_BasesEntry>): ImageBuild_BasesEntry {
     const message = createBaseImageBuild_BasesEntry() as any;
+    message.key = object.key ?? "";
+    message.value = object.value ?? "";
+    return message;
+  },
+};
+
+function createBaseStackVariables(): StackVariables {
+  return { id: "", meta: undefined, values: {} };
+}
+
+export const StackVariables = {
+  encode(message: StackVariables, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    if (message.meta !== undefined) {
+      Meta.encode(message.meta, writer.uint32(18).fork()).ldelim();
+    }
+    Object.entries(message.values).forEach(([key, value]) => {
+      StackVariables_ValuesEntry.encode({ key: key as any, value }, writer.uint32(26).fork()).ldelim();
+    });
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): StackVariables {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseStackVariables() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.id = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.meta = Meta.decode(reader, reader.uint32());
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          const entry3 = StackVariables_ValuesEntry.decode(reader, reader.uint32());
+          if (entry3.value !== undefined) {
+            message.values[entry3.key] = entry3.value;
+          }
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<StackVariables>): StackVariables {
+    return StackVariables.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<StackVariables>): StackVariables {
+    const message = createBaseStackVariables() as any;
+    message.id = object.id ?? "";
+    message.meta = (object.meta !== undefined && object.meta !== null) ? Meta.fromPartial(object.meta) : undefined;
+    message.values = Object.entries(object.values ?? {}).reduce<{ [key: string]: string }>((acc, [key, value]) => {
+      if (value !== undefined) {
+        acc[key] = globalThis.String(value);
+      }
+      return acc;
+    }, {});
+    return message;
+  },
+};
+
+function createBaseStackVariables_ValuesEntry(): StackVariables_ValuesEntry {
+  return { key: "", value: "" };
+}
+
+export const StackVariables_ValuesEntry = {
+  encode(message: StackVariables_ValuesEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== "") {
+      writer.uint32(18).string(message.value);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): StackVariables_ValuesEntry {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseStackVariables_ValuesEntry() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.value = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<StackVariables_ValuesEntry>): StackVariables_ValuesEntry {
+    return StackVariables_ValuesEntry.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<StackVariables_ValuesEntry>): StackVariables_ValuesEntry {
+    const message = createBaseStackVariables_ValuesEntry() as any;
     message.key = object.key ?? "";
     message.value = object.value ?? "";
     return message;
@@ -15643,6 +15788,9 @@ export const StoreAction = {
       case "releaseContent":
         ReleaseContent.encode(message.target.value, writer.uint32(410).fork()).ldelim();
         break;
+      case "stackVariables":
+        StackVariables.encode(message.target.value, writer.uint32(418).fork()).ldelim();
+        break;
       case "releaseImages":
         ReleaseImages.encode(message.target.value, writer.uint32(442).fork()).ldelim();
         break;
@@ -15772,6 +15920,13 @@ export const StoreAction = {
 
           message.target = { $case: "releaseContent", value: ReleaseContent.decode(reader, reader.uint32()) };
           continue;
+        case 52:
+          if (tag !== 418) {
+            break;
+          }
+
+          message.target = { $case: "stackVariables", value: StackVariables.decode(reader, reader.uint32()) };
+          continue;
         case 55:
           if (tag !== 442) {
             break;
@@ -15853,6 +16008,11 @@ export const StoreAction = {
       object.target?.$case === "releaseContent" && object.target?.value !== undefined && object.target?.value !== null
     ) {
       message.target = { $case: "releaseContent", value: ReleaseContent.fromPartial(object.target.value) };
+    }
+    if (
+      object.target?.$case === "stackVariables" && object.target?.value !== undefined && object.target?.value !== null
+    ) {
+      message.target = { $case: "stackVariables", value: StackVariables.fromPartial(object.target.value) };
     }
     if (
       object.target?.$case === "releaseImages" && object.target?.value !== undefined && object.target?.value !== null

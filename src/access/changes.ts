@@ -1,6 +1,6 @@
 /** Judges each object that a deployer's call writes. */
 import { MountType, NetworkSpec } from '../../proto/gen/objects.ts'
-import type { Network, Service, ServiceSpec, Volume } from '../../proto/gen/objects.ts'
+import type { Network, Service, ServiceSpec, StackVariables, Volume } from '../../proto/gen/objects.ts'
 import { ownerOf } from '../base/stack-labels.ts'
 import { judgeCount, judgeResources, judgeSize } from './limits.ts'
 import { judgeLabels, judgeName } from './names.ts'
@@ -19,8 +19,14 @@ export interface StoreWrite {
 export function judgeChange(deployer: Deployer, write: StoreWrite): void {
   // They are written only together with their service, which is judged.
   if (write.kind === 'serviceVersions') return
-  if (write.kind !== 'volume') judgeStackObject(deployer, write)
+  if (write.kind === 'stackVariables') judgeVariables(deployer, ((write.before ?? write.after) as StackVariables).id)
+  else if (write.kind !== 'volume') judgeStackObject(deployer, write)
   else judgeVolume(deployer, write.before as Volume | undefined, write.after as Volume | undefined)
+}
+
+/** Only those who may deploy a stack read or change its variables. @throws permission-denied `not-granted` */
+export function judgeVariables({ user }: Deployer, stack: string): void {
+  if (!mayDeploy(user, stack)) throw refusal(user, '', `use the variables of the stack ${stack}`, ['Stacks', stack])
 }
 
 function judgeStackObject(deployer: Deployer, { kind, before, after }: StoreWrite): void {

@@ -1,9 +1,17 @@
 /** What a viewer or deployer sees of objects and events. */
 import { ContainerSpec, TaskSpec } from '../../proto/gen/objects.ts'
-import type { Annotations, Network, Service, StoredUser, Task, Volume } from '../../proto/gen/objects.ts'
+import type {
+  Annotations,
+  Network,
+  Service,
+  StackVariables,
+  StoredUser,
+  Task,
+  Volume,
+} from '../../proto/gen/objects.ts'
 import { EVENT_STACK, type EngineEvent } from '../api-types/events.ts'
 import { OWNER_LABEL, ownerOf } from '../base/stack-labels.ts'
-import { hasRole, maySee, mayUse, stackOwning, type Annotated } from './users.ts'
+import { hasRole, mayDeploy, maySee, mayUse, stackOwning, type Annotated } from './users.ts'
 
 /** Returns the object as the user may see it, or undefined if the user must not know of it. */
 export function toVisible<T extends object>(user: StoredUser, kind: string, object: T): T | undefined {
@@ -16,6 +24,7 @@ const VIEWS: Readonly<Record<string, (user: StoredUser, object: never) => object
   node: (_user, node: object) => node,
   secret: (user, secret: Annotated) => (mayUse(user, 'Secrets', secret) ? secret : undefined),
   config: (user, config: Annotated) => (mayUse(user, 'Configs', config) ? config : undefined),
+  stackVariables: (user, variables: StackVariables) => (mayDeploy(user, variables.id) ? variables : undefined),
 
   network(user, network: Network): Network | undefined {
     if (isDeployer(user)) return mayUse(user, 'Networks', network) ? network : undefined

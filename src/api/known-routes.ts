@@ -124,6 +124,8 @@ export const KNOWN_ROUTES: readonly `${Method} /${string}`[] = [
   'GET /tasks',
   'GET /tasks/{id}',
   'GET /tasks/{id}/logs',
+  'GET /stacks/{name}/variables',
+  'POST /stacks/{name}/variables',
   'GET /secrets',
   'POST /secrets/create',
   'GET /secrets/{id}',

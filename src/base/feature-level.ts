@@ -37,6 +37,9 @@ export const MEMORY_RESERVE_LEVEL = 6
  */
 export const RELEASES_LEVEL = 7
 
+/** Needed for `StackVariables` objects, which an earlier build cannot read. */
+export const STACK_VARIABLES_LEVEL = 7
+
 /** Needed for `Task.shares_database`, `Service.keeps_sharing` and `ContainerStatus.database`, which an earlier build drops. */
 export const DATABASES_LEVEL = 7
 

@@ -78,6 +78,10 @@ const CONTROL_CALLS: Readonly<Record<string, Readonly<Record<string, MethodRule>
     ListKeptImages: reading(CONTROL),
     IssueImageTicket: LOCAL,
   },
+  variables: {
+    GetStackVariables: forUsers(reading(CONTROL)),
+    UpdateStackVariables: forUsers(CONTROL),
+  },
   automation: {
     IssueWebhook: forUsers(CONTROL),
     WatchTagQueries: LOCAL,

@@ -13,6 +13,7 @@ const NAME = 'e2epla'
 const IMAGE = 'planted:1'
 const SECRET = 'planted-secret-Vq8mZt41'
 const PASSWORD = 'planted-password-Rk2wXn67'
+const VARIABLE = 'planted-variable-Lx7bQe25'
 /** A public value. It proves that the search works. */
 const VISIBLE = 'planted-in-sight-Hd5cJy93'
 const ANSWERS = `/run/${NAME}/answers`
@@ -24,6 +25,7 @@ let w1: TestHost
 const planted = new Map([
   ['secret', SECRET],
   ['password of a registry', PASSWORD],
+  ['variable of a stack', VARIABLE],
 ])
 const answers: string[] = []
 
@@ -106,6 +108,7 @@ test('secrets, credentials and keys are in no file, log, answer or command line'
   writeFileSync(`/run/${NAME}/client/config.json`, JSON.stringify({ auths: { '127.0.0.1:1': { auth: login } } }))
 
   await succeed(m1, ['secret', 'create', 'password', '-'], SECRET)
+  assert.equal((await m1.api('POST', '/stacks/shop/variables', { Set: { KEY: VARIABLE } })).status, 204)
   await succeed(
     m1,
     ['config', 'create', '--template-driver', 'golang', 'settings', '-'],

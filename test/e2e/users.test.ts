@@ -102,6 +102,18 @@ test('essaim deploys and removes a stack as a deployer', async () => {
   assert.match(await users.run('prod', script), /lab_web +replicated[^]*shop_data[^]*Removing network lab_default/)
 })
 
+test('a deployer reads and changes the variables of its stacks only', async () => {
+  await users.run('local', 'essaim stack env set bank PIN=1234')
+  const script = 'essaim stack env set lab A=1 B=2; essaim stack env rm lab A; essaim stack env ls --values lab'
+  assert.match(await users.run('prod', script), /VALUE\nB +2$/)
+  for (const command of ['ls bank', 'set bank PIN=0', 'rm bank PIN', 'rm bank NOSUCH'])
+    assert.match(
+      (await users.try('prod', `essaim stack env ${command}`)).stderr,
+      /may not use the variables of the stack bank/,
+    )
+  assert.equal(await users.run('local', 'essaim stack env ls --format {{.Value}} bank'), '1234')
+})
+
 test('dockerode creates and updates a service as a deployer', async () => {
   const docker = new Docker({ ...users.tls('ci'), protocol: 'https', host: '127.0.0.1', port: await users.port() })
   const TaskTemplate = { ContainerSpec: { Image: 'shop:1' }, Networks: [{ Target: 'shop_default' }] }
@@ -155,6 +167,7 @@ const FOR_DEPLOYERS = `${FOR_VIEWERS}
   POST /stacks/{name}/plan | POST /stacks/{name}/releases
   GET /stacks/{name}/releases/{number}/content | POST /stacks/{name}/releases/{number}/cancel
   POST /services/{id}/preview | POST /secrets/{id}/compare
+  GET /stacks/{name}/variables | POST /stacks/{name}/variables
   GET /configs | GET /configs/{id} | POST /configs/create | POST /configs/{id}/update | DELETE /configs/{id}
   POST /stacks/{name}/files/{tree} | GET /stacks/{name}/releases/{number}/log
   POST /networks/create | DELETE /networks/{id} | DELETE /volumes/{name...} | DELETE /swarm/volumes/{id}

@@ -10,6 +10,7 @@ import { configRoutes } from '../../src/api/routes/configs.ts'
 import { networkRoutes } from '../../src/api/routes/networks.ts'
 import { nodeRoutes } from '../../src/api/routes/nodes.ts'
 import { secretRoutes } from '../../src/api/routes/secrets.ts'
+import { stackVariableRoutes } from '../../src/api/routes/stack-variables.ts'
 import { pinImages, type ImageLookup } from '../../src/api/routes/image-pinning.ts'
 import { serviceRoutes } from '../../src/api/routes/services.ts'
 import { taskRoutes } from '../../src/api/routes/tasks.ts'
@@ -143,6 +144,7 @@ export class ManagerApi implements AsyncDisposable {
       ...taskRoutes({ control, localNodeId: () => 'node1' }),
       ...nodeRoutes({ control }),
       ...secretRoutes({ control }),
+      ...stackVariableRoutes({ control }),
       ...configRoutes({ control }),
     ]
   }

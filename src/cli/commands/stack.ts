@@ -4,6 +4,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { invalidArgument, messageOf, notFound } from '../../base/errors.ts'
 import type { CommandSpec, GroupSpec, OptionSpec, OptionValues, Cli } from '../command.ts'
 import { stackLogsCommand } from '../service/log-search.ts'
+import { stackEnvCommands } from '../stack/env.ts'
 import { currentFolder } from '../stack/folder.ts'
 import { loadComposeFiles } from '../../compose/load.ts'
 import { toStack } from '../../compose/stack.ts'
@@ -289,7 +290,7 @@ const config: CommandSpec = {
 const stack: GroupSpec = {
   name: 'stack',
   help: 'Manage Swarm stacks',
-  commands: [config, deploy, diff, stackLogsCommand, ls, ps, rm, services],
+  commands: [config, deploy, diff, stackEnvCommands, stackLogsCommand, ls, ps, rm, services],
 }
 
 export default [stack]

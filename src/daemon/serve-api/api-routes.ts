@@ -16,6 +16,7 @@ import { pluginRoutes } from '../../api/routes/plugins.ts'
 import { secretRoutes } from '../../api/routes/secrets.ts'
 import { releaseRoutes } from '../../api/routes/releases.ts'
 import { serviceRoutes, type ServiceRouteDeps } from '../../api/routes/services.ts'
+import { stackVariableRoutes } from '../../api/routes/stack-variables.ts'
 import { swarmRoutes } from '../../api/routes/swarm.ts'
 import { systemRoutes, type SystemDeps } from '../../api/routes/system.ts'
 import { taskRoutes } from '../../api/routes/tasks.ts'
@@ -160,6 +161,7 @@ function clusterRoutes(parts: RouteParts, control: ControlClient, resolver: Imag
     ...releaseRoutes({ ...services, networks }),
     ...taskRoutes({ control, clusterLogs, localNodeId: () => swarm.identity()?.nodeId }),
     ...secretRoutes({ control }),
+    ...stackVariableRoutes({ control }),
     ...configRoutes({ control }),
     ...swarmVolumeRoutes({ control, clock: parts.clock }),
     ...httpRoutes({ control, proxy: parts.proxy, ...otherNodes(parts) }),

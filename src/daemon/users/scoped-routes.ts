@@ -16,6 +16,7 @@ import { nodeRoutes } from '../../api/routes/nodes.ts'
 import { secretRoutes } from '../../api/routes/secrets.ts'
 import { releaseRoutes } from '../../api/routes/releases.ts'
 import { serviceRoutes, type ServiceRouteDeps } from '../../api/routes/services.ts'
+import { stackVariableRoutes } from '../../api/routes/stack-variables.ts'
 import { swarmVolumeRoutes, swarmVolumesAsLocal } from '../../api/routes/swarm-volumes.ts'
 import { systemRoutes, type SystemDeps } from '../../api/routes/system.ts'
 import { taskRoutes } from '../../api/routes/tasks.ts'
@@ -70,6 +71,7 @@ export class ScopedRoutes {
       ...releaseRoutes({ ...services, networks: {} }),
       ...taskRoutes({ control, clusterLogs, localNodeId: () => swarm.identity()?.nodeId }),
       ...secretRoutes({ control }),
+      ...stackVariableRoutes({ control }),
       ...configRoutes({ control }),
       ...scopedNetworkRoutes(user, control, this.#needs),
       ...swarmVolumeRoutes({ control, clock }),

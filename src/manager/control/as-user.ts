@@ -2,10 +2,10 @@
  * Runs the handlers on behalf of a viewer or deployer. They get a store that shows only what the user may see, and that
  * asks `src/access` before each write. So a handler needs no checks of its own.
  */
-import type { FindContainerRequest, WebhookRequest } from '../../../proto/gen/control.ts'
+import type { FindContainerRequest, StackVariablesRequest, WebhookRequest } from '../../../proto/gen/control.ts'
 import type { ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec, StoredUser, Task } from '../../../proto/gen/objects.ts'
 import { claimObject, claimService, hasRole, judgeChange, judgeShell, judgeSize } from '../../access/index.ts'
-import { refusal, toVisible, type Deployer } from '../../access/index.ts'
+import { judgeVariables, refusal, toVisible, type Deployer } from '../../access/index.ts'
 import { EssaimError, invalidArgument, notFound, permissionDenied } from '../../base/errors.ts'
 import type { CallContext, Caller, MountedService } from '../rpc/contract.ts'
 import type { ObjectKind, ReadView, Store, WriteView } from '../store/contract.ts'
@@ -24,6 +24,9 @@ export function withUsers(store: Store, createService: (store: Store) => Mounted
       if (caller.kind !== 'user') return handler(request, ...rest)
       if (name === 'findContainer') return store.view((view) => findContainer(toDeployer(view, caller), view, request))
       if (name === 'issueWebhook') store.view((view) => judgeWebhook(toDeployer(view, caller), view, request))
+      // The user's view would only look as if the stack had no variables.
+      if (name.endsWith('StackVariables'))
+        store.view((view) => judgeVariables(toDeployer(view, caller), (request as StackVariablesRequest).stack))
       const claimed = store.view((view) => claim(toDeployer(view, caller), view, name, request))
       return createService(scopedStore(store, caller)).handlers[name]?.(claimed as never, ...rest)
     }

@@ -26,6 +26,7 @@ import { serviceHandlers } from './services.ts'
 import type { StatusHandlers } from './status.ts'
 import { streamHandlers } from './streams.ts'
 import { taskHandlers } from './tasks.ts'
+import { variableHandlers } from './variables.ts'
 import { volumeHandlers } from './volumes.ts'
 import { dashboardHandlers } from './dashboard.ts'
 import { userHandlers } from './users.ts'
@@ -68,6 +69,7 @@ export function createControlHandlers(
     ...networkHandlers(parts),
     ...secretHandlers(parts),
     ...configHandlers(parts),
+    ...variableHandlers(parts),
     ...volumeHandlers(parts),
     ...forecastHandlers(parts),
     ...httpHandlers(parts),

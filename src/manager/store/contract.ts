@@ -19,6 +19,7 @@ import type {
   Secret,
   Service,
   ServiceVersions,
+  StackVariables,
   StoreAction,
   StoredUser,
   Task,
@@ -35,6 +36,7 @@ export interface ObjectKinds {
   readonly releaseContent: ReleaseContent
   readonly releaseImages: ReleaseImages
   readonly task: Task
+  readonly stackVariables: StackVariables
   readonly network: Network
   readonly secret: Secret
   readonly config: Config

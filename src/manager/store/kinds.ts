@@ -80,6 +80,7 @@ export const KINDS: { readonly [K in ObjectKind]: Kind<K> } = {
     names: ({ stack }) => named(stack),
     uniqueName: false,
   },
+  stackVariables: { kind: 'stackVariables', noun: 'variables of stack', names: () => [], uniqueName: false },
   task: { kind: 'task', noun: 'task', names: () => [], uniqueName: false },
 }
 

@@ -183,6 +183,7 @@ export class AssignmentBoard {
       case 'releaseContent':
       case 'releaseImages':
       case 'user':
+      case 'stackVariables':
       case 'cluster':
       case 'secret':
       case 'config':

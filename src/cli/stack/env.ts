@@ -1,0 +1,108 @@
+/** The commands `essaim stack env …`, for the variables that the cluster keeps with a stack. */
+import { buffer } from 'node:stream/consumers'
+import type { StackVariablesBody, StackVariablesUpdate } from '../../api-types/stack-variables.ts'
+import { EssaimError, invalidArgument } from '../../base/errors.ts'
+import { parseEnvFile } from '../../compose/env-file.ts'
+import { readText } from '../../compose/files.ts'
+import { valueOf } from '../../compose/interpolate.ts'
+import type { Cli, CommandSpec, GroupSpec } from '../command.ts'
+import { renderListing, type Fields } from '../output/listing.ts'
+import { currentFolder } from './folder.ts'
+
+type Variables = StackVariablesBody['Variables']
+
+const pathOf = (stack: string): string => `/stacks/${encodeURIComponent(stack)}/variables`
+
+/** An engine that does not know the route has no variables. Any other failure must stop a deployment. */
+export async function readStackVariables(cli: Cli, stack: string): Promise<Variables> {
+  try {
+    return (await cli.client().json<StackVariablesBody>('GET', pathOf(stack))).Variables
+  } catch (error) {
+    if (error instanceof EssaimError && ['not-found', 'not-implemented'].includes(error.class)) return {}
+    throw error
+  }
+}
+
+async function update(cli: Cli, stack: string, body: StackVariablesUpdate): Promise<number> {
+  await cli.client().json('POST', pathOf(stack), { body })
+  for (const name of [...Object.keys(body.Set ?? {}), ...(body.Remove ?? [])]) cli.stdout.write(`${name}\n`)
+  cli.stderr.write(`The change takes effect with the next "essaim stack deploy ${stack}".\n`)
+  return 0
+}
+
+async function readEnvFiles(cli: Cli, paths: readonly string[]): Promise<Variables> {
+  const found: Record<string, string> = {}
+  for (const path of paths) {
+    const text = path === '-' ? (await buffer(cli.stdin)).toString() : readText(currentFolder(), path)
+    // What is stored would silently lack a part of a password.
+    const refuse = (problem: string): never => {
+      throw invalidArgument('bad-variable', problem)
+    }
+    Object.assign(found, parseEnvFile(text, path, { ...found, ...cli.env }, refuse))
+  }
+  return found
+}
+
+/** A name without a value takes that of the shell, which keeps it out of the shell's history. */
+function parseAssignment(cli: Cli, text: string, index: number): readonly [string, string] {
+  const [name = '', value = valueOf(cli.env, name)] = text.split(/=(.*)/s, 2)
+  if (value !== undefined) return [name, value]
+  throw invalidArgument('bad-variable', `variable ${index + 1} has no value; write NAME=value, or export NAME first`)
+}
+
+const set: CommandSpec = {
+  name: 'set',
+  arguments: '<stack> [variable...]',
+  usage: 'STACK [NAME[=VALUE]...]',
+  help: 'Set variables for the Compose files of a stack',
+  options: [{ flags: '--env-file <file>', list: true, help: 'Read variables from a file, or "-" for stdin' }],
+  async run(cli, [stack = '', ...assignments], options) {
+    const variables = {
+      ...(await readEnvFiles(cli, (options['envFile'] as string[] | undefined) ?? [])),
+      ...Object.fromEntries(assignments.map((text, index) => parseAssignment(cli, text, index))),
+    }
+    if (Object.keys(variables).length === 0)
+      throw invalidArgument('bad-variable', 'no variables given; write "essaim stack env set STACK NAME=value"')
+    return await update(cli, stack, { Set: variables })
+  },
+}
+
+const FIELDS: Fields<readonly [string, string]> = {
+  Name: ['NAME', ([name]) => name],
+  Value: ['VALUE', ([, value]) => value],
+}
+
+const ls: CommandSpec = {
+  name: 'ls',
+  aliases: ['list'],
+  arguments: '<stack>',
+  help: 'List the variables of a stack',
+  options: [
+    { flags: '--values', help: 'Also show the values' },
+    {
+      flags: '--format <string>',
+      help: "Format output using a custom template ('json', 'TEMPLATE'); shows the values",
+    },
+  ],
+  async run(cli, [stack = ''], options) {
+    const { Variables } = await cli.client().json<StackVariablesBody>('GET', pathOf(stack))
+    const rows = Object.entries(Variables).sort(([a], [b]) => (a < b ? -1 : 1))
+    const columns = options['values'] === true ? '{{.Name}}\t{{.Value}}' : '{{.Name}}'
+    cli.stdout.write(renderListing(rows, { fields: FIELDS, columns, format: options['format'] as string | undefined }))
+    return 0
+  },
+}
+
+const rm: CommandSpec = {
+  name: 'rm',
+  aliases: ['remove'],
+  arguments: '<stack> <name...>',
+  help: 'Remove variables of a stack',
+  run: (cli, [stack = '', ...names]) => update(cli, stack, { Remove: names }),
+}
+
+export const stackEnvCommands: GroupSpec = {
+  name: 'env',
+  help: 'Manage the variables of a stack (Essaim only)',
+  commands: [ls, rm, set],
+}

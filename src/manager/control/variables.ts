@@ -1,0 +1,64 @@
+/**
+ * The variables of stacks. Like secrets, they exist only in the managers' encrypted logs. They outlive their stack, as
+ * its volumes do, because one may be the password for the data in a volume.
+ */
+import type { Empty, StackVariablesRequest } from '../../../proto/gen/control.ts'
+import { StackVariables } from '../../../proto/gen/objects.ts'
+import { invalidArgument, notFound } from '../../base/errors.ts'
+import { requireLevel, STACK_VARIABLES_LEVEL } from '../../base/feature-level.ts'
+import type { ControlParts } from './parts.ts'
+
+const STACK_NAME = /^[a-zA-Z\d][\w.-]{0,62}$/
+/** Such as an env file can have. `__proto__` would get lost in a map. */
+const VARIABLE_NAME = /^(?!__proto__$)[A-Za-z_][\w.-]{0,254}$/
+/** For all names and values of a stack. More is refused. */
+const MAX_BYTES = 256 * 1024
+
+export function variableHandlers({ store }: ControlParts) {
+  return {
+    async getStackVariables({ stack }: StackVariablesRequest): Promise<StackVariables> {
+      return store.view((view) => view.get('stackVariables', stack)) ?? StackVariables.create({ id: stack })
+    },
+
+    /** Makes all changes or none. @throws not-found `no-such-variable` */
+    async updateStackVariables(request: StackVariablesRequest): Promise<Empty> {
+      validate(request)
+      await store.update((view) => {
+        requireLevel(view.cluster()?.featureLevel ?? 0, STACK_VARIABLES_LEVEL, 'a stack can have variables')
+        const current = view.get('stackVariables', request.stack)
+        const next = { ...(current ?? StackVariables.create({ id: request.stack })), values: apply(current, request) }
+        if (StackVariables.encode(next).finish().length > MAX_BYTES)
+          throw invalidArgument(
+            'bad-variable',
+            'the variables of a stack may have 256 KiB in all; put files into secrets',
+          )
+        if (Object.keys(next.values).length > 0) view[current ? 'update' : 'create']('stackVariables', next)
+        else if (current) view.remove('stackVariables', current.id)
+      })
+      return {}
+    },
+  }
+}
+
+/** Errors do not show a bad name, which may be a misplaced value. */
+function validate({ stack, set, remove }: StackVariablesRequest): void {
+  if (!STACK_NAME.test(stack))
+    throw invalidArgument('stack-name', 'the name of a stack has up to 63 letters, digits, "_", "." and "-"')
+  if (![...Object.keys(set), ...remove].every((name) => VARIABLE_NAME.test(name)))
+    throw invalidArgument(
+      'bad-variable',
+      'the name of a variable has letters, digits, "_", "." and "-", and starts with a letter or "_"',
+    )
+  const [name] = Object.entries(set).find(([, value]) => value.includes('\0')) ?? []
+  if (name !== undefined) throw invalidArgument('bad-variable', `the value of ${name} has a NUL character`)
+}
+
+function apply(
+  current: StackVariables | undefined,
+  { stack, set, remove }: StackVariablesRequest,
+): Record<string, string> {
+  const values = current?.values ?? {}
+  const missing = remove.find((name) => !Object.hasOwn(values, name))
+  if (missing !== undefined) throw notFound('no-such-variable', `stack ${stack} has no variable ${missing}`)
+  return { ...Object.fromEntries(Object.entries(values).filter(([name]) => !remove.includes(name))), ...set }
+}
