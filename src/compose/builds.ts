@@ -103,13 +103,13 @@ function toBuild(conversion: Conversion, place: string, build: Tree, path: strin
   return { upload, build: { Context: upload.id, Dockerfile, ...optional } }
 }
 
-const secretsOf = (value: unknown): readonly Tree[] =>
+export const referencesIn = (value: unknown): readonly Tree[] =>
   listed(value).map((each) => (isRecord(each) ? each : { source: each }))
 
 /** Returns the content of each secret by its id in the Dockerfile. */
 function toSecrets({ file, keepsMissingFiles, refuse }: Conversion, place: string, value: unknown): Tree {
   const declared = tree(file.tree['secrets'])
-  const entries = secretsOf(value).flatMap(({ source, target }) => {
+  const entries = referencesIn(value).flatMap(({ source, target }) => {
     const key = String(source)
     if (Object.hasOwn(declared, key) && !nameOf('secrets', key, tree(declared[key]), '').external)
       return [
@@ -122,17 +122,4 @@ function toSecrets({ file, keepsMissingFiles, refuse }: Conversion, place: strin
     return []
   })
   return Object.fromEntries(entries)
-}
-
-/** Returns the project's secrets, without those that only builds use. */
-export function withoutBuildSecrets({ file, services }: Conversion): Tree {
-  const usedBy = (users: readonly Tree[]): readonly unknown[] =>
-    users.flatMap(({ secrets }) => secretsOf(secrets).map(({ source }) => source))
-  const [byTasks, byBuilds] = [
-    usedBy([...services.values()]),
-    usedBy([...services.values()].map(({ build }) => tree(build))),
-  ]
-  return Object.fromEntries(
-    Object.entries(tree(file.tree['secrets'])).filter(([key]) => byTasks.includes(key) || !byBuilds.includes(key)),
-  )
 }

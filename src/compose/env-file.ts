@@ -46,10 +46,16 @@ function toValue(written: RegExpExecArray, known: Environment, place: string, wa
   const [, literal, quoted, plain = ''] = written
   if (literal !== undefined) return literal.replaceAll("\\'", "'")
   const unescaped = quoted?.replaceAll(/\\(.)/g, (whole, letter: string) => ESCAPES[letter] ?? whole) ?? plain
+  const unset: string[] = []
+  const value = expand(unescaped, known, place, (name) => unset.push(name))
+  if (unset.length > 0)
+    warn?.(`${place}: a variable in this value is not set, and becomes empty; use single quotes to keep a $`)
+  return value
+}
+
+function expand(text: string, known: Environment, place: string, onUnset: (name: string) => void): string {
   try {
-    return interpolate(unescaped, known, place, () =>
-      warn?.(`${place}: a variable in this value is not set, and becomes empty; use single quotes to keep a $`),
-    )
+    return interpolate(text, known, place, onUnset)
   } catch (cause) {
     const advice = 'a ${…} in this value is not valid, or requires a variable that is not set'
     throw invalidArgument('compose-file', `${place}: ${advice}; use single quotes to keep a $`, { cause })

@@ -10,7 +10,7 @@ import { parseEnvFile } from './env-file.ts'
 import { dirname, isAbsolute, isRemote, readText, relative, resolve, type ComposeFolder } from './files.ts'
 import { findComposeFiles } from './find.ts'
 import { valueOf, type Environment, type Path } from './interpolate.ts'
-import { mergeTrees, withoutPath, type Tree } from './merge.ts'
+import { mergeTrees, withoutDuplicates, withoutPath, type Tree } from './merge.ts'
 import type { Origin } from './places.ts'
 import { isRecord } from './schema.ts'
 import { parseList, parseText, tree } from './values.ts'
@@ -110,7 +110,7 @@ function loadOne(file: string, loading: Loading): ComposeDocument {
   const services = Object.fromEntries(
     Object.keys(tree(document.tree['services'])).map((name) => [
       name,
-      extended({ name, heir: name, document, loading, depth: 0 }),
+      withoutDuplicates(extended({ name, heir: name, document, loading, depth: 0 })),
     ]),
   )
   const own: Tree = 'services' in document.tree ? { ...document.tree, services } : document.tree
@@ -226,6 +226,10 @@ interface Move {
 const moved = ({ from, to }: Move, path: string): string =>
   isAbsolute(path) || path.startsWith('~') ? path : relative(to, resolve(from, path))
 
+/** The default context of an included service is the folder of its file. That of an extended service is not. */
+const withContext = (service: Tree): Tree =>
+  isRecord(service['build']) ? { ...service, build: { context: '.', ...service['build'] } } : service
+
 function treeFrom(move: Move, whole: Tree): Tree {
   const each = (kind: string, change: (value: Tree) => Tree): Tree =>
     kind in whole
@@ -239,7 +243,7 @@ function treeFrom(move: Move, whole: Tree): Tree {
     typeof value['file'] === 'string' ? { ...value, file: moved(move, value['file']) } : value
   return {
     ...whole,
-    ...each('services', (service) => serviceFrom(move, service)),
+    ...each('services', (service) => serviceFrom(move, withContext(service))),
     ...each('secrets', payload),
     ...each('configs', payload),
   }
@@ -250,11 +254,13 @@ function serviceFrom(move: Move, service: Tree): Tree {
   const fileFrom = (entry: unknown): unknown =>
     isRecord(entry) ? { ...entry, path: moved(move, String(entry['path'])) } : moved(move, String(entry))
   const files = (key: string): Tree => (service[key] ? { [key]: [service[key]].flat().map(fileFrom) } : {})
-  const context = parseText(isRecord(build) ? build['context'] : build) ?? '.'
+  const context = parseText(isRecord(build) ? build['context'] : build)
   return {
     ...service,
     ...(Array.isArray(volumes) && { volumes: volumes.map((entry: unknown) => volumeFrom(move, entry)) }),
-    ...(build && !isRemote(context) ? { build: { ...tree(build), context: moved(move, context) } } : {}),
+    ...(context !== undefined && !isRemote(context)
+      ? { build: { ...tree(build), context: moved(move, context) } }
+      : {}),
     ...files('env_file'),
     ...files('label_file'),
   }

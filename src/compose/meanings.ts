@@ -19,6 +19,8 @@ export interface Rewrite {
   readonly change: string
   /** The keys of the service to replace. */
   readonly keys: Tree
+  /** Why it cannot be made. That does not matter for a service that stays as it runs. */
+  readonly refusal?: string
   /** Returns whether a service runs as it would without the rewrite. */
   readonly isNewTo: (running: RunningService) => boolean
 }
@@ -32,12 +34,13 @@ export function applyMeanings(meanings: readonly Meaning[], conversion: Conversi
     const rewrite = meaning(service, name, conversion)
     if (rewrite === undefined) return service
     const isKept = running && rewrite.isNewTo(running) && !conversion.mayChange(name, rewrite.key, rewrite.change)
+    if (!isKept && rewrite.refusal !== undefined) conversion.refuse(`services.${name}.${rewrite.key}`, rewrite.refusal)
     return isKept ? service : { ...service, ...rewrite.keys }
   }, written)
 }
 
-const isSame = (left: unknown, right: unknown): boolean => JSON.stringify(left) === JSON.stringify(right)
-const withDeploy = (service: Tree, keys: Tree): Tree => ({ deploy: { ...tree(service['deploy']), ...keys } })
+export const isSame = (left: unknown, right: unknown): boolean => JSON.stringify(left) === JSON.stringify(right)
+export const withDeploy = (service: Tree, keys: Tree): Tree => ({ deploy: { ...tree(service['deploy']), ...keys } })
 
 /** A service that ends, and for whose end another one waits, is a job. A migration is the usual case. */
 const job: Meaning = (service, name, { services }) => {
@@ -76,16 +79,13 @@ const words =
   }
 
 /** A service has no empty entrypoint. But an entrypoint replaces that of the image, so the command can take its place. */
-const emptyEntrypoint: Meaning = ({ entrypoint, command }, name, { refuse, running }) => {
+const emptyEntrypoint: Meaning = ({ entrypoint, command }) => {
   if (entrypoint !== '' && !isSame(entrypoint, [])) return undefined
-  if (command === undefined || command === null) {
-    if (!running.has(name)) refuse(`services.${name}.entrypoint`, 'is empty, so add the command to run under command')
-    return undefined
-  }
   return {
     key: 'entrypoint',
     change: "run without its image's entrypoint",
     keys: { entrypoint: command, command: undefined },
+    ...(listed(command).length === 0 && { refusal: 'is empty, so add the command to run under command' }),
     isNewTo: ({ container }) => listed(container['Command']).length === 0,
   }
 }
@@ -102,30 +102,6 @@ const labelFiles: Meaning = (service, name, { file }) => {
     change: 'get the labels of these files',
     keys: { labels: { ...Object.fromEntries(added), ...own } },
     isNewTo: ({ container }) => added.length > 0 && !added.some(([key]) => key in tree(container['Labels'])),
-  }
-}
-
-const routingOf = (labels: unknown): readonly (readonly [string, string])[] =>
-  Object.entries(parseLabels(labels))
-    .filter(([key]) => /^(traefik|essaim\.http)\./i.test(key) && key !== 'essaim.http.confined')
-    .sort(([a], [b]) => (a < b ? -1 : 1))
-
-/** With Compose, Traefik reads the labels of containers. In a cluster, routes come from those of services. */
-const routes: Meaning = (service, _name, { services }) => {
-  const [wanted, labels] = [routingOf(service['labels']), tree(service['deploy'])['labels']]
-  // The project's own Traefik reads these labels, and needs the ports of the cluster's proxy.
-  const hasOwnProxy = [...services.values()].some(({ image }) => /(^|\/)traefik(:|@|$)/.test(parseText(image) ?? ''))
-  if (wanted.length === 0 || routingOf(labels).length > 0 || hasOwnProxy) return undefined
-  const isOff = wanted.some(([key, value]) => key === 'traefik.enable' && value === 'false')
-  return {
-    key: 'labels',
-    change: 'get the HTTP routes of its labels, and be reachable from outside',
-    keys: withDeploy(service, { labels: { ...Object.fromEntries(wanted), ...parseLabels(labels) } }),
-    isNewTo(running) {
-      const routed = routingOf(running.labels)
-      const isFromLabels = routed.length > 0 && isSame(routed, routingOf(running.container['Labels']))
-      return !isOff && !isFromLabels && !isSame(routed, wanted)
-    },
   }
 }
 
@@ -164,13 +140,12 @@ export function withRunningNumbers({ running, mayChange }: Conversion, name: str
     : { ...service, environment: { ...written, ...Object.fromEntries(kept) } }
 }
 
-/** In this order: routes can come from a file of labels, and a command is split before it becomes the entrypoint. */
+/** In this order: a command is split before it becomes the entrypoint. */
 export const SERVICE_MEANINGS: readonly Meaning[] = [
   job,
   words('command', 'Args'),
   words('entrypoint', 'Command'),
   emptyEntrypoint,
   labelFiles,
-  routes,
   platform,
 ]

@@ -72,7 +72,8 @@ function mergeValue(key: string, before: unknown, after: unknown): unknown {
   if (APPENDED.has(key)) return [...listed(before), ...listed(after)]
   if (Array.isArray(before) && Array.isArray(after)) return mergeLists(key, before, after)
   if (key === 'networks' || key === 'depends_on') {
-    if (Array.isArray(before) !== Array.isArray(after)) return mergeTrees(namesOf(before), namesOf(after), true)
+    if (Array.isArray(before) !== Array.isArray(after))
+      return mergeTrees(namesOf(key, before), namesOf(key, after), true)
   }
   return isRecord(before) && isRecord(after) ? mergeTrees(before, after, NAMED.has(key)) : after
 }
@@ -105,8 +106,22 @@ function mergeLists(key: string, before: readonly unknown[], after: readonly unk
   return [...byKey.values()]
 }
 
-function namesOf(value: unknown): Tree {
-  return Array.isArray(value) ? Object.fromEntries(value.map((name) => [String(name), null])) : ((value ?? {}) as Tree)
+/** Of the entries of a service's list that have the same target, keeps the last. */
+export function withoutDuplicates(service: unknown): unknown {
+  if (!isRecord(service)) return service
+  const unique = ([key, value]: [string, unknown]): [string, unknown] => [
+    key,
+    Object.hasOwn(KEYED, key) && Array.isArray(value) ? mergeLists(key, [], value) : value,
+  ]
+  return Object.fromEntries(Object.entries(service).map(unique))
+}
+
+/** Returns `networks` or `depends_on` as a map. */
+function namesOf(key: string, value: unknown): Tree {
+  const settings = key === 'depends_on' ? { condition: 'service_started', required: true } : null
+  return Array.isArray(value)
+    ? Object.fromEntries(value.map((name) => [String(name), settings]))
+    : ((value ?? {}) as Tree)
 }
 
 /** Returns the tree without the value at the path. Returns the same tree when there is no such value. */

@@ -64,7 +64,23 @@ const otherNames: Meaning = (service, name, { file, services, stack }) => {
   }
 }
 
-export const NETWORK_MEANINGS: readonly Meaning[] = [networkMode, otherNames]
+/** A link is also a dependency. That only orders a release, so it changes no running service. */
+const links: Meaning = (service) => {
+  const targets = (parseList(service['links']) ?? []).map((link) => link.replace(/:.*/, ''))
+  if (targets.length === 0) return undefined
+  const written = service['depends_on'] ?? []
+  const dependsOn = Array.isArray(written)
+    ? [...new Set([...targets, ...written.map(String)])]
+    : { ...Object.fromEntries(targets.map((target) => [target, {}])), ...tree(written) }
+  return {
+    key: 'links',
+    change: 'start after the linked services',
+    keys: { depends_on: dependsOn },
+    isNewTo: () => false,
+  }
+}
+
+export const NETWORK_MEANINGS: readonly Meaning[] = [networkMode, otherNames, links]
 
 const BRIDGE_OPTION = 'com.docker.network.bridge.'
 /** Options of a bridge that an overlay network has anyway, or that only name the device. */

@@ -12,16 +12,19 @@ import type {
   ReleaseSource,
 } from '../api-types/releases.ts'
 import { EssaimError, invalidArgument } from '../base/errors.ts'
-import { findImage, withoutBuildSecrets, type ServiceImage, type Upload } from './builds.ts'
+import { findImage, referencesIn, type ServiceImage, type Upload } from './builds.ts'
 import type { Conversion } from './conversion.ts'
 import { relative } from './files.ts'
+import { valueOf } from './interpolate.ts'
 import type { ComposeFile } from './load.ts'
 import { applyMeanings, SERVICE_MEANINGS, withRunningNumbers } from './meanings.ts'
+import { hostPath } from './mounts.ts'
 import type { StackFile } from './names.ts'
 import { NETWORK_MEANINGS, toClusterNetworks } from './networks.ts'
 import { locate } from './places.ts'
 import { toSteps } from './pre-start.ts'
 import { toServicePaths, type ServicePaths } from './project-paths.ts'
+import { routes } from './routes.ts'
 import { toRunningService, type RunningService, type RunningStack } from './running.ts'
 import { isEnabled, toStack, type Stack } from './stack.ts'
 import { checkService } from './unsupported.ts'
@@ -131,7 +134,7 @@ interface Prepared extends ServiceImage, ServicePaths {
 function prepare(conversion: Conversion, earlier: readonly RunningService[], name: string, written: Tree): Prepared {
   checkService(conversion, name, written)
   const [image, paths] = [findImage(conversion, name, written), toServicePaths(conversion, earlier, name)]
-  const meant = applyMeanings([...SERVICE_MEANINGS, ...NETWORK_MEANINGS], conversion, name, written)
+  const meant = applyMeanings([...SERVICE_MEANINGS, ...NETWORK_MEANINGS, routes], conversion, name, written)
   const service = given({ ...withRunningNumbers(conversion, name, meant), image: image.image, volumes: paths.volumes })
   const steps = toSteps(name, service, written['image'])
   for (const [step] of steps)
@@ -150,11 +153,13 @@ function convert(conversion: Conversion, running: RunningStack): Omit<ProjectRel
   const whole = {
     ...file.tree,
     services: { ...tree(file.tree['services']), ...Object.fromEntries(rewritten) },
-    secrets: withoutBuildSecrets(conversion),
+    secrets: selectFiles(conversion, 'secrets'),
+    configs: selectFiles(conversion, 'configs'),
     networks: toClusterNetworks(conversion, running.networks),
     volumes: { ...Object.fromEntries(newVolumes), ...tree(file.tree['volumes']) },
   }
   const stack = toStack({ ...file, tree: whole }, { namespace, keepsMissingFiles })
+  checkCycles(conversion, stack)
   const uploads = prepared.flatMap(({ upload, shipped }) => [upload ?? [], shipped.map(([, each]) => each)].flat())
   const request = {
     Services: prepared.toSorted((a, b) => (a.name < b.name ? -1 : 1)).map((each) => toService(namespace, stack, each)),
@@ -168,6 +173,42 @@ function convert(conversion: Conversion, running: RunningStack): Omit<ProjectRel
     Sources: listSources(file),
   }
   return { request, uploads: [...new Map(uploads.map((each) => [each.id, each])).values()], warnings: stack.warnings }
+}
+
+function checkCycles({ stack: namespace, refuse }: Conversion, { dependencies }: Stack): void {
+  const seen = new Set<string>()
+  const visit = (name: string, path: readonly string[]): void => {
+    if (path.includes(name)) {
+      const cycle = [...path.slice(path.indexOf(name)), name].join(' -> ')
+      refuse(`services.${name.slice(namespace.length + 1)}.depends_on`, `dependency cycle detected: ${cycle}`)
+    }
+    if (seen.has(name)) return
+    seen.add(name)
+    for (const { service } of dependencies.get(name) ?? []) visit(service, [...path, name])
+  }
+  for (const name of dependencies.keys()) visit(name, [])
+}
+
+/**
+ * Returns the secrets or configs to create. As in Swarm, that includes those that no service uses, because another stack
+ * may. But as in Compose, their content may be missing, and the secret of a build is only for the build.
+ */
+function selectFiles({ file, services }: Conversion, kind: 'secrets' | 'configs'): Tree {
+  const usedBy = (users: readonly Tree[]): readonly unknown[] =>
+    users.flatMap((user) => referencesIn(user[kind]).map(({ source }) => source))
+  const [byTasks, byBuilds] = [
+    usedBy([...services.values()]),
+    usedBy([...services.values()].map(({ build }) => tree(build))),
+  ]
+  const isMissing = ({ file: path, environment, external }: Tree): boolean =>
+    typeof path === 'string'
+      ? file.folder.read(hostPath(path, file.folder)) === undefined
+      : Boolean(external) || (typeof environment === 'string' && valueOf(file.environment, environment) === undefined)
+  return Object.fromEntries(
+    Object.entries(tree(file.tree[kind])).filter(
+      ([key, value]) => byTasks.includes(key) || !(byBuilds.includes(key) || isMissing(tree(value))),
+    ),
+  )
 }
 
 function toService(namespace: string, stack: Stack, { name, steps, build, shipped }: Prepared): ReleaseService {

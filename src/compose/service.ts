@@ -406,22 +406,26 @@ function ports(place: string, value: unknown): readonly Record<string, unknown>[
     if (!isRecord(entry)) return shortPort(`${place}.ports`, String(entry)).map((port) => ({ ...port }))
     const target = parseNumber(entry['target'])
     if (target === undefined) throw errorAt(`${place}.ports`, `${place}.ports: target is required`)
-    const published = parseNumber(entry['published'])
-    if (Number.isNaN(published))
+    const written = parseText(entry['published']) || undefined
+    if (written !== undefined && !/^\d+(-\d+)?$/.test(written))
       throw errorAt(
         `${place}.ports`,
-        `${place}.ports: published must be a single port, not ${JSON.stringify(entry['published'])}`,
+        `${place}.ports: published must be a port or a range, not ${JSON.stringify(entry['published'])}`,
       )
-    return [
+    const published =
+      written === undefined
+        ? [undefined]
+        : shortPort(`${place}.ports`, `${written}:${target}`).map((port) => port.PublishedPort)
+    return published.map((PublishedPort) =>
       given({
         Name: parseText(entry['name']),
         Protocol: parseText(entry['protocol']) ?? 'tcp',
         TargetPort: target,
-        PublishedPort: published,
+        PublishedPort,
         PublishMode: parseText(entry['mode']) ?? 'ingress',
         ...toHostIp(parseText(entry['host_ip'])),
       }),
-    ]
+    )
   })
   return [...all].sort((a, b) => Number(a['PublishedPort'] ?? 0) - Number(b['PublishedPort'] ?? 0))
 }

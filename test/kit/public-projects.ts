@@ -22,7 +22,7 @@ export interface PublicProject {
 export function listProjects(root: string): readonly PublicProject[] {
   return readdirSync(root).flatMap((name) => {
     const folder = join(root, name)
-    if (!existsSync(join(folder, '.')) || !hasComposeFile(folder)) return []
+    if (!hasComposeFile(folder)) return []
     const [file = ''] = findComposeFiles({ folder: { ...currentFolder(), workingDir: folder }, environment: {} }).files
     const path = join(folder, file)
     return /\.\.\/files\b/.test(readFileSync(path, 'utf8'))

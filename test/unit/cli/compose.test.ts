@@ -544,9 +544,9 @@ describe('an error is reported with its file, its place and what is allowed', ()
       'services: { web: { image: x, deploy: { resources: { reservations: { devices: [{ count: many }] } } } } }',
       /services\.web: the count of devices must be a number or "all", not "many"/,
     ],
-    'one port of several': [
-      'services: { web: { image: x, ports: [{ target: 80, published: "8000-8001" }] } }',
-      /services\.web\.ports: published must be a single port, not "8000-8001"/,
+    'a published port that is none': [
+      'services: { web: { image: x, ports: [{ target: 80, published: http }] } }',
+      /services\.web\.ports: published must be a port or a range, not "http"/,
     ],
     'permissions that are none': [
       'services: { web: { image: x, secrets: [{ source: t, mode: rw }] } }\nsecrets: { t: { external: true } }',

@@ -1,0 +1,51 @@
+/** With Compose, Traefik reads the labels of containers. In a cluster, routes come from the labels of services. */
+import { isSame, withDeploy, type Meaning } from './meanings.ts'
+import { listed } from './merge.ts'
+import { parseLabels, parseList, parseText, tree, type Tree } from './values.ts'
+
+type Label = readonly [key: string, value: string]
+
+const PORT_LABEL = /^traefik\.(.*\.)?(port|server\.url)$/i
+
+/** The cluster adds `essaim.http.confined` to the services of deployers. */
+const routingOf = (labels: unknown): readonly Label[] =>
+  Object.entries(parseLabels(labels))
+    .filter(([key]) => /^(traefik|essaim\.http)\./i.test(key) && key !== 'essaim.http.confined')
+    .sort(([a], [b]) => (a < b ? -1 : 1))
+
+/** Copies the routing labels of `labels` to `deploy.labels`, if that has none. */
+export const routes: Meaning = (service, name, { services, stack }) => {
+  const [wanted, labels] = [routingOf(service['labels']), tree(service['deploy'])['labels']]
+  // The project's own Traefik reads these labels, and needs the ports of the cluster's proxy.
+  const hasOwnProxy = [...services.values()].some(({ image }) => /(^|\/)traefik(:|@|$)/.test(parseText(image) ?? ''))
+  const isOff = wanted.some(([key, value]) => /^traefik\.enable$/i.test(key) && !/^(t|true|1)$/i.test(value))
+  if (wanted.length === 0 || routingOf(labels).length > 0 || hasOwnProxy) return undefined
+  const port = isOff ? [] : findPortLabel(service, `${name}-${stack}`, wanted)
+  const withoutPorts = (all: readonly Label[]): readonly Label[] => all.filter(([key]) => !PORT_LABEL.test(key))
+  return {
+    key: 'labels',
+    change: 'get the HTTP routes of its labels, and be reachable from outside',
+    keys: withDeploy(service, {
+      labels: { ...Object.fromEntries([...wanted, ...(port ?? [])]), ...parseLabels(labels) },
+    }),
+    ...(port === undefined && { refusal: 'the route needs the port of the service; add expose: [80] with that port' }),
+    isNewTo(running) {
+      const routed = withoutPorts(routingOf(running.labels))
+      const isFromLabels = routed.length > 0 && isSame(routed, withoutPorts(routingOf(running.container['Labels'])))
+      return !isOff && !isFromLabels && !(routed.length > 0 && isSame(routed, withoutPorts(wanted)))
+    },
+  }
+}
+
+/**
+ * Without a label, Traefik takes the lowest port that a container exposes. The cluster knows only the published ones.
+ * Returns the label for `expose` if one is needed, or undefined if a route has no port at all.
+ */
+function findPortLabel(service: Tree, defaultName: string, labels: readonly Label[]): readonly Label[] | undefined {
+  if (labels.some(([key]) => PORT_LABEL.test(key)) || listed(service['ports']).length > 0) return []
+  const exposed = (parseList(service['expose']) ?? []).filter((port) => /^\d[\d-]*(\/tcp)?$/.test(port))
+  if (exposed.length === 0) return labels.some(([key]) => /\.rule$/i.test(key)) ? undefined : []
+  const [named = defaultName] = labels.flatMap(([key]) => /^traefik\.http\.services\.([^.]+)/i.exec(key)?.[1] ?? [])
+  const lowest = Math.min(...exposed.map((port) => parseInt(port, 10)))
+  return [[`traefik.http.services.${named.replaceAll('.', '-')}.loadbalancer.server.port`, String(lowest)]]
+}

@@ -1,0 +1,60 @@
+/** Uses the real `docker compose config` as the judge of what a project means. */
+import assert from 'node:assert/strict'
+import { spawnSync } from 'node:child_process'
+import { existsSync } from 'node:fs'
+import { currentFolder } from '../../src/cli/stack/folder.ts'
+import { loadComposeFiles } from '../../src/compose/load.ts'
+import { toRelease } from '../../src/compose/release.ts'
+import { NOTHING_RUNS } from '../../src/compose/running.ts'
+
+const COMPOSE = process.env['ESSAIM_TEST_COMPOSE'] ?? '/usr/local/lib/essaim-tests/cli-plugins/docker-compose'
+export const composeIsMissing = !existsSync(COMPOSE) && 'Compose 2 is not there'
+
+export interface Project {
+  readonly folder: string
+  /** Paths in that folder. */
+  readonly files: readonly string[]
+  readonly variables: Readonly<Record<string, string>>
+}
+
+/**
+ * Compose prints a project as one file without variables, short forms and references. That file must give the same
+ * release as the project.
+ *
+ * @returns false if Compose refuses the project
+ */
+export function assertSameAsCompose({ folder, files, variables }: Project): boolean {
+  const options = ['--project-name', 'shop', ...files.flatMap((file) => ['--file', file])]
+  const { status, stdout } = spawnSync(COMPOSE, [...options, 'config', '--format', 'json'], {
+    cwd: folder,
+    env: variables,
+    encoding: 'utf8',
+  })
+  if (status !== 0) return false
+  const convert = (names: readonly string[], environment: Project['variables']): unknown => {
+    const file = loadComposeFiles(names, {
+      folder: { ...currentFolder(), workingDir: folder },
+      environment,
+      stdin: stdout,
+    })
+    const { request } = toRelease(file, { stack: 'shop', running: NOTHING_RUNS })
+    return JSON.parse(JSON.stringify({ ...request, Sources: [] }), withoutFormalities)
+  }
+  assert.deepEqual(convert(files, variables), convert(['-'], {}))
+  return true
+}
+
+/** Lists whose order means nothing. */
+const UNORDERED = ['Mounts', 'Ports', 'Hosts', 'Constraints', 'DependsOn', 'Secrets', 'Configs', 'Networks']
+
+/** Removes what Compose leaves out of its output, and the differences that docs/reference/compose.md lists. */
+function withoutFormalities(key: string, value: unknown): unknown {
+  if (value === false || value === 0 || key === 'CreateMountpoint') return undefined
+  if (typeof value === 'object' && value !== null && Object.keys(value).length === 0) return undefined
+  if (key === 'Name' && typeof value === 'string') return value.replace('/run/secrets/', '')
+  if (key === 'Target' && typeof value === 'string') return value.replace(/\/$/, '')
+  if (key === 'Condition' && value === 'in-order') return 'service_started'
+  return UNORDERED.includes(key) && Array.isArray(value)
+    ? [...new Set(value.map((each) => JSON.stringify(each)))].sort()
+    : value
+}
