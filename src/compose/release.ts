@@ -60,6 +60,7 @@ export interface ProjectRelease {
 export function toRelease(file: ComposeFile, input: ReleaseInput): ProjectRelease {
   const findings: Findings = { refusals: new Set(), warnings: new Set(file.warnings), questions: [] }
   const conversion = createConversion(file, input, findings)
+  checkProjectName(conversion, findings)
   try {
     const { request, uploads, warnings } = convert(conversion, input.running)
     if (findings.refusals.size === 0)
@@ -121,6 +122,21 @@ function createConversion(
       if (!questions.some((each) => each.Text === Text)) questions.push({ ID, Text })
       return false
     },
+  }
+}
+
+/**
+ * Compose sets this variable by itself. Essaim does not, because a running stack may have named its volumes without it,
+ * and would get empty ones.
+ */
+function checkProjectName({ file, stack, running }: Conversion, { refusals }: Findings): void {
+  if (running.size > 0 || file.environment['COMPOSE_PROJECT_NAME'] !== undefined) return
+  for (const { document } of file.origins) {
+    const line = document.text.split('\n').findIndex((text) => /^[^#]*(?<!\$)\$\{?COMPOSE_PROJECT_NAME\b/.test(text))
+    if (line >= 0)
+      refusals.add(
+        `${document.file}:${line + 1}: COMPOSE_PROJECT_NAME is not set; run: essaim stack env set ${stack} COMPOSE_PROJECT_NAME=${stack}`,
+      )
   }
 }
 

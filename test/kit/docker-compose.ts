@@ -6,6 +6,7 @@ import { currentFolder } from '../../src/cli/stack/folder.ts'
 import { loadComposeFiles } from '../../src/compose/load.ts'
 import { toRelease } from '../../src/compose/release.ts'
 import { NOTHING_RUNS } from '../../src/compose/running.ts'
+import { isRecord } from '../../src/compose/schema.ts'
 
 const COMPOSE = process.env['ESSAIM_TEST_COMPOSE'] ?? '/usr/local/lib/essaim-tests/cli-plugins/docker-compose'
 export const composeIsMissing = !existsSync(COMPOSE) && 'Compose 2 is not there'
@@ -40,21 +41,24 @@ export function assertSameAsCompose({ folder, files, variables }: Project): bool
     const { request } = toRelease(file, { stack: 'shop', running: NOTHING_RUNS })
     return JSON.parse(JSON.stringify({ ...request, Sources: [] }), withoutFormalities)
   }
-  assert.deepEqual(convert(files, variables), convert(['-'], {}))
+  assert.deepEqual(convert(files, variables), convert(['-'], variables))
   return true
 }
+
+const inOrder = (_key: string, value: unknown): unknown =>
+  isRecord(value) ? Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1))) : value
 
 /** Lists whose order means nothing. */
 const UNORDERED = ['Mounts', 'Ports', 'Hosts', 'Constraints', 'DependsOn', 'Secrets', 'Configs', 'Networks']
 
 /** Removes what Compose leaves out of its output, and the differences that docs/reference/compose.md lists. */
 function withoutFormalities(key: string, value: unknown): unknown {
-  if (value === false || value === 0 || key === 'CreateMountpoint') return undefined
+  if (value === false || value === 0 || value === '' || key === 'CreateMountpoint') return undefined
   if (typeof value === 'object' && value !== null && Object.keys(value).length === 0) return undefined
   if (key === 'Name' && typeof value === 'string') return value.replace('/run/secrets/', '')
   if (key === 'Target' && typeof value === 'string') return value.replace(/\/$/, '')
   if (key === 'Condition' && value === 'in-order') return 'service_started'
   return UNORDERED.includes(key) && Array.isArray(value)
-    ? [...new Set(value.map((each) => JSON.stringify(each)))].sort()
+    ? [...new Set(value.map((each) => JSON.stringify(each, inOrder)))].sort()
     : value
 }

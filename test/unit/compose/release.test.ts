@@ -324,6 +324,12 @@ describe('a refusal has the line and the edit', () => {
     })
   }
 
+  test('for the name of the project, unless the stack runs without it', () => {
+    const text = web('hostname: ${COMPOSE_PROJECT_NAME:-a}')
+    assert.throws(() => release(text), /yaml:4: .*stack env set shop COMPOSE_PROJECT_NAME=shop$/)
+    assert.deepEqual(after(release(text, { running: afterSwarm(text) })), afterSwarm(text))
+  })
+
   test('for all reasons at once, and a key that only tunes a container gets a warning', () => {
     assert.throws(() => release(web('uts: host\ncpuset: "0"')), /yaml:4: .*\n.*yaml:5: /)
     assert.deepEqual(release(web('cpu_shares: 2\nexpose: [80]')).warnings, [
