@@ -893,6 +893,8 @@ export interface ReleaseService {
   readonly hasFailureAction: boolean;
   /** Before the release, a node had recognised a database server in it, or its spec showed one. */
   readonly wasDatabase: boolean;
+  /** `Service.awaits_ports` before the release. An earlier version may never open the port that it publishes. */
+  readonly awaitedPorts: boolean;
 }
 
 /** How the cluster makes an image from files of a project. See docs/design/builds.md. */
@@ -7366,6 +7368,7 @@ function createBaseReleaseService(): ReleaseService {
     hasOrder: false,
     hasFailureAction: false,
     wasDatabase: false,
+    awaitedPorts: false,
   };
 }
 
@@ -7394,6 +7397,9 @@ export const ReleaseService = {
     }
     if (message.wasDatabase !== false) {
       writer.uint32(64).bool(message.wasDatabase);
+    }
+    if (message.awaitedPorts !== false) {
+      writer.uint32(72).bool(message.awaitedPorts);
     }
     return writer;
   },
@@ -7461,6 +7467,13 @@ export const ReleaseService = {
 
           message.wasDatabase = reader.bool();
           continue;
+        case 9:
+          if (tag !== 72) {
+            break;
+          }
+
+          message.awaitedPorts = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -7487,6 +7500,7 @@ export const ReleaseService = {
     message.hasOrder = object.hasOrder ?? false;
     message.hasFailureAction = object.hasFailureAction ?? false;
     message.wasDatabase = object.wasDatabase ?? false;
+    message.awaitedPorts = object.awaitedPorts ?? false;
     return message;
   },
 };

@@ -10,6 +10,7 @@ import { silentLogger } from '../../src/base/logger.ts'
 import { seededRandom, type Random } from '../../src/base/random.ts'
 import {
   createWorker,
+  taskLogs,
   type Executor,
   type NodeWorker,
   type TaskController,
@@ -77,6 +78,7 @@ export class SimWorker {
       clock,
       random: seededRandom(random.below(2 ** 31)),
       logger: silentLogger,
+      features: [taskLogs],
       executor: () => this.#executor(life, clock),
       describeNode: () => Promise.resolve(this.#description()),
       overrides: { connect, heartbeats: inlineHeartbeats(clock, connect), database: this.#database(life) },

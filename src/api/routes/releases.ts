@@ -1,7 +1,8 @@
 /** The routes `/stacks/{name}/plan` and `/stacks/{name}/releases` (Essaim only): see `api-types/releases.ts`. */
 import type { NetworkSpec, ReleaseService, ServiceSpec } from '../../../proto/gen/objects.ts'
 import type { ReleaseReply, ReleaseRequest, ReleaseSelector, WantedStack } from '../../../proto/gen/releases.ts'
-import { nameOf } from '../../access/index.ts'
+import { imagesIn, nameOf } from '../../access/index.ts'
+import { isPlaceholder } from '../../base/built-images.ts'
 import { EssaimError, failedPrecondition, invalidArgument, naming, withSubject } from '../../base/errors.ts'
 import { RELEASES_LEVEL, requireLevel } from '../../base/feature-level.ts'
 import { IMAGE_LABEL, STACK_LABEL } from '../../base/stack-labels.ts'
@@ -140,14 +141,18 @@ async function pinAll(
   for (let from = 0; from < wanted.services.length; from += LOOKUPS_AT_ONCE)
     pinned.push(...(await Promise.all(wanted.services.slice(from, from + LOOKUPS_AT_ONCE).map(pin))))
   const services = wanted.services.map((service, index) => ({ ...service, spec: pinned[index]?.spec }))
-  return { services, warnings: pinned.flatMap((each) => each?.warnings ?? []) }
+  const unknown = resolve === 'never' ? [] : services.map(({ spec }) => imageOf(spec)).filter(isUnpinned)
+  const doubts = unknown.map((image) => `image ${image} is neither in a registry that answers nor on a manager; each node needs its own copy`)
+  return { services, warnings: [...pinned.flatMap((each) => each?.warnings ?? []), ...doubts] }
 }
+
+const imageOf = (spec: ServiceSpec | undefined): string => imagesIn(spec?.task)[0] ?? ''
+
+const isUnpinned = (image: string): boolean => image !== '' && !image.includes('@') && !isPlaceholder(image)
 
 /** Keeps the digest if the file still names the same image. */
 function withCurrentImage(spec: ServiceSpec, current: ServiceSpec | undefined): ServiceSpec {
-  const [sent, running] = [spec, current].map((each) =>
-    each?.task?.runtime?.$case === 'container' ? each.task.runtime.value.image : '',
-  )
+  const [sent, running] = [spec, current].map(imageOf)
   if (!running || sent !== current?.annotations?.labels[IMAGE_LABEL]) return spec
   return withImage(spec, { reference: running, platforms: current?.task?.placement?.platforms ?? [] })
 }

@@ -21,7 +21,7 @@ export function isTaskDirty(service: Service, task: Task, node: Node | undefined
   if (task.specVersion === service.specVersion) return false
   if (waitsInVain(service, task)) return true
   const wanted = service.spec?.task
-  if (hasOtherEndpoint(service, task)) return true
+  if (hasOtherEndpoint(service, task) || needsOtherLogin(wanted, task)) return true
   if (isSameTask(wanted, task.spec)) return false
   return !(differsInPlacementAlone(wanted, task.spec) && node !== undefined && belongsOn(wanted, node))
 }
@@ -36,6 +36,13 @@ function isOutOfProxyReach(service: Service, { endpoint, status }: Task): boolea
 function waitsInVain({ spec }: Service, task: Task): boolean {
   if (!isHeldBack(task) && !isStuck(task)) return false
   return hasSharedLabel({ spec: spec?.task, serviceAnnotations: spec?.annotations }) && !hasSharedLabel(task)
+}
+
+/** Only a task that has not fetched its image yet needs the registry's login. */
+function needsOtherLogin(wanted: TaskSpec | undefined, { spec, status }: Task): boolean {
+  const [own, current] = [spec, wanted].map((each) => (each?.runtime?.$case === 'container' ? each.runtime.value.registryAuth : ''))
+  const state = status?.state ?? TaskState.NEW
+  return own !== current && (state <= TaskState.PREPARING || state === TaskState.REJECTED)
 }
 
 function hasOtherEndpoint(service: Service, task: Task): boolean {

@@ -2,21 +2,20 @@
  * Carries out the steps of a running release. Each call looks at the store, and makes at most one change to a service,
  * in the transaction that records it. So a new leader repeats nothing, and leaves nothing out.
  */
-import { DependencyCondition, FailureAction, StepKind, StepState } from '../../../proto/gen/objects.ts'
+import { DependencyCondition, FailureAction, StepKind, StepState, UpdateState } from '../../../proto/gen/objects.ts'
 import type { ReleaseDependency, ReleaseStep } from '../../../proto/gen/objects.ts'
 import { EssaimError } from '../../base/errors.ts'
 import { formatDuration } from '../../base/units.ts'
 import { imagesState, withBuiltImages } from '../builds/index.ts'
-import { isPaused } from '../orchestrator/update-status.ts'
 import { finish, goBack } from './ending.ts'
 import { CRASHES_AT_FIRST_START, failureActionOf, findInterference, isProven } from './judge.ts'
 import { judgeStep, noteFewRequests, type ReleaseVerdict } from './judge.ts'
 import { findFailure, findLiveTask, isSettled, observe, type Failure } from './observe.ts'
 import { isAwaited, listWaiting } from './order.ts'
 import { describeProgress } from './progress.ts'
-import { hasEnded, isWrite } from './records.ts'
+import { hasEnded, isChange, isWrite } from './records.ts'
 import type { Run } from './run.ts'
-import { deployService, dropService, stopJob } from './writes.ts'
+import { awaitPorts, deployService, dropService, stopJob } from './writes.ts'
 
 /** For a job that is restarted without a limit. */
 const JOB_ATTEMPTS = 3
@@ -40,14 +39,18 @@ function takeSteps(run: Run): Result {
     const step = steps[index]
     if (step === undefined) break
     // Steps of one phase run at the same time. A phase begins when the earlier ones have ended.
-    const isDue = steps.slice(0, index).every((each) => hasEnded(each) || phaseOf(each) === phaseOf(step))
+    const isDue = steps.slice(0, index).every((each) => hasEnded(each) || phaseOf(steps, each) === phaseOf(steps, step))
     const result = isDue || step.state !== StepState.PENDING ? STEPS[step.kind]?.(run, step) : undefined
     if (result !== undefined) return result
   }
   return undefined
 }
 
-const phaseOf = (step: ReleaseStep): StepKind => (isWrite(step) ? StepKind.UPDATE : step.kind)
+/** A removal that makes room for another service belongs to the updates. */
+function phaseOf(steps: readonly ReleaseStep[], step: ReleaseStep): StepKind {
+  const makesRoom = step.kind === StepKind.REMOVE && steps.indexOf(step) < steps.findLastIndex(isWrite)
+  return isWrite(step) || makesRoom ? StepKind.UPDATE : step.kind
+}
 
 function findTimeOut(run: Run): ReleaseVerdict | undefined {
   const { steps, deadlineMs, meta } = run.release
@@ -94,15 +97,23 @@ function distribute(run: Run, step: ReleaseStep): Result {
   return 'wrote'
 }
 
-function write(run: Run, step: ReleaseStep): Result {
-  const { name } = step
-  for (const need of step.needs) {
+/** Returns true if the step may make its change now. */
+function mayStart(run: Run, { name, needs }: ReleaseStep): boolean | ReleaseVerdict {
+  // The cluster may have been without a leader for long, or restored from a backup.
+  if (run.nowMs >= run.release.deadlineMs) return false
+  for (const need of needs) {
     const state = checkNeed(run, need)
-    if (state === 'waiting') return undefined
+    if (state === 'waiting') return false
     if (state === 'met') continue
     if (!need.optional) return { ...state, name: '', error: `${name} waits for ${need.service}, but ${state.error}` }
     run.note(`${name} did not wait for ${need.service}: ${state.error}`)
   }
+  return true
+}
+
+function write(run: Run, step: ReleaseStep): Result {
+  const [{ name }, isFree] = [step, mayStart(run, step)]
+  if (isFree !== true) return isFree || undefined
   const [{ spec, ...entry }, current] = [run.entryOf(name), run.serviceOf(name)]
   // A migration must not run twice at the same time, so its earlier run has to end first.
   const isMigration = step.kind === StepKind.JOB && isAwaited(run.entryOf(name), run.content.services)
@@ -110,7 +121,9 @@ function write(run: Run, step: ReleaseStep): Result {
   return attempt(step, () => {
     if (spec === undefined) return
     const task = spec.task && { ...spec.task, forceUpdate: current?.spec?.task?.forceUpdate ?? 0 }
-    run.start(step, deployService(run.writer, { ...entry, spec: { ...spec, task } }).service.id)
+    const { service } = deployService(run.writer, { ...entry, spec: { ...spec, task } })
+    if (step.watched) awaitPorts(run.view, service)
+    run.start(step, service.id)
   })
 }
 
@@ -126,7 +139,7 @@ function attempt({ name }: ReleaseStep, change: () => void): Result {
 }
 
 function checkNeed(run: Run, { service: name, condition }: ReleaseDependency): 'met' | 'waiting' | Failure {
-  const step = run.release.steps.find((each) => each.name === name && isWrite(each))
+  const step = run.release.steps.find((each) => each.name === name && isChange(each))
   if (step?.state === StepState.PENDING) return 'waiting'
   if (condition === DependencyCondition.AFTER) return step === undefined || hasEnded(step) ? 'met' : 'waiting'
   const service = run.serviceOf(name)
@@ -177,9 +190,12 @@ function followUpdate(run: Run, step: ReleaseStep): Result {
   const failure = judgeStep(run, step, observation)
   if (failure !== undefined && failureActionOf(run, step.name) !== FailureAction.CONTINUE)
     return { ...failure, name: step.name }
-  if (failure !== undefined && (observation.outdated === 0 || isPaused(service))) {
+  // A slot whose new task keeps failing never settles, and with start-first it keeps its old task.
+  const isThrough = service.updateStatus?.state === UpdateState.COMPLETED || run.entryOf(step.name).before === undefined
+  const tolerated = failure ?? (isThrough && !isSettled(observation) ? judgeStep(run, step, observation, 0) : undefined)
+  if (tolerated !== undefined && (isThrough || observation.outdated === 0)) {
     run.end(step, StepState.FAILED)
-    run.note(`${failure.error}; the release continues, because its failure_action is continue`)
+    run.note(`${tolerated.error}; the release continues, as the update_config of ${step.name} allows`)
   } else if (!hasEnded(step) && isSettled(observation)) run.end(step)
   return undefined
 }
@@ -198,6 +214,8 @@ function watch(run: Run, step: ReleaseStep): Result {
 }
 
 function remove(run: Run, step: ReleaseStep): Result {
+  const isFree = step.state !== StepState.PENDING || mayStart(run, step)
+  if (isFree !== true) return isFree || undefined
   const service = step.state === StepState.PENDING ? run.serviceOf(step.name) : undefined
   if (service !== undefined)
     return attempt(step, () => {

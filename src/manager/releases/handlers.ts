@@ -174,7 +174,7 @@ function isRepetition(view: ReadView, stack: string, { steps, shown, commit, con
   const [newest] = listReleases(view, stack)
   if (newest?.state !== ReleaseState.COMPLETE || newest.commit !== commit) return false
   const hasWork =
-    steps.some(({ kind }) => kind !== StepKind.DISTRIBUTE) || shown.Changes.length + content.obsolete.length > 0
+    steps.some(({ kind }) => kind !== StepKind.DISTRIBUTE) || shown.Changes.length > 0
   return !hasWork && isDeepStrictEqual(contentOf(view, newest).sources, content.sources)
 }
 

@@ -74,8 +74,13 @@ export function failureActionOf(run: Run, name: string): FailureAction | undefin
   return hasFailureAction ? spec?.update?.failureAction : undefined
 }
 
-/** Returns why the new tasks of a step have failed, or undefined. */
-export function judgeStep(run: Run, step: ReleaseStep, observation: TaskCensus): Failure | undefined {
+/** Returns why the new tasks of a step have failed, or undefined. @param ratio see `Patience` */
+export function judgeStep(
+  run: Run,
+  step: ReleaseStep,
+  observation: TaskCensus,
+  ratio = observation.service.spec?.update?.maxFailureRatio ?? 0,
+): Failure | undefined {
   const { service, slots } = observation
   const isCreated = run.entryOf(step.name).before === undefined
   const hasCompany = run.release.origin === ReleaseOrigin.SERVICES || run.release.steps.filter(isWrite).length > 1
@@ -83,7 +88,7 @@ export function judgeStep(run: Run, step: ReleaseStep, observation: TaskCensus):
     sinceMs: step.startedAtMs,
     nowMs: run.nowMs,
     crashes: isCreated && hasCompany ? CRASHES_AT_FIRST_START : 1,
-    ratio: service.spec?.update?.maxFailureRatio ?? 0,
+    ratio: isCreated ? 0 : ratio,
   })
   if (failure !== undefined) return failure
   if (isPaused(service)) {

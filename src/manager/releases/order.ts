@@ -1,6 +1,10 @@
 /** Decides in which order the services of a release are changed. Pure. */
-import { DependencyCondition, type ReleaseDependency, type ReleaseService } from '../../../proto/gen/objects.ts'
+import { DependencyCondition, StepKind, type ReleaseDependency } from '../../../proto/gen/objects.ts'
+import type { ReleaseService, ReleaseStep, Service } from '../../../proto/gen/objects.ts'
+import { nameOf } from '../../access/index.ts'
 import { invalidArgument } from '../../base/errors.ts'
+import { newStep } from './records.ts'
+import { runsOnce } from './specs.ts'
 
 type Needs = (name: string) => readonly ReleaseDependency[]
 
@@ -53,4 +57,53 @@ export function listDeclaredNeeds(all: readonly ReleaseService[]): ReadonlyMap<s
     }
   }
   return needs
+}
+
+/** A service that the release creates or updates. */
+interface Write {
+  readonly name: string
+  readonly exists: boolean
+  readonly startsTasks: boolean
+}
+
+/** @param writes in an order that `needs` allows */
+export function toWriteSteps(
+  writes: readonly Write[],
+  all: readonly ReleaseService[],
+  needs: ReadonlyMap<string, readonly ReleaseDependency[]>,
+): readonly ReleaseStep[] {
+  const hasStep = (name: string): boolean => writes.some((each) => each.name === name)
+  const isJob = (name: string): boolean => all.some((each) => each.name === name && runsOnce(each.spec))
+  const migrations = all.filter((each) => hasStep(each.name) && runsOnce(each.spec) && isAwaited(each, all)).map(({ name }) => name)
+  const early = sortByNeeds(migrations, (name) => needs.get(name) ?? [])
+  return writes.map(({ name, exists, startsTasks }) => {
+    const own = (needs.get(name) ?? []).flatMap((need) => {
+      // As in Compose, a list of names waits for the containers to start. But it never makes the release fail.
+      if (need.condition === DependencyCondition.IN_ORDER)
+        return hasStep(need.service) ? { ...need, condition: DependencyCondition.STARTED, optional: true } : []
+      return hasStep(need.service) || ((startsTasks || isJob(name)) && !isJob(need.service)) ? need : []
+    })
+    // A migration that fails must find the running services unchanged. It may need a new one without saying so.
+    const waits = exists && !early.includes(name) ? migrations.map(after) : []
+    const kind = isJob(name) ? StepKind.JOB : StepKind.UPDATE
+    return newStep(kind, name, { needs: [...own, ...waits], watched: startsTasks && !isJob(name) })
+  })
+}
+
+/** Puts the removal of each old service just before its first successor, so that it serves for as long as it can. */
+export function withRemovals(
+  steps: readonly ReleaseStep[],
+  removed: readonly Service[],
+  succeeds: (step: ReleaseStep, old: Service) => boolean,
+): readonly ReleaseStep[] {
+  const unclaimed = removed.filter((old) => !steps.some((step) => succeeds(step, old)))
+  return [
+    ...unclaimed.map((old) => newStep(StepKind.REMOVE, nameOf(old))),
+    ...steps.flatMap((step) => {
+      const replaced = removed.filter((old) => succeeds(step, old))
+      const own = replaced.filter((old) => steps.find((each) => succeeds(each, old)) === step)
+      const removals = own.map((old) => newStep(StepKind.REMOVE, nameOf(old), { needs: step.needs }))
+      return [...removals, { ...step, needs: [...step.needs, ...replaced.map(nameOf).map(after)] }]
+    }),
+  ]
 }

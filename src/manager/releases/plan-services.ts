@@ -1,6 +1,6 @@
 /** Plans the changes of a stack's services, by making them on the draft in the order of the release. */
 import { isDeepStrictEqual } from 'node:util'
-import { DependencyCondition, MountType, PublishMode, ReleaseService, StepKind } from '../../../proto/gen/objects.ts'
+import { MountType, PublishMode, ReleaseService, StepKind } from '../../../proto/gen/objects.ts'
 import type { BuildSpec, ReleaseDependency, ReleaseStep, Service, ServiceSpec } from '../../../proto/gen/objects.ts'
 import type { WantedStack } from '../../../proto/gen/releases.ts'
 import { imagesIn, nameOf } from '../../access/index.ts'
@@ -11,12 +11,13 @@ import { provenImages, withKnownImages } from '../builds/index.ts'
 import { hasRoutes } from '../http-services.ts'
 import { isSameEndpoint, isSameService, isSameTask } from '../orchestrator/same-spec.ts'
 import { isPaused } from '../orchestrator/update-status.ts'
+import { belongsOn } from '../placement/index.ts'
 import { containerOf } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import { runsDatabase } from '../volumes/index.ts'
 import type { Draft } from './draft.ts'
 import { observe } from './observe.ts'
-import { after, isAwaited, listDeclaredNeeds, sortByNeeds } from './order.ts'
+import { after, isAwaited, listDeclaredNeeds, sortByNeeds, toWriteSteps, withRemovals } from './order.ts'
 import { withFiles, type ChosenFiles } from './plan-files.ts'
 import { findService, listServices, newStep, releaseId } from './records.ts'
 import { listFieldChanges, replicasOf, runsOnce, sharesData, sharesPort } from './specs.ts'
@@ -47,9 +48,7 @@ export function planServices(draft: Draft, wanted: WantedStack, files: ChosenFil
   const others = existing.filter((service) => all.every(({ name }) => name !== nameOf(service)))
   const removed = wanted.prune ? others : []
   // A renamed service must give up its ports and its files before its successor starts.
-  const first = removed.filter((old) =>
-    all.some(({ spec }) => sharesPort(old.spec, spec) || sharesData(old.spec, spec)),
-  )
+  const first = removed.filter((old) => all.some((each) => succeeds(each, old, existing)))
   const last = removed.filter((service) => !first.includes(service))
   const needs = listNeeds(all, existing)
   for (const service of first) remove(draft, service)
@@ -58,7 +57,6 @@ export function planServices(draft: Draft, wanted: WantedStack, files: ChosenFil
   draft.changes.push(...written.flatMap(({ change }) => change ?? []))
   for (const service of last) remove(draft, service)
   if (!wanted.prune) for (const service of others) draft.reportLeftover('service', nameOf(service))
-  const toRemoval = (service: Service): ReleaseStep => newStep(StepKind.REMOVE, nameOf(service))
   const watched = written.filter(({ entry, startsTasks }) => startsTasks || runsOnce(entry.spec))
   const unbuilt = wanted.builds.filter(({ name }) =>
     written.some(({ entry }) => imagesIn(entry.spec.task).includes(name)),
@@ -77,12 +75,19 @@ export function planServices(draft: Draft, wanted: WantedStack, files: ChosenFil
     steps: [
       ...[...new Set(unbuilt.map(({ service }) => service))].map((name) => newStep(StepKind.BUILD, name)),
       ...(watched.length + wanted.builds.length > 0 ? [newStep(StepKind.DISTRIBUTE)] : []),
-      ...first.map(toRemoval),
-      ...toWriteSteps(written, all, needs),
+      ...withRemovals(toWriteSteps(written.map(toWrite), all, needs), first, (step, old) =>
+        all.some((each) => each.name === step.name && succeeds(each, old, existing)),
+      ),
       ...(watched.some(({ entry }) => !runsOnce(entry.spec)) ? [newStep(StepKind.WATCH)] : []),
-      ...last.map(toRemoval),
+      ...last.map((service) => newStep(StepKind.REMOVE, nameOf(service))),
     ],
   }
+}
+
+/** Returns true if the service gets a port or files of the old one, which it has not had before. */
+function succeeds({ name, spec }: Wanted, old: Service, existing: readonly Service[]): boolean {
+  const before = existing.find((service) => nameOf(service) === name)?.spec
+  return [sharesPort, sharesData].some((shares) => shares(old.spec, spec) && !shares(old.spec, before))
 }
 
 function remove(draft: Draft, service: Service): void {
@@ -163,9 +168,10 @@ function tryOne(draft: Draft, sent: Wanted, { networks, images }: Facts): Outcom
   const entry = {
     ...sent,
     spec: service.spec ?? sent.spec,
+    awaitedPorts: current?.awaitsPorts === true,
     wasDatabase: current !== undefined && runsDatabase(view, current),
   }
-  draft.warnings.push(...warnings, ...listChangedVolumes(current?.spec, entry.spec))
+  draft.warnings.push(...warnings, ...listChangedVolumes(current?.spec, entry.spec), ...checkPlacement(view, entry))
   const Kind = runsOnce(entry.spec) ? 'job' : 'service'
   const about = { Action: Kind === 'job' ? 'run' : current ? 'update' : 'create', Kind, Name: entry.name } as const
   if (current?.spec === undefined)
@@ -203,6 +209,12 @@ function describeEffect(view: ReadView, current: Service, next: Service) {
   if (!isSameTask(before, wanted)) return effect('moves the tasks that no longer fit their nodes', false, true)
   const [from = 0, to = 0] = [current, next].map((each) => each.scaling?.replicas ?? replicasOf(each.spec))
   return from === to ? effect('its tasks keep running', false) : effect('adds or removes tasks', false, to > from)
+}
+
+/** This is only a warning, because a node may join or get its label while the release runs. */
+function checkPlacement(view: ReadView, { name, spec }: Wanted): readonly string[] {
+  const fits = [...view.list('node')].some((node) => belongsOn(spec.task, node))
+  return fits ? [] : [`no node meets the constraints of ${name}, so its tasks cannot start`]
 }
 
 /** Returns a warning for each volume that gets other options. */
@@ -251,28 +263,9 @@ function warnOfFailures(draft: Draft, service: Service): void {
     draft.warnings.push(`service ${nameOf(service)} is unchanged, but only ${ready} of its ${wanted} tasks run`)
 }
 
+const toWrite = ({ entry: { name }, current, startsTasks }: Outcome) => ({ name, exists: current !== undefined, startsTasks })
+
 function toEntry({ entry, current }: Outcome, isWritten: boolean): readonly ReleaseService[] {
   if (isWritten) return [{ ...entry, before: entry.preStartOf === '' ? current?.spec : undefined }]
   return current && entry.preStartOf === '' ? [{ ...entry, spec: current.spec, before: undefined }] : []
-}
-
-function toWriteSteps(written: readonly Outcome[], all: readonly Wanted[], needs: Needs): readonly ReleaseStep[] {
-  const hasStep = (name: string): boolean => written.some(({ entry }) => entry.name === name)
-  const isJob = (name: string): boolean => all.some((each) => each.name === name && runsOnce(each.spec))
-  const migrations = written
-    .filter(({ entry }) => runsOnce(entry.spec) && isAwaited(entry, all))
-    .map(({ entry }) => entry.name)
-  const early = sortByNeeds(migrations, (name) => needs.get(name) ?? [])
-  return written.map(({ entry: { name }, current, startsTasks }) => {
-    const own = (needs.get(name) ?? []).flatMap((need) => {
-      // As in Compose, a list of names waits for the containers to start. But it never makes the release fail.
-      if (need.condition !== DependencyCondition.IN_ORDER)
-        return hasStep(need.service) || ((startsTasks || isJob(name)) && !isJob(need.service)) ? need : []
-      return hasStep(need.service) ? { ...need, condition: DependencyCondition.STARTED, optional: true } : []
-    })
-    // A migration that fails must find the running services unchanged. It may need a new one without saying so.
-    const waits = current !== undefined && !early.includes(name) ? migrations.map(after) : []
-    const kind = isJob(name) ? StepKind.JOB : StepKind.UPDATE
-    return newStep(kind, name, { needs: [...own, ...waits], watched: startsTasks && !isJob(name) })
-  })
 }

@@ -58,11 +58,13 @@ export function deployService(
     ? changeService(actor.view, current, toUpdate(spec), causeOf(writer, 'updated'))
     : addService(actor.view, id, spec, causeOf(writer, 'created'))
   const startsFirst = current !== undefined && !entry.hasOrder && mayStartFirst(spec)
-  const service = amend(view, id, ({ specVersion }) => ({
-    awaitsPorts: true,
-    startFirstVersion: startsFirst ? specVersion : undefined,
-  }))
+  const service = amend(view, id, ({ specVersion }) => ({ startFirstVersion: startsFirst ? specVersion : undefined }))
   return { service, warnings }
+}
+
+/** Makes new tasks wait for their port. Only for a service whose tasks the release watches, and so proves to open it. */
+export function awaitPorts(view: WriteView, { id }: Service): void {
+  amend(view, id, () => ({ awaitsPorts: true }))
 }
 
 export function dropService(writer: Writer, { id }: Service): void {
@@ -94,6 +96,7 @@ export function restoreService(writer: Writer, entry: ReleaseService, spec: Serv
     // As after an automatic rollback, `service rollback` must not bring the failed version back.
     previousSpec: undefined,
     previousSpecVersion: 0,
+    awaitsPorts: entry.awaitedPorts || undefined,
     startFirstVersion: startsFirst ? specVersion : undefined,
     jobStatus: stopped(spec, runsOnce(spec) ? current.jobStatus : jobStatus),
     updateStatus: jobStatus

@@ -272,3 +272,21 @@ test('a change of a single service is a release that fails if its tasks crash, a
   assert.deepEqual([newest?.Number, newest?.State, newest?.LastLines], [2, 'failed', ['exits with 1']])
   assert.equal(scene.service('shop_worker')?.previousSpec?.task?.runtime?.$case, 'container')
 })
+
+test('a renamed service serves until the migration has ended', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.deploy({ services: { old: { port: 80 } } })
+  const [task] = scene.running('shop_old')
+  const services = { new: { port: 80, needs: { migrate: 'COMPLETED' } }, migrate: { replicas: 'job', exits: 1 } } as const
+  assert.equal((await scene.deploy({ prune: true, services })).State, 'failed')
+  assert.deepEqual(scene.running(), [task])
+})
+
+test('a release whose failures the file tolerates ends, although old tasks stay', async () => {
+  for (const update of [{ failureAction: FailureAction.CONTINUE }, { maxFailureRatio: 1 }]) {
+    const scene = await ReleaseScene.start()
+    await scene.deploy({ services: { web: { port: 80, update } } })
+    const release = await scene.deploy({ services: { web: { port: 80, update, exits: 1, runsMs: 0 } } })
+    assert.deepEqual([release.State, release.Notes.length], ['complete', 1])
+  }
+})
