@@ -142,7 +142,9 @@ async function pinAll(
     pinned.push(...(await Promise.all(wanted.services.slice(from, from + LOOKUPS_AT_ONCE).map(pin))))
   const services = wanted.services.map((service, index) => ({ ...service, spec: pinned[index]?.spec }))
   const unknown = resolve === 'never' ? [] : services.map(({ spec }) => imageOf(spec)).filter(isUnpinned)
-  const doubts = unknown.map((image) => `image ${image} is neither in a registry that answers nor on a manager; each node needs its own copy`)
+  const doubts = unknown.map(
+    (image) => `image ${image} is neither in a registry that answers nor on a manager; each node needs its own copy`,
+  )
   return { services, warnings: [...pinned.flatMap((each) => each?.warnings ?? []), ...doubts] }
 }
 

@@ -40,7 +40,9 @@ function waitsInVain({ spec }: Service, task: Task): boolean {
 
 /** Only a task that has not fetched its image yet needs the registry's login. */
 function needsOtherLogin(wanted: TaskSpec | undefined, { spec, status }: Task): boolean {
-  const [own, current] = [spec, wanted].map((each) => (each?.runtime?.$case === 'container' ? each.runtime.value.registryAuth : ''))
+  const [own, current] = [spec, wanted].map((each) =>
+    each?.runtime?.$case === 'container' ? each.runtime.value.registryAuth : '',
+  )
   const state = status?.state ?? TaskState.NEW
   return own !== current && (state <= TaskState.PREPARING || state === TaskState.REJECTED)
 }

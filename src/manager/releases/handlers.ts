@@ -173,8 +173,7 @@ function requireConsent({ shown }: PlannedRelease, { planDigest, confirmed }: Re
 function isRepetition(view: ReadView, stack: string, { steps, shown, commit, content }: PlannedRelease): boolean {
   const [newest] = listReleases(view, stack)
   if (newest?.state !== ReleaseState.COMPLETE || newest.commit !== commit) return false
-  const hasWork =
-    steps.some(({ kind }) => kind !== StepKind.DISTRIBUTE) || shown.Changes.length > 0
+  const hasWork = steps.some(({ kind }) => kind !== StepKind.DISTRIBUTE) || shown.Changes.length > 0
   return !hasWork && isDeepStrictEqual(contentOf(view, newest).sources, content.sources)
 }
 

@@ -74,7 +74,9 @@ export function toWriteSteps(
 ): readonly ReleaseStep[] {
   const hasStep = (name: string): boolean => writes.some((each) => each.name === name)
   const isJob = (name: string): boolean => all.some((each) => each.name === name && runsOnce(each.spec))
-  const migrations = all.filter((each) => hasStep(each.name) && runsOnce(each.spec) && isAwaited(each, all)).map(({ name }) => name)
+  const migrations = all
+    .filter((each) => hasStep(each.name) && runsOnce(each.spec) && isAwaited(each, all))
+    .map(({ name }) => name)
   const early = sortByNeeds(migrations, (name) => needs.get(name) ?? [])
   return writes.map(({ name, exists, startsTasks }) => {
     const own = (needs.get(name) ?? []).flatMap((need) => {

@@ -263,7 +263,11 @@ function warnOfFailures(draft: Draft, service: Service): void {
     draft.warnings.push(`service ${nameOf(service)} is unchanged, but only ${ready} of its ${wanted} tasks run`)
 }
 
-const toWrite = ({ entry: { name }, current, startsTasks }: Outcome) => ({ name, exists: current !== undefined, startsTasks })
+const toWrite = ({ entry: { name }, current, startsTasks }: Outcome) => ({
+  name,
+  exists: current !== undefined,
+  startsTasks,
+})
 
 function toEntry({ entry, current }: Outcome, isWritten: boolean): readonly ReleaseService[] {
   if (isWritten) return [{ ...entry, before: entry.preStartOf === '' ? current?.spec : undefined }]

@@ -277,7 +277,10 @@ test('a renamed service serves until the migration has ended', async () => {
   const scene = await ReleaseScene.start()
   await scene.deploy({ services: { old: { port: 80 } } })
   const [task] = scene.running('shop_old')
-  const services = { new: { port: 80, needs: { migrate: 'COMPLETED' } }, migrate: { replicas: 'job', exits: 1 } } as const
+  const services = {
+    new: { port: 80, needs: { migrate: 'COMPLETED' } },
+    migrate: { replicas: 'job', exits: 1 },
+  } as const
   assert.equal((await scene.deploy({ prune: true, services })).State, 'failed')
   assert.deepEqual(scene.running(), [task])
 })
