@@ -1306,7 +1306,11 @@ export interface Volume {
   /** With `missing`: the owner has only such older data. */
   readonly setBack: boolean;
   /** Only with the driver `replicated`. */
-  readonly replication: Replication | undefined;
+  readonly replication:
+    | Replication
+    | undefined;
+  /** Set if the name contains the id or hostname of an earlier owner. Templates of mounts are also expanded with these. */
+  readonly namedFor?: Volume_NodeName | undefined;
 }
 
 export interface Volume_LabelsEntry {
@@ -1314,10 +1318,17 @@ export interface Volume_LabelsEntry {
   readonly value: string;
 }
 
+export interface Volume_NodeName {
+  readonly nodeId: string;
+  readonly hostname: string;
+}
+
 export interface VolumeClaim {
   /** The name, not the id, so that a stack that is removed and deployed again finds its data. */
   readonly serviceName: string;
   readonly slots: readonly number[];
+  /** A user has allowed the slots to start with an empty volume instead, once. */
+  readonly mayLeave?: boolean | undefined;
 }
 
 /** Replaces the data of a volume by a staged volume, on the same node or on another one. */
@@ -1517,6 +1528,8 @@ export interface VolumeCopy {
   readonly standbySince: number;
   /** The owner's kernel enforces that. Only then may the standby take over. */
   readonly acknowledged: boolean;
+  /** Why the volume's tasks could not start on the node, such as "lacks the image app:1". It does not take over then. */
+  readonly lacks?: string | undefined;
 }
 
 export interface Takeover {
@@ -10684,6 +10697,7 @@ function createBaseVolume(): Volume {
     generation: 0,
     setBack: false,
     replication: undefined,
+    namedFor: undefined,
   };
 }
 
@@ -10754,6 +10768,9 @@ export const Volume = {
     }
     if (message.replication !== undefined) {
       Replication.encode(message.replication, writer.uint32(322).fork()).ldelim();
+    }
+    if (message.namedFor !== undefined) {
+      Volume_NodeName.encode(message.namedFor, writer.uint32(402).fork()).ldelim();
     }
     return writer;
   },
@@ -10922,6 +10939,13 @@ export const Volume = {
 
           message.replication = Replication.decode(reader, reader.uint32());
           continue;
+        case 50:
+          if (tag !== 402) {
+            break;
+          }
+
+          message.namedFor = Volume_NodeName.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -10968,6 +10992,9 @@ export const Volume = {
     message.setBack = object.setBack ?? false;
     message.replication = (object.replication !== undefined && object.replication !== null)
       ? Replication.fromPartial(object.replication)
+      : undefined;
+    message.namedFor = (object.namedFor !== undefined && object.namedFor !== null)
+      ? Volume_NodeName.fromPartial(object.namedFor)
       : undefined;
     return message;
   },
@@ -11029,8 +11056,64 @@ export const Volume_LabelsEntry = {
   },
 };
 
+function createBaseVolume_NodeName(): Volume_NodeName {
+  return { nodeId: "", hostname: "" };
+}
+
+export const Volume_NodeName = {
+  encode(message: Volume_NodeName, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.nodeId !== "") {
+      writer.uint32(10).string(message.nodeId);
+    }
+    if (message.hostname !== "") {
+      writer.uint32(18).string(message.hostname);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Volume_NodeName {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseVolume_NodeName() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.nodeId = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.hostname = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Volume_NodeName>): Volume_NodeName {
+    return Volume_NodeName.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Volume_NodeName>): Volume_NodeName {
+    const message = createBaseVolume_NodeName() as any;
+    message.nodeId = object.nodeId ?? "";
+    message.hostname = object.hostname ?? "";
+    return message;
+  },
+};
+
 function createBaseVolumeClaim(): VolumeClaim {
-  return { serviceName: "", slots: [] };
+  return { serviceName: "", slots: [], mayLeave: undefined };
 }
 
 export const VolumeClaim = {
@@ -11043,6 +11126,9 @@ export const VolumeClaim = {
       writer.int64(v);
     }
     writer.ldelim();
+    if (message.mayLeave !== undefined) {
+      writer.uint32(24).bool(message.mayLeave);
+    }
     return writer;
   },
 
@@ -11077,6 +11163,13 @@ export const VolumeClaim = {
           }
 
           break;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.mayLeave = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -11093,6 +11186,7 @@ export const VolumeClaim = {
     const message = createBaseVolumeClaim() as any;
     message.serviceName = object.serviceName ?? "";
     message.slots = object.slots?.map((e) => e) || [];
+    message.mayLeave = object.mayLeave ?? undefined;
     return message;
   },
 };
@@ -12480,7 +12574,7 @@ export const ReplicationTerms = {
 };
 
 function createBaseVolumeCopy(): VolumeCopy {
-  return { nodeId: "", current: false, standbySince: 0, acknowledged: false };
+  return { nodeId: "", current: false, standbySince: 0, acknowledged: false, lacks: undefined };
 }
 
 export const VolumeCopy = {
@@ -12496,6 +12590,9 @@ export const VolumeCopy = {
     }
     if (message.acknowledged !== false) {
       writer.uint32(32).bool(message.acknowledged);
+    }
+    if (message.lacks !== undefined) {
+      writer.uint32(42).string(message.lacks);
     }
     return writer;
   },
@@ -12535,6 +12632,13 @@ export const VolumeCopy = {
 
           message.acknowledged = reader.bool();
           continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.lacks = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -12553,6 +12657,7 @@ export const VolumeCopy = {
     message.current = object.current ?? false;
     message.standbySince = object.standbySince ?? 0;
     message.acknowledged = object.acknowledged ?? false;
+    message.lacks = object.lacks ?? undefined;
     return message;
   },
 };

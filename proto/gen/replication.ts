@@ -31,6 +31,24 @@ export interface RenewRequest {
   readonly restarting: boolean;
   /** The ids of all volumes that the node knows, also of those without a report. */
   readonly held: readonly string[];
+  /** Those of the last response that the node has checked. Absent from nodes of earlier versions. */
+  readonly needs?: TaskNeeds | undefined;
+}
+
+/** What the tasks of a node's copies would need there after a failover. */
+export interface TaskNeeds {
+  readonly items: readonly TaskNeed[];
+}
+
+export interface TaskNeed {
+  /** One of these two is set. */
+  readonly image: string;
+  readonly hostPath: string;
+  /** From the leader, while the node lacks the image. The node keeps them in memory only. */
+  readonly ticket: string;
+  readonly registryAuth: string;
+  /** From the node: why it lacks this, or "". */
+  readonly problem: string;
 }
 
 export interface OwnerReport {
@@ -77,6 +95,7 @@ export interface RenewResponse {
   /** Held volumes that the store does not contain as replicated ones. */
   readonly unknown: readonly string[];
   readonly recoveredAtMs: number;
+  readonly needs?: TaskNeeds | undefined;
 }
 
 export interface Renewal {
@@ -116,7 +135,7 @@ export interface ForceTakeoverRequest {
 }
 
 function createBaseRenewRequest(): RenewRequest {
-  return { owned: [], copies: [], restarting: false, held: [] };
+  return { owned: [], copies: [], restarting: false, held: [], needs: undefined };
 }
 
 export const RenewRequest = {
@@ -132,6 +151,9 @@ export const RenewRequest = {
     }
     for (const v of message.held) {
       writer.uint32(34).string(v!);
+    }
+    if (message.needs !== undefined) {
+      TaskNeeds.encode(message.needs, writer.uint32(42).fork()).ldelim();
     }
     return writer;
   },
@@ -171,6 +193,13 @@ export const RenewRequest = {
 
           message.held.push(reader.string());
           continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.needs = TaskNeeds.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -189,6 +218,143 @@ export const RenewRequest = {
     message.copies = object.copies?.map((e) => CopyReport.fromPartial(e)) || [];
     message.restarting = object.restarting ?? false;
     message.held = object.held?.map((e) => e) || [];
+    message.needs = (object.needs !== undefined && object.needs !== null)
+      ? TaskNeeds.fromPartial(object.needs)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseTaskNeeds(): TaskNeeds {
+  return { items: [] };
+}
+
+export const TaskNeeds = {
+  encode(message: TaskNeeds, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.items) {
+      TaskNeed.encode(v!, writer.uint32(10).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): TaskNeeds {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseTaskNeeds() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.items.push(TaskNeed.decode(reader, reader.uint32()));
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<TaskNeeds>): TaskNeeds {
+    return TaskNeeds.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<TaskNeeds>): TaskNeeds {
+    const message = createBaseTaskNeeds() as any;
+    message.items = object.items?.map((e) => TaskNeed.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseTaskNeed(): TaskNeed {
+  return { image: "", hostPath: "", ticket: "", registryAuth: "", problem: "" };
+}
+
+export const TaskNeed = {
+  encode(message: TaskNeed, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.image !== "") {
+      writer.uint32(10).string(message.image);
+    }
+    if (message.hostPath !== "") {
+      writer.uint32(18).string(message.hostPath);
+    }
+    if (message.ticket !== "") {
+      writer.uint32(26).string(message.ticket);
+    }
+    if (message.registryAuth !== "") {
+      writer.uint32(34).string(message.registryAuth);
+    }
+    if (message.problem !== "") {
+      writer.uint32(42).string(message.problem);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): TaskNeed {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseTaskNeed() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.image = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.hostPath = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.ticket = reader.string();
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.registryAuth = reader.string();
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.problem = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<TaskNeed>): TaskNeed {
+    return TaskNeed.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<TaskNeed>): TaskNeed {
+    const message = createBaseTaskNeed() as any;
+    message.image = object.image ?? "";
+    message.hostPath = object.hostPath ?? "";
+    message.ticket = object.ticket ?? "";
+    message.registryAuth = object.registryAuth ?? "";
+    message.problem = object.problem ?? "";
     return message;
   },
 };
@@ -500,7 +666,7 @@ export const CopyReport = {
 };
 
 function createBaseRenewResponse(): RenewResponse {
-  return { renewals: [], dropped: [], unknown: [], recoveredAtMs: 0 };
+  return { renewals: [], dropped: [], unknown: [], recoveredAtMs: 0, needs: undefined };
 }
 
 export const RenewResponse = {
@@ -516,6 +682,9 @@ export const RenewResponse = {
     }
     if (message.recoveredAtMs !== 0) {
       writer.uint32(32).int64(message.recoveredAtMs);
+    }
+    if (message.needs !== undefined) {
+      TaskNeeds.encode(message.needs, writer.uint32(42).fork()).ldelim();
     }
     return writer;
   },
@@ -555,6 +724,13 @@ export const RenewResponse = {
 
           message.recoveredAtMs = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.needs = TaskNeeds.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -573,6 +749,9 @@ export const RenewResponse = {
     message.dropped = object.dropped?.map((e) => e) || [];
     message.unknown = object.unknown?.map((e) => e) || [];
     message.recoveredAtMs = object.recoveredAtMs ?? 0;
+    message.needs = (object.needs !== undefined && object.needs !== null)
+      ? TaskNeeds.fromPartial(object.needs)
+      : undefined;
     return message;
   },
 };

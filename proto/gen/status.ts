@@ -34,6 +34,37 @@ export interface NodeReport {
   /** Why the HTTP proxy does not work correctly, or "". */
   readonly proxyProblem: string;
   readonly routes: readonly RouteReport[];
+  readonly places: readonly StoragePlace[];
+  readonly strays: readonly StrayReport[];
+}
+
+/** A file system to which containers write. */
+export interface StoragePlace {
+  /** "data-root", "pool" or "folder". */
+  readonly kind: string;
+  /** For a folder: "volume NAME" or "host folder PATH". */
+  readonly name: string;
+  readonly freeBytes: number;
+  readonly totalBytes: number;
+  readonly freeInodes: number;
+  readonly totalInodes: number;
+  /** Only while the place is short of space or inodes. The largest first. */
+  readonly grown: readonly VolumeGrowth[];
+}
+
+/** The files of a volume or a host folder that were written within a day. */
+export interface VolumeGrowth {
+  readonly name: string;
+  readonly bytes: number;
+  readonly files: number;
+}
+
+/** See `StrayData` in src/base/volume-notices.ts. */
+export interface StrayReport {
+  readonly taskId: string;
+  readonly path: string;
+  readonly mount: string;
+  readonly file: string;
 }
 
 /** A route on one node, during the last minute. */
@@ -208,7 +239,17 @@ export const ProblemsRequest_UndeliveredEntry = {
 };
 
 function createBaseNodeReport(): NodeReport {
-  return { nodeId: "", error: "", freeBytes: 0, totalBytes: 0, warnings: [], proxyProblem: "", routes: [] };
+  return {
+    nodeId: "",
+    error: "",
+    freeBytes: 0,
+    totalBytes: 0,
+    warnings: [],
+    proxyProblem: "",
+    routes: [],
+    places: [],
+    strays: [],
+  };
 }
 
 export const NodeReport = {
@@ -233,6 +274,12 @@ export const NodeReport = {
     }
     for (const v of message.routes) {
       RouteReport.encode(v!, writer.uint32(58).fork()).ldelim();
+    }
+    for (const v of message.places) {
+      StoragePlace.encode(v!, writer.uint32(402).fork()).ldelim();
+    }
+    for (const v of message.strays) {
+      StrayReport.encode(v!, writer.uint32(410).fork()).ldelim();
     }
     return writer;
   },
@@ -293,6 +340,20 @@ export const NodeReport = {
 
           message.routes.push(RouteReport.decode(reader, reader.uint32()));
           continue;
+        case 50:
+          if (tag !== 402) {
+            break;
+          }
+
+          message.places.push(StoragePlace.decode(reader, reader.uint32()));
+          continue;
+        case 51:
+          if (tag !== 410) {
+            break;
+          }
+
+          message.strays.push(StrayReport.decode(reader, reader.uint32()));
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -314,6 +375,264 @@ export const NodeReport = {
     message.warnings = object.warnings?.map((e) => e) || [];
     message.proxyProblem = object.proxyProblem ?? "";
     message.routes = object.routes?.map((e) => RouteReport.fromPartial(e)) || [];
+    message.places = object.places?.map((e) => StoragePlace.fromPartial(e)) || [];
+    message.strays = object.strays?.map((e) => StrayReport.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseStoragePlace(): StoragePlace {
+  return { kind: "", name: "", freeBytes: 0, totalBytes: 0, freeInodes: 0, totalInodes: 0, grown: [] };
+}
+
+export const StoragePlace = {
+  encode(message: StoragePlace, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.kind !== "") {
+      writer.uint32(10).string(message.kind);
+    }
+    if (message.name !== "") {
+      writer.uint32(18).string(message.name);
+    }
+    if (message.freeBytes !== 0) {
+      writer.uint32(25).double(message.freeBytes);
+    }
+    if (message.totalBytes !== 0) {
+      writer.uint32(33).double(message.totalBytes);
+    }
+    if (message.freeInodes !== 0) {
+      writer.uint32(41).double(message.freeInodes);
+    }
+    if (message.totalInodes !== 0) {
+      writer.uint32(49).double(message.totalInodes);
+    }
+    for (const v of message.grown) {
+      VolumeGrowth.encode(v!, writer.uint32(58).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): StoragePlace {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseStoragePlace() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.kind = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.name = reader.string();
+          continue;
+        case 3:
+          if (tag !== 25) {
+            break;
+          }
+
+          message.freeBytes = reader.double();
+          continue;
+        case 4:
+          if (tag !== 33) {
+            break;
+          }
+
+          message.totalBytes = reader.double();
+          continue;
+        case 5:
+          if (tag !== 41) {
+            break;
+          }
+
+          message.freeInodes = reader.double();
+          continue;
+        case 6:
+          if (tag !== 49) {
+            break;
+          }
+
+          message.totalInodes = reader.double();
+          continue;
+        case 7:
+          if (tag !== 58) {
+            break;
+          }
+
+          message.grown.push(VolumeGrowth.decode(reader, reader.uint32()));
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<StoragePlace>): StoragePlace {
+    return StoragePlace.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<StoragePlace>): StoragePlace {
+    const message = createBaseStoragePlace() as any;
+    message.kind = object.kind ?? "";
+    message.name = object.name ?? "";
+    message.freeBytes = object.freeBytes ?? 0;
+    message.totalBytes = object.totalBytes ?? 0;
+    message.freeInodes = object.freeInodes ?? 0;
+    message.totalInodes = object.totalInodes ?? 0;
+    message.grown = object.grown?.map((e) => VolumeGrowth.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseVolumeGrowth(): VolumeGrowth {
+  return { name: "", bytes: 0, files: 0 };
+}
+
+export const VolumeGrowth = {
+  encode(message: VolumeGrowth, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.name !== "") {
+      writer.uint32(10).string(message.name);
+    }
+    if (message.bytes !== 0) {
+      writer.uint32(17).double(message.bytes);
+    }
+    if (message.files !== 0) {
+      writer.uint32(25).double(message.files);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): VolumeGrowth {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseVolumeGrowth() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.name = reader.string();
+          continue;
+        case 2:
+          if (tag !== 17) {
+            break;
+          }
+
+          message.bytes = reader.double();
+          continue;
+        case 3:
+          if (tag !== 25) {
+            break;
+          }
+
+          message.files = reader.double();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<VolumeGrowth>): VolumeGrowth {
+    return VolumeGrowth.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<VolumeGrowth>): VolumeGrowth {
+    const message = createBaseVolumeGrowth() as any;
+    message.name = object.name ?? "";
+    message.bytes = object.bytes ?? 0;
+    message.files = object.files ?? 0;
+    return message;
+  },
+};
+
+function createBaseStrayReport(): StrayReport {
+  return { taskId: "", path: "", mount: "", file: "" };
+}
+
+export const StrayReport = {
+  encode(message: StrayReport, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.taskId !== "") {
+      writer.uint32(10).string(message.taskId);
+    }
+    if (message.path !== "") {
+      writer.uint32(18).string(message.path);
+    }
+    if (message.mount !== "") {
+      writer.uint32(26).string(message.mount);
+    }
+    if (message.file !== "") {
+      writer.uint32(34).string(message.file);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): StrayReport {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseStrayReport() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.taskId = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.path = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.mount = reader.string();
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.file = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<StrayReport>): StrayReport {
+    return StrayReport.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<StrayReport>): StrayReport {
+    const message = createBaseStrayReport() as any;
+    message.taskId = object.taskId ?? "";
+    message.path = object.path ?? "";
+    message.mount = object.mount ?? "";
+    message.file = object.file ?? "";
     return message;
   },
 };

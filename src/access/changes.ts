@@ -117,10 +117,11 @@ function judgeRetention({ user }: Deployer, before: Service, after: Service | un
     (containerIn(service?.spec?.task)?.mounts ?? []).flatMap(({ type, source }) =>
       type === MountType.VOLUME && source !== '' ? source : [],
     )
-  // With `empty`, a slot gives up its volume when it moves.
-  const leavesData = (service: Service | undefined): boolean =>
-    service?.spec?.annotations?.labels['essaim.volume.move'] === 'empty'
-  const kept = leavesData(after) && !leavesData(before) ? [] : volumesOf(after)
+  // With these values, a slot gives up its volume when it moves.
+  const policyOf = (service: Service | undefined): string =>
+    service?.spec?.annotations?.labels['essaim.volume.move'] ?? ''
+  const kept =
+    ['empty', 'cache'].includes(policyOf(after)) && policyOf(after) !== policyOf(before) ? [] : volumesOf(after)
   const [lost] = new Set(volumesOf(before)).difference(new Set(kept))
   if (lost === undefined) return
   const advice = `the label ${KEEP_LABEL} of ${nameOf(before)} keeps its old backups, so only an admin may`

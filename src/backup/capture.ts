@@ -17,6 +17,9 @@ import {
 } from '../runtime/volume/index.ts'
 import type { Workspace } from './workspace.ts'
 
+/** The engine's limit includes the time for freezing. The backup's own limit comes first, and has the better message. */
+const FREEZE_MARGIN_MS = 6_000
+
 /** Folders that no longer change, by the names of their volumes. */
 export interface Capture extends AsyncDisposable {
   readonly folders: ReadonlyMap<string, string>
@@ -107,7 +110,7 @@ async function whileUnchanged(
   })
   let working: Promise<void> | undefined
   try {
-    await engine.whileFrozen(containers, () => {
+    await engine.whileFrozen(containers, maxPauseMs + FREEZE_MARGIN_MS, () => {
       const timer = clock.after(maxPauseMs, () => failure.abort(pauseTooLong(maxPauseMs)))
       working = work(either).finally(() => timer.clear())
       // The containers resume at the time limit, also if the disk delays the end of the work.

@@ -40,7 +40,10 @@ export const RELEASES_LEVEL = 7
 /** Needed for `StackVariables` objects, which an earlier build cannot read. */
 export const STACK_VARIABLES_LEVEL = 7
 
-/** Needed for `Task.shares_database`, `Service.keeps_sharing` and `ContainerStatus.database`, which an earlier build drops. */
+/**
+ * Needed for `Task.shares_database`, `Service.keeps_sharing`, `ContainerStatus.database`, `Volume.named_for`,
+ * `VolumeClaim.may_leave` and `VolumeCopy.lacks`, which an earlier build drops.
+ */
 export const DATABASES_LEVEL = 7
 
 /**

@@ -1,2 +1,15 @@
 /** Starts the notice of a replicated volume that has all its copies, of which none may take over. */
 export const NO_FAILOVER = 'no automatic failover'
+
+/** Data that a container writes to an anonymous volume above one of its mounts. All are paths in the container. */
+export interface StrayData {
+  /** The volume that the image declares. */
+  readonly path: string
+  readonly mount: string
+  /** One of the written files. */
+  readonly file: string
+}
+
+export function formatStrayData({ path, mount, file }: StrayData): string {
+  return `it writes ${file} to an anonymous volume at ${path}, beside the volume that is mounted at ${mount}`
+}

@@ -10,6 +10,7 @@ import { EventLog } from '../history/event-log.ts'
 import { DeviceCatalog } from '../runtime/cdi/index.ts'
 import { httpRoutes, taskLogs, usageReports } from '../worker/index.ts'
 import { remappingOf } from './config/part-settings.ts'
+import { PlaceWatch } from './disk/places.ts'
 import { createEventBus, type EventBus } from './events/event-bus.ts'
 import { createHistoryPart } from './events/history-part.ts'
 import { collectWarnings, loopPart, type Basics, type NodePart, type Stages } from './node-part.ts'
@@ -24,7 +25,7 @@ import type { MachineFacts } from './wiring/machine.ts'
 import { createReleaseImagesPart } from './wiring/release-images.ts'
 import { createUsagePart } from './wiring/metrics.ts'
 import { createVolumeComponents, createVolumeMoves } from './wiring/volumes.ts'
-import { createReplicator, replicationFeature, restartAnnouncement } from './wiring/replication.ts'
+import { createReplicator, FAILOVER_USER, replicationFeature, restartAnnouncement } from './wiring/replication.ts'
 
 export function createParts(basics: Basics, machine: MachineFacts): { stages: Stages; bus: EventBus } {
   const { clock, configuration } = basics
@@ -47,7 +48,11 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
   const volumes = local.createVolumes(basics, { plugins })
   const { images, snapshots, steps } = local.createImageStores(basics, {
     remapping,
-    usersOf: (imageId) => [...engine.imageUsers(imageId), ...builder.usersOf(imageId)],
+    usersOf: (imageId) => [
+      ...engine.imageUsers(imageId),
+      ...builder.usersOf(imageId),
+      ...(standby.keeps(imageId) ? [FAILOVER_USER] : []),
+    ],
   })
   const attachments = cluster.createAttachments(basics, { node, engine: () => engine })
   const engine = local.createEngine(basics, {
@@ -75,7 +80,17 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
   })
   const control = cluster.createControl(basics, { swarm })
   const peers = cluster.createPeers(basics, { node, control })
-  const replicator = createReplicator(basics, { node, swarm, peers, bus, volumes, plane, engine })
+  const { replicator, standby } = createReplicator(basics, {
+    node,
+    swarm,
+    peers,
+    bus,
+    volumes,
+    plane,
+    engine,
+    images,
+    collection,
+  })
   const agent = cluster.createAgent(basics, {
     images,
     engine,
@@ -125,6 +140,8 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
     peers,
     swarm,
     proxy,
+    engine,
+    places: new PlaceWatch({ dataRoot, clock, engine, volumes, replicator }),
     faults: () => collectWarnings(features.filter((part) => part !== status)),
     networkProblems: () => agent.worker?.networkProblems() ?? [],
   })
@@ -141,7 +158,7 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
     backups,
     createReleaseImagesPart(basics, { control, peers, swarm, builder, images, plane, collection }),
     cluster.createNodeRoutes(basics, { machine, node, peers, images, engine, proxy }),
-    replicationFeature(replicator),
+    replicationFeature(replicator, standby),
     createVolumeMoves(basics, { peers, volumes, disk }),
     status,
     { workerFeature: taskLogs },

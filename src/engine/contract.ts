@@ -19,6 +19,7 @@ import type {
 } from '../api-types/containers.ts'
 import type { EngineEvent } from '../api-types/events.ts'
 import type { ResourceCounters } from '../base/resource-counters.ts'
+import type { StrayData } from '../base/volume-notices.ts'
 import type { OciRuntime } from '../runtime/container/index.ts'
 import type { ImageUser } from '../runtime/image/index.ts'
 import type { KernelFeatures } from '../runtime/spec/index.ts'
@@ -177,12 +178,13 @@ export interface ContainerEngine {
   unpause(reference: string): Promise<void>
   /**
    * Runs `work` while the containers cannot write: running ones are frozen, and stopped ones cannot start. Health checks
-   * and `exec` wait. If the daemon is killed, the next one resumes the containers. `work` must limit its own time, and
+   * and `exec` wait. The containers resume after `limitMs`, also if the daemon hangs, and at once if it is killed. `work`
    * must not call the engine for these containers. Unknown ids are ignored.
    *
    * @throws conflict `pause-interrupted` if a signal has resumed a container; the result of `work` is then invalid
+   * @throws deadline-exceeded `freeze-too-long`; `work` may then still run
    */
-  whileFrozen<T>(ids: readonly string[], work: () => Promise<T>): Promise<T>
+  whileFrozen<T>(ids: readonly string[], limitMs: number, work: () => Promise<T>): Promise<T>
   rename(reference: string, name: string): Promise<void>
   /** Turns a temporary container into a normal one. */
   keep(reference: string): Promise<void>
@@ -247,6 +249,8 @@ export interface ContainerEngine {
   imageUsers(imageId: string): readonly ImageUser[]
   /** Returns whether a container holds the attachment with this `taskId`, or is waiting for any attachment. */
   holdsAttachment(containerId: string, taskId: string): boolean
+  /** Looks for files that the container has written to an anonymous volume above one of its mounts. */
+  findStrayData(reference: string): Promise<StrayData | undefined>
   /** Number of health probes since the start. */
   probeCounts(): { readonly run: number; readonly failed: number }
   /** Returns the containers of ended tasks, in the order in which they ended. */

@@ -64,6 +64,7 @@ import { Ending, type ContainerRemoveOptions, type StopOptions } from './lifecyc
 import { EventHub } from './event-hub.ts'
 import { FormerFolders } from './files/former-folders.ts'
 import { imageReferences } from './files/image-mounts.ts'
+import { findStrayData } from './files/stray-data.ts'
 import { ExecTable, type ExecStartOptions } from './io/exec.ts'
 import { HealthMonitor } from './lifecycle/health-monitor.ts'
 import { briefInspect, inspectContainer, statusOf } from './queries/inspect.ts'
@@ -280,9 +281,9 @@ export class Engine implements ContainerEngine {
     return unpause(this.#context, this.#get(reference))
   }
 
-  async whileFrozen<T>(ids: readonly string[], work: () => Promise<T>): Promise<T> {
+  async whileFrozen<T>(ids: readonly string[], limitMs: number, work: () => Promise<T>): Promise<T> {
     const containers = ids.flatMap((id) => this.#context.directory.find(id) ?? [])
-    return whileFrozen(this.#context, containers, work)
+    return whileFrozen(this.#context, containers, limitMs, work)
   }
 
   async rename(reference: string, name: string): Promise<void> {
@@ -470,6 +471,10 @@ export class Engine implements ContainerEngine {
 
   events(listener: (event: EngineEvent) => void): () => void {
     return this.#context.events.subscribe(listener)
+  }
+
+  async findStrayData(reference: string): ReturnType<typeof findStrayData> {
+    return findStrayData(this.#get(reference))
   }
 
   imageUsers(imageId: string): readonly ImageUser[] {

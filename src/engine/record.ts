@@ -23,6 +23,7 @@ import type { Attachment } from './components.ts'
 import type { ProcessIdentity } from '../runtime/container/index.ts'
 import type { IdRange } from '../runtime/userns/index.ts'
 import { spreadSubfolders } from '../runtime/layers/index.ts'
+import type { DatabaseUse } from '../service-spec/databases.ts'
 
 export interface MountRecord {
   readonly kind: 'bind' | 'volume' | 'tmpfs' | 'image'
@@ -77,19 +78,6 @@ export interface ContainerFacts {
     /** See `TaskExtras`. */
     readonly sharesDatabase?: boolean | undefined
   }
-}
-
-/** The files on which a container may run a database server. See `lifecycle/databases.ts`. */
-export interface DatabaseUse {
-  /** Absent if the command does not show what it starts. */
-  readonly kind?: string
-  readonly command: string
-  /** The data folders, each with its path on the host and its name for messages. */
-  readonly folders: readonly { readonly path: string; readonly name: string }[]
-  /** If the server's folder is not known: all paths on the host below which it may be. */
-  readonly mounts: readonly string[]
-  /** A label allows other servers on these files. */
-  readonly shared: boolean
 }
 
 /** The state of a container, which changes with each run. */

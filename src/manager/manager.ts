@@ -179,7 +179,15 @@ class ComposedManager implements Manager {
     this.#tagQueries = new TagQueries(clock)
     this.#ipamQueries = new IpamQueries(clock)
     const recoveredAtMs = options.recoveredAtMs ?? 0
-    this.#replication = new ReplicationLoop({ store, raft: this.raft, clock, random, logger, recoveredAtMs })
+    this.#replication = new ReplicationLoop({
+      store,
+      raft: this.raft,
+      clock,
+      random,
+      logger,
+      recoveredAtMs,
+      issueTicket,
+    })
     this.#loops = new LeaderLoops({ clock, logger }, this.#leaderLoops())
     const control = withUsers(store, (store) =>
       mount(ControlService, {

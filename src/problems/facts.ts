@@ -2,6 +2,7 @@
 import type { BackupItem } from '../../proto/gen/backup.ts'
 import type { BackupSettings, CertificateState, Node, Release, Service, Task, Volume } from '../../proto/gen/objects.ts'
 import type { ProblemsRequest } from '../../proto/gen/status.ts'
+import type { StrayData } from '../base/volume-notices.ts'
 
 export interface StatusFacts extends ProblemsRequest {
   /** By the store's clock, like the times in its objects. */
@@ -18,6 +19,8 @@ export interface StatusFacts extends ProblemsRequest {
   readonly volumes: readonly Volume[]
   /** Groups of database servers that run on the same files, without a label that allows it. */
   readonly sharingServers: readonly (readonly Task[])[]
+  /** At most one for each service. */
+  readonly strayData: readonly (StrayData & { readonly service: Service })[]
   readonly backups: BackupFacts
   /** The newest release of each stack. */
   readonly releases: readonly Release[]

@@ -21,6 +21,7 @@ export type { Competitor, RouteConflict } from './facts.ts'
 export { formatMessage, formatProblem, toApiProblem } from './finding.ts'
 export { concernsHttp, toRouteReports } from './http.ts'
 export { parseNodeReport } from './reports.ts'
+export { findShortage } from './space.ts'
 
 /** Returns the cluster's problems: the critical ones first, and then by id. */
 export function findProblems(facts: StatusFacts): readonly Problem[] {

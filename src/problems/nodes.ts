@@ -1,13 +1,9 @@
 /** Finds problems of nodes, of their disks and network, and of the managers' majority. */
 import { NodeAvailability, NodeState, type Node } from '../../proto/gen/objects.ts'
-import type { NodeReport, Problem_Subject as Subject } from '../../proto/gen/status.ts'
-import { formatSize } from '../base/units.ts'
+import type { NodeReport } from '../../proto/gen/status.ts'
 import type { StatusFacts } from './facts.ts'
 import { CLUSTER, createFinding, formatCount, toNodeSubject, type ProblemFinding } from './finding.ts'
-
-/** A disk fills if its free space is below both limits. With the share alone, a large disk would fill for years. */
-const LOW_SHARE = 0.1
-const LOW_BYTES = 10e9
+import { findSpaceProblems } from './space.ts'
 
 export const isDown = (node: Node | undefined): boolean => node?.status?.state === NodeState.DOWN
 
@@ -88,7 +84,7 @@ function findWeakMajority({ managers }: StatusFacts): readonly ProblemFinding[] 
 function findFaults(node: Node, report: NodeReport | undefined): readonly ProblemFinding[] {
   const subject = toNodeSubject(node)
   const { name } = subject
-  const disk = findDiskProblem(subject, node.description?.diskNearlyFull ?? false, report) ?? []
+  const disk = findSpaceProblems(node, report)
   const { warnings = [], proxyProblem = '' } = report ?? {}
   const fault = createFinding('node-fault', `fault/${node.id}`, {
     subject,
@@ -124,23 +120,6 @@ function findSilence(facts: StatusFacts): readonly ProblemFinding[] {
       covers: failed.flatMap(({ nodeId }) => listReported(nodeId)),
     }),
   ]
-}
-
-/** @param isNearlyFull the scheduler avoids the node */
-function findDiskProblem(
-  subject: Subject,
-  isNearlyFull: boolean,
-  { freeBytes, totalBytes }: Pick<NodeReport, 'freeBytes' | 'totalBytes'> = { freeBytes: 0, totalBytes: 0 },
-): ProblemFinding | undefined {
-  if (!isNearlyFull && freeBytes >= Math.min(totalBytes * LOW_SHARE, LOW_BYTES)) return undefined
-  const state = isNearlyFull ? 'is nearly full, and new tasks of services start on other nodes' : 'is filling up'
-  const free = totalBytes > 0 ? `: ${formatSize(freeBytes)} of ${formatSize(totalBytes)} are free` : ''
-  return createFinding('disk-full', `disk/${subject.id}`, {
-    critical: isNearlyFull,
-    subject,
-    message: `The disk of node ${subject.name} ${state}${free}`,
-    advice: 'Run "docker system df" there to see what uses the space',
-  })
 }
 
 /** Both ends report a broken path, and one firewall breaks many. So all reports are one problem. */

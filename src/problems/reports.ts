@@ -1,8 +1,9 @@
 /** Checks what a node reports about itself. */
-import { NodeReport } from '../../proto/gen/status.ts'
+import { NodeReport, type StoragePlace } from '../../proto/gen/status.ts'
 
 /** A hostile worker must not fill the request to the manager. */
 const MAX_ITEMS = 100
+const MAX_GROWN = 3
 const MAX_TEXT_LENGTH = 300
 
 const toText = (value: unknown): string => (typeof value === 'string' ? value.slice(0, MAX_TEXT_LENGTH) : '')
@@ -12,13 +13,22 @@ const toFields = (value: unknown): Readonly<Record<string, unknown>> => Object(v
 
 /** Accepts anything, and keeps what has the right type. */
 export function parseNodeReport(reply: unknown): NodeReport {
-  const { error, freeBytes, totalBytes, warnings, proxyProblem, routes } = toFields(reply)
+  const { error, freeBytes, totalBytes, warnings, proxyProblem, routes, places, strays } = toFields(reply)
   return NodeReport.create({
     error: toText(error),
     freeBytes: toNumber(freeBytes),
     totalBytes: toNumber(totalBytes),
     warnings: toList(warnings).map(toText),
     proxyProblem: toText(proxyProblem),
+    places: toList(places).map(toFields).map(toPlace),
+    strays: toList(strays)
+      .map(toFields)
+      .map(({ taskId, path, mount, file }) => ({
+        taskId: toText(taskId),
+        path: toText(path),
+        mount: toText(mount),
+        file: toText(file),
+      })),
     routes: toList(routes)
       .map(toFields)
       .map(({ id, problem, loss, requestsPerSecond, errorsPerSecond }) => ({
@@ -29,4 +39,20 @@ export function parseNodeReport(reply: unknown): NodeReport {
         errorsPerSecond: toNumber(errorsPerSecond),
       })),
   })
+}
+
+function toPlace(place: Readonly<Record<string, unknown>>): StoragePlace {
+  const { kind, name, freeBytes, totalBytes, freeInodes, totalInodes, grown } = place
+  return {
+    kind: toText(kind),
+    name: toText(name),
+    freeBytes: toNumber(freeBytes),
+    totalBytes: toNumber(totalBytes),
+    freeInodes: toNumber(freeInodes),
+    totalInodes: toNumber(totalInodes),
+    grown: toList(grown)
+      .slice(0, MAX_GROWN)
+      .map(toFields)
+      .map((each) => ({ name: toText(each['name']), bytes: toNumber(each['bytes']), files: toNumber(each['files']) })),
+  }
 }

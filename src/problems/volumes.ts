@@ -1,6 +1,6 @@
 /** Finds problems of the volumes that services need. */
 import { NodeAvailability, type Task, type Volume } from '../../proto/gen/objects.ts'
-import { NO_FAILOVER } from '../base/volume-notices.ts'
+import { formatStrayData, NO_FAILOVER } from '../base/volume-notices.ts'
 import { SHARED_LABEL } from '../service-spec/databases.ts'
 import type { StatusFacts } from './facts.ts'
 import { createFinding, toServiceSubject, toVolumeSubject, type ProblemFinding } from './finding.ts'
@@ -9,7 +9,23 @@ export function findVolumeProblems(facts: StatusFacts): readonly ProblemFinding[
   const ofVolumes = facts.volumes
     .filter(({ needed, removing, operation }) => needed && !removing && operation === undefined)
     .flatMap((volume) => findVolumeProblem(facts, volume) ?? [])
-  return [...ofVolumes, ...facts.sharingServers.flatMap((tasks) => toSharedDatabase(facts, tasks))]
+  return [
+    ...ofVolumes,
+    ...facts.sharingServers.flatMap((tasks) => toSharedDatabase(facts, tasks)),
+    ...facts.strayData.map(toStrayData),
+  ]
+}
+
+function toStrayData({ service, ...stray }: StatusFacts['strayData'][number]): ProblemFinding {
+  const subject = toServiceSubject(service)
+  return createFinding('volume', `stray/${service.id}`, {
+    subject,
+    message: `Service ${subject.name} loses data whenever its task is replaced, and backups miss it`,
+    detail: formatStrayData(stray),
+    advice:
+      `Save that data, and mount the volume at ${stray.path} instead of ${stray.mount}; ` +
+      `if those files need not be kept, list ${stray.path} in the label essaim.backup.exclude`,
+  })
 }
 
 function toSharedDatabase({ services }: StatusFacts, tasks: readonly Task[]): readonly ProblemFinding[] {
@@ -63,7 +79,9 @@ function findVolumeProblem({ nodes }: StatusFacts, volume: Volume): ProblemFindi
   return createFinding('copy-lags', `volume/${id}`, {
     subject,
     message: `Volume ${name} is not protected as it should be: ${replication.notice}`,
-    advice: `See its copies with "essaim volume inspect ${name}"`,
+    advice: replication.copies.some(({ lacks }) => lacks)
+      ? `Give that node what it lacks; "essaim volume inspect ${name}" lists the copies`
+      : `See its copies with "essaim volume inspect ${name}"`,
     causes: [nodeId, ...replication.copies.map((copy) => copy.nodeId)].map((each) => `node/${each}`),
   })
 }

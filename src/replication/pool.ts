@@ -149,6 +149,15 @@ export class Pool {
     return measure(this.#root).freeBytes + Math.max(0, growthBytes)
   }
 
+  /** The pool's size and free space if it grew as far as it can. It does not grow by less than `TIGHT_BYTES`. */
+  get space(): { readonly totalBytes: number; readonly freeBytes: number } {
+    const now = measure(this.#root)
+    const growthBytes = this.roomBytes - now.freeBytes
+    return growthBytes < TIGHT_BYTES
+      ? now
+      : { totalBytes: now.totalBytes + growthBytes, freeBytes: now.freeBytes + growthBytes }
+  }
+
   /**
    * Grows the pool as far as the disk allows, so that it has some free space, and room for the reservations.
    *

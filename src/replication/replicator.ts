@@ -86,7 +86,7 @@ export class Replicator {
     await session?.stop()
   }
 
-  /** Call this when the agent has a new session, so that a paused node resumes at once. */
+  /** Reports to the leader now. Call this when the agent has a new session, so that a paused node resumes at once. */
   reconnected(): void {
     if (this.#session?.holdings.all().length) this.#session.leases.kick()
   }
@@ -140,6 +140,11 @@ export class Replicator {
   /** See `Pool.makeRoom`. */
   makeRoom(folder: string, bytes: number): Promise<void> {
     return this.#pool.makeRoom(folder, bytes)
+  }
+
+  /** Returns the size that the pool can grow to, and what would then be free. Undefined while the node has no pool. */
+  poolSpace(): Pool['space'] | undefined {
+    return this.#pool.isOpen ? this.#pool.space : undefined
   }
 
   /** Returns sentences for `docker info`. */

@@ -177,6 +177,30 @@ export function listCommands(text: string, launch: Pick<ContainerCommand, 'readS
   })
 }
 
+/** The files on which a container may run a database server. */
+export interface DatabaseUse {
+  /** Absent if the command does not show what it starts. */
+  readonly kind?: string
+  readonly command: string
+  /** The data folders, each with its path on the host and its name for messages. */
+  readonly folders: readonly { readonly path: string; readonly name: string }[]
+  /** If the server's folder is not known: all paths on the host below which it may be. */
+  readonly mounts: readonly string[]
+  /** A label allows other servers on these files. */
+  readonly shared: boolean
+}
+
+/** Returns the name of the place in which a starting container would meet a running one as its second server. */
+export function findContested(own: DatabaseUse, running: DatabaseUse): string | undefined {
+  if (own.shared || running.shared) return undefined
+  // An opaque command may belong to a sidecar. Only its twin is known to do the same with the files.
+  if ((own.kind === undefined || running.kind === undefined) && own.command !== running.command) return undefined
+  const isUsed = (path: string): boolean =>
+    running.folders.some((folder) => folder.path === path) ||
+    running.mounts.some((root) => `${path}/`.startsWith(`${root}/`))
+  return own.folders.find(({ path }) => isUsed(path))?.name
+}
+
 /** The message of a task's status while its node holds it back. The error then has the text of `formatDatabaseInUse`. */
 export const HELD_BACK = 'waiting for another database server to stop'
 

@@ -92,6 +92,8 @@ export interface NodeWorker extends Startable {
   trouble(): string
   /** Returns sentences about the nodes whose tasks this node cannot reach. */
   networkProblems(): readonly string[]
+  /** Returns the ids of the other nodes that this one knows, and can ask for images. */
+  blobPeers(): readonly string[]
   managers(): readonly ManagerAddress[]
   /** Gives an agent without a session further managers to try. Those that it knows may all have been demoted. */
   suggestManagers(managers: readonly ManagerAddress[]): void
@@ -362,6 +364,10 @@ class TaskWorker implements NodeWorker {
       // Tasks may start or end on a node that stays silent.
       if (this.#network.silentNodes.size > 0) this.#describeSoon(PROBLEM_DELAY_MS)
     })
+  }
+
+  blobPeers(): readonly string[] {
+    return [...this.#set.items.peers.keys()].filter((nodeId) => nodeId !== this.#options.nodeId)
   }
 
   networkProblems(): readonly string[] {

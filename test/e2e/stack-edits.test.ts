@@ -9,7 +9,7 @@ import { createScenario } from '../kit/replicated.ts'
 import { DATABASE, EditedStack, stackEdit } from '../kit/stack-edits.ts'
 import { runningTask, taskSays, tryEssaim } from '../kit/volumes.ts'
 
-const EDITS = Number(process.env['EDITS'] ?? 0)
+const EDITS = Number(process.env['EDITS'] ?? 4)
 const SEED = Number(process.env['SEED'] ?? 1)
 
 let cluster: TestCluster

@@ -65,7 +65,7 @@ export class ManagerApi implements AsyncDisposable {
     const raft = { status: () => ({ members: [] }) } as never
     const parts = { store, raft, clock: systemClock(), random: systemRandom, logger: silentLogger, recoveredAtMs: 0 }
     const handlers = {
-      ...createReplicationHandlers({ ...parts, loop: new ReplicationLoop(parts) }),
+      ...createReplicationHandlers({ ...parts, loop: new ReplicationLoop({ ...parts, issueTicket: () => '' }) }),
       ...cluster.control,
       ...createStatusHandlers(parts),
       ...releaseHandlers({ ...parts, usage: { reports: () => new Map() } }),

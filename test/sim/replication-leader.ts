@@ -175,6 +175,7 @@ export class SimLeader extends SimProcess {
       nodes: new Map(machines.map(facts)),
       suits: (nodeId) => nodeId !== drained,
       isRemoved: () => false,
+      lacks: () => '',
       hasFailed: () => false,
       obstacle: managers.length < 3 && managers.some(({ id }) => id === ownerId) ? 'there is no majority' : '',
       operation: operation && { nodeId: operation.nodeId, isTakeover: operation.origin !== undefined },

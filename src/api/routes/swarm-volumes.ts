@@ -145,12 +145,12 @@ function replicationToJson(
   const { copies = [], forcedNodeId = '' } = replication?.epoch === epoch ? replication : {}
   const takeover = replication?.takeover?.epoch === epoch ? replication.takeover : undefined
   return {
-    Copies: copies.map(({ nodeId, current, acknowledged }) => ({
+    Copies: copies.map(({ nodeId, current, acknowledged, lacks }) => ({
       NodeID: nodeId,
       Node: hostnames[nodeId] ?? '',
       Current: current,
       LagSeconds: toSeconds(lagsMs[nodeId] ?? -1),
-      MayTakeOver: acknowledged,
+      MayTakeOver: acknowledged && lacks === undefined,
     })),
     ForcedNodeID: forcedNodeId,
     LastFailover: takeover

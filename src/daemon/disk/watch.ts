@@ -11,6 +11,9 @@ const PERIOD_MS = 5_000
  */
 const MIN_FREE_SHARE = 0.05
 const MIN_FREE_BYTES = 256 * 2 ** 20
+/** The same for inodes. */
+const MIN_FREE_INODE_SHARE = 0.02
+const MIN_FREE_INODES = 10_000
 /** The disk has enough space again at this multiple of the limit. This prevents rapid changes. */
 const RECOVERY_FACTOR = 2
 /** Below this share of free space, data that is only kept as a precaution is deleted. */
@@ -19,6 +22,9 @@ const COMFORTABLE_SHARE = 0.1
 export interface DiskSpace {
   readonly freeBytes: number
   readonly totalBytes: number
+  /** Absent or 0 if the file system has no fixed number of inodes. */
+  readonly freeInodes?: number
+  readonly totalInodes?: number
 }
 
 export interface DiskWatchParts {
@@ -63,7 +69,9 @@ export class DiskWatch {
       const space = await this.#parts.space()
       this.#isFillingUp = space.freeBytes < space.totalBytes * COMFORTABLE_SHARE
       const minFreeBytes = Math.min(space.totalBytes * MIN_FREE_SHARE, MIN_FREE_BYTES)
-      const isNearlyFull = space.freeBytes < minFreeBytes * (this.#isNearlyFull ? RECOVERY_FACTOR : 1)
+      const minFreeInodes = Math.min((space.totalInodes ?? 0) * MIN_FREE_INODE_SHARE, MIN_FREE_INODES)
+      const factor = this.#isNearlyFull ? RECOVERY_FACTOR : 1
+      const isNearlyFull = space.freeBytes < minFreeBytes * factor || (space.freeInodes ?? 0) < minFreeInodes * factor
       if (isNearlyFull === this.#isNearlyFull) return
       this.#isNearlyFull = isNearlyFull
       this.#parts.onChange(isNearlyFull, space)
@@ -75,6 +83,6 @@ export class DiskWatch {
 
 /** Returns the size of the file system that holds `path`, and its free space without the part reserved for root. */
 export async function diskSpace(path: string): Promise<DiskSpace> {
-  const { blocks, bavail, bsize } = await statfs(path)
-  return { freeBytes: bavail * bsize, totalBytes: blocks * bsize }
+  const { blocks, bavail, bsize, files, ffree } = await statfs(path)
+  return { freeBytes: bavail * bsize, totalBytes: blocks * bsize, freeInodes: ffree, totalInodes: files }
 }

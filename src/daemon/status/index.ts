@@ -7,20 +7,16 @@ import type { ControlClient } from '../../api/control-client.ts'
 import { statusRoutes } from '../../api/routes/status.ts'
 import { messageOf, unavailable } from '../../base/errors.ts'
 import { ReconcileLoop } from '../../base/reconcile-loop.ts'
-import type { HttpProxy } from '../../ingress/index.ts'
 import { toShareMs, type Peers } from '../../peer/index.ts'
 import { formatProblem } from '../../problems/index.ts'
 import type { Basics, NodePart } from '../node-part.ts'
 import type { SwarmNode } from '../node/swarm.ts'
-import { collectReports, createReport } from './reports.ts'
+import { collectReports, createReport, type ReportSources } from './reports.ts'
 
-interface StatusNeeds {
+interface StatusNeeds extends ReportSources {
   readonly control: ControlClient
   readonly peers: Peers
   readonly swarm: SwarmNode
-  readonly proxy: HttpProxy
-  /** Returns what is wrong with the parts of this node. */
-  faults(): Promise<readonly string[]>
   /** Returns the sentences about nodes that this one cannot reach. */
   networkProblems(): readonly string[]
 }
@@ -51,9 +47,7 @@ export function createStatusPart(basics: Basics, needs: StatusNeeds): NodePart {
       hadTargets = targets.length > 0
     },
   })
-  peers.onCall('node.report', async () =>
-    createReport(basics.configuration.dataRoot, needs.proxy, await needs.faults()),
-  )
+  peers.onCall('node.report', () => createReport(needs))
   peers.onCall('alerts.exchange', async (request, { caller, signal }) =>
     (await status.alerts()).copies.serve(request, caller.nodeId, signal),
   )

@@ -1,18 +1,47 @@
 /** Collects what only the nodes themselves know: their free space, faults, and the traffic of their routes. */
-import type { NodeReport } from '../../../proto/gen/status.ts'
+import type { NodeReport, StrayReport } from '../../../proto/gen/status.ts'
+import type { ContainerEngine } from '../../engine/index.ts'
 import type { HttpProxy } from '../../ingress/index.ts'
 import type { NodeAnswer, Peers } from '../../peer/index.ts'
 import { parseNodeReport, toRouteReports } from '../../problems/index.ts'
-import { diskSpace } from '../disk/watch.ts'
+import type { PlaceWatch } from '../disk/places.ts'
 
-export async function createReport(dataRoot: string, proxy: HttpProxy, warnings: readonly string[]) {
-  const { Problem, Routes } = await proxy.report()
+export interface ReportSources {
+  readonly proxy: HttpProxy
+  readonly places: Pick<PlaceWatch, 'measure'>
+  readonly engine: Pick<ContainerEngine, 'list' | 'findStrayData'>
+  /** Returns what is wrong with the parts of this node. */
+  faults(): Promise<readonly string[]>
+}
+
+export async function createReport(sources: ReportSources) {
+  const [{ Problem, Routes }, places, warnings, strays] = await Promise.all([
+    sources.proxy.report(),
+    sources.places.measure(),
+    sources.faults(),
+    listStrays(sources.engine),
+  ])
+  // Managers of an earlier version read only the data root's space.
   return parseNodeReport({
-    ...(await diskSpace(dataRoot)),
+    ...places[0],
+    places,
+    strays,
     warnings,
     proxyProblem: Problem,
     routes: toRouteReports(Routes),
   })
+}
+
+async function listStrays(engine: ReportSources['engine']): Promise<readonly StrayReport[]> {
+  const strays: StrayReport[] = []
+  for (const { Id, Labels, Mounts } of await engine.list({ all: false, size: false, filters: new Map() })) {
+    const taskId = Labels['com.docker.swarm.task.id']
+    if (taskId === undefined || Mounts.length < 2) continue
+    // The container may be removed meanwhile.
+    const stray = await engine.findStrayData(Id).catch(() => undefined)
+    if (stray) strays.push({ taskId, ...stray })
+  }
+  return strays
 }
 
 export async function collectReports(peers: Pick<Peers, 'askAll'>, timeoutMs: number): Promise<readonly NodeReport[]> {

@@ -7,25 +7,44 @@ import type { Peers } from '../../peer/index.ts'
 import { REPLICATED, Replicator, type ContainerExposure } from '../../replication/index.ts'
 import { ALL_CAPABILITIES, planCapabilities } from '../../runtime/spec/capabilities.ts'
 import type { Volumes } from '../../runtime/volume/index.ts'
+import { Standby } from '../../worker/volumes/standby.ts'
+import type { DiskCollection } from '../disk/collection.ts'
 import type { EventBus } from '../events/event-bus.ts'
 import type { Basics, NodePart } from '../node-part.ts'
 import { callManager } from '../node/call-manager.ts'
+import { createBlobSources } from '../node/node-routes.ts'
 import type { SwarmNode } from '../node/swarm.ts'
 import type { NodeAccess } from './cluster.ts'
+import type { NodeImages } from './engine.ts'
+
+/** Snapshots take a few milliseconds on an idle disk, and some seconds on one that is saturated. */
+const SNAPSHOT_FREEZE_MS = 15_000
 
 interface Needs {
   readonly node: NodeAccess
   readonly swarm: SwarmNode
-  readonly peers: Peers
+  readonly peers: Peers & Parameters<typeof createBlobSources>[0]
   readonly bus: EventBus
   readonly volumes: Volumes
   readonly plane: NetworkPlane
   readonly engine: ContainerEngine
+  readonly images: NodeImages
+  readonly collection: DiskCollection
 }
 
-export function createReplicator({ configuration, clock, logger }: Basics, needs: Needs): Replicator {
-  const { node, swarm, peers, bus, volumes, plane, engine } = needs
-  const replicator = new Replicator(
+/** Keeps an image that a failover would need from being removed. It stands for the container that would then use it. */
+export const FAILOVER_USER = { containerId: 'of-failover', running: false }
+
+export function createReplicator({ configuration, clock, logger }: Basics, needs: Needs) {
+  const { node, swarm, peers, bus, volumes, plane, engine, images, collection } = needs
+  const blobSources = createBlobSources(peers, clock)
+  const standby = new Standby({
+    clock,
+    images: { ensure: (reference, options) => collection.withRoom(() => images.ensure(reference, options)) },
+    peers: (ticket) => blobSources(node.worker()?.blobPeers() ?? [], ticket),
+    changed: () => replicator.reconnected(),
+  })
+  const replicator: Replicator = new Replicator(
     {
       clock,
       logger: logger.child({ part: 'replication' }),
@@ -33,25 +52,31 @@ export function createReplicator({ configuration, clock, logger }: Basics, needs
       plane,
       peers,
       hasLeftCluster: () => swarm.status().state === 'inactive',
-      renew: (request, signal) => callManager(node, LeasesService.renew, request, signal) as Promise<RenewResponse>,
+      async renew(request, signal) {
+        const reported = { ...request, needs: standby.report() }
+        const response = (await callManager(node, LeasesService.renew, reported, signal)) as RenewResponse
+        standby.follow(response.needs?.items ?? [])
+        return response
+      },
       describeContainer: (id) => describeContainer(engine, id),
-      whileFrozen: (ids, work) => engine.whileFrozen(ids, work),
+      whileFrozen: (ids, work) => engine.whileFrozen(ids, SNAPSHOT_FREEZE_MS, work),
       emit: (action, name) => bus.emit('volume', action, name, { driver: REPLICATED }),
     },
     { dataRoot: configuration.dataRoot, folder: configuration.volumePool },
   )
   volumes.addDriver(REPLICATED, replicator.driver)
-  return replicator
+  return { replicator, standby }
 }
 
 /** Follows the agent. The pool and the leases are another part, which outlasts the containers. */
-export function replicationFeature(replicator: Replicator): NodePart {
+export function replicationFeature(replicator: Replicator, standby: Standby): NodePart {
   return {
+    stop: () => standby.follow([]),
     volumeExtension: replicator.extension,
     warnings: () => replicator.warnings(),
     workerFeature: (context) => ({
       start: () => replicator.join(context.nodeId),
-      leave: () => replicator.leave(),
+      leave: () => replicator.leave().then(() => standby.follow([])),
       sessionStarted: () => replicator.reconnected(),
       assigned(changes) {
         for (const { kind, key } of changes)

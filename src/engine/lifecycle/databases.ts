@@ -8,7 +8,9 @@ import { isWithin, mayHang, runFileJob } from '../../runtime/file-jobs/index.ts'
 import { readTextInRoot } from '../../runtime/tree/index.ts'
 import {
   DATABASES,
+  findContested,
   findDatabaseServer,
+  type DatabaseUse,
   formatDatabaseInUse,
   listCommands,
   SHARED_LABEL,
@@ -16,7 +18,7 @@ import {
 } from '../../service-spec/databases.ts'
 import type { Container } from '../container.ts'
 import type { EngineContext } from '../context.ts'
-import type { DatabaseUse, MountRecord } from '../record.ts'
+import type { MountRecord } from '../record.ts'
 
 const MAX_SCRIPT_BYTES = 32 * 1024
 /** An image chooses its scripts, so the work for them is limited. */
@@ -51,17 +53,11 @@ export class DatabaseGuard {
   /** Judges a container by what its last start has found out. That is cheap. @throws conflict `database-in-use` */
   refuseSecondServer(container: Container): void {
     const own = container.progress.database
-    if (!own || own.shared || container.facts.task?.sharesDatabase === true) return
+    if (!own || container.facts.task?.sharesDatabase === true) return
     for (const other of this.#context.directory.all()) {
       const theirs = other.running || this.#starting.has(other) ? other.progress.database : undefined
-      if (other === container || !theirs || theirs.shared) continue
-      // An opaque command may belong to a sidecar. Only its twin is known to do the same with the files.
-      if ((own.kind === undefined || theirs.kind === undefined) && own.command !== theirs.command) continue
-      const place = own.folders.find(
-        ({ path }) =>
-          theirs.folders.some((folder) => folder.path === path) || theirs.mounts.some((root) => isWithin(path, root)),
-      )
-      if (place) throw conflict('database-in-use', formatDatabaseInUse(toParty(container), toParty(other), place.name))
+      const place = theirs && other !== container ? findContested(own, theirs) : undefined
+      if (place) throw conflict('database-in-use', formatDatabaseInUse(toParty(container), toParty(other), place))
     }
   }
 

@@ -2,15 +2,18 @@
 import { existsSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { sleep } from '../../base/clock.ts'
-import { conflict, internalError } from '../../base/errors.ts'
-import { allOrNone } from '../../base/lifecycle.ts'
+import { conflict, deadlineExceeded, internalError } from '../../base/errors.ts'
+import { allOrNone, untilAborted } from '../../base/lifecycle.ts'
 import type { FreezerState } from '../../runtime/container/index.ts'
 import type { Container } from '../container.ts'
 import { bundleFolder, cgroupOf, type EngineContext } from '../context.ts'
+import { startThawWatchdog } from './thaw-watchdog.ts'
 
 /** A process freezes when it next returns from the kernel. This is at once, unless it is blocked in a device driver. */
 const FREEZE_TIMEOUT_MS = 5_000
 const FREEZE_POLL_MS = 5
+/** While essaimd works, it ends a freeze before the watchdog does. */
+const WATCHDOG_DELAY_MS = 2_000
 
 /** @throws conflict; internal `still-running` */
 export function pause(context: EngineContext, container: Container): Promise<void> {
@@ -67,25 +70,47 @@ export function unpause(context: EngineContext, container: Container): Promise<v
 }
 
 /** See `ContainerEngine.whileFrozen`. Queues are entered in the order of the ids, so two calls cannot deadlock. */
-export function whileFrozen<T>(context: EngineContext, containers: readonly Container[], work: () => Promise<T>) {
+export function whileFrozen<T>(
+  context: EngineContext,
+  containers: readonly Container[],
+  limitMs: number,
+  work: () => Promise<T>,
+) {
   const sorted = [...new Set(containers)].sort((left, right) => left.id.localeCompare(right.id))
   const hold = ([first, ...rest]: readonly Container[]): Promise<T> =>
-    first === undefined ? freezeDuring(context, sorted, work) : first.queue.run(() => hold(rest))
+    first === undefined ? freezeDuring(context, sorted, limitMs, work) : first.queue.run(() => hold(rest))
   return hold(sorted)
 }
 
-async function freezeDuring<T>(context: EngineContext, containers: readonly Container[], work: () => Promise<T>) {
+async function freezeDuring<T>(
+  context: EngineContext,
+  containers: readonly Container[],
+  limitMs: number,
+  work: () => Promise<T>,
+) {
   const running = containers.filter((container) => container.running)
   const active = running.filter(({ progress }) => !progress.paused)
   const thawed = Promise.withResolvers<undefined>()
+  using limits = new DisposableStack()
   try {
     for (const container of active) {
       writeFileSync(markerOf(context, container), '')
       container.thawed = thawed.promise
     }
     await awaitExecStarts(context, active)
+    const thaw = context.cgroups.describeThaw(active.map((container) => cgroupOf(context, container)))
+    if (active.length > 0) limits.use(await startThawWatchdog(thaw, limitMs + WATCHDOG_DELAY_MS))
+    const late = new AbortController()
+    const tooLong = deadlineExceeded(
+      'freeze-too-long',
+      `containers were frozen for ${limitMs / 1_000} s, and have resumed`,
+    )
+    limits.adopt(
+      context.options.clock.after(limitMs, () => late.abort(tooLong)),
+      (timer) => timer.clear(),
+    )
     await allOrNone(active, undefined, (container) => freeze(context, container))
-    const result = await work()
+    const result = await untilAborted(work(), late.signal)
     const resumed = running.find((container) => !context.cgroups.isFrozen(cgroupOf(context, container)))
     if (resumed) throw interrupted(resumed)
     return result

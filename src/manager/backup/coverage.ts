@@ -12,7 +12,7 @@ import type { ShadowedData, UncoveredData } from '../../problems/index.ts'
 import { LabelReader, readTimes, type Times } from '../automation/index.ts'
 import { containerOf } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
-import { expandFor, listImageVolumes, toUser, trackedMounts } from '../volumes/mounts.ts'
+import { isVolumeOf, listImageVolumes, toUser, trackedMounts } from '../volumes/mounts.ts'
 import { BACKUP, parseBackupPolicy, type BackupPolicy } from './policy.ts'
 import { parseRetention, type RetentionRule } from './retention.ts'
 
@@ -38,7 +38,7 @@ export function usersOf(view: ReadView, volume: Volume): readonly MountingServic
     const [service] = view.byName('service', serviceName)
     if (service?.spec === undefined) return []
     const mounts = trackedMounts(service.spec.task).filter(({ source }) =>
-      slots.some((slot) => expandFor(source, toUser(service, slot), volume) === volume.name),
+      slots.some((slot) => isVolumeOf(source, toUser(service, slot), volume)),
     )
     return mounts.length > 0 ? { service, slots, mounts, policy: parseBackupPolicy(service.spec) } : []
   })

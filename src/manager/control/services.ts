@@ -45,6 +45,8 @@ import { isJob, validateServiceSpec } from './validate/service.ts'
 import { portWarnings } from './ports.ts'
 import { canonical } from '../../syntax/image-reference.ts'
 import { withNeededSharing } from '../volumes/databases.ts'
+import { permitEmptyStart } from '../volumes/leaving.ts'
+import { checkMountDrivers } from '../volumes/mount-drivers.ts'
 import { checkVolumeLabels } from '../volumes/status.ts'
 import { volumeWarnings } from '../volumes/warnings.ts'
 import { formatCause, restoreVersion } from './versions.ts'
@@ -193,12 +195,17 @@ function acceptSpec(view: ReadView, spec: ValidSpec, serviceId: string): Service
 }
 
 /** Validates the labels that the cluster acts on. Returns warnings. */
-function checkLabels(view: ReadView, service: Service): readonly string[] {
+function checkLabels(view: WriteView, service: Service): readonly string[] {
   const [{ spec }, cluster] = [service, view.cluster()]
   checkVolumeLabels(service)
   if (spec === undefined) return []
+  const ofVolumes = [
+    ...checkMountDrivers(view, service),
+    ...volumeWarnings(view, service),
+    ...permitEmptyStart(view, service),
+  ]
   const ofBackups = checkBackupLabels(spec, cluster?.backup?.enabled ?? false)
-  return [...checkAutomation(spec, cluster), ...volumeWarnings(view, service), ...ofBackups]
+  return [...checkAutomation(spec, cluster), ...ofVolumes, ...ofBackups]
 }
 
 function requireIngress(view: ReadView, service: Service): void {

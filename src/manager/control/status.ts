@@ -25,6 +25,7 @@ import { effectiveMode } from '../service-state.ts'
 import type { ReadView, Store, WriteView } from '../store/contract.ts'
 import { computeOverview, isReadOnly, toBackupFacts } from '../backup/index.ts'
 import { listSharingServers } from '../volumes/databases.ts'
+import { parseBackupPolicy } from '../backup/policy.ts'
 
 interface StatusComponents {
   readonly store: Store
@@ -113,6 +114,7 @@ function collectFacts(view: ReadView, { store, clock, raft }: StatusComponents, 
     services: [...view.list('service')].map((service) => toCheckedService(view, service)),
     volumes: [...view.list('volume')],
     sharingServers: listSharingServers(view),
+    strayData: listStrayData(view, request),
     backups: toBackupFacts(view, computeOverview(view, nowMs).items),
     releases: listNewestReleases(view),
     routeConflicts: findRouteConflicts(view),
@@ -124,6 +126,18 @@ function collectFacts(view: ReadView, { store, clock, raft }: StatusComponents, 
 function listNewestReleases(view: ReadView): readonly Release[] {
   const byStack = Map.groupBy(view.list('release'), ({ stack }) => stack)
   return [...byStack.values()].map((releases) => releases.reduce((a, b) => (a.number > b.number ? a : b)))
+}
+
+/** A node can speak only of its own tasks. */
+function listStrayData(view: ReadView, { reports }: ProblemsRequest): StatusFacts['strayData'] {
+  const found = reports.flatMap(({ nodeId, strays }) =>
+    strays.flatMap(({ taskId, ...stray }) => {
+      const task = view.get('task', taskId)
+      const service = task?.nodeId === nodeId ? view.get('service', task.serviceId) : undefined
+      return service?.spec && !parseBackupPolicy(service.spec).excludesPath(stray.path) ? { ...stray, service } : []
+    }),
+  )
+  return [...new Map(found.map((stray) => [stray.service.id, stray])).values()]
 }
 
 function toCheckedService(view: ReadView, service: Service): CheckedService {

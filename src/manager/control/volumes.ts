@@ -17,7 +17,7 @@ import { hostnameOf } from '../volumes/binding.ts'
 import { abortOperation, findVolume, tasksUsing } from '../volumes/index.ts'
 import { findNeedingService, servicesUsing, slotsClaiming } from '../volumes/mounts.ts'
 import { groupOf, isSettled, needsMove, startMove, whyFixed, whyNotTo } from '../volumes/moves.ts'
-import { formatStatus } from '../volumes/status.ts'
+import { formatLags, formatStatus } from '../volumes/status.ts'
 import { ListFilters } from './filters.ts'
 import type { ControlParts } from './parts.ts'
 import { find } from './references.ts'
@@ -27,11 +27,12 @@ const FILTER_KEYS = ['name', 'node', 'label', 'driver', 'dangling']
 export function volumeHandlers({ store, clock, random, replication }: ControlParts) {
   const withSafety = (view: ReadView): ((details: VolumeDetails) => VolumeDetails) => {
     const summaries = summarizeBackups(view, clock.wallMs())
-    return (details) => ({
-      ...details,
-      backup: summaries.get(details.volume?.id ?? '') ?? '',
-      lagsMs: (details.volume && replication?.readLagsMs(details.volume)) ?? {},
-    })
+    return (details) => {
+      const { volume, status } = details
+      const lagsMs = (volume && replication?.readLagsMs(volume)) ?? {}
+      const texts = [status, ...(volume ? formatLags(view, volume, lagsMs) : [])].filter((text) => text !== '')
+      return { ...details, status: texts.join('; '), backup: summaries.get(volume?.id ?? '') ?? '', lagsMs }
+    }
   }
   return {
     async listVolumes(request: ListRequest): Promise<VolumeList> {

@@ -2,7 +2,7 @@
 import type { VolumeFate } from '../../../proto/gen/forecast.ts'
 import { Takeover, type Volume } from '../../../proto/gen/objects.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
-import { REPLICATED } from '../../replication/protocol/index.ts'
+import { isReady, REPLICATED } from '../../replication/protocol/index.ts'
 import { belongsOn, takesTasks } from '../placement/index.ts'
 import { volumeKeys } from '../store/index.ts'
 import { hostnameOf } from '../volumes/binding.ts'
@@ -61,9 +61,7 @@ function failOver({ draft, random }: Scenario, volume: Volume): string | undefin
       node !== undefined &&
       takesTasks(node) &&
       services.every(({ spec }) => belongsOn(spec?.task, node)) &&
-      volumes.every(({ replication }) =>
-        replication?.copies.some((copy) => copy.nodeId === nodeId && copy.acknowledged),
-      )
+      volumes.every(({ replication }) => replication?.copies.some((copy) => copy.nodeId === nodeId && isReady(copy)))
     )
   }
   const { copies = [], notice = '' } = volume.replication ?? {}

@@ -4,6 +4,7 @@ import { hasPlugin } from '../../base/plugin-names.ts'
 import * as protocol from '../../replication/protocol/index.ts'
 import { belongsOn } from '../placement/index.ts'
 import { volumeKeys, type ReadView } from '../store/index.ts'
+import type { CopyNeeds } from './needs.ts'
 
 /** Copies are spread over the values of this label of nodes. */
 const ZONE_LABEL = 'zone'
@@ -77,13 +78,14 @@ export interface Surroundings {
   readonly voters: readonly string[]
   /** The store's time. */
   readonly wallMs: number
+  readonly needs: Pick<CopyNeeds, 'findLack'>
 }
 
 /** Returns undefined if the volumes no longer form a group. */
 export function toGroup(
   view: ReadView,
   volumeIds: readonly string[],
-  { nodes, voters, wallMs }: Surroundings,
+  { nodes, voters, wallMs, needs }: Surroundings,
 ): protocol.Group | undefined {
   const volumes = volumeIds.flatMap((id) => view.get('volume', id) ?? []).filter(isReplicated)
   const ownerId = volumes[0]?.nodeId
@@ -107,6 +109,11 @@ export function toGroup(
       if (node === undefined || !hasBtrfs(node) || node.spec?.availability === NodeAvailability.DRAIN) return false
       return tasks.every(({ serviceId }) => belongsOn(view.get('service', serviceId)?.spec?.task, node))
     },
+    lacks: (nodeId) =>
+      volumes
+        .slice(0, 1)
+        .map((volume) => needs.findLack(view, volume, nodeId))
+        .join(),
     isRemoved: (nodeId) => Object.hasOwn(view.cluster()?.blacklistedCertificates ?? {}, nodeId),
     hasFailed: (nodeId) =>
       volumes.some(({ failures }) =>

@@ -12,6 +12,7 @@ import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import { volumeKeys, type Commit, type ReadView, type Store, type WriteView } from '../store/index.ts'
 import { abortOperation, startOperation } from '../volumes/operations.ts'
 import { describeNodes, findGroups, isReplicated, toGroup, type Surroundings } from './groups.ts'
+import { CopyNeeds } from './needs.ts'
 
 /** While an owner is silent, its volumes are reviewed at this interval. Otherwise its renewals cause the reviews. */
 const SILENT_ROUND_MS = 500
@@ -25,12 +26,21 @@ export interface ReplicationLoopComponents {
   readonly logger: Logger
   /** See `RaftSettings`. */
   readonly recoveredAtMs: number
+  /** Returns a ticket with which the node can fetch an image from other nodes. */
+  issueTicket(nodeId: string, digest: string): string
+}
+
+/** What a leader keeps for one term. */
+interface Reign {
+  readonly term: number
+  readonly arbiter: Arbiter
+  readonly needs: CopyNeeds
 }
 
 export class ReplicationLoop extends RoundLoop {
   readonly #components: ReplicationLoopComponents
   /** Undefined while this manager is not the leader. */
-  #reign: { readonly term: number; readonly arbiter: Arbiter } | undefined
+  #reign: Reign | undefined
   /** When this leader saw each node go down. */
   readonly #downSinceMs = new Map<string, number>()
   /** The volumes that are replicated, or have the record of one that was. */
@@ -42,8 +52,9 @@ export class ReplicationLoop extends RoundLoop {
   }
 
   protected override follow(): readonly Cleanup[] {
-    const { store, raft, clock, recoveredAtMs } = this.#components
-    this.#reign = { term: raft.status().term, arbiter: new Arbiter(clock.monotonicMs(), recoveredAtMs) }
+    const { store, raft, clock, recoveredAtMs, issueTicket } = this.#components
+    const arbiter = new Arbiter(clock.monotonicMs(), recoveredAtMs)
+    this.#reign = { term: raft.status().term, arbiter, needs: new CopyNeeds(issueTicket) }
     this.#downSinceMs.clear()
     this.#volumeIds.clear()
     store.view((view) => {
@@ -92,6 +103,7 @@ export class ReplicationLoop extends RoundLoop {
       store.view((view) => view.byName('volume', volumeKeys.node(nodeId))).filter(isReplicated)
     const find = (id: string): Volume | undefined => store.view((view) => view.get('volume', id))
     const hearing = reign.arbiter.hear(nodeId, request, (id) => findRecord(find(id)), clock.monotonicMs())
+    reign.needs.hear(nodeId, request.needs)
     await this.#review(findVolumes(), signal)
     await raft.readIndex(signal)
     // `readIndex` also succeeds on a follower. The new leader would know nothing of this lease.
@@ -104,7 +116,9 @@ export class ReplicationLoop extends RoundLoop {
       const { id: volumeId, name, secretHash: dataId, generation } = volume
       return [{ volumeId, record, leaseMs, name, dataId, generation }]
     })
-    return { renewals, ...sortOut(request.held, find, nodeId, recoveredAtMs), recoveredAtMs }
+    const copied = findVolumes().filter(({ replication }) => replication?.copies.some((copy) => copy.nodeId === nodeId))
+    const needs = store.view((view) => reign.needs.listFor(view, nodeId, copied))
+    return { renewals, ...sortOut(request.held, find, nodeId, recoveredAtMs), recoveredAtMs, needs }
   }
 
   /** Returns the group of a replicated volume, with what this leader has heard about it. */
@@ -123,7 +137,7 @@ export class ReplicationLoop extends RoundLoop {
     return (record && this.#reign?.arbiter.readLagsMs(volume.id, record, this.#components.clock.monotonicMs())) ?? {}
   }
 
-  #need(): { readonly term: number; readonly arbiter: Arbiter } {
+  #need(): Reign {
     if (this.#reign === undefined) throw notLeader()
     return this.#reign
   }
@@ -136,7 +150,7 @@ export class ReplicationLoop extends RoundLoop {
       return sinceMs === undefined ? undefined : nowMs - sinceMs
     })
     const voters = raft.status().members.flatMap(({ voter, nodeId }) => (voter ? [nodeId] : []))
-    return { nodes, voters, wallMs: store.clock.wallMs() }
+    return { nodes, voters, wallMs: store.clock.wallMs(), needs: this.#need().needs }
   }
 
   /** Reviews all groups of these volumes' owners. Only those that change get a transaction. */

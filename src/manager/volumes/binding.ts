@@ -1,17 +1,18 @@
 /** Decides on which node a task finds the data of its slot, and records the volumes that a slot uses. Pure. */
-import { TaskState, type Node, type Service, type Task, type Volume } from '../../../proto/gen/objects.ts'
+import { NodeState, TaskState, type Node, type Service, type Task, type Volume } from '../../../proto/gen/objects.ts'
 import { belongsOn, takesTasks } from '../placement/index.ts'
 import { effectiveMode } from '../service-state.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
 import { findRemoteServer } from './databases.ts'
 import { traitsOf } from './drivers.ts'
+import { mayLeaveData } from './leaving.ts'
 import {
   driverOfMount,
   expandFor,
+  findNameOn,
   GLOBAL_SLOT,
   mountsVolume,
   MOVE_LABEL,
-  movePolicyOf,
   nameOfNode,
   serviceNameOf,
   slotsClaiming,
@@ -43,7 +44,7 @@ export function bindingOf(view: ReadView, task: Placed): Binding {
 function bindToData(view: ReadView, task: Placed): Binding {
   if (trackedMounts(task.spec).length === 0) return UNBOUND
   const service = view.get('service', task.serviceId)
-  const leavesData = movePolicyOf(service) === 'empty'
+  const leavesData = mayLeaveData(view, service, claimedBy(view, task))
   const claimed = leavesData ? [] : claimedBy(view, task)
   // Any node can report a replicated volume of any name. That must not keep a slot from the data that it has.
   const shared = sharedByCluster(view, task).filter(({ name }) => claimed.every((volume) => volume.name !== name))
@@ -81,7 +82,7 @@ function bindTo(view: ReadView, task: Placed, first: Volume, volumes: readonly V
       `volume ${apart.name} is on node ${apart.hostname}, and the task needs node ${hostnameOf(view, nodeId)}: ` +
         `essaim volume move ${apart.id} ${hostnameOf(view, nodeId)}`) ??
     findLeftBehind(view, task, nodeId)
-  const explain = explainer(task, first.name, hostnameOf(view, nodeId), first.unmovable)
+  const explain = explainer(view, task, first, nodeId)
   return waitsFor === undefined ? { nodeId, explain } : { nodeId, waitsFor }
 }
 
@@ -94,7 +95,7 @@ function findLeftBehind(view: ReadView, task: Placed, nodeId: string): string | 
   const mode = service && effectiveMode(service)
   if (node === undefined || mode?.$case !== 'replicated' || mode.value.replicas > 1) return undefined
   for (const { source } of trackedMounts(task.spec)) {
-    const name = expandFor(source, task, nameOfNode(node))
+    const name = findNameOn(view, task, source, node)
     const [only, ...others] = view.byName('volume', name).filter(({ removing }) => !removing)
     if (only === undefined || others.length > 0 || destinationOf(only) === nodeId) continue
     const owner = view.get('node', only.nodeId)
@@ -130,11 +131,16 @@ function obstacleOf(view: ReadView, volume: Volume): string | undefined {
   return volume.missing ? `the data of volume ${name} is missing on node ${hostname}; ${remedy}` : undefined
 }
 
-function explainer(task: VolumeUser, name: string, hostname: string, unmovable: string): (reason: string) => string {
-  return (reason) =>
-    `volume ${name} is on node ${hostname}, which cannot take the task: ${reason}; ` +
-    (unmovable === '' ? '' : `the volume cannot move: ${unmovable}; `) +
-    `to start with an empty volume on another node: docker service update --label-add ${MOVE_LABEL}=empty ${serviceNameOf(task)}`
+function explainer(view: ReadView, task: VolumeUser, volume: Pick<Volume, 'name' | 'unmovable'>, nodeId: string) {
+  const [{ name, unmovable }, hostname] = [volume, hostnameOf(view, nodeId)]
+  const advice =
+    view.get('node', nodeId)?.status?.state === NodeState.DOWN
+      ? `start that node, or restore a backup: essaim backup restore ${name}; ` +
+        `to give the data up and start with an empty volume: essaim volume rm --force ${name}@${hostname}`
+      : `${unmovable === '' ? '' : `the volume cannot move: ${unmovable}; `}remove that obstacle; to start once with an ` +
+        `empty volume on another node: docker service update --label-add ${MOVE_LABEL}=empty ${serviceNameOf(task)}`
+  return (reason: string): string =>
+    `volume ${name} is on node ${hostname}, which cannot take the task: ${reason}; ${advice}`
 }
 
 /** A volume that a task would find on a node. */
@@ -158,7 +164,7 @@ function findUnclaimed(view: ReadView, task: Placed, service: Service): Binding 
   const found = holdings.find(({ node }) => node.id === earlier) ?? pickUnused(view, holdings, task, service)
   if (found === undefined) return undefined
   if (found.volume) return bindTo(view, task, found.volume, [found.volume])
-  return { nodeId: found.node.id, explain: explainer(task, found.name, hostnameOf(view, found.node.id), '') }
+  return { nodeId: found.node.id, explain: explainer(view, task, { name: found.name, unmovable: '' }, found.node.id) }
 }
 
 function holdingOn(view: ReadView, task: Placed, node: Node): Holding | undefined {
@@ -166,7 +172,7 @@ function holdingOn(view: ReadView, task: Placed, node: Node): Holding | undefine
   const known = view.byName('volume', volumeKeys.node(node.id))
   if (described.length === 0 && known.length === 0) return undefined
   const found = trackedMounts(task.spec).flatMap(({ source }) => {
-    const name = expandFor(source, task, nameOfNode(node))
+    const name = findNameOn(view, task, source, node)
     const volume = known.find((each) => each.name === name)
     const isHere = volume === undefined ? described.includes(name) : volume.nodeId === node.id && !volume.removing
     return isHere ? { node, name, volume } : []
@@ -224,7 +230,7 @@ export function claimVolumes(view: WriteView, task: Placed, node: Node, newId?: 
     const expand = (text: string): string => expandFor(text, task, nameOfNode(node))
     const expandAll = (values: Readonly<Record<string, string>>): Record<string, string> =>
       Object.fromEntries(Object.entries(values).map(([key, value]) => [key, expand(value)]))
-    const name = expand(mount.source)
+    const name = findNameOn(view, task, mount.source, node)
     const known = view.byName('volume', name).find((each) => [each.nodeId, destinationOf(each)].includes(node.id))
     if (known !== undefined) {
       setClaim(view, known, task, true)
@@ -237,7 +243,7 @@ export function claimVolumes(view: WriteView, task: Placed, node: Node, newId?: 
       ids.add(fields.id)
     }
   }
-  // Only a service with the label `empty` has claims on other nodes. Its slot has left that data behind.
+  // Only a slot that may leave its data has claims on other nodes.
   if (newId !== undefined)
     for (const volume of claimedBy(view, task)) if (!ids.has(volume.id)) setClaim(view, volume, task, false)
   return [...ids]

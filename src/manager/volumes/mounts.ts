@@ -11,13 +11,14 @@ import {
   type Volume,
 } from '../../../proto/gen/objects.ts'
 import { hasCode } from '../../base/errors.ts'
+import { DATABASES_LEVEL } from '../../base/feature-level.ts'
 import { expandTemplate } from '../../service-spec/templates.ts'
 import { volumeKeys, type ReadView } from '../store/index.ts'
 import { traitsOf } from './drivers.ts'
 
 /**
- * With `never` on a service or a volume, the volume does not move by itself. With `empty` on a service, its tasks leave
- * their data behind.
+ * With `never` on a service or a volume, the volume does not move by itself. With `cache` on a service, its tasks leave
+ * their data behind. With `empty`, they do so once: see leaving.ts.
  */
 export const MOVE_LABEL = 'essaim.volume.move'
 /** The slot of the tasks of global services. */
@@ -61,7 +62,7 @@ export function trackedMounts(spec: TaskSpec | undefined): readonly Mount[] {
 
 /** Returns true if the service's tasks must run where their data is. */
 export function keepsData(service: Service): boolean {
-  return trackedMounts(service.spec?.task).length > 0 && movePolicyOf(service) !== 'empty'
+  return trackedMounts(service.spec?.task).length > 0 && movePolicyOf(service) !== 'cache'
 }
 
 /** Returns the paths that the image of a running task declares as volumes. */
@@ -92,9 +93,36 @@ export function expandFor(text: string, user: VolumeUser, { nodeId, hostname }: 
   }
 }
 
+type NamedVolume = NodeName & Pick<Volume, 'name' | 'namedFor'>
+
+/** Returns true if a mount's source means this volume. A volume keeps its name when its node gets another name or id. */
+export function isVolumeOf(source: string, user: VolumeUser, volume: NamedVolume): boolean {
+  return [volume, volume.namedFor ?? volume].some((node) => expandFor(source, user, node) === volume.name)
+}
+
 /** Returns true if the task would mount a volume of this name on that node. */
-export function mountsVolume(user: VolumeUser, volume: NodeName & Pick<Volume, 'name'>): boolean {
-  return trackedMounts(user.spec).some(({ source }) => expandFor(source, user, volume) === volume.name)
+export function mountsVolume(user: VolumeUser, volume: NamedVolume): boolean {
+  return trackedMounts(user.spec).some(({ source }) => isVolumeOf(source, user, volume))
+}
+
+/** Returns the name of the volume that a mount gets on the node. The slot's own data comes before that of a newer name. */
+export function findNameOn(view: ReadView, user: VolumeUser, source: string, node: Node): string {
+  const name = expandFor(source, user, nameOfNode(node))
+  if (!source.includes('{{')) return name
+  const known = view
+    .byName('volume', volumeKeys.node(node.id))
+    .filter((volume) => volume.nodeId === node.id && isVolumeOf(source, user, volume))
+  const own = known.find((volume) => slotsClaiming(volume, serviceNameOf(user)).includes(user.slot))
+  return (own ?? known.find((volume) => volume.name === name) ?? known[0])?.name ?? name
+}
+
+/** Returns the volume with another owner, or with its owner's new hostname. */
+export function withOwner(view: ReadView, volume: Volume, owner: NodeName): Volume {
+  const { name, nodeId, hostname } = volume
+  const isOutdated =
+    (nodeId !== owner.nodeId && name.includes(nodeId)) || (hostname !== owner.hostname && name.includes(hostname))
+  const isStorable = (view.cluster()?.featureLevel ?? 0) >= DATABASES_LEVEL
+  return { ...volume, ...owner, ...(isOutdated && isStorable && { namedFor: volume.namedFor ?? { nodeId, hostname } }) }
 }
 
 export function slotsClaiming({ claims }: Volume, serviceName: string): readonly number[] {
@@ -105,10 +133,14 @@ export function slotsClaiming({ claims }: Volume, serviceName: string): readonly
 export function withClaim(volume: Volume, user: Slot, isClaimed: boolean): Volume {
   const serviceName = serviceNameOf(user)
   const before = slotsClaiming(volume, serviceName)
-  if (before.includes(user.slot) === isClaimed) return volume
-  const slots = isClaimed ? [...before, user.slot].sort((a, b) => a - b) : before.filter((slot) => slot !== user.slot)
+  const mayLeave = volume.claims.some((claim) => claim.serviceName === serviceName && claim.mayLeave)
+  // A slot that comes back to its data has used up the permission to leave it.
+  if (before.includes(user.slot) === isClaimed && !(isClaimed && mayLeave)) return volume
+  const rest = before.filter((slot) => slot !== user.slot)
+  const slots = isClaimed ? [...rest, user.slot].sort((a, b) => a - b) : rest
+  const claim = { serviceName, slots, ...(mayLeave && !isClaimed && { mayLeave }) }
   const others = volume.claims.filter((claim) => claim.serviceName !== serviceName)
-  return { ...volume, claims: slots.length === 0 ? others : [...others, { serviceName, slots }] }
+  return { ...volume, claims: slots.length === 0 ? others : [...others, claim] }
 }
 
 /** Stored objects are immutable. */

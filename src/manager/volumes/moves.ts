@@ -5,6 +5,7 @@ import { belongsOn, refusalOfAll, takesTasks } from '../placement/index.ts'
 import { containerOf } from '../service-state.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
 import { traitsOf } from './drivers.ts'
+import { mayLeaveData } from './leaving.ts'
 import {
   GLOBAL_SLOT,
   mountsVolume,
@@ -84,7 +85,7 @@ export function needsMove(view: ReadView, volume: Volume): boolean {
   const owner = view.get('node', volume.nodeId)
   if (owner === undefined) return false
   return servicesUsing(view, volume).some(
-    (service) => !isGlobalUser(volume, service) && movePolicyOf(service) !== 'empty' && mustLeave(service, owner),
+    (service) => !isGlobalUser(volume, service) && !mayLeaveData(view, service, [volume]) && mustLeave(service, owner),
   )
 }
 

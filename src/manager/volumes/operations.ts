@@ -6,6 +6,7 @@ import { OperationPhase, Volume, VolumeOperation, type Node } from '../../../pro
 import { conflict, failedPrecondition } from '../../base/errors.ts'
 import { followRestore } from '../../replication/protocol/index.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
+import { withOwner } from './mounts.ts'
 
 /** Failures are kept for this many nodes. The oldest is dropped. */
 const FAILURES_KEPT = 16
@@ -64,9 +65,7 @@ export function commitOperation(view: WriteView, operationId: string): void {
     const { replication: record, epoch } = volume
     const old = { nodeId: volume.nodeId, secretHash: volume.secretHash, keepAs, released: false }
     view.update('volume', {
-      ...volume,
-      nodeId,
-      hostname: view.get('node', nodeId)?.description?.hostname ?? '',
+      ...withOwner(view, volume, { nodeId, hostname: view.get('node', nodeId)?.description?.hostname ?? '' }),
       secretHash,
       driver,
       epoch: epoch + 1,

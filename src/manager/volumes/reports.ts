@@ -15,7 +15,7 @@ import type { Handlers } from '../rpc/contract.ts'
 import { volumeKeys, type Store, type WriteView } from '../store/index.ts'
 import { bindingOf, setClaim } from './binding.ts'
 import { traitsOf } from './drivers.ts'
-import { mountsVolume, nameOfNode, withClaim } from './mounts.ts'
+import { mountsVolume, nameOfNode, withClaim, withOwner } from './mounts.ts'
 import { abortOperation, destinationOf, newVolume } from './operations.ts'
 import { isAlive } from './moves.ts'
 import { tasksUsing } from './standing.ts'
@@ -96,8 +96,7 @@ function describe({ driver, labels }: FoundVolume): Pick<Volume, 'driver' | 'lab
 function refresh(view: WriteView, volume: Volume, node: Node, found: FoundVolume): void {
   const { sizeBytes, hasContainers, generation } = found
   const next = {
-    ...volume,
-    ...nameOfNode(node),
+    ...withOwner(view, volume, nameOfNode(node)),
     sizeBytes: sizeBytes < 0 ? volume.sizeBytes : sizeBytes,
     hasContainers,
     generation,
@@ -117,7 +116,7 @@ function hasLeft(view: WriteView, nodeId: string): boolean {
 /** Gives a volume to the node that has its secret: the old owner has joined again with a new id. */
 function takeOver(view: WriteView, volume: Volume, node: Node, here: Volume | undefined): void {
   if (!hasLeft(view, volume.nodeId) || volume.operation || (here && !isUncreated(here))) return
-  let next: Volume = { ...volume, ...nameOfNode(node), missing: false, setBack: false, unmovable: '' }
+  let next: Volume = { ...withOwner(view, volume, nameOfNode(node)), missing: false, setBack: false, unmovable: '' }
   // A task was assigned to the node before this report. Its slot gets the volume that it would have found there.
   for (const { serviceName, slots } of here?.claims ?? [])
     for (const slot of slots)

@@ -9,7 +9,8 @@ import {
 } from '../../../proto/gen/objects.ts'
 import { belongsOn } from '../placement/index.ts'
 import { concernedNodes, type Change, type ReadView } from '../store/index.ts'
-import { GLOBAL_SLOT, movePolicyOf } from './mounts.ts'
+import { mayLeaveData } from './leaving.ts'
+import { GLOBAL_SLOT } from './mounts.ts'
 import { destinationOf, isHeld } from './operations.ts'
 
 export type VolumeStanding =
@@ -36,7 +37,7 @@ export function standingOf(view: ReadView, task: Task): VolumeStanding {
   if (volumes.length < task.volumeIds.length || !volumes.every(isUsable)) return 'evicted'
   if (volumes.some((volume) => destinationOf(volume) !== task.nodeId)) return 'moving'
   const [service, node] = [view.get('service', task.serviceId), view.get('node', task.nodeId)]
-  if (service === undefined || node === undefined || task.slot === GLOBAL_SLOT || movePolicyOf(service) === 'empty')
+  if (service === undefined || node === undefined || task.slot === GLOBAL_SLOT || mayLeaveData(view, service, volumes))
     return 'free'
   return volumes.some(({ unmovable }) => unmovable !== '') && mustLeave(service, node) ? 'stranded' : 'anchored'
 }
@@ -64,6 +65,7 @@ export function affectsTasks({ type, object, previous }: Change<'volume'>): bool
       volume.setBack,
       volume.removing,
       volume.unmovable,
+      volume.claims.some(({ mayLeave }) => mayLeave),
     ].join()
   return type !== 'update' || previous === undefined || facts(object) !== facts(previous)
 }

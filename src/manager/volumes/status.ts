@@ -18,6 +18,9 @@ import { GLOBAL_SLOT, MOVE_LABEL } from './mounts.ts'
 import { isAlive } from './moves.ts'
 
 const LISTED_NAMES = 20
+/** A copy is usually one period and one transfer behind. */
+const NOTABLE_LAG_PERIODS = 3
+const MIN_NOTABLE_LAG_MS = 10_000
 
 const isDown = (view: ReadView, nodeId: string): boolean => view.get('node', nodeId)?.status?.state === NodeState.DOWN
 
@@ -32,6 +35,18 @@ export function formatStatus(view: ReadView, volume: Volume): string {
   const notice = traitsOf(volume.driver)?.notice?.(volume) ?? ''
   if (notice !== '' || !isDown(view, volume.nodeId)) return notice || formatFailure(view, volume)
   return 'its node is down'
+}
+
+/** Returns a text for each copy that is unusually far behind. @param lagsMs by node id */
+export function formatLags(
+  view: ReadView,
+  { replication }: Volume,
+  lagsMs: Readonly<Record<string, number>>,
+): string[] {
+  const usualMs = Math.max(NOTABLE_LAG_PERIODS * (replication?.terms?.everyMs ?? 0), MIN_NOTABLE_LAG_MS)
+  return Object.entries(lagsMs)
+    .filter(([, lagMs]) => lagMs > usualMs)
+    .map(([nodeId, lagMs]) => `the copy on ${hostnameOf(view, nodeId)} is ${Math.round(lagMs / 1_000)} s behind`)
 }
 
 function formatFailure(view: ReadView, { failures }: Volume): string {
@@ -74,7 +89,7 @@ function noticeFor(view: ReadView, task: Task, volume: Volume): string {
   const notice = traitsOf(volume.driver)?.notice?.(volume) ?? ''
   if (notice !== '') return `volume ${name}: ${notice}`
   return isDown(view, task.nodeId)
-    ? `node ${hostname} is down; the task waits for it, because volume ${name} is there`
+    ? `node ${hostname} is down; the task waits for it, because volume ${name} is there; start that node, or restore a backup: essaim backup restore ${name}`
     : ''
 }
 
@@ -100,7 +115,7 @@ export function dataRefusal(view: ReadView, node: Node): Error | undefined {
   )
 }
 
-const LABEL_VALUES = { [MOVE_LABEL]: ['never', 'empty'], [SHARED_LABEL]: ['true', 'false'] }
+const LABEL_VALUES = { [MOVE_LABEL]: ['never', 'empty', 'cache'], [SHARED_LABEL]: ['true', 'false'] }
 
 /** @throws invalid-argument `bad-spec` */
 export function checkVolumeLabels({ spec }: Service): void {

@@ -164,8 +164,10 @@ function isSame(record: Replication, stored: Replication | undefined): boolean {
     record.forcedNodeId === stored.forcedNodeId &&
     record.takeover === stored.takeover &&
     record.copies.every(
-      ({ current, acknowledged }, index) =>
-        current === stored.copies[index]?.current && acknowledged === stored.copies[index].acknowledged,
+      ({ current, acknowledged, lacks }, index) =>
+        current === stored.copies[index]?.current &&
+        lacks === stored.copies[index].lacks &&
+        acknowledged === stored.copies[index].acknowledged,
     )
   )
 }

@@ -14,3 +14,4 @@ export { VolumeMember, type PromiseReply, type PromiseRequest, type StoredMember
 export { mergeOptions, parseOptions, REPLICATED, type ReplicationOptions } from './options.ts'
 export { followRestore } from './review.ts'
 export * from './snapshots.ts'
+export { isReady } from './review.ts'

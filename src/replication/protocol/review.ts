@@ -100,7 +100,10 @@ function decideWithoutOwner(group: Group, sightings: readonly Sighting[]): Decis
   const successor = obstacle === '' ? findSuccessor(group, sightings) : undefined
   const owner = nameNode(group, group.ownerId)
   if (successor === undefined) {
-    const why = obstacle || 'no copy that is known to be within max-lag is available'
+    const why =
+      obstacle ||
+      explainLack(group, records[0]?.copies ?? []) ||
+      'no copy that is known to be within max-lag is available'
     const notice = `waiting for ${owner}, because ${why}: start it, or use "essaim volume failover"`
     return { records: records.map((record) => ({ ...record, notice })) }
   }
@@ -119,7 +122,10 @@ function decideWithoutOwner(group: Group, sightings: readonly Sighting[]): Decis
 function decideWithOwner(group: Group, sighting: Sighting, nodeIds: readonly string[], index: number): Replication {
   const { record } = sighting
   const { everyMs, waitMs, maxLagMs, automatic } = group.options
-  const copies = nodeIds.map((nodeId) => decideCopy(group, sighting, nodeId))
+  const copies = nodeIds.map((nodeId) => {
+    const lacks = group.lacks(nodeId)
+    return { ...decideCopy(group, sighting, nodeId), ...(lacks !== '' && { lacks }) }
+  })
   return {
     ...record,
     copies,
@@ -147,7 +153,21 @@ function decideCopy(group: Group, { record, owner }: Sighting, nodeId: string): 
     return { nodeId, current, standbySince: 0, acknowledged: false }
   const before = record.copies.find((copy) => copy.nodeId === nodeId)
   if (!before?.standbySince) return { nodeId, current, standbySince: record.version + 1, acknowledged: false }
-  return { ...before, acknowledged: before.acknowledged || (owner?.enforcedVersion ?? 0) >= before.standbySince }
+  const { standbySince } = before
+  return {
+    nodeId,
+    current,
+    standbySince,
+    acknowledged: before.acknowledged || (owner?.enforcedVersion ?? 0) >= standbySince,
+  }
+}
+
+/** Returns true if the copy would take over now. */
+export const isReady = ({ acknowledged, lacks }: VolumeCopy): boolean => acknowledged && lacks === undefined
+
+function explainLack(group: Group, copies: readonly VolumeCopy[]): string {
+  const lacking = copies.find(({ nodeId, standbySince }) => standbySince > 0 && group.lacks(nodeId) !== '')
+  return lacking ? `${nameNode(group, lacking.nodeId)} ${group.lacks(lacking.nodeId)}` : ''
 }
 
 function explainMissingStandby(group: Group, copies: readonly VolumeCopy[]): string {
@@ -161,8 +181,8 @@ function explainCopies(group: Group, sighting: Sighting, copies: readonly Volume
   const wanted = group.options.copies
   const current = copies.filter((copy) => copy.current && group.nodes.get(copy.nodeId)?.downForMs === undefined)
   if (current.length + 1 >= wanted) {
-    if (wanted === 1 || !group.options.automatic || copies.some(({ acknowledged }) => acknowledged)) return ''
-    return `${NO_FAILOVER}, because ${group.obstacle || explainMissingStandby(group, copies)}`
+    if (wanted === 1 || !group.options.automatic || copies.some(isReady)) return ''
+    return `${NO_FAILOVER}, because ${group.obstacle || explainLack(group, copies) || explainMissingStandby(group, copies)}`
   }
   const reasons = copies
     .filter((copy) => !current.includes(copy))

@@ -20,7 +20,7 @@ export function findSuccessor(group: Group, sightings: readonly Sighting[]): Suc
   const forced = sightings.find(({ record }) => record.forcedNodeId !== '')?.record.forcedNodeId
   if (forced !== undefined) return toSuccessor(sightings, forced, true)
   return (sightings[0]?.record.copies ?? [])
-    .filter(({ nodeId }) => takesTasks(group.nodes.get(nodeId)) && group.suits(nodeId))
+    .filter(({ nodeId }) => takesTasks(group.nodes.get(nodeId)) && group.suits(nodeId) && group.lacks(nodeId) === '')
     .filter(({ nodeId }) => sightings.every((sighting) => mayTakeOver(sighting, nodeId)))
     .flatMap(({ nodeId }) => toSuccessor(sightings, nodeId, false) ?? [])
     .sort((first, second) => compareSnapshots(second.snapshots[0] ?? '', first.snapshots[0] ?? ''))

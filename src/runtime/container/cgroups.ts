@@ -187,6 +187,13 @@ export class Cgroups {
     this.write(controller, cgroup, request, frozen ? values.frozen : values.thawed)
   }
 
+  /** Returns what another process must write to which files to thaw the cgroups. */
+  describeThaw(cgroups: readonly string[]): { readonly files: readonly string[]; readonly value: string } {
+    const { controller, request, values } = freezerFiles(this.version)
+    const folders = cgroups.flatMap((cgroup) => this.path(controller, cgroup) ?? [])
+    return { files: folders.map((folder) => join(folder, request)), value: values.thawed }
+  }
+
   /** Returns the progress of a freeze; `none` also when the cgroup does not exist. */
   freezing(cgroup: string): FreezerState {
     const { controller, state } = freezerFiles(this.version)

@@ -14,6 +14,7 @@ export type { FilesView, PathStat } from './archives.ts'
 export { checkLink, isWithin, type BindSource } from './bind-sources.ts'
 export type { LinkRules } from './guarded-links.ts'
 export { hasRemoteMount, mayHang } from './remote.ts'
+export type { FileSystemSpace } from './space.ts'
 
 export interface JobOptions extends JobProcessOptions {
   readonly mayHang: boolean

@@ -8,6 +8,7 @@ import { bindPart, mountDevice } from '../volume/device-mounts.ts'
 import { getArchive, putArchive, statArchive } from './archives.ts'
 import { findBindSource, kindOf } from './bind-sources.ts'
 import { findFoldersWith } from './marked-folders.ts'
+import { measureSpace, measureWritten } from './space.ts'
 
 export interface JobStreams {
   readonly upload?: Readable | undefined
@@ -25,6 +26,8 @@ const JOBS = {
   kindOf,
   findBindSource,
   findFoldersWith,
+  measureSpace,
+  measureWritten,
   makePart: ({
     root,
     path,

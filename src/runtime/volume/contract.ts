@@ -124,7 +124,7 @@ export interface VolumeService {
 
   /**
    * Copies the image's files at `destination` into an empty volume, with owners, modes and times. Does nothing when the
-   * volume has files.
+   * volume has files. Completes or repeats a copy that was interrupted.
    */
   copyUp(request: CopyUpRequest): Promise<void>
 

@@ -1,15 +1,34 @@
-/** Fills an empty volume on its first use with the image's files from the mount path. */
-import { closeSync, fstatSync } from 'node:fs'
+/**
+ * Fills an empty volume on its first use with the image's files from the mount path.
+ *
+ * A volume that has some of the files would never be filled again. So they are copied to a hidden folder in the volume, which is
+ * renamed when it is complete, and then moved up. The next call repeats or completes what was interrupted. These folders are part
+ * of the data, so this also works after a move or a failover, and on a file server.
+ */
+import { randomUUID } from 'node:crypto'
+import { closeSync, fstatSync, lstatSync, mkdirSync, renameSync } from 'node:fs'
 import { internalError, messageOf, systemErrorCode } from '../../base/errors.ts'
+import { syncFilesystem } from '../layers/linux/syscalls.ts'
 import {
   copyAttributes,
   copyTree,
   isEmptyFolder,
   OPEN_FOLDER,
+  openFolderAt,
   openInRoot,
+  readEntries,
+  removeEntry,
   RESOLVE_BENEATH,
+  RESOLVE_NO_SYMLINKS,
+  within,
   withRoot,
 } from '../tree/index.ts'
+
+/** A random text follows, because two nodes may fill a volume on a file server at the same time. */
+const INCOMPLETE = '.essaim-incomplete-'
+const COMPLETE = '.essaim-complete'
+/** Each attempt deletes the earlier ones, so more of them are a container's own files. */
+const MAX_INCOMPLETE = 100
 
 /**
  * Copies the files with owners, modes, times and capabilities. The volume's folder gets the attributes of the image's
@@ -23,6 +42,8 @@ export async function copyUp(options: {
   readonly target: string
   /** The folder within the volume that is mounted. */
   readonly subpath?: string | undefined
+  /** The copy also survives a power cut. */
+  readonly isDurable?: boolean
 }): Promise<void> {
   const source = openFolder(options.rootfs, options.destination)
   if (source === undefined) return
@@ -30,9 +51,7 @@ export async function copyUp(options: {
     const volume = openFolder(options.target, options.subpath ?? '.', RESOLVE_BENEATH)
     if (volume === undefined) return
     try {
-      if (!isEmptyFolder(volume)) return
-      await copyTree(source, volume)
-      copyAttributes(source, volume, fstatSync(source))
+      await fill(source, volume, options.isDurable === true)
     } finally {
       closeSync(volume)
     }
@@ -45,6 +64,49 @@ export async function copyUp(options: {
   } finally {
     closeSync(source)
   }
+}
+
+async function fill(source: number, volume: number, isDurable: boolean): Promise<void> {
+  const wasInterrupted = await moveUp(volume)
+  if (!wasInterrupted && !(await discardIncomplete(volume))) return
+  if (!wasInterrupted && !isEmptyFolder(source)) {
+    const name = `${INCOMPLETE}${randomUUID()}`
+    mkdirSync(within(volume, name), 0o700)
+    using opened = new DisposableStack()
+    await copyTree(source, opened.adopt(openInRoot(volume, name, OPEN_FOLDER, RESOLVE_NO_SYMLINKS), closeSync))
+    copyAttributes(source, volume, fstatSync(source))
+    if (isDurable) await syncFilesystem(`/proc/self/fd/${volume}`)
+    renameSync(within(volume, name), within(volume, COMPLETE))
+    await moveUp(volume)
+  }
+  copyAttributes(source, volume, fstatSync(source))
+}
+
+/** Moves the files of a complete copy to their places, without replacing any. Returns false if there is no such copy. */
+async function moveUp(volume: number): Promise<boolean> {
+  const complete = openFolderAt(volume, COMPLETE)
+  if (complete === undefined) return false
+  using opened = new DisposableStack()
+  for await (const name of readEntries(opened.adopt(complete, closeSync)))
+    if (lstatSync(within(volume, name), { throwIfNoEntry: false }) === undefined)
+      renameSync(within(complete, name), within(volume, name))
+  await removeEntry(volume, COMPLETE)
+  return true
+}
+
+/** Deletes interrupted copies. Returns false if the volume has other files. */
+async function discardIncomplete(volume: number): Promise<boolean> {
+  const names: string[] = []
+  for await (const name of readEntries(volume)) {
+    if (!name.startsWith(INCOMPLETE) || names.push(name) > MAX_INCOMPLETE) return false
+  }
+  for (const name of names) {
+    // If another node still writes there, it must not take the remains for its complete copy.
+    const doomed = `${INCOMPLETE}${randomUUID()}`
+    renameSync(within(volume, name), within(volume, doomed))
+    await removeEntry(volume, doomed)
+  }
+  return true
 }
 
 /** Returns undefined when there is no folder at this path. */

@@ -322,7 +322,8 @@ export class Volumes implements VolumeService {
       const path = mountPointOf(volume)
       const isMounted = this.#volumes.dataPath(volume) === undefined
       const options = { mayHang: isMounted && mayHang(path), clock: this.#clock }
-      await runFileJob('copyUp', { ...request, target: place?.(path) ?? path }, options)
+      const isDurable = !Object.hasOwn(volume.labels, ANONYMOUS_LABEL)
+      await runFileJob('copyUp', { ...request, isDurable, target: place?.(path) ?? path }, options)
     })
   }
 

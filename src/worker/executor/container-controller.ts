@@ -24,6 +24,7 @@ import {
   imagesOf,
   portKey,
   withStoredDrivers,
+  withStoredNames,
   type TaskNetworks,
 } from './container-request.ts'
 import type { TaskController, TaskCounters, TaskFacts, TaskLogEntry } from './contract.ts'
@@ -162,8 +163,9 @@ class ContainerController {
     await this.#components.creations(async () => {
       signal.throwIfAborted()
       const volumes = task.volumeIds.flatMap((id) => this.#components.volumes().get(id) ?? [])
+      const node = this.#components.node()
       const request = withStoredDrivers(
-        containerRequest(task, this.#components.node(), this.#components.networks()),
+        containerRequest(withStoredNames(task, node, volumes), node, this.#components.networks()),
         volumes,
       )
       const { id } = await this.#components.engine.create({

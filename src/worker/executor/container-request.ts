@@ -80,6 +80,18 @@ export function withStoredDrivers(request: ContainerCreateRequest, volumes: read
   return { ...request, HostConfig: { ...request.HostConfig, Mounts } }
 }
 
+/** Returns the task with the names of its volumes in place of templates, which may mean other names on a renamed node. */
+export function withStoredNames(task: Task, node: TaskNode, volumes: readonly Volume[]): Task {
+  const spec = containerSpec(task)
+  const mounts = spec.mounts.map((mount) => {
+    const nameFor = ({ nodeId, hostname }: Pick<Volume, 'nodeId' | 'hostname'>): string =>
+      expandTemplate(mount.source, templateContext({ ...task, nodeId }, { ...node, id: nodeId, hostname }))
+    const own = volumes.find((volume) => [volume, volume.namedFor ?? volume].map(nameFor).includes(volume.name))
+    return mount.type === MountType.VOLUME && own ? { ...mount, source: own.name } : mount
+  })
+  return { ...task, spec: task.spec && { ...task.spec, runtime: { $case: 'container', value: { ...spec, mounts } } } }
+}
+
 function systemLabels(task: Task): Record<string, string> {
   return {
     ...(task.serviceAnnotations?.labels[SHARED_LABEL] === 'true' && { [SHARED_LABEL]: 'true' }),

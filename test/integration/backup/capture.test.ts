@@ -42,7 +42,7 @@ function capture({ content = 'old', dataId = 'current', generation = 1, maxPause
     referrers: ['task'],
   }
   const listeners = new Set<(event: VolumeEvent) => void>()
-  const whileFrozen = <T>(_ids: readonly string[], work: () => Promise<T>): Promise<T> => {
+  const whileFrozen = <T>(_ids: readonly string[], _limitMs: number, work: () => Promise<T>): Promise<T> => {
     meanwhile?.(join(path, 'file'), (event) => listeners.forEach((listener) => listener(event)))
     return work()
   }

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
-import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
@@ -357,6 +357,23 @@ test('the next engine ends a freeze that a killed one has left, but not a pause'
   assert.equal((await node.exec(frozen, ['true'])).code, 0)
   assert.equal((await node.inspect(paused)).State.Status, 'paused')
   for (const id of ids) await node.call('DELETE', `/containers/${id}?force=1`)
+})
+
+test('a freeze ends at its limit, and also while the engine is stopped or dead', async () => {
+  const id = await node.create({ Cmd: ['sh', '-c', 'while sleep 0.05; do echo >>/ticks; done'] })
+  await node.startContainer(id)
+  const root = `/proc/${(await node.inspect(id)).State.Pid}/root`
+  const countTicks = (): number => statSync(`${root}/ticks`, { throwIfNoEntry: false })?.size ?? 0
+  const faults = { none: () => undefined, stopped: () => node.signal('SIGSTOP'), dead: () => node.end('SIGKILL') }
+  for (const [name, fault] of Object.entries(faults)) {
+    await node.call('POST', `/freeze/${id}?ms=600000&limitMs=${name === 'dead' ? 600_000 : 1_000}`)
+    const frozenAt = countTicks()
+    await fault()
+    await eventually(`the container to resume (fault: ${name})`, async () => countTicks() > frozenAt)
+    node.signal('SIGCONT')
+  }
+  await node.start()
+  await node.call('DELETE', `/containers/${id}?force=1`)
 })
 
 test('names are unique, and a running container is not removed without force', async () => {

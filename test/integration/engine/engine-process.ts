@@ -112,7 +112,7 @@ const freeze: ApiRoute = {
   path: '/freeze/{id}',
   role: 'admin',
   handle: (ctx) =>
-    served.whileFrozen([ctx.params['id'] ?? ''], () => {
+    served.whileFrozen([ctx.params['id'] ?? ''], ctx.query.integer('limitMs') ?? 60_000, () => {
       ctx.empty(204)
       return sleep(clock, ctx.query.integer('ms') ?? 0)
     }),

@@ -88,6 +88,10 @@ export class NodeUnderTest {
   }
 
   /** Resolves when the process is gone. */
+  signal(name: 'SIGSTOP' | 'SIGCONT'): void {
+    this.#process?.kill(name)
+  }
+
   async end(signal: 'SIGKILL' | 'SIGTERM'): Promise<void> {
     const child = this.#process
     this.#process = undefined

@@ -13,6 +13,7 @@ import {
   rmSync,
   statSync,
   symlinkSync,
+  watch,
   writeFileSync,
 } from 'node:fs'
 import { join } from 'node:path'
@@ -161,6 +162,34 @@ test('only the first use of an empty volume copies content, owner and mode', asy
   assert.deepEqual(readdirSync(Mountpoint), ['sub'])
 })
 
+test("a copy of the image's files that is killed at any moment is completed by the next one", async () => {
+  const rootfs = join(folder, 'rootfs')
+  const names = Array.from({ length: 5_000 }, (_, index) => `file${index}`).sort()
+  mkdirSync(join(rootfs, 'data'), { recursive: true })
+  for (const name of names) writeFileSync(join(rootfs, 'data', name), name)
+  const program = `import { copyUp } from '${import.meta.resolve('../../../src/runtime/volume/copy-up.ts')}'; await copyUp(JSON.parse(process.argv[1]))`
+  for (const stage of ['.essaim-incomplete', '.essaim-complete']) {
+    const { Name: volume, Mountpoint: target } = await volumes.create({ Name: `killed${stage}` })
+    const request = { rootfs, destination: '/data' }
+    const child = spawn(process.execPath, [
+      '--input-type=module',
+      '-e',
+      program,
+      JSON.stringify({ ...request, target }),
+    ])
+    const watcher = watch(target, (_, name) => void (name?.startsWith(stage) === true && child.kill('SIGKILL')))
+    await once(child, 'close')
+    watcher.close()
+    assert.ok(
+      readdirSync(target).some((name) => name.startsWith('.essaim-')),
+      'the copy was not interrupted',
+    )
+    await volumes.copyUp({ ...request, volume })
+    assert.deepEqual(readdirSync(target).sort(), names)
+    for (const name of names) assert.equal(readFileSync(join(target, name), 'utf8'), name)
+  }
+})
+
 test('a link in the image that points to the host is followed within the image', async () => {
   const rootfs = join(folder, 'rootfs')
   mkdirSync(rootfs)
@@ -180,7 +209,11 @@ test('a process in the volume that replaces a folder by a link gets nothing writ
   const { Mountpoint } = await volumes.create({ Name: 'shared' })
   const attacker = spawn(
     'sh',
-    ['-c', 'until mv sub gone || [ -e "$0/stop" ]; do :; done 2>/dev/null; ln -s "$0/outside" sub', folder],
+    [
+      '-c',
+      'until cd .essaim-* && mv sub gone || mv sub gone || [ -e "$0/stop" ]; do :; done 2>/dev/null; ln -s "$0/outside" sub',
+      folder,
+    ],
     {
       cwd: Mountpoint,
       stdio: 'ignore',

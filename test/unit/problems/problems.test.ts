@@ -189,6 +189,28 @@ const TROUBLED: Readonly<Record<string, readonly [Scene, RegExp]>> = {
     { request: { reports: ['m1', 'w1'].map((nodeId) => ({ nodeId, error: 'too late' })) } },
     /^The nodes m1, w1 send heartbeats, but no answers to calls: too late/,
   ],
+  'a data root without inodes': [
+    {
+      request: {
+        reports: [
+          {
+            nodeId: 'm1',
+            places: [
+              {
+                kind: 'data-root',
+                freeBytes: 15e9,
+                totalBytes: 20e9,
+                freeInodes: 5e4,
+                totalInodes: 1e6,
+                grown: [{ name: 'volume mail', bytes: 4e6, files: 9e5 }],
+              },
+            ],
+          },
+        ],
+      },
+    },
+    /m1 is filling up: 50000 of 1000000 inodes are free: .* volume mail \(4MB in 900000 files\)/,
+  ],
   'a disk that fills': [
     { request: { reports: [{ nodeId: 'm1', freeBytes: 1e9, totalBytes: 20e9 }] } },
     /m1 is filling up: 1GB of 20GB are free/,

@@ -42,6 +42,7 @@ class Scene {
     const rest = {
       suits: (id: string) => id !== this.unsuitedId,
       isRemoved: () => false,
+      lacks: () => '',
       hasFailed: (id: string) => id === this.failedId,
       operation: undefined,
     }

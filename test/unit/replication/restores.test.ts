@@ -19,7 +19,12 @@ async function recordAfter($case: 'restore' | 'move', recoveredAtMs: number): Pr
   const read = () => store.view((view) => view.get('volume', ID)?.replication)
   const review = () =>
     store.update((view) => {
-      const group = toGroup(view, [ID], { nodes: describeNodes(view, () => undefined), voters: [], wallMs: 0 })!
+      const group = toGroup(view, [ID], {
+        nodes: describeNodes(view, () => undefined),
+        voters: [],
+        wallMs: 0,
+        needs: { findLack: () => '' },
+      })!
       const record = arbiter.review(group, 0).records.get(ID)
       if (record) view.update('volume', { ...view.get('volume', ID)!, replication: record })
     })

@@ -46,12 +46,26 @@ const CASES: Readonly<Record<string, readonly [World, string | RegExp]>> = {
     },
     /essaim volume move log@b a/,
   ],
-  'a slot of a service with the label empty ignores its claim': [
+  'a slot of a service with the label cache ignores its claim': [
+    {
+      services: [service('db', { labels: { 'essaim.volume.move': 'cache' } })],
+      volumes: [volume('data@a', { db: [1] })],
+    },
+    '',
+  ],
+  'the label empty has no effect without the permission that it gave when it was set': [
     {
       services: [service('db', { labels: { 'essaim.volume.move': 'empty' } })],
       volumes: [volume('data@a', { db: [1] })],
     },
-    '',
+    'a',
+  ],
+  'a slot finds the volume that is named after an earlier id of its node': [
+    {
+      services: [service('db', { sources: ['v-{{.Node.ID}}'] })],
+      volumes: [volume('v-old@b', { db: [1] }, { namedFor: { nodeId: 'old', hostname: 'b' } })],
+    },
+    'b',
   ],
   'a slot ignores its claim on a volume that the service no longer mounts': [
     { volumes: [volume('old@a', { db: [1] })] },

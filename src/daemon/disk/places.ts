@@ -1,0 +1,141 @@
+/** Measures every file system to which this node's containers write, and finds the volumes that fill one. */
+import { StoragePlace, type VolumeGrowth } from '../../../proto/gen/status.ts'
+import { sleep, type Clock } from '../../base/clock.ts'
+import type { ContainerEngine } from '../../engine/index.ts'
+import { findShortage } from '../../problems/index.ts'
+import { REPLICATED, type Replicator } from '../../replication/index.ts'
+import { isWithin, mayHang, runFileJob, type FileSystemSpace } from '../../runtime/file-jobs/index.ts'
+import type { Volumes } from '../../runtime/volume/index.ts'
+
+/** What is written within this time counts as growth. */
+const GROWTH_WINDOW_MS = 24 * 3_600_000
+const LISTED_VOLUMES = 3
+/** A measurement that takes longer goes on, and a later report has its result. */
+const WAIT_MS = 2_000
+/** A result is kept for this multiple of the time that it took, so that a large volume or a file server costs little. */
+const KEEP_FACTOR = 200
+/** Containers mount these writable, but keep no data there. */
+const NO_DATA = /^\/(dev|proc|sys|run|var\/run)(\/|$)/
+
+export interface PlaceWatchParts {
+  readonly dataRoot: string
+  readonly clock: Clock
+  readonly engine: Pick<ContainerEngine, 'list'>
+  readonly volumes: Pick<Volumes, 'list'>
+  readonly replicator: Pick<Replicator, 'poolSpace'>
+}
+
+/** A volume or a host folder. */
+interface Folder {
+  readonly name: string
+  readonly path: string
+  readonly isReplicated: boolean
+}
+
+export class PlaceWatch {
+  readonly #parts: PlaceWatchParts
+  readonly #results = new Map<string, { value?: unknown; dueMs: number }>()
+
+  constructor(parts: PlaceWatchParts) {
+    this.#parts = parts
+  }
+
+  /** Returns the data root first. A folder that cannot be measured is left out. */
+  async measure(): Promise<readonly StoragePlace[]> {
+    const { dataRoot, replicator, clock } = this.#parts
+    for (const [key, { dueMs }] of this.#results)
+      if (dueMs + GROWTH_WINDOW_MS < clock.monotonicMs()) this.#results.delete(key)
+    const { replicated = [], other = [] } = Object.groupBy(await this.#listFolders(), ({ isReplicated }) =>
+      isReplicated ? 'replicated' : 'other',
+    )
+    const root = await runFileJob('measureSpace', dataRoot, { mayHang: false, clock })
+    const measured = await Promise.all(
+      other.map(async (folder) => ({ folder, space: await this.#measureFolder(folder.path, root) })),
+    )
+    const byDevice = Map.groupBy(measured, ({ space }) => space?.device)
+    const foldersOn = (device: number): readonly Folder[] => (byDevice.get(device) ?? []).map(({ folder }) => folder)
+    const pool = replicator.poolSpace()
+    const further = [...byDevice.values()].flatMap(([first]) =>
+      first?.space === undefined || first.space.device === root.device || first.space.totalBytes === 0
+        ? []
+        : this.#describe({ kind: 'folder', name: first.folder.name, ...first.space }, foldersOn(first.space.device)),
+    )
+    return Promise.all([
+      this.#describe({ kind: 'data-root', ...root }, foldersOn(root.device)),
+      ...(pool ? [this.#describe({ kind: 'pool', ...pool }, replicated)] : []),
+      ...further,
+    ])
+  }
+
+  /** Returns the volumes on this node's disks, and all else that running containers can write to. */
+  async #listFolders(): Promise<readonly Folder[]> {
+    const { engine, volumes } = this.#parts
+    const running = await engine.list({ all: false, size: false, filters: new Map() })
+    const mounts = running.flatMap(({ Mounts }) => Mounts).filter(({ RW }) => RW)
+    const mounted = new Set(mounts.map(({ Name }) => Name))
+    const ofVolumes = volumes
+      .list(new Map())
+      .filter(
+        ({ Name, Driver, Options }) => mounted.has(Name) || Driver === REPLICATED || (Driver === 'local' && !Options),
+      )
+      .map(({ Name, Driver, Mountpoint }) => ({
+        name: `volume ${Name}`,
+        path: Mountpoint,
+        isReplicated: Driver === REPLICATED,
+      }))
+    const paths = new Set(mounts.filter(({ Type }) => Type === 'bind').map(({ Source }) => Source))
+    const ofHost = [...paths].filter((path) => !NO_DATA.test(path))
+    return [...ofVolumes, ...ofHost.map((path) => ({ name: `host folder ${path}`, path, isReplicated: false }))]
+  }
+
+  #measureFolder(path: string, root: FileSystemSpace): Promise<FileSystemSpace | undefined> {
+    const { clock, dataRoot } = this.#parts
+    const options = { mayHang: mayHang(path), clock }
+    const measure = (): Promise<FileSystemSpace> => runFileJob('measureSpace', path, options)
+    if (options.mayHang) return this.#patiently(`space ${path}`, measure)
+    return measure().catch(() => (isWithin(path, dataRoot) ? root : undefined))
+  }
+
+  async #describe(fields: Partial<StoragePlace>, folders: readonly Folder[]): Promise<StoragePlace> {
+    const place = StoragePlace.create(fields)
+    const shortage = findShortage(place)
+    if (shortage === undefined) return place
+    const grown = await this.#patiently(`growth ${place.kind} ${place.name}`, () => this.#measureGrowth(folders))
+    const largestFirst = (grown ?? []).toSorted((a, b) => b[shortage.of] - a[shortage.of])
+    return { ...place, grown: largestFirst.slice(0, LISTED_VOLUMES) }
+  }
+
+  async #measureGrowth(folders: readonly Folder[]): Promise<readonly VolumeGrowth[]> {
+    const { clock } = this.#parts
+    const grown: VolumeGrowth[] = []
+    for (const { name, path: root } of folders) {
+      const request = { root, sinceMs: clock.wallMs() - GROWTH_WINDOW_MS }
+      const written = await runFileJob('measureWritten', request, { mayHang: mayHang(root), clock }).catch(
+        () => undefined,
+      )
+      if (written !== undefined && written.files > 0) grown.push({ name, ...written })
+    }
+    return grown
+  }
+
+  /** Returns the newest result of a slow measurement, and starts the next one when that is due. */
+  async #patiently<T>(key: string, measure: () => Promise<T>): Promise<T | undefined> {
+    const { clock } = this.#parts
+    const result = this.#results.get(key) ?? { dueMs: 0 }
+    this.#results.set(key, result)
+    const startMs = clock.monotonicMs()
+    if (startMs >= result.dueMs) {
+      result.dueMs = Infinity
+      const done = new AbortController()
+      void measure()
+        .catch(() => undefined)
+        .then((value) => {
+          result.value = value
+          result.dueMs = startMs + Math.min(KEEP_FACTOR * (clock.monotonicMs() - startMs), GROWTH_WINDOW_MS / 24)
+          done.abort()
+        })
+      await sleep(clock, WAIT_MS, done.signal).catch(() => undefined)
+    }
+    return result.value as T | undefined
+  }
+}

@@ -1,0 +1,39 @@
+/**
+ * Finds data that a container writes beside its mount. An image declares /var/lib/db as a volume, the user mounts
+ * /var/lib/db/data, and the program writes to /var/lib/db/18. That is an anonymous volume, which the next task does not get.
+ */
+import { closeSync, openSync } from 'node:fs'
+import { posix } from 'node:path'
+import type { StrayData } from '../../base/volume-notices.ts'
+import { isWithin } from '../../runtime/file-jobs/index.ts'
+import { entriesBelow, OPEN_FOLDER, toText } from '../../runtime/tree/index.ts'
+import type { Container } from '../container.ts'
+
+/** Further entries of an anonymous volume are not looked at. */
+const MAX_ENTRIES = 5_000
+
+export async function findStrayData({ mounts, facts }: Container): Promise<StrayData | undefined> {
+  const createdMs = Number(BigInt(facts.createdNs) / 1_000_000n)
+  for (const { anonymous, driver, source, destination: path } of mounts) {
+    const inner = mounts.find(
+      (each) => each.rw && each.anonymous !== true && each.kind !== 'tmpfs' && isWithin(each.destination, path),
+    )
+    if (anonymous !== true || driver !== 'local' || inner === undefined) continue
+    const file = await findWrittenFile(source, createdMs).catch(() => undefined)
+    if (file !== undefined) return { path, mount: inner.destination, file: posix.join(path, file) }
+  }
+  return undefined
+}
+
+/** The image's own files keep their older times. A hidden file is no data: shells and clients leave such files. */
+async function findWrittenFile(root: string, sinceMs: number): Promise<string | undefined> {
+  using opened = new DisposableStack()
+  const isVisible = (path: string): boolean => !path.startsWith('.')
+  let count = 0
+  const folder = opened.adopt(openSync(root, OPEN_FOLDER), closeSync)
+  for await (const { path, stats } of entriesBelow(folder, '', (_, path) => isVisible(path))) {
+    if (stats.isFile() && stats.size > 0 && stats.mtimeMs > sinceMs && isVisible(path)) return toText(path)
+    if ((count += 1) > MAX_ENTRIES) break
+  }
+  return undefined
+}

@@ -1,0 +1,50 @@
+/** Decides when a slot may leave its data behind, and start with an empty volume. Pure. */
+import { NodeState, TaskState, type Service, type Volume } from '../../../proto/gen/objects.ts'
+import { DATABASES_LEVEL } from '../../base/feature-level.ts'
+import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
+import { MOVE_LABEL, movePolicyOf, slotsClaiming } from './mounts.ts'
+
+/** The permissions must fit into the transaction of the update. */
+const MAX_PERMITTED = 90
+
+const nameOf = (service: Service | undefined): string => service?.spec?.annotations?.name ?? ''
+
+/** @param volumes those of one slot */
+export function mayLeaveData(view: ReadView, service: Service | undefined, volumes: readonly Volume[]): boolean {
+  const policy = movePolicyOf(service)
+  if (policy !== 'empty') return policy === 'cache'
+  // Managers of an earlier version cannot store the permission. For them, the label stays in force.
+  if ((view.cluster()?.featureLevel ?? 0) < DATABASES_LEVEL) return true
+  return volumes.some(({ claims }) => claims.some((claim) => claim.serviceName === nameOf(service) && claim.mayLeave))
+}
+
+/**
+ * Gives the permission when a service gets the label `empty`, and only for the volumes that its tasks wait for at that
+ * moment. It ends when the slot is assigned. Returns a note for the user.
+ *
+ * @param service the new state; the view still has the old one
+ */
+export function permitEmptyStart(view: WriteView, service: Service): readonly string[] {
+  const isNew = movePolicyOf(service) === 'empty' && movePolicyOf(view.get('service', service.id)) !== 'empty'
+  if (!isNew || (view.cluster()?.featureLevel ?? 0) < DATABASES_LEVEL) return []
+  const name = nameOf(service)
+  const pending = [...view.tasks({ serviceId: service.id })].filter(
+    ({ status, desiredState }) => status?.state === TaskState.PENDING && desiredState <= TaskState.COMPLETE,
+  )
+  const isAwaited = (volume: Volume): boolean =>
+    volume.missing ||
+    (view.get('node', volume.nodeId)?.status?.state ?? NodeState.DOWN) === NodeState.DOWN ||
+    pending.some((task) => task.volumeNodeId === volume.nodeId && slotsClaiming(volume, name).includes(task.slot))
+  const awaited = view.byName('volume', volumeKeys.service(name)).filter(isAwaited).slice(0, MAX_PERMITTED)
+  for (const volume of awaited) {
+    const claims = volume.claims.map((claim) => (claim.serviceName === name ? { ...claim, mayLeave: true } : claim))
+    view.update('volume', { ...volume, claims })
+  }
+  const effect =
+    awaited.length === 0
+      ? 'has no effect, because no task waits for its data now'
+      : `counts once, for ${awaited.map((volume) => `${volume.name}@${volume.hostname}`).join(', ')}`
+  return [
+    `${name}: the label ${MOVE_LABEL}=empty ${effect}; a cache that may always start empty needs ${MOVE_LABEL}=cache`,
+  ]
+}

@@ -1,0 +1,38 @@
+/** Measures file systems, and what has been written to them. */
+import { closeSync, openSync, statfsSync, statSync } from 'node:fs'
+import { entriesBelow, OPEN_FOLDER } from '../tree/index.ts'
+
+export interface FileSystemSpace {
+  /** The same for all folders of one file system, except in btrfs's subvolumes. */
+  readonly device: number
+  /** Without the part that is reserved for root. */
+  readonly freeBytes: number
+  readonly totalBytes: number
+  /** Both are 0 if the file system has no fixed number of inodes. */
+  readonly freeInodes: number
+  readonly totalInodes: number
+}
+
+export function measureSpace(path: string): FileSystemSpace {
+  const { blocks, bavail, bsize, files, ffree } = statfsSync(path)
+  const [freeBytes, totalBytes] = [bavail * bsize, blocks * bsize]
+  return { device: statSync(path).dev, freeBytes, totalBytes, freeInodes: ffree, totalInodes: files }
+}
+
+/** Further entries of a folder are not counted. */
+const MAX_ENTRIES = 1_000_000
+
+/** Counts the entries below a folder that have changed since a time, and the space that they use. */
+export async function measureWritten({ root, sinceMs }: { readonly root: string; readonly sinceMs: number }) {
+  using opened = new DisposableStack()
+  const folder = opened.adopt(openSync(root, OPEN_FOLDER), closeSync)
+  const written = { bytes: 0, files: 0 }
+  let count = 0
+  for await (const { stats } of entriesBelow(folder)) {
+    if ((count += 1) > MAX_ENTRIES) break
+    if (stats.ctimeMs < sinceMs) continue
+    written.bytes += stats.blocks * 512
+    written.files += 1
+  }
+  return written
+}

@@ -1,0 +1,164 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { Mount, MountType, NodeState, Service, TaskState, type Task } from '../../../../proto/gen/objects.ts'
+import {
+  keepExistingSharing,
+  listSharingServers,
+  withNeededSharing,
+} from '../../../../src/manager/volumes/databases.ts'
+import { bindingOf } from '../../../../src/manager/volumes/index.ts'
+import { checkMountDrivers } from '../../../../src/manager/volumes/mount-drivers.ts'
+import { formatLags } from '../../../../src/manager/volumes/status.ts'
+import { volumeWarnings } from '../../../../src/manager/volumes/warnings.ts'
+import { node, storeWith, task, volume, type World } from './world.ts'
+
+type Options = NonNullable<Parameters<typeof Mount.fromPartial>[0]['volume']>
+
+const NFS = { driverOptions: { type: 'nfs', device: ':/db', o: 'addr=192.0.2.9' } }
+const REPLICATED = { driverName: 'replicated' }
+
+function server(
+  name: string,
+  options: Options = {},
+  {
+    replicas = 1,
+    source = 'data',
+    ...container
+  }: {
+    replicas?: number
+    source?: string
+    image?: string
+    args?: string[]
+    env?: string[]
+  } = {},
+): Service {
+  const mounts = [{ type: MountType.VOLUME, source, target: '/var/lib/postgresql/data', volume: options }]
+  return Service.fromPartial({
+    id: name,
+    spec: {
+      annotations: { name },
+      mode: { mode: { $case: 'replicated', value: { replicas } } },
+      task: { runtime: { $case: 'container', value: { image: 'postgres', mounts, ...container } } },
+    },
+  })
+}
+
+const onNfs = server('db', NFS)
+const running = task(onNfs, 1, { nodeId: 'a' })
+const waiting = (service: Service, sharesDatabase = false): Task => task(service, 2, { sharesDatabase })
+
+const REMOTE_CASES: Readonly<Record<string, readonly [Task, World, RegExp]>> = {
+  'a second replica waits for the server on another node': [
+    waiting(onNfs),
+    {},
+    /^database in use by db\.1.*scale db=1/,
+  ],
+  'another volume of the same share is the same database': [
+    waiting(server('new', NFS, { source: 'other' })),
+    {},
+    /service rm db/,
+  ],
+  'a server on a node that is down still counts': [
+    waiting(onNfs),
+    { nodes: [node('a', { state: NodeState.DOWN })] },
+    /docker node rm --force a/,
+  ],
+  'a server that has ended does not count': [
+    waiting(onNfs),
+    { tasks: [task(onNfs, 1, { nodeId: 'a', status: { state: TaskState.FAILED } })] },
+    /^$/,
+  ],
+  'another folder of the share is another database': [
+    waiting(server('new', NFS, { env: ['PGDATA=/var/lib/postgresql/data/new'] })),
+    {},
+    /^$/,
+  ],
+  'a sidecar does not wait': [waiting(server('dump', NFS, { args: ['pg_dumpall'] })), {}, /^$/],
+  'a service that shared at the upgrade does not wait': [waiting(onNfs, true), {}, /^$/],
+}
+
+for (const [sentence, [pending, world, expected]] of Object.entries(REMOTE_CASES))
+  test(`on a file server, ${sentence}`, async () => {
+    const store = await storeWith({ services: [onNfs], tasks: [running], ...world })
+    assert.match(
+      store.view((view) => bindingOf(view, pending).waitsFor ?? ''),
+      expected,
+    )
+  })
+
+test('servers that share a volume at the upgrade keep the permission until one replica is left, and are reported', async () => {
+  const [two, single] = [server('two', {}, { replicas: 2 }), server('single', {}, { source: 'own' })]
+  const dump = server('dump', {}, { source: 'own', args: ['pg_dumpall'] })
+  const tasks = [task(two, 2, { nodeId: 'a' }), ...[two, single, dump].map((each) => task(each, 1, { nodeId: 'a' }))]
+  const store = await storeWith({ services: [two, single, dump], tasks })
+  await store.update(keepExistingSharing)
+  store.view((view) => {
+    assert.deepEqual(
+      [...view.list('service')].filter((each) => each.keepsSharing).map(({ id }) => id),
+      ['two'],
+    )
+    assert.deepEqual(
+      listSharingServers(view).map((group) => group.length),
+      [2],
+    )
+    const keeps = (replicas: number) =>
+      withNeededSharing(view, { ...server('two', {}, { replicas }), keepsSharing: true }).keepsSharing
+    assert.deepEqual([keeps(3), keeps(1)], [true, undefined])
+  })
+})
+
+test('replicas on one replicated volume are warned: a database runs once, and other programs share its files', async () => {
+  const store = await storeWith({})
+  const warn = (image: string) =>
+    store.view((view) => volumeWarnings(view, server('db', REPLICATED, { replicas: 2, image })).join())
+  assert.match(warn('postgres'), /only one replica runs/)
+  assert.match(warn('nginx'), /share the files of volume data/)
+})
+
+/** The mount before, the mount now, the volume's driver, and the outcome. */
+const DRIVER_CASES: Readonly<Record<string, readonly [Options | undefined, Options, string, RegExp]>> = {
+  'a mount that begins to ask for replicated is refused': [
+    {},
+    REPLICATED,
+    'local',
+    /^refused.*"essaim volume update --driver replicated data@a"/,
+  ],
+  'a new service that asks for replicated on a local volume is refused': [undefined, REPLICATED, 'local', /^refused/],
+  'a mount that begins to ask for local is refused': [
+    REPLICATED,
+    { driverName: 'local' },
+    'replicated',
+    /^refused.*--driver local/,
+  ],
+  'a mount that begins to name a file server is refused': [{}, NFS, 'local', /^refused.*take another name/],
+  'an unchanged mount of a converted volume gets a warning': [
+    { driverName: 'local' },
+    { driverName: 'local' },
+    'replicated',
+    /^db: volume data exists/,
+  ],
+  'a mount without a driver takes any volume': [{}, {}, 'replicated', /^$/],
+  'a mount that drops its driver gets a warning': [REPLICATED, {}, 'replicated', /keeps the driver replicated/],
+  'changed options get a warning': [
+    REPLICATED,
+    { ...REPLICATED, driverOptions: { copies: '3' } },
+    'replicated',
+    /keeps its options.*--opt copies=3/,
+  ],
+}
+
+for (const [sentence, [before, now, name, expected]] of Object.entries(DRIVER_CASES))
+  test(sentence, async () => {
+    const services = before ? [server('db', before)] : []
+    const store = await storeWith({ services, volumes: [volume('data@a', { db: [1] }, { driver: { name } })] })
+    const outcome = await store
+      .update((view) => checkMountDrivers(view, server('db', now)).join())
+      .catch((error: unknown) => `refused: ${String(error)}`)
+    assert.match(outcome, expected)
+  })
+
+test('only a copy that is more than three periods behind is named with its lag', async () => {
+  const copied = volume('data@a', {}, { replication: { terms: { everyMs: 5_000 } } })
+  const lags = (await storeWith({})).view((view) => formatLags(view, copied, { b: 40_000, c: 9_000 }))
+  assert.deepEqual(lags, ['the copy on b is 40 s behind'])
+})
