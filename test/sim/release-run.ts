@@ -19,7 +19,8 @@ export async function runReleasesSeed(seed: number, minutes: number): Promise<Ru
   const run = new ReleaseRun(seed)
   const { checkers, cluster } = run.scene
   try {
-    await run.go(minutes * 60_000)
+    // A minute with so many elections costs more than one of the other parts.
+    await run.go(minutes * 30_000)
   } catch (error) {
     checkers.found(`the run broke off: ${String((error as Error).stack)}`)
   }

@@ -137,16 +137,17 @@ export function checkHttpPorts(view: ReadView, service: Service): void {
   )
 }
 
-/** Returns the warnings about a service's routes, which clients print when they create or update it. */
-export function routeWarnings(view: ReadView, serviceId: string): readonly string[] {
-  const service = view.get('service', serviceId)
-  if (service === undefined) return []
-  if (!hasRoutes(service, view)) return specWarnings(view, service)
+/** Returns the warnings about the routes of services, which clients print when they create or update them. */
+export function routeWarnings(view: ReadView, ...serviceIds: readonly string[]): readonly string[] {
+  const services = serviceIds.flatMap((id) => view.get('service', id) ?? [])
+  const ofSpecs = services.flatMap((service) => specWarnings(view, service))
+  const routed = services.filter((service) => hasRoutes(service, view)).map(({ id }) => id)
+  if (routed.length === 0) return ofSpecs
   const sources = sourcesOfServices(httpServices(view))
-  const own = sources.filter(({ id }) => id === serviceId)
+  const own = sources.filter(({ id }) => routed.includes(id))
   const routes = linkRoutes(sources, view.cluster()?.api?.dashboardDomain)
   const ofLabels = own.flatMap((source) => warningsOf(source, routes).map((text) => `${source.name}: ${text}`))
-  return [...ofLabels, ...specWarnings(view, service)]
+  return [...ofLabels, ...ofSpecs]
 }
 
 /** Returns warnings about routing problems other than errors in the service's labels. */

@@ -1,5 +1,4 @@
 /** Compares the server errors of a service's new tasks with those of its old ones. Pure. */
-import type { UsageReport } from '../../../proto/gen/usage.ts'
 
 export interface Answers {
   readonly requests: number
@@ -15,25 +14,11 @@ const MIN_RISE = 0.05
 /** The test is repeated every half second, so it must be strict: chance alone exceeds this once in 4,000 tests. */
 const MIN_Z = 3.5
 
-/** Adds up the nodes' reports. */
-export function countAnswers(
-  reports: Iterable<UsageReport>,
-  serviceId: string,
-  isNew: (taskId: string) => boolean,
-): { readonly old: Answers; readonly fresh: Answers } {
-  const [old, fresh] = [
-    { requests: 0, errors: 0 },
-    { requests: 0, errors: 0 },
-  ]
-  for (const { answers } of reports) {
-    for (const { serviceId: id, taskId, requests, errors } of answers) {
-      if (id !== serviceId) continue
-      const sum = isNew(taskId) ? fresh : old
-      sum.requests += requests
-      sum.errors += errors
-    }
+export function sumAnswers(all: readonly Answers[]): Answers {
+  return {
+    requests: all.reduce((sum, { requests }) => sum + requests, 0),
+    errors: all.reduce((sum, { errors }) => sum + errors, 0),
   }
-  return { old, fresh }
 }
 
 /**

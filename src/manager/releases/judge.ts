@@ -1,11 +1,12 @@
 /** Judges the services that a release has changed, by their tasks and by their answers. */
 import { FailureAction, ReleaseOrigin, StepState, TaskState, UpdateState } from '../../../proto/gen/objects.ts'
-import type { ReleaseService, ReleaseStep, Service, ServiceSpec } from '../../../proto/gen/objects.ts'
+import type { ReleaseService, ReleaseStep, Service, ServiceSpec, TaskSpec } from '../../../proto/gen/objects.ts'
 import { hasRoutes } from '../http-services.ts'
+import { isSameTask } from '../orchestrator/same-spec.ts'
 import { createdAtMs, nsToMs, stateOf } from '../orchestrator/task-life.ts'
 import { DEFAULT_MONITOR_MS } from '../orchestrator/update.ts'
 import { isPaused } from '../orchestrator/update-status.ts'
-import { countAnswers, isWorse, MIN_REQUESTS } from './answers.ts'
+import { isWorse, MIN_REQUESTS, sumAnswers } from './answers.ts'
 import { changedAtMs, describeCrash, findFailure, hasCrashed, isSettled, observe } from './observe.ts'
 import type { Failure, TaskCensus } from './observe.ts'
 import { isChange, isSameVersion, isWrite } from './records.ts'
@@ -99,10 +100,23 @@ export function judgeStep(
   return judgeAnswers(run, step, observation)
 }
 
-function answersOf(run: Run, { startedAtMs }: ReleaseStep, { service, slots }: TaskCensus) {
-  const fresh = new Set(slots.flat().flatMap((task) => (createdAtMs(task) >= startedAtMs ? task.id : [])))
-  return { taskIds: fresh, ...countAnswers(run.context.usage.reports().values(), service.id, (id) => fresh.has(id)) }
+function answersOf(run: Run, { name, startedAtMs }: ReleaseStep, { service, slots }: TaskCensus) {
+  const taskIds = new Set(slots.flat().flatMap((task) => (createdAtMs(task) >= startedAtMs ? task.id : [])))
+  const answers = [...run.context.usage.reports().values()].flatMap((report) =>
+    report.answers.filter(({ serviceId }) => serviceId === service.id),
+  )
+  // The errors of a release that has just gone back must not excuse those of the next one.
+  const isOld = (taskId: string): boolean => {
+    const task = run.view.get('task', taskId)
+    return !taskIds.has(taskId) && (task === undefined || isSameCode(task.spec, run.entryOf(name).before?.task))
+  }
+  const sumOf = (isWanted: (taskId: string) => boolean) => sumAnswers(answers.filter(({ taskId }) => isWanted(taskId)))
+  return { taskIds, old: sumOf(isOld), fresh: sumOf((taskId) => taskIds.has(taskId)) }
 }
+
+const isSameCode = (left: TaskSpec | undefined, right: TaskSpec | undefined): boolean =>
+  right !== undefined &&
+  isSameTask(left && { ...left, placement: right.placement, forceUpdate: right.forceUpdate }, right)
 
 /** A new service has no earlier version that would answer better. */
 const isJudgedByAnswers = (run: Run, { name }: ReleaseStep, service: Service): boolean =>

@@ -142,6 +142,8 @@ function checkRoutes(draft: Draft, known: readonly RouteConflict[], steps: reado
     if (!known.map(keyOf).includes(keyOf(conflict))) throw failedPrecondition('route-conflict', text)
     draft.warnings.push(text)
   }
-  for (const { name } of steps.filter(({ kind }) => kind === StepKind.UPDATE))
-    draft.warnings.push(...routeWarnings(view, findService(view, stack, name)?.id ?? ''))
+  const updated = steps.flatMap(({ kind, name }) =>
+    kind === StepKind.UPDATE ? (findService(view, stack, name)?.id ?? []) : [],
+  )
+  draft.warnings.push(...routeWarnings(view, ...updated))
 }
