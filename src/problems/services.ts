@@ -1,6 +1,7 @@
 /** Finds the problem of a service. It has at most one, whose id stays the same when its kind changes. */
 import { NodeState, TaskState, UpdateState, type Task, type Volume } from '../../proto/gen/objects.ts'
 import type { ProblemKind } from '../api-types/status.ts'
+import { isHeldBack } from '../service-spec/databases.ts'
 import type { StatusFacts, CheckedService } from './facts.ts'
 import { createFinding, formatCount, toServiceSubject, type ProblemFinding } from './finding.ts'
 import { formatHostname, isDown } from './nodes.ts'
@@ -184,7 +185,7 @@ function advise(name: string, task: Task | undefined): string {
   const error = task?.status?.error ?? ''
   if (error.includes('out of memory'))
     return `Give it more memory with "docker service update --limit-memory SIZE ${name}", or make it use less`
-  if (error.startsWith('database in use')) return 'Keep one server for this database'
+  if (isHeldBack(task?.status)) return 'Keep one server for this database'
   if (error.startsWith('no suitable node'))
     return `Add or free a node that fits, or change the reservations and constraints of ${name}`
   if (task && (toState(task) === TaskState.FAILED || hasCompleted(task))) return `Read "docker service logs ${name}"`

@@ -4,7 +4,7 @@
  * Managers know only a service's spec, and call `findServiceDatabase`. A node also knows the image, so it recognises more
  * servers. It reports them in `ContainerStatus.database`.
  */
-import type { TaskSpec } from '../../proto/gen/objects.ts'
+import { TaskState, type TaskSpec, type TaskStatus } from '../../proto/gen/objects.ts'
 
 /** With `true` on a service, a container or a volume, several database servers may use the same files. */
 export const SHARED_LABEL = 'essaim.volume.shared'
@@ -201,8 +201,12 @@ export function findContested(own: DatabaseUse, running: DatabaseUse): string | 
   return own.folders.find(({ path }) => isUsed(path))?.name
 }
 
-/** The message of a task's status while its node holds it back. The error then has the text of `formatDatabaseInUse`. */
-export const HELD_BACK = 'waiting for another database server to stop'
+const IN_USE = 'database in use by'
+
+/** Returns true if a task's node or the scheduler holds it back, because another database server uses its files. */
+export function isHeldBack(status: TaskStatus | undefined): boolean {
+  return status !== undefined && status.state < TaskState.RUNNING && status.error.startsWith(IN_USE)
+}
 
 interface Party {
   /** A slot such as `db.1`, or a container. */
@@ -217,7 +221,7 @@ interface Party {
  */
 export function formatDatabaseInUse(own: Party, other: Party, place: string, cure = findCure(own, other)): string {
   return (
-    `database in use by ${other.name}: a second server would damage the files in ${place}; ${cure} ` +
+    `${IN_USE} ${other.name}: a second server would damage the files in ${place}; ${cure} ` +
     `(the label ${SHARED_LABEL}=true allows sharing)`
   )
 }

@@ -7,10 +7,10 @@ import {
   type Task,
   type TaskSpec,
 } from '../../../proto/gen/objects.ts'
+import { isHeldBack } from '../../service-spec/databases.ts'
 import { belongsOn } from '../placement/index.ts'
 import { hasSharedLabel } from '../volumes/index.ts'
 import { isSameEndpoint, isSameTask } from './same-spec.ts'
-import { isHeldBack, isStuck } from './task-life.ts'
 
 /**
  * Returns true when the task must be replaced. A task with an older spec version may stay if the parts of the spec that
@@ -34,7 +34,7 @@ function isOutOfProxyReach(service: Service, { endpoint, status }: Task): boolea
 
 /** A task keeps the labels that its service had. So one that waits for a database must be replaced to get the permission. */
 function waitsInVain({ spec }: Service, task: Task): boolean {
-  if (!isHeldBack(task) && !isStuck(task)) return false
+  if (!isHeldBack(task.status)) return false
   return hasSharedLabel({ spec: spec?.task, serviceAnnotations: spec?.annotations }) && !hasSharedLabel(task)
 }
 

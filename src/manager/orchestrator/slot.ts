@@ -15,12 +15,13 @@
  * A task whose volumes are moving stops only when the move says so, in either order of update.
  */
 import { TaskState, type Node, type Task } from '../../../proto/gen/objects.ts'
+import { isHeldBack } from '../../service-spec/databases.ts'
 import { belongsOn, type NodeCheck } from '../placement/index.ts'
 import type { VolumeStanding } from '../volumes/index.ts'
 import { countLostNodes, lostNodesDelayMs, OLD_TASK_WAIT_MS, restartDelayMs, shouldRestart } from './restart.ts'
 import type { SlotState } from './scale.ts'
 import { stopStep, type StoreStep } from './steps.ts'
-import { isDead, isDrained, isHeldBack, isLost, isStuck, isWanted, mayRun, newestFirst, stateOf } from './task-life.ts'
+import { isDead, isDrained, isLost, isStuck, isWanted, mayRun, newestFirst, stateOf } from './task-life.ts'
 
 export interface SlotInput {
   /** All tasks of the slot. */
@@ -204,8 +205,8 @@ function mayRetire(old: Task, kept: Task, input: SlotInput): boolean {
   const standing = input.standingOf(old)
   if (standing === 'moving') return false
   if (stateOf(kept) >= (startsFirst(kept, input) ? TaskState.RUNNING : TaskState.READY)) return true
-  // With start-first, only the node may have recognised a database.
-  if (isHeldBack(kept)) return kept.nodeId === old.nodeId
+  // The new server waits for the old one: on a file server, or with start-first if only the node has recognised it.
+  if (isHeldBack(kept.status)) return true
   if (!isStuck(kept)) return false
   if (standing === 'stranded') return true
   return !(standing === 'anchored' && awaitsMove(old, kept, input)) && mayMakeRoom(old, kept, input)

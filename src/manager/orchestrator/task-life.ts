@@ -1,6 +1,5 @@
 /** Predicates on the state of tasks and nodes. Pure. */
 import { NodeAvailability, NodeState, TaskState, type Node, type Task } from '../../../proto/gen/objects.ts'
-import { HELD_BACK } from '../../service-spec/databases.ts'
 
 export function stateOf(task: Task): number {
   return task.status?.state ?? TaskState.NEW
@@ -35,11 +34,6 @@ export function isUnplaced(task: Task): boolean {
 /** Returns true if the scheduler or allocator reported why the task cannot proceed. */
 export function isStuck(task: Task): boolean {
   return isUnplaced(task) && (task.status?.error ?? '') !== ''
-}
-
-/** Returns true if the task's node does not start it, because another database server uses its files. */
-export function isHeldBack({ status }: Task): boolean {
-  return status?.state === TaskState.STARTING && status.message === HELD_BACK
 }
 
 /** Returns true if other nodes may send connections to the task. It must then be drained before it stops. */

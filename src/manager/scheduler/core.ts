@@ -291,7 +291,7 @@ export class SchedulerCore {
   #enqueue(task: Task, binding: Binding): void {
     const known = this.#tasks.get(task.id)
     if (known?.entry !== undefined) return
-    if (targetOf({ task, binding }) !== '') {
+    if (targetOf({ task, binding }) !== '' || binding.waitsFor !== undefined) {
       if (known !== undefined) this.removeTask(task.id)
       const before = this.#boundTasks.get(task.id)
       const stuckAt = before !== undefined && isSameBinding(before.binding, binding) ? before.stuckAt : -1

@@ -5,7 +5,7 @@ import { sleep } from '../../base/clock.ts'
 import { hasCode, messageOf } from '../../base/errors.ts'
 import { untilAborted } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
-import { HELD_BACK } from '../../service-spec/databases.ts'
+import { isHeldBack } from '../../service-spec/databases.ts'
 import type { TaskController } from '../executor/contract.ts'
 import {
   afterExit,
@@ -170,8 +170,7 @@ export class TaskRunner {
   /** Starts the task. While another database server uses its files, the task waits, and its status says why. */
   async #start(signal: AbortSignal): Promise<void> {
     const launched = (): void => {
-      if (this.#status.message === HELD_BACK)
-        this.#advance({ state: TaskState.STARTING, message: 'starting', error: '' })
+      if (isHeldBack(this.#status)) this.#advance({ state: TaskState.STARTING, message: 'starting', error: '' })
     }
     for (;;) {
       await this.#components.mayStart(signal)
@@ -181,7 +180,7 @@ export class TaskRunner {
         if (!hasCode(thrown, 'database-in-use')) throw thrown
         const error = messageOf(thrown)
         if (error !== this.#status.error)
-          await this.#advanceWithFacts({ state: TaskState.STARTING, message: HELD_BACK, error })
+          await this.#advanceWithFacts({ state: TaskState.STARTING, message: 'starting', error })
       }
       await sleep(this.#components.clock, HELD_BACK_RETRY_MS, signal)
     }
