@@ -1,6 +1,11 @@
 /** The routes `/stacks/{name}/plan` and `/stacks/{name}/releases` (Essaim only): see `api-types/releases.ts`. */
 import type { NetworkSpec, ReleaseService, ServiceSpec } from '../../../proto/gen/objects.ts'
-import type { ReleaseReply, ReleaseRequest, ReleaseSelector, WantedStack } from '../../../proto/gen/releases.ts'
+import {
+  WantedStack,
+  type ReleaseReply,
+  type ReleaseRequest,
+  type ReleaseSelector,
+} from '../../../proto/gen/releases.ts'
 import { imagesIn, nameOf } from '../../access/index.ts'
 import { isPlaceholder } from '../../base/built-images.ts'
 import { EssaimError, failedPrecondition, invalidArgument, naming, withSubject } from '../../base/errors.ts'
@@ -19,6 +24,8 @@ export interface ReleaseRouteDeps extends Pick<ServiceRouteDeps, 'control' | 'pi
 
 /** It is the start of names of services and networks. */
 const STACK_NAME = /^[a-zA-Z\d][\w-]{0,60}$/
+/** A call to the leader may have 4 MiB, and the digests and networks are still to come. */
+const MAX_REQUEST_BYTES = 3.5 * 2 ** 20
 /** Registries limit the requests of one client. */
 const LOOKUPS_AT_ONCE = 6
 
@@ -90,6 +97,8 @@ async function readRequest(ctx: RouteContext, deps: ReleaseRouteDeps): Promise<R
   const wanted = wantedStackFromJson(stack, sent, ctx.version)
   for (const { name, spec } of wanted.services)
     naming(`service ${name}`, () => spec?.task && checkTaskSettings(spec.task))
+  if (WantedStack.encode(wanted).finish().length > MAX_REQUEST_BYTES)
+    throw badRelease('Secrets and Configs', 'may have 3.5 MiB together with the specs; put large files into an image')
   const networks = await readNetworks(ctx, deps, sent)
   const { services, warnings } = await pinAll(ctx, deps, stack, { ...wanted, resolve: sent.ResolveImage ?? 'always' })
   return { ...options, target: { $case: 'wanted', value: { ...wanted, services, networks } }, warnings }

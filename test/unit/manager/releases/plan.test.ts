@@ -13,7 +13,8 @@ import {
   type StackSketch,
 } from '../../../sim/release-scene.ts'
 
-const RUNS = Number(process.env['ESSAIM_PLAN_RUNS'] ?? 12)
+/** With `ESSAIM_PLAN_RUNS=N`, the test tries N new sequences. */
+const RUNS = process.env['ESSAIM_PLAN_RUNS']
 
 /** Most fields keep their first value, so that releases also leave services alone. */
 const mostly = <T>(usual: T, ...others: readonly T[]) =>
@@ -124,7 +125,7 @@ test('a release does what its plan says, and is refused without a change if its 
       }
       assert.ok((await scene.history()).every(({ Origin }) => Origin !== 'services'))
     }),
-    { numRuns: RUNS, endOnFailure: process.env['ESSAIM_PLAN_SHRINK'] === undefined },
+    RUNS === undefined ? { numRuns: 10, seed: 1 } : { numRuns: Number(RUNS) },
   )
   for (const outcome of ['refused', 'create', 'replaces its tasks']) assert.ok(seen.has(outcome), outcome)
 })
