@@ -15,6 +15,7 @@ import { isAwaited, listWaiting } from './order.ts'
 import { describeProgress } from './progress.ts'
 import { hasEnded, isChange, isWrite } from './records.ts'
 import type { Run } from './run.ts'
+import { isScheduled } from './specs.ts'
 import { awaitPorts, deployService, dropService, stopJob } from './writes.ts'
 
 /** For a job that is restarted without a limit. */
@@ -144,6 +145,7 @@ function checkNeed(run: Run, { service: name, condition }: ReleaseDependency): '
   if (condition === DependencyCondition.AFTER) return step === undefined || hasEnded(step) ? 'met' : 'waiting'
   const service = run.serviceOf(name)
   if (service === undefined || step?.state === StepState.FAILED) return { error: 'it has failed', taskId: '' }
+  if (isScheduled(service)) return 'met'
   const observation = observe(run.view, service)
   const { started, ready, completed, wanted } = observation
   const needsHealth = condition === DependencyCondition.HEALTHY && service.jobStatus === undefined

@@ -39,9 +39,11 @@ export interface Failure {
 }
 
 export function observe(view: ReadView, service: Service): TaskCensus {
-  const tasks = [...view.tasks({ serviceId: service.id })].filter(
-    ({ desiredState }) => desiredState !== TaskState.REMOVE,
-  )
+  const isGlobal = effectiveMode(service)?.$case.startsWith('global') === true
+  // The orchestrator does not update a global service on a node that takes no tasks.
+  const counts = ({ desiredState, nodeId }: Task): boolean =>
+    desiredState !== TaskState.REMOVE && (!isGlobal || eligibility(service, view.get('node', nodeId)) === 'takes')
+  const tasks = [...view.tasks({ serviceId: service.id })].filter(counts)
   const isCurrent = createCurrentCheck(view, service)
   const isThere = (task: Task): boolean => task.nodeId === '' || !isLost(view.get('node', task.nodeId))
   const slots = [...Map.groupBy(tasks.filter(isCurrent), ({ slot, nodeId }) => slot || nodeId).values()]
@@ -151,7 +153,9 @@ export function describeCrash(service: Service, task: Task): Failure {
   const subject = service.jobStatus === undefined ? `a task of ${name}` : `the job ${name}`
   if (state === TaskState.FAILED) return { error: `${subject} has failed: ${reason}`, taskId: task.id }
   const what =
-    state === TaskState.COMPLETE ? 'has ended with the exit code 0, but should keep running' : 'was interrupted'
+    state === TaskState.COMPLETE
+      ? 'has ended with the exit code 0; if it is meant to run once, give it restart: "no"'
+      : 'was interrupted'
   return { error: `${subject} ${what}`, taskId: task.id }
 }
 

@@ -1,6 +1,6 @@
 /** Plans the changes of a stack's services, by making them on the draft in the order of the release. */
 import { isDeepStrictEqual } from 'node:util'
-import { MountType, PublishMode, ReleaseService, StepKind } from '../../../proto/gen/objects.ts'
+import { MountType, NodeAvailability, PublishMode, ReleaseService, StepKind } from '../../../proto/gen/objects.ts'
 import type { BuildSpec, ReleaseDependency, ReleaseStep, Service, ServiceSpec } from '../../../proto/gen/objects.ts'
 import type { WantedStack } from '../../../proto/gen/releases.ts'
 import { imagesIn, nameOf } from '../../access/index.ts'
@@ -20,7 +20,7 @@ import { observe } from './observe.ts'
 import { after, isAwaited, listDeclaredNeeds, sortByNeeds, toWriteSteps, withRemovals } from './order.ts'
 import { withFiles, type ChosenFiles } from './plan-files.ts'
 import { findService, listServices, newStep, releaseId } from './records.ts'
-import { listFieldChanges, replicasOf, runsOnce, sharesData, sharesPort } from './specs.ts'
+import { isScheduled, listFieldChanges, replicasOf, runsOnce, sharesData, sharesPort } from './specs.ts'
 import { becomesJob, deployService, dropService } from './writes.ts'
 
 type Wanted = ReleaseService & { readonly spec: ServiceSpec }
@@ -174,8 +174,10 @@ function tryOne(draft: Draft, sent: Wanted, { networks, images }: Facts): Outcom
   draft.warnings.push(...warnings, ...listChangedVolumes(current?.spec, entry.spec), ...checkPlacement(view, entry))
   const Kind = runsOnce(entry.spec) ? 'job' : 'service'
   const about = { Action: Kind === 'job' ? 'run' : current ? 'update' : 'create', Kind, Name: entry.name } as const
-  if (current?.spec === undefined)
-    return { entry, current, differs: true, replacesTasks: true, startsTasks: true, change: about }
+  if (current?.spec === undefined) {
+    const startsTasks = !isScheduled(service)
+    return { entry, current, differs: true, replacesTasks: startsTasks, startsTasks, change: about }
+  }
   const Fields = listFieldChanges(current.spec, entry.spec, networks).map((field) =>
     isPlaceholder(field.After ?? '') ? { ...field, After: '(to be built)' } : field,
   )
@@ -201,7 +203,7 @@ function describeEffect(view: ReadView, current: Service, next: Service) {
     !isSameEndpoint(current.spec?.endpoint, next.spec?.endpoint)
   if (next.spec && becomesJob(current.spec, next.spec)) return effect('replaces the service by a job', true)
   if (runsOnce(next.spec)) return effect('runs the job again', isOther)
-  if (next.jobStatus !== undefined) return effect('applies from its next run', false)
+  if (isScheduled(next)) return effect('applies from its next run', false)
   const isInMesh = next.spec?.endpoint?.ports.some(({ mode }) => mode === PublishMode.INGRESS) === true
   const joinsIngress = hasRoutes(next, view) && current.endpoint?.routed !== true && !isInMesh
   if (isOther || joinsIngress) return effect('replaces its tasks', true)
@@ -213,8 +215,15 @@ function describeEffect(view: ReadView, current: Service, next: Service) {
 
 /** This is only a warning, because a node may join or get its label while the release runs. */
 function checkPlacement(view: ReadView, { name, spec }: Wanted): readonly string[] {
-  const fits = [...view.list('node')].some((node) => belongsOn(spec.task, node))
-  return fits ? [] : [`no node meets the constraints of ${name}, so its tasks cannot start`]
+  const nodes = [...view.list('node')].filter((node) => belongsOn(spec.task, node))
+  if (nodes.length === 0) return [`no node meets the constraints of ${name}, so its tasks cannot start`]
+  const paused =
+    spec.mode?.mode?.$case === 'global'
+      ? nodes.filter((node) => node.spec?.availability === NodeAvailability.PAUSE)
+      : []
+  return paused.map(
+    (node) => `${name} gets no new task on the node ${node.description?.hostname ?? node.id} while that is paused`,
+  )
 }
 
 /** Returns a warning for each volume that gets other options. */

@@ -1,5 +1,5 @@
 /** Reads and changes parts of service specs. Pure. */
-import { PublishMode, type ContainerSpec, type ServiceSpec } from '../../../proto/gen/objects.ts'
+import { PublishMode, type ContainerSpec, type Service, type ServiceSpec } from '../../../proto/gen/objects.ts'
 import type { ReleaseFieldChange } from '../../api-types/releases.ts'
 import { IMAGE_LABEL } from '../../base/stack-labels.ts'
 import { compareSpecs } from '../../compose/spec-changes.ts'
@@ -26,6 +26,9 @@ export function withContainer(spec: ServiceSpec, fields: Partial<ContainerSpec>)
 export function runsOnce(spec: ServiceSpec | undefined): boolean {
   return spec !== undefined && isJob(spec) && parsePolicies(spec).schedule === undefined
 }
+
+/** Returns true for a job that has tasks only when its schedule says so. */
+export const isScheduled = ({ jobStatus, spec }: Service): boolean => jobStatus !== undefined && !runsOnce(spec)
 
 export function replicasOf(spec: ServiceSpec | undefined): number | undefined {
   return spec?.mode?.mode?.$case === 'replicated' ? spec.mode.mode.value.replicas : undefined

@@ -1,6 +1,7 @@
 /** Writes the services of a release. The plan does this on a draft of the store, and the loop on the store itself. */
 import { Service, UpdateOrder, UpdateState, type ReleaseService, type ServiceSpec } from '../../../proto/gen/objects.ts'
 import { imagesIn, judgeResources, mayDeploy, refusal } from '../../access/index.ts'
+import { notImplemented } from '../../base/errors.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
 import type { Random } from '../../base/random.ts'
 import { actAs, type Actor } from '../control/as-user.ts'
@@ -53,6 +54,10 @@ export function deployService(
   validateServiceSpec(spec)
   if (found && becomesJob(found.spec, spec)) removeService(actor.view, found.id)
   const current = found && view.get('service', found.id)
+  if (current && current.spec?.mode?.mode?.$case !== spec.mode?.mode?.$case) {
+    const advice = `remove the service first with "essaim service rm ${entry.name}"; its volumes stay`
+    throw notImplemented('mode-change', `service mode change is not allowed; ${advice}`, { facts: { field: 'Mode' } })
+  }
   const id = current?.id ?? newClusterObjectId(writer.random)
   const warnings = current
     ? changeService(actor.view, current, toUpdate(spec), causeOf(writer, 'updated'))

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControlService } from '../../../../proto/gen/control.ts'
-import { FailureAction, UpdateOrder } from '../../../../proto/gen/objects.ts'
+import { FailureAction, NodeAvailability, UpdateOrder } from '../../../../proto/gen/objects.ts'
 import type { Release } from '../../../../src/api-types/releases.ts'
 import { withContainer } from '../../../../src/manager/releases/specs.ts'
 import { ReleaseScene, toRequest, type ServiceSketch, type StackSketch } from '../../../sim/release-scene.ts'
@@ -292,4 +292,34 @@ test('a release whose failures the file tolerates ends, although old tasks stay'
     const release = await scene.deploy({ services: { web: { port: 80, update, exits: 1, runsMs: 0 } } })
     assert.deepEqual([release.State, release.Notes.length], ['complete', 1])
   }
+})
+
+test('a release neither runs a scheduled job nor waits for it', async () => {
+  const scene = await ReleaseScene.start()
+  for (const image of ['app:1', 'app:2']) {
+    const report = { image, replicas: 'job', labels: { 'essaim.schedule': '0 3 1 1 *' } } as const
+    const release = await scene.deploy({ services: { report, web: { image, needs: { report: 'IN_ORDER' } } } })
+    assert.equal(release.State, 'complete')
+  }
+  assert.deepEqual(
+    scene.starts.map(({ service }) => service),
+    ['shop_web', 'shop_web'],
+  )
+})
+
+test('a global service is released while one node is paused and another is down', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.deploy({ services: { agent: { replicas: 'global' } } })
+  await scene.cluster.respecify('w1', { availability: NodeAvailability.PAUSE })
+  scene.cluster.workers[1]?.crash(true)
+  const release = await scene.deploy({ services: { agent: { replicas: 'global', image: 'app:2' } } })
+  assert.equal(release.State, 'complete', release.Error)
+})
+
+test('a replicated service is released while a node dies under its new task', async () => {
+  const scene = await ReleaseScene.start()
+  const stack = (image: string): StackSketch => ({ services: { web: { image, replicas: 3, port: 80 } } })
+  await scene.deploy(stack('app:1'))
+  scene.cluster.workers[0]?.crash(true)
+  assert.equal((await scene.deploy(stack('app:2'))).State, 'complete')
 })
