@@ -213,8 +213,8 @@ const PAGE = {
       {
         patterns: [
           {
-            regex: '\\.\\./(proto/|src/(?!(api-types|base|compose|syntax|cli/stack)/))',
-            message: 'The page may import src/api-types, src/base, src/compose, src/syntax and src/cli/stack.',
+            regex: '\\.\\./(proto/|src/(?!(api-types|base|compose|syntax)/))',
+            message: 'The page may import src/api-types, src/base, src/compose and src/syntax.',
           },
         ],
       },

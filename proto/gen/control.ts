@@ -379,15 +379,6 @@ export interface UpdateSecretRequest {
   readonly spec: SecretSpec | undefined;
 }
 
-export interface CompareSecretRequest {
-  readonly reference: string;
-  readonly data: Buffer;
-}
-
-export interface SecretComparison {
-  readonly same: boolean;
-}
-
 export interface CreateConfigRequest {
   readonly spec: ConfigSpec | undefined;
 }
@@ -3437,107 +3428,6 @@ export const UpdateSecretRequest = {
   },
 };
 
-function createBaseCompareSecretRequest(): CompareSecretRequest {
-  return { reference: "", data: Buffer.alloc(0) };
-}
-
-export const CompareSecretRequest = {
-  encode(message: CompareSecretRequest, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
-    if (message.reference !== "") {
-      writer.uint32(10).string(message.reference);
-    }
-    if (message.data.length !== 0) {
-      writer.uint32(18).bytes(message.data);
-    }
-    return writer;
-  },
-
-  decode(input: _m0.Reader | Uint8Array, length?: number): CompareSecretRequest {
-    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
-    let end = length === undefined ? reader.len : reader.pos + length;
-    const message = createBaseCompareSecretRequest() as any;
-    while (reader.pos < end) {
-      const tag = reader.uint32();
-      switch (tag >>> 3) {
-        case 1:
-          if (tag !== 10) {
-            break;
-          }
-
-          message.reference = reader.string();
-          continue;
-        case 2:
-          if (tag !== 18) {
-            break;
-          }
-
-          message.data = reader.bytes() as Buffer;
-          continue;
-      }
-      if ((tag & 7) === 4 || tag === 0) {
-        break;
-      }
-      reader.skipType(tag & 7);
-    }
-    return message;
-  },
-
-  create(base?: DeepPartial<CompareSecretRequest>): CompareSecretRequest {
-    return CompareSecretRequest.fromPartial(base ?? {});
-  },
-  fromPartial(object: DeepPartial<CompareSecretRequest>): CompareSecretRequest {
-    const message = createBaseCompareSecretRequest() as any;
-    message.reference = object.reference ?? "";
-    message.data = object.data ?? Buffer.alloc(0);
-    return message;
-  },
-};
-
-function createBaseSecretComparison(): SecretComparison {
-  return { same: false };
-}
-
-export const SecretComparison = {
-  encode(message: SecretComparison, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
-    if (message.same !== false) {
-      writer.uint32(8).bool(message.same);
-    }
-    return writer;
-  },
-
-  decode(input: _m0.Reader | Uint8Array, length?: number): SecretComparison {
-    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
-    let end = length === undefined ? reader.len : reader.pos + length;
-    const message = createBaseSecretComparison() as any;
-    while (reader.pos < end) {
-      const tag = reader.uint32();
-      switch (tag >>> 3) {
-        case 1:
-          if (tag !== 8) {
-            break;
-          }
-
-          message.same = reader.bool();
-          continue;
-      }
-      if ((tag & 7) === 4 || tag === 0) {
-        break;
-      }
-      reader.skipType(tag & 7);
-    }
-    return message;
-  },
-
-  create(base?: DeepPartial<SecretComparison>): SecretComparison {
-    return SecretComparison.fromPartial(base ?? {});
-  },
-  fromPartial(object: DeepPartial<SecretComparison>): SecretComparison {
-    const message = createBaseSecretComparison() as any;
-    message.same = object.same ?? false;
-    return message;
-  },
-};
-
 function createBaseCreateConfigRequest(): CreateConfigRequest {
   return { spec: undefined };
 }
@@ -6133,15 +6023,6 @@ export const ControlService = {
     responseSerialize: (value: Secret) => Buffer.from(Secret.encode(value).finish()),
     responseDeserialize: (value: Buffer) => Secret.decode(value),
   },
-  compareSecret: {
-    path: "/essaim.v1.Control/CompareSecret",
-    requestStream: false,
-    responseStream: false,
-    requestSerialize: (value: CompareSecretRequest) => Buffer.from(CompareSecretRequest.encode(value).finish()),
-    requestDeserialize: (value: Buffer) => CompareSecretRequest.decode(value),
-    responseSerialize: (value: SecretComparison) => Buffer.from(SecretComparison.encode(value).finish()),
-    responseDeserialize: (value: Buffer) => SecretComparison.decode(value),
-  },
   removeSecret: {
     path: "/essaim.v1.Control/RemoveSecret",
     requestStream: false,
@@ -6593,7 +6474,6 @@ export interface ControlServer extends UntypedServiceImplementation {
   listSecrets: handleUnaryCall<ListRequest, SecretList>;
   getSecret: handleUnaryCall<GetRequest, Secret>;
   updateSecret: handleUnaryCall<UpdateSecretRequest, Secret>;
-  compareSecret: handleUnaryCall<CompareSecretRequest, SecretComparison>;
   removeSecret: handleUnaryCall<RemoveRequest, Empty>;
   createConfig: handleUnaryCall<CreateConfigRequest, Config>;
   listConfigs: handleUnaryCall<ListRequest, ConfigList>;
@@ -7266,21 +7146,6 @@ export interface ControlClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: Secret) => void,
-  ): ClientUnaryCall;
-  compareSecret(
-    request: CompareSecretRequest,
-    callback: (error: ServiceError | null, response: SecretComparison) => void,
-  ): ClientUnaryCall;
-  compareSecret(
-    request: CompareSecretRequest,
-    metadata: Metadata,
-    callback: (error: ServiceError | null, response: SecretComparison) => void,
-  ): ClientUnaryCall;
-  compareSecret(
-    request: CompareSecretRequest,
-    metadata: Metadata,
-    options: Partial<CallOptions>,
-    callback: (error: ServiceError | null, response: SecretComparison) => void,
   ): ClientUnaryCall;
   removeSecret(
     request: RemoveRequest,

@@ -1,5 +1,4 @@
 /** Answers to "what would happen if". Docker does not have these routes, and none of them changes anything. */
-import type { ServiceSpec } from './swarm.ts'
 
 /** `drain`: the node's availability becomes `drain`. `failure`: the node goes down without warning. */
 export type NodeEvent = 'drain' | 'failure'
@@ -36,21 +35,4 @@ export interface VolumeForecast {
   readonly Node: string
   /** Why it stays; otherwise ''. */
   readonly Reason: string
-}
-
-/**
- * `POST /services/{id}/preview`, for deployers, with the body and the query of an update. Both specs have their default
- * values, so that they can be compared. The checks of the managers have not run.
- */
-export interface ServicePreview {
-  readonly Current: ServiceSpec
-  /** The spec that the update would send to the managers, with the digests of its images. */
-  readonly Next: ServiceSpec
-  readonly Warnings: readonly string[]
-}
-
-/** `POST /secrets/{id}/compare`, for deployers, with the body of an update. */
-export interface SecretComparison {
-  /** True if the secret has the `Data` of the request. */
-  readonly Same: boolean
 }

@@ -1,6 +1,7 @@
 /**
  * Stacks and their releases (Essaim only; docs/design/releases.md). Times are RFC 3339.
  *
+ *     GET  /stacks/{name}                           → StackSpecs
  *     POST /stacks/{name}/plan                      ReleaseRequest | RollbackRequest → ReleasePlan; changes nothing
  *     POST /stacks/{name}/releases                  ReleaseRequest | RollbackRequest → Release
  *     GET  /stacks/{name}/releases                  → Release[], newest first
@@ -12,6 +13,16 @@
  */
 
 type Json = Readonly<Record<string, unknown>>
+
+/** What a client has to know to give a Compose file the meaning with which the stack runs. */
+export interface StackSpecs {
+  /** Those of the stack's services; none for a new stack. */
+  readonly Specs: readonly Json[]
+  /** Those of its kept releases. */
+  readonly EarlierSpecs: readonly Json[]
+  /** All networks of the cluster that the user sees. */
+  readonly Networks: readonly { readonly Id: string; readonly Name: string; readonly Driver: string }[]
+}
 
 /** The stack as it should be. Names are those in the cluster, so they begin with the stack's name as a rule. */
 export interface ReleaseRequest extends ReleaseOptions {

@@ -11,6 +11,7 @@ export async function confirmed({ stdin, stdout }: Cli, question: string): Promi
     return false
   } finally {
     lines.close()
-    stdin.destroy()
+    // An open pipe would keep the process alive. A terminal does not, and may get another question.
+    if (!stdin.isTTY) stdin.destroy()
   }
 }

@@ -1,4 +1,5 @@
 /** What a stack has in the cluster. A file keeps the meaning with which its services run. */
+import type { StackSpecs } from '../api-types/releases.ts'
 import { listed } from './merge.ts'
 import { parseLabels, parseList, parseText, tree, type Tree } from './values.ts'
 
@@ -11,6 +12,12 @@ export interface RunningStack {
   /** All networks that the user sees. */
   readonly networks: readonly { readonly Id: string; readonly Name: string; readonly Driver: string }[]
 }
+
+export const toRunningStack = ({ Specs, EarlierSpecs, Networks }: StackSpecs): RunningStack => ({
+  specs: Specs,
+  earlierSpecs: EarlierSpecs,
+  networks: Networks,
+})
 
 export const NOTHING_RUNS: RunningStack = { specs: [], earlierSpecs: [], networks: [] }
 

@@ -106,7 +106,6 @@ const CONTROL_CALLS: Readonly<Record<string, Readonly<Record<string, MethodRule>
     ListSecrets: forUsers(reading(CONTROL)),
     GetSecret: forUsers(reading(CONTROL)),
     UpdateSecret: forUsers(CONTROL),
-    CompareSecret: forUsers(reading(CONTROL)),
     RemoveSecret: forUsers(CONTROL),
   },
   configs: {

@@ -33,12 +33,9 @@ async function typed(
   const answers: unknown[] = []
   for (const text of lines) {
     const [, input, line = text] = /^< (.*?) \| (.*)$/.exec(text) ?? []
-    answers.push({
-      line,
-      ...comparableAnswer(
-        await run(line.replaceAll('FOLDER', fixture.folder), input === undefined ? undefined : `${input}\n`),
-      ),
-    })
+    const answer = await run(line.replaceAll('FOLDER', fixture.folder), input === undefined ? undefined : `${input}\n`)
+    // `essaim` shows the progress of a release instead of Docker's lines.
+    answers.push({ line, ...(line.startsWith('stack deploy') ? { status: answer.status } : comparableAnswer(answer)) })
   }
   for (const name of LEFT) rmSync(join(fixture.folder, name), { recursive: true, force: true })
   return answers

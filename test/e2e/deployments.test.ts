@@ -69,7 +69,7 @@ test('a changed network stops the deployment, and what the file no longer has is
   const files = 'configs: { page: { content: a } }\nsecrets: { key: { content: b } }'
   const back = 'attachable: true, driver_opts: { encrypted: "" }, ipam: { config: [{ subnet: 10.9.0.0/24 }] }'
   assert.equal((await deploy(old, `networks: { back: { ${back} } }\n${files}`)).status, 0)
-  const again = await deploy(old, `networks: { back: { ${back} } }\n${files}`, '--detach')
+  const again = await deploy(old, `networks: { back: { ${back} } }\n${files}`)
   assert.deepEqual([again.status, again.stderr], [0, ''])
   const changed = await deploy(old, `networks: { back: { ${back}, internal: true } }\n${files}`)
   assert.equal(changed.status, 1)
@@ -101,6 +101,6 @@ test('a deployment that waits ends with 0 after a one-shot service, and with 1 a
   for (const { status, stderr } of migration) assert.equal(status, 0, stderr)
   for (const { status, stderr } of failed) {
     assert.equal(status, 1)
-    assert.match(stderr, /has failed and is not restarted: task \w+: task: non-zero exit \(1\)/)
+    assert.match(stderr, /Release 1 of \w+ has failed: .*status 1/)
   }
 })

@@ -33,18 +33,19 @@ async function essaim(...args: readonly string[]): Promise<string> {
   return `${stdout}${stderr}`.trim()
 }
 
-/** Runs the README's commands for the service with data. */
-async function assertCounterKeepsItsData(): Promise<void> {
+/** Runs the README's commands for the service with data, and for the release. */
+async function assertReadmeWorks(): Promise<void> {
   const commands = commandsOf(join(ROOT, 'README.md')).get('Try it') ?? []
   const lines = commands.slice(
     commands.findIndex((line) => line.includes(':8081/')),
     commands.indexOf('npm test'),
   )
-  const script = [`cd ${ROOT}`, 'docker() { bin/essaim "$@"; }', ...lines].join('\n')
+  const script = [`cd ${ROOT}`, 'docker() { bin/essaim "$@"; }', ...lines, 'rm -r /tmp/hello'].join('\n')
   const env = { DOCKER_HOST: 'unix:///run/essaim/manager1.sock' }
   const { status, stdout, stderr } = await runCommand('bash', ['-ec', script], { env, timeoutMs: 240_000 })
   assert.equal(status, 0, stdout + stderr)
   assert.match(stdout, /visit 1 on node (\w+)$.*switched off.*visit 2 on node \1$.*visit 3 on node (?!\1)/ms)
+  assert.match(stdout, /Release 2 of hello is complete.*^Hello, cluster$.*Release 3 of hello is complete.*^Hello, world$/ms)
 }
 
 async function assertEndsWithLink(output: string): Promise<void> {
@@ -99,7 +100,7 @@ test(
         '0',
         'the demo ends at the first signal',
       )
-      await assertCounterKeepsItsData()
+      await assertReadmeWorks()
     } finally {
       const down = await runCommand(SCRIPT, ['down'])
       assert.equal(down.status, 0, down.stderr)

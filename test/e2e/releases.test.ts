@@ -1,64 +1,154 @@
-/** Managers of this build start with the data of each earlier release, and find all objects. */
+/** A project that was written for `docker compose up` is deployed from a machine without Docker, under load. */
 import assert from 'node:assert/strict'
-import { execFileSync } from 'node:child_process'
-import { mkdirSync, readdirSync, rmSync } from 'node:fs'
-import { join } from 'node:path'
-import { test } from 'node:test'
-import { FIXTURE_HOST } from '../fixtures/releases/contents.ts'
-import { ROOT, TestCluster, eventually } from '../kit/cluster.ts'
+import { after, before, test } from 'node:test'
+import { loadImages } from '../apps/images.ts'
+import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
+import type { LoadResult } from '../kit/load-client.ts'
+import { Project } from '../kit/project.ts'
+import { startLoad } from '../kit/steady-load.ts'
+import { TestUsers } from '../kit/users.ts'
 
-const FIXTURES = join(ROOT, 'test/fixtures/releases')
+/** The nightly run makes five. */
+const GOOD_RELEASES = Number(process.env['ESSAIM_TEST_RELEASES'] ?? 2)
+const REQUESTS_PER_SECOND = 20
 
-/** Commands with their expected output. */
-const CONTENTS: readonly (readonly [readonly string[], string])[] = [
-  [
-    ['service', 'ls', '--format', '{{.Name}} {{.Mode}} {{.Replicas}} {{.Image}} {{.Ports}}'],
-    'everywhere global 0/0 agent:1 \nweb replicated 0/3 web:1 *:8080->80/tcp',
-  ],
-  [
-    [
-      'service',
-      'inspect',
-      '--format',
-      '{{.Spec.TaskTemplate.ContainerSpec.Env}} {{range .Spec.TaskTemplate.ContainerSpec.Secrets}}{{.SecretName}}{{end}} {{range .Spec.TaskTemplate.ContainerSpec.Configs}}{{.ConfigName}}{{end}}',
-      'web',
-    ],
-    '[A=1 B=2] password site',
-  ],
-  [['service', 'inspect', '--format', '{{.PreviousSpec.TaskTemplate.ContainerSpec.Env}}', 'web'], '[A=1]'],
-  [['config', 'inspect', '--format', '{{.Spec.Labels}} {{json .Spec.Data}}', 'site'], 'map[kind:plain] "Y29udGVudA=="'],
-  [['secret', 'inspect', '--format', '{{.Spec.Labels}}', 'password'], 'map[kind:hidden]'],
-  [['network', 'inspect', '--format', '{{.Driver}} {{(index .IPAM.Config 0).Subnet}}', 'back'], 'overlay 10.9.0.0/24'],
-  [['node', 'inspect', '--format', '{{.Spec.Labels}} {{.Description.Hostname}}', 'w1'], 'map[rack:7 round:29] w1'],
-]
+let cluster: TestCluster
+let users: TestUsers
+let project: Project
+let [m1, w1] = [] as unknown as [TestHost, TestHost]
+/** The version that the last good release has deployed. */
+let current = 'v0'
 
-const releases = readdirSync(FIXTURES).flatMap((name) => /^(.+)\.tar\.gz$/.exec(name)?.[1] ?? [])
-assert.ok(releases.length > 0)
+before(async () => {
+  cluster = await TestCluster.start({ name: 'e2rel', hosts: ['m1', 'w1'] })
+  ;[m1, w1] = [cluster.host('m1'), cluster.host('w1')]
+  users = new TestUsers(cluster, m1)
+  await Promise.all([cluster.formSwarm(['m1']), loadImages([m1, w1], 'postgres', 'redis')])
+  await users.run('local', 'essaim api enable; essaim http enable')
+  await users.add('boss', '--role admin')
+  // Without access to Docker Hub, the images have to be granted.
+  await users.add('dev', `--role deployer --stack shop --domain ${w1.address} --image postgres --image redis`)
+  project = new Project(users, 'shop')
+  // The test hosts have no DNS.
+  project.edit('.env', (text) => text.replace('shop.example.org', w1.address))
+})
+after(async () => {
+  users[Symbol.dispose]()
+  await cluster[Symbol.asyncDispose]()
+})
 
-for (const release of releases) {
-  test(`this build takes over the state of a manager of ${release}`, async () => {
-    await using cluster = await TestCluster.start({ name: 'e2rel', ...FIXTURE_HOST, hosts: ['m1'] })
-    const m1 = cluster.host('m1')
-    await m1.killDaemon('SIGTERM')
-    rmSync(m1.dataRoot, { recursive: true })
-    mkdirSync(m1.dataRoot)
-    execFileSync('tar', ['-C', m1.dataRoot, '-xzf', join(FIXTURES, `${release}.tar.gz`)])
-    await m1.startDaemon()
-    await eventually(
-      'the manager to lead',
-      async () => (await m1.docker('node', 'ls', '--format', '{{.Hostname}} {{.ManagerStatus}}')).includes('m1 Leader'),
-      120_000,
-    )
-    for (const [command, expected] of CONTENTS)
-      assert.equal(await m1.docker(...command), expected, command.slice(0, 2).join(' '))
-    await m1.docker('service', 'scale', '--detach', 'web=4')
-    assert.match(await m1.docker('service', 'ls'), /0\/4/, 'it goes on from there')
-    // A duration above 104 days, which managers of 0.1.0 cannot read.
-    await eventually(
-      'what this build alone can read',
-      () => m1.docker('swarm', 'update', '--cert-expiry', '8760h'),
-      120_000,
-    )
-    assert.match(await m1.docker('info'), /Expiry Duration: 12 months/)
-  })
+const page = (): string => `http://${w1.address}/page.sh`
+const sql = (query: string): Promise<string> => m1.docker('exec', 'shop_db.1', 'psql', '-U', 'postgres', '-Atc', query)
+const runningTasks = async (service: string): Promise<readonly string[]> =>
+  (await m1.docker('service', 'ps', '-q', '--filter', 'desired-state=running', `shop_${service}`)).split('\n')
+
+async function assertVersionEverywhere(version: string): Promise<void> {
+  for (const task of ['shop_web.1', 'shop_web.2', 'shop_worker.1'])
+    assert.equal(await m1.docker('exec', task, 'cat', '/app/version'), version, task)
+  assert.equal(await cluster.curl(page()), version)
 }
+
+async function underLoad(action: () => Promise<void>): Promise<LoadResult> {
+  using load = startLoad(cluster, [page()], REQUESTS_PER_SECOND)
+  await action()
+  return await load.stop()
+}
+
+test('an admin deploys the project unchanged, and its migration runs once', async () => {
+  const output = await project.run('boss', 'essaim stack deploy shop')
+  assert.match(output, /Build shop_web: done[^]*Run shop_migrate: done[^]*Deploy shop_web: done[^]*Release 1 of shop is complete/)
+  await assertVersionEverywhere('v0')
+  assert.equal(await sql('SELECT count(*) FROM migrations'), '1')
+})
+
+test('when a deployer deploys the same project, no task is replaced', async () => {
+  const tasks = (): Promise<unknown> => Promise.all(['web', 'worker', 'db', 'redis'].map(runningTasks))
+  const first = await tasks()
+  await project.run('dev', 'essaim stack deploy shop')
+  assert.deepEqual(await tasks(), first)
+  assert.equal(await project.run('dev', 'essaim stack diff --exit-code shop'), 'Nothing would change.')
+})
+
+test('good releases lose no request, and leave the database alone', async () => {
+  const database = await runningTasks('db')
+  const { failures, bodies } = await underLoad(async () => {
+    for (let number = 1; number <= GOOD_RELEASES; number += 1) {
+      project.edit('app/version', () => (current = `v${number}`))
+      await project.run(number % 2 === 1 ? 'dev' : 'boss', 'essaim stack deploy shop')
+      await assertVersionEverywhere(current)
+    }
+  })
+  assert.deepEqual(failures, {})
+  assert.equal(Object.keys(bodies).length, GOOD_RELEASES + 1)
+  assert.deepEqual(await runningTasks('db'), database)
+})
+
+test('a release that crashes goes back as a whole, shows the last lines, and loses no request', async () => {
+  using _version = project.edit('app/version', () => 'crash')
+  using _bug = project.edit('app/web.sh', (text) => `echo 'Error: cannot find module express' >&2; exit 3\n${text}`)
+  const { failures } = await underLoad(async () => {
+    const { status, stderr } = await project.try('dev', 'essaim stack deploy shop')
+    assert.equal(status, 1)
+    assert.match(stderr, /\| Error: cannot find module express\n[^]*has failed: .*shop_web.*3/)
+  })
+  assert.deepEqual(failures, {})
+  await assertVersionEverywhere(current)
+  assert.match((await users.try('dev', 'essaim status')).stdout, /release \d+ of .*shop.* failed/i)
+})
+
+test('a release that answers with status 500 goes back as a whole', async () => {
+  using _version = project.edit('app/version', () => 'errors')
+  using _bug = project.edit('app/page.sh', () => String.raw`printf 'Status: 500 Oops\r\nContent-Length: 0\r\n\r\n'`)
+  await underLoad(async () => {
+    const { status, stderr } = await project.try('dev', 'essaim stack deploy shop')
+    assert.equal(status, 1)
+    assert.match(stderr, /has failed: .*shop_web.*with a server error/)
+  })
+  await assertVersionEverywhere(current)
+})
+
+test('a migration that fails leaves the services alone', async () => {
+  using _version = project.edit('app/version', () => 'unmigrated')
+  using _bug = project.edit('migrations/2.sql', () => 'ALTER TABLE nothing ADD COLUMN price int;')
+  const web = await runningTasks('web')
+  const { status, stderr } = await project.try('dev', 'essaim stack deploy shop')
+  assert.equal(status, 1)
+  assert.match(stderr, /relation "nothing" does not exist[^]*has failed: .*shop_migrate/)
+  assert.deepEqual(await runningTasks('web'), web)
+  await assertVersionEverywhere(current)
+})
+
+test('a build that fails shows its output, and changes nothing', async () => {
+  using _bug = project.edit('Dockerfile', (text) => `${text}RUN echo "syntax error in line $((3 + 4))"; exit 1\n`)
+  const web = await runningTasks('web')
+  const { status, stderr } = await project.try('dev', 'essaim stack deploy --quiet shop')
+  assert.equal(status, 1)
+  assert.match(stderr, /\| .*syntax error in line 7[^]*has failed: .*shop_web/)
+  assert.deepEqual(await runningTasks('web'), web)
+})
+
+test('a release that waits for a wrong port says so, blocks a second one, and can be cancelled', async () => {
+  using _bug = project.edit('app/web.sh', (text) => text.replace('-p 3000', '-p 127.0.0.1:3000'))
+  await project.run('dev', 'essaim stack deploy --detach shop')
+  const number = await users.run('dev', 'essaim stack history --format {{.Number}} shop | head -1')
+  await eventually('the reason', async () =>
+    (await users.run('dev', `essaim stack history shop ${number}`)).includes('listens only on localhost'),
+  )
+  const second = await project.try('boss', 'essaim stack deploy shop')
+  assert.equal(second.status, 1)
+  assert.match(second.stderr, /in progress/)
+  assert.match(await users.run('dev', 'essaim stack cancel shop'), /was cancelled/)
+  await assertVersionEverywhere(current)
+})
+
+test('one command goes back several releases, without running a migration', async () => {
+  const migrations = await sql('SELECT count(*) FROM migrations')
+  const complete = await users.run('dev', `essaim stack history --format '{{.Number}} {{.Result}}' shop | grep complete`)
+  const wanted = parseInt(complete.split('\n')[1] ?? '')
+  const { failures } = await underLoad(async () => void (await users.run('dev', `essaim stack rollback shop ${wanted}`)))
+  assert.deepEqual(failures, {})
+  await assertVersionEverywhere(`v${GOOD_RELEASES - 1}`)
+  assert.equal(await sql('SELECT count(*) FROM migrations'), migrations)
+  const history = await users.run('dev', 'essaim stack history shop')
+  assert.match(history, RegExp(`^NUMBER +CREATED +USER +COMMIT +CHANGES +RESULT\\n\\d+ .* dev +back to ${wanted}: .* complete\\n`))
+})

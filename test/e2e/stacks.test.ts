@@ -228,7 +228,7 @@ const essaim = async (...args: readonly string[]): Promise<string> => {
 const configs = async (): Promise<readonly string[]> =>
   (await m1.docker('config', 'ls', '--format', '{{.Name}}')).split('\n').sort()
 
-test('a changed config or secret gets a new version, its services are updated, and unused versions are removed', async () => {
+test('a changed config or secret gets a new version, and its services are updated', async () => {
   const page = (text: string): Promise<boolean> =>
     eventually(
       `the page "${text}" from all tasks`,
@@ -236,12 +236,7 @@ test('a changed config or secret gets a new version, its services are updated, a
     )
   const deployed = async (text: string): Promise<string> => {
     writeFileSync(join(folder, 'page.txt'), text)
-    const said = await essaim('stack', 'deploy', '--detach=true', '--compose-file', file, 'shop')
-    await eventually(
-      'the update',
-      async () =>
-        (await m1.docker('service', 'inspect', '--format', '{{.UpdateStatus.State}}', 'shop_web')) === 'completed',
-    )
+    const said = await essaim('stack', 'deploy', '--compose-file', file, 'shop')
     await page(text)
     return said
   }
@@ -254,17 +249,17 @@ test('a changed config or secret gets a new version, its services are updated, a
       }[]
     ).map(({ Spec }) => Spec)
   const ofDocker = await specs()
-  await essaim('stack', 'deploy', '--detach=true', '--compose-file', file, 'shop')
+  await essaim('stack', 'deploy', '--compose-file', file, 'shop')
   assert.deepEqual(await specs(), ofDocker, 'essaim makes of a file what docker makes of it')
-  assert.match(await deployed('another page'), /Creating config shop_page_v2/)
-  // The previous config stays while a rollback could need it.
+  assert.match(await deployed('another page'), /^\+ config shop_page_v2/m)
+  // Earlier configs stay while a kept release needs them.
   assert.deepEqual(await configs(), ['shop_page', 'shop_page_v2'])
-  assert.match(await deployed('a third page'), /Creating config shop_page_v3[\s\S]*Removing config shop_page\n/)
-  assert.deepEqual(await configs(), ['shop_page_v2', 'shop_page_v3'])
+  assert.match(await deployed('a third page'), /^\+ config shop_page_v3/m)
+  assert.deepEqual(await configs(), ['shop_page', 'shop_page_v2', 'shop_page_v3'])
   const third = await specs()
   assert.notDeepEqual(third[0], ofDocker[0])
   assert.deepEqual(third[1], ofDocker[1], 'what does not use it stays as it is')
-  assert.doesNotMatch(await essaim('stack', 'deploy', '--detach=true', '--compose-file', file, 'shop'), /Creating/)
+  assert.match(await essaim('stack', 'deploy', '--compose-file', file, 'shop'), /^Nothing to change/)
   assert.deepEqual(await specs(), third, 'the same files again change nothing')
   await settledTasks(m1, 'shop_web', 3)
   assert.deepEqual(

@@ -164,9 +164,8 @@ const FOR_VIEWERS = `
 const FOR_DEPLOYERS = `${FOR_VIEWERS}
   POST /services/create | POST /services/{id}/update | POST /services/{id}/webhook | DELETE /services/{id}
   GET /secrets | GET /secrets/{id} | POST /secrets/create | POST /secrets/{id}/update | DELETE /secrets/{id}
-  POST /stacks/{name}/plan | POST /stacks/{name}/releases
+  GET /stacks/{name} | POST /stacks/{name}/plan | POST /stacks/{name}/releases
   GET /stacks/{name}/releases/{number}/content | POST /stacks/{name}/releases/{number}/cancel
-  POST /services/{id}/preview | POST /secrets/{id}/compare
   GET /stacks/{name}/variables | POST /stacks/{name}/variables
   GET /configs | GET /configs/{id} | POST /configs/create | POST /configs/{id}/update | DELETE /configs/{id}
   POST /stacks/{name}/files/{tree} | GET /stacks/{name}/releases/{number}/log

@@ -335,11 +335,11 @@ test('a deployer finds no object of another stack, by name, id or the beginning 
   const changing = ['GET *', 'DELETE *', 'POST */update?version=1']
   const calls = [
     ...forms('bank_db', bank.service).flatMap(
-      routes('services', ...changing, 'GET */logs?stdout=1', 'POST */webhook', 'POST */preview'),
+      routes('services', ...changing, 'GET */logs?stdout=1', 'POST */webhook'),
     ),
     ...forms(`bank_db.1.${bank.task}`, bank.task).flatMap(routes('tasks', 'GET *', 'GET */logs?stdout=1')),
     ...[...forms('bank_db.1', bank.container), 'bank_db', bank.task].flatMap(ofContainer),
-    ...forms('bank_password', bank.secret).flatMap(routes('secrets', ...changing, 'POST */compare')),
+    ...forms('bank_password', bank.secret).flatMap(routes('secrets', ...changing)),
     ...forms('bank_config', bank.config).flatMap(routes('configs', ...changing)),
     ...forms('bank_default', bank.network).flatMap(routes('networks', 'GET *', 'DELETE *')),
     ...['volumes', 'swarm/volumes'].flatMap((kind) => routes(kind, 'GET *', 'DELETE *')('bank_data')),

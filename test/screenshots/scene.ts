@@ -39,7 +39,8 @@ export async function deployStacks(cluster: TestCluster): Promise<void> {
     `essaim user add support --role viewer --output ${manager.host.stateDir}/support`,
     'essaim alert add https://hooks.slack.com/services/T0/B0/KEY',
     `essaim backup enable --to rest:http://${cluster.network.gateway}:${BACKUP_PORT}/shop`,
-    ...['shop', 'blog', 'ops'].map(
+    `essaim stack deploy -c ${import.meta.dirname}/stacks/shop.yml shop`,
+    ...['blog', 'ops'].map(
       (name) => `docker stack deploy -d -c ${import.meta.dirname}/stacks/${name}.yml ${name}`,
     ),
   ]

@@ -45,6 +45,7 @@ export const VIEWS: readonly View[] = [
   },
   { name: 'stacks', url: 'stacks' },
   { name: 'stack', url: 'stacks/shop', inTrouble: true },
+  { name: 'stack-releases', url: 'stacks/shop?tab=releases' },
   {
     name: 'stack-deploy',
     url: 'stacks/shop?tab=deploy',

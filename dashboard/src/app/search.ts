@@ -42,7 +42,10 @@ const ACTIONS = {
     ['Roll back', { action: 'rollback' }, 'deployer'],
     ['Open a shell in', { action: 'shell' }, 'deployer'],
   ],
-  stacks: [['Deploy', { tab: 'deploy' }, 'deployer']],
+  stacks: [
+    ['Deploy', { tab: 'deploy' }, 'deployer'],
+    ['Roll back', { tab: 'releases', action: 'rollback' }, 'deployer'],
+  ],
   nodes: [
     ['Drain', { action: 'drain' }, 'admin'],
     ['Preview a failure of', { tab: 'failure' }, 'admin'],

@@ -1,4 +1,4 @@
-/** The routes `/stacks/{name}/plan` and `/stacks/{name}/releases` (Essaim only): see `api-types/releases.ts`. */
+/** The routes of a stack's specs, plans and releases (Essaim only): see `api-types/releases.ts`. */
 import type { NetworkSpec, ReleaseService, ServiceSpec } from '../../../proto/gen/objects.ts'
 import {
   WantedStack,
@@ -8,9 +8,12 @@ import {
 } from '../../../proto/gen/releases.ts'
 import { imagesIn, nameOf } from '../../access/index.ts'
 import { isPlaceholder } from '../../base/built-images.ts'
+import type { Release, ReleaseContent, StackSpecs } from '../../api-types/releases.ts'
 import { EssaimError, failedPrecondition, invalidArgument, naming, withSubject } from '../../base/errors.ts'
 import { RELEASES_LEVEL, requireLevel } from '../../base/feature-level.ts'
 import { IMAGE_LABEL, STACK_LABEL } from '../../base/stack-labels.ts'
+import { clusterNetworks } from '../convert/networks.ts'
+import { serviceSpecToJson } from '../convert/services.ts'
 import { badRelease, wantedStackFromJson, type SentRelease } from '../convert/releases.ts'
 import { readBody } from '../fields/index.ts'
 import { Query, type ApiRoute, type RouteContext } from '../route.ts'
@@ -47,6 +50,12 @@ export function releaseRoutes(deps: ReleaseRouteDeps): readonly ApiRoute[] {
       ),
   })
   return [
+    {
+      method: 'GET',
+      path: '/stacks/{name}',
+      role: 'deployer',
+      handle: async (ctx) => ctx.json(200, await readSpecs(ctx, deps).catch(explainOldLeader)),
+    },
     route('POST', 'plan', 'deployer', async (ctx) => control.planRelease(await readRequest(ctx, deps), ctx.signal)),
     route('POST', 'releases', 'deployer', async (ctx) =>
       control.createRelease(await readRequest(ctx, deps), ctx.signal),
@@ -60,6 +69,25 @@ export function releaseRoutes(deps: ReleaseRouteDeps): readonly ApiRoute[] {
       control.cancelRelease(readSelector(ctx), ctx.signal),
     ),
   ]
+}
+
+async function readSpecs(ctx: RouteContext, { control }: ReleaseRouteDeps): Promise<StackSpecs> {
+  const selector = readSelector(ctx)
+  const [{ services }, networks, releases] = await Promise.all([
+    control.listServices({ filters: { label: { values: [`${STACK_LABEL}=${selector.stack}`] } } }, ctx.signal),
+    clusterNetworks(control).list(ctx.signal),
+    control.listReleases(selector, ctx.signal),
+  ])
+  const contents = await Promise.all(
+    (JSON.parse(releases.json) as readonly Release[]).map(({ Number: number }) =>
+      control.getReleaseContent({ ...selector, number }, ctx.signal),
+    ),
+  )
+  return {
+    Specs: services.flatMap(({ spec }) => (spec ? { ...serviceSpecToJson(spec) } : [])),
+    EarlierSpecs: contents.flatMap(({ json }) => (JSON.parse(json) as ReleaseContent).Specs),
+    Networks: networks.map(({ Id, Name, Driver }) => ({ Id, Name, Driver })),
+  }
 }
 
 /** A leader of an earlier build does not know these calls. */

@@ -1,5 +1,4 @@
 /** The routes `/secrets`: list, create, inspect, update, compare, remove. */
-import type { SecretComparison } from '../../api-types/forecast.ts'
 import type { ControlClient } from '../control-client.ts'
 import { secretSpecFromJson, secretToJson } from '../convert/payloads.ts'
 import { checkFilterKeys, type ApiRoute, type RouteContext } from '../route.ts'
@@ -24,7 +23,6 @@ export function secretRoutes(deps: SecretRouteDeps): readonly ApiRoute[] {
       since: SINCE,
       handle: (ctx) => update(ctx, deps),
     },
-    { method: 'POST', path: '/secrets/{id}/compare', role: 'deployer', handle: (ctx) => compare(ctx, deps) },
     { method: 'DELETE', path: '/secrets/{id}', role: 'deployer', since: SINCE, handle: (ctx) => remove(ctx, deps) },
   ]
 }
@@ -51,14 +49,6 @@ async function update(ctx: RouteContext, { control }: SecretRouteDeps): Promise<
   const spec = secretSpecFromJson(await requiredBody(ctx), ctx.version)
   await control.updateSecret({ reference: ctx.params['id'] ?? '', version, spec }, ctx.signal)
   ctx.empty(200)
-}
-
-/** Essaim only. A client cannot read a secret, but `stack diff` must know whether its file has changed. */
-async function compare(ctx: RouteContext, { control }: SecretRouteDeps): Promise<void> {
-  const { data } = secretSpecFromJson(await requiredBody(ctx), ctx.version)
-  const { same } = await control.compareSecret({ reference: ctx.params['id'] ?? '', data }, ctx.signal)
-  const answer: SecretComparison = { Same: same }
-  ctx.json(200, answer)
 }
 
 async function remove(ctx: RouteContext, { control }: SecretRouteDeps): Promise<void> {

@@ -6,9 +6,8 @@ import { endpointOptions } from '../../overlay/plan/endpoint-options.ts'
 import { planLog } from '../../runtime/log/index.ts'
 import { ALL_CAPABILITIES, planCapabilities } from '../../runtime/spec/index.ts'
 import { withDefaults } from '../../service-spec/defaults.ts'
-import type { ServicePreview } from '../../api-types/forecast.ts'
 import { WEBHOOK_PATH, type ServiceCreateResponse, type ServiceUpdateResponse } from '../../api-types/swarm.ts'
-import { serviceSpecFromJson, serviceSpecToJson, serviceToJson } from '../convert/services.ts'
+import { serviceSpecFromJson, serviceToJson } from '../convert/services.ts'
 import { checkFilterKeys, follows, type ApiRoute, type RouteContext } from '../route.ts'
 import { writeClusterLogs, type ClusterLogDeps } from './cluster-logs.ts'
 import { listRequest, requiredBody, parseVersion } from './cluster-requests.ts'
@@ -32,7 +31,6 @@ export function serviceRoutes(deps: ServiceRouteDeps): readonly ApiRoute[] {
     { method: 'POST', path: '/services/create', role: 'deployer', handle: (ctx) => create(ctx, deps) },
     { method: 'GET', path: '/services/{id}', role: 'viewer', handle: (ctx) => inspect(ctx, deps) },
     { method: 'POST', path: '/services/{id}/update', role: 'deployer', handle: (ctx) => update(ctx, deps) },
-    { method: 'POST', path: '/services/{id}/preview', role: 'deployer', handle: (ctx) => preview(ctx, deps) },
     { method: 'POST', path: '/services/{id}/webhook', role: 'deployer', handle: (ctx) => webhook(ctx, deps) },
     { method: 'GET', path: '/services/{id}/versions', role: 'viewer', handle: (ctx) => versions(ctx, deps) },
     { method: 'DELETE', path: '/services/{id}', role: 'deployer', handle: (ctx) => remove(ctx, deps) },
@@ -104,16 +102,6 @@ async function update(ctx: RouteContext, deps: ServiceRouteDeps): Promise<void> 
   )
   const all = [...warnings, ...reply.warnings]
   const answer: ServiceUpdateResponse = { Warnings: all.length === 0 ? null : all }
-  ctx.json(200, answer)
-}
-
-/** Essaim only. This is not a parameter of `update`, because an older daemon would ignore that and make the update. */
-async function preview(ctx: RouteContext, deps: ServiceRouteDeps): Promise<void> {
-  const { spec: current } = await deps.control.getService({ reference: ctx.params['id'] ?? '' }, ctx.signal)
-  const { spec, warnings } = await readSpec(ctx, deps, current)
-  const toJson = (each: ServiceSpec | undefined): ServicePreview['Next'] =>
-    each ? serviceSpecToJson(withDefaults(each)) : {}
-  const answer: ServicePreview = { Current: toJson(current), Next: toJson(spec), Warnings: warnings }
   ctx.json(200, answer)
 }
 

@@ -1,20 +1,16 @@
 /** The commands `essaim stack …`. */
 import { text as readText } from 'node:stream/consumers'
 import { setTimeout as delay } from 'node:timers/promises'
-import { invalidArgument, messageOf, notFound } from '../../base/errors.ts'
-import type { CommandSpec, GroupSpec, OptionSpec, OptionValues, Cli } from '../command.ts'
+import { messageOf, notFound } from '../../base/errors.ts'
+import type { CommandSpec, GroupSpec, Cli } from '../command.ts'
 import { stackLogsCommand } from '../service/log-search.ts'
 import { stackEnvCommands } from '../stack/env.ts'
 import { currentFolder } from '../stack/folder.ts'
 import { loadComposeFiles } from '../../compose/load.ts'
-import { toStack } from '../../compose/stack.ts'
 import { NAMESPACE_LABEL } from '../../compose/names.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
-import { registryAuthOf } from '../registry-auth.ts'
-import { showConvergence } from '../service/progress.ts'
-import { checkName, deployStack, type Deployment } from '../stack/deploy.ts'
-import type { NetworkObject } from '../stack/networks.ts'
-import type { StackSession } from '../stack/session.ts'
+import { checkName, COMPOSE_FILE } from '../stack/options.ts'
+import { RELEASE_COMMANDS } from '../stack/release-commands.ts'
 import type { NamedObject, ServiceObject, TaskObject } from '../swarm-types.ts'
 import { parseFilters } from '../values.ts'
 import { LIST_OPTIONS, TASK_LIST_OPTIONS, tasksText } from './node.ts'
@@ -28,100 +24,8 @@ const ofStack = (
   label: [...(more['label'] ?? []), `${NAMESPACE_LABEL}=${namespace}`],
 })
 
-const COMPOSE_FILE: OptionSpec = {
-  flags: '-c, --compose-file <file>',
-  list: true,
-  help: 'Path to a Compose file, or "-" to read from stdin',
-}
-
 async function readStdin(cli: Cli, files: readonly string[]): Promise<string> {
   return files.includes('-') ? await readText(cli.stdin) : ''
-}
-
-const RESOLVE_MODES: readonly string[] = ['always', 'changed', 'never']
-
-/** The options that `deploy` and `diff` share. */
-const DEPLOYMENT_OPTIONS: readonly OptionSpec[] = [
-  { flags: '--prune', help: 'Prune services that are no longer referenced' },
-  {
-    flags: '--resolve-image <mode>',
-    choices: RESOLVE_MODES,
-    default: 'always',
-    help: 'Query the registry to resolve image digest and supported platforms ("always", "changed", "never")',
-  },
-  { flags: '--with-registry-auth', help: 'Send registry authentication details to Swarm agents' },
-]
-
-async function readDeployment(cli: Cli, namespace: string, options: OptionValues): Promise<Deployment> {
-  checkName(namespace)
-  const resolveImage = String(options['resolveImage'])
-  if (!RESOLVE_MODES.includes(resolveImage))
-    throw invalidArgument('flag', `Invalid option ${resolveImage} for flag --resolve-image`)
-  const files = (options['composeFile'] as string[] | undefined) ?? []
-  const loaded = loadComposeFiles(files, {
-    folder: currentFolder(),
-    environment: cli.env,
-    stdin: await readStdin(cli, files),
-  })
-  const stack = toStack(loaded, { namespace })
-  for (const warning of stack.warnings) cli.stderr.write(`${warning}\n`)
-  const registryAuth = (image: string): string => registryAuthOf(cli.configDir, image, 'refused')
-  const prunes = options['prune'] === true
-  return { namespace, stack, prunes, resolveImage, ...(options['withRegistryAuth'] === true && { registryAuth }) }
-}
-
-function createSession(cli: Cli): StackSession {
-  return {
-    json: (method, path, request) => cli.client().json(method, path, request),
-    say: (line) => cli.stdout.write(`${line}\n`),
-    warn: (line) => cli.stderr.write(`${line}\n`),
-    sleep: (ms) => delay(ms, undefined, { signal: cli.signal }),
-  }
-}
-
-const deploy: CommandSpec = {
-  name: 'deploy',
-  aliases: ['up'],
-  arguments: '<stack>',
-  help: 'Deploy a new stack or update an existing stack',
-  options: [
-    COMPOSE_FILE,
-    {
-      flags: '-d, --detach [bool]',
-      bool: true,
-      help: 'Exit immediately instead of waiting for the stack services to converge (default true)',
-    },
-    { flags: '-q, --quiet', help: 'Suppress progress output' },
-    ...DEPLOYMENT_OPTIONS,
-  ],
-  async run(cli, [namespace = ''], options) {
-    const deployment = await readDeployment(cli, namespace, options)
-    if (options['detach'] === undefined)
-      cli.stderr.write(
-        'Since --detach=false was not specified, tasks will be created in the background.\nIn a future release, --detach=false will become the default.\n',
-      )
-    const awaitService = (id: string): Promise<unknown> =>
-      showConvergence(cli, id, { quiet: options['quiet'] === true })
-    await deployStack(createSession(cli), deployment, options['detach'] === false ? awaitService : undefined)
-    return 0
-  },
-}
-
-const diff: CommandSpec = {
-  name: 'diff',
-  arguments: '<stack>',
-  help: 'Show what "stack deploy" would change (Essaim only)',
-  options: [
-    COMPOSE_FILE,
-    { flags: '--exit-code', help: 'Exit with status 2 if something would change' },
-    ...DEPLOYMENT_OPTIONS,
-  ],
-  async run(cli, [namespace = ''], options) {
-    const { diffStack, formatChanges } = await import('../stack/diff.ts')
-    const changes = await diffStack(createSession(cli), await readDeployment(cli, namespace, options))
-    cli.stdout.write(formatChanges(changes))
-    return options['exitCode'] === true && changes.length > 0 ? 2 : 0
-  },
 }
 
 const ls: CommandSpec = {
@@ -223,7 +127,7 @@ async function removeStack(cli: Cli, namespace: string, detach: boolean): Promis
   const query = { filters: ofStack(namespace) }
   const [found, networks, secrets, configs] = await Promise.all([
     client.json<ServiceObject[]>('GET', '/services', { query }),
-    client.json<NetworkObject[]>('GET', '/networks', { query }),
+    client.json<{ Id: string; Name: string }[]>('GET', '/networks', { query }),
     client.json<NamedObject[]>('GET', '/secrets', { query }),
     client.json<NamedObject[]>('GET', '/configs', { query }),
   ])
@@ -290,7 +194,7 @@ const config: CommandSpec = {
 const stack: GroupSpec = {
   name: 'stack',
   help: 'Manage Swarm stacks',
-  commands: [config, deploy, diff, stackEnvCommands, stackLogsCommand, ls, ps, rm, services],
+  commands: [...RELEASE_COMMANDS, config, stackEnvCommands, stackLogsCommand, ls, ps, rm, services],
 }
 
 export default [stack]

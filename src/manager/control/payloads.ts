@@ -1,7 +1,5 @@
 /** Handlers for secrets and configs. They differ in their names, limits and replies. */
-import { hash, timingSafeEqual } from 'node:crypto'
 import type {
-  CompareSecretRequest,
   ConfigList,
   CreateConfigRequest,
   CreateSecretRequest,
@@ -9,7 +7,6 @@ import type {
   GetRequest,
   ListRequest,
   RemoveRequest,
-  SecretComparison,
   SecretList,
   UpdateConfigRequest,
   UpdateSecretRequest,
@@ -107,12 +104,6 @@ export function secretHandlers({ store, random }: ControlParts) {
         return secret.id
       })
       return store.view((view) => redactSecret(find(view, 'secret', id)))
-    },
-
-    /** Tells no more than `updateSecret` does, which refuses other data. */
-    async compareSecret({ reference, data }: CompareSecretRequest): Promise<SecretComparison> {
-      const stored = store.view((view) => find(view, 'secret', reference).spec?.data ?? NO_DATA)
-      return { same: timingSafeEqual(hash('sha256', data, 'buffer'), hash('sha256', stored, 'buffer')) }
     },
 
     async removeSecret({ reference }: RemoveRequest): Promise<Empty> {

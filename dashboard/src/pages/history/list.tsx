@@ -1,7 +1,7 @@
 import type { FieldChange, HistoryEntry, HistoryKind } from '../../../../src/api-types/history.ts'
 import { href } from '../../app/router.ts'
 import { useServices } from '../../data/cluster.ts'
-import { formatCount, formatImage, formatList, formatTime, Icon, serviceNameOf, type IconName } from '../../ui/index.ts'
+import { formatCount, formatImage, formatList, formatTime, Icon, LastLines, serviceNameOf, type IconName } from '../../ui/index.ts'
 import './history.css'
 
 const ICONS: Partial<Record<HistoryKind, IconName>> = {
@@ -57,7 +57,7 @@ function Entry({ entry, hasService }: { readonly entry: HistoryEntry; readonly h
           {at >= 0 ? Text.slice(at + Service.length) : Text}.{notes && <span class="muted"> {notes}</span>}
         </p>
         <FieldChanges changes={Changes} />
-        {Logs.length > 0 && <pre class="history-logs">{Logs.join('\n')}</pre>}
+        {Logs.length > 0 && <LastLines label="The last lines of the task" lines={Logs} />}
       </div>
     </li>
   )

@@ -26,6 +26,7 @@ import { HistoryList } from '../history/list.tsx'
 import { LogViewer } from '../logs/viewer.tsx'
 import { ServiceList } from '../overview/service-list.tsx'
 import { ServiceButtons, ServiceDialogs } from './actions.tsx'
+import { Crash } from './crash.tsx'
 import { Settings } from './settings.tsx'
 import { Tasks, UpdateProgress } from './tasks.tsx'
 import { Versions } from './versions.tsx'
@@ -114,6 +115,7 @@ function Overview({ service }: { readonly service: Service }) {
   return (
     <>
       {tasks && <UpdateProgress service={service} tasks={tasks} />}
+      <Crash service={service} />
       <Tasks service={service} />
       <UsagePlots
         by="service"

@@ -3,8 +3,10 @@ import { useEffect, useState } from 'preact/hooks'
 import { messageOf } from '../../../../src/base/errors.ts'
 import type { PageProps } from '../../app/pages.ts'
 import { useParam } from '../../app/router.ts'
-import { showToast, Field, formatList, Notice } from '../../ui/index.ts'
-import { findMistake, type Draft, type Mistake } from './draft.ts'
+import type { Live } from '../../data/live.ts'
+import { showToast, Field, formatList, Loaded, Notice } from '../../ui/index.ts'
+import { createDraft, findMistake, listOverrides, loadBasis, NEW_STACK, propose } from './draft.ts'
+import type { Basis, Draft, Mistake } from './draft.ts'
 import { Editor } from './editor.tsx'
 import { ReviewDialog } from './review.tsx'
 
@@ -36,22 +38,34 @@ async function readFiles(draft: Draft, chosen: readonly File[]): Promise<Partial
   }
 }
 
-function useMistake(draft: Draft): Mistake | undefined {
+function useMistake(draft: Draft, basis: Basis): Mistake | undefined {
   const [mistake, setMistake] = useState<Mistake>()
   useEffect(() => {
-    const timer = setTimeout(() => setMistake(findMistake(draft)), CHECK_AFTER_MS)
+    const timer = setTimeout(() => setMistake(findMistake(draft, basis)), CHECK_AFTER_MS)
     return () => clearTimeout(timer)
   }, [draft])
   return mistake
 }
 
 export function Deploy({ name }: PageProps) {
-  const [draft, setDraft] = useState<Draft>(
-    drafts.get(name) ?? { name, text: '', variables: '', files: new Map(), prunes: false },
-  )
+  const [live, setLive] = useState<Live<Basis>>(name === '' ? { data: NEW_STACK } : {})
+  useEffect(() => {
+    if (name !== '')
+      loadBasis(name).then(
+        (data) => setLive({ data }),
+        (error: unknown) => setLive({ error: error as Error }),
+      )
+  }, [])
+  return <Loaded live={live}>{(basis) => <DeployForm name={name} basis={basis} />}</Loaded>
+}
+
+function DeployForm({ name, basis }: PageProps & { readonly basis: Basis }) {
+  // A draft of an older release would undo what a colleague has deployed since.
+  const key = `${name} ${basis.release?.Number ?? 0}`
+  const [draft, setDraft] = useState(drafts.get(key) ?? createDraft(name, basis))
   const [action, setAction] = useParam('action')
-  const mistake = useMistake(draft)
-  drafts.set(name, draft)
+  const mistake = useMistake(draft, basis)
+  drafts.set(key, draft)
   const change: Change = (fields) => setDraft((before) => ({ ...before, ...fields }))
   const add = (files: FileList | null): void =>
     void readFiles(draft, [...(files ?? [])]).then(change, (error: unknown) => showToast(messageOf(error)))
@@ -65,12 +79,12 @@ export function Deploy({ name }: PageProps) {
     event.preventDefault()
     setAction('review')
   }
-  const keepDraft = (): void => void (drafts.delete(name), drafts.set(draft.name, draft))
   return (
     <>
       <form class="deploy" onDragOver={(event) => event.preventDefault()} onDrop={onDrop} onSubmit={onSubmit}>
         <Editor text={draft.text} mistake={mistake} onChange={(text) => change({ text })} />
         <div class="column">
+          {name !== '' && <p class="muted">{describeBasis(basis)}</p>}
           <Settings draft={draft} isNew={name === ''} change={change} add={add} />
           <div role="status">
             {mistake && (
@@ -82,9 +96,20 @@ export function Deploy({ name }: PageProps) {
           </button>
         </div>
       </form>
-      {action === 'review' && isComplete && <ReviewDialog draft={draft} onDeployed={keepDraft} />}
+      {action === 'review' && isComplete && (
+<ReviewDialog stack={draft.name} title={`Deploy ${draft.name}`} confirm="Deploy"
+ command={['essaim', 'stack', 'deploy', ...(draft.prunes ? ['--prune'] : []), draft.name]}
+ propose={() => propose(draft)} onStarted={() => name === '' && drafts.delete(key)} />)}
     </>
   )
+}
+
+function describeBasis({ release, hasDrifted }: Basis): string {
+  if (!release?.Sources.length) return 'The stack was deployed without its file. Paste the whole file, with your changes.'
+  const drift = hasDrifted ? ' Services were changed since, and a deployment undoes that.' : ''
+  const overrides = listOverrides(release)
+  const merged = overrides.length > 0 ? `, which is merged with ${formatList(overrides)}` : ''
+  return `This is the file of release ${release.Number}${merged}. Builds and secrets keep the files of that release.${drift}`
 }
 
 interface SettingsProps {
@@ -98,7 +123,7 @@ function Settings({ draft, isNew, change, add }: SettingsProps) {
   const added = draft.files.size > 0 && `Added: ${formatList([...draft.files.keys()])}.`
   return (
     <>
-      {isNew ? (
+      {isNew && (
         <Field label="Name of the stack">
           <input
             required
@@ -108,8 +133,6 @@ function Settings({ draft, isNew, change, add }: SettingsProps) {
             onInput={(event) => change({ name: event.currentTarget.value })}
           />
         </Field>
-      ) : (
-        <p class="muted">The cluster does not keep Compose files. Paste the whole file, with your changes.</p>
       )}
       <Field label="Files" hint={added || 'The Compose file, and the files of its secrets and configs.'}>
         <input type="file" multiple onChange={(event) => add(event.currentTarget.files)} />

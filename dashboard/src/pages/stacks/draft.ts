@@ -1,15 +1,42 @@
-/** Turns what the user has entered into a stack, with the same code as `essaim stack deploy`. */
-import { EssaimError, invalidArgument, messageOf } from '../../../../src/base/errors.ts'
-import { checkName, type Deployment } from '../../../../src/cli/stack/deploy.ts'
-import type { StackSession } from '../../../../src/cli/stack/session.ts'
-import { parseEnvFile } from '../../../../src/compose/env-file.ts'
+/** Turns what the user has entered into the request for a release, with the same code as `essaim stack deploy`. */
+import type { Release, ReleaseContent, ReleaseService, StackSpecs } from '../../../../src/api-types/releases.ts'
+import type { StackVariablesBody } from '../../../../src/api-types/stack-variables.ts'
+import { invalidArgument, messageOf } from '../../../../src/base/errors.ts'
 import { loadComposeFiles } from '../../../../src/compose/load.ts'
-import { toStack, type Stack } from '../../../../src/compose/stack.ts'
-import { api, ApiError } from '../../api.ts'
+import { toRelease, type ProjectRelease } from '../../../../src/compose/release.ts'
+import { NOTHING_RUNS, toRunningStack, type RunningStack } from '../../../../src/compose/running.ts'
+import { api } from '../../api.ts'
+import { releasePath, stackPath } from './data.ts'
+import type { Proposal } from './review.tsx'
 
-export const FILE_NAME = 'compose.yml'
+export const FILE_NAME = 'compose.yaml'
 /** The browser does not tell where files come from, so they get a folder that no node has. */
 const FOLDER = '/(browser)'
+
+/** What the cluster knows about the stack. It stands in for the project's folder. */
+export interface Basis {
+  readonly running: RunningStack
+  readonly variables: StackVariablesBody['Variables']
+  /** The newest release that has come from a file and has not failed. */
+  readonly release: (ReleaseContent & Pick<Release, 'Number'>) | undefined
+  /** Whether services were changed after that release, so that its file does not describe them. */
+  readonly hasDrifted: boolean
+}
+
+export const NEW_STACK: Basis = { running: NOTHING_RUNS, variables: {}, release: undefined, hasDrifted: false }
+
+export async function loadBasis(stack: string): Promise<Basis> {
+  const path = stackPath(stack)
+  const [specs, { Variables }, releases] = await Promise.all([
+    api.get<StackSpecs>(path),
+    api.get<StackVariablesBody>(`${path}/variables`),
+    api.get<Release[]>(`${path}/releases`),
+  ])
+  const last = releases.find(({ Origin, State }) => Origin !== 'services' && State === 'complete')
+  const release = last && { ...(await api.get<ReleaseContent>(`${releasePath(last)}/content`)), Number: last.Number }
+  const hasDrifted = releases.some(({ Origin, Number }) => Origin === 'services' && Number > (last?.Number ?? Infinity))
+  return { running: toRunningStack(specs), variables: Variables, release, hasDrifted }
+}
 
 export interface Draft {
   readonly name: string
@@ -21,102 +48,93 @@ export interface Draft {
   readonly prunes: boolean
 }
 
+const encode = (content: string): Uint8Array => new TextEncoder().encode(content)
+
+export function createDraft(name: string, { release }: Basis): Draft {
+  const [first, ...others] = release?.Sources ?? []
+  const files = new Map(others.map(({ Name, Text }) => [Name.replace(/.*\//, ''), encode(Text)]))
+  return { name, text: first?.Text ?? '', variables: '', files, prunes: false }
+}
+
+function createReader({ text, variables, files }: Draft): (path: string) => Uint8Array | undefined {
+  const paths = new Map<string, string>()
+  return (path) => {
+    if (path === `${FOLDER}/${FILE_NAME}`) return encode(text)
+    if (path === `${FOLDER}/.env`) return encode(variables)
+    const fileName = path.replace(/.*\//, '')
+    // Otherwise two secrets would silently get the same content.
+    if (files.has(fileName) && (paths.get(fileName) ?? path) !== path)
+      throw refuse(`two files are named ${fileName}, and the browser does not tell their folders; rename one`)
+    paths.set(fileName, path)
+    return files.get(fileName)
+  }
+}
+
+/** Returns the further files that were named with `-c`: those that no other file includes or extends. */
+export function listOverrides(release: ReleaseContent | undefined): readonly string[] {
+  const sources = release?.Sources ?? []
+  const names = sources.slice(1).map(({ Name }) => Name.replace(/.*\//, ''))
+  return names.filter((name) => sources.every(({ Text }) => !Text.replaceAll(/#.*/g, '').includes(name)))
+}
+
+const refuse = (message: string): Error => invalidArgument('compose-file', message)
+
+/** @throws EssaimError if the file is invalid, or would mean something else than in the project's folder */
+function convert(draft: Draft, { running, variables, release }: Basis): ProjectRelease {
+  const folder = { workingDir: FOLDER, home: FOLDER, read: createReader(draft) }
+  const file = loadComposeFiles([FILE_NAME, ...listOverrides(release)], { folder, environment: {}, stackVariables: variables })
+  const unset = file.origins.flatMap(({ document }) => [...document.unset])
+  // In the project's folder, `.env` may have given it the password of the database.
+  for (const [name, place] of running.specs.length > 0 ? unset : [])
+    throw refuse(`${place}: the variable ${name} is not set; add it under “Variables”, or with essaim stack env set`)
+  const result = toRelease(file, { stack: draft.name || 'stack', running, keepsMissingFiles: true })
+  const Services = result.request.Services.map((service) => withEarlierFiles(service, release))
+  return { ...result, request: { ...result.request, Services } }
+}
+
+/** The browser has no folders, so builds and mounts get the project's files as the last release had them. */
+function withEarlierFiles(service: ReleaseService, release: ReleaseContent | undefined): ReleaseService {
+  const name = String(service.Spec['Name'])
+  const earlier = release?.Inputs[name]
+  const found = <T>(value: T | undefined): T => {
+    if (value !== undefined) return value
+    throw refuse(`${name} needs files of the project; deploy it from its folder with essaim stack deploy`)
+  }
+  const { Build, Shipped } = service
+  const { Context, Dockerfile } = Build ? found(earlier?.Build) : { Context: '', Dockerfile: '' }
+  return {
+    ...service,
+    ...(Build && { Build: { ...Build, Context, Dockerfile: Build.Dockerfile || Dockerfile } }),
+    ...(Shipped && { Shipped: Shipped.map(({ Target }) => found(earlier?.Shipped?.find((each) => each.Target === Target))) }),
+  }
+}
+
+export async function propose(draft: Draft): Promise<Proposal> {
+  const { request, warnings, questions } = convert(draft, await loadBasis(draft.name))
+  const open = questions.map(({ ID, Text }) => `${Text}: use essaim stack deploy --confirm ${ID}`)
+  return { request: { ...request, Prune: draft.prunes }, warnings: [...warnings, ...open].map(withoutFolder) }
+}
+
+const withoutFolder = (text: string): string => text.replaceAll(`${FOLDER}/`, '')
+
 export interface Mistake {
   readonly message: string
   /** From 1. Undefined if the mistake has no place in the file. */
   readonly line: number | undefined
 }
 
-/** @throws EssaimError if the file is invalid */
-function parseStack({ name, text, variables, files }: Draft): Stack {
-  const encode = (content: string): Uint8Array => new TextEncoder().encode(content)
-  const paths = new Map<string, string>()
-  const read = (path: string): Uint8Array | undefined => {
-    if (path === `${FOLDER}/${FILE_NAME}`) return encode(text)
-    if (path === `${FOLDER}/.env`) return encode(variables)
-    const fileName = path.replace(/.*\//, '')
-    // Otherwise two secrets would silently get the same content.
-    if (files.has(fileName) && (paths.get(fileName) ?? path) !== path)
-      throw invalidArgument(
-        'compose-file',
-        `two files are named ${fileName}, and the browser does not tell their folders; rename one`,
-      )
-    paths.set(fileName, path)
-    return files.get(fileName)
-  }
-  const folder = { workingDir: FOLDER, home: FOLDER, read }
-  const stack = toStack(loadComposeFiles([FILE_NAME], { folder, environment: {} }), { namespace: name })
-  const relative = stack.services.find((spec) => JSON.stringify(spec).includes(`"Source":"${FOLDER}`))
-  if (relative === undefined) return stack
-  const service = String(relative['Name']).slice(name.length + 1)
-  throw invalidArgument(
-    'compose-file',
-    `services.${service} mounts a relative path; use an absolute path on the nodes, a volume or a config`,
-  )
-}
-
-export function toDeployment(draft: Draft): Deployment {
-  checkName(draft.name)
-  return { namespace: draft.name, stack: parseStack(draft), prunes: draft.prunes, resolveImage: 'always' }
-}
-
-/** Returns warnings about variables that silently become empty. The browser forgets their values at each reload. */
-export function findEmptyVariables({ text, variables }: Draft): readonly string[] {
-  const warnings: string[] = []
-  const values = parseEnvFile(variables, 'Variables', {}, (line) => warnings.push(line))
-  const uses = text.replaceAll(/^\s*#.*/gm, '').matchAll(/\$\$|\$(\w+)|\$\{(\w+)\}/g)
-  const names = new Set([...uses].flatMap(([, bare, braced]) => bare ?? braced ?? []))
-  const unset = [...names].filter((name) => !Object.hasOwn(values, name))
-  return [...unset.map((name) => `The variable ${name} is not set under “Variables”, and becomes empty.`), ...warnings]
-}
-
-export function findMistake(draft: Draft): Mistake | undefined {
+/** Returns the first mistake of the draft. */
+export function findMistake(draft: Draft, basis: Basis): Mistake | undefined {
   if (draft.text.trim() === '') return undefined
   try {
-    parseStack(draft)
+    convert(draft, basis)
     return undefined
   } catch (error) {
-    const whole = messageOf(error).replaceAll(`${FOLDER}/`, '')
+    const whole = withoutFolder(messageOf(error)).replace(/\ncompose\.yaml:[^]*/, '')
+    const [, before, within] = /^compose\.yaml:(\d+)|^yaml: compose\.yaml: .* at line (\d+)/.exec(whole) ?? []
     const message = whole
-      .replace(/^(yaml: )?compose\.yml(:\d+)?: | at line \d+, column \d+:[^]*/g, '')
+      .replace(/^(yaml: )?compose\.yaml(:\d+)?: | at line \d+, column \d+:[^]*/g, '')
       .replace(/open (.*): no such file or directory/, 'the file $1 is missing; add it under “Files”')
-    return { message, line: findLine(whole, draft.text) }
-  }
-}
-
-/** Mistakes in the structure have their line. Others only name a service, secret or config. */
-function findLine(message: string, text: string): number | undefined {
-  const [, before, within] = /^compose\.yml:(\d+)|^yaml: compose\.yml: .* at line (\d+)/.exec(message) ?? []
-  if (before ?? within) return Number(before ?? within)
-  const [, kind, name] = /\b(service|secret|config|network|volume)(?:s\.| "?)([\w-]+)/.exec(message) ?? []
-  const lines = text.split('\n')
-  const start = lines.findIndex((line) => line.startsWith(`${kind ?? ''}s:`))
-  const found = lines.findIndex(
-    (line, index) => start >= 0 && index > start && line.trim().startsWith(`${name ?? ''}:`),
-  )
-  return found < 0 ? undefined : found + 1
-}
-
-/** @param signal ends the wait for a dependency */
-export function createSession(report: Pick<StackSession, 'say' | 'warn'>, signal: AbortSignal): StackSession {
-  return {
-    ...report,
-    async json<T>(...[method, path, request]: Parameters<StackSession['json']>) {
-      try {
-        return await api.json<T>(method, path, { query: request?.query ?? {}, body: request?.body })
-      } catch (error) {
-        if (!(error instanceof ApiError)) throw error
-        const kind = error.status === 404 ? 'not-found' : 'internal'
-        throw new EssaimError({
-          class: kind,
-          code: 'engine',
-          message: error.message.replace(/^rpc error: .*? desc = /, ''),
-        })
-      }
-    },
-    async sleep(ms) {
-      await new Promise((resolve) => setTimeout(resolve, ms))
-      signal.throwIfAborted()
-    },
+    return { message, line: (before ?? within) ? Number(before ?? within) : undefined }
   }
 }

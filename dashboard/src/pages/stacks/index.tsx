@@ -4,7 +4,7 @@ import { useEffect, useState } from 'preact/hooks'
 import type { Problem } from '../../../../src/api-types/status.ts'
 import type { Service } from '../../../../src/api-types/swarm.ts'
 import type { PageProps } from '../../app/pages.ts'
-import { href, useRoute } from '../../app/router.ts'
+import { href, useParam, useRoute } from '../../app/router.ts'
 import { useServices, useStatus, useVolumes } from '../../data/cluster.ts'
 import type { Live } from '../../data/live.ts'
 import { useMay } from '../../data/user.ts'
@@ -25,8 +25,10 @@ import {
   type Column,
   type Description,
 } from '../../ui/index.ts'
+import { Crash } from '../services/crash.tsx'
 import { Diagram } from './diagram.tsx'
 import { createGraph } from './graph.ts'
+import { ReleaseNotice, Releases } from './releases.tsx'
 import './stacks.css'
 
 const PARENTS = [['Stacks', href('stacks')]] as const
@@ -99,7 +101,7 @@ function StackList() {
     </a>
   )
   const empty = (
-    <Empty title="There are no stacks yet" command="essaim stack deploy -c compose.yml shop">
+    <Empty title="There are no stacks yet" command="essaim stack deploy shop">
       Paste or drop a Compose file, and see what it would create before you deploy it.
     </Empty>
   )
@@ -113,6 +115,7 @@ function StackList() {
 }
 
 function StackPage({ name, deploys }: PageProps & { readonly deploys: boolean }) {
+  const showsReleases = useParam('tab')[0] === 'releases'
   const live = useServices()
   const services = live.data?.filter((service) => serviceStackOf(service) === name) ?? []
   const problems = useStatus().data?.Problems ?? []
@@ -123,17 +126,25 @@ function StackPage({ name, deploys }: PageProps & { readonly deploys: boolean })
   )
   const showParts = () =>
     services.length === 0 ? (
-      <Empty title="This stack has no services" command={['essaim', 'stack', 'deploy', '-c', 'compose.yml', name]}>
+      <Empty title="This stack has no services" command={['essaim', 'stack', 'deploy', name]}>
         It was removed, or is not deployed yet.
       </Empty>
     ) : (
-      <Diagram graph={createGraph(services, volumes, problems)} />
+      <>
+        {services.map((service) => (
+          <Crash key={service.ID} service={service} />
+        ))}
+        <Diagram graph={createGraph(services, volumes, problems)} />
+      </>
     )
   return (
     <Page title={name} parents={PARENTS} summary={summary}>
       <Problems problems={problems.filter(({ Stack }) => Stack === name)} />
-      {useMay('deployer') && <Tabs tabs={{ '': 'Parts', deploy: 'Deploy' }} />}
-      {deploys ? <LazyDeploy name={name} /> : <Loaded live={live}>{showParts}</Loaded>}
+      {!showsReleases && <ReleaseNotice stack={name} />}
+      <Tabs tabs={{ '': 'Parts', releases: 'Releases', ...(useMay('deployer') && { deploy: 'Deploy' }) }} />
+      {showsReleases && <Releases stack={name} />}
+      {deploys && <LazyDeploy name={name} />}
+      {!showsReleases && !deploys && <Loaded live={live}>{showParts}</Loaded>}
     </Page>
   )
 }

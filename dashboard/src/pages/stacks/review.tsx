@@ -1,103 +1,88 @@
-/** The dialog that shows what a deployment would change, and then makes it. */
-import { useEffect, useMemo, useState } from 'preact/hooks'
-import { deployStack } from '../../../../src/cli/stack/deploy.ts'
-import { diffStack, type StackChange } from '../../../../src/cli/stack/diff.ts'
+/** The dialog that shows the plan of a deployment or a rollback, and then starts exactly that plan. */
+import { useEffect, useState } from 'preact/hooks'
+import type { Release, ReleasePlan, ReleaseRequest, RollbackRequest } from '../../../../src/api-types/releases.ts'
+import { api, ApiError } from '../../api.ts'
 import { href, navigate } from '../../app/router.ts'
 import type { Live } from '../../data/live.ts'
-import { ActionDialog, formatList, Loaded, Notice } from '../../ui/index.ts'
-import { createSession, FILE_NAME, findEmptyVariables, toDeployment, type Draft } from './draft.ts'
+import { ActionDialog, formatList, formatSentence, Loaded, Notice } from '../../ui/index.ts'
+import { Changes } from './changes.tsx'
+import { stackPath } from './data.ts'
 
-interface Review {
-  readonly changes: readonly StackChange[]
+export interface Proposal {
+  readonly request: ReleaseRequest | RollbackRequest
+  /** About the file; the plan has those about the cluster. */
   readonly warnings: readonly string[]
 }
 
-async function review(draft: Draft, signal: AbortSignal): Promise<Review> {
-  const deployment = toDeployment(draft)
-  const warnings = [...findEmptyVariables(draft), ...deployment.stack.warnings]
-  const warn = (line: string): void => void warnings.push(line.replace('--prune', '“Remove what is not in the file”'))
-  return { changes: await diffStack(createSession({ say: warn, warn }, signal), deployment), warnings }
+interface ReviewProps {
+  readonly stack: string
+  readonly title: string
+  readonly confirm: string
+  readonly command: readonly string[]
+  readonly propose: () => Promise<Proposal>
+  readonly onStarted?: () => void
 }
 
-export function ReviewDialog({ draft, onDeployed }: { readonly draft: Draft; readonly onDeployed: () => void }) {
+type Review = Proposal & { readonly plan: ReleasePlan }
+
+/** The status with which the cluster refuses a plan that is no longer the same, or a second release. */
+const CONFLICT = 409
+
+export function ReviewDialog({ stack, propose, onStarted, ...dialog }: ReviewProps) {
   const [live, setLive] = useState<Live<Review>>({})
-  const [step, setStep] = useState('')
-  const closing = useMemo(() => new AbortController(), [])
-  useEffect(() => {
-    review(draft, closing.signal).then(
-      (data) => setLive({ data }),
-      (error: unknown) => setLive({ error: error as Error }),
-    )
-    return () =>
-      closing.abort(
-        new Error('the deployment was cancelled while it waited for a service; deploy again to complete it'),
-      )
-  }, [])
-  const deploy = async (): Promise<string> => {
-    const data = await review(draft, closing.signal)
-    if (JSON.stringify(data.changes) !== JSON.stringify(live.data?.changes)) {
-      setLive({ data })
-      throw new Error(
-        'The stack or an image has changed since you opened this list. Nothing was deployed; check the list again.',
-      )
+  const [confirmed, setConfirmed] = useState<readonly string[]>([])
+  const review = async (): Promise<void> => {
+    try {
+      const proposal = await propose()
+      const plan = await api.post<ReleasePlan>(`${stackPath(stack)}/plan`, { body: proposal.request })
+      setLive({ data: { ...proposal, plan } })
+    } catch (error) {
+      setLive({ error: error as Error })
     }
-    const warnings: string[] = []
-    await deployStack(
-      createSession({ say: setStep, warn: (line) => warnings.push(line) }, closing.signal),
-      toDeployment(draft),
-    )
-    onDeployed()
-    if (!closing.signal.aborted) navigate(href('stacks', draft.name))
-    return [`The stack ${draft.name} is deployed.`, ...warnings.filter((line) => !line.includes('--prune'))].join(' ')
   }
-  const removed =
-    live.data?.changes.filter(({ action }) => action === 'remove').map(({ kind, name }) => `the ${kind} ${name}`) ?? []
+  useEffect(() => void review(), [])
+  const start = async (): Promise<string> => {
+    const body = { ...live.data?.request, PlanDigest: live.data?.plan.Digest, Confirmed: confirmed }
+    const started = await api.post<Release>(`${stackPath(stack)}/releases`, { body }).catch(async (error: unknown) => {
+      if (error instanceof ApiError && error.status === CONFLICT) await review()
+      throw error
+    })
+    onStarted?.()
+    navigate(href('stacks', stack, { tab: 'releases' }))
+    return `Release ${started.Number} of ${stack} has started. It continues if you close this page.`
+  }
+  const { Changes: changes = [], Questions: questions = [] } = live.data?.plan ?? {}
+  const removed = changes.filter(({ Action }) => Action === 'remove').map(({ Kind, Name }) => `the ${Kind} ${Name}`)
+  const toggle = (id: string): void =>
+    setConfirmed(confirmed.includes(id) ? confirmed.filter((each) => each !== id) : [...confirmed, id])
   return (
     <ActionDialog
       wide
-      title={`Deploy ${draft.name}`}
-      confirm="Deploy"
-      command={['essaim', 'stack', 'deploy', ...(draft.prunes ? ['--prune'] : []), '-c', FILE_NAME, draft.name]}
+      {...dialog}
       loses={removed.length > 0 && `This removes ${formatList(removed)}.`}
-      disabled={!live.data?.changes.length}
-      run={deploy}
+      disabled={changes.length === 0 || questions.some(({ ID }) => !confirmed.includes(ID))}
+      run={start}
     >
-      <Loaded live={live}>{(data) => <Changes {...data} />}</Loaded>
-      <p role="status" class="muted">
-        {step && `${step}…`}
-      </p>
+      <Loaded live={live}>{(data) => <Plan {...data} />}</Loaded>
+      {questions.map(({ ID, Text }) => (
+        <label key={ID} class="row deploy-prune">
+          <input type="checkbox" checked={confirmed.includes(ID)} onChange={() => toggle(ID)} />
+          {formatSentence(Text)}
+        </label>
+      ))}
     </ActionDialog>
   )
 }
 
-const VERBS = { create: 'Create', update: 'Update', remove: 'Remove' }
-
-function Changes({ changes, warnings }: Review) {
+function Plan({ plan, warnings }: Review) {
+  const all = [...warnings, ...plan.Warnings].map((line) => line.replace('--prune', '“Remove what is not in the file”'))
   return (
     <>
-      {changes.length === 0 && <Notice tone="ok">Nothing would change: the stack is as the file describes it.</Notice>}
-      <ul class="changes" aria-label="Changes">
-        {changes.map(({ action, kind, name, effect, fields = [] }) => (
-          <li key={`${kind} ${name}`}>
-            <p>
-              <span class={`change-verb ${action}`}>{VERBS[action]}</span> {kind} <strong>{name}</strong>
-              {effect && <span class="muted"> · {effect}</span>}
-            </p>
-            {fields.map(({ field, before, after }) => (
-              <p key={field} class="change-field mono">
-                <span>{field}</span>
-                <span>
-                  {before !== undefined && <del>{before}</del>} {before === undefined ? '+' : '→'}{' '}
-                  {after === undefined ? 'removed' : <ins>{after}</ins>}
-                </span>
-              </p>
-            ))}
-          </li>
-        ))}
-      </ul>
-      {warnings.length > 0 && (
+      {plan.Changes.length === 0 && <Notice tone="ok">Nothing would change: the stack is already like this.</Notice>}
+      <Changes changes={plan.Changes} />
+      {all.length > 0 && (
         <Notice tone="warning">
-          {warnings.map((warning) => (
+          {all.map((warning) => (
             <p>{warning}</p>
           ))}
         </Notice>

@@ -1,0 +1,46 @@
+/** Loads the releases of a stack. */
+import { isInProgress, type Release, type ReleaseContent } from '../../../../src/api-types/releases.ts'
+import { api } from '../../api.ts'
+import { useLive, useLoader, type Live } from '../../data/live.ts'
+
+/** No event tells of a step or of a line of a build. */
+const PROGRESS_MS = 700
+const HOUR_MS = 3_600_000
+/** The page shows this much of the end of a build's log. */
+const LOG_CHARACTERS = 100_000
+
+export const stackPath = (stack: string): string => `/stacks/${encodeURIComponent(stack)}`
+
+export const releasePath = ({ Stack, Number }: Release): string => `${stackPath(Stack)}/releases/${Number}`
+
+/** Returns the releases, newest first. */
+export function useReleases(stack: string): Live<readonly Release[]> {
+  const all = useLive<readonly Release[]>(`${stackPath(stack)}/releases`, { on: ['service'], everyMs: 3_000 })
+  const running = all.data?.find(isInProgress)
+  const { data: current } = useLive<Release>(running && releasePath(running), { everyMs: PROGRESS_MS })
+  if (current === undefined || all.data === undefined) return all
+  return { ...all, data: all.data.map((each) => (each === running ? current : each)) }
+}
+
+export const useContent = (release: Release | undefined): Live<ReleaseContent> =>
+  useLive(release && `${releasePath(release)}/content`, { everyMs: HOUR_MS })
+
+interface BuildLog {
+  readonly text: string
+  readonly bytes: number
+}
+
+/** Loads only what is new in the log, as long as a build runs. */
+export function useBuildLog(release: Release): Live<BuildLog> {
+  const builds = release.Steps.filter(({ Kind, State }) => Kind === 'build' && State !== 'pending')
+  const isGrowing = builds.some(({ State }) => State === 'running')
+  const path = `${releasePath(release)}/log`
+  return useLoader<BuildLog>(
+    builds.length === 0 ? undefined : `${path} ${release.CreatedAt} ${isGrowing}`,
+    async (signal, { text, bytes } = { text: '', bytes: 0 }) => {
+      const more = await (await api.raw('GET', path, { query: { offset: bytes }, signal })).arrayBuffer()
+      return { text: (text + new TextDecoder().decode(more)).slice(-LOG_CHARACTERS), bytes: bytes + more.byteLength }
+    },
+    { everyMs: isGrowing ? PROGRESS_MS : HOUR_MS },
+  )
+}

@@ -1,0 +1,201 @@
+/** The releases of a stack: what is happening now, what each one has changed, and the way back. */
+import { describeStep, summarizeChanges } from '../../../../src/api-types/release-texts.ts'
+import { isInProgress, type Release, type ReleaseStep } from '../../../../src/api-types/releases.ts'
+import { api } from '../../api.ts'
+import { href, useParam } from '../../app/router.ts'
+import { useMay } from '../../data/user.ts'
+import * as ui from '../../ui/index.ts'
+import { Changes } from './changes.tsx'
+import { Comparison } from './comparison.tsx'
+import { releasePath, useBuildLog, useReleases } from './data.ts'
+import { ReviewDialog } from './review.tsx'
+
+const STATES: Readonly<Record<Release['State'], ui.Description>> = {
+  running: { tone: 'busy', text: 'In progress' },
+  reverting: { tone: 'warning', text: 'Going back' },
+  complete: { tone: 'ok', text: 'Complete' },
+  failed: { tone: 'danger', text: 'Failed' },
+  cancelled: { tone: 'idle', text: 'Cancelled' },
+}
+
+const STEP_TONES: Readonly<Record<ReleaseStep['State'], ui.Tone>> = {
+  pending: 'idle',
+  running: 'busy',
+  done: 'ok',
+  failed: 'danger',
+  skipped: 'idle',
+}
+
+const linkTo = ({ Stack, Number }: Release): string => href('stacks', Stack, { tab: 'releases', release: Number })
+
+function createColumns(all: readonly Release[]): readonly ui.Column<Release>[] {
+  const current = all.find(({ State }) => State === 'complete')
+  const showAction = (release: Release) =>
+    release === all[0] && release === current ? (
+      <span class="muted">Current</span>
+    ) : (
+      release.State === 'complete' &&
+      !all.some(isInProgress) && (
+        <ui.ActionButton action="rollback" target={String(release.Number)} role="deployer" class="small">
+          Roll back to {release.Number}
+        </ui.ActionButton>
+      )
+    )
+  return [
+    { title: 'Release', cell: (release) => <a href={linkTo(release)}>Release {release.Number}</a> },
+    { title: 'Result', cell: ({ State }) => <ui.State tone={STATES[State].tone}>{STATES[State].text}</ui.State> },
+    { title: 'When', wideOnly: true, cell: ({ CreatedAt }) => <ui.Ago at={CreatedAt} /> },
+    { title: 'User', wideOnly: true, cell: ({ User }) => User },
+    { title: 'Commit', wideOnly: true, cell: ({ Commit }) => Commit && <code>{Commit.replace(/(?<=^\w{8})\w+/, '')}</code> },
+    { title: 'Changes', wideOnly: true, cell: summarizeChanges },
+    { title: '', cell: showAction },
+  ]
+}
+
+export function Releases({ stack }: { readonly stack: string }) {
+  const [chosen] = useParam('release')
+  const empty = (
+    <ui.Empty title="This stack has no releases" command={['essaim', 'stack', 'deploy', stack]}>
+      Each deployment becomes a release, to which you can return.
+    </ui.Empty>
+  )
+  return (
+    <ui.Loaded live={useReleases(stack)}>
+      {(all) => {
+        const shown = all.find(({ Number }) => String(Number) === chosen) ?? all[0]
+        if (shown === undefined) return empty
+        return (
+          <>
+            <Details release={shown} all={all} />
+            <ui.Section title="All releases" summary="The cluster keeps the last ten.">
+              <ui.Table label="Releases" columns={createColumns(all)} rows={all} rowKey={(each) => String(each.Number)} />
+            </ui.Section>
+            <Dialogs stack={stack} running={all.find(isInProgress)} />
+          </>
+        )
+      }}
+    </ui.Loaded>
+  )
+}
+
+/** Tells on the other tabs that a release is in progress. */
+export function ReleaseNotice({ stack }: { readonly stack: string }) {
+  const running = useReleases(stack).data?.find(isInProgress)
+  if (running === undefined) return null
+  const step = running.Steps.find(({ State }) => State === 'running')
+  const show = (
+    <a class="button" href={linkTo(running)}>
+      Show the progress
+    </a>
+  )
+  return (
+    <ui.Notice tone="busy" action={show}>
+      Release {running.Number} is {STATES[running.State].text.toLowerCase()}. {step && `${describeStep(step)}…`}
+    </ui.Notice>
+  )
+}
+
+function Details({ release, all }: { readonly release: Release; readonly all: readonly Release[] }) {
+  const { Number, State, CreatedAt, User, Error, Notes, LastLines = [] } = release
+  const summary = (
+    <span class="row" role="status">
+      <ui.State tone={STATES[State].tone}>{STATES[State].text}</ui.State>
+      <span>
+        Started <ui.Ago at={CreatedAt} />
+        {User && ` by ${User}`}
+      </span>
+    </span>
+  )
+  const cancel = State === 'running' && (
+    <ui.ActionButton action="cancel" role="deployer">
+      Cancel the release
+    </ui.ActionButton>
+  )
+  return (
+    <ui.Section title={`Release ${Number}`} summary={summary} actions={cancel}>
+      {Error && <ui.Notice tone="danger">{Error}</ui.Notice>}
+      {LastLines.length > 0 && <ui.LastLines label="The last lines of the failed task" lines={LastLines} />}
+      {Notes.map((note) => (
+        <p key={note}>{note}</p>
+      ))}
+      <div class="release">
+        <Steps steps={release.Steps} />
+        <ChangeList release={release} others={all.filter((each) => each !== release)} />
+      </div>
+      <BuildLog release={release} />
+    </ui.Section>
+  )
+}
+
+function Steps({ steps }: { readonly steps: readonly ReleaseStep[] }) {
+  if (steps.length === 0) return null
+  return (
+    <ol class="release-steps" aria-label="Steps">
+      {steps.map((step) => (
+        <li>
+          <ui.State tone={STEP_TONES[step.State]}>{describeStep(step)}</ui.State>
+          <span class="muted small">{step.Progress ?? (step.State === 'skipped' && 'skipped')}</span>
+        </li>
+      ))}
+    </ol>
+  )
+}
+
+/** Shows what the release has changed, or how it differs from another one. */
+function ChangeList({ release, others }: { readonly release: Release; readonly others: readonly Release[] }) {
+  const [chosen, choose] = useParam('compare')
+  const mayCompare = useMay('deployer') && others.length > 0
+  const other = others.find(({ Number }) => String(Number) === chosen)
+  return (
+    <div class="column">
+      {mayCompare && (
+        <select aria-label="Compare" value={other ? chosen : ''} onChange={(event) => choose(event.currentTarget.value)}>
+          <option value="">What this release has changed</option>
+          {others.map(({ Number }) => (
+            <option value={String(Number)}>Differences from release {Number}</option>
+          ))}
+        </select>
+      )}
+      {mayCompare && other ? <Comparison from={other} to={release} /> : <Changes changes={release.Changes} />}
+    </div>
+  )
+}
+
+function BuildLog({ release }: { readonly release: Release }) {
+  const { data, error } = useBuildLog(release)
+  const isWanted = release.Steps.some(({ Kind, State }) => Kind === 'build' && ['running', 'failed'].includes(State))
+  if (!data?.text && !error) return null
+  return (
+    <details open={isWanted}>
+      <summary>Build log</summary>
+      {error && <ui.Notice tone="warning">{ui.formatSentence(error.message)}</ui.Notice>}
+      {data && <ui.LastLines label="Build log" lines={data.text.trimEnd().split('\n')} />}
+    </details>
+  )
+}
+
+function Dialogs({ stack, running }: { readonly stack: string; readonly running: Release | undefined }) {
+  const [action] = useParam('action')
+  const [target] = useParam('target')
+  if (action === 'cancel' && running)
+    return (
+      <ui.ActionDialog
+        title={`Cancel release ${running.Number}`}
+        command={['essaim', 'stack', 'cancel', stack]}
+        confirm="Cancel the release"
+        run={() => api.post(`${releasePath(running)}/cancel`)}
+      >
+        <p>The services that it has changed go back. Migrations that have run stay.</p>
+      </ui.ActionDialog>
+    )
+  if (action !== 'rollback') return null
+  return (
+    <ReviewDialog
+      stack={stack}
+      title={`Roll ${stack} back${target && ` to release ${target}`}`}
+      confirm="Roll back"
+      command={['essaim', 'stack', 'rollback', stack, ...(target ? [target] : [])]}
+      propose={async () => ({ request: { RollbackTo: Number(target) }, warnings: [] })}
+    />
+  )
+}

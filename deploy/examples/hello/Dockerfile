@@ -1,0 +1,2 @@
+FROM essaim/demo:1
+COPY index.html /www/

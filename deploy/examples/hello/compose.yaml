@@ -1,0 +1,7 @@
+# The project of the quick start. In this folder, `essaim stack deploy hello` builds it and deploys it.
+services:
+  web:
+    build: .
+    ports: ['8082:80']
+    deploy:
+      replicas: 3

@@ -1,0 +1,30 @@
+/** The words with which the `essaim` command and the dashboard describe a release. */
+import type { Release, ReleaseStep } from './releases.ts'
+
+const STEPS: Readonly<Record<ReleaseStep['Kind'], (name: string) => string>> = {
+  build: (name) => `Build ${name}`,
+  distribute: () => 'Bring the images to the nodes',
+  copy: (name) => `Copy the data of ${name || 'the volumes'}`,
+  job: (name) => `Run ${name}`,
+  update: (name) => `Deploy ${name}`,
+  remove: (name) => `Remove ${name || 'what is not in the file'}`,
+  watch: () => 'Watch the new tasks',
+  revert: (name) => `Roll back ${name || 'the services'}`,
+}
+
+export const describeStep = ({ Kind, Name }: ReleaseStep): string => STEPS[Kind](Name)
+
+/** More names would not fit into a row of a table. */
+const NAMED_CHANGES = 4
+
+/** Names what a release changes, without the stack's prefix: `web, worker, -cache`. */
+export function summarizeChanges({ Stack, Changes, RollbackTo }: Release): string {
+  const ofServices = Changes.filter(({ Kind }) => Kind === 'service' || Kind === 'job')
+  const names = (ofServices.length > 0 ? ofServices : Changes).map(({ Action, Name }) => {
+    const sign = Action === 'create' ? '+' : Action === 'remove' ? '-' : ''
+    return sign + (Name.startsWith(`${Stack}_`) ? Name.slice(Stack.length + 1) : Name)
+  })
+  const shown = names.length > NAMED_CHANGES + 1 ? names.slice(0, NAMED_CHANGES) : names
+  const list = shown.join(', ') + (shown === names ? '' : ` and ${names.length - NAMED_CHANGES} more`)
+  return RollbackTo === undefined ? list : `back to ${RollbackTo}: ${list}`
+}

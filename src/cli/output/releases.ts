@@ -1,0 +1,56 @@
+/** Formats plans and releases. Other users and containers have written their texts, so each line is made harmless. */
+import { describeStep, summarizeChanges } from '../../api-types/release-texts.ts'
+import type { Release, ReleaseChange, ReleaseFieldChange, ReleaseStep } from '../../api-types/releases.ts'
+import { formatLocalTime } from './history.ts'
+import type { Fields } from './listing.ts'
+
+export const toLines = (lines: readonly string[]): string =>
+  lines.map((line) => `${line.replace(/\p{Cc}+/gu, ' ')}\n`).join('')
+
+const SIGNS = { create: '+', update: '~', remove: '-', run: '>' }
+
+export function formatChanges(changes: readonly ReleaseChange[]): string {
+  return toLines(
+    changes.flatMap(({ Action, Kind, Name, Effect, Fields = [] }) => [
+      `${SIGNS[Action]} ${Kind} ${Name}${Effect === undefined ? '' : ` (${Effect})`}`,
+      ...Fields.map(formatField),
+    ]),
+  )
+}
+
+function formatField({ Field, Before, After }: ReleaseFieldChange): string {
+  if (Before !== undefined && After !== undefined) return `    ~ ${Field}: ${Before} -> ${After}`
+  return `    ${Before === undefined ? '+' : '-'} ${Field}: ${Before ?? After ?? ''}`
+}
+
+export function formatStep(step: ReleaseStep): string {
+  const { State, Progress } = step
+  const details = State === 'running' ? (Progress ?? 'started') : [State, Progress].filter(Boolean).join(', ')
+  return `${describeStep(step)}: ${details}`
+}
+
+export const HISTORY_COLUMNS = '{{.Number}}\t{{.Created}}\t{{.User}}\t{{.Commit}}\t{{.Changes}}\t{{.Result}}'
+
+export const HISTORY_FIELDS: Fields<Release> = {
+  Number: ['NUMBER', ({ Number }) => String(Number)],
+  Created: ['CREATED', ({ CreatedAt }) => formatLocalTime(CreatedAt)],
+  User: ['USER', ({ User }) => User],
+  Commit: ['COMMIT', ({ Commit = '' }) => Commit.replace(/^([\da-f]{8})[\da-f]+/, '$1')],
+  Changes: ['CHANGES', summarizeChanges],
+  Result: ['RESULT', ({ State }) => State],
+  Error: ['ERROR', ({ Error = '' }) => Error],
+}
+
+/** Returns everything about one release but its logs. */
+export function formatRelease(release: Release): string {
+  const { Stack, Number, State, CreatedAt, User, Commit, RollbackTo, Error, Notes, Changes, Steps } = release
+  const head = [
+    `Release ${Number} of ${Stack}: ${State}`,
+    `Created:  ${formatLocalTime(CreatedAt)}${User && ` by ${User}`}`,
+    ...(Commit === undefined ? [] : [`Commit:   ${Commit}`]),
+    ...(RollbackTo === undefined ? [] : [`Rollback: to release ${RollbackTo}`]),
+    ...(Error === undefined ? [] : [`Error:    ${Error}`]),
+    ...Notes.map((note) => `Note:     ${note}`),
+  ]
+  return [toLines(head), formatChanges(Changes), toLines(Steps.map(formatStep))].filter(Boolean).join('\n')
+}

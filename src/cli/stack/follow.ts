@@ -1,0 +1,109 @@
+/** Shows the progress of a release until it ends. The leader carries it out, so it does not depend on this command. */
+import { buffer } from 'node:stream/consumers'
+import { setTimeout as delay } from 'node:timers/promises'
+import { isInProgress, type Release } from '../../api-types/releases.ts'
+import { EssaimError, messageOf } from '../../base/errors.ts'
+import type { Cli } from '../command.ts'
+import { formatStep, toLines } from '../output/releases.ts'
+import { toTerminalLine } from '../output/terminal-text.ts'
+
+const POLL_MS = 200
+/** Long enough for the election of a leader, and for the restart of a manager. */
+const PATIENCE_MS = 120_000
+/** Enough for the error of a compiler. */
+const LAST_LINES = 20
+/** A node that does not answer must not hold back the result. */
+const LOG_TIMEOUT_MS = 10_000
+
+export const releasePath = ({ Stack, Number }: Pick<Release, 'Stack' | 'Number'>): string =>
+  `/stacks/${encodeURIComponent(Stack)}/releases/${Number}`
+
+/**
+ * Returns the release when it has ended.
+ * @throws if the cluster does not answer for two minutes, or the user interrupts
+ */
+export async function followRelease(cli: Cli, first: Release, { quiet }: { quiet: boolean }): Promise<Release> {
+  const progress = quiet ? undefined : new Progress(cli)
+  let [release, answeredMs] = [first, cli.now()]
+  for (;;) {
+    try {
+      await progress?.show(release)
+      if (!isInProgress(release)) return release
+      await delay(POLL_MS, undefined, { signal: cli.signal })
+      release = await cli.client().json<Release>('GET', releasePath(release), { signal: cli.signal })
+      answeredMs = cli.now()
+    } catch (error) {
+      const isRefusal = error instanceof EssaimError && !['unavailable', 'internal'].includes(error.class)
+      if (!cli.signal.aborted && !isRefusal && cli.now() - answeredMs < PATIENCE_MS) continue
+      cli.stderr.write(describeUnfinished(release))
+      throw error
+    }
+  }
+}
+
+export const describeUnfinished = ({ Stack, Number }: Release): string =>
+  `Release ${Number} continues without this command. "essaim stack history ${Stack} ${Number}" shows it, ` +
+  `and "essaim stack cancel ${Stack}" takes it back.\n`
+
+/** Prints a line whenever a step changes, so that the output also suits the log of a CI job. */
+class Progress {
+  readonly #cli: Cli
+  readonly #shown: string[] = []
+  readonly #decoder = new TextDecoder()
+  #logBytes = 0
+  #unfinishedLine = ''
+  #isLogComplete = false
+  #hasShownError = false
+
+  constructor(cli: Cli) {
+    this.#cli = cli
+  }
+
+  async show(release: Release): Promise<void> {
+    const builds = release.Steps.filter(({ Kind }) => Kind === 'build')
+    if (!this.#isLogComplete && builds.some(({ State }) => State !== 'pending')) {
+      // The log is on the node that builds. The release may go on without that node.
+      await this.#showLog(release).catch(() => undefined)
+      this.#isLogComplete = builds.every(({ State }) => State !== 'pending' && State !== 'running')
+    }
+    for (const [index, step] of release.Steps.entries()) {
+      const line = formatStep(step)
+      if (step.State === 'pending' || step.State === 'skipped' || this.#shown[index] === line) continue
+      this.#shown[index] = line
+      this.#cli.stdout.write(toLines([line]))
+    }
+    if (release.State !== 'reverting' || this.#hasShownError) return
+    this.#hasShownError = true
+    this.#cli.stdout.write(toLines([`Going back: ${release.Error ?? 'the release was cancelled'}`]))
+  }
+
+  async #showLog(release: Release): Promise<void> {
+    const bytes = await readBuildLog(this.#cli, release, this.#logBytes)
+    this.#logBytes += bytes.length
+    const lines = (this.#unfinishedLine + this.#decoder.decode(bytes, { stream: true })).split('\n')
+    this.#unfinishedLine = lines.pop() ?? ''
+    this.#cli.stdout.write(quote(lines))
+  }
+}
+
+const quote = (lines: readonly string[]): string => lines.map((line) => `  | ${toTerminalLine(line)}\n`).join('')
+
+async function readBuildLog(cli: Cli, release: Release, offset: number): Promise<Buffer> {
+  const signal = AbortSignal.any([cli.signal, AbortSignal.timeout(LOG_TIMEOUT_MS)])
+  return buffer(await cli.client().raw('GET', `${releasePath(release)}/log`, { query: { offset }, signal }))
+}
+
+/** Returns the last lines of the task or the build that made a release fail, with a heading; '' if there are none. */
+export async function formatLastLines(cli: Cli, release: Release): Promise<string> {
+  if (!hasBuildFailed(release))
+    return release.LastLines?.length ? `The last lines of the task:\n${quote(release.LastLines)}` : ''
+  try {
+    const lines = (await readBuildLog(cli, release, 0)).toString().trimEnd().split('\n')
+    return `The last lines of the build:\n${quote(lines.slice(-LAST_LINES))}`
+  } catch (error) {
+    return toLines([`The log of the build cannot be read: ${messageOf(error)}`])
+  }
+}
+
+export const hasBuildFailed = ({ Steps }: Release): boolean =>
+  Steps.some(({ Kind, State }) => Kind === 'build' && State === 'failed')

@@ -1,0 +1,20 @@
+/** What the commands of stacks share. */
+import { invalidArgument } from '../../base/errors.ts'
+import type { OptionSpec } from '../command.ts'
+
+export const COMPOSE_FILE: OptionSpec = {
+  flags: '-c, --compose-file <file>',
+  list: true,
+  help: 'Path to a Compose file, or "-" to read from stdin',
+}
+
+/** @throws invalid-argument `stack-name` */
+export function checkName(stack: string): void {
+  if (stack.trim() === '' || /[:/\s]/.test(stack)) throw invalidArgument('stack-name', `invalid stack name: "${stack}"`)
+}
+
+/** Returns the path of a stack in the API. @throws invalid-argument `stack-name` */
+export function stackPath(stack: string): string {
+  checkName(stack)
+  return `/stacks/${encodeURIComponent(stack)}`
+}

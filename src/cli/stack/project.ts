@@ -1,0 +1,108 @@
+/** Reads the Compose project on this machine, and turns it into the request for a release. */
+import { text as readText } from 'node:stream/consumers'
+import type { ReleaseRequest, StackSpecs } from '../../api-types/releases.ts'
+import { runProgram } from '../../base/program.ts'
+import { formatSize } from '../../base/units.ts'
+import { loadComposeFiles, type ComposeFile } from '../../compose/load.ts'
+import { toRelease, withContexts, type ProjectRelease } from '../../compose/release.ts'
+import { toRunningStack } from '../../compose/running.ts'
+import { parseText, tree } from '../../compose/values.ts'
+import type { Cli, OptionValues } from '../command.ts'
+import { confirmed } from '../confirm.ts'
+import { toLines } from '../output/releases.ts'
+import { registryAuthOf } from '../registry-auth.ts'
+import { readStackVariables } from './env.ts'
+import { currentFolder } from './folder.ts'
+import { stackPath } from './options.ts'
+import { baseImageLogins, ProjectFiles } from './project-files.ts'
+
+export interface LocalProject {
+  readonly request: ReleaseRequest
+  /** Sends the files that the cluster lacks for the builds. */
+  readonly upload: () => Promise<void>
+}
+
+const GIT_TIMEOUT_MS = 5_000
+/** A long upload prints a line at this interval. */
+const UPLOAD_REPORT_MS = 2_000
+
+/**
+ * @param asks whether a user at a terminal is asked about the changes that need consent
+ * @throws invalid-argument `compose-file`
+ */
+export async function readProject(cli: Cli, stack: string, options: OptionValues, asks: boolean): Promise<LocalProject> {
+  const named = (options['composeFile'] as string[] | undefined) ?? []
+  const [specs, stackVariables, stdin] = await Promise.all([
+    cli.client().json<StackSpecs>('GET', stackPath(stack)),
+    readStackVariables(cli, stack),
+    named.includes('-') ? readText(cli.stdin) : '',
+  ])
+  const file = loadComposeFiles(named, { folder: currentFolder(), environment: cli.env, stdin, stackVariables })
+  const commit = describeCommit(file)
+  const convert = (answers: readonly string[]): ProjectRelease =>
+    toRelease(file, { stack, running: toRunningStack(specs), confirmed: answers })
+  const { request, uploads } = await withConsent(cli, convert, (options['confirm'] as string[] | undefined) ?? [], asks)
+  const [files, digests] = [new ProjectFiles(), new Map<string, string>()]
+  for (const each of uploads) digests.set(each.id, await files.add(each))
+  const filled = withContexts(request, (id) => digests.get(id) ?? '')
+  return {
+    request: {
+      ...(options['withRegistryAuth'] === true ? withLogins(cli, filled) : filled),
+      ...(await commit),
+      ...(typeof options['dataFrom'] === 'string' && { DataFrom: options['dataFrom'] }),
+      Prune: options['prune'] === true,
+      ResolveImage: options['resolveImage'] as NonNullable<ReleaseRequest['ResolveImage']>,
+    },
+    upload: () => files.upload(cli.client(), stack, { signal: cli.signal, onProgress: reportUpload(cli, options) }),
+  }
+}
+
+/** Prints the file's warnings and questions. Without a yes, the running services keep what a question is about. */
+async function withConsent(
+  cli: Cli,
+  convert: (answers: readonly string[]) => ProjectRelease,
+  given: readonly string[],
+  asks: boolean,
+): Promise<ProjectRelease> {
+  const first = convert(given)
+  cli.stderr.write(toLines(first.warnings))
+  const answers = [...given]
+  for (const { ID, Text } of first.questions) {
+    const isAsked = asks && cli.stdin.isTTY
+    cli.stderr.write(toLines([isAsked ? Text : `${Text}: add --confirm ${ID}`]))
+    if (isAsked && (await confirmed(cli, 'Make this change?'))) answers.push(ID)
+  }
+  return answers.length === given.length ? first : convert(answers)
+}
+
+function withLogins({ configDir }: Cli, request: ReleaseRequest): ReleaseRequest {
+  const specs = request.Services.flatMap(({ Spec, PreStart = [], Build }) => (Build ? PreStart : [Spec, ...PreStart]))
+  const images = new Set(specs.flatMap((spec) => parseText(tree(tree(spec['TaskTemplate'])['ContainerSpec'])['Image']) ?? []))
+  return {
+    ...request,
+    RegistryAuth: Object.fromEntries([...images].map((image) => [image, registryAuthOf(configDir, image, 'refused')])),
+    Services: request.Services.map(({ Build, ...service }) => ({
+      ...service,
+      ...(Build && { Build: { ...Build, RegistryAuth: baseImageLogins(configDir, Build) } }),
+    })),
+  }
+}
+
+/** A project without git, or a machine without it, gives a release without a commit. */
+async function describeCommit({ folder }: ComposeFile): Promise<Pick<ReleaseRequest, 'Commit'>> {
+  // A downloaded folder may have a `.git/config` that names a program as its monitor.
+  const git = ['-C', folder.workingDir, '-c', 'core.fsmonitor=false', '--no-optional-locks']
+  const args = [...git, 'status', '--porcelain=v2', '--branch', '--', '.']
+  const { stdout = '' } = (await runProgram('git', args, { timeoutMs: GIT_TIMEOUT_MS }).catch(() => undefined)) ?? {}
+  const commit = /^# branch\.oid ([\da-f]+)$/m.exec(stdout)?.[1]
+  return commit === undefined ? {} : { Commit: /^[^#]/m.test(stdout.trim()) ? `${commit}-dirty` : commit }
+}
+
+function reportUpload(cli: Cli, options: OptionValues): (bytes: number) => void {
+  let reportedMs = cli.now()
+  return (bytes) => {
+    if (options['quiet'] === true || cli.now() - reportedMs < UPLOAD_REPORT_MS) return
+    reportedMs = cli.now()
+    cli.stdout.write(`Send the project's files: ${formatSize(bytes)}\n`)
+  }
+}

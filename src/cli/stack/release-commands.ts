@@ -1,0 +1,220 @@
+/** The commands that plan, start and show releases: `essaim stack deploy|diff|history|rollback|cancel`. */
+import { isInProgress, type Release, type ReleaseOptions, type ReleasePlan } from '../../api-types/releases.ts'
+import type { ReleaseRequest, RollbackRequest } from '../../api-types/releases.ts'
+import { failedPrecondition, invalidArgument, notFound } from '../../base/errors.ts'
+import type { Cli, CommandSpec, OptionSpec, OptionValues } from '../command.ts'
+import { confirmed } from '../confirm.ts'
+import { renderListing } from '../output/listing.ts'
+import { formatChanges, formatRelease, HISTORY_COLUMNS, HISTORY_FIELDS, toLines } from '../output/releases.ts'
+import { parseDuration } from '../values.ts'
+import { describeUnfinished, followRelease, formatLastLines, hasBuildFailed, releasePath } from './follow.ts'
+import { COMPOSE_FILE, stackPath } from './options.ts'
+
+const RESOLVE_MODES: readonly string[] = ['always', 'changed', 'never']
+
+const CONFIRM: OptionSpec = {
+  flags: '--confirm <id>',
+  list: true,
+  help: 'Agree to a change that needs your consent (Essaim only)',
+}
+
+/** The options that decide what is deployed. */
+const PROJECT_OPTIONS: readonly OptionSpec[] = [
+  COMPOSE_FILE,
+  CONFIRM,
+  { flags: '--data-from <stack>', help: "Fill the volumes of a new stack with a copy of another stack's (Essaim only)" },
+  { flags: '--prune', help: 'Prune services that are no longer referenced' },
+  {
+    flags: '--resolve-image <mode>',
+    choices: RESOLVE_MODES,
+    default: 'always',
+    help: 'Query the registry to resolve image digest and supported platforms ("always", "changed", "never")',
+  },
+  { flags: '--with-registry-auth', help: 'Send registry authentication details to Swarm agents' },
+]
+
+const WAIT_OPTIONS: readonly OptionSpec[] = [
+  { flags: '-d, --detach [bool]', bool: true, help: 'Exit immediately instead of waiting for the release to end' },
+  { flags: '-q, --quiet', help: 'Suppress progress output' },
+]
+
+const START_OPTIONS: readonly OptionSpec[] = [
+  ...WAIT_OPTIONS,
+  { flags: '--timeout <duration>', help: 'Go back if the release takes longer than this (Essaim only)' },
+]
+
+async function readProject(cli: Cli, stack: string, options: OptionValues, asks: boolean) {
+  const resolveImage = String(options['resolveImage'])
+  if (!RESOLVE_MODES.includes(resolveImage))
+    throw invalidArgument('flag', `Invalid option ${resolveImage} for flag --resolve-image`)
+  // The parser of Compose files is large, and most commands do not need it.
+  return (await import('./project.ts')).readProject(cli, stack, options, asks)
+}
+
+const deploy: CommandSpec = {
+  name: 'deploy',
+  aliases: ['up'],
+  arguments: '<stack>',
+  help: 'Deploy a new stack or update an existing stack',
+  options: [...PROJECT_OPTIONS, ...START_OPTIONS],
+  async run(cli, [stack = ''], options) {
+    const { request, upload } = await readProject(cli, stack, options, true)
+    return release(cli, { stack, request, upload }, options)
+  },
+}
+
+const diff: CommandSpec = {
+  name: 'diff',
+  arguments: '<stack>',
+  help: 'Show what "stack deploy" would change (Essaim only)',
+  options: [...PROJECT_OPTIONS, { flags: '--exit-code', help: 'Exit with status 2 if something would change' }],
+  async run(cli, [stack = ''], options) {
+    const plan = await showPlan(cli, stack, (await readProject(cli, stack, options, false)).request)
+    return options['exitCode'] === true && plan.Changes.length > 0 ? 2 : 0
+  },
+}
+
+const rollback: CommandSpec = {
+  name: 'rollback',
+  arguments: '<stack> [number]',
+  help: 'Return all services of a stack to an earlier release (Essaim only)',
+  options: [
+    ...START_OPTIONS,
+    CONFIRM,
+    { flags: '--dry-run', help: 'Only show what would change' },
+    { flags: '--older-databases', help: 'Also give databases their earlier image, which may damage newer files' },
+  ],
+  async run(cli, [stack = '', number], options) {
+    const request: RollbackRequest = {
+      RollbackTo: number === undefined ? 0 : parseNumber(number),
+      OlderDatabases: options['olderDatabases'] === true,
+    }
+    if (options['dryRun'] !== true) return release(cli, { stack, request }, options)
+    await showPlan(cli, stack, request)
+    return 0
+  },
+}
+
+const cancel: CommandSpec = {
+  name: 'cancel',
+  arguments: '<stack>',
+  help: 'Stop the release in progress, and take its changes back (Essaim only)',
+  options: WAIT_OPTIONS,
+  async run(cli, [stack = ''], options) {
+    const running = (await listReleases(cli, stack)).find(isInProgress)
+    if (running === undefined) throw failedPrecondition('no-release', `the stack ${stack} has no release in progress`)
+    const cancelled = await cli.client().json<Release>('POST', `${releasePath(running)}/cancel`)
+    if (options['detach'] === true) return 0
+    const ended = await followRelease(cli, cancelled, { quiet: options['quiet'] === true })
+    cli.stdout.write(toLines([describeEnd(ended), ...ended.Notes]))
+    return ended.State === 'complete' ? 1 : 0
+  },
+}
+
+const history: CommandSpec = {
+  name: 'history',
+  arguments: '<stack> [number]',
+  help: 'List the releases of a stack, or show one of them (Essaim only)',
+  options: [
+    {
+      flags: '--format <string>',
+      help: "Format output using a custom template ('table', 'table TEMPLATE', 'json', 'TEMPLATE')",
+    },
+  ],
+  async run(cli, [stack = '', number], options) {
+    const format = options['format'] as string | undefined
+    const all = await listReleases(cli, stack)
+    const one = number === undefined ? undefined : findRelease(all, parseNumber(number))
+    if (one !== undefined && format === undefined) cli.stdout.write(formatRelease(one) + (await formatLastLines(cli, one)))
+    else cli.stdout.write(renderListing(one ? [one] : all, { fields: HISTORY_FIELDS, columns: HISTORY_COLUMNS, format }))
+    return 0
+  },
+}
+
+export const RELEASE_COMMANDS = [cancel, deploy, diff, history, rollback]
+
+function parseNumber(text: string): number {
+  if (/^[1-9]\d{0,8}$/.test(text)) return Number(text)
+  throw invalidArgument('release-number', `invalid release "${text}": use a number from "essaim stack history"`)
+}
+
+async function listReleases(cli: Cli, stack: string): Promise<readonly Release[]> {
+  const all = await cli.client().json<Release[]>('GET', `${stackPath(stack)}/releases`)
+  if (all.length === 0) throw notFound('stack', `nothing found in stack: ${stack}`)
+  return all
+}
+
+function findRelease(all: readonly Release[], number: number): Release {
+  const found = all.find(({ Number }) => Number === number)
+  if (found !== undefined) return found
+  throw notFound('release', `there is no release ${number}; the cluster keeps ${all.map((each) => each.Number).join(', ')}`)
+}
+
+type Request = ReleaseRequest | RollbackRequest
+
+async function makePlan(cli: Cli, stack: string, body: Request): Promise<ReleasePlan> {
+  const plan = await cli.client().json<ReleasePlan>('POST', `${stackPath(stack)}/plan`, { body, signal: cli.signal })
+  cli.stderr.write(toLines(plan.Warnings))
+  return plan
+}
+
+async function showPlan(cli: Cli, stack: string, request: Request): Promise<ReleasePlan> {
+  const plan = await makePlan(cli, stack, request)
+  cli.stdout.write(formatChanges(plan.Changes) || 'Nothing would change.\n')
+  cli.stderr.write(toLines(plan.Questions.map(({ ID, Text }) => `${Text} This needs --confirm ${ID}.`)))
+  return plan
+}
+
+interface Submission {
+  readonly stack: string
+  readonly request: Request
+  /** Sends the files that the builds need. It runs only when the plan is accepted. */
+  readonly upload?: () => Promise<void>
+}
+
+/** Starts a release and, unless told otherwise, waits for it. Returns the exit status. */
+async function release(cli: Cli, { stack, request, upload }: Submission, options: OptionValues): Promise<number> {
+  const timeout = options['timeout'] as string | undefined
+  const limit = timeout === undefined ? {} : { TimeoutMs: Math.ceil(parseDuration('--timeout', timeout) / 1e6) }
+  const plan = await makePlan(cli, stack, { ...request, ...limit })
+  const answers = await answerQuestions(cli, plan, (options['confirm'] as string[] | undefined) ?? [])
+  await upload?.()
+  const body = { ...request, ...limit, ...answers }
+  const started = await cli.client().json<Release>('POST', `${stackPath(stack)}/releases`, { body })
+  if (plan.Changes.length === 0 && !isInProgress(started)) {
+    cli.stdout.write(`Nothing to change in ${stack}.\n`)
+    return 0
+  }
+  const quiet = options['quiet'] === true
+  if (!quiet) cli.stdout.write(`Release ${started.Number} of ${stack}\n${formatChanges(started.Changes)}`)
+  if (options['detach'] === true && isInProgress(started)) {
+    cli.stderr.write(describeUnfinished(started))
+    return 0
+  }
+  return report(cli, await followRelease(cli, started, { quiet }), quiet)
+}
+
+/** @throws failed-precondition `unconfirmed` unless the user says yes to every question */
+async function answerQuestions(cli: Cli, { Questions }: ReleasePlan, given: readonly string[]): Promise<ReleaseOptions> {
+  const open = Questions.filter(({ ID }) => !given.includes(ID))
+  cli.stderr.write(toLines(open.map(({ Text }) => Text)))
+  if (open.length === 0 || (cli.stdin.isTTY && (await confirmed(cli, 'Continue?'))))
+    return { Confirmed: Questions.map(({ ID }) => ID) }
+  const flags = open.map(({ ID }) => `--confirm ${ID}`).join(' ')
+  throw failedPrecondition('unconfirmed', `Nothing was changed. If this is what you want, add ${flags}`)
+}
+
+async function report(cli: Cli, ended: Release, quiet: boolean): Promise<number> {
+  const isComplete = ended.State === 'complete'
+  const output = isComplete ? cli.stdout : cli.stderr
+  // The progress has shown the log of the build.
+  if (!isComplete && (quiet || !hasBuildFailed(ended))) output.write(await formatLastLines(cli, ended))
+  output.write(toLines([describeEnd(ended), ...ended.Notes]))
+  return isComplete ? 0 : 1
+}
+
+function describeEnd({ Stack, Number, State, Error }: Release): string {
+  const name = `Release ${Number} of ${Stack}`
+  if (State === 'complete') return `${name} is complete.`
+  return State === 'cancelled' ? `${name} was cancelled.` : `${name} has failed: ${Error ?? ''}`
+}

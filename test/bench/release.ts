@@ -1,0 +1,93 @@
+/**
+ * Measures a release that changes one line of an application of 200 MB, with three replicas on three nodes. The time runs
+ * from the command until every node gives only the new answer. It does not include the time for watching.
+ *
+ * Peer: `docker build`, `push` and `stack deploy` on a swarm of three dockerd 26.1, in the same run. The peer has its
+ * fastest settings: it replaces all tasks at once, publishes host ports, and reaches the registry over loopback. So
+ * unlike Essaim, it loses requests. `scripts/install-test-packages.sh bench` installs it.
+ *
+ *     npm run bench -- release [--json] [--rounds 5]
+ */
+import { randomBytes } from 'node:crypto'
+import { mkdirSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { parseArgs } from 'node:util'
+import { eventually, ROOT, runCommand } from '../kit/cluster.ts'
+import { startPair, type BenchEngine } from './kit/engines.ts'
+import { alternate, rowsOf, timed } from './kit/rounds.ts'
+import { print } from './kit/rows.ts'
+
+const { values: options } = parseArgs({
+  options: { json: { type: 'boolean' }, rounds: { type: 'string', default: '5' } },
+})
+
+const REGISTRY = '127.0.0.1:5000'
+/** Dependencies, as in `node_modules`: 2,000 files of 100 kB, half of which compresses well. */
+const [FILES, FILE_BYTES] = [2_000, 100_000]
+const SERVER = `command: [sh, -c, 'trap "exit 0" TERM; httpd -f -p 80 -h /app & wait']`
+
+function writeProject(folder: string, base: string): void {
+  for (const name of ['vendor', 'src']) mkdirSync(join(folder, name), { recursive: true })
+  for (let index = 0; index < FILES; index += 1)
+    writeFileSync(join(folder, 'vendor', `${index}.js`), randomBytes(FILE_BYTES / 2).toString('hex'))
+  writeFileSync(join(folder, 'Dockerfile'), `FROM ${base}\nCOPY vendor /vendor\nCOPY src /app\n`)
+  const ours = `{ build: ., ${SERVER}, ports: ['8080:80'], deploy: { replicas: 3 } }`
+  writeFileSync(join(folder, 'compose.yaml'), `services:\n  web: ${ours}\n`)
+  const deploy = '{ mode: global, endpoint_mode: dnsrr, update_config: { parallelism: 0, monitor: 1ms } }'
+  const port = '{ target: 80, published: 8080, mode: host }'
+  const peer = `{ image: '${REGISTRY}/app', ${SERVER}, ports: [${port}], deploy: ${deploy} }`
+  writeFileSync(join(folder, 'swarm.yaml'), `services:\n  web: ${peer}\n`)
+}
+
+async function formSwarm([first, ...others]: readonly BenchEngine[]): Promise<void> {
+  await first!.docker('swarm', 'init', '--advertise-addr', first!.host.address)
+  const token = await first!.docker('swarm', 'join-token', '-q', 'worker')
+  for (const each of others) await each.docker('swarm', 'join', '--token', token, `${first!.host.address}:2377`)
+}
+
+/** Each node gets a registry on its loopback address, which dockerd trusts. They share one folder. */
+function startRegistries(nodes: readonly BenchEngine[], folder: string): void {
+  const storage = `{ filesystem: { rootdirectory: '${folder}/registry' } }`
+  writeFileSync(`${folder}/registry.yml`, `version: 0.1\nstorage: ${storage}\nhttp: { addr: '${REGISTRY}' }\n`)
+  for (const { host } of nodes) host.spawn(['docker-registry', 'serve', `${folder}/registry.yml`], { logFile: '/dev/null' })
+}
+
+/** A node spreads new connections over all replicas, so three answers in a row come from all of them. */
+async function untilAnswered(nodes: readonly BenchEngine[], answer: string): Promise<void> {
+  const urls = nodes.flatMap(({ host }) => Array<string>(3).fill(`http://${host.address}:8080/`))
+  const ask = (): Promise<string> => nodes[0]!.host.run(['curl', '--silent', '--max-time', '2', ...urls])
+  await eventually(`the answer ${answer}`, async () => (await ask()) === answer.repeat(urls.length), 300_000)
+}
+
+await using pair = await startPair({ peer: false })
+const project = join(pair.folder, 'project')
+const ours = [pair.ours, await pair.addEssaimd(), await pair.addEssaimd()]
+const peers = [await pair.addDockerd26(), await pair.addDockerd26(), await pair.addDockerd26()]
+writeProject(project, pair.image)
+startRegistries(peers, pair.folder)
+await Promise.all([formSwarm(ours), formSwarm(peers)])
+
+async function deployWithEssaim(): Promise<void> {
+  const args = ['-H', `unix://${pair.ours.socket}`, 'stack', 'deploy', '-c', join(project, 'compose.yaml'), 'app']
+  const { status, stderr } = await runCommand(join(ROOT, 'bin/essaim'), args, { timeoutMs: 600_000 })
+  if (status !== 0) throw new Error(stderr)
+}
+
+async function deployWithDocker(manager: BenchEngine): Promise<void> {
+  await manager.docker('build', '--quiet', '--tag', `${REGISTRY}/app`, project)
+  await manager.docker('push', '--quiet', `${REGISTRY}/app`)
+  await manager.docker('stack', 'deploy', '--detach=false', '--quiet', '-c', join(project, 'swarm.yaml'), 'app')
+}
+
+async function release(manager: BenchEngine, answer: string): ReturnType<typeof timed> {
+  writeFileSync(join(project, 'src/index.html'), answer)
+  const isOurs = manager === pair.ours
+  const deployed = isOurs ? deployWithEssaim() : deployWithDocker(manager)
+  const [measured] = await Promise.all([timed(manager, () => untilAnswered(isOurs ? ours : peers, answer)), deployed])
+  return measured
+}
+
+const managers = [pair.ours, peers[0]!]
+const first = await alternate(managers, 1, (manager) => release(manager, 'first'))
+const changes = await alternate(managers, Number(options.rounds), (manager, round) => release(manager, `v${round}`))
+print([...rowsOf('the first release', first).slice(0, 1), ...rowsOf('a release of one line', changes).slice(0, 1)])

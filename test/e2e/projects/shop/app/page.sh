@@ -1,0 +1,2 @@
+read -r version </app/version
+printf 'Content-Length: %d\r\n\r\n%s' ${#version} "$version"
