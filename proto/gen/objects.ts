@@ -859,6 +859,8 @@ export interface ReleaseContent {
   readonly created: readonly ReleaseContent_Reference[];
   /** Those that are removed if it succeeds. */
   readonly obsolete: readonly ReleaseContent_Reference[];
+  /** `ReleaseContent.Inputs` of src/api-types/releases.ts; "" if there are none. */
+  readonly inputsJson: string;
 }
 
 export interface ReleaseContent_NetworksEntry {
@@ -7069,6 +7071,7 @@ function createBaseReleaseContent(): ReleaseContent {
     changesJson: "",
     created: [],
     obsolete: [],
+    inputsJson: "",
   };
 }
 
@@ -7097,6 +7100,9 @@ export const ReleaseContent = {
     }
     for (const v of message.obsolete) {
       ReleaseContent_Reference.encode(v!, writer.uint32(66).fork()).ldelim();
+    }
+    if (message.inputsJson !== "") {
+      writer.uint32(162).string(message.inputsJson);
     }
     return writer;
   },
@@ -7167,6 +7173,13 @@ export const ReleaseContent = {
 
           message.obsolete.push(ReleaseContent_Reference.decode(reader, reader.uint32()));
           continue;
+        case 20:
+          if (tag !== 162) {
+            break;
+          }
+
+          message.inputsJson = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -7197,6 +7210,7 @@ export const ReleaseContent = {
     message.changesJson = object.changesJson ?? "";
     message.created = object.created?.map((e) => ReleaseContent_Reference.fromPartial(e)) || [];
     message.obsolete = object.obsolete?.map((e) => ReleaseContent_Reference.fromPartial(e)) || [];
+    message.inputsJson = object.inputsJson ?? "";
     return message;
   },
 };

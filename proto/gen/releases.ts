@@ -43,6 +43,8 @@ export interface WantedStack {
   readonly prune: boolean;
   readonly dataFrom: string;
   readonly builds: readonly BuildSpec[];
+  /** See `ReleaseContent`. */
+  readonly inputsJson: string;
   /** Names of the stack's own files that keep their current data. */
   readonly keptSecrets: readonly string[];
   readonly keptConfigs: readonly string[];
@@ -210,6 +212,7 @@ function createBaseWantedStack(): WantedStack {
     prune: false,
     dataFrom: "",
     builds: [],
+    inputsJson: "",
     keptSecrets: [],
     keptConfigs: [],
   };
@@ -252,6 +255,9 @@ export const WantedStack = {
     }
     for (const v of message.builds) {
       BuildSpec.encode(v!, writer.uint32(162).fork()).ldelim();
+    }
+    if (message.inputsJson !== "") {
+      writer.uint32(170).string(message.inputsJson);
     }
     for (const v of message.keptSecrets) {
       writer.uint32(98).string(v!);
@@ -353,6 +359,13 @@ export const WantedStack = {
 
           message.builds.push(BuildSpec.decode(reader, reader.uint32()));
           continue;
+        case 21:
+          if (tag !== 170) {
+            break;
+          }
+
+          message.inputsJson = reader.string();
+          continue;
         case 12:
           if (tag !== 98) {
             break;
@@ -393,6 +406,7 @@ export const WantedStack = {
     message.prune = object.prune ?? false;
     message.dataFrom = object.dataFrom ?? "";
     message.builds = object.builds?.map((e) => BuildSpec.fromPartial(e)) || [];
+    message.inputsJson = object.inputsJson ?? "";
     message.keptSecrets = object.keptSecrets?.map((e) => e) || [];
     message.keptConfigs = object.keptConfigs?.map((e) => e) || [];
     return message;

@@ -225,6 +225,8 @@ export interface ReleaseContent {
   readonly Sources: readonly ReleaseSource[]
   /** Service specs as the Engine API shows them, with the digests of their images. */
   readonly Specs: readonly Json[]
+  /** By service: the uploaded files from which its images were made. */
+  readonly Inputs: Readonly<Record<string, Pick<ReleaseService, 'Build' | 'Shipped'>>>
 }
 
 export const isInProgress = ({ State }: Pick<Release, 'State'>): boolean => State === 'running' || State === 'reverting'

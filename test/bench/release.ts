@@ -49,7 +49,8 @@ async function formSwarm([first, ...others]: readonly BenchEngine[]): Promise<vo
 function startRegistries(nodes: readonly BenchEngine[], folder: string): void {
   const storage = `{ filesystem: { rootdirectory: '${folder}/registry' } }`
   writeFileSync(`${folder}/registry.yml`, `version: 0.1\nstorage: ${storage}\nhttp: { addr: '${REGISTRY}' }\n`)
-  for (const { host } of nodes) host.spawn(['docker-registry', 'serve', `${folder}/registry.yml`], { logFile: '/dev/null' })
+  for (const { host } of nodes)
+    host.spawn(['docker-registry', 'serve', `${folder}/registry.yml`], { logFile: '/dev/null' })
 }
 
 /** A node spreads new connections over all replicas, so three answers in a row come from all of them. */

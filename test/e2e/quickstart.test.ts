@@ -45,7 +45,10 @@ async function assertReadmeWorks(): Promise<void> {
   const { status, stdout, stderr } = await runCommand('bash', ['-ec', script], { env, timeoutMs: 240_000 })
   assert.equal(status, 0, stdout + stderr)
   assert.match(stdout, /visit 1 on node (\w+)$.*switched off.*visit 2 on node \1$.*visit 3 on node (?!\1)/ms)
-  assert.match(stdout, /Release 2 of hello is complete.*^Hello, cluster$.*Release 3 of hello is complete.*^Hello, world$/ms)
+  assert.match(
+    stdout,
+    /Release 2 of hello is complete.*^Hello, cluster$.*Release 3 of hello is complete.*^Hello, world$/ms,
+  )
 }
 
 async function assertEndsWithLink(output: string): Promise<void> {

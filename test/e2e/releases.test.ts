@@ -56,7 +56,10 @@ async function underLoad(action: () => Promise<void>): Promise<LoadResult> {
 
 test('an admin deploys the project unchanged, and its migration runs once', async () => {
   const output = await project.run('boss', 'essaim stack deploy shop')
-  assert.match(output, /Build shop_web: done[^]*Run shop_migrate: done[^]*Deploy shop_web: done[^]*Release 1 of shop is complete/)
+  assert.match(
+    output,
+    /Build shop_web: done[^]*Run shop_migrate: done[^]*Deploy shop_web: done[^]*Release 1 of shop is complete/,
+  )
   await assertVersionEverywhere('v0')
   assert.equal(await sql('SELECT count(*) FROM migrations'), '1')
 })
@@ -143,12 +146,20 @@ test('a release that waits for a wrong port says so, blocks a second one, and ca
 
 test('one command goes back several releases, without running a migration', async () => {
   const migrations = await sql('SELECT count(*) FROM migrations')
-  const complete = await users.run('dev', `essaim stack history --format '{{.Number}} {{.Result}}' shop | grep complete`)
+  const complete = await users.run(
+    'dev',
+    `essaim stack history --format '{{.Number}} {{.Result}}' shop | grep complete`,
+  )
   const wanted = parseInt(complete.split('\n')[1] ?? '')
-  const { failures } = await underLoad(async () => void (await users.run('dev', `essaim stack rollback shop ${wanted}`)))
+  const { failures } = await underLoad(
+    async () => void (await users.run('dev', `essaim stack rollback shop ${wanted}`)),
+  )
   assert.deepEqual(failures, {})
   await assertVersionEverywhere(`v${GOOD_RELEASES - 1}`)
   assert.equal(await sql('SELECT count(*) FROM migrations'), migrations)
   const history = await users.run('dev', 'essaim stack history shop')
-  assert.match(history, RegExp(`^NUMBER +CREATED +USER +COMMIT +CHANGES +RESULT\\n\\d+ .* dev +back to ${wanted}: .* complete\\n`))
+  assert.match(
+    history,
+    RegExp(`^NUMBER +CREATED +USER +COMMIT +CHANGES +RESULT\\n\\d+ .* dev +back to ${wanted}: .* complete\\n`),
+  )
 })

@@ -334,9 +334,7 @@ test('a deployer finds no object of another stack, by name, id or the beginning 
   const forms = (name: string, id: string): readonly string[] => [name, id, id.slice(0, 8)]
   const changing = ['GET *', 'DELETE *', 'POST */update?version=1']
   const calls = [
-    ...forms('bank_db', bank.service).flatMap(
-      routes('services', ...changing, 'GET */logs?stdout=1', 'POST */webhook'),
-    ),
+    ...forms('bank_db', bank.service).flatMap(routes('services', ...changing, 'GET */logs?stdout=1', 'POST */webhook')),
     ...forms(`bank_db.1.${bank.task}`, bank.task).flatMap(routes('tasks', 'GET *', 'GET */logs?stdout=1')),
     ...[...forms('bank_db.1', bank.container), 'bank_db', bank.task].flatMap(ofContainer),
     ...forms('bank_password', bank.secret).flatMap(routes('secrets', ...changing)),

@@ -40,9 +40,7 @@ export async function deployStacks(cluster: TestCluster): Promise<void> {
     'essaim alert add https://hooks.slack.com/services/T0/B0/KEY',
     `essaim backup enable --to rest:http://${cluster.network.gateway}:${BACKUP_PORT}/shop`,
     `essaim stack deploy -c ${import.meta.dirname}/stacks/shop.yml shop`,
-    ...['blog', 'ops'].map(
-      (name) => `docker stack deploy -d -c ${import.meta.dirname}/stacks/${name}.yml ${name}`,
-    ),
+    ...['blog', 'ops'].map((name) => `docker stack deploy -d -c ${import.meta.dirname}/stacks/${name}.yml ${name}`),
   ]
   // On a busy machine, all of them together would exceed the time limit of one command.
   for (const command of commands) await shell(manager, command)

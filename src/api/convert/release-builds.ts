@@ -1,7 +1,7 @@
 /** Converts the `Build` and the `Shipped` paths of a release's service into builds, and placeholders in its specs. */
 import * as z from 'zod/mini'
 import { BuildSpec } from '../../../proto/gen/objects.ts'
-import type { ReleaseService } from '../../api-types/releases.ts'
+import type { ReleaseContent, ReleaseService } from '../../api-types/releases.ts'
 import { SHIPPED_DOCKERFILE, toPlaceholder } from '../../base/built-images.ts'
 import { invalidArgument } from '../../base/errors.ts'
 
@@ -48,11 +48,19 @@ const SOURCES = z.object({
 export function toBuilds(
   stack: string,
   sent: readonly ReleaseService[],
-): { readonly services: readonly ReleaseService[]; readonly builds: readonly BuildSpec[] } {
+): {
+  readonly services: readonly ReleaseService[]
+  readonly builds: readonly BuildSpec[]
+  readonly inputs: ReleaseContent['Inputs']
+} {
+  const inputs = new Map<string, ReleaseContent['Inputs'][string]>()
   const builds = new Map<string, BuildSpec>()
   const services = sent.map((each) => {
     const service = String(each.Spec['Name'])
     const { Build, Shipped = [] } = parseSources(service, each)
+    // Arguments and secrets are left out: the Compose file has them.
+    const files = Build && { Build: { Context: Build.Context, Dockerfile: Build.Dockerfile } }
+    if (files !== undefined || Shipped.length > 0) inputs.set(service, { ...files, Shipped })
     const mounts = Shipped.map(({ Context, Subpath, Target }) => {
       const name = toPlaceholder(stack, `files-${Context.slice(7, 31)}`)
       const dockerfile = SHIPPED_DOCKERFILE
@@ -67,7 +75,7 @@ export function toBuilds(
     }
     return withPlaceholders(each, name, mounts)
   })
-  return { services, builds: [...builds.values()] }
+  return { services, builds: [...builds.values()], inputs: Object.fromEntries(inputs) }
 }
 
 function parseSources(service: string, sent: ReleaseService): z.infer<typeof SOURCES> {

@@ -38,7 +38,7 @@ export function wantedStackFromJson(stack: string, sent: SentRelease, version: n
   const { Networks = [], Secrets = [], Configs = [], Sources = [], Commit = '' } = sent
   if (Commit.length > MAX_COMMIT_LENGTH || /\p{C}/u.test(Commit))
     throw badRelease('Commit', `must be one line of at most ${MAX_COMMIT_LENGTH} characters`)
-  const { services, builds } = toBuilds(stack, (sent.Services ?? []).map(checkService))
+  const { services, builds, inputs } = toBuilds(stack, (sent.Services ?? []).map(checkService))
   const namesOf = (objects: readonly { readonly Name?: string }[]): string[] => objects.map(({ Name = '' }) => Name)
   const isKept = ({ External, Data }: Sent<Json.ReleaseFile>): boolean => External !== true && Data === undefined
   const hasData = (file: Sent<Json.ReleaseFile>): boolean => file.External !== true && !isKept(file)
@@ -46,6 +46,7 @@ export function wantedStackFromJson(stack: string, sent: SentRelease, version: n
     ...WantedStack.create({ commit: Commit, prune: sent.Prune === true, dataFrom: sent.DataFrom ?? '' }),
     services: services.flatMap((service) => toServices(service, sent.RegistryAuth ?? {}, version)),
     builds,
+    inputsJson: builds.length === 0 ? '' : JSON.stringify(inputs),
     secrets: Secrets.filter(hasData).map((file) => secretSpecFromJson(file, version)),
     configs: Configs.filter(hasData).map((file) => configSpecFromJson(file, version)),
     externalNetworks: namesOf(Networks.filter(({ External }) => External)),

@@ -30,7 +30,12 @@ const UPLOAD_REPORT_MS = 2_000
  * @param asks whether a user at a terminal is asked about the changes that need consent
  * @throws invalid-argument `compose-file`
  */
-export async function readProject(cli: Cli, stack: string, options: OptionValues, asks: boolean): Promise<LocalProject> {
+export async function readProject(
+  cli: Cli,
+  stack: string,
+  options: OptionValues,
+  asks: boolean,
+): Promise<LocalProject> {
   const named = (options['composeFile'] as string[] | undefined) ?? []
   const [specs, stackVariables, stdin] = await Promise.all([
     cli.client().json<StackSpecs>('GET', stackPath(stack)),
@@ -77,7 +82,9 @@ async function withConsent(
 
 function withLogins({ configDir }: Cli, request: ReleaseRequest): ReleaseRequest {
   const specs = request.Services.flatMap(({ Spec, PreStart = [], Build }) => (Build ? PreStart : [Spec, ...PreStart]))
-  const images = new Set(specs.flatMap((spec) => parseText(tree(tree(spec['TaskTemplate'])['ContainerSpec'])['Image']) ?? []))
+  const images = new Set(
+    specs.flatMap((spec) => parseText(tree(tree(spec['TaskTemplate'])['ContainerSpec'])['Image']) ?? []),
+  )
   return {
     ...request,
     RegistryAuth: Object.fromEntries([...images].map((image) => [image, registryAuthOf(configDir, image, 'refused')])),

@@ -22,7 +22,10 @@ const CONFIRM: OptionSpec = {
 const PROJECT_OPTIONS: readonly OptionSpec[] = [
   COMPOSE_FILE,
   CONFIRM,
-  { flags: '--data-from <stack>', help: "Fill the volumes of a new stack with a copy of another stack's (Essaim only)" },
+  {
+    flags: '--data-from <stack>',
+    help: "Fill the volumes of a new stack with a copy of another stack's (Essaim only)",
+  },
   { flags: '--prune', help: 'Prune services that are no longer referenced' },
   {
     flags: '--resolve-image <mode>',
@@ -125,8 +128,10 @@ const history: CommandSpec = {
     const format = options['format'] as string | undefined
     const all = await listReleases(cli, stack)
     const one = number === undefined ? undefined : findRelease(all, parseNumber(number))
-    if (one !== undefined && format === undefined) cli.stdout.write(formatRelease(one) + (await formatLastLines(cli, one)))
-    else cli.stdout.write(renderListing(one ? [one] : all, { fields: HISTORY_FIELDS, columns: HISTORY_COLUMNS, format }))
+    if (one !== undefined && format === undefined)
+      cli.stdout.write(formatRelease(one) + (await formatLastLines(cli, one)))
+    else
+      cli.stdout.write(renderListing(one ? [one] : all, { fields: HISTORY_FIELDS, columns: HISTORY_COLUMNS, format }))
     return 0
   },
 }
@@ -147,7 +152,10 @@ async function listReleases(cli: Cli, stack: string): Promise<readonly Release[]
 function findRelease(all: readonly Release[], number: number): Release {
   const found = all.find(({ Number }) => Number === number)
   if (found !== undefined) return found
-  throw notFound('release', `there is no release ${number}; the cluster keeps ${all.map((each) => each.Number).join(', ')}`)
+  throw notFound(
+    'release',
+    `there is no release ${number}; the cluster keeps ${all.map((each) => each.Number).join(', ')}`,
+  )
 }
 
 type Request = ReleaseRequest | RollbackRequest
@@ -195,7 +203,11 @@ async function release(cli: Cli, { stack, request, upload }: Submission, options
 }
 
 /** @throws failed-precondition `unconfirmed` unless the user says yes to every question */
-async function answerQuestions(cli: Cli, { Questions }: ReleasePlan, given: readonly string[]): Promise<ReleaseOptions> {
+async function answerQuestions(
+  cli: Cli,
+  { Questions }: ReleasePlan,
+  given: readonly string[],
+): Promise<ReleaseOptions> {
   const open = Questions.filter(({ ID }) => !given.includes(ID))
   cli.stderr.write(toLines(open.map(({ Text }) => Text)))
   if (open.length === 0 || (cli.stdin.isTTY && (await confirmed(cli, 'Continue?'))))

@@ -10,8 +10,9 @@ import { imagesIn, mayDeploy } from '../../access/index.ts'
 import { notFound, permissionDenied } from '../../base/errors.ts'
 import type { CallContext, MessageSink } from '../rpc/contract.ts'
 import type { ReadView, Store, WriteView } from '../store/index.ts'
-import { endImages, imagesOfStack, withBuiltImages } from './images.ts'
-import { architectureOf, chooseBuildNode, keeperIds, nodesForService } from './nodes.ts'
+import { planDelivery } from './delivery.ts'
+import { endImages, imagesOfStack } from './images.ts'
+import { architectureOf, chooseBuildNode, keeperIds } from './nodes.ts'
 
 export interface BuildHandlerParts {
   readonly store: Store
@@ -19,11 +20,6 @@ export interface BuildHandlerParts {
   readonly nodeId: string
   issueTicket(nodeId: string, digest: string): string
 }
-
-/** A new task may start beside the old one, on a node that has none yet. */
-const SPARE_NODES = 2
-/** Nodes beyond this number fetch the image when they get a task. */
-const MAX_DELIVERY_NODES = 100
 
 export function createBuildHandlers({ store, nodeId, issueTicket }: BuildHandlerParts) {
   return {
@@ -155,33 +151,6 @@ function record(view: WriteView, { result, ...work }: calls.ImageResult): void {
     const { key, image, architecture, bases } = result.value
     updateBuild(view, images, key, { image, architecture, bases, spec: undefined })
   }
-}
-
-/** Lists the images that the release brings to a service for the first time. */
-function planDelivery(view: ReadView, releaseId: string): calls.DeliveryStep {
-  const services = view.get('releaseContent', releaseId)?.services ?? []
-  const images = services.flatMap(({ name, spec: stored }) => {
-    if (stored === undefined) return []
-    const spec = withBuiltImages(view, releaseId, stored)
-    const present = imagesIn(view.byName('service', name)[0]?.spec?.task)
-    const container = spec.task?.runtime?.$case === 'container' ? spec.task.runtime.value : undefined
-    const nodeIds = nodesForService(view, spec)
-      .map(({ id }) => id)
-      .slice(0, MAX_DELIVERY_NODES)
-    return imagesIn(spec.task)
-      .filter((reference) => !present.includes(reference))
-      .map((reference) => {
-        const registryAuth = reference === container?.image ? container.registryAuth : ''
-        return { reference, registryAuth, nodeIds, count: Math.min(countNodes(spec), nodeIds.length) }
-      })
-  })
-  return { images }
-}
-
-function countNodes(spec: ServiceSpec): number {
-  const mode = spec.mode?.mode
-  if (mode?.$case === 'replicated') return mode.value.replicas + SPARE_NODES
-  return mode?.$case === 'replicatedJob' ? 1 + SPARE_NODES : Infinity
 }
 
 function listKept(view: ReadView): calls.KeptImages {

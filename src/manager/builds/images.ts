@@ -3,9 +3,8 @@ import { createHash } from 'node:crypto'
 import {
   ImageBuild,
   Placement,
-  ReleaseImages,
+  type ReleaseImages,
   type BuildSpec,
-  type Release,
   type ServiceSpec,
 } from '../../../proto/gen/objects.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
@@ -81,18 +80,10 @@ function withImages(spec: ServiceSpec, builds: readonly ImageBuild[]): ServiceSp
   return { ...spec, task: { ...task, runtime, placement: { ...(task.placement ?? Placement.create()), platforms } } }
 }
 
-/** Asks for the builds of a release, and for the delivery of the images of the services that it changes. */
-export function startImages(
-  view: WriteView,
-  { id, stack }: Pick<Release, 'id' | 'stack'>,
-  specs: readonly BuildSpec[],
-) {
-  const builds = specs.map(
-    (spec) =>
-      findKnown(view, stack, spec) ??
-      ImageBuild.fromPartial({ name: spec.name, service: spec.service, spec, key: computeKey(spec) }),
-  )
-  view.create('releaseImages', { ...ReleaseImages.create(), id, stack, builds })
+/** Returns an earlier build with the same inputs, or else a new one. */
+export function toImageBuild(view: ReadView, stack: string, spec: BuildSpec): ImageBuild {
+  const { name, service } = spec
+  return findKnown(view, stack, spec) ?? ImageBuild.fromPartial({ name, service, spec, key: computeKey(spec) })
 }
 
 /** Ends the work, and forgets the secrets of builds that have not run. @param error '' if it has succeeded */

@@ -7,13 +7,6 @@
  *
  * Callers must remove a `ReleaseImages` object together with its release.
  */
+export { startImages } from './delivery.ts'
 export { createBuildHandlers, type BuildHandlers } from './handlers.ts'
-export {
-  endImages,
-  imagesState,
-  provenImages,
-  startImages,
-  withBuiltImages,
-  withKnownImages,
-  type ImagesState,
-} from './images.ts'
+export { endImages, imagesState, provenImages, withBuiltImages, withKnownImages, type ImagesState } from './images.ts'

@@ -14,10 +14,12 @@ const isManager = (node: Node): boolean => node.role === NodeRole.MANAGER
 const isLabelled = (node: Node): boolean => node.spec?.annotations?.labels[BUILDER_LABEL] === 'true'
 
 /** Returns whether a node answers, serves the calls for images, and has room. */
-const isUsable = ({ status, description }: Node): boolean =>
+export const isUsable = ({ status, description }: Node): boolean =>
   status?.state === NodeState.READY &&
-  (description?.featureLevel ?? 0) >= RELEASES_LEVEL &&
-  description?.diskNearlyFull !== true
+  description !== undefined &&
+  description.peerAddress !== '' &&
+  description.featureLevel >= RELEASES_LEVEL &&
+  !description.diskNearlyFull
 
 /** Sorts by the first rank that differs, highest first. Ties keep their order. */
 function ranked<T>(items: readonly T[], ranks: (item: T) => readonly (number | boolean)[]): readonly T[] {

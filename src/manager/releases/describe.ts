@@ -61,7 +61,7 @@ function withoutValues({ Fields, ...change }: Json.ReleaseChange): Json.ReleaseC
 }
 
 /** Networks are shown by name, because a network of an old release may no longer exist. */
-export function toContentJson({ sources, services, networks }: ReleaseContent): Json.ReleaseContent {
+export function toContentJson({ sources, services, networks, inputsJson }: ReleaseContent): Json.ReleaseContent {
   const Specs = services.flatMap(({ spec }) => {
     if (spec?.task === undefined) return []
     const named = spec.task.networks.map((each) => ({
@@ -70,5 +70,6 @@ export function toContentJson({ sources, services, networks }: ReleaseContent): 
     }))
     return [SERVICE.write({ ...spec, task: { ...spec.task, networks: named } }) as Json.ReleaseContent['Specs'][number]]
   })
-  return { Sources: sources.map(({ name, text }) => ({ Name: name, Text: text })), Specs }
+  const Inputs = JSON.parse(inputsJson || '{}') as Json.ReleaseContent['Inputs']
+  return { Sources: sources.map(({ name, text }) => ({ Name: name, Text: text })), Specs, Inputs }
 }

@@ -200,8 +200,8 @@ function start(
     deadlineMs: parts.store.clock.wallMs() + (timeoutMs || DEFAULT_TIMEOUT_MS + sumPausesMs(planned)),
     steps,
   }
-  if (builds.length > 0) startImages(view, release, builds)
   addRelease(view, release, content)
+  if (steps.some(({ kind }) => kind === StepKind.DISTRIBUTE)) startImages(view, release, builds)
   return number
 }
 

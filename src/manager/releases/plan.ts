@@ -79,6 +79,7 @@ function planStack(draft: Draft, wanted: WantedStack, rollbackTo: number): Plann
     ...ReleaseContent.create(),
     ...{ services, networks: listNetworks(view, services), sources: wanted.sources, created, obsolete },
     changesJson: JSON.stringify(Changes),
+    inputsJson: wanted.inputsJson,
   }
   if (sizeOf(content) > MAX_CONTENT_BYTES) {
     const advice = 'put large values into configs, or divide the stack'

@@ -46,7 +46,7 @@ export function planRollback(draft: Draft, request: RollbackTarget): Rollback {
   const filesOf = (kind: 'secret' | 'config'): readonly string[] =>
     services.flatMap(({ spec }) => referencesOf(kind, spec).map(({ objectName }) => objectName))
   const files = { externalSecrets: filesOf('secret'), externalConfigs: filesOf('config') }
-  const about = { sources: content.sources, commit: target.commit, prune: true }
+  const about = { sources: content.sources, inputsJson: content.inputsJson, commit: target.commit, prune: true }
   return { target, images, wanted: { ...WantedStack.create(), services, networks, ...files, ...about } }
 }
 

@@ -1,7 +1,16 @@
 import type { FieldChange, HistoryEntry, HistoryKind } from '../../../../src/api-types/history.ts'
 import { href } from '../../app/router.ts'
 import { useServices } from '../../data/cluster.ts'
-import { formatCount, formatImage, formatList, formatTime, Icon, LastLines, serviceNameOf, type IconName } from '../../ui/index.ts'
+import {
+  formatCount,
+  formatImage,
+  formatList,
+  formatTime,
+  Icon,
+  LastLines,
+  serviceNameOf,
+  type IconName,
+} from '../../ui/index.ts'
 import './history.css'
 
 const ICONS: Partial<Record<HistoryKind, IconName>> = {

@@ -17,7 +17,9 @@ function findCrashed(tasks: readonly Task[], service: Service, nowMs: number): T
   const { RunningTasks = 0, DesiredTasks = 0 } = service.ServiceStatus ?? {}
   const failed = tasks.filter(({ ServiceID, Status }) => ServiceID === service.ID && Status.State === 'failed')
   const [last] = failed.sort((a, b) => Date.parse(b.Status.Timestamp) - Date.parse(a.Status.Timestamp))
-  return last && (RunningTasks < DesiredTasks || nowMs - Date.parse(last.Status.Timestamp) < RECENT_MS) ? last : undefined
+  return last && (RunningTasks < DesiredTasks || nowMs - Date.parse(last.Status.Timestamp) < RECENT_MS)
+    ? last
+    : undefined
 }
 
 export function Crash({ service }: { readonly service: Service }) {

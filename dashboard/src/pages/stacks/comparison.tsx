@@ -12,7 +12,10 @@ function compare(from: ReleaseContent, to: ReleaseContent): ReleaseChange[] {
     const [old, next] = [before.get(Name), after.get(Name)]
     if (old === undefined || next === undefined) return [{ Action: old ? 'remove' : 'create', Kind: 'service', Name }]
     const Fields = compareSpecs(old, next, new Map()).fields.map(({ field, before, after }) => ({
- Field: field, ...(before !== undefined && { Before: before }), ...(after !== undefined && { After: after }) }))
+      Field: field,
+      ...(before !== undefined && { Before: before }),
+      ...(after !== undefined && { After: after }),
+    }))
     return Fields.length === 0 ? [] : [{ Action: 'update', Kind: 'service', Name, Fields }]
   })
 }

@@ -97,15 +97,22 @@ function DeployForm({ name, basis }: PageProps & { readonly basis: Basis }) {
         </div>
       </form>
       {action === 'review' && isComplete && (
-<ReviewDialog stack={draft.name} title={`Deploy ${draft.name}`} confirm="Deploy"
- command={['essaim', 'stack', 'deploy', ...(draft.prunes ? ['--prune'] : []), draft.name]}
- propose={() => propose(draft)} onStarted={() => name === '' && drafts.delete(key)} />)}
+        <ReviewDialog
+          stack={draft.name}
+          title={`Deploy ${draft.name}`}
+          confirm="Deploy"
+          command={['essaim', 'stack', 'deploy', ...(draft.prunes ? ['--prune'] : []), draft.name]}
+          propose={() => propose(draft)}
+          onStarted={() => name === '' && drafts.delete(key)}
+        />
+      )}
     </>
   )
 }
 
 function describeBasis({ release, hasDrifted }: Basis): string {
-  if (!release?.Sources.length) return 'The stack was deployed without its file. Paste the whole file, with your changes.'
+  if (!release?.Sources.length)
+    return 'The stack was deployed without its file. Paste the whole file, with your changes.'
   const drift = hasDrifted ? ' Services were changed since, and a deployment undoes that.' : ''
   const overrides = listOverrides(release)
   const merged = overrides.length > 0 ? `, which is merged with ${formatList(overrides)}` : ''

@@ -82,7 +82,11 @@ const refuse = (message: string): Error => invalidArgument('compose-file', messa
 /** @throws EssaimError if the file is invalid, or would mean something else than in the project's folder */
 function convert(draft: Draft, { running, variables, release }: Basis): ProjectRelease {
   const folder = { workingDir: FOLDER, home: FOLDER, read: createReader(draft) }
-  const file = loadComposeFiles([FILE_NAME, ...listOverrides(release)], { folder, environment: {}, stackVariables: variables })
+  const file = loadComposeFiles([FILE_NAME, ...listOverrides(release)], {
+    folder,
+    environment: {},
+    stackVariables: variables,
+  })
   const unset = file.origins.flatMap(({ document }) => [...document.unset])
   // In the project's folder, `.env` may have given it the password of the database.
   for (const [name, place] of running.specs.length > 0 ? unset : [])
@@ -105,7 +109,9 @@ function withEarlierFiles(service: ReleaseService, release: ReleaseContent | und
   return {
     ...service,
     ...(Build && { Build: { ...Build, Context, Dockerfile: Build.Dockerfile || Dockerfile } }),
-    ...(Shipped && { Shipped: Shipped.map(({ Target }) => found(earlier?.Shipped?.find((each) => each.Target === Target))) }),
+    ...(Shipped && {
+      Shipped: Shipped.map(({ Target }) => found(earlier?.Shipped?.find((each) => each.Target === Target))),
+    }),
   }
 }
 

@@ -46,7 +46,11 @@ function createColumns(all: readonly Release[]): readonly ui.Column<Release>[] {
     { title: 'Result', cell: ({ State }) => <ui.State tone={STATES[State].tone}>{STATES[State].text}</ui.State> },
     { title: 'When', wideOnly: true, cell: ({ CreatedAt }) => <ui.Ago at={CreatedAt} /> },
     { title: 'User', wideOnly: true, cell: ({ User }) => User },
-    { title: 'Commit', wideOnly: true, cell: ({ Commit }) => Commit && <code>{Commit.replace(/(?<=^\w{8})\w+/, '')}</code> },
+    {
+      title: 'Commit',
+      wideOnly: true,
+      cell: ({ Commit }) => Commit && <code>{Commit.replace(/(?<=^\w{8})\w+/, '')}</code>,
+    },
     { title: 'Changes', wideOnly: true, cell: summarizeChanges },
     { title: '', cell: showAction },
   ]
@@ -68,7 +72,12 @@ export function Releases({ stack }: { readonly stack: string }) {
           <>
             <Details release={shown} all={all} />
             <ui.Section title="All releases" summary="The cluster keeps the last ten.">
-              <ui.Table label="Releases" columns={createColumns(all)} rows={all} rowKey={(each) => String(each.Number)} />
+              <ui.Table
+                label="Releases"
+                columns={createColumns(all)}
+                rows={all}
+                rowKey={(each) => String(each.Number)}
+              />
             </ui.Section>
             <Dialogs stack={stack} running={all.find(isInProgress)} />
           </>
@@ -149,7 +158,11 @@ function ChangeList({ release, others }: { readonly release: Release; readonly o
   return (
     <div class="column">
       {mayCompare && (
-        <select aria-label="Compare" value={other ? chosen : ''} onChange={(event) => choose(event.currentTarget.value)}>
+        <select
+          aria-label="Compare"
+          value={other ? chosen : ''}
+          onChange={(event) => choose(event.currentTarget.value)}
+        >
           <option value="">What this release has changed</option>
           {others.map(({ Number }) => (
             <option value={String(Number)}>Differences from release {Number}</option>
