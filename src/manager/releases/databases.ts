@@ -20,10 +20,10 @@ export function isOtherServer(
   isDatabase: boolean,
 ): boolean {
   const [a, b] = [left, right].map((spec) => imageOf(spec).replace(/.*@/, ''))
+  if (a === b || !sharesData(left, right)) return false
   const servers = [left, right].filter((spec) => findServiceDatabase(spec?.task) !== undefined).length
   // Another service on the same volume may be a tool, such as one for backups.
-  const isKnown = left?.annotations?.name === right?.annotations?.name ? isDatabase || servers > 0 : servers === 2
-  return a !== b && isKnown && sharesData(left, right)
+  return left?.annotations?.name === right?.annotations?.name ? isDatabase || servers > 0 : servers === 2
 }
 
 /** Returns true if the tags show that `spec` has an older version. `16` and `16.4` cannot be compared. */

@@ -26,7 +26,7 @@ const MAX_REMOVALS = 150
 /** Stops the release's steps, and adds one for each change that has to be undone. */
 export function goBack(run: Run, { name, error, taskId, cancelled = false }: ReleaseVerdict): void {
   const { steps, id } = run.release
-  const changed = steps.filter((step) => isChange(step) && step.startedAtMs > 0)
+  const changed = steps.filter(hasChanged)
   const isHeld =
     !cancelled && failureActionOf(run, name) === FailureAction.PAUSE && changed.some((step) => step.name === name)
   const toEnded = (step: ReleaseStep): ReleaseStep => {
@@ -57,6 +57,8 @@ export function goBack(run: Run, { name, error, taskId, cancelled = false }: Rel
     steps: [...steps.map(toEnded), ...reverts.reverse()],
   })
 }
+
+const hasChanged = (step: ReleaseStep): boolean => isChange(step) && step.startedAtMs > 0
 
 const isAfterFailedBuild = (steps: readonly ReleaseStep[], step: ReleaseStep): boolean =>
   step.kind !== StepKind.BUILD && steps.some((each) => each.kind === StepKind.BUILD && !hasEnded(each))
@@ -102,7 +104,9 @@ const awaitsLog = ({ release }: Run): boolean => release.failedTaskId !== '' && 
 function undo(run: Run, step: ReleaseStep, isLate: boolean): boolean {
   const [entry, service] = [run.entryOf(step.name), run.serviceOf(step.name)]
   if (stopJob(run.view, service)) return true
-  const isOurs = isSameVersion(entry.spec, service?.spec)
+  // The new server may have started since the release began to go back.
+  const stays = listDatabasesThatStay(run, run.release.steps.filter(hasChanged)).includes(step.name)
+  const isOurs = !stays && isSameVersion(entry.spec, service?.spec)
   if (!isOurs && isSameVersion(entry.before, service?.spec)) run.start(step, service?.id)
   else if (!isOurs) run.end(step, StepState.SKIPPED)
   else if (service !== undefined && (entry.before === undefined || runsOnce(entry.spec) !== runsOnce(entry.before)))
