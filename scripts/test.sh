@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Runs the tests. HACKING.md describes the parts. `npm test -- unit` runs one part.
+# Runs the tests. HACKING.md describes the parts. `npm test -- unit` runs one part, `npm test -- volumes`
+# one feature, and `npm test -- FILE...` these files.
 set -euo pipefail
 cd "$(dirname "$(readlink -f "$0")")/.."
 node=node_modules/node/bin/node
@@ -31,6 +32,9 @@ slow_files() { grep '^test/' $SLOW_LIST; }
 # Prints the path of a file's output. NAME.kinds has the kinds of its failures, and NAME.failed its name if it failed.
 result_of() { echo "$results/$(tr -c 'a-z0-9\n' - <<<"${1%.test.ts}")"; }
 
+# Prints the command that repeats these files.
+print_again() { echo "run again: $({ env | grep -E '^(ESSAIM_TEST_(SEED|RUNTIME)|SEED)=' || true; } | sort | tr '\n' ' ')npm test -- $*"; }
+
 # Runs one file on a simulated machine of its own, and prints its output in one piece.
 run_one() {
   local file=$1 status=0 began=$SECONDS result
@@ -44,32 +48,90 @@ run_one() {
 }
 
 # Clusters that run in parallel can slow each other down until a wait ends. So a file is repeated alone if time-outs
-# were its only failures. A wrong result is never repeated, and neither are attacks and chaos: an escape or a lost write
-# that happens every second time is a bug.
+# were its only failures. A state that never comes is no time-out (test/kit/time-out.ts). A wrong result is never
+# repeated, and neither are attacks and chaos: an escape or a lost write that happens every second time is a bug.
 may_repeat() {
   case $1 in test/escape/* | test/chaos/*) return 1 ;; esac
   [ "$(sort -u "$(result_of "$1").kinds" 2>/dev/null)" = time-out ]
 }
 
 # Runs the files in `files`, one more at a time than there are processors, because the tests often wait.
-run_apart() {
+run_a# Runs the given files of any level. Without root, it leaves out those that need it.
+run_files() {
+  local plain=() status=0
+  files=()
+  for each in "$@"; do
+    case $each in test/unit/* | test/scenarios/* | test/compliance/*) plain+=("$each") ;; *) files+=("$each") ;; esac
+  done
+  [ ${#plain[@]} -eq 0 ] || run "$(nproc)" "${plain[@]}" || { status=1; print_again "${plain[@]}"; }
+  [ ${#files[@]} -gt 0 ] || return $status
+  if [ $UID -ne 0 ]; then echo "left out: ${#files[@]} files that need root"; [ ${#plain[@]} -gt 0 ] && return $status; return 1; fi
+  "$node" scripts/build.ts && (run_apart) && return $status
+}
+
+# Runs the simulations and the files of a feature, except those in test/long.
+run_feature() {
+  local all status=0 parts=()
+  all=$("$node" test/kit/features.ts "$1")
+  case $1 in services) parts=(cluster) ;; nodes) parts=(raft cluster roles) ;; volumes) parts=(volumes replication) ;; esac
+  for each in "${parts[@]}"; do "$node" test/sim/main.ts --part "$each" --seeds 1..3 || status=1; done
+  # shellcheck disable=SC2046 # the names have no spaces
+  run_files $(grep -v '^test/long/' <<<"$all") || status=1
+  if grep -q '^test/long/' <<<"$all"; then echo "its long tests: npm test -- $(grep '^test/long/' <<<"$all" | xargs)"; fi
+  return $status
+}
+
+is_feature() { grep -qxF -- "$1" <<<"$("$node" test/kit/features.ts)"; }
+
+part() {
   local results late=()
   results=$(mktemp -d)
-  export node results
+  export node results ESSAIM_TEST_OVERTIME=1
   export -f run run_one result_of
   if printf '%s\n' "${files[@]}" | xargs -P "$(($(nproc) + 1))" -I{} bash -c 'run_one {}'; then rm -r "$results"; return; fi
   for each in $(cat "$results"/*.failed); do if may_repeat "$each"; then late+=("$each"); fi; done
   [ ${#late[@]} -gt $REPEATS ] || for each in "${late[@]}"; do
-    if run_one "$each"; then printf '\nUNSTABLE: %s ran out of time beside other files, and passed alone\n' "$each"; fi
+    run_one "$each" || continue
+    printf '\nUNSTABLE: %s ran out of time beside other files, and passed alone\n' "$each"
+    # The nightly run exists to find such files.
+    [ -z "${ESSAIM_TEST_STRICT:-}" ] || echo "$each" >"$(result_of "$each").failed"
   done
   if ! compgen -G "$results/*.failed" >/dev/null; then rm -r "$results"; return; fi
   for each in "$results"/*.failed; do
     printf '\nFAILED: %s\n' "$(cat "$each")"
     sed -n '/^✖ failing tests:/,$p' "${each%.failed}"
+    print_again "$(cat "$each")"
   done
   rm -r "$results"
   exit 1
 }
+
+# Runs the given files of any level. Without root, it leaves out those that need it.
+run_files() {
+  local plain=() status=0
+  files=()
+  for each in "$@"; do
+    case $each in test/unit/* | test/scenarios/* | test/compliance/*) plain+=("$each") ;; *) files+=("$each") ;; esac
+  done
+  [ ${#plain[@]} -eq 0 ] || run "$(nproc)" "${plain[@]}" || { status=1; print_again "${plain[@]}"; }
+  [ ${#files[@]} -gt 0 ] || return $status
+  if [ $UID -ne 0 ]; then echo "left out: ${#files[@]} files that need root"; [ ${#plain[@]} -gt 0 ] && return $status; return 1; fi
+  "$node" scripts/build.ts && (run_apart) && return $status
+}
+
+# Runs the simulations and the files of a feature, except those in test/long.
+run_feature() {
+  local all status=0 parts=()
+  all=$("$node" test/kit/features.ts "$1")
+  case $1 in services) parts=(cluster) ;; nodes) parts=(raft cluster roles) ;; volumes) parts=(volumes replication) ;; esac
+  for each in "${parts[@]}"; do "$node" test/sim/main.ts --part "$each" --seeds 1..3 || status=1; done
+  # shellcheck disable=SC2046 # the names have no spaces
+  run_files $(grep -v '^test/long/' <<<"$all") || status=1
+  if grep -q '^test/long/' <<<"$all"; then echo "its long tests: npm test -- $(grep '^test/long/' <<<"$all" | xargs)"; fi
+  return $status
+}
+
+is_feature() { grep -qxF -- "$1" <<<"$("$node" test/kit/features.ts)"; }
 
 part() {
   case "$1" in
@@ -77,8 +139,7 @@ part() {
     lint) npm run -s lint ;;
     generated) scripts/generate.sh --check ;;
     unit) find_files test/unit test/scenarios test/compliance; run "$(nproc)" "${files[@]}" ;;
-    sim) "$node" test/sim/main.ts --seeds 1..3 && "$node" test/sim/main.ts --part roles --seeds 4..100 &&
-      "$node" test/sim/main.ts --part replication --seeds 4..300 ;;
+    sim) grep '^--' test/sim/seeds.txt | xargs -L 1 "$node" test/sim/main.ts ;;
     build) "$node" scripts/build.ts ;;
     quick) mapfile -t files < <(find "${ROOT_FOLDERS[@]}" -name '*.test.ts' | sort | grep -vxFf <(slow_files)); run_apart ;;
     slow) mapfile -t files < <(slow_files); run_apart ;;
@@ -86,17 +147,26 @@ part() {
     escape-runc) export ESSAIM_TEST_RUNTIME=runc; find_files test/escape; run_apart ;;
     # The other parts include these files. These pages name them.
     attacks) mapfile -t files < <(grep -ohP '\| `\K(unit|integration|e2e)/\S+\.test\.ts' docs/reference/{security,advisories}.md | sed 's|^|test/|' | sort -u); run_apart ;;
-    *) echo "unknown part '$1'" >&2; exit 1 ;;
+    files) run_files "${given_files[@]}" ;;
+    *) is_feature "$1" || { echo "'$1' is neither a part nor a feature; HACKING.md lists them" >&2; exit 1; }; run_feature "$1" ;;
   esac
 }
 
 [ $# -gt 0 ] || set -- "${WITHOUT_ROOT[@]}" quick
+given_files=()
+parts=()
+for each in "$@"; do
+  if [[ $each != *.test.ts ]]; then parts+=("$each"); continue; fi
+  [ -f "$each" ] || { echo "no such file: $each" >&2; exit 1; }
+  given_files+=("$(realpath --relative-to=. "$each")")
+done
+set -- "${parts[@]}" ${given_files[0]:+files}
 [ $UID -ne 0 ] || scripts/install-test-packages.sh
 scripts/install-modules.sh
 failed=()
 left_out=()
 for each in "$@"; do
-  if [ $UID -ne 0 ] && [[ " ${WITHOUT_ROOT[*]} " != *" $each "* ]]; then left_out+=("$each (needs root)"); continue; fi
+  if [ $UID -ne 0 ] && [[ " ${WITHOUT_ROOT[*]} files " != *" $each "* ]] && ! is_feature "$each"; then left_out+=("$each (needs root)"); continue; fi
   if [ $UID -ne 0 ] && [ "$each" = generated ] && ! command -v protoc >/dev/null; then left_out+=("$each (needs protoc)"); continue; fi
   printf '\n==> %s (at %d s)\n' "$each" $SECONDS
   # Continue after a failed part, to report all failures. After a failed build, the other parts cannot run.

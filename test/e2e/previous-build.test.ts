@@ -165,7 +165,8 @@ test('the upgraded cluster restores a backup of the previous build', async () =>
   const [oldest] = (await backupsOf(m1, 'db')).Backups
   await essaim(m1, 'backup', 'restore', '--at', oldest?.Time ?? '', '--as', 'db-copy', 'db')
   const [copy] = await volumesNamed(m1, 'db-copy')
-  const read = ['run', '--rm', '--volume', 'db-copy:/data', IMAGE, '/busybox', 'cat', '/data/log']
+  const imageId = await m1.docker('image', 'inspect', '--format', '{{.Id}}', IMAGE)
+  const read = ['run', '--rm', '--volume', 'db-copy:/data', imageId, '/busybox', 'cat', '/data/log']
   assert.equal(await cluster.host(copy?.Node ?? '').docker(...read), 'started')
 })
 

@@ -10,10 +10,9 @@ import { copyFileSync, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync 
 import { request } from 'node:http'
 import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
-import { setTimeout as delay } from 'node:timers/promises'
 import { HostNetwork, removeLeftovers, type Host } from '../../deploy/hosts/index.ts'
 import { DEMO_IMAGE_CHANGES, writeDemoRootfs } from '../../deploy/quickstart/demo-image.ts'
-import { timedOut } from './time-out.ts'
+import { timedOut, Waiter } from './time-out.ts'
 
 export const ROOT = join(import.meta.dirname, '../..')
 /** Folder with the bin/ and dist/ to test. Defaults to this checkout. */
@@ -24,8 +23,6 @@ export const DOCKER = existsSync('/usr/local/bin/docker') ? '/usr/local/bin/dock
 export const DOCKER_20_10 = '/usr/bin/docker'
 
 const DAEMON_DEADLINE_MS = 120_000
-/** Many test clusters share two processors in CI. */
-const DEFAULT_TIMEOUT_MS = 90_000
 
 /** Options for tests that use flags which Debian 12's client does not have. */
 export const NEEDS_NEW_DOCKER = { skip: DOCKER === 'docker' && '/usr/local/bin/docker is not there' }
@@ -71,29 +68,8 @@ export function runCommand(
   })
 }
 
-/** Polls until the function returns a value. After the time limit, the error names what was awaited. */
-export async function eventually<T>(
-  what: string,
-  attempt: () => Promise<T | undefined | false>,
-  timeoutMs = DEFAULT_TIMEOUT_MS,
-): Promise<T> {
-  const deadline = performance.now() + timeoutMs
-  let last: unknown
-  for (;;) {
-    try {
-      const found = await attempt()
-      if (found !== undefined && found !== false) return found
-      last = found
-    } catch (error) {
-      last = error
-    }
-    if (performance.now() > deadline)
-      throw timedOut(
-        `timed out after ${timeoutMs} ms waiting for ${what}; last: ${last instanceof Error ? last.message : String(last)}`,
-      )
-    await delay(50)
-  }
-}
+/** See `Waiter`. Only scripts/test.sh needs the overtime: a file that is run by hand fails sooner without it. */
+export const { eventually } = new Waiter(process.env['ESSAIM_TEST_OVERTIME'] !== undefined)
 
 export class TestHost {
   /** `TestCluster.startAgain` replaces it. */

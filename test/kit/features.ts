@@ -1,0 +1,49 @@
+/**
+ * Sorts the test files into features by words in their paths, so a new file needs no entry. A file can belong to
+ * several features. `node test/kit/features.ts NAME` prints the files of one, and without a name, the features.
+ */
+import { globSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+
+const ROOT = join(import.meta.dirname, '../..')
+
+/** Each word is a regular expression for the beginning of a word in the path. */
+const WORDS = {
+  services:
+    'service orchestrat schedul placement constraint automation rolling deploy(?!er) forecast bad-specs memory pressure ' +
+    'scale job manager/control worker executor updates-page',
+  stacks: 'stack compose release deploy(?!er)',
+  nodes:
+    'raft store membership ca/ certificates root-rotation peer rpc dispatcher composition swarm node failover failure ' +
+    'manager(?!/) integration/manager/(?!acme) linearizable two-of-five reboot restart chaos hostile-clients disk leader',
+  networks: 'network overlay allocator ipam port dns wireguard firewall public-cloud global-plugin',
+  volumes: 'volume replicat database move set-back cluster-disk received-snapshots stack-edits apps',
+  backups: 'backup recover pgbackrest',
+  http: 'http(?!2) ingress acme idle-services',
+  users: 'user(?!ns) access deployer audit authorisation planted-secrets',
+  dashboard: 'dashboard',
+  monitoring: 'history log metrics alert problem incident event status',
+  containers: 'container engine runtime escape daemon/ unit/api unit/base races device terminal plugin clients',
+  images: 'image build registry dockerfile dockerignore',
+  cli: 'cli\\b command',
+  install: 'install package quickstart preflight machine previous-build versions releases upgrade',
+}
+
+export const FEATURES: readonly string[] = Object.keys(WORDS)
+
+/** The other folders need a virtual machine, another system or Traefik, and have commands of their own. */
+const FOLDERS = 'unit,scenarios,compliance,integration,escape,e2e,apps,chaos,long'
+
+/** Has one case of each feature that `npm test` would otherwise not run on a cluster. */
+const TOUR = 'test/e2e/tour.test.ts'
+
+export function listFiles(feature: string): readonly string[] {
+  const words = (WORDS as Readonly<Record<string, string>>)[feature]?.split(' ')
+  if (words === undefined) throw new Error(`"${feature}" is neither a part nor a feature: ${FEATURES.join(', ')}`)
+  const pattern = new RegExp(`[/-](${words.join('|')})`)
+  const isInTour = readFileSync(join(ROOT, TOUR), 'utf8').includes(`test('${feature}: `)
+  const all = globSync(`test/{${FOLDERS}}/**/*.test.ts`, { cwd: ROOT })
+  return all.filter((file) => pattern.test(file) || (file === TOUR && isInTour)).sort()
+}
+
+if (import.meta.main) console.log((process.argv[2] ? listFiles(process.argv[2]) : FEATURES).join('\n'))
