@@ -56,34 +56,7 @@ may_repeat() {
 }
 
 # Runs the files in `files`, one more at a time than there are processors, because the tests often wait.
-run_a# Runs the given files of any level. Without root, it leaves out those that need it.
-run_files() {
-  local plain=() status=0
-  files=()
-  for each in "$@"; do
-    case $each in test/unit/* | test/scenarios/* | test/compliance/*) plain+=("$each") ;; *) files+=("$each") ;; esac
-  done
-  [ ${#plain[@]} -eq 0 ] || run "$(nproc)" "${plain[@]}" || { status=1; print_again "${plain[@]}"; }
-  [ ${#files[@]} -gt 0 ] || return $status
-  if [ $UID -ne 0 ]; then echo "left out: ${#files[@]} files that need root"; [ ${#plain[@]} -gt 0 ] && return $status; return 1; fi
-  "$node" scripts/build.ts && (run_apart) && return $status
-}
-
-# Runs the simulations and the files of a feature, except those in test/long.
-run_feature() {
-  local all status=0 parts=()
-  all=$("$node" test/kit/features.ts "$1")
-  case $1 in services) parts=(cluster) ;; nodes) parts=(raft cluster roles) ;; volumes) parts=(volumes replication) ;; esac
-  for each in "${parts[@]}"; do "$node" test/sim/main.ts --part "$each" --seeds 1..3 || status=1; done
-  # shellcheck disable=SC2046 # the names have no spaces
-  run_files $(grep -v '^test/long/' <<<"$all") || status=1
-  if grep -q '^test/long/' <<<"$all"; then echo "its long tests: npm test -- $(grep '^test/long/' <<<"$all" | xargs)"; fi
-  return $status
-}
-
-is_feature() { grep -qxF -- "$1" <<<"$("$node" test/kit/features.ts)"; }
-
-part() {
+run_apart() {
   local results late=()
   results=$(mktemp -d)
   export node results ESSAIM_TEST_OVERTIME=1

@@ -23,6 +23,8 @@ jobs:
           # Some tests build an earlier commit.
           fetch-depth: 0
           persist-credentials: false
+      # Traefik and the S3 server come from conda-forge.
+      - uses: mamba-org/setup-micromamba@v2
       # The tests create namespaces, mounts and cgroups.
       - run: sudo env "PATH=$PATH" "SEED=$SEED" npm run nightly
         env:

@@ -1497,7 +1497,7 @@ export interface Replication {
   /** No lease of a leader lasts longer than this from now on. A new leader waits for so long. */
   readonly longestLeaseMs: number;
   /**
-   * When the cluster that vouches for this record was recovered; 0 if it never was. Another value than the cluster's
+   * When the cluster that has confirmed this record was recovered; 0 if it never was. Another value than the cluster's
    * means that the record may be out of date.
    */
   readonly recoveredAtMs: number;

@@ -19,7 +19,7 @@ export interface HeldVolume {
   dataId: string
   /** The owner's data has at least this generation, unless its disk was set back. 0 until a leader has answered. */
   generation: number
-  /** A leader that vouches for the record has sent it to this process. */
+  /** A leader that has confirmed the record has sent it to this process. */
   isConfirmed: boolean
   /** Why a container of the volume is not fenced, so that no new standby may take over. '' if all are. */
   fenceProblem: string

@@ -29,7 +29,7 @@ async function recordAfter($case: 'restore' | 'move', recoveredAtMs: number): Pr
       if (record) view.update('volume', { ...view.get('volume', ID)!, replication: record })
     })
   await review()
-  // A node ignores a new record that the leader does not vouch for.
+  // A node ignores a new record that the leader has not confirmed.
   if (read()?.recoveredAtMs !== recoveredAtMs) return read()
   const owned = [OwnerReport.fromPartial({ volumeId: ID, epoch: 1 })]
   arbiter.hear('c', { owned, copies: [], restarting: false, held: [] }, read, 0)
