@@ -511,8 +511,8 @@ test("a deployer gets a registry's image only with its own login, although the n
 
 const sha256 = (data: string | Buffer): string => createHash('sha256').update(data).digest('hex')
 
-function imageArchive(tag: string, diffIds: readonly string[], layers: Readonly<Record<string, Buffer>>): Buffer {
-  const config = JSON.stringify({ architecture: 'amd64', os: 'linux', rootfs: { type: 'layers', diff_ids: diffIds } })
+function imageArchive(tag: string, diffIds: readonly string[], layers: Readonly<Record<string, Buffer>>, author = ''): Buffer {
+  const config = JSON.stringify({ architecture: 'amd64', os: 'linux', author, rootfs: { type: 'layers', diff_ids: diffIds } })
   const manifest = JSON.stringify([{ Config: 'config.json', RepoTags: [tag], Layers: Object.keys(layers) }])
   const files = { ...layers, 'config.json': config, 'manifest.json': manifest }
   return rawTar(...Object.entries(files).map(([name, data]) => ({ name, data })))
@@ -538,6 +538,8 @@ test("a deployer's archive cannot replace a tag, borrow a layer, or exceed the q
     assert.match((await load(imageArchive('stolen:1', [diffId], layers))).text, /digest|don't match/i)
   await admin('mkdir part; tar -xf private.tar -C part; rm part/manifest.json; tar -cf part.tar -C part .')
   assert.equal((await load(readFileSync(join(users.folder, 'part.tar')))).status, 400)
+  const wordy = imageArchive('wordy:1', [`sha256:${sha256(layer)}`], { layer }, 'x'.repeat(600_000))
+  assert.match((await load(wordy)).text, /configuration of an image.*exceeds 512 KiB/)
   const zeros = rawTar({ name: 'zeros', data: Buffer.alloc(70 << 20) })
   assertRefused(
     await load(imageArchive('bomb:1', [`sha256:${sha256(zeros)}`], { layer: gzipSync(zeros) })),

@@ -21,7 +21,7 @@ export class AlertReceiver implements Disposable {
   readonly received: Received[] = []
   /** The status of its answers. Only requests that are answered with 200 count as received. */
   status = 200
-  /** Requests that match this are refused. */
+  /** Requests and recipients that match this are refused. */
   spam: RegExp | undefined
   /** With a key and a certificate, the mail server uses TLS: from the start, or after the command STARTTLS. */
   tls: { readonly pem: string; readonly isImplicit: boolean } | undefined
@@ -76,6 +76,7 @@ export class AlertReceiver implements Disposable {
       isInData = line === 'DATA'
       const EHLO = `250-hello\r\n250 ${offersTls ? 'STARTTLS' : 'AUTH PLAIN'}`
       if (offersTls && line.startsWith('MAIL')) return '530 use STARTTLS first\r\n'
+      if (line.startsWith('RCPT') && this.spam?.test(line)) return '550 no such user\r\n'
       const known = { EHLO, AUTH: '235 ok', DATA: '354 go on', STAR: '502 no TLS' }
       return `${Object.entries(known).find(([verb]) => line.startsWith(verb))?.[1] ?? '250 ok'}\r\n`
     }

@@ -53,6 +53,14 @@ test('a mail server gets the password without TLS only if it is on this machine'
   assert.ok(receiver.received[0]!.body.includes(`AUTH PLAIN ${btoa('\0me\0p@ss')}`))
 })
 
+test('a test mail names the recipients that the server refuses, and a real alert counts as sent to the others', async () => {
+  using receiver = await AlertReceiver.start()
+  receiver.spam = /typo@/
+  const request = { URL: `smtp://127.0.0.1:${receiver.mailPort}`, To: ['you@example.org', 'typo@example.org'] }
+  assert.match(await send(request), /refuses 1 of the 2 recipients: typo@example.org/)
+  assert.equal(await deliver(parseTarget(request), { ...MESSAGE, State: 'firing' }, signal), '')
+})
+
 for (const scheme of ['smtp', 'smtps'])
   test(`a mail for an ${scheme} URL is sent over TLS, and only to a server with a trusted certificate`, async (t) => {
     using receiver = await AlertReceiver.start()
