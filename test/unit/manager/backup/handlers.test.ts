@@ -153,6 +153,8 @@ test('writable data that no backup covers is reported, unless a label excludes i
   const mounts = [
     ...[bind('/srv/data'), bind('/srv/known'), bind('/etc/app', true), bind('/var/run/docker.sock')],
     { type: MountType.VOLUME, target: '/anonymous' },
+    { type: MountType.TMPFS, target: '/tmp' },
+    { ...named('memory'), volume: { driverOptions: { type: 'tmpfs' } } },
     { ...named('nfs'), volume: { driverOptions: { type: 'nfs' } } },
   ]
   const { store, warnings } = await scene(
@@ -324,4 +326,23 @@ test('a restored cluster sends alerts, but calls no heartbeat until it has taken
   assert.deepEqual(await active(), ['slack'])
   await update({ enabled: true, takeOver: true })
   assert.deepEqual(await active(), ['heartbeat', 'slack'])
+})
+
+test('a change of the settings does not give an overdue first backup more time', async () => {
+  const { clock, item, update } = await database()
+  await clock.advance(31 * HOUR_MS)
+  await update({ keep: 'last=5' })
+  assert.equal((await item('volume-v')).state, 'overdue')
+})
+
+test('the retention of volumes does not delete the backups of other images', async () => {
+  const { item, save } = await database({ keep: 'last=1' })
+  for (const image of ['db:1', 'web:1']) await save('images', { image })
+  assert.equal((await item('images')).repository?.backups.length, 2)
+})
+
+test('a label with an unknown mount lists the mounts, and an anonymous volume by its path', () => {
+  const mounts = [named('v'), { type: MountType.VOLUME, target: '/cache' }]
+  const { spec } = service('db', mounts, { 'essaim.backup.exclude': 'typo' })
+  assert.throws(() => checkBackupLabels(spec!), /no mount "typo"; use v, \/cache/)
 })

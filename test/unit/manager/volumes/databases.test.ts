@@ -162,3 +162,23 @@ test('only a copy that is more than three periods behind is named with its lag',
   const lags = (await storeWith({})).view((view) => formatLags(view, copied, { b: 40_000, c: 9_000 }))
   assert.deepEqual(lags, ['the copy on b is 40 s behind'])
 })
+
+test('an update keeps the permission to share while the service has several replicas before and after it', async () => {
+  const two = { ...server('two', {}, { replicas: 2 }), keepsSharing: true }
+  const store = await storeWith({ services: [two] })
+  assert.equal(store.view((view) => withNeededSharing(view, two).keepsSharing), true)
+})
+
+test('two servers count as sharing their files only while both run', async () => {
+  const two = server('two', {}, { replicas: 2 })
+  const countGroups = async (state: TaskState): Promise<number> => {
+    const tasks = [1, 2].map((slot) => task(two, slot, { nodeId: 'a', status: { state } }))
+    return (await storeWith({ services: [two], tasks })).view(listSharingServers).length
+  }
+  assert.deepEqual([await countGroups(TaskState.RUNNING), await countGroups(TaskState.STARTING)], [1, 0])
+})
+
+test('replicas of a database on a file server are warned that only one runs', async () => {
+  const warnings = (await storeWith({})).view((view) => volumeWarnings(view, server('db', NFS, { replicas: 2 })))
+  assert.match(warnings.join(), /only one replica runs/)
+})

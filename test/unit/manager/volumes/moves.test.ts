@@ -8,6 +8,7 @@ import { sortOut } from '../../../../src/manager/replication/loop.ts'
 import { isObsolete, VolumeLoop } from '../../../../src/manager/volumes/loop.ts'
 import { groupOf, planMove } from '../../../../src/manager/volumes/moves.ts'
 import { decidePhase } from '../../../../src/manager/volumes/phases.ts'
+import { formatStatus } from '../../../../src/manager/volumes/status.ts'
 import { eventually } from '../../../kit/cluster.ts'
 import { node, service, storeWith, task, volume, type World } from './world.ts'
 
@@ -107,6 +108,11 @@ const PHASES: Readonly<Record<string, readonly [Partial<VolumeOperation>, World,
     { tasks: [running, onTarget(TaskState.REJECTED)] },
     /cannot start on node b: no image/,
   ],
+  'a move ends if the scheduler finds no room for the new task on the target': [
+    {},
+    { tasks: [running, task(db, 1, { volumeNodeId: 'b', status: { state: TaskState.PENDING, error: 'no memory' } })] },
+    /cannot start on node b: no memory/,
+  ],
   'the move for a drain ends when the node is active again': [
     { kind: { $case: 'move', value: { automatic: true, privileged: false } } },
     {},
@@ -203,4 +209,19 @@ test('a restore and a conversion can be cancelled, but a failover cannot', async
   }
   assert.deepEqual([await cancel('restore'), await cancel('convert')], [undefined, undefined])
   await assert.rejects(cancel('takeover'), { code: 'volume-not-moving' })
+})
+
+test('the status of a volume names a move that has failed, but not one that was cancelled', async () => {
+  const store = await storeWith({})
+  const statusAfter = (cancelled: boolean): string =>
+    store.view((view) => formatStatus(view, { ...own, failures: [{ ...failure('b', 0), cancelled }] }))
+  assert.deepEqual([statusAfter(false), statusAfter(true)], ['failed on b: no space', ''])
+})
+
+test('a volume no longer says that it cannot move once it may stay', async (t) => {
+  const store = await storeWith({ services: [db], volumes: [{ ...own, unmovable: 'no other node is available' }] })
+  const loop = new VolumeLoop({ store, clock: store.clock, random: systemRandom, logger: silentLogger })
+  await loop.start()
+  t.after(() => loop.stop())
+  await eventually('the reason to go', async () => store.view((view) => view.get('volume', own.id)?.unmovable === ''), 20_000)
 })
