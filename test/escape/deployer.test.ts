@@ -511,8 +511,18 @@ test("a deployer gets a registry's image only with its own login, although the n
 
 const sha256 = (data: string | Buffer): string => createHash('sha256').update(data).digest('hex')
 
-function imageArchive(tag: string, diffIds: readonly string[], layers: Readonly<Record<string, Buffer>>, author = ''): Buffer {
-  const config = JSON.stringify({ architecture: 'amd64', os: 'linux', author, rootfs: { type: 'layers', diff_ids: diffIds } })
+function imageArchive(
+  tag: string,
+  diffIds: readonly string[],
+  layers: Readonly<Record<string, Buffer>>,
+  author = '',
+): Buffer {
+  const config = JSON.stringify({
+    architecture: 'amd64',
+    os: 'linux',
+    author,
+    rootfs: { type: 'layers', diff_ids: diffIds },
+  })
   const manifest = JSON.stringify([{ Config: 'config.json', RepoTags: [tag], Layers: Object.keys(layers) }])
   const files = { ...layers, 'config.json': config, 'manifest.json': manifest }
   return rawTar(...Object.entries(files).map(([name, data]) => ({ name, data })))

@@ -59,7 +59,10 @@ export class Waiter {
     throw new Error(`waited in vain for ${what}, for ${timeoutMs + overtimeMs} ms; last: ${late.last}`)
   }
 
-  async #poll<T>(attempt: () => Promise<T | undefined | false>, forMs: number): Promise<{ found: T } | { last: string }> {
+  async #poll<T>(
+    attempt: () => Promise<T | undefined | false>,
+    forMs: number,
+  ): Promise<{ found: T } | { last: string }> {
     const { nowMs, sleep } = this.#time
     const deadline = nowMs() + forMs
     for (;;) {

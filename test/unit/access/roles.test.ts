@@ -1,7 +1,7 @@
 /** What each role sees, and the limits of a deployer's volumes and routes. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Service, StoredUser, UserSpec } from '../../../proto/gen/objects.ts'
+import { Network, Service, StoredUser, Task, UserSpec, Volume } from '../../../proto/gen/objects.ts'
 import { claimService, judgeChange, toVisible, toVisibleEvent, validateUserSpec } from '../../../src/access/index.ts'
 import type { WholeStore } from '../../../src/access/index.ts'
 import { EVENT_STACK, type EngineEvent } from '../../../src/api-types/events.ts'
@@ -15,7 +15,9 @@ const userSpec = (role: string, grants: Readonly<Record<string, string>>): UserS
     grants: Object.fromEntries(Object.entries(grants).map(([name, value]) => [name, { values: [value] }])),
   })
 const viewer = StoredUser.create({ spec: userSpec('viewer', { Stacks: 'shop' }) })
-const deployer = StoredUser.create({ spec: userSpec('deployer', { Stacks: 'shop', Domains: '*.shop.org', Networks: 'bridge' }) })
+const deployer = StoredUser.create({
+  spec: userSpec('deployer', { Stacks: 'shop', Domains: '*.shop.org', Networks: 'bridge' }),
+})
 
 function specWith(container: object, labels: object = {}) {
   const TaskTemplate = { ContainerSpec: { Image: 'a', ...container } }
@@ -38,6 +40,19 @@ test('a deployer sees the variables of its service, and a viewer only their name
   assert.match(seen(viewer), /"PASSWORD"/)
 })
 
+test('a deployer sees the labels of its tasks, volumes and networks, and a viewer does not', () => {
+  const annotations = { name: 'shop_a', labels: { [STACK_LABEL]: 'shop', password: 'hunter2' } }
+  const objects = {
+    task: Task.create({ serviceAnnotations: annotations }),
+    volume: Volume.create(annotations),
+    network: Network.create({ spec: { annotations } }),
+  }
+  for (const [kind, object] of Object.entries(objects)) {
+    const showsLabel = (user: StoredUser): boolean => JSON.stringify(toVisible(user, kind, object)).includes('hunter2')
+    assert.deepEqual([showsLabel(deployer), showsLabel(viewer)], [true, false], kind)
+  }
+})
+
 test('a viewer gets the events of its services, but not those of secrets and configs', () => {
   const typesSeen = (user: StoredUser): readonly string[] =>
     ['service', 'secret', 'config'].filter((Type) =>
@@ -55,7 +70,9 @@ test('only a deployer can be granted a domain', () => {
 test("a deployer's volume may have copies, but no option that mounts a device or reserves space", () => {
   const mount = (Name: string, Options: object): void =>
     create({
-      Mounts: [{ Type: 'volume', Source: 'shop_data', Target: '/d', VolumeOptions: { DriverConfig: { Name, Options } } }],
+      Mounts: [
+        { Type: 'volume', Source: 'shop_data', Target: '/d', VolumeOptions: { DriverConfig: { Name, Options } } },
+      ],
     })
   mount('replicated', { copies: '3' })
   assert.throws(() => mount('replicated', { size: '1t' }), /these options/)

@@ -344,5 +344,5 @@ test('the retention of volumes does not delete the backups of other images', asy
 test('a label with an unknown mount lists the mounts, and an anonymous volume by its path', () => {
   const mounts = [named('v'), { type: MountType.VOLUME, target: '/cache' }]
   const { spec } = service('db', mounts, { 'essaim.backup.exclude': 'typo' })
-  assert.throws(() => checkBackupLabels(spec!), /no mount "typo"; use v, \/cache/)
+  assert.throws(() => checkBackupLabels(spec!, true), /no mount "typo"; use v, \/cache/)
 })

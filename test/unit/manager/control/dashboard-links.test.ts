@@ -9,13 +9,20 @@ test('a request for a link fails if its caller was renewed or removed while it w
   t.after(() => cluster.stop())
   const { store, control } = cluster
   const admin = (id: string): StoredUser =>
-    StoredUser.create({ id, spec: { annotations: { name: id }, role: 'admin' }, certificates: [{ fingerprint: 'new', notAfterMs: 2 ** 45 }] })
+    StoredUser.create({
+      id,
+      spec: { annotations: { name: id }, role: 'admin' },
+      certificates: [{ fingerprint: 'new', notAfterMs: 2 ** 45 }],
+    })
   await store.update((view) => {
     view.update('cluster', { ...view.cluster()!, api: ApiSettings.create({ dashboardDomain: 'a.org' }) })
     for (const id of ['anna', 'ben']) view.create('user', admin(id))
   })
   const ask = (callerId: string, fingerprint: string): Promise<unknown> =>
-    control.createLink(CreateLinkRequest.create({ user: 'ben', codeHash: 'h', callerId, callerFingerprints: [fingerprint] }), call)
+    control.createLink(
+      CreateLinkRequest.create({ user: 'ben', codeHash: 'h', callerId, callerFingerprints: [fingerprint] }),
+      call,
+    )
   await ask('anna', 'new')
   await assert.rejects(ask('anna', 'stolen'), { code: 'certificate-unknown' })
   await assert.rejects(ask('removed', 'new'), { code: 'certificate-unknown' })

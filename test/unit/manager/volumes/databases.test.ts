@@ -166,7 +166,10 @@ test('only a copy that is more than three periods behind is named with its lag',
 test('an update keeps the permission to share while the service has several replicas before and after it', async () => {
   const two = { ...server('two', {}, { replicas: 2 }), keepsSharing: true }
   const store = await storeWith({ services: [two] })
-  assert.equal(store.view((view) => withNeededSharing(view, two).keepsSharing), true)
+  assert.equal(
+    store.view((view) => withNeededSharing(view, two).keepsSharing),
+    true,
+  )
 })
 
 test('two servers count as sharing their files only while both run', async () => {

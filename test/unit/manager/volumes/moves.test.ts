@@ -223,5 +223,9 @@ test('a volume no longer says that it cannot move once it may stay', async (t) =
   const loop = new VolumeLoop({ store, clock: store.clock, random: systemRandom, logger: silentLogger })
   await loop.start()
   t.after(() => loop.stop())
-  await eventually('the reason to go', async () => store.view((view) => view.get('volume', own.id)?.unmovable === ''), 20_000)
+  await eventually(
+    'the reason to go',
+    async () => store.view((view) => view.get('volume', own.id)?.unmovable === ''),
+    20_000,
+  )
 })
