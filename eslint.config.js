@@ -11,7 +11,7 @@ const ALLOWED = {
   'api-types': [],
   'service-spec': ['api-types'],
   access: ['api-types', 'ingress/routes', 'service-spec', 'syntax'],
-  problems: ['api-types', 'service-spec/databases.ts'],
+  problems: ['api-types', 'overlay/ipam', 'service-spec/databases.ts'],
   alerts: ['api-types', 'peer', 'problems'],
   manager: [
     'access',

@@ -306,7 +306,11 @@ export interface TaskEndpoint {
   /** Name of the task's stack or Compose project, or "". */
   readonly stack: string;
   /** Whether a deployer has chosen the aliases and the hostname. */
-  readonly confined?: boolean | undefined;
+  readonly confined?:
+    | boolean
+    | undefined;
+  /** On the ingress network: the subnets of the task's other networks. The task must not see visitors with these addresses. */
+  readonly otherSubnets: readonly string[];
 }
 
 /** Log lines that a manager asks an agent for. */
@@ -2751,6 +2755,7 @@ function createBaseTaskEndpoint(): TaskEndpoint {
     hostnames: [],
     stack: "",
     confined: undefined,
+    otherSubnets: [],
   };
 }
 
@@ -2788,6 +2793,9 @@ export const TaskEndpoint = {
     }
     if (message.confined !== undefined) {
       writer.uint32(160).bool(message.confined);
+    }
+    for (const v of message.otherSubnets) {
+      writer.uint32(90).string(v!);
     }
     return writer;
   },
@@ -2876,6 +2884,13 @@ export const TaskEndpoint = {
 
           message.confined = reader.bool();
           continue;
+        case 11:
+          if (tag !== 90) {
+            break;
+          }
+
+          message.otherSubnets.push(reader.string());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -2901,6 +2916,7 @@ export const TaskEndpoint = {
     message.hostnames = object.hostnames?.map((e) => e) || [];
     message.stack = object.stack ?? "";
     message.confined = object.confined ?? undefined;
+    message.otherSubnets = object.otherSubnets?.map((e) => e) || [];
     return message;
   },
 };

@@ -6,6 +6,7 @@ export type ProblemKind =
   | 'node-down'
   | 'node-fault'
   | 'network'
+  | 'subnet-overlap'
   | 'disk-full'
   | 'replicas-missing'
   | 'crash-loop'
@@ -25,7 +26,7 @@ export type ProblemKind =
   | 'alert-undelivered'
 
 export interface ProblemSubject {
-  readonly Type: 'cluster' | 'node' | 'stack' | 'service' | 'volume' | 'domain' | 'alert'
+  readonly Type: 'cluster' | 'node' | 'stack' | 'service' | 'network' | 'volume' | 'domain' | 'alert'
   /** '' if the subject has no id. */
   readonly ID: string
   readonly Name: string

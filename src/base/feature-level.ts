@@ -46,6 +46,9 @@ export const STACK_VARIABLES_LEVEL = 7
  */
 export const DATABASES_LEVEL = 7
 
+/** From this level on, a node keeps overlays out of its main routing table, so they may overlap with its networks. */
+export const OVERLAY_TABLE_LEVEL = 7
+
 /**
  * Checks that the cluster supports a feature. Code that sends a request to the leader may have to call this too: a
  * leader with an earlier build does not know the feature, and would drop it instead of refusing it.

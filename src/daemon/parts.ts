@@ -72,7 +72,7 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
   const buildkit = local.createBuildkit(basics, { machine, builder })
   const collection = local.createCollection(basics, { engine, images })
   const disk = local.createDiskWatch(basics, { machine, bus, describe })
-  const proxy = cluster.createProxy(basics, { node, engine, images, describe })
+  const proxy = cluster.createProxy(basics, { node, engine, plane, images, describe })
 
   const swarm = cluster.createSwarm(basics, {
     findsTwin: (query) => peers.twins.finds(query),

@@ -20,6 +20,7 @@ interface ContainerSources {
   readonly engine: Pick<ContainerEngine, 'list'>
   readonly logger: Logger
   imageLabels(imageId: string): Labels
+  isOverlay(networkId: string): boolean
 }
 
 interface Candidate extends StackMember {
@@ -34,7 +35,7 @@ const isTask = (labels: Labels): boolean => 'com.docker.swarm.task.id' in labels
 export const mayHaveRoutes = (labels: Labels): boolean => !isTask(labels) && wantsRoutes(labels)
 
 /** Returns the running containers that have routes, and their login services. */
-export async function readContainers({ engine, imageLabels, logger }: ContainerSources): Promise<RoutedContainer[]> {
+export async function readContainers({ engine, imageLabels, isOverlay, logger }: ContainerSources): Promise<RoutedContainer[]> {
   const running = await engine.list({ all: false, size: false, filters: new Map() })
   const candidates = running.flatMap((container) => {
     // Any container of a Compose project may be the login service of another one.
@@ -48,7 +49,7 @@ export async function readContainers({ engine, imageLabels, logger }: ContainerS
   })
   const routed = candidates.filter(({ labels }) => wantsRoutes(labels))
   const logins = routed.flatMap((from) => loginMembers(loginHosts(from.labels), from, candidates))
-  return [...new Set([...routed, ...logins])].map(toRoutedContainer)
+  return [...new Set([...routed, ...logins])].map((candidate) => toRoutedContainer(candidate, isOverlay))
 }
 
 /** Labels that a container inherits from its image do not count: otherwise the author of an image could take any host name. */
@@ -64,7 +65,7 @@ function toCandidate(container: ContainerSummary, imageLabels: Labels): Candidat
   return { kind: 'container', name: container.Names[0]?.slice(1) ?? container.Id, stack, shortName, container, labels }
 }
 
-function toRoutedContainer({ container, labels, ...member }: Candidate): RoutedContainer {
+function toRoutedContainer({ container, labels, ...member }: Candidate, isOverlay: ContainerSources['isOverlay']): RoutedContainer {
   const { name, stack, shortName } = member
   const ports = container.Ports.filter(({ Type }) => Type === 'tcp').map(({ PrivatePort }) => PrivatePort)
   const sources = new WeakMap<TraefikSettings, RouteSource>()
@@ -72,7 +73,7 @@ function toRoutedContainer({ container, labels, ...member }: Candidate): RoutedC
     const declarations = parseRoutes(shortName && stack ? `${shortName}-${stack}` : name, labels, ports, settings)
     return { ...member, id: container.Id, declarations, userFiles: {}, scalesToZero: false }
   }
-  const address = addressOf(container, labels['traefik.docker.network'] ?? '')
+  const address = addressOf(container, labels['traefik.docker.network'] ?? '', isOverlay)
   const isReady = container.State === 'running' && !/unhealthy|health: starting/.test(container.Status)
   return {
     id: container.Id,
@@ -82,14 +83,17 @@ function toRoutedContainer({ container, labels, ...member }: Candidate): RoutedC
       sources.set(settings, source)
       return source
     },
-    endpoints: isReady && address !== undefined ? [{ name, address }] : [],
+    endpoints: isReady && address !== undefined ? [{ name, ...address }] : [],
   }
 }
 
 function addressOf(
   { HostConfig, NetworkSettings: { Networks } }: ContainerSummary,
   preferred: string,
-): string | undefined {
-  if (HostConfig.NetworkMode === 'host') return '127.0.0.1'
-  return [Networks[preferred], ...Object.values(Networks)].find((network) => network?.IPAddress)?.IPAddress
+  isOverlay: ContainerSources['isOverlay'],
+): Omit<HttpEndpoint, 'name'> | undefined {
+  if (HostConfig.NetworkMode === 'host') return { address: '127.0.0.1' }
+  const chosen = [Networks[preferred], ...Object.values(Networks)].find((network) => network?.IPAddress)
+  const { IPAddress: address, NetworkID = '' } = chosen ?? {}
+  return address === undefined ? undefined : { address, isOnOverlay: isOverlay(NetworkID) }
 }

@@ -8,6 +8,8 @@ export interface HttpEndpoint {
   readonly taskId?: string
   /** IPv4 address without prefix length. */
   readonly address: string
+  /** Whether the address belongs to an overlay. A machine outside may have the same one. */
+  readonly isOnOverlay?: boolean
   /** Set only for a server outside the cluster. Tasks have the port of their route. */
   readonly port?: number
 }

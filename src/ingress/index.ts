@@ -22,6 +22,7 @@ import { AccessLog } from './access-log.ts'
 import { mayHaveRoutes, readContainers, type RoutedContainer } from './containers.ts'
 import type { AssignedProxy, HttpAssignment, HttpEndpoint } from './contract.ts'
 import { Haproxy, type LoggedRequest, type MemoryFolders } from './haproxy/index.ts'
+import { isOfEarlierVersion } from './haproxy/launcher.ts'
 import { RouteMeter, ServiceMeter, TaskMeter } from './meters.ts'
 import { OutsideHosts } from './outside-hosts.ts'
 import {
@@ -45,10 +46,16 @@ export interface HttpProxyComponents {
   readonly engine: Pick<ContainerEngine, 'list' | 'events'>
   readonly memory: MemoryFolders
   imageLabels(imageId: string): Labels
+  isOverlay(networkId: string): boolean
   /** Called when `containerDomains` has changed. */
   domainsChanged(): void
   readonly triggerWebhook: WebhookComponents['triggerWebhook']
 }
+
+const folderOf = (execRoot: string): string => join(execRoot, 'http')
+
+/** Returns true until a process of this version has replaced an HAProxy that an earlier version has started. */
+export const hasEarlierProxy = (execRoot: string): boolean => isOfEarlierVersion(folderOf(execRoot))
 
 /** Pause between checks of HAProxy and the containers when no change is reported. */
 const CHECK_PERIOD_MS = 3_000
@@ -91,7 +98,7 @@ export class HttpProxy implements AssignedProxy {
         if (this.#loop.failure === '') this.#checkNow()
       },
     }
-    this.#haproxy = new Haproxy({ clock, logger, memory, listener }, join(execRoot, 'http'))
+    this.#haproxy = new Haproxy({ clock, logger, memory, listener }, folderOf(execRoot))
     this.#webhooks = new WebhookServer(components)
     this.#outsideHosts = new OutsideHosts(components, () => {
       this.#isStale = true
@@ -244,10 +251,10 @@ export class HttpProxy implements AssignedProxy {
     const linked = linkRoutes(this.#sources(), this.#assignment.listeners.dashboardDomain)
     this.#outsideHosts.follow(linked.flatMap(({ balancer }) => balancer?.servers.map(({ host }) => host) ?? []))
     const routes = linked.map((route) => {
-      const servers = this.#endpointsOf(route).map(
-        ({ address, port }) => `${address}:${port ?? route.balancer?.port ?? 0}`,
-      )
-      return { route, servers: [...new Set(servers)] }
+      const endpoints = this.#endpointsOf(route)
+      const toServer = ({ address, port }: HttpEndpoint): string => `${address}:${port ?? route.balancer?.port ?? 0}`
+      const onOverlays = new Set(endpoints.filter(({ isOnOverlay }) => isOnOverlay).map(toServer))
+      return { route, servers: [...new Set(endpoints.map(toServer))], onOverlays }
     })
     const settings = settingsOf(this.#assignment.services)
     const importedProxies = { http: trustedBy(settings, 'http'), https: trustedBy(settings, 'https') }

@@ -3,6 +3,8 @@ import type { Clock } from '../base/clock.ts'
 import type { Logger } from '../base/logger.ts'
 import type { ClusterProgrammer } from './cluster-programmer.ts'
 import type { ConnectionWatch } from './connection-watch.ts'
+import type { Kernel } from './linux/kernel.ts'
+import { releaseOldBridges } from './old-routes.ts'
 import type { PlaneState } from './plane-state.ts'
 import type { Programmer } from './programmer.ts'
 import type { SandboxRepair } from './sandbox-repair.ts'
@@ -16,10 +18,13 @@ const CONTAINERS_AT_ONCE = 16
 
 export interface AuditOptions {
   readonly state: PlaneState
+  readonly kernel: Kernel
   readonly programmer: Programmer
   readonly cluster: ClusterProgrammer
   readonly repair: SandboxRepair
   readonly connections: ConnectionWatch
+  /** See `NetworkPlaneOptions`. */
+  readonly needsOldRoutes: (() => boolean) | undefined
   readonly clock: Clock
   readonly logger: Logger
   /** Runs a task in the plane's queue, without other tasks at the same time. Throws when the plane has stopped. */
@@ -60,10 +65,20 @@ export class Audit {
       await this.#o.inQueue(async () => {
         await this.#hostRules()
         await this.#o.connections.check()
+        await this.maybeRemoveOldRoutes()
       })
     } finally {
       this.#watching = false
     }
+  }
+
+  /** See old-routes.ts. Must run in the plane's queue. */
+  async maybeRemoveOldRoutes(): Promise<void> {
+    const { state, kernel, cluster, needsOldRoutes, logger } = this.#o
+    if (state.oldBridges.length === 0 || needsOldRoutes?.() === true) return
+    await releaseOldBridges(kernel, state)
+    await cluster.programNow()
+    logger.info({}, "the overlays have left the host's main routing table")
   }
 
   async #hostRules(): Promise<void> {
@@ -82,6 +97,7 @@ export class Audit {
       return
     }
     await this.#hostRules()
+    if (await programmer.repairRouting()) logger.warn({}, "the host's routes or routing rules have changed: repaired")
     // Another program may have released ports that the mesh needs, and the host's addresses may have changed.
     if (forgot || state.noticeKeys('mesh').length > 0 || hasLimitedPorts(state.cluster)) await cluster.programNow()
   }

@@ -244,6 +244,8 @@ export interface ClusterNetworkState {
     readonly address: string
     readonly name: string
     readonly aliases: readonly string[]
+    /** On the ingress network: the subnets of the task's other networks, in CIDR notation. */
+    readonly otherSubnets?: readonly string[]
     /** The container's hostname and short id. */
     readonly hostnames?: readonly string[]
     readonly stack?: string

@@ -155,6 +155,7 @@ class DatagramRelay implements Served {
     if (to === undefined) return undefined
     // A datagram that cannot be sent is lost, as usual for UDP.
     const socket = createSocket(to.host.includes(':') ? 'udp6' : 'udp4').on('error', () => undefined)
+    if (to.localAddress !== undefined) socket.bind(0, to.localAddress)
     const flow = { socket, to, active: true }
     socket.on('message', (data, server) => {
       flow.active = true

@@ -3,9 +3,10 @@
  * all traffic of the mesh.
  *
  * It uses the port number of VXLAN, but with TCP. Essaim's nftables table on the other node refuses the connection
- * before a host firewall can drop it (`rules/host.ts`). A refusal proves that the node answers.
+ * before a host firewall can drop it (`rules/steering.ts`). A refusal proves that the node answers.
  */
 import { connect } from 'node:net'
+import { OVERLAY_SOURCE } from '../base/overlay-source.ts'
 
 const TIMEOUT_MS = 1_000
 
@@ -16,7 +17,7 @@ const TIMEOUT_MS = 1_000
  */
 export function answersOnDataPath(address: string, port: number): Promise<boolean> {
   return new Promise((resolve) => {
-    const socket = connect({ host: address, port, timeout: TIMEOUT_MS })
+    const socket = connect({ host: address, port, localAddress: OVERLAY_SOURCE, timeout: TIMEOUT_MS })
     const done = (answers: boolean): void => {
       socket.destroy()
       resolve(answers)

@@ -40,6 +40,7 @@ import { Kernel } from './linux/kernel.ts'
 import { LocalNetworks, subnetsOutsideOverlays } from './local-networks.ts'
 import { largestEcho, reportPathMtu } from './linux/icmp.ts'
 import { answersOnDataPath } from './node-probe.ts'
+import { findOldBridges } from './old-routes.ts'
 import { PathMtus, pathTo } from './path-mtu.ts'
 import type { NetworkPlaneOptions } from './options.ts'
 import { overlaysInUse } from './plan/desired.ts'
@@ -53,7 +54,7 @@ import { PortHolder } from './port-holder.ts'
 import { Programmer } from './programmer.ts'
 import { planFenceChange } from './rules/fence.ts'
 import { NEIGHBOUR_TABLE_SIZE } from './rules/limits.ts'
-import { explainKernelError, isNamespace, upstreamsFor } from './sandbox-parts.ts'
+import { explainKernelError, isNamespace, sourceFor, upstreamsFor } from './sandbox-parts.ts'
 import { recoverSandboxes, type SandboxRecoveryOptions } from './sandbox-recovery.ts'
 import { SandboxResolvers } from './sandbox-resolvers.ts'
 import { SandboxRepair } from './sandbox-repair.ts'
@@ -139,7 +140,9 @@ export class Plane implements NetworkPlane {
     parts.networks.dropUnusedInstances()
     await prepareHost(parts.kernel, this.#state)
     await parts.programmer.removeUnfinished()
+    this.#state.oldBridges = await findOldBridges(parts.kernel)
     await parts.cluster.programNow(() => parts.repair.restoreAll())
+    await parts.audit.maybeRemoveOldRoutes()
     await parts.audit.watchFirewall()
   }
 
@@ -202,6 +205,8 @@ export class Plane implements NetworkPlane {
     const connections = new ConnectionWatch({ state, kernel, cluster, clock, logger, tableSize })
     const audit = new Audit({
       state,
+      kernel,
+      needsOldRoutes: this.#options.needsOldRoutes,
       programmer,
       cluster,
       repair,
@@ -224,6 +229,7 @@ export class Plane implements NetworkPlane {
         names: () => state.names(),
         upstreams: (sandbox) =>
           upstreamsFor(sandbox, upstreamsOf(this.#hostResolver(), this.#dnsOf(sandbox.dns)), state),
+        sourceFor: (sandbox, server) => sourceFor(sandbox, server, state),
       },
     })
   }

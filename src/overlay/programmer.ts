@@ -13,7 +13,7 @@ import {
 } from './plan/desired.ts'
 import { linksOf } from './plan/observed-links.ts'
 import { bridgeRulesInput } from './plan/ports.ts'
-import { NO_LINKS, planLinks, type HostLinks, type LinkProgramme } from './plan/links.ts'
+import { NO_LINKS, planLinks, routedBridges, type HostLinks, type LinkProgramme } from './plan/links.ts'
 import { neighbourLimitOf, type Model, type SandboxRecord } from './plan/model.ts'
 import { ALIAS_PREFIX, isOfTunnel, isOverlayBridge } from './model/names.ts'
 import { meshRouteSteps } from './plan/sandbox.ts'
@@ -198,6 +198,14 @@ export class Programmer {
       tunnelForwards.difference(observed.tunnelForwards).length > 0 ||
       neighbours.difference(observed.neighbours).length > 0
     )
+  }
+
+  /** Restores the routing of the overlays. Returns true if a repair was needed. */
+  async repairRouting(): Promise<boolean> {
+    const bridges = routedBridges(this.hostLinks)
+    if (bridges.length === 0) return false
+    const [changes] = await this.#kernel.run([{ do: 'routing.set', bridges }])
+    return changes !== 0
   }
 
   /** Restores the host's tables if another program has changed them. Returns true if a repair was needed. */

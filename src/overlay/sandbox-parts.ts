@@ -1,6 +1,7 @@
 /** Chooses the interface names, DNS settings and gateways of a sandbox, and explains the kernel's errors. */
 import { statfsSync } from 'node:fs'
 import { conflict, EssaimError, failedPrecondition, hasCode } from '../base/errors.ts'
+import { OVERLAY_SOURCE } from '../base/overlay-source.ts'
 import { systemRandom } from '../base/ids.ts'
 import type { EndpointRequest, Ipv6State, NetworkDefinition } from './contract.ts'
 import { addressPart, isIpv6Text, pairedAddress, pairOf } from './ipam/index.ts'
@@ -116,6 +117,21 @@ export function upstreamsFor(record: SandboxRecord, servers: readonly string[], 
     .sandboxes()
     .flatMap(({ endpoints }) => endpoints.filter((each) => networks.has(each.networkId)))
   return servers.filter((server) => neighbours.some(({ address }) => address === server))
+}
+
+/**
+ * Returns the address from which to ask a sandbox's DNS server, if that is a container on one of its overlays. Only
+ * `--dns` can name such a server. The host's own resolver may have the same address.
+ */
+export function sourceFor(record: SandboxRecord, server: string, state: PlaneState): string | undefined {
+  if (!record.dns.nameservers.includes(server)) return undefined
+  const overlays = new Set(
+    record.endpoints.filter((each) => each.driver === 'overlay' && !each.ingress).map((each) => each.networkId),
+  )
+  const isNeighbour = state
+    .sandboxes()
+    .some(({ endpoints }) => endpoints.some(({ networkId, address }) => address === server && overlays.has(networkId)))
+  return isNeighbour ? OVERLAY_SOURCE : undefined
 }
 
 export function withMessagePrefix(thrown: unknown, prefix: string): unknown {

@@ -66,7 +66,7 @@ export class SandboxRepair {
     const { kernel, programmer, owner } = this.#o
     const ns = record.netnsPath
     const [observation, rules] = (await kernel.run([
-      { do: 'observe', ns, depth: 'sandbox' },
+      { do: 'observe', ns, depth: 'routing' },
       { do: 'nft.check', ns },
     ])) as [Observation, string]
     const plan = planSandboxRepair(record, observation, {

@@ -1,6 +1,6 @@
 /** The input of `findProblems`. */
 import type { BackupItem } from '../../proto/gen/backup.ts'
-import type { BackupSettings, CertificateState, Node, Release, Service, Task, Volume } from '../../proto/gen/objects.ts'
+import type { BackupSettings, CertificateState, Network, Node, Release, Service, Task, Volume } from '../../proto/gen/objects.ts'
 import type { ProblemsRequest } from '../../proto/gen/status.ts'
 import type { StrayData } from '../base/volume-notices.ts'
 
@@ -16,6 +16,7 @@ export interface StatusFacts extends ProblemsRequest {
   readonly managers: readonly { readonly nodeId: string; readonly reachable: boolean }[]
   readonly nodes: ReadonlyMap<string, Node>
   readonly services: readonly CheckedService[]
+  readonly networks: readonly Network[]
   readonly volumes: readonly Volume[]
   /** Groups of database servers that run on the same files, without a label that allows it. */
   readonly sharingServers: readonly (readonly Task[])[]

@@ -10,6 +10,7 @@ import { findBackupProblems } from './backups.ts'
 import type { StatusFacts } from './facts.ts'
 import { createFinding, type ProblemFinding } from './finding.ts'
 import { findCertificateProblems, findRouteProblems } from './http.ts'
+import { findOverlaps } from './networks.ts'
 import { findLostMajority, findNodeProblems } from './nodes.ts'
 import { findReleaseProblems } from './releases.ts'
 import { findServiceProblem } from './services.ts'
@@ -31,6 +32,7 @@ export function findProblems(facts: StatusFacts): readonly Problem[] {
     ...findNodeProblems(facts),
     ...facts.services.flatMap((service) => findServiceProblem(facts, service) ?? []),
     ...findReleaseProblems(facts),
+    ...findOverlaps(facts),
     ...findVolumeProblems(facts),
     ...findBackupProblems(facts.backups),
     ...findRouteProblems(facts),

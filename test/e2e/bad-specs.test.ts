@@ -185,7 +185,7 @@ const OTHERS: readonly [string, readonly string[], RegExp][] = [
   ],
   [
     'an overlay that overlaps the ingress network',
-    ['network', 'create', '--driver', 'overlay', '--subnet', '10.0.0.0/16', 'n1'],
+    ['network', 'create', '--driver', 'overlay', '--subnet', '10.72.0.0/16', 'n1'],
     /[Pp]ool overlaps/,
   ],
   ['an unknown driver', ['network', 'create', '--driver', 'nope', 'n1'], /could not find plugin nope|nope/],

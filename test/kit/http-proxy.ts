@@ -51,6 +51,7 @@ export class TestProxy implements AsyncDisposable {
         memory: { mount: mountMemory, unmount: detachMount },
         imageLabels: () => ({}),
         triggerWebhook: () => Promise.reject(new Error('there is no manager')),
+        isOverlay: () => false,
         domainsChanged: () => undefined,
       },
       { dataRoot: this.folder, execRoot: this.folder },

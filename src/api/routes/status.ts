@@ -55,7 +55,7 @@ async function status(ctx: RouteContext, deps: StatusRouteDeps): Promise<void> {
 export function toVisibleProblem(user: StoredUser | undefined, problem: Problem): Problem | undefined {
   if (user === undefined || hasRole(user, 'admin')) return problem
   const { type = '', stack = '' } = problem.subject ?? {}
-  const isOwn = ['stack', 'service', 'volume'].includes(type) && maySee(user, stack)
+  const isOwn = ['stack', 'service', 'network', 'volume'].includes(type) && maySee(user, stack)
   if (!isOwn && !SHARED_KINDS.includes(problem.kind)) return undefined
   return {
     ...problem,

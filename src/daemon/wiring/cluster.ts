@@ -71,9 +71,9 @@ export function createAttachments(
 
 export function createProxy(
   { configuration, clock, logger }: Basics,
-  needs: { node: NodeAccess; engine: ContainerEngine; images: NodeImages; describe: Describe },
+  needs: { node: NodeAccess; engine: ContainerEngine; plane: NetworkPlane; images: NodeImages; describe: Describe },
 ): HttpProxy {
-  const { node, engine, images, describe } = needs
+  const { node, engine, plane, images, describe } = needs
   return new HttpProxy(
     {
       clock,
@@ -81,6 +81,7 @@ export function createProxy(
       engine,
       memory: { mount: mountMemory, unmount: detachMount },
       imageLabels: (imageId) => images.inspect(imageId).Config?.Labels ?? {},
+      isOverlay: (networkId) => plane.network(networkId)?.driver === 'overlay',
       domainsChanged: describe,
       triggerWebhook: (webhook, signal) => callManager(node, WebhooksService.trigger, webhook, signal),
     },

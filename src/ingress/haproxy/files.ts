@@ -5,7 +5,7 @@
  * sockets its root. So all paths are relative, and the running process can open no file of the host.
  */
 import { CERTIFICATE_LIST } from './frontends.ts'
-import { listEntry, formatPem, type Backend, type Layout } from './layout.ts'
+import { listEntry, formatPem, formatServer, type Backend, type Layout } from './layout.ts'
 import { TABLE_FILE } from './matching.ts'
 import { BUFFER_BYTES, script } from './script.ts'
 import { socketFile } from './syntax.ts'
@@ -82,7 +82,8 @@ export function renderFiles(layout: Layout, adminSocket: string): ReadonlyMap<st
   ])
 }
 
-function backendSection({ backend, profile, servers }: Omit<Backend, 'route'>): string {
-  const lines = servers.map((address) => `server ${address} ${address} ${profile.serverOptions}`)
+function backendSection(wanted: Omit<Backend, 'route'>): string {
+  const { backend, profile, servers } = wanted
+  const lines = servers.map((address) => `server ${address} ${formatServer(wanted, address)}`)
   return [`backend ${backend}`, ...profile.lines, ...lines].join('\n')
 }

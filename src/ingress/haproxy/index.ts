@@ -32,7 +32,7 @@ export type { LoggedRequest, RouteLoad } from './process.ts'
 export interface ProxyState {
   readonly listeners: HttpListeners
   readonly importedProxies: TrustedProxies['importedProxies']
-  readonly routes: readonly Pick<WantedRoute, 'route' | 'servers'>[]
+  readonly routes: readonly Pick<WantedRoute, 'route' | 'servers' | 'onOverlays'>[]
   readonly certificates: readonly HttpCertificate[]
   readonly challenges: readonly HttpChallenge[]
 }
@@ -209,7 +209,7 @@ export class Haproxy {
         hasIpv6: existsSync('/proc/net/if_inet6'),
       },
       routes: this.#quarantine.filter(
-        routes.map(({ route, servers }) => ({ route, servers, profile: toProfile(route) })),
+        routes.map((each) => ({ ...each, profile: toProfile(each.route) })),
       ),
       certificates: new Map(files.filter(([file]) => file !== '')),
       challenges,

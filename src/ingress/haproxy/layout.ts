@@ -7,6 +7,7 @@
  * The API cannot add rules either, so a route with new rules needs a new process.
  */
 import type { HttpCertificate, HttpChallenge } from '../../../proto/gen/dispatcher.ts'
+import { OVERLAY_SOURCE } from '../../base/overlay-source.ts'
 import type { Route } from '../routes/index.ts'
 import { CERTIFICATE_LIST, CERTIFIED, CHALLENGE_PATH, frontendSections, type Listeners } from './frontends.ts'
 import { conditionsKey, routeTable, TABLE_FILE } from './matching.ts'
@@ -17,6 +18,13 @@ export interface WantedRoute {
   readonly profile: Profile
   /** `address:port` of the tasks that may get requests. These are also the names of HAProxy's servers. */
   readonly servers: readonly string[]
+  /** The servers whose address belongs to an overlay. */
+  readonly onOverlays?: ReadonlySet<string>
+}
+
+/** Returns the arguments of `server` and `add server` that follow the name. */
+export function formatServer({ profile, onOverlays }: Pick<WantedRoute, 'profile' | 'onOverlays'>, address: string): string {
+  return `${address} ${profile.serverOptions}${onOverlays?.has(address) === true ? ` source ${OVERLAY_SOURCE}` : ''}`
 }
 
 export interface Wanted {
@@ -79,7 +87,7 @@ export function planChange(current: Layout, wanted: Wanted): Layout | undefined 
   for (const each of wanted.routes) {
     const backend = choose(each)
     if (backend === undefined) return undefined
-    backends.push({ route: each.route, profile: each.profile, servers: each.servers, backend })
+    backends.push({ ...each, backend })
   }
   // The conditions of a removed route would stay in the process.
   if (earlier.values().some(({ route }) => conditionsKey(route) !== '')) return undefined
@@ -124,17 +132,19 @@ export function commandsFor(before: Layout, after: Layout): readonly (readonly C
 interface Server extends Pick<Backend, 'backend' | 'profile'> {
   /** `<backend>/<address>` */
   readonly id: string
-  readonly address: string
+  /** See `formatServer`. */
+  readonly settings: string
 }
 
 export function serversOnlyIn(layout: Layout, other: Layout): readonly Server[] {
   if (layout.backends === other.backends) return []
-  return [...layout.backends.values()].flatMap(({ backend, profile, servers }) => {
+  return [...layout.backends.values()].flatMap((each) => {
+    const { backend, profile, servers } = each
     const others = other.backends.get(backend)?.servers ?? []
     if (servers.every((address, at) => address === others[at])) return []
     const known = new Set(others)
     const addresses = servers.filter((address) => !known.has(address))
-    return addresses.map((address) => ({ backend, profile, address, id: `${backend}/${address}` }))
+    return addresses.map((address) => ({ backend, profile, settings: formatServer(each, address), id: `${backend}/${address}` }))
   })
 }
 
@@ -146,7 +156,7 @@ export function serversOnlyIn(layout: Layout, other: Layout): readonly Server[] 
  * HAProxy checks it only after a whole interval, while requests wait. So these commands are sent in one write, and with
  * `startsDown` they first delete an existing server.
  */
-function addServer({ id, address, backend, profile }: Server): readonly Command[] {
+function addServer({ id, settings, backend, profile }: Server): readonly Command[] {
   const enable = [`enable server ${id}`, ...(profile.isChecked ? [`enable health ${id}`] : [])]
   // A server counts as healthy when it is enabled. With weight 0, it gets no request before it is marked as down.
   const enableAsDown = [`set weight ${id} 0`, ...enable, `set server ${id} health down`, `set weight ${id} 1`]
@@ -156,7 +166,7 @@ function addServer({ id, address, backend, profile }: Server): readonly Command[
   ]
   return [
     ...(profile.startsDown ? [{ text: `del server ${id}`, success: /^/ }] : []),
-    { text: `add server ${id} ${address} ${profile.serverOptions}`, success: /New server registered|Already exists/ },
+    { text: `add server ${id} ${settings}`, success: /New server registered|Already exists/ },
     ...rest.map((text) => ({ text })),
   ]
 }

@@ -11,7 +11,12 @@ import { DEFAULT_HEARTBEAT_MS } from '../dispatcher/timings.ts'
 import { newJoinToken, newUnlockKey } from '../ca/tokens.ts'
 
 const DEFAULT_DATA_PATH_PORT = 4789
-const DEFAULT_ADDRESS_POOL = '10.0.0.0/8'
+/**
+ * Containers cannot reach machines that have an address of their overlay. So these ranges avoid the defaults of clouds,
+ * VPNs, home routers, Kubernetes and Docker. They are private (RFC 1918), because applications trust proxies from there.
+ * The second is for nodes that have a route to all of 10.0.0.0/8.
+ */
+const DEFAULT_ADDRESS_POOLS = ['10.72.0.0/13', '172.16.128.0/17']
 const DEFAULT_SUBNET_SIZE = 24
 
 /** Adds the defaults to a spec. Zero means the default for every number, except for the limit of the task history. */
@@ -66,7 +71,7 @@ export function newCluster(seed: ClusterSeed, random: Random): Cluster {
       },
       lastForcedRotation: seed.spec.caForceRotate,
     },
-    defaultAddressPool: seed.defaultAddressPool.length === 0 ? [DEFAULT_ADDRESS_POOL] : [...seed.defaultAddressPool],
+    defaultAddressPool: [...(seed.defaultAddressPool.length === 0 ? DEFAULT_ADDRESS_POOLS : seed.defaultAddressPool)],
     subnetSize: seed.subnetSize === 0 ? DEFAULT_SUBNET_SIZE : seed.subnetSize,
     dataPathPort: seed.dataPathPort === 0 ? DEFAULT_DATA_PATH_PORT : seed.dataPathPort,
     unlockKey: seed.spec.autoLockManagers ? newUnlockKey(random) : '',

@@ -22,6 +22,12 @@ const DNS_PORT = 53
 
 export type DnsTransport = 'udp' | 'tcp'
 
+interface Upstream {
+  readonly address: string
+  readonly port: number
+  readonly source: string | undefined
+}
+
 export class Forwarder {
   readonly #clock: Clock
   /** Running queries by client, oldest first. */
@@ -39,19 +45,22 @@ export class Forwarder {
    * when the client asks too often, or when the query was ended in favour of another client.
    *
    * @param servers addresses, each optionally with a port (`address:port`)
+   * @param sourceFor returns the address from which to ask a server, if it needs a certain one
    */
   async forward(
     client: string,
     query: Buffer,
     servers: readonly string[],
     transport: DnsTransport,
+    sourceFor?: (server: string) => string | undefined,
   ): Promise<Buffer | undefined> {
     if (!this.#rate.take(client)) return undefined
     if (this.#active >= CONCURRENCY_LIMIT && !this.#makeRoom(client)) return undefined
     const controller = this.#enter(client)
     try {
       for (const server of servers.slice(0, SERVER_LIMIT)) {
-        const answer = await this.#ask(query, server, transport, controller.signal)
+        const upstream = { ...parseServer(server), source: sourceFor?.(server) }
+        const answer = await this.#ask(query, upstream, transport, controller.signal)
         if (controller.signal.aborted) return undefined
         if (answer !== undefined && answer.length >= 12 && answer.readUInt16BE(0) === query.readUInt16BE(0))
           return answer
@@ -91,13 +100,12 @@ export class Forwarder {
     return true
   }
 
-  #ask(query: Buffer, server: string, transport: DnsTransport, signal: AbortSignal): Promise<Buffer | undefined> {
-    const { address, port } = parseServer(server)
-    return transport === 'udp' ? this.#askUdp(query, address, port, signal) : this.#askTcp(query, address, port, signal)
+  #ask(query: Buffer, upstream: Upstream, transport: DnsTransport, signal: AbortSignal): Promise<Buffer | undefined> {
+    return transport === 'udp' ? this.#askUdp(query, upstream, signal) : this.#askTcp(query, upstream, signal)
   }
 
   /** Uses a new socket for each query: its random port makes forged answers harder. */
-  #askUdp(query: Buffer, address: string, port: number, signal: AbortSignal): Promise<Buffer | undefined> {
+  #askUdp(query: Buffer, { address, port, source }: Upstream, signal: AbortSignal): Promise<Buffer | undefined> {
     return new Promise((resolve) => {
       const socket = createSocket(address.includes(':') ? 'udp6' : 'udp4')
       let settled = false
@@ -112,6 +120,7 @@ export class Forwarder {
       signal.addEventListener('abort', () => settle(undefined), { once: true })
       socket.on('error', () => settle(undefined))
       socket.on('message', (answer) => settle(answer))
+      if (source !== undefined) socket.bind(0, source)
       // On a connected socket, the kernel drops packets from other addresses and reports a refusal at once.
       socket.connect(port, address, (unreachable?: Error) => {
         if (unreachable) settle(undefined)
@@ -120,9 +129,9 @@ export class Forwarder {
     })
   }
 
-  #askTcp(query: Buffer, address: string, port: number, signal: AbortSignal): Promise<Buffer | undefined> {
+  #askTcp(query: Buffer, { address, port, source }: Upstream, signal: AbortSignal): Promise<Buffer | undefined> {
     return new Promise((resolve) => {
-      const socket = connect({ host: address, port })
+      const socket = connect({ host: address, port, localAddress: source })
       const parts = new DnsFrameReader()
       const settle = (answer: Buffer | undefined): void => {
         timer.clear()

@@ -27,6 +27,8 @@ export interface DnsSource {
   names(): NameTable
   /** Returns the upstream servers. Returns none when the container has no access outside. */
   upstreams(sandbox: SandboxRecord): readonly string[]
+  /** Returns the address from which to ask a server, if it needs a certain one. */
+  sourceFor?(sandbox: SandboxRecord, server: string): string | undefined
 }
 
 export class DnsServer {
@@ -140,7 +142,7 @@ export class DnsServer {
         return
       }
       const servers = this.#source.upstreams(sandbox)
-      const forwarded = await this.#forwarder.forward(containerId, message, servers, transport)
+      const forwarded = await this.#forwarder.forward(containerId, message, servers, transport, (server) => this.#source.sourceFor?.(sandbox, server))
       send(forwarded ?? encodeAnswer(serverFailure(query), query, transport))
     } catch (thrown) {
       this.#logger.debug({ container: containerId, reason: messageOf(thrown) }, 'DNS query failed')

@@ -8,7 +8,7 @@ export interface AddressPoolDefinition {
   readonly size: number
 }
 
-/** Default pool for overlay networks: 10.0.0.0/8 in /24, as in swarm. */
+/** Pool for the overlays of a cluster that has stored none: 10.0.0.0/8 in /24, as in swarm. */
 export const DEFAULT_OVERLAY_POOLS: readonly AddressPoolDefinition[] = [
   { base: { base: 10 * 2 ** 24, prefixLength: 8 }, size: 24 },
 ]

@@ -21,6 +21,8 @@ const CTA_TUPLE_ORIG = 1
 const CTA_TUPLE_REPLY = 2
 const CTA_STATUS = 3
 const CTA_TIMEOUT = 7
+const CTA_MARK = 8
+const CTA_MARK_MASK = 21
 const CTA_TUPLE_IP = 1
 const CTA_TUPLE_PROTO = 2
 const CTA_IP_V4_SRC = 1
@@ -55,6 +57,8 @@ export interface Flow {
   readonly answered: boolean
   /** Time until the kernel deletes the flow, if no further packet comes. */
   readonly expiresInS: number
+  /** See `CONNECTION`. */
+  readonly mark: number
   readonly id: number
   readonly zone: number
   readonly rawOriginal: Buffer
@@ -105,6 +109,7 @@ export function visitFlows(
       reply,
       answered: ((attributes.get(CTA_STATUS)?.readUInt32BE(0) ?? 0) & IPS_SEEN_REPLY) !== 0,
       expiresInS: attributes.get(CTA_TIMEOUT)?.readUInt32BE(0) ?? 0,
+      mark: attributes.get(CTA_MARK)?.readUInt32BE(0) ?? 0,
       id: attributes.get(CTA_ID)?.readUInt32BE(0) ?? 0,
       zone: attributes.get(CTA_ZONE)?.readUInt16BE(0) ?? 0,
       rawOriginal: Buffer.from(original),
@@ -123,6 +128,14 @@ export function deleteFlow(socket: NetlinkSocket, flow: Flow): void {
   message.attr(CTA_ID, id)
   if (flow.zone !== 0) message.attrU16BE(CTA_ZONE, flow.zone)
   ignoringAbsence(() => socket.change(message, 'delete a connection'))
+}
+
+/** Sets bits in a flow's mark. Does nothing when the flow has ended. */
+export function markFlow(socket: NetlinkSocket, flow: Flow, bits: number): void {
+  const message = header(IPCTNL_MSG_CT_NEW, NLM_F_ACK, familyOf(flow.original.source))
+  message.attr(CTA_TUPLE_ORIG | 0x8000, flow.rawOriginal).attrU32BE(CTA_MARK, bits).attrU32BE(CTA_MARK_MASK, bits)
+  if (flow.zone !== 0) message.attrU16BE(CTA_ZONE, flow.zone)
+  ignoringAbsence(() => socket.change(message, 'mark a connection'))
 }
 
 /** Returns an address padded to 16 bytes, as the kernel expects it for both families. */

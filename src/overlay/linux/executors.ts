@@ -3,9 +3,10 @@ import { closeSync, openSync, readdirSync, readFileSync, writeFileSync, writeSyn
 import { libc } from '../../base/libc.ts'
 import { EssaimError, messageOf, systemErrorCode } from '../../base/errors.ts'
 import { ALIAS_PREFIX } from '../model/names.ts'
+import { CONNECTION, OVERLAY_MARK, planRouting } from '../model/routing.ts'
 import { TABLE } from '../model/ruleset.ts'
 import { openProbeSocket, probeClient } from './client-probe.ts'
-import { deleteFlow, destroyTcpSocket, flowsTo, IPPROTO_TCP, IPPROTO_UDP, type Flow } from './conntrack.ts'
+import { deleteFlow, destroyTcpSocket, flowsTo, IPPROTO_TCP, IPPROTO_UDP, markFlow, visitFlows, type Flow } from './conntrack.ts'
 import { familyOf } from './addresses.ts'
 import { AF_INET } from './libc.ts'
 import { forwardRules, openForward } from './host-firewall.ts'
@@ -50,12 +51,18 @@ const executors: Executors = {
   'link.delete': (spaces, step) => spaces.route(step.ns).deleteLink(step.name),
   'port.flags': (spaces, step) => spaces.route(step.ns).setPortFlags(step.name, step.flags),
   'address.add': (spaces, step) =>
-    spaces.route(step.ns).addAddress(step.link, step.address, step.prefixLength, step.exclusive),
+    spaces.route(step.ns).addAddress(step.link, step.address, step.prefixLength, step),
   'address.delete': (spaces, step) => spaces.route(step.ns).deleteAddress(step.link, step.address, step.prefixLength),
-  'route.add': (spaces, step) => spaces.route(step.ns).addRoute(step.route),
-  'route.delete': (spaces, step) => spaces.route(step.ns).deleteRoute(step.route),
-  'rule.add': (spaces, step) => spaces.route(step.ns).addMarkRule(step.mark, step.table),
-  'rule.delete': (spaces, step) => spaces.route(step.ns).deleteMarkRule(step.mark, step.table),
+  'route.add': (spaces, step) => spaces.route(step.ns).changeRoute('add', step.route),
+  'route.delete': (spaces, step) => spaces.route(step.ns).changeRoute('delete', step.route),
+  'rule.add': (spaces, step) => spaces.route(step.ns).changeRule('add', step),
+  'rule.delete': (spaces, step) => spaces.route(step.ns).changeRule('delete', step),
+  'routing.set': (spaces, step) => {
+    const steps = planRouting(step.bridges, spaces.route(HOST_NAMESPACE).observe('routing'))
+    for (const each of steps) execute(spaces, each)
+    return steps.length
+  },
+  'neighbour.proxy': (spaces, step) => spaces.route(HOST_NAMESPACE).setNeighbourProxy(step.link, step.address),
   'neighbour.set': (spaces, step) => spaces.route(step.ns).setNeighbour(step.link, step.address, step.macAddress),
   'neighbour.delete': (spaces, step) => spaces.route(step.ns).deleteNeighbour(step.link, step.address),
   'neighbour.search': (spaces, step) =>
@@ -84,6 +91,7 @@ const executors: Executors = {
   'holder.drop': (spaces, step) => spaces.held.drop(step.name),
   'holder.close': (spaces) => spaces.held.close(),
   'flows.reset': (spaces, step) => resetFlows(spaces, step),
+  'flows.mark': (spaces, step) => markFlows(spaces, new Set(step.addresses)),
   'flows.redirect': (spaces, step) => redirectFlows(spaces.netfilter(HOST_NAMESPACE), step.ports),
   'flows.trim': (spaces, step) => trimConnectionTable(spaces.netfilter(HOST_NAMESPACE), step.size, step.owners),
   'neighbours.enlarge': (_, step) => enlargeNeighbourTables(step.entries),
@@ -170,6 +178,8 @@ function resetFlows(spaces: Namespaces, step: StepOf<'flows.reset'>): void {
   const silent = new Set(step.silent)
   const remote: Flow[] = []
   for (const flow of flowsTo(netfilter, new Set([...dead, ...silent, ...step.moved]))) {
+    // The host may also be connected to a machine that has the same address.
+    if (step.ns === HOST_NAMESPACE && (flow.mark & CONNECTION.toOverlay) === 0) continue
     const target = flow.reply.source
     if (flow.original.protocol === IPPROTO_UDP || (!flow.answered && silent.has(target))) deleteFlow(netfilter, flow)
     if (flow.original.protocol !== IPPROTO_TCP || !dead.has(target)) continue
@@ -178,7 +188,20 @@ function resetFlows(spaces: Namespaces, step: StepOf<'flows.reset'>): void {
       remote.push(flow)
   }
   const mark = step.probeMark
-  if (mark !== undefined && remote.length > 0) spaces.within(step.ns, () => probeClients(mark, remote))
+  if (mark === undefined) return
+  const markOf = (flow: Flow): number => ((flow.mark & CONNECTION.fromOverlay) === 0 ? mark : mark | OVERLAY_MARK)
+  for (const [each, flows] of Map.groupBy(remote, markOf)) spaces.within(step.ns, () => probeClients(each, flows))
+}
+
+function markFlows(spaces: Namespaces, addresses: ReadonlySet<string>): void {
+  const netfilter = spaces.netfilter(HOST_NAMESPACE)
+  const found: (readonly [Flow, number])[] = []
+  visitFlows(netfilter, (flow) => {
+    const from = addresses.has(flow.original.source) ? CONNECTION.fromOverlay : 0
+    const to = addresses.has(flow.reply.source) ? CONNECTION.toOverlay : 0
+    if (from + to !== 0) found.push([flow, from + to])
+  })
+  for (const [flow, bits] of found) markFlow(netfilter, flow, bits)
 }
 
 function probeClients(mark: number, flows: readonly Flow[]): void {

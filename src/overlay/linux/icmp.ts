@@ -2,8 +2,10 @@
 import { randomBytes } from 'node:crypto'
 import { sleep, type Clock } from '../../base/clock.ts'
 import { libc } from '../../base/libc.ts'
+import { OVERLAY_SOURCE } from '../../base/overlay-source.ts'
 import { addressBytes } from './addresses.ts'
 import { AF_INET, check, SOCK_CLOEXEC, SOCK_NONBLOCK, SOCK_RAW } from './libc.ts'
+import { socketAddress } from './sockets.ts'
 
 const IPPROTO_IP = 0
 const IPPROTO_ICMP = 1
@@ -20,9 +22,12 @@ const FRAGMENTATION_NEEDED = 4
 /** Pauses between looks for replies, together one second. Node.js cannot wait for a raw socket. */
 const PAUSES_MS = [5, 45, 200, 250, 500]
 
-/** Sends an echo request of each size (of the IP packet), and returns the largest that is answered; 0 for none. */
+/**
+ * Sends an echo request of each size (of the IP packet) to an address in an overlay. Returns the largest that is answered;
+ * 0 for none.
+ */
 export async function largestEcho(clock: Clock, address: string, sizes: readonly number[]): Promise<number> {
-  using socket = openIcmp(address)
+  using socket = openIcmp(address, OVERLAY_SOURCE)
   const id = randomBytes(2).readUInt16BE()
   for (const size of sizes) {
     const request = Buffer.alloc(size - IP_HEADER_BYTES)
@@ -64,13 +69,12 @@ export function reportPathMtu(address: string, mtu: number): void {
   if (!send(socket.fd, message)) check(-1, 'report the MTU of a path')
 }
 
-function openIcmp(address: string): Disposable & { readonly fd: number } {
+function openIcmp(address: string, source = '0.0.0.0'): Disposable & { readonly fd: number } {
   const fd = check(libc.socket(AF_INET, SOCK_RAW | SOCK_CLOEXEC | SOCK_NONBLOCK, IPPROTO_ICMP), 'open a raw socket')
-  const name = Buffer.alloc(16)
-  name.writeUInt16LE(AF_INET)
-  name.set(addressBytes(address), 4)
+  const [own, name] = [socketAddress(source, 0), socketAddress(address, 0)]
   // If one of these fails, so does sending.
   libc.setsockopt(fd, IPPROTO_IP, IP_MTU_DISCOVER, Int32Array.of(IP_PMTUDISC_PROBE), 4)
+  libc.bind(fd, own, own.length)
   libc.connect(fd, name, name.length)
   return { fd, [Symbol.dispose]: () => void libc.close(fd) }
 }

@@ -36,6 +36,8 @@ export const IFF_UP = 1
 export const IFA_F_NODAD = 2
 export const IFF_RUNNING = 0x40
 export const IFF_LOWER_UP = 0x1_0000
+export const IFA_FLAGS = 8
+export const IFA_F_NOPREFIXROUTE = 0x200
 export const IN6_ADDR_GEN_MODE_NONE = 1
 
 export const IFLA_BR_GROUP_FWD_MASK = 9
@@ -65,10 +67,15 @@ export const NUD_NOARP = 0x40
 export const NUD_PERMANENT = 0x80
 export const NTF_SELF = 2
 export const NTF_MASTER = 4
+export const NTF_PROXY = 8
+export const NTF_ROUTER = 0x80
 
+export const FRA_SRC = 2
 export const FRA_PRIORITY = 6
 export const FRA_FWMARK = 10
 export const FRA_TABLE = 15
+export const FRA_FWMASK = 16
+export const FRA_PROTOCOL = 21
 export const FR_ACT_TO_TBL = 1
 export const RTA_DST = 1
 export const RTA_OIF = 4
@@ -76,10 +83,17 @@ export const RTA_GATEWAY = 5
 export const RTA_PRIORITY = 6
 export const RTA_TABLE = 15
 export const RT_TABLE_MAIN = 254
+export const RTPROT_KERNEL = 2
 export const RTPROT_STATIC = 4
 export const RTN_UNICAST = 1
+/** Other types of routes. Of blackhole (6), unreachable (7) and prohibit (8), the plane writes none. */
+export const ROUTE_TYPES = { local: [2], broadcast: [3], refusal: [6, 7, 8] } as const
+export const RTNH_F_ONLINK = 4
 export const RT_SCOPE_UNIVERSE = 0
 export const RT_SCOPE_LINK = 253
+export const RT_SCOPE_HOST = 254
+/** In a deletion, this matches every scope. */
+export const RT_SCOPE_NOWHERE = 255
 
 export const MACVLAN_MODES: Readonly<Record<string, number>> = { private: 1, vepa: 2, bridge: 4, passthru: 8 }
 export const IPVLAN_MODES: Readonly<Record<string, number>> = { l2: 0, l3: 1, l3s: 2 }

@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs'
 import { addressText, macText, NO_BYTES } from './addresses.ts'
 import { AF_BRIDGE, AF_INET, AF_INET6 } from './libc.ts'
-import type { ObservedAddress, ObservedLink, ObservedNeighbour, ObservedRoute, ObservedRule } from '../model/links.ts'
+import type { ObservedAddress, ObservedLink, ObservedNeighbour, ObservedRoute, ObservedRule, RouteType } from '../model/links.ts'
 import { attributeString, MessageWriter, NLM_F_DUMP, parseAttributes, type NetlinkSocket } from './netlink.ts'
 import {
   RTM_NEWLINK,
@@ -34,6 +34,7 @@ import {
   NUD_NOARP,
   NUD_PERMANENT,
   NTF_SELF,
+  FRA_SRC,
   FRA_PRIORITY,
   FRA_FWMARK,
   FRA_TABLE,
@@ -44,8 +45,15 @@ import {
   RTA_PRIORITY,
   RTA_TABLE,
   RTN_UNICAST,
+  ROUTE_TYPES,
 } from './rtnetlink-numbers.ts'
 import type { Observation, ObservationDepth } from '../model/steps.ts'
+
+const EVERY_FAMILY = 0
+
+const TYPE_NAMES = new Map<number, RouteType>(
+  (['local', 'broadcast', 'refusal'] as const).flatMap((name) => ROUTE_TYPES[name].map((number) => [number, name] as const)),
+)
 
 function links(socket: NetlinkSocket): readonly ObservedLink[] {
   const found: ObservedLink[] = []
@@ -80,7 +88,9 @@ function routes(socket: NetlinkSocket, family: number): readonly ObservedRoute[]
   const found: ObservedRoute[] = []
   const message = dumpRequest(RTM_GETROUTE, family)
   socket.query(message, 'list routes', (type, payload) => {
-    if (type !== RTM_NEWROUTE || payload.readUInt8(7) !== RTN_UNICAST) return
+    if (type !== RTM_NEWROUTE) return
+    const special = TYPE_NAMES.get(payload.readUInt8(7))
+    if (special === undefined && payload.readUInt8(7) !== RTN_UNICAST) return
     const attributes = parseAttributes(payload.subarray(12))
     const destination = addressText(attributes.get(RTA_DST))
     found.push({
@@ -90,22 +100,25 @@ function routes(socket: NetlinkSocket, family: number): readonly ObservedRoute[]
       gateway: addressText(attributes.get(RTA_GATEWAY)),
       metric: attributes.get(RTA_PRIORITY)?.readUInt32LE(0) ?? 0,
       table: attributes.get(RTA_TABLE)?.readUInt32LE(0) ?? payload.readUInt8(4),
+      ...(special && { type: special }),
     })
   })
   return found
 }
 
-/** Returns the rules that choose a routing table by mark. Leaves out all other rules. */
-function markRules(socket: NetlinkSocket): readonly ObservedRule[] {
+/** Returns the rules of both families that choose a routing table. */
+function rules(socket: NetlinkSocket): readonly ObservedRule[] {
   const found: ObservedRule[] = []
-  const message = dumpRequest(RTM_GETRULE, AF_INET)
-  socket.query(message, 'list rules', (type, payload) => {
-    if (type !== RTM_NEWRULE) return
+  socket.query(dumpRequest(RTM_GETRULE, EVERY_FAMILY), 'list rules', (type, payload) => {
+    if (type !== RTM_NEWRULE || !FAMILIES.includes(payload.readUInt8(0)) || payload.readUInt8(7) !== FR_ACT_TO_TBL) return
     const attributes = parseAttributes(payload.subarray(12))
-    const mark = attributes.get(FRA_FWMARK)?.readUInt32LE(0) ?? 0
-    if (mark === 0 || payload.readUInt8(7) !== FR_ACT_TO_TBL) return
-    const table = attributes.get(FRA_TABLE)?.readUInt32LE(0) ?? payload.readUInt8(4)
-    found.push({ mark, table, priority: attributes.get(FRA_PRIORITY)?.readUInt32LE(0) ?? 0 })
+    found.push({
+      ipv6: payload.readUInt8(0) === AF_INET6,
+      source: addressText(attributes.get(FRA_SRC)),
+      mark: attributes.get(FRA_FWMARK)?.readUInt32LE(0) ?? 0,
+      table: attributes.get(FRA_TABLE)?.readUInt32LE(0) ?? payload.readUInt8(4),
+      priority: attributes.get(FRA_PRIORITY)?.readUInt32LE(0) ?? 0,
+    })
   })
   return found
 }
@@ -140,11 +153,13 @@ const FAMILIES = existsSync('/proc/sys/net/ipv6') ? [AF_INET, AF_INET6] : [AF_IN
 
 /** Returns the network objects of a namespace. Parts that `depth` does not include are empty. */
 export function observe(socket: NetlinkSocket, depth: ObservationDepth): Observation {
+  const allRoutes = depth === 'brief' ? [] : FAMILIES.flatMap((family) => routes(socket, family))
   return {
     links: links(socket),
     addresses: FAMILIES.flatMap((family) => addresses(socket, family)),
-    routes: depth === 'brief' ? [] : FAMILIES.flatMap((family) => routes(socket, family)),
-    rules: depth === 'sandbox' ? markRules(socket) : [],
+    routes: allRoutes.filter(({ type }) => type === undefined),
+    specialRoutes: allRoutes.filter(({ type }) => type !== undefined),
+    rules: depth === 'routing' ? rules(socket) : [],
     neighbours: depth === 'host' ? FAMILIES.flatMap((family) => neighbours(socket, family)) : [],
     forwards: depth === 'host' ? neighbours(socket, AF_BRIDGE) : [],
   }

@@ -11,12 +11,8 @@ import {
   RTM_SETLINK,
   RTM_NEWADDR,
   RTM_DELADDR,
-  RTM_NEWROUTE,
-  RTM_DELROUTE,
   RTM_NEWNEIGH,
   RTM_DELNEIGH,
-  RTM_NEWRULE,
-  RTM_DELRULE,
   IFLA_ADDRESS,
   IFLA_IFNAME,
   IFLA_MTU,
@@ -65,24 +61,15 @@ import {
   NUD_PERMANENT,
   NTF_SELF,
   NTF_MASTER,
-  FRA_PRIORITY,
-  FRA_FWMARK,
-  FRA_TABLE,
-  FR_ACT_TO_TBL,
-  RTA_DST,
-  RTA_OIF,
-  RTA_GATEWAY,
-  RTA_PRIORITY,
-  RTA_TABLE,
-  RT_TABLE_MAIN,
-  RTPROT_STATIC,
-  RTN_UNICAST,
-  RT_SCOPE_UNIVERSE,
-  RT_SCOPE_LINK,
+  NTF_PROXY,
+  NTF_ROUTER,
+  IFA_FLAGS,
+  IFA_F_NOPREFIXROUTE,
   MACVLAN_MODES,
   IPVLAN_MODES,
 } from './rtnetlink-numbers.ts'
-import type { LinkChange, PortFlags, RouteOptions } from '../model/links.ts'
+import type { LinkChange, PortFlags, RouteOptions, RuleOptions } from '../model/links.ts'
+import { routeMessage, ruleMessage } from './rtnetlink-routes.ts'
 import { addressBytes, familyOf, macBytes } from './addresses.ts'
 import { observe } from './rtnetlink-read.ts'
 import type { Observation, ObservationDepth } from '../model/steps.ts'
@@ -348,15 +335,16 @@ export class RouteSocket {
     this.#socket.change(linkMessage(RTM_DELLINK, NLM_F_ACK, 0).attrString(IFLA_IFNAME, name), `delete ${name}`)
   }
 
-  addAddress(link: string, address: string, prefixLength: number, exclusive = false): void {
-    this.#address(RTM_NEWADDR, NLM_F_CREATE | (exclusive ? NLM_F_EXCL : NLM_F_REPLACE), link, address, prefixLength)
+  addAddress(link: string, address: string, prefixLength: number, options: { readonly exclusive?: boolean; readonly withoutRoute?: boolean } = {}): void {
+    const flags = NLM_F_CREATE | (options.exclusive === true ? NLM_F_EXCL : NLM_F_REPLACE)
+    this.#address(RTM_NEWADDR, flags, link, address, prefixLength, options.withoutRoute)
   }
 
   deleteAddress(link: string, address: string, prefixLength: number): void {
     this.#address(RTM_DELADDR, 0, link, address, prefixLength)
   }
 
-  #address(type: number, flags: number, link: string, address: string, prefixLength: number): void {
+  #address(type: number, flags: number, link: string, address: string, prefixLength: number, withoutRoute = false): void {
     const action = `address ${address}/${prefixLength} on ${link}`
     const data = addressBytes(address)
     const family = familyOf(address)
@@ -368,67 +356,29 @@ export class RouteSocket {
       .u8(0)
       .u32(this.#required(link, action))
     message.attr(1, data).attr(2, data)
+    if (withoutRoute) message.attrU32(IFA_FLAGS, IFA_F_NOPREFIXROUTE)
     if (type === RTM_NEWADDR && family === AF_INET && prefixLength < 31) message.attr(4, broadcast(data, prefixLength))
     this.#socket.change(message, action)
   }
 
   /**
-   * Adds a route. A destination of '' is the default route. A gateway of '' means that the destination is directly on
-   * the link.
+   * Adds or deletes a route. A destination of '' is the default route. A gateway of '' means that the destination is
+   * directly on the link.
    */
-  addRoute(route: RouteOptions): void {
-    this.#route(RTM_NEWROUTE, NLM_F_CREATE | NLM_F_REPLACE, route)
-  }
-
-  deleteRoute(route: RouteOptions): void {
-    this.#route(RTM_DELROUTE, 0, route)
-  }
-
-  #route(type: number, flags: number, route: RouteOptions): void {
+  changeRoute(change: 'add' | 'delete', route: RouteOptions): void {
     const action = `route ${route.destination === '' ? 'default' : route.destination} via ${route.gateway} dev ${route.link}`
-    const [address, length] = route.destination === '' ? ['', 0] : splitPrefix(route.destination)
-    const table = route.table ?? RT_TABLE_MAIN
-    const message = new MessageWriter(type, NLM_F_ACK | flags)
-    message
-      .u8(familyOf(`${route.destination}${route.gateway}`))
-      .u8(length)
-      .u8(0)
-      .u8(0)
-      .u8(table < 256 ? table : 0)
-      .u8(RTPROT_STATIC)
-    message
-      .u8(route.gateway === '' ? RT_SCOPE_LINK : RT_SCOPE_UNIVERSE)
-      .u8(RTN_UNICAST)
-      .u32(0)
-    if (address !== '') message.attr(RTA_DST, addressBytes(address))
-    if (route.gateway !== '') message.attr(RTA_GATEWAY, addressBytes(route.gateway))
-    message.attrU32(RTA_OIF, this.#required(route.link, action)).attrU32(RTA_TABLE, table)
-    if (route.metric !== undefined) message.attrU32(RTA_PRIORITY, route.metric)
-    this.#socket.change(message, action)
+    this.#socket.change(routeMessage(change, route, this.#required(route.link, action)), action)
   }
 
-  addMarkRule(mark: number, table: number): void {
-    this.#rule(RTM_NEWRULE, NLM_F_CREATE | NLM_F_EXCL, mark, table)
+  changeRule(change: 'add' | 'delete', rule: RuleOptions): void {
+    this.#socket.change(ruleMessage(change, rule), `rule fwmark ${rule.mark} lookup ${rule.table}`)
   }
 
-  deleteMarkRule(mark: number, table: number): void {
-    this.#rule(RTM_DELRULE, 0, mark, table)
-  }
-
-  #rule(type: number, flags: number, mark: number, table: number): void {
-    const message = new MessageWriter(type, NLM_F_ACK | flags)
-    message
-      .u8(AF_INET)
-      .u8(0)
-      .u8(0)
-      .u8(0)
-      .u8(table < 256 ? table : 0)
-      .u8(0)
-      .u8(0)
-      .u8(FR_ACT_TO_TBL)
-      .u32(0)
-    message.attrU32(FRA_PRIORITY, table).attrU32(FRA_FWMARK, mark).attrU32(FRA_TABLE, table)
-    this.#socket.change(message, `rule fwmark ${mark} lookup ${table}`)
+  /** Answers neighbour solicitations for an address, as a router. The link needs the setting `proxy_ndp`. */
+  setNeighbourProxy(link: string, address: string): void {
+    this.#neighbour(RTM_NEWNEIGH, NLM_F_CREATE, AF_INET6, link, NTF_PROXY | NTF_ROUTER, NUD_PERMANENT, (writer) =>
+      writer.attr(NDA_DST, addressBytes(address)),
+    )
   }
 
   /** Adds a permanent neighbour. */
@@ -515,11 +465,6 @@ export class RouteSocket {
 /** Requests an acknowledgement, because a single answer has no end mark. */
 function withAcknowledgement(message: MessageWriter): MessageWriter {
   return message.addFlags(NLM_F_ACK)
-}
-
-function splitPrefix(text: string): [string, number] {
-  const slash = text.indexOf('/')
-  return [text.slice(0, slash), Number(text.slice(slash + 1))]
 }
 
 function broadcast(address: Buffer, prefixLength: number): Buffer {

@@ -49,7 +49,7 @@ export function openBoundSocket(protocol: 'tcp' | 'udp' | 'sctp', address: strin
   }
 }
 
-function socketAddress(address: string, port: number): Buffer {
+export function socketAddress(address: string, port: number): Buffer {
   const family = familyOf(address)
   // sockaddr_in6 has a flow label between the port and the address.
   const data = Buffer.alloc(family === AF_INET6 ? 28 : 16)

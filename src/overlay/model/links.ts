@@ -50,13 +50,33 @@ export interface ObservedRoute {
   readonly gateway: string
   readonly metric: number
   readonly table: number
+  /** Absent for an ordinary route. */
+  readonly type?: RouteType
 }
 
-/** A routing rule of the form `fwmark <mark> lookup <table>`. */
+/** `refusal` stands for `blackhole`, `unreachable` and `prohibit`. */
+export type RouteType = 'local' | 'broadcast' | 'refusal'
+
+/** A routing rule of the form `[from <source>] [fwmark <mark>] lookup <table>`. */
 export interface ObservedRule {
+  readonly ipv6: boolean
+  /** '' for any. */
+  readonly source: string
+  /** 0 for any. */
   readonly mark: number
   readonly table: number
   readonly priority: number
+}
+
+export interface RuleOptions extends Partial<ObservedRule> {
+  readonly mark: number
+  readonly table: number
+  /** The bits of the mark that are compared; all by default. */
+  readonly mask?: number
+  /** The number of the table by default. */
+  readonly priority?: number
+  /** Adds the rule although an equal one exists. */
+  readonly isCopy?: boolean
 }
 
 export interface ObservedNeighbour {
@@ -79,4 +99,7 @@ export interface RouteOptions {
   readonly gateway: string
   readonly table?: number
   readonly metric?: number
+  readonly type?: RouteType
+  /** Set if no route leads to the gateway. */
+  readonly onLink?: boolean
 }

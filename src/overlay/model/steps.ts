@@ -14,7 +14,9 @@ import type {
   ObservedRule,
   PortFlags,
   RouteOptions,
+  RuleOptions,
 } from './links.ts'
+import type { RoutedBridge } from './routing.ts'
 import type { Ruleset, TableChange } from './ruleset.ts'
 
 interface Tolerant {
@@ -109,6 +111,8 @@ export type KernelStep = Tolerant &
         readonly prefixLength: number
         /** Fails with EEXIST if the address exists. Replacing it would reset the lifetime that DHCP has set. */
         readonly exclusive?: boolean
+        /** Keeps the kernel from adding a route to the subnet. */
+        readonly withoutRoute?: boolean
       }
     | {
         readonly do: 'address.delete'
@@ -119,8 +123,12 @@ export type KernelStep = Tolerant &
       }
     | { readonly do: 'route.add'; readonly ns: string; readonly route: RouteOptions }
     | { readonly do: 'route.delete'; readonly ns: string; readonly route: RouteOptions }
-    | { readonly do: 'rule.add'; readonly ns: string; readonly mark: number; readonly table: number }
-    | { readonly do: 'rule.delete'; readonly ns: string; readonly mark: number; readonly table: number }
+    | ({ readonly do: 'rule.add'; readonly ns: string } & RuleOptions)
+    | ({ readonly do: 'rule.delete'; readonly ns: string } & RuleOptions)
+    /** Reads the host's routing, and runs the steps of `planRouting`. Returns their number. */
+    | { readonly do: 'routing.set'; readonly bridges: readonly RoutedBridge[] }
+    /** Answers neighbour solicitations on a link of the host for an IPv6 address that the link does not have. */
+    | { readonly do: 'neighbour.proxy'; readonly link: string; readonly address: string }
     | {
         readonly do: 'neighbour.set'
         readonly ns: string
@@ -210,6 +218,8 @@ export type KernelStep = Tolerant &
          */
         readonly probeMark?: number
       }
+    /** Records in the marks of the host's flows that these addresses are in overlays. */
+    | { readonly do: 'flows.mark'; readonly addresses: readonly string[] }
     /** Deletes the host's UDP flows to these ports that do not lead to their targets. */
     | { readonly do: 'flows.redirect'; readonly ports: readonly UdpPort[] }
     /** Makes room in the host's connection table. Returns the id of the container whose flows were deleted, if any. */
@@ -238,16 +248,19 @@ export type KernelStep = Tolerant &
   )
 
 /**
- * `brief`: links and addresses. `sandbox`: also routes and rules. `host`: also routes, neighbours and forwarding
+ * `brief`: links and addresses. `routing`: also routes and rules. `host`: also routes, neighbours and forwarding
  * entries, which can be many.
  */
-export type ObservationDepth = 'brief' | 'sandbox' | 'host'
+export type ObservationDepth = 'brief' | 'routing' | 'host'
 
 /** Network objects of a namespace. Parts that the requested depth does not include are empty. */
 export interface Observation {
   readonly links: readonly ObservedLink[]
   readonly addresses: readonly ObservedAddress[]
   readonly routes: readonly ObservedRoute[]
+  /** The routes that have a `type`. */
+  readonly specialRoutes: readonly ObservedRoute[]
+  /** In the order in which they apply. */
   readonly rules: readonly ObservedRule[]
   readonly neighbours: readonly ObservedNeighbour[]
   readonly forwards: readonly ObservedNeighbour[]

@@ -3,7 +3,8 @@ import type { ClusterNetworkState, NetworkDefinition } from '../contract.ts'
 import { addressPart, isIpv4Text, prefixLengthPart } from '../ipam/cidr.ts'
 import { isIpv6Text, pairedAddress, pairOf } from '../ipam/ipv6.ts'
 import type { Family } from '../ipam/prefix.ts'
-import type { HostRulesInput, RulesBridge, RulesForward, RulesMeshPort } from '../rules/host.ts'
+import type { HostRulesInput, RulesBridge } from '../rules/host.ts'
+import type { RulesForward, RulesMeshPort } from '../rules/published.ts'
 import type { RulesIngress } from '../rules/container.ts'
 import { gatewayMode, isHostGateway, parentName, sourceAddress } from './driver-options.ts'
 import { wireguardPlan } from './encryption.ts'
@@ -41,7 +42,7 @@ import {
   tunnelName,
   WIREGUARD_LINK,
 } from '../model/names.ts'
-import { directAccess, passagesOf } from './publishing.ts'
+import { directAccess, hiddenSources, passagesOf } from './publishing.ts'
 import { RecordSet } from './record-set.ts'
 import { addressWithin } from './host-addresses.ts'
 
@@ -104,7 +105,11 @@ function bridgeMac(network: NetworkDefinition, address: string): string {
 
 function bridgePlan(model: Model, network: NetworkDefinition, published: boolean): BridgePlan {
   const address = bridgeAddress(model, network)
-  const address6 = bridgeAddress6(network)
+  const gateway6 = bridgeAddress6(network)
+  const name = bridgeNameOf(model, network)
+  const gateways = network.driver === 'overlay' ? [address, gateway6 ?? ''].filter((each) => each !== '') : []
+  const isOld = model.oldBridges?.includes(name) === true
+  const address6 = gateways.some(isIpv6Text) && !isOld ? `${ROUTER_ADDRESS}/64` : gateway6
   return {
     macAddress: bridgeMac(network, address),
     mtu: mtuOf(model, network),
@@ -112,7 +117,8 @@ function bridgePlan(model: Model, network: NetworkDefinition, published: boolean
     ...(address6 === undefined ? {} : { address6 }),
     multicastSnooping: network.driver !== 'overlay',
     alias: aliasOf(model.owner, network.id),
-    loopback: published || network.ingress,
+    loopback: published || network.ingress || gateways.length > 0,
+    ...(gateways.length > 0 && { routing: { name, gateways, isOld } }),
     ...(network.externalBridge && { external: true }),
   }
 }
@@ -245,9 +251,9 @@ function remoteEntries(cluster: ClusterNetworkState, network: NetworkDefinition,
   return entries
 }
 
-/** Returns the subnets of an overlay. The ingress network and other drivers have none. */
+/** Returns the subnets of an overlay. Other drivers have none. */
 function overlaySubnets(network: NetworkDefinition, family: Family): readonly string[] {
-  if (network.driver !== 'overlay' || network.ingress) return []
+  if (network.driver !== 'overlay') return []
   return network.subnets.map(({ subnet }) => subnet).filter((subnet) => isIpv6Text(subnet) === (family === 6))
 }
 
@@ -265,6 +271,7 @@ function rulesBridge(model: Model, network: NetworkDefinition, family: Family): 
     kind: network.driver === 'overlay' ? (network.ingress ? 'ingress' : 'overlay') : 'local',
     interContainer: isTrue(network.options[OPTION_INTER_CONTAINER], true),
     macAddress: bridgeMac(network, bridgeAddress(model, network)),
+    mtu: mtuOf(model, network),
   }
 }
 
@@ -321,7 +328,7 @@ export function hostRulesInput(model: Model): HostRulesInput {
       if (sandbox.ports.length > 0) selfPairs.push([target.address, target.address])
       for (const port of sandbox.ports) {
         if (isIpv6Text(port.hostAddress)) continue
-        forwards.push({ ...port, targetAddress: target.address, targetPort: port.containerPort })
+        forwards.push({ ...port, targetAddress: target.address, targetPort: port.containerPort, isOnOverlay: target.driver === 'overlay' })
       }
     }
     const ingress = sandbox.endpoints.find((endpoint) => endpoint.ingress)
@@ -343,7 +350,8 @@ export function hostRulesInput(model: Model): HostRulesInput {
     dead: overlays.flatMap((network) => model.dead.get(network.id) ?? []),
     relayed: proxyPorts(model),
     vxlanPort: model.cluster?.dataPathPort,
-    nodeAddress: model.cluster?.dataPathAddress,
+    ...hiddenSources(model, 4),
+    hasOldBridges: (model.oldBridges ?? []).length > 0,
     vteps: otherVteps(model.cluster),
     gateways: ingressGateways(model).map(({ address }) => address),
     encryptedVnis: overlays.filter(isEncrypted).map((network) => network.vni ?? 0),
@@ -360,13 +368,15 @@ export function hostRulesInput6(model: Model): HostRulesInput | undefined {
   )
   if (networks.length === 0) return undefined
   const published = model.sandboxes.flatMap((sandbox) => {
-    const target = sandbox.ports.length > 0 ? publishingEndpoint6(sandbox.endpoints)?.ipv6?.address : undefined
-    return target === undefined ? [] : [{ target, ports: sandbox.ports.filter((port) => isIpv6Text(port.hostAddress)) }]
+    const endpoint = sandbox.ports.length > 0 ? publishingEndpoint6(sandbox.endpoints) : undefined
+    if (endpoint?.ipv6 === undefined) return []
+    const ports = sandbox.ports.filter((port) => isIpv6Text(port.hostAddress))
+    return [{ target: endpoint.ipv6.address, ports, isOnOverlay: endpoint.driver === 'overlay' }]
   })
   return {
     bridges: networks.map((network) => rulesBridge(model, network, 6)),
-    forwards: published.flatMap(({ target, ports }) =>
-      ports.map((port) => ({ ...port, targetAddress: target, targetPort: port.containerPort })),
+    forwards: published.flatMap(({ target, ports, isOnOverlay }) =>
+      ports.map((port) => ({ ...port, targetAddress: target, targetPort: port.containerPort, isOnOverlay })),
     ),
     mesh: [],
     selfPairs: published.map(({ target }) => [target, target] as const),
@@ -374,6 +384,8 @@ export function hostRulesInput6(model: Model): HostRulesInput | undefined {
     outgoing: [],
     dead: networks.flatMap((network) => deadOf6(model, network)),
     relayed: relayedPorts(model),
+    ...hiddenSources(model, 6),
+    hasOldBridges: (model.oldBridges ?? []).length > 0,
     vxlanPort: undefined,
     vteps: [],
     encryptedVnis: [],
@@ -460,7 +472,7 @@ export function rulesIngress(model: Pick<Model, 'cluster'>, sandbox: SandboxReco
     address: ingress.address,
     gateways: ingressGateways(model),
     overlaySubnets: (model.cluster?.networks ?? [])
-      .filter(({ id }) => sandbox.endpoints.some(({ networkId }) => networkId === id))
+      .filter(({ id }) => id !== ingress.networkId && sandbox.endpoints.some(({ networkId }) => networkId === id))
       .flatMap((network) => overlaySubnets(network, 4)),
     serverAddress: gatewayEndpoint(sandbox.endpoints)?.address,
   }

@@ -1,5 +1,7 @@
 /** Plans the steps that change the links in the host's namespace from their current to their wanted state. */
+import { isIpv6Text } from '../ipam/ipv6.ts'
 import { WIREGUARD_LINK } from '../model/names.ts'
+import type { RoutedBridge } from '../model/routing.ts'
 import type { KernelStep } from '../model/steps.ts'
 import { parseVlanName } from './driver-options.ts'
 import { type WireguardPlan } from './encryption.ts'
@@ -16,6 +18,8 @@ export interface BridgePlan {
   readonly alias: string
   /** Whether loopback addresses may be routed to the bridge. Published ports need this to answer on 127.0.0.1. */
   readonly loopback: boolean
+  /** Set for an overlay that is not internal. */
+  readonly routing?: RoutedBridge
   /** Set for a bridge that was found in the kernel. Settings that are not read from there are written again. */
   readonly found?: true
   /** Set for the user's own bridge. */
@@ -175,14 +179,39 @@ function bridgeSteps(name: string, before: BridgePlan | undefined, after: Bridge
     const tolerate = ['EADDRNOTAVAIL']
     if (before !== undefined && before.address !== '')
       steps.push({ do: 'address.delete', ns: NS, link: name, ...parseAddress(before.address), tolerate })
-    if (after.address !== '') steps.push({ do: 'address.add', ns: NS, link: name, ...parseAddress(after.address) })
+    const apart = after.routing && { withoutRoute: true }
+    if (after.address !== '')
+      steps.push({ do: 'address.add', ns: NS, link: name, ...parseAddress(after.address), ...apart })
   }
   steps.push(...ipv6Steps(name, before?.address6 ?? '', after.address6 ?? ''))
-  if ((before?.loopback ?? false) !== after.loopback) {
-    steps.push({ do: 'sysctl', ns: NS, key: `net/ipv4/conf/${name}/route_localnet`, value: after.loopback ? '1' : '0' })
-  }
-  return steps
+  // With `accept_local`, replies may have the host's address before they are routed (rules/steering.ts).
+  for (const key of (before?.loopback ?? false) === after.loopback ? [] : ['route_localnet', 'accept_local'])
+    steps.push(sysctl(`net/ipv4/conf/${name}/${key}`, after.loopback ? '1' : '0'))
+  return after.routing === undefined || before?.routing !== undefined ? steps : [...steps, ...gatewaySteps(after.routing)]
 }
+
+const sysctl = (key: string, value: string): KernelStep => ({ do: 'sysctl', ns: NS, key, value })
+
+/** Returns the settings that a bridge needs because its addresses may also exist in the host's networks. */
+function gatewaySteps({ name, gateways }: RoutedBridge): KernelStep[] {
+  return [
+    // The way back to a container seems to be another interface. The kernel uses the higher of this value and `all`.
+    sysctl(`net/ipv4/conf/${name}/rp_filter`, '2'),
+    // Otherwise the host would answer for its address on another interface.
+    sysctl(`net/ipv4/conf/${name}/arp_ignore`, '1'),
+    // If the bridge had the IPv6 address, the host could not use a router that has it too.
+    ...gateways
+      .filter(isIpv6Text)
+      .flatMap((gateway): KernelStep[] => [
+        sysctl(`net/ipv6/conf/${name}/proxy_ndp`, '1'),
+        sysctl(`net/ipv6/neigh/${name}/proxy_delay`, '0'),
+        { do: 'neighbour.proxy', link: name, address: parseAddress(gateway).address },
+      ]),
+  ]
+}
+
+export const routedBridges = ({ bridges }: HostLinks): readonly RoutedBridge[] =>
+  [...bridges.values()].flatMap(({ routing }) => routing ?? [])
 
 /** Link-local address of each bridge. Without one, it could not send neighbour solicitations. */
 export const ROUTER_ADDRESS = 'fe80::1'
@@ -321,6 +350,10 @@ export function planLinks(
     if (old !== undefined && old !== bridge)
       links.push({ do: 'link.change', ns: NS, change: { name, master: bridge, up: true } })
   }
+  const bridges = routedBridges(after)
+  const isFound = [...before.bridges.values()].some(({ found }) => found)
+  if (isFound || JSON.stringify(bridges) !== JSON.stringify(routedBridges(before)))
+    links.push({ do: 'routing.set', bridges })
   return {
     removals,
     links,

@@ -49,6 +49,7 @@ function rulesPort(model: Model, sandbox: SandboxRecord, endpoint: EndpointRecor
       ...sources.flatMap((each) => each.ipv6?.address ?? []),
       ...(isLocal && endpoint.ipv6 !== undefined ? [linkLocalAddress(macAddress)] : []),
     ],
+    isOnOverlay: driver === 'overlay',
     routes: isLocal && sandbox.routes !== false,
     apart: ingress || isApart(findNetwork(model, networkId)),
   }

@@ -1,6 +1,8 @@
 /** Decides how clients reach the published ports of a container, and how linked containers reach its exposed ports. */
+import { OVERLAY_SOURCE } from '../../base/overlay-source.ts'
 import type { NetworkDefinition, HostPortBinding } from '../contract.ts'
-import { familyOf, type Family } from '../ipam/index.ts'
+import { addressPart, familyOf, Prefix, type Family } from '../ipam/index.ts'
+import type { HiddenSources } from '../rules/forgery.ts'
 import type { DirectAccess } from '../rules/host.ts'
 import type { PassageEnd, RulesPassage } from '../rules/passages.ts'
 import { gatewayMode, trustedInterfaces } from './driver-options.ts'
@@ -70,11 +72,43 @@ export function passagesOf(model: Model, linkOf: (endpoint: EndpointRecord) => s
   )
 }
 
+/** Returns what the rules need to find clients of published ports that have an address of the container's overlays. */
+export function hiddenSources({ cluster, sandboxes }: Model, family: Family): HiddenSources {
+  const neighbours = new Map<string, string[]>()
+  const add = (target: string, subnets: readonly string[]): void => {
+    for (const { text } of subnets.flatMap((subnet) => Prefix.parse(subnet) ?? []))
+      if (familyOf(text) === family && neighbours.get(text)?.push(target) === undefined) neighbours.set(text, [target])
+  }
+  const networks = cluster?.networks ?? []
+  for (const { endpoints } of sandboxes.filter((sandbox) => sandbox.ports.length > 0)) {
+    const target = family === 4 ? publishingEndpoint(endpoints)?.address : publishingEndpoint6(endpoints)?.ipv6?.address
+    const own = networks.filter(({ id, ingress }) => !ingress && endpoints.some(({ networkId }) => networkId === id))
+    if (target) add(target, own.flatMap(subnetsOf))
+  }
+  if (cluster === undefined || family === 6) return { neighbours }
+  const ingressId = networks.find(({ ingress }) => ingress)?.id
+  const tasks = cluster.endpoints.filter(({ networkId }) => networkId === ingressId)
+  for (const { address, otherSubnets = [] } of tasks) add(addressPart(address), otherSubnets)
+  const addresses = [...cluster.peers.flatMap((peer) => peer.ingressAddress ?? []), ...tasks.map((task) => task.address)]
+  const isInOverlay = [...(cluster.overlaySubnets ?? []), ...networks.flatMap(subnetsOf)].some(
+    (subnet) => Prefix.parse(subnet)?.member(cluster.dataPathAddress) !== undefined,
+  )
+  return {
+    neighbours,
+    ingressAddresses: addresses.map(addressPart),
+    nodeAddress: isInOverlay ? undefined : cluster.dataPathAddress,
+  }
+}
+
+const subnetsOf = ({ subnets }: NetworkDefinition): readonly string[] => subnets.map(({ subnet }) => subnet)
+
 export type HostPort = Pick<HostPortBinding, 'protocol' | 'hostAddress' | 'hostPort'>
 
 export interface RelayTarget {
   readonly host: string
   readonly port: number
+  /** The address to call from, if the target needs a certain one. */
+  readonly localAddress?: string
 }
 
 /**
@@ -89,8 +123,10 @@ export function relayTarget(sandboxes: readonly SandboxRecord[], socket: HostPor
         hostPort === socket.hostPort && protocol === socket.protocol && hostAddress === socket.hostAddress,
     )
     if (binding === undefined) continue
-    const host = publishingEndpoint(endpoints)?.address ?? publishingEndpoint6(endpoints)?.ipv6?.address
-    return host === undefined ? undefined : { host, port: binding.containerPort }
+    const endpoint = publishingEndpoint(endpoints)
+    const host = endpoint?.address ?? publishingEndpoint6(endpoints)?.ipv6?.address
+    const source = endpoint?.driver === 'overlay' && { localAddress: OVERLAY_SOURCE }
+    return host === undefined ? undefined : { host, port: binding.containerPort, ...source }
   }
   return { host: '127.0.0.1', port: socket.hostPort }
 }

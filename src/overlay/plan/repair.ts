@@ -4,13 +4,13 @@
  * Only objects of the plane are checked. A container that can change its network keeps the links, routes and rules that
  * it has added. A default route through its own link, such as a VPN, also stays.
  */
+import { Prefix } from '../ipam/prefix.ts'
 import type { ObservedLink, ObservedRoute } from '../model/links.ts'
+import { MAIN_TABLE } from '../model/routing.ts'
 import type { Observation, KernelStep } from '../model/steps.ts'
 import { gatewayEndpoint, gatewayEndpoint6, type EndpointRecord, type SandboxRecord } from './model.ts'
 import { pluginRouteSteps } from './plugin-link.ts'
-import { INGRESS_METRIC, MESH_TABLE_BASE } from './sandbox.ts'
-
-const MAIN_TABLE = 254
+import { addressStep, INGRESS_METRIC, MESH_TABLE_BASE } from './sandbox.ts'
 
 export interface SandboxRepairPlan {
   /** Endpoints whose interface is missing or incomplete. */
@@ -78,7 +78,8 @@ function endpointRepair(
     const present = observation.addresses.some(
       (entry) => entry.index === link.index && entry.address === address && entry.prefixLength === prefixLength,
     )
-    if (!present && address !== '') steps.push({ do: 'address.add', ns, link: name, address, prefixLength })
+    if (present || address === '') continue
+    steps.push(address === endpoint.address ? addressStep(ns, endpoint) : { do: 'address.add', ns, link: name, address, prefixLength })
   }
   if (!link.up) steps.push({ do: 'link.change', ns, change: { name, up: true } })
   return steps.length === 0 ? steps : [...steps, ...pluginRouteSteps(ns, endpoint)]
@@ -119,10 +120,17 @@ function routeRepair(
     })
   }
   const ingress = record.endpoints.find((endpoint) => endpoint.ingress)
-  if (ingress !== undefined && nodeGateway !== '' && !hasRoute(ingress.interfaceName, nodeGateway, INGRESS_METRIC)) {
-    const route = { link: ingress.interfaceName, destination: '', gateway: nodeGateway, metric: INGRESS_METRIC }
+  if (ingress === undefined || nodeGateway === '') return steps
+  const link = ingress.interfaceName
+  if (!hasRoute(link, nodeGateway, INGRESS_METRIC)) {
+    const route = { link, destination: '', gateway: nodeGateway, metric: INGRESS_METRIC, onLink: true }
     steps.push({ do: 'route.add', ns: record.netnsPath, route })
   }
+  // Earlier versions have given tasks a route to the ingress network.
+  const destination = Prefix.parse(`${ingress.address}/${ingress.prefixLength}`)?.text ?? ''
+  const index = links.get(link)?.index
+  if (routes.some((route) => route.index === index && route.table === MAIN_TABLE && route.destination === destination))
+    steps.push({ do: 'route.delete', ns: record.netnsPath, route: { link, destination, gateway: '' } })
   return steps
 }
 
@@ -134,7 +142,7 @@ function existingMeshRoutes(
   const ingress = record.endpoints.find((endpoint) => endpoint.ingress)
   const index = ingress === undefined ? undefined : links.get(ingress.interfaceName)?.index
   const ours = observation.rules.filter(
-    (rule) => rule.priority === rule.table && rule.table === MESH_TABLE_BASE + rule.mark,
+    (rule) => !rule.ipv6 && rule.mark !== 0 && rule.priority === rule.table && rule.table === MESH_TABLE_BASE + rule.mark,
   )
   return new Map(
     ours.map((rule) => {

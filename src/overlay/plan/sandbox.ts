@@ -65,8 +65,7 @@ export function endpointSteps(site: EndpointSite, endpoint: EndpointRecord): Ker
   const name = endpoint.interfaceName
   const steps: KernelStep[] = [...interfaceSteps(site, endpoint)]
   steps.push(...ipv6Steps(path, endpoint))
-  const { address, prefixLength } = endpoint
-  if (address !== '') steps.push({ do: 'address.add', ns: path, link: name, address, prefixLength })
+  if (endpoint.address !== '') steps.push(addressStep(path, endpoint))
   // Connections to a missing address fail after 250 ms instead of three seconds.
   if (endpoint.driver === 'overlay')
     steps.push({ do: 'neighbour.search', ns: path, link: name, probes: 1, intervalMs: 250 })
@@ -79,6 +78,14 @@ export function endpointSteps(site: EndpointSite, endpoint: EndpointRecord): Ker
   if (endpoint.hostInterface === '') steps.push({ do: 'link.change', ns: path, change: { name, alias } })
   else steps.push({ do: 'link.change', ns: '', change: { name: endpoint.hostInterface, alias } })
   return steps
+}
+
+/**
+ * Returns the step that adds an endpoint's IPv4 address. The ingress network gets no route to its subnet: tasks send only
+ * to gateways there, and can so reach machines that have an address of that subnet.
+ */
+export function addressStep(ns: string, { interfaceName: link, address, prefixLength, ingress }: EndpointRecord): KernelStep {
+  return { do: 'address.add', ns, link, address, prefixLength, ...(ingress && { withoutRoute: true }) }
 }
 
 /**
@@ -188,7 +195,7 @@ export function defaultRouteSteps(
   // route. The host forwards new connections on this route only for tasks that are on no other network (`e_outgoing` in
   // rules/host.ts).
   if (ingress !== undefined && nodeGateway !== '' && !before.some((endpoint) => endpoint.ingress)) {
-    const route = { link: ingress.interfaceName, destination: '', gateway: nodeGateway, metric: INGRESS_METRIC }
+    const route = { link: ingress.interfaceName, destination: '', gateway: nodeGateway, metric: INGRESS_METRIC, onLink: true }
     steps.push({ do: 'route.add', ns: path, route })
   }
   return steps
@@ -209,11 +216,12 @@ export function meshRouteSteps(
   const route = (
     ordinal: number,
     gateway: string,
-  ): { link: string; destination: string; gateway: string; table: number } => ({
+  ): RouteOptions => ({
     link: interfaceName,
     destination: '',
     gateway,
     table: MESH_TABLE_BASE + ordinal,
+    onLink: true,
   })
   for (const [ordinal, gateway] of before) {
     if (after.has(ordinal)) continue

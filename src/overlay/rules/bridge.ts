@@ -9,6 +9,7 @@
 import { parseAddress6 } from '../ipam/ipv6.ts'
 import { RulesetBuilder, type Ruleset } from '../model/ruleset.ts'
 import { bridgePassageRules, type RulesPassage } from './passages.ts'
+import { MARK } from './steering.ts'
 import { quoted } from './words.ts'
 
 /** The host end of a container's interface. */
@@ -23,6 +24,7 @@ export interface RulesPort {
   readonly routes: boolean
   /** Whether the container may only send to gateways. */
   readonly apart: boolean
+  readonly isOnOverlay?: boolean
 }
 
 export interface BridgeRulesInput {
@@ -94,6 +96,12 @@ export function bridgeRuleset(input: BridgeRulesInput): Ruleset {
     ['e_ports', ...(routers.length > 0 ? ['e_routers'] : [])].map((set) => `${LINK_LOCAL} iifname @${set} drop`),
     'type filter hook input priority -300',
   )
+  const onOverlays = namesOf(ports.filter((port) => port.isOnOverlay))
+  if (onOverlays.length > 0) {
+    builder.set('e_overlay_ports', 'type ifname', onOverlays)
+    // The kernel answers only for local addresses, and only the overlays' routing table has their gateways.
+    builder.chain('e_arp', [`ether type arp iifname @e_overlay_ports ${MARK}`], 'type filter hook input priority 0')
+  }
   return builder.build()
 }
 

@@ -1,7 +1,8 @@
 /** Creates the host's rules that keep other machines, and the host's own users, from posing as containers. */
 import { isIpv4Text } from '../ipam/cidr.ts'
+import { CONNECTION } from '../model/routing.ts'
 import type { RulesetBuilder } from '../model/ruleset.ts'
-import { quoted, type FamilyWords } from './words.ts'
+import { has, lacks, quoted, type FamilyWords } from './words.ts'
 
 export interface GuardedBridge {
   readonly name: string
@@ -20,17 +21,10 @@ export interface GuardedBridge {
  */
 const SENT_INTO_OVERLAY = 'e5a1:0'
 
-/** Stands for a node whose address cannot be the source of an IPv4 packet to a task (RFC 7600). */
-const DUMMY_ADDRESS = '192.0.0.8'
-
-const overlaySubnets = (bridges: readonly GuardedBridge[], isInternal: boolean): readonly string[] =>
-  bridges
-    .filter(({ kind, internal }) => kind === 'overlay' && internal === isInternal)
-    .flatMap(({ subnets = [] }) => subnets)
-
 /**
  * Drops packets from outside that claim to come from one of our bridges. The rule asks the routing table (`fib`)
- * instead of comparing subnets, so that a part of a bridge's subnet can still be routed to another machine.
+ * instead of comparing subnets, so that a part of a bridge's subnet can still be routed to another machine. Addresses
+ * of overlays pass if the host has a route to them outside.
  */
 export function forgedSources(
   builder: RulesetBuilder,
@@ -46,7 +40,9 @@ export function forgedSources(
   if (words.family === 'ip') return [`${outside} ${leadsBack} drop`]
   // In IPv4, the kernel itself drops incoming packets whose source is an address of the host. IPv6 needs a rule for
   // that. Link-local addresses are exempt, because every link can use the same ones.
-  const gateways = bridges.flatMap(({ addresses }) => addresses).filter((address) => !address.startsWith('fe80:'))
+  const gateways = bridges
+    .flatMap(({ kind, addresses }) => (kind === 'local' ? addresses : []))
+    .filter((address) => !address.startsWith('fe80:'))
   builder.set('e_gateways', `type ${words.address}`, gateways)
   return [
     `${outside} ip6 saddr != fe80::/16 ${leadsBack} drop`,
@@ -54,31 +50,56 @@ export function forgedSources(
   ]
 }
 
-/** Keeps addresses of internal overlays from published ports. `forgedSources` misses them: the host has no route there. */
-export function forgedInternalSources(bridges: readonly GuardedBridge[], { family }: FamilyWords): readonly string[] {
-  return overlaySubnets(bridges, true).map(
-    (subnet) => `${family} saddr ${subnet} iifname != @e_ours oifname @e_ours ct status dnat drop`,
+/**
+ * Drops packets of containers that have an address of the host as their source, unless it is part of their overlay. The
+ * kernel's own check is off on these bridges (`accept_local`). The rule must be the last of its chain.
+ */
+export function hostSources(builder: RulesetBuilder, bridges: readonly GuardedBridge[]): string {
+  const own = bridges.flatMap(({ name, subnets = [] }) =>
+    subnets.map((subnet) => `iifname ${quoted(name)} ip saddr ${subnet} accept`),
   )
+  builder.chain('e_host_source', [...own, 'drop'])
+  return 'iifname . ether daddr @e_own_macs fib saddr type local goto e_host_source'
+}
+
+export interface HiddenSources {
+  /** For each subnet of an overlay: the targets of published ports whose container is also in that subnet. */
+  readonly neighbours?: ReadonlyMap<string, readonly string[]>
+  /** Addresses of the nodes and tasks on the ingress network. */
+  readonly ingressAddresses?: readonly string[]
+  /** This node's address in the cluster, unless a task could take it for an address of an overlay. */
+  readonly nodeAddress?: string | undefined
 }
 
 /**
- * Gives tasks that call a port of the mesh the node's address, as when they call another node. So no real packet on the
- * ingress network has the address of another overlay, and the receiving task drops those that do (container.ts). The
- * node where such a packet enters cannot drop it, because it knows only the networks of its own containers.
+ * Returns the NAT rules that replace the source of a connection to a published port, if the container would take it for
+ * a neighbour on one of its overlays. It would trust such a client, and reply to the neighbour.
  *
- * Masquerading would give tasks the address of the HTTP proxy, whose headers applications trust.
+ * Tasks that call a port of the mesh get the node's address, as when they call another node. So no real packet on the
+ * ingress network has the address of the task's other overlays, and the task drops those that do (container.ts).
+ * Masquerading would give clients the address of the HTTP proxy, whose headers applications trust.
  */
-export function hideTaskAddresses(
-  bridges: readonly GuardedBridge[],
+export function hideSources(
+  builder: RulesetBuilder,
+  { neighbours = new Map(), ingressAddresses = [], nodeAddress = '' }: HiddenSources,
   ingress: readonly string[],
-  nodeAddress = '',
+  { family: ip, address, dummy }: FamilyWords,
 ): readonly string[] {
-  const source = isIpv4Text(nodeAddress) && !nodeAddress.startsWith('127.') ? nodeAddress : DUMMY_ADDRESS
-  return ingress.flatMap((name) =>
-    overlaySubnets(bridges, false).map(
-      (subnet) => `ip saddr ${subnet} oifname ${quoted(name)} ct status dnat snat to ${source}`,
-    ),
-  )
+  const hide = `ct status dnat ${lacks(CONNECTION.fromOverlay)} snat to ${dummy}`
+  const ofNeighbours = [...neighbours.keys()].sort().map((subnet) => {
+    const set = `e_in_${subnet.replaceAll(/[.:/]/g, '_')}`
+    builder.set(set, `type ${address}`, neighbours.get(subnet) ?? [])
+    return `${ip} saddr ${subnet} ${ip} daddr @${set} ${hide}`
+  })
+  if (ingress.length > 0) builder.set('e_ingress', 'type ipv4_addr', ingressAddresses)
+  const node = isIpv4Text(nodeAddress) && !nodeAddress.startsWith('127.') ? nodeAddress : dummy
+  return [
+    ...ingress.flatMap((name) => [
+      `oifname ${quoted(name)} ip saddr @e_ingress ${hide}`,
+      `oifname ${quoted(name)} ip saddr != @e_outgoing ct status dnat ${has(CONNECTION.fromOverlay)} snat to ${node}`,
+    ]),
+    ...ofNeighbours,
+  ]
 }
 
 /**

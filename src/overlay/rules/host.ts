@@ -1,11 +1,14 @@
 /** Creates the tables of the host's namespace. */
 import { WIREGUARD_LINK } from '../model/names.ts'
-import { balanceRules } from './balance.ts'
-import { forgedInternalSources, forgedSources, hideTaskAddresses, vxlanOfUsers, type GuardedBridge } from './forgery.ts'
+import { CONNECTION, OVERLAY_MARK } from '../model/routing.ts'
+import { forgedSources, hideSources, hostSources, vxlanOfUsers } from './forgery.ts'
+import type { GuardedBridge, HiddenSources } from './forgery.ts'
 import { limitRoutedNeighbours, throttleConnections } from './limits.ts'
 import { passageRules, type RulesPassage } from './passages.ts'
 import { RulesetBuilder, type Ruleset } from '../model/ruleset.ts'
-import { IPV4, quoted, type FamilyWords } from './words.ts'
+import { addPublishing, type PublishedPorts } from './published.ts'
+import { addSteering, hasOverlays, IS_MARKED, MARK, type SteeringInput } from './steering.ts'
+import { has, hex, IPV4, quoted, type FamilyWords } from './words.ts'
 
 export interface RulesBridge extends GuardedBridge {
   /** Whether outgoing packets get the host's address as source. */
@@ -14,6 +17,7 @@ export interface RulesBridge extends GuardedBridge {
   readonly interContainer: boolean
   /** MAC address of the bridge. Only frames to this address are for the host. */
   readonly macAddress: string
+  readonly mtu: number
   /** Address for masquerading. By default that of the outgoing interface. */
   readonly sourceAddress?: string | undefined
   /** Who may connect to the containers' own addresses from outside the network. By default, only the host. */
@@ -27,32 +31,8 @@ export interface DirectAccess {
   readonly interfaces: 'all' | readonly string[]
 }
 
-export interface RulesForward {
-  readonly protocol: string
-  /** Address on the host. '' and '0.0.0.0' mean all local addresses. */
-  readonly hostAddress: string
-  readonly hostPort: number
-  readonly targetAddress: string
-  readonly targetPort: number
-  /** Set if there is no port on the host, and clients connect to the target directly. */
-  readonly routed?: true
-}
-
-export interface RulesMeshPort {
-  readonly protocol: 'tcp' | 'udp' | 'sctp'
-  readonly publishedPort: number
-  readonly targetPort: number
-  /** The only address of the host at which the port is open. */
-  readonly hostAddress?: string
-  /** Addresses of the backends on the ingress network, in order. */
-  readonly backends: readonly string[]
-}
-
-export interface HostRulesInput {
+export interface HostRulesInput extends PublishedPorts, HiddenSources, SteeringInput {
   readonly bridges: readonly RulesBridge[]
-  readonly forwards: readonly RulesForward[]
-  /** Ports of the mesh for which this node has a socket. */
-  readonly mesh: readonly RulesMeshPort[]
   /**
    * Pairs of source and destination addresses of one container. They occur when it connects to its own published port
    * on this host.
@@ -65,12 +45,6 @@ export interface HostRulesInput {
   readonly outgoing: readonly string[]
   /** Addresses of ended backends. Flows to them are reset. */
   readonly dead: readonly string[]
-  /** Ports on which essaimd relays IPv6 clients to containers (ipv6-relay.ts), and those of the HTTP proxy. */
-  readonly relayed: readonly { readonly protocol: string; readonly port: number }[]
-  /** UDP port of VXLAN; undefined outside a cluster. */
-  readonly vxlanPort: number | undefined
-  /** This node's address in the cluster. Tasks that call a port of the mesh get it as their source. */
-  readonly nodeAddress?: string | undefined
   /** Source addresses of other nodes' VXLAN packets. */
   readonly vteps: readonly string[]
   /** The nodes' addresses on the ingress network. */
@@ -97,14 +71,8 @@ const PASSING_RULE = 'iifname @e_overlays iifname . ether daddr != @e_own_macs n
  */
 export const PROBE_MARK = 0x65_73_61_69
 
-/** Returns an element for the type `inet_proto . inet_service`. */
-const portKey = (protocol: string, port: number): string => `${protocol} . ${port}`
-
-const isWildcard = (address: string): boolean => address === '' || address === '0.0.0.0' || address === '::'
-
-function meshChainName(protocol: string, port: number): string {
-  return `e_p_${protocol}_${port}`
-}
+/** Bytes of the IPv4 and TCP headers. */
+const TCP_HEADERS = 40
 
 /**
  * Returns the table `ip essaim`: published ports, isolation, masquerading and the mesh. With `IPV6` as `words`, returns
@@ -114,30 +82,13 @@ export function hostRuleset(input: HostRulesInput, words = IPV4): Ruleset {
   const { family: ip } = words
   const builder = new RulesetBuilder(ip)
   addBridgeSets(builder, input, words)
-  addPortSets(builder, input, words)
   addAddressSets(builder, input, words)
   // The ingress network has no IPv6.
   const ingress = input.bridges
     .filter((bridge) => bridge.kind === 'ingress' && ip === 'ip')
     .map((bridge) => bridge.name)
-  const isLimited = input.mesh.some((port) => port.hostAddress !== undefined)
-  builder.chain('e_dnat', [
-    'meta l4proto . th dport vmap @e_pub',
-    ...(isLimited ? ['meta l4proto . ip daddr . th dport vmap @e_pub_addr'] : []),
-    `meta l4proto { tcp, udp, sctp } dnat ${ip} to meta l4proto . ${ip} daddr . th dport map @e_fwd_addr`,
-    `meta l4proto { tcp, udp, sctp } dnat ${ip} to meta l4proto . th dport map @e_fwd`,
-  ])
-  for (const port of input.mesh) {
-    if (port.backends.length === 0) continue
-    builder.chain(meshChainName(port.protocol, port.publishedPort), balanceRules(port.backends, port.targetPort))
-  }
-  // Packets between link-local addresses cannot be routed to a container. essaimd relays them.
-  const published = `${ip === 'ip6' ? 'ip6 daddr != fe80::/16 ' : ''}fib daddr type local jump e_dnat`
-  builder.chain('e_pre', [published], 'type nat hook prerouting priority -100')
-  // Clients on ::1 are excluded, because they would get no reply. The kernel accepts packets for ::1 only on the
-  // loopback interface. IPv4 has an exception (route_localnet), but IPv6 has none.
-  const own = ip === 'ip6' ? `ip6 daddr != ${words.loopback} ` : ''
-  builder.chain('e_out', [`${own}${published}`], 'type nat hook output priority -100')
+  addPublishing(builder, input, words)
+  addSteering(builder, input, words)
   // VXLAN packets need no connection tracking.
   const vxlan = input.vxlanPort === undefined ? [] : [`udp dport ${input.vxlanPort} notrack`]
   const vxlanIn = vxlan.map((rule) => `iifname != @e_ours ${rule}`)
@@ -150,9 +101,11 @@ export function hostRuleset(input: HostRulesInput, words = IPV4): Ruleset {
       `iifname != "lo" ${ip} saddr ${words.loopback} drop`,
       ...forgedSources(builder, input.bridges, words),
       PASSING_RULE,
-      ...refuseNodeProbes(input, ingress),
+      // With this mark, a firewall that checks the way back to the source finds the overlay. `e_steer` removes it.
+      ...(hasOverlays(input) ? [`iifname @e_overlays ${MARK}`] : []),
       ...encryptedOnly(input, 'iifname'),
       ...vxlanIn,
+      ...(ip === 'ip' ? [hostSources(builder, input.bridges)] : []),
     ],
     'type filter hook prerouting priority -300',
   )
@@ -162,7 +115,7 @@ export function hostRuleset(input: HostRulesInput, words = IPV4): Ruleset {
       ...encryptedOnly(input, 'oifname'),
       ...vxlanOfUsers(builder, input.bridges, input.vxlanPort),
       ...vxlan,
-      `meta mark ${PROBE_MARK} notrack`,
+      `meta mark and ${hex(~OVERLAY_MARK)} == ${hex(PROBE_MARK)} notrack`,
     ],
     'type filter hook output priority -300',
   )
@@ -172,24 +125,14 @@ export function hostRuleset(input: HostRulesInput, words = IPV4): Ruleset {
   const passages = passageRules(builder, input.passages ?? [])
   builder.chain(
     'e_forward',
-    [...forgedInternalSources(input.bridges, words), ...passages, ...forwardRules(input, ingress, words)],
+    [...passages, ...forwardRules(input, ingress, words)],
     'type filter hook forward priority 0',
   )
-  builder.chain('e_local_out', [`${ip} daddr @e_dead goto e_reset`], 'type filter hook output priority 0')
-  builder.chain('e_post', postroutingRules(input, ingress, words), 'type nat hook postrouting priority 100')
+  builder.chain('e_local_out', ['oifname @e_overlays', IS_MARKED].map((isInto) => `${isInto} ${ip} daddr @e_dead goto e_reset`), 'type filter hook output priority 0')
+  builder.chain('e_post', [...hideSources(builder, input, ingress, words), ...postroutingRules(input, ingress, words)], 'type nat hook postrouting priority 100')
   limitRoutedNeighbours(builder, words, input.neighbourTableSize)
   throttleConnections(builder, words, input.throttled)
   return builder.build()
-}
-
-/**
- * Refuses connections that other nodes use to check whether this node answers (node-probe.ts). This must happen here,
- * because a host firewall may drop them.
- */
-function refuseNodeProbes({ vxlanPort }: HostRulesInput, ingress: readonly string[]): readonly string[] {
-  return vxlanPort === undefined
-    ? []
-    : ingress.map((name) => `iifname ${quoted(name)} fib daddr type local tcp dport ${vxlanPort} reject with tcp reset`)
 }
 
 /**
@@ -273,55 +216,6 @@ function addBridgeSets(builder: RulesetBuilder, input: HostRulesInput, { address
   )
 }
 
-function addPortSets(builder: RulesetBuilder, input: HostRulesInput, { address }: FamilyWords): void {
-  const translated = input.forwards.filter((forward) => !forward.routed)
-  const any = translated.filter((forward) => isWildcard(forward.hostAddress))
-  const bound = translated.filter((forward) => !isWildcard(forward.hostAddress))
-  const target = (forward: RulesForward): string => `${forward.targetAddress} . ${forward.targetPort}`
-  if (input.bridges.some((bridge) => bridge.direct !== undefined)) {
-    // A port for one address of the host, such as 127.0.0.1, stays closed to others.
-    const open = input.forwards.filter((forward) => isWildcard(forward.hostAddress))
-    const ports = new Set(open.map((forward) => `${forward.protocol} . ${target(forward)}`))
-    builder.set('e_direct', `type inet_proto . ${address} . inet_service`, ports)
-  }
-  builder.map(
-    'e_fwd',
-    `type inet_proto . inet_service : ${address} . inet_service`,
-    any.map((forward) => [portKey(forward.protocol, forward.hostPort), target(forward)]),
-  )
-  builder.map(
-    'e_fwd_addr',
-    `type inet_proto . ${address} . inet_service : ${address} . inet_service`,
-    bound.map((forward) => [`${forward.protocol} . ${forward.hostAddress} . ${forward.hostPort}`, target(forward)]),
-  )
-  addMeshSets(
-    builder,
-    input.mesh.filter((port) => port.hostAddress === undefined),
-    '',
-    'inet_proto . inet_service',
-  )
-  const limited = input.mesh.filter((port) => port.hostAddress !== undefined)
-  if (limited.length > 0) addMeshSets(builder, limited, '_addr', `inet_proto . ${address} . inet_service`)
-  builder.set(
-    'e_relayed',
-    'type inet_proto . inet_service',
-    new Set(input.relayed.map(({ protocol, port }) => portKey(protocol, port))),
-  )
-}
-
-function addMeshSets(builder: RulesetBuilder, ports: readonly RulesMeshPort[], suffix: string, type: string): void {
-  const keyOf = ({ protocol, hostAddress, publishedPort }: RulesMeshPort): string =>
-    [protocol, ...(hostAddress === undefined ? [] : [hostAddress]), publishedPort].join(' . ')
-  builder.map(
-    `e_pub${suffix}`,
-    `type ${type} : verdict`,
-    ports
-      .filter((port) => port.backends.length > 0)
-      .map((port) => [keyOf(port), `goto ${meshChainName(port.protocol, port.publishedPort)}`]),
-  )
-  builder.set(`e_mesh_ports${suffix}`, `type ${type}`, ports.map(keyOf))
-}
-
 function addAddressSets(builder: RulesetBuilder, input: HostRulesInput, { address }: FamilyWords): void {
   if (input.vxlanPort !== undefined) builder.set('e_vteps', `type ${address}`, new Set(input.vteps))
   builder.set(
@@ -356,7 +250,11 @@ function forwardRules(
     ...(vxlanPort === undefined ? [] : [`iifname @e_ours oifname != @e_ours udp dport ${vxlanPort} drop`]),
     'oifname @e_overlays tcp flags syn tcp option maxseg size set rt mtu',
     'iifname @e_overlays tcp flags syn tcp option maxseg size set rt mtu',
-    `${ip} daddr @e_dead goto e_reset`,
+    // The rule above asks the host's own tables for the way back, which do not know the MTU of the ingress network.
+    ...bridges
+      .filter(({ name }) => ingress.includes(name))
+      .map(({ name, mtu }) => `iifname ${quoted(name)} tcp flags syn tcp option maxseg size set ${mtu - TCP_HEADERS}`),
+    `oifname @e_overlays ${ip} daddr @e_dead goto e_reset`,
     ...ingress.flatMap((name) => [
       `iifname ${quoted(name)} ct state invalid drop`,
       onlyReplies(name),
@@ -367,6 +265,8 @@ function forwardRules(
     'oifname @e_internal drop',
     'iifname @e_internal drop',
     'ct status dnat accept',
+    // NAT has nothing to translate if the container has the host's address and port.
+    `oifname @e_overlays ct direction original ${has(CONNECTION.toOverlay)} accept`,
     ...ingress.flatMap((name) => [
       `iifname != ${quoted(name)} oifname ${quoted(name)} ct state established,related accept`,
       `oifname ${quoted(name)} drop`,
@@ -394,12 +294,17 @@ function directRules({ name, direct }: RulesBridge, ip: FamilyWords['family']): 
 }
 
 function postroutingRules(
-  { bridges, nodeAddress }: HostRulesInput,
+  { bridges }: HostRulesInput,
   ingress: readonly string[],
   { family: ip, loopback }: FamilyWords,
 ): readonly string[] {
   return [
-    ...hideTaskAddresses(bridges, ingress, nodeAddress),
+    // The bridge of an overlay does not have its IPv6 gateway address, so masquerading would choose another one.
+    ...(ip === 'ip6' ? bridges : []).flatMap(({ name, subnets = [], addresses: [gateway = ''] }) =>
+      gateway.startsWith('fe80:')
+        ? []
+        : subnets.map((subnet) => `oifname ${quoted(name)} ip6 saddr ${subnet} ct status dnat snat to ${gateway}`),
+    ),
     `oifname @e_ours ${ip} saddr . ${ip} daddr @e_selfpair masquerade`,
     // The server could not reply directly to an isolated container.
     `oifname @e_ours ${ip} saddr @e_apart ct status dnat masquerade`,

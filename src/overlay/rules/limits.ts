@@ -63,7 +63,7 @@ export function throttleConnections(builder: RulesetBuilder, words: FamilyWords,
   builder.set('e_flow_rates', recentAddresses(words), [])
   builder.chain(
     'e_throttle',
-    [`${source} @e_throttled ct state new update @e_flow_rates { ${source} ${excess} } drop`],
+    [`iifname @e_ours ${source} @e_throttled ct state new update @e_flow_rates { ${source} ${excess} } drop`],
     'type filter hook prerouting priority -150',
   )
 }

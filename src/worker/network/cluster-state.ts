@@ -168,7 +168,7 @@ export function httpAssignment(items: AssignedItems, silentNodes: ReadonlySet<st
   for (const endpoint of items.endpoints.values()) {
     const { serviceId, taskId, networkId, name, address, serving } = endpoint
     if (serving && !isLeftOut(endpoint) && items.networks.get(networkId)?.spec?.ingress === true)
-      endpoints.get(serviceId)?.push({ name, taskId, address: withoutPrefixLength(address) })
+      endpoints.get(serviceId)?.push({ name, taskId, address: withoutPrefixLength(address), isOnOverlay: true })
   }
   return {
     listeners,

@@ -3,9 +3,11 @@
  * Arguments: tcp|udp, address, port, count, source address.
  * With the count `hold`, it keeps one connection and sends a request for each line of standard input. The last argument
  * is then the client's own port.
+ * With the only argument `calls`, it reads lines `tcp|udp ADDRESS PORT [SOURCE]`, and answers each in turn.
  */
 import { createSocket } from 'node:dgram'
 import { connect } from 'node:net'
+import { createInterface } from 'node:readline'
 
 const [transport = 'tcp', address = '', port = '80', count = '1', source = ''] = process.argv.slice(2)
 // Another user may not be able to read this script, so root starts it.
@@ -17,7 +19,7 @@ const TIMEOUT_MS = 5_000
 const failure = (thrown: unknown): string =>
   `ERROR ${thrown instanceof Error && 'code' in thrown ? String(thrown.code) : 'timeout'}`
 
-function askTcp(): Promise<string> {
+function askTcp(address: string, port: string, source: string): Promise<string> {
   return new Promise((resolve) => {
     const socket = connect({ host: address, port: Number(port), ...(source === '' ? {} : { localAddress: source }) })
     socket.setTimeout(TIMEOUT_MS, () => socket.destroy(new Error('timeout')))
@@ -31,7 +33,7 @@ function askTcp(): Promise<string> {
   })
 }
 
-function askUdp(): Promise<string> {
+function askUdp(address: string, port: string, source: string): Promise<string> {
   return new Promise((resolve) => {
     const socket = createSocket(address.includes(':') ? 'udp6' : 'udp4')
     if (source !== '') socket.bind(0, source)
@@ -63,9 +65,16 @@ function hold(): void {
   })
 }
 
-if (count === 'hold') hold()
+const ask = (kind: string): typeof askTcp => (kind === 'tcp' ? askTcp : askUdp)
+
+if (transport === 'calls') {
+  for await (const line of createInterface(process.stdin)) {
+    const [kind = '', to = '', toPort = '', from = ''] = line.split(' ')
+    process.stdout.write(`${await ask(kind)(to, toPort, from)}\n`)
+  }
+} else if (count === 'hold') hold()
 else {
   for (let index = 0; index < Number(count); index += 1) {
-    process.stdout.write(`${await (transport === 'tcp' ? askTcp() : askUdp())}\n`)
+    process.stdout.write(`${await ask(transport)(address, port, source)}\n`)
   }
 }

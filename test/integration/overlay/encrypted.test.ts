@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict'
 import { after, before, it } from 'node:test'
 import type { ClusterNetworkState, NetworkDefinition, SandboxState } from '../../../src/overlay/index.ts'
-import { here, Lab, sandboxRequest, tried, type Host } from './hosts.ts'
+import { here, kernelHasWireguard, Lab, sandboxRequest, type Host } from './hosts.ts'
 
 const VNI = 70_001
 const NOBODY = 65_534
@@ -39,8 +39,6 @@ const PORTS = (['tcp', 'udp'] as const).map((protocol) => ({ protocol, published
 
 let lab: Lab
 let sequence = 0
-
-const kernelHasWireguard = (): boolean => tried('ip link add ovtwg0 type wireguard && ip link del ovtwg0') === ''
 
 before(async () => {
   lab = new Lab(2)

@@ -29,6 +29,8 @@ export function tried(command: string): string {
 /** Returns true if this kernel can create SCTP sockets. */
 export const kernelHasSctp = (): boolean => existsSync('/proc/net/sctp')
 
+export const kernelHasWireguard = (): boolean => tried('ip link add ovtwg0 type wireguard && ip link del ovtwg0') === ''
+
 type Remote = {
   [Name in keyof NetworkPlane]: NetworkPlane[Name] extends (...args: infer Arguments) => infer Result
     ? (...args: Arguments) => Promise<Awaited<Result>>
@@ -254,8 +256,8 @@ export class Lab {
   }
 
   /** Starts an echo server in a sandbox. Resolves when it listens. */
-  async server(netns: string, name: string, port = 80): Promise<LineProcess> {
-    const companion = this.companion(netns, [process.execPath, here('./echo-server.ts'), name, String(port)])
+  async server(netns: string, name: string, port = 80, udpAddresses: readonly string[] = []): Promise<LineProcess> {
+    const companion = this.companion(netns, [process.execPath, here('./echo-server.ts'), name, String(port), ...udpAddresses])
     if ((await companion.line()) !== 'ready') throw new Error(`the server ${name} did not start`)
     return companion
   }
@@ -288,6 +290,15 @@ export class Lab {
     const lines: string[] = []
     for (let index = 0; index < count; index += 1) lines.push(await companion.line())
     return lines
+  }
+
+  /** Returns a function that calls echo servers from one process. Its argument is `tcp|udp ADDRESS PORT [SOURCE]`. */
+  caller(netns: string): (call: string) => Promise<string> {
+    const companion = this.companion(netns, [process.execPath, here('./echo-client.ts'), 'calls'])
+    return (call) => {
+      companion.say(`${call}\n`)
+      return companion.line()
+    }
   }
 
   /** Sends one datagram with source port 0, as a program with a raw socket can. */

@@ -90,6 +90,7 @@ const HOST: HostRulesInput = {
       internal: false,
       masquerade: true,
       kind: 'local',
+      mtu: 1450,
       interContainer: false,
       sourceAddress: '192.0.2.1',
       direct: { mode: 'routed', interfaces: [] },
@@ -101,6 +102,7 @@ const HOST: HostRulesInput = {
       internal: false,
       masquerade: false,
       kind: 'ingress',
+      mtu: 1450,
       interContainer: true,
     },
     {
@@ -111,6 +113,7 @@ const HOST: HostRulesInput = {
       internal: true,
       masquerade: false,
       kind: 'overlay',
+      mtu: 1450,
       interContainer: true,
     },
     {
@@ -121,12 +124,14 @@ const HOST: HostRulesInput = {
       internal: false,
       masquerade: true,
       kind: 'overlay',
+      mtu: 1450,
       interContainer: true,
     },
   ],
   forwards: [
     { protocol: 'tcp', hostAddress: '', hostPort: 80, targetAddress: '172.17.0.2', targetPort: 8080 },
     { protocol: 'udp', hostAddress: '192.0.2.1', hostPort: 53, targetAddress: '172.17.0.2', targetPort: 53 },
+    { protocol: 'tcp', hostAddress: '', hostPort: 81, targetAddress: '10.0.4.2', targetPort: 81, isOnOverlay: true },
   ],
   mesh: [
     { protocol: 'tcp', publishedPort: 443, targetPort: 8443, backends: ['10.0.0.5', '10.0.0.6', '10.0.0.7'] },
@@ -140,6 +145,8 @@ const HOST: HostRulesInput = {
   relayed: [],
   vxlanPort: 4789,
   nodeAddress: '192.0.2.1',
+  neighbours: new Map([['10.0.4.0/24', ['10.0.0.5']]]),
+  ingressAddresses: ['10.0.0.1', '10.0.0.5'],
   vteps: ['192.0.2.2', '192.0.2.3'],
   encryptedVnis: [4097, 70_000],
   neighbourTableSize: 65_536,
@@ -157,6 +164,7 @@ const HOST6: HostRulesInput = {
   selfPairs: [['fd00::2', 'fd00::2']],
   apart: ['fd00::2'],
   outgoing: [],
+  neighbours: new Map([['fd00:1::/64', ['fd00::2']]]),
   dead: ['fd00::9'],
   bridges: HOST.bridges.map((bridge) => ({
     ...bridge,
@@ -210,6 +218,7 @@ const PORT6 = {
   addresses: ['10.0.0.5', '10.0.2.5'],
   addresses6: ['fd00::5', 'fe80::42:aff:fe00:5'],
   apart: true,
+  isOnOverlay: true,
 }
 
 const BRIDGES: readonly Ruleset[] = [

@@ -29,7 +29,7 @@ const endpoint = (taskId: string, networkId: string): AssignmentChange => ({
       name: '',
       aliases: [],
       serving: true,
-      hostnames: [],
+      hostnames: [], otherSubnets: [],
       stack: '',
     },
   },

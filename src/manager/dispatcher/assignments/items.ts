@@ -27,6 +27,7 @@ import {
 } from '../../../../proto/gen/objects.ts'
 import { stackOf } from '../../../base/stack-labels.ts'
 import { CONFINED_LABEL } from '../../../ingress/routes/index.ts'
+import { Prefix } from '../../../overlay/ipam/index.ts'
 import { hostnamesOf } from '../../hostnames.ts'
 
 /** The objects that a task needs on its node while it may run. */
@@ -100,7 +101,7 @@ const markConfined = (labels: Readonly<Record<string, string>> = {}) =>
   CONFINED_LABEL in labels ? { confined: true } : {}
 
 /** Returns a task's endpoint on one network, or undefined if it has no address there. */
-export function toEndpoint(task: Task, networkId: string, node: Node | undefined): TaskEndpoint | undefined {
+export function toEndpoint(task: Task, networkId: string, node: Node | undefined, ingress: boolean): TaskEndpoint | undefined {
   if (!isLive(task)) return undefined
   const attachment = task.networks.find((candidate) => candidate.networkId === networkId)
   const address = attachment?.addresses[0]
@@ -118,7 +119,13 @@ export function toEndpoint(task: Task, networkId: string, node: Node | undefined
     hostnames: hostnamesOf(task, node),
     stack: stackOf((task.serviceAnnotations ?? task.annotations)?.labels),
     ...markConfined(task.serviceAnnotations?.labels),
+    otherSubnets: ingress ? otherSubnetsOf(task, networkId) : [],
   }
+}
+
+function otherSubnetsOf({ networks }: Task, networkId: string): readonly string[] {
+  const addresses = networks.flatMap((attachment) => (attachment.networkId === networkId ? [] : attachment.addresses))
+  return addresses.flatMap((address) => Prefix.parse(address)?.text ?? [])
 }
 
 /**
@@ -183,7 +190,8 @@ export function sameEndpoint(a: TaskEndpoint | undefined, b: TaskEndpoint | unde
     a.nodeId === b.nodeId &&
     a.name === b.name &&
     a.aliases.join() === b.aliases.join() &&
-    a.hostnames.join() === b.hostnames.join()
+    a.hostnames.join() === b.hostnames.join() &&
+    a.otherSubnets.join() === b.otherSubnets.join()
   )
 }
 

@@ -86,7 +86,7 @@ export class NetworkChannel {
    */
   setTask(taskId: string, task: Task | undefined, node: Node | undefined): void {
     const before = this.endpoints.get(taskId)
-    const endpoint = task && toEndpoint(task, this.id, node)
+    const endpoint = task && toEndpoint(task, this.id, node, this.ingress)
     const after = isDown(node) ? undefined : endpoint
     const known = this.#setOfDownNode(taskId, isDown(node) ? endpoint : undefined)
     const key = endpointKey(taskId, this.id)

@@ -85,10 +85,12 @@ const SELECTORS: Readonly<Record<string, Selector>> = {
   'tcp flags': { ...payload(x.PAYLOAD.transport, 13, TYPES.tcp_flag, always('meta l4proto tcp')), bits: true },
   'ct state': connection(x.CT.state, TYPES.ct_state, true),
   'ct status': connection(x.CT.status, TYPES.ct_status, true),
+  'ct direction': connection(x.CT.direction, TYPES.ct_dir, false),
   'ct mark': connection(x.CT.mark, TYPES.mark, false),
   'rt ip nexthop': { type: TYPES.ipv4_addr, load: (slot) => x.loadRoute(x.RT.nexthop4, slot) },
   'rt ip6 nexthop': { type: TYPES.ipv6_addr, load: (slot) => x.loadRoute(x.RT.nexthop6, slot) },
   'fib daddr type': { type: TYPES.fib_addrtype, load: x.loadAddressKind },
+  'fib saddr type': { type: TYPES.fib_addrtype, load: x.loadSourceKind },
   'fib saddr oifname': { type: TYPES.ifname, load: x.loadWayBack },
 }
 
@@ -112,13 +114,19 @@ const STATEMENTS: readonly (readonly [words: string, compile: (rule: Compiler) =
   ['dnat to', (rule) => rule.natTo(rule.next())],
   ['snat to', (rule) => rule.natFrom(rule.next())],
   ['ct original zone set', (rule) => rule.putFromMap(x.setConnection(x.CT.zone, 0))],
+  ['ct mark set ct mark', (rule) => rule.put(x.loadConnection(x.CT.mark, 0), rule.bitwise(), x.setConnection(x.CT.mark))],
+  ['meta mark set meta mark', (rule) => rule.put(x.loadMeta(x.META.mark, 0), rule.bitwise(), x.setMeta(x.META.mark))],
   ['ct mark set', (rule) => rule.putFromMap(x.setConnection(x.CT.mark))],
   ['meta mark set ct mark', (rule) => rule.put(x.loadConnection(x.CT.mark, 0), x.setMeta(x.META.mark))],
   [
     'meta priority set',
     (rule) => rule.put(x.immediate(TYPES.classid.parse(rule.next()), 0), x.setMeta(x.META.priority)),
   ],
-  ['tcp option maxseg size set rt mtu', (rule) => rule.put(...x.clampSegments)],
+  ['tcp option maxseg size set rt mtu', (rule) => rule.put(...x.loadSegmentSize, x.lowerSegmentSize)],
+  ['tcp option maxseg size set', (rule) => rule.put(x.immediate(TYPES.inet_service.parse(rule.next()), 0), x.lowerSegmentSize)],
+  ['ip saddr set ct original ip daddr', (rule) => rule.put(...x.restoreSource(false))],
+  ['ip6 saddr set ct original ip6 daddr', (rule) => rule.put(...x.restoreSource(true))],
+  ['fib saddr . iif oif missing', (rule) => rule.put(x.loadIsSymmetric, x.compare(Buffer.alloc(4), false))],
 ]
 
 const LONGEST_SELECTOR = 3
@@ -203,6 +211,12 @@ class Compiler {
       this.put(...loads(parts), x.lookupMap(this.#setName(), 'verdict'))
       return
     }
+    if (this.#accepts('and')) {
+      this.put(...loads(parts), x.mask(selector.type.parse(this.next())))
+      const isUnequal = this.next() === '!='
+      this.put(x.compare(selector.type.parse(this.next()), isUnequal))
+      return
+    }
     const inverted = this.#accepts('!=')
     const token = this.next()
     if (token.startsWith('@')) this.put(...loads(parts), x.lookup(token.slice(1), inverted))
@@ -283,6 +297,11 @@ class Compiler {
     const parts = this.#selectors('.')
     this.#expect('map')
     this.put(...loads(parts), x.lookupMap(this.#setName(), 'value'), expression)
+  }
+
+  /** Parses `or MARK` or `and MARK`. */
+  bitwise(): x.Expression {
+    return (this.next() === 'or' ? x.setBits : x.mask)(TYPES.mark.parse(this.next()))
   }
 
   /** Parses `N/second burst N packets`. */

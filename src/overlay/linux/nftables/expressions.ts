@@ -70,7 +70,7 @@ export const META = {
   priority: 2,
   skuid: 10,
 } as const
-export const CT = { state: 0, status: 2, mark: 3, zone: 17 } as const
+export const CT = { state: 0, direction: 1, status: 2, mark: 3, zone: 17, daddr4: 20, daddr6: 22 } as const
 export const PAYLOAD = { link: 0, network: 1, transport: 2 } as const
 
 export const loadMeta = (key: number, slot: number): Expression =>
@@ -97,27 +97,51 @@ export const setConnection = (key: number, direction?: number): Expression =>
 
 const FIB_SADDR = 1
 const FIB_DADDR = 2
+const FIB_IIF = 8
+const FIB_PRESENT = 32
+const FIB_RESULT_OIF = 1
 const FIB_RESULT_OIFNAME = 2
 const FIB_RESULT_ADDRTYPE = 3
+const loadFib = (flags: number, result: number, slot: number): Expression =>
+  expression('fib', (w) => w.attrU32BE(3, flags).attrU32BE(2, result).attrU32BE(1, registerAt(slot)))
+
 /** Loads the type of the destination address: local, broadcast … */
-export const loadAddressKind = (slot: number): Expression =>
-  expression('fib', (w) => w.attrU32BE(3, FIB_DADDR).attrU32BE(2, FIB_RESULT_ADDRTYPE).attrU32BE(1, registerAt(slot)))
+export const loadAddressKind = (slot: number): Expression => loadFib(FIB_DADDR, FIB_RESULT_ADDRTYPE, slot)
+export const loadSourceKind = (slot: number): Expression => loadFib(FIB_SADDR, FIB_RESULT_ADDRTYPE, slot)
+
+/** Loads whether a reply would leave through the interface on which the packet has arrived. */
+export const loadIsSymmetric: Expression = loadFib(FIB_SADDR | FIB_IIF | FIB_PRESENT, FIB_RESULT_OIF, 0)
 
 /** Loads the name of the interface through which a reply would leave. */
 export const loadWayBack = (slot: number): Expression =>
-  expression('fib', (w) => w.attrU32BE(3, FIB_SADDR).attrU32BE(2, FIB_RESULT_OIFNAME).attrU32BE(1, registerAt(slot)))
+  loadFib(FIB_SADDR, FIB_RESULT_OIFNAME, slot)
 
 /** Ends the rule when the register differs from the value. With `unequal`, ends it when they are equal. */
 export const compare = (value: Buffer, unequal: boolean): Expression =>
   expression('cmp', (w) => writeValue(w.attrU32BE(1, registerAt(0)).attrU32BE(2, unequal ? 1 : 0), 3, value))
 
-/** Keeps only the bits of the mask. */
-export const mask = (bits: Buffer): Expression =>
+/** Keeps only the bits of the mask, and then inverts those of `inverted`. */
+export const mask = (bits: Buffer, inverted: Buffer = Buffer.alloc(bits.length)): Expression =>
   expression('bitwise', (w) => {
     w.attrU32BE(1, registerAt(0)).attrU32BE(2, registerAt(0)).attrU32BE(3, bits.length)
     writeValue(w, 4, bits)
-    writeValue(w, 5, Buffer.alloc(bits.length))
+    writeValue(w, 5, inverted)
   })
+
+export const setBits = (bits: Buffer): Expression => mask(Buffer.from(bits.map((byte) => ~byte)), bits)
+
+const CHECKSUM_INET = 1
+const IPV4_CHECKSUM_OFFSET = 10
+const CHECKSUM_PSEUDO_HEADER = 1
+/** Replaces the packet's source with the address that the client has called, and corrects the checksums. */
+export const restoreSource = (ipv6: boolean): readonly Expression[] => [
+  expression('ct', (w) => w.attrU32BE(2, ipv6 ? CT.daddr6 : CT.daddr4).attrU32BE(1, registerAt(0)).attrU8(3, 0)),
+  expression('payload', (w) => {
+    w.attrU32BE(5, registerAt(0)).attrU32BE(2, PAYLOAD.network).attrU32BE(3, ipv6 ? 8 : 12).attrU32BE(4, ipv6 ? 16 : 4)
+    if (!ipv6) w.attrU32BE(6, CHECKSUM_INET).attrU32BE(7, IPV4_CHECKSUM_OFFSET)
+    w.attrU32BE(8, CHECKSUM_PSEUDO_HEADER)
+  }),
+]
 
 export const immediate = (value: Buffer, slot: number): Expression =>
   expression('immediate', (w) => writeValue(w.attrU32BE(1, registerAt(slot)), 2, value))
@@ -257,21 +281,15 @@ export const rejectUnreachable6 = reject(REJECT_UNREACHABLE, ICMPV6_PORT_UNREACH
 
 const TCP_OPTION_MSS = 2
 const EXTHDR_TCP = 1
-/**
- * Limits the segment size in the option of a SYN packet to what the route allows. Loads the size, converts it to
- * network byte order, and stores two bytes at offset 2.
- */
-export const clampSegments: readonly Expression[] = [
+/** Lowers the segment size in the option of a SYN packet to the register's value. It has two bytes at offset 2. */
+export const lowerSegmentSize: Expression = expression('exthdr', (w) =>
+  w.attrU32BE(7, registerAt(0)).attr(2, Uint8Array.of(TCP_OPTION_MSS)).attrU32BE(3, 2).attrU32BE(4, 2).attrU32BE(6, EXTHDR_TCP),
+)
+
+/** Loads the segment size that the route allows, in network byte order. */
+export const loadSegmentSize: readonly Expression[] = [
   loadRoute(RT.tcpmss, 0),
   expression('byteorder', (w) =>
     w.attrU32BE(1, registerAt(0)).attrU32BE(2, registerAt(0)).attrU32BE(3, 1).attrU32BE(4, 2).attrU32BE(5, 2),
-  ),
-  expression('exthdr', (w) =>
-    w
-      .attrU32BE(7, registerAt(0))
-      .attr(2, Uint8Array.of(TCP_OPTION_MSS))
-      .attrU32BE(3, 2)
-      .attrU32BE(4, 2)
-      .attrU32BE(6, EXTHDR_TCP),
   ),
 ]

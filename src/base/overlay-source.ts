@@ -1,0 +1,6 @@
+/**
+ * A socket of the host reaches the containers of overlays only if it is bound to this address. Other sockets reach
+ * whatever has the same address in the host's own network. Containers see their gateway as the source. See
+ * docs/design/network.md.
+ */
+export const OVERLAY_SOURCE = '127.0.0.12'
