@@ -4,6 +4,8 @@ import type { Logger } from '../base/logger.ts'
 import type { ClusterProgrammer } from './cluster-programmer.ts'
 import type { Kernel } from './linux/kernel.ts'
 import { connectionTableSize, isConnectionTableCrowded } from './linux/shared-tables.ts'
+import { toAddressKey } from './model/routing.ts'
+import { endpointAddresses } from './plan/model.ts'
 import type { NoticeKey, PlaneState } from './plane-state.ts'
 
 /** How long a container stays throttled. After that, it can fill the table again, for a few seconds. */
@@ -41,8 +43,9 @@ export class ConnectionWatch {
     if (clock.monotonicMs() < this.#pausedUntilMs || !isConnectionTableCrowded(size)) return
     const owners = new Map<string, string>()
     for (const { containerId, endpoints } of state.sandboxes())
-      for (const { address, ipv6 } of endpoints)
-        owners.set(address, containerId).set(ipv6?.address ?? address, containerId)
+      for (const endpoint of endpoints)
+        for (const address of endpointAddresses(endpoint))
+          owners.set(toAddressKey(address, endpoint.driver === 'overlay'), containerId)
     const [containerId] = await kernel.run([{ do: 'flows.trim', size, owners }])
     if (typeof containerId === 'string') await this.#throttle(containerId, size)
     else this.#pausedUntilMs = clock.monotonicMs() + PAUSE_MS

@@ -15,7 +15,7 @@ let w1: TestHost
 let sh: Shell
 
 before(async () => {
-  const flags = ['--default-address-pool', 'base=10.0.0.0/8,size=24']
+  const flags = ['--default-address-pool', 'base=10.72.0.0/13,size=24']
   cluster = await TestCluster.start({ name: 'e2names', hosts: ['m1', 'w1'], flags })
   ;[m1, w1] = [cluster.host('m1'), cluster.host('w1')]
   sh = new Shell(m1)

@@ -5,6 +5,7 @@
  * it then reads a container's whole list for each new connection, and it ignores closed ones, which still use entries.
  */
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
+import { CONNECTION, toAddressKey } from '../model/routing.ts'
 import { deleteFlow, visitFlows, type Flow } from './conntrack.ts'
 import type { NetlinkSocket } from './netlink.ts'
 
@@ -40,7 +41,7 @@ export const isConnectionTableCrowded = (size: number): boolean =>
  * Deletes flows of the container that has opened the most. Those that would expire first are deleted: closed
  * connections, then the ones that have been idle longest.
  *
- * @param owners container ids by address
+ * @param owners container ids by `toAddressKey`
  * @returns the id of that container; undefined when no container has caused the crowded table
  */
 export function trimConnectionTable(
@@ -49,9 +50,11 @@ export function trimConnectionTable(
   owners: ReadonlyMap<string, string>,
 ): string | undefined {
   const expiries = new Map([...owners.values()].map((id) => [id, new Array<number>()]))
+  const ownerOf = ({ original, mark }: Flow): string | undefined =>
+    owners.get(toAddressKey(original.source, (mark & CONNECTION.fromOverlay) !== 0))
   let used = 0
   visitFlows(socket, (flow) => {
-    const own = expiries.get(owners.get(flow.original.source) ?? '')
+    const own = expiries.get(ownerOf(flow) ?? '')
     own?.push(flow.expiresInS)
     // The kernel replaces unanswered flows by itself. A flood of them from outside must not harm a container.
     if (own !== undefined || flow.answered) used += 1
@@ -62,7 +65,7 @@ export function trimConnectionTable(
   const latestS = Uint32Array.from(seconds).sort()[surplus - 1] ?? 0
   const chosen: Flow[] = []
   visitFlows(socket, (flow) => {
-    if (chosen.length < surplus && flow.expiresInS <= latestS && owners.get(flow.original.source) === owner)
+    if (chosen.length < surplus && flow.expiresInS <= latestS && ownerOf(flow) === owner)
       chosen.push(flow)
   })
   for (const flow of chosen) deleteFlow(socket, flow)

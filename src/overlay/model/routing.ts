@@ -28,6 +28,9 @@ export const CONNECTION = {
   asymmetric: 0x4000_0000,
 } as const
 
+/** Returns a key for an address that tells a container on an overlay from a machine with the same address. */
+export const toAddressKey = (address: string, isInOverlay: boolean): string => (isInOverlay ? `${address}%overlay` : address)
+
 /** Tells the plane's own routes in the main table from those that the kernel has made for an earlier version. */
 const MAIN_METRIC = OVERLAY_TABLE
 

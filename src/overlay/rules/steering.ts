@@ -83,7 +83,13 @@ function addSides(builder: RulesetBuilder, input: SteeringInput, words: FamilyWo
     input.hasOldBridges === true
       ? []
       : [`ct direction original ${test(fromOverlay)} drop`, `ct direction reply ${test(toOverlay)} drop`]
-  builder.chain('e_inside', [`${IS_FIRST} ${record(fromOverlay)}`, ...guards(lacks), ...refuseNodeProbes(input, words)])
+  builder.chain('e_inside', [
+    `${IS_FIRST} ${record(fromOverlay)}`,
+    ...guards(lacks),
+    // NAT skips such a packet of a connection from `OVERLAY_SOURCE`, and the host would answer it with a reset.
+    `ct state invalid meta l4proto tcp ${toGateway(words)} drop`,
+    ...refuseNodeProbes(input, words),
+  ])
   builder.chain(
     'e_side',
     [

@@ -302,7 +302,7 @@ function stepText(step: KernelStep): string {
           .map(([key, item]) => `${key}=${flat(item)}`)
           .join(' ')
       : Array.isArray(value)
-        ? value.join(',')
+        ? value.map(flat).join(',')
         : value === ''
           ? "''"
           : String(value)
