@@ -1,7 +1,7 @@
 /** Puts objects into a real store, and checks which problems the manager's handler reports. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Cluster, Node, NodeAvailability, NodeState, Service, StoredUser } from '../../../proto/gen/objects.ts'
+import { Cluster, Network, Node, NodeAvailability, NodeState, Service, StoredUser } from '../../../proto/gen/objects.ts'
 import { Task, TaskState, UpdateState, Volume, type DeepPartial } from '../../../proto/gen/objects.ts'
 import { BackupSettings, CertificateState } from '../../../proto/gen/objects.ts'
 import { ProblemsRequest, type Problem } from '../../../proto/gen/status.ts'
@@ -25,6 +25,7 @@ interface Scene {
   readonly services?: readonly Service[]
   /** Of the service `web`, unless they name another. The oldest first. */
   readonly tasks?: readonly TaskSketch[]
+  readonly networks?: readonly DeepPartial<Network>[]
   readonly volumes?: readonly DeepPartial<Volume>[]
   readonly request?: DeepPartial<ProblemsRequest>
   /** Time since the last task was created. */
@@ -60,6 +61,8 @@ async function findProblems(scene: Scene): Promise<readonly Problem[]> {
       view.create('node', Node.fromPartial({ ...ready, ...changes }))
     }
     for (const each of services) view.create('service', each)
+    for (const each of scene.networks ?? [])
+      view.create('network', Network.fromPartial({ id: 'n', vni: 1, ipam: { configs: [{ subnet: '10.0.3.0/24' }] }, ...each }))
     for (const each of scene.volumes ?? [])
       view.create('volume', Volume.fromPartial({ id: 'v', name: 'data', nodeId: 'w1', hostname: 'w1', ...each }))
   })
@@ -83,7 +86,10 @@ const claims = [{ serviceName: 'web', slots: [1] }]
 const route = (errorsPerSecond: number) => ({ id: 'web/site', requestsPerSecond: 10, errorsPerSecond })
 const updating = service('web', { updateStatus: { state: UpdateState.UPDATING } })
 
+const inCloud = { description: { localSubnets: ['172.17.0.0/16', '10.0.0.0/16'] } }
+
 const HEALTHY: Readonly<Record<string, Scene>> = {
+  "an ingress network that overlaps with a node's network": { nodes: { w1: inCloud }, networks: [{ spec: { ingress: true } }] },
   'a running service': {},
   'a task that starts': { tasks: [starting] },
   'a service that was scaled to zero after a failure': { services: [service('web', {}, 0)], tasks: [failed] },
@@ -129,6 +135,10 @@ const TROUBLED: Readonly<Record<string, readonly [Scene, RegExp]>> = {
   'a crash loop, also while its task runs': [
     { tasks: [failed, failed, failed, running] },
     /^Service web crashes again and again: it exits with code 3 \(on w1\)\.$/,
+  ],
+  'an overlay that overlaps with the network of two nodes': [
+    { nodes: { m2: inCloud, w1: inCloud }, networks: [{ spec: { annotations: { name: 'back' } } }] },
+    /^Network back \(10\.0\.3\.0\/24\) overlaps with the network 10\.0\.0\.0\/16 of node m2 and 1 other node, so/,
   ],
   'a task that is not restarted': [{ tasks: [failed] }, /runs 0 of 1 task: it exits with code 3/],
   'a replica that cannot be placed': [

@@ -8,6 +8,7 @@ export interface NodeOptions {
   readonly down?: boolean
   readonly gpus?: readonly string[]
   readonly localSubnets?: readonly string[]
+  readonly featureLevel?: number
   readonly diskNearlyFull?: boolean
 }
 
@@ -24,6 +25,7 @@ export function makeNode(id: string, options: NodeOptions = {}): Node {
         generic: (options.gpus ?? []).map((named) => ({ kind: 'gpu', named })),
       },
       localSubnets: [...(options.localSubnets ?? [])],
+      featureLevel: options.featureLevel ?? 0,
       diskNearlyFull: options.diskNearlyFull ?? false,
     },
     status: { state: options.down === true ? NodeState.DOWN : NodeState.READY },
