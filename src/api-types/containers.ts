@@ -530,7 +530,7 @@ export interface ExecInspect {
   readonly Pid: number
 }
 
-/** Returns the used memory without the page cache that the kernel can free at once. */
+/** Returns the used memory as `docker stats` shows it: without inactive files. */
 export function memoryUsed({ memory_stats: { usage = 0, stats = {} } }: ContainerStats): number {
   const inactive = stats['total_inactive_file'] ?? stats['inactive_file'] ?? 0
   return inactive < usage ? usage - inactive : usage

@@ -1,3 +1,14 @@
+/**
+ * Returns a cgroup's memory without what the kernel can drop. `docker stats` leaves out only inactive files, so it counts a
+ * file that was read twice. Shared memory and tmpfs are in neither list of files.
+ *
+ * @param stat the cgroup's `memory.stat`, of either version
+ */
+export function withoutCache(usageBytes: number, stat: Readonly<Record<string, number>>): number {
+  const bytes = (name: string): number => stat[`total_${name}`] ?? stat[name] ?? 0
+  return Math.max(0, usageBytes - bytes('active_file') - bytes('inactive_file') - bytes('slab_reclaimable'))
+}
+
 /** What a container or a machine has used since its start. */
 export interface ResourceCounters {
   readonly cpuUs: number

@@ -1,5 +1,5 @@
 /** Describes this node to the cluster. */
-import { arch, cpus, hostname, platform, totalmem } from 'node:os'
+import { arch, cpus, hostname, platform } from 'node:os'
 import { FEATURE_LEVEL } from '../base/feature-level.ts'
 import type {
   EngineDescription_Plugin,
@@ -7,6 +7,7 @@ import type {
   NodeDescription,
   NodeTlsInfo,
 } from '../../proto/gen/objects.ts'
+import { machineMemory } from '../runtime/container/memory.ts'
 
 export interface NodeFactsSource {
   /** Source address of this node's VXLAN packets, such as `10.0.0.5`. */
@@ -55,7 +56,7 @@ export async function describeNode(source: NodeFactsSource, options: NodeFactsOp
     platform: { architecture: ARCHITECTURES[arch()] ?? arch(), os: platform() },
     resources: {
       nanoCpus: cpus().length * 1e9,
-      memoryBytes: totalmem(),
+      memoryBytes: machineMemory(),
       generic: [...options.genericResources, ...devices],
     },
     engine: { version: options.engineVersion, labels: { ...options.engineLabels }, plugins: options.plugins },

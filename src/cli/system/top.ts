@@ -84,7 +84,7 @@ const formatNode = ({ Name, Tasks, Used, Reserved, Capacity }: NodeUsage): reado
   Used.Cpu === undefined ? '-' : String(Tasks),
   ...[Used.Cpu, Reserved.Cpu || undefined, Capacity.Cpu].map(formatCpus),
   ...[Used.Memory, Reserved.Memory || undefined, Capacity.Memory].map(formatBytes),
-  Used.DiskSize === undefined ? '-' : `${Math.round((100 * (Used.DiskUsed ?? 0)) / Used.DiskSize)}%`,
+  Used.DiskSize === undefined ? '-' : `${Math.ceil((100 * (Used.DiskUsed ?? 0)) / Used.DiskSize)}%`,
   formatPair(Used.NetworkIn, Used.NetworkOut),
 ]
 

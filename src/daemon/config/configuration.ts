@@ -21,8 +21,7 @@ import {
   parseAddressPool,
   parseNetworkDefaults,
 } from './network-configuration.ts'
-import { totalmem } from 'node:os'
-import { defaultMemoryReserve } from '../../runtime/container/memory.ts'
+import { defaultMemoryReserve, machineMemory } from '../../runtime/container/memory.ts'
 
 export type SettingValue = string | boolean | number | readonly string[]
 export type Settings = ReadonlyMap<string, SettingValue>
@@ -402,9 +401,9 @@ function parseBytes(name: string, textValue: string): number {
 }
 
 function parseMemoryReserve(given: string): number {
-  if (given === '') return defaultMemoryReserve(totalmem())
+  if (given === '') return defaultMemoryReserve(machineMemory())
   const bytes = parseBytes('reserved-memory', given)
-  if (bytes >= totalmem()) throw configurationError(`--reserved-memory: the machine has less than ${given}`)
+  if (bytes >= machineMemory()) throw configurationError(`--reserved-memory: the machine has less than ${given}`)
   return bytes
 }
 

@@ -81,8 +81,11 @@ export class DiskWatch {
   }
 }
 
-/** Returns the size of the file system that holds `path`, and its free space without the part reserved for root. */
+/**
+ * Returns the space of the file system that holds `path`. The part that is reserved for root is in neither figure, so their
+ * difference and their ratio are those of df(1).
+ */
 export async function diskSpace(path: string): Promise<DiskSpace> {
-  const { blocks, bavail, bsize, files, ffree } = await statfs(path)
-  return { freeBytes: bavail * bsize, totalBytes: blocks * bsize, freeInodes: ffree, totalInodes: files }
+  const { blocks, bfree, bavail, bsize, files, ffree } = await statfs(path)
+  return { freeBytes: bavail * bsize, totalBytes: (blocks - bfree + bavail) * bsize, freeInodes: ffree, totalInodes: files }
 }

@@ -3,9 +3,9 @@
  * daemon runs.
  */
 import { existsSync, readFileSync } from 'node:fs'
-import { arch, availableParallelism, hostname, release, totalmem, version as kernelVersion } from 'node:os'
+import { arch, availableParallelism, hostname, release, version as kernelVersion } from 'node:os'
 import type { Logger } from '../../base/logger.ts'
-import { loadAppArmorProfile } from '../../runtime/container/index.ts'
+import { loadAppArmorProfile, machineMemory } from '../../runtime/container/index.ts'
 
 export interface HostInfo {
   readonly hostname: string
@@ -53,7 +53,7 @@ export function readHostInfo(logger: Logger): HostInfo {
     operatingSystem: osRelease.get('PRETTY_NAME') ?? 'Linux',
     osVersion: osRelease.get('VERSION_ID') ?? '',
     cpus: availableParallelism(),
-    memoryBytes: totalmem(),
+    memoryBytes: machineMemory(),
     cgroupVersion: unified ? '2' : '1',
     controllers: unified ? new Set(readOr(`${CGROUP_ROOT}/cgroup.controllers`, '').split(/\s+/)) : controllersOfV1(),
     swapAccounting: unified || existsSync(`${CGROUP_ROOT}/memory/memory.memsw.limit_in_bytes`),

@@ -1,4 +1,5 @@
 /** Connects the recorder of metrics with the engine, the agent, the proxy and the API. */
+import { totalmem } from 'node:os'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { TaskState, type Resources } from '../../../proto/gen/objects.ts'
@@ -11,6 +12,7 @@ import type { ContainerEngine } from '../../engine/index.ts'
 import { MetricsRecorder, readMachine, type TaskReading } from '../../history/metrics/index.ts'
 import type { HttpProxy } from '../../ingress/index.ts'
 import type { Peers } from '../../peer/index.ts'
+import { Cgroups, machineMemory, readMemoryUse } from '../../runtime/container/index.ts'
 import type { FeatureContext } from '../../worker/features/contract.ts'
 import type { TaskRunner } from '../../worker/tasks/runner.ts'
 import { diskSpace, type DiskWatch } from '../disk/watch.ts'
@@ -70,6 +72,8 @@ function createRecorder(
   runners: () => Iterable<TaskRunner>,
 ): MetricsRecorder {
   const startedMs = clock.wallMs()
+  const cgroups = Cgroups.read()
+  const isConfined = machineMemory(cgroups) < totalmem()
   return new MetricsRecorder(
     {
       clock,
@@ -82,7 +86,8 @@ function createRecorder(
       room: () => (disk.isNearlyFull ? 'none' : disk.isFillingUp ? 'scarce' : 'enough'),
       read: async () => ({
         atMs: clock.monotonicMs(),
-        machine: readMachine(),
+        // In a container, /proc/meminfo may describe the machine around it.
+        machine: { ...readMachine(), ...(isConfined && { memoryBytes: readMemoryUse(cgroups, '/') }) },
         containers: await engine.taskCounters(),
         tasks: [...runners()].map((runner) => readTask(runner, startedMs)),
         disk: await diskSpace(dataRoot),

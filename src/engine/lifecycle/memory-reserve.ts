@@ -1,7 +1,6 @@
 /** Keeps a part of the machine's memory for the system and for Essaim. */
-import { totalmem } from 'node:os'
 import { messageOf, systemErrorCode } from '../../base/errors.ts'
-import { limitMemory } from '../../runtime/container/index.ts'
+import { limitMemory, machineMemory } from '../../runtime/container/index.ts'
 import { DEFAULT_CGROUP_PARENT } from '../components.ts'
 import type { EngineContext } from '../context.ts'
 
@@ -28,7 +27,7 @@ export class MemoryReserve {
   /** Returns why the limit is not set; '' if that is normal. */
   async #limit(): Promise<string | undefined> {
     const { cgroupParent = DEFAULT_CGROUP_PARENT, reservedMemoryBytes = 0 } = this.#context.options
-    const limitBytes = reservedMemoryBytes === 0 ? Infinity : totalmem() - reservedMemoryBytes
+    const limitBytes = reservedMemoryBytes === 0 ? Infinity : machineMemory(this.#context.cgroups) - reservedMemoryBytes
     try {
       return (await limitMemory(this.#context.cgroups, cgroupParent, limitBytes))
         ? undefined

@@ -32,9 +32,10 @@ interface Hierarchy {
   readonly controllers: readonly string[]
 }
 
-function processIdsOfMachine(): number {
+/** If the machine is itself a container, as in LXC, its root cgroup may have a limit. */
+function processIdsOfMachine(cgroups: Cgroups): number {
   const limits = ['pid_max', 'threads-max'].map((name) => Number(readFileSync(`/proc/sys/kernel/${name}`, 'utf8')))
-  return Math.min(...limits)
+  return Math.min(...limits, Number(cgroups.read('pids', '/', 'pids.max')) || Infinity)
 }
 
 const REMOVAL_LIMIT_MS = 5_000
@@ -139,7 +140,7 @@ export class Cgroups {
    *
    * @param cgroup parent of all containers
    */
-  reserveProcessIds(cgroup: string, available = processIdsOfMachine()): void {
+  reserveProcessIds(cgroup: string, available = processIdsOfMachine(this)): void {
     const folder = this.path('pids', cgroup)
     if (folder === undefined) return
     try {

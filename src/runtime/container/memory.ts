@@ -1,9 +1,16 @@
 /** Keeps the memory of all containers together below a limit, and tells why the kernel has killed a process. */
 import { mkdir, writeFile } from 'node:fs/promises'
+import { totalmem } from 'node:os'
 import { join } from 'node:path'
-import type { Cgroups } from './cgroups.ts'
+import { Cgroups } from './cgroups.ts'
 
 const MIB = 2 ** 20
+
+/** Returns the machine's memory in bytes. If the machine is itself a container, as in LXC, its limit counts. */
+export function machineMemory(cgroups = Cgroups.read()): number {
+  const limit = cgroups.read('memory', '/', cgroups.version === 2 ? 'memory.max' : 'memory.limit_in_bytes')
+  return Math.min(totalmem(), Number(limit) || Infinity)
+}
 
 /**
  * Returns how much of a machine's memory containers may not use. Without a reserve, one greedy container makes the

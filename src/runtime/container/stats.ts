@@ -2,8 +2,9 @@
 import { readFileSync } from 'node:fs'
 import { cpus } from 'node:os'
 import type { BlkioStatEntry, ContainerStats, CpuStats, InterfaceStats } from '../../api-types/containers.ts'
-import type { ResourceCounters } from '../../base/resource-counters.ts'
+import { withoutCache, type ResourceCounters } from '../../base/resource-counters.ts'
 import type { Cgroups } from './cgroups.ts'
+import { machineMemory } from './memory.ts'
 
 const NEVER = '0001-01-01T00:00:00Z'
 const NO_CPU: CpuStats = {
@@ -135,10 +136,6 @@ function systemCpuNs(): number {
   return fields.reduce((sum, ticks) => sum + ticks, 0) * NS_PER_TICK
 }
 
-function machineMemory(): number {
-  return Number(/MemTotal:\s+(\d+)/.exec(readFileSync('/proc/meminfo', 'utf8'))?.[1] ?? 0) * 1024
-}
-
 function readMemory(cgroups: Cgroups, cgroup: string): ContainerStats['memory_stats'] {
   const version2 = cgroups.version === 2
   const usage = parseNumber(cgroups.read('memory', cgroup, version2 ? 'memory.current' : 'memory.usage_in_bytes'))
@@ -153,7 +150,7 @@ function readMemory(cgroups: Cgroups, cgroup: string): ContainerStats['memory_st
     ...(max === undefined ? {} : { max_usage: max }),
     stats: table(cgroups.read('memory', cgroup, 'memory.stat')),
     ...(failures === undefined ? {} : { failcnt: failures }),
-    limit: limit === undefined || limit >= UNLIMITED ? machineMemory() : limit,
+    limit: limit === undefined || limit >= UNLIMITED ? machineMemory(cgroups) : limit,
   }
 }
 
@@ -244,6 +241,12 @@ function readInterfaces(pid: number): Readonly<Record<string, InterfaceStats>> |
   return Object.fromEntries(entries)
 }
 
+/** Returns the bytes that a cgroup uses, without cache. */
+export function readMemoryUse(cgroups: Cgroups, cgroup: string): number {
+  const usage = cgroups.read('memory', cgroup, cgroups.version === 2 ? 'memory.current' : 'memory.usage_in_bytes')
+  return withoutCache(Number(usage ?? 0), table(cgroups.read('memory', cgroup, 'memory.stat')))
+}
+
 const sumMatches = (text: string | undefined, pattern: RegExp): number =>
   [...(text ?? '').matchAll(pattern)].reduce((sum, [, value]) => sum + Number(value), 0)
 
@@ -256,16 +259,11 @@ export function readCounters(cgroups: Cgroups, cgroup: string, pid: number | und
   const version2 = cgroups.version === 2
   const cpu = cgroups.read(version2 ? 'cpu' : 'cpuacct', cgroup, version2 ? 'cpu.stat' : 'cpuacct.usage')
   if (cpu === undefined) return undefined
-  const usage = Number(cgroups.read('memory', cgroup, version2 ? 'memory.current' : 'memory.usage_in_bytes') ?? 0)
-  const inactive = sumMatches(
-    cgroups.read('memory', cgroup, 'memory.stat'),
-    version2 ? /^inactive_file (\d+)/gm : /^total_inactive_file (\d+)/gm,
-  )
   const io = cgroups.read('blkio', cgroup, version2 ? 'io.stat' : 'blkio.throttle.io_service_bytes_recursive')
   const interfaces = Object.values((pid === undefined ? undefined : readInterfaces(pid)) ?? {})
   return {
     cpuUs: version2 ? sumMatches(cpu, /^usage_usec (\d+)/gm) : Number(cpu) / NS_PER_US,
-    memoryBytes: inactive < usage ? usage - inactive : usage,
+    memoryBytes: readMemoryUse(cgroups, cgroup),
     readBytes: sumMatches(io, / (?:rbytes=|Read )(\d+)/g),
     writtenBytes: sumMatches(io, / (?:wbytes=|Write )(\d+)/g),
     receivedBytes: interfaces.reduce((sum, each) => sum + each.rx_bytes, 0),

@@ -8,7 +8,8 @@ import { untilAborted } from '../../base/lifecycle.ts'
 import { ownerOf } from '../../base/stack-labels.ts'
 import { listTcpListeners, type TcpListener } from '../../base/tcp-listeners.ts'
 import type { ContainerEngine, BriefInspect, CreateOptions } from '../../engine/contract.ts'
-import { memoryUsed, type ContainerInspect } from '../../api-types/containers.ts'
+import type { ContainerInspect } from '../../api-types/containers.ts'
+import { withoutCache } from '../../base/resource-counters.ts'
 import type { AuthConfig } from '../../api-types/images.ts'
 import { parseRegistryAuth } from '../../api-types/registry-auth.ts'
 import { parseReference } from '../../runtime/image/reference.ts'
@@ -377,7 +378,7 @@ class ContainerController {
 
   async counters(): Promise<TaskCounters> {
     const stats = await this.#components.engine.stats(this.#id ?? containerName(this.#task()))
-    return { cpuNs: stats.cpu_stats.cpu_usage.total_usage, memoryBytes: memoryUsed(stats) }
+    return { cpuNs: stats.cpu_stats.cpu_usage.total_usage, memoryBytes: withoutCache(stats.memory_stats.usage ?? 0, stats.memory_stats.stats ?? {}) }
   }
 
   async #ports(id: string): Promise<readonly PortConfig[]> {
