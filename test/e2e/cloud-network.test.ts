@@ -6,6 +6,7 @@ import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { LineProcess } from '../integration/overlay/hosts.ts'
 import { eventually, PRODUCT, TestCluster, type TestHost } from '../kit/cluster.ts'
+import { importServers, NODE_MOUNTS } from '../kit/graceful-server.ts'
 import { buildPrevious } from '../kit/previous-build.ts'
 import { startLoad } from '../kit/steady-load.ts'
 import { essaim } from '../kit/volumes.ts'
@@ -44,7 +45,11 @@ before(async () => {
   const web = '--name web --network back --publish 8080:80 --publish 8081:81 --constraint node.role==worker'
   await m1.docker('service', 'create', '--detach', ...web.split(' '), ...route('web', 'PathPrefix(`/`)'), IMAGE, ...SERVE)
   await m1.docker('run', '--detach', '--name', 'solo', '--network', 'back', ...route('solo', 'Host(`solo.test`)'), IMAGE, ...SERVE)
-  for (const url of pages()) await eventually(url, () => cluster.curl(url, '--fail'))
+  // The web server of busybox loses connections on a busy machine.
+  await importServers([w1], 'busy', 1)
+  const busy = '--name busy --network back --publish 8090:80 --constraint node.role==worker --no-resolve-image'
+  await m1.docker('service', 'create', '--detach', ...busy.split(' '), ...route('busy', 'PathPrefix(`/busy`)'), ...NODE_MOUNTS, 'busy:1')
+  for (const url of [...pages(), ...busyPages()]) await eventually(url, () => cluster.curl(url, '--fail'))
 })
 after(async () => {
   await Promise.all(companions.map((each) => each.end()))
@@ -53,6 +58,10 @@ after(async () => {
 
 const pages = (): readonly string[] =>
   cluster.hosts.flatMap(({ address }) => [`http://${address}/page`, `http://${address}:8080/page`])
+
+const busyPages = (): readonly string[] =>
+  cluster.hosts.flatMap(({ address }) => [`http://${address}/busy`, `http://${address}:8090/`])
+const webTask = (): Promise<string> => w1.docker('ps', '--quiet', '--filter', 'name=web')
 
 const callMachine = (host: TestHost, address: string): Promise<string> =>
   host.host.run(['socat', '-u', `TCP4:${address}:7,connect-timeout=2`, '-']).then((text) => text.trim(), () => 'unreachable')
@@ -78,7 +87,7 @@ async function connect(
 
 test('the upgrade gives the nodes their network back, and loses no request and no idle connection', { timeout: 300_000 }, async () => {
   for (const address of MACHINES) assert.equal(await callMachine(w1, address), 'unreachable', address)
-  const pid = await w1.docker('inspect', '--format', '{{.State.Pid}}', await w1.docker('ps', '--quiet'))
+  const pid = await w1.docker('inspect', '--format', '{{.State.Pid}}', await webTask())
   const inTask = (...command: string[]) => w1.host.enter(['nsenter', `--net=/proc/${pid}/ns/net`, ...command])
   const onNode = (...command: string[]) => w1.host.enter(command)
   const towardsTask = [
@@ -92,7 +101,7 @@ test('the upgrade gives the nodes their network back, and loses no request and n
   ]
   // A request through the proxy that is still open when the proxy is replaced.
   const slow = companion(outside('socat', '-', `TCP4:${m1.address}:80`))
-  await w1.docker('exec', await w1.docker('ps', '--quiet'), 'sh', '-c',
+  await w1.docker('exec', await webTask(), 'sh', '-c',
     `printf '#!/bin/sh\\necho; echo first; until [ -e /tmp/go ]; do sleep 1; done; echo last' >/www/cgi-bin/slow; busybox chmod +x /www/cgi-bin/slow`)
   slow.say('GET /cgi-bin/slow HTTP/1.0\r\nHost: web.test\r\n\r\n')
   const untilLine = async (wanted: string): Promise<void> => {
@@ -100,7 +109,7 @@ test('the upgrade gives the nodes their network back, and loses no request and n
   }
   await untilLine('first')
 
-  using load = startLoad(cluster, pages(), 100)
+  using load = startLoad(cluster, busyPages(), 100)
   // The worker starts without its manager, so its proxy of the previous build must go on.
   await Promise.all([m1.killDaemon('SIGTERM'), w1.killDaemon('SIGTERM')])
   for (const host of [w1, m1]) {
@@ -119,7 +128,7 @@ test('the upgrade gives the nodes their network back, and loses no request and n
     listener.say('yes\n')
     assert.equal(await speaker.line(), 'yes')
   }
-  await w1.docker('exec', await w1.docker('ps', '--quiet'), 'sh', '-c', 'echo >/tmp/go')
+  await w1.docker('exec', await webTask(), 'sh', '-c', 'echo >/tmp/go')
   await untilLine('last')
   for (const host of cluster.hosts)
     for (const address of MACHINES) assert.equal(await callMachine(host, address), 'machine', `${host.name} to ${address}`)
@@ -138,7 +147,7 @@ test('routes and published ports answer visitors who have addresses of the overl
 })
 
 test('a task that was started by the previous build reaches a machine in the subnet of the ingress network', async () => {
-  assert.equal(await w1.docker('exec', await w1.docker('ps', '--quiet'), 'nc', '10.1.0.50', '7'), 'machine')
+  assert.equal(await w1.docker('exec', await webTask(), 'nc', '10.1.0.50', '7'), 'machine')
 })
 
 test("a service runs on an overlay with the nodes' own subnet, and the status names both networks", async () => {

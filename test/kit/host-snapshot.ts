@@ -27,6 +27,7 @@ export async function snapshotOf({ host, dataRoot }: TestHost): Promise<HostSnap
     forwarding: lines(await host.run(['bridge', 'fdb', 'show'])).filter(
       (line) => line.includes('master') || line.includes('dst'),
     ),
+    routingRules: lines(await host.run(['ip', 'rule'])),
     neighbours: lines(await host.run(['ip', 'neighbour', 'show', 'nud', 'permanent'])),
     mounts: lines(
       (await host.run(['cat', '/proc/self/mountinfo'])).replaceAll(/^\d+ \d+ \S+ (\S+) (\S+).*$/gm, '$1 on $2'),

@@ -300,7 +300,8 @@ describe('a cluster of three hosts', () => {
     assert.deepEqual(await lab.ask(lab.outside, 'tcp', '198.18.0.13', 8443), ['v1 198.18.0.10'])
     const outside = await lab.server(lab.outside, 'stranger', 7005)
     const host = await lab.server(lab.hosts[1]!.netns, 'host', 7006)
-    sh(`nsenter --net=${cluster.netns('w2')} ip route add 10.255.2.9 via 10.255.0.2`)
+    sh(`nsenter --net=${cluster.netns('w2')} ip route add 10.255.2.9 via 10.255.0.2 dev ${cluster.sandboxes.get('w2')!.endpoints.at(-1)!.interfaceName} onlink`)
+    sh(`nsenter --net=${cluster.netns('w3')} ip route add 10.255.2.9 dev ${cluster.sandboxes.get('w3')!.endpoints.at(-1)!.interfaceName}`)
     const closed: readonly (readonly [from: string, transport: 'tcp' | 'udp', address: string, port: number])[] = [
       ['v1', 'tcp', '198.18.0.10', 7005],
       ['v1', 'udp', '198.18.0.10', 7005],
@@ -310,6 +311,7 @@ describe('a cluster of three hosts', () => {
       ['v1', 'tcp', '10.255.0.1', 8080],
       // Tenants cannot reach each other through the ingress network, not even through its gateway.
       ['w3', 'tcp', '10.255.2.9', 80],
+      ['w1', 'tcp', '10.255.2.9', 80],
       ['w2', 'tcp', '10.255.2.9', 80],
     ]
     const answers = await Promise.all(
@@ -326,7 +328,7 @@ describe('a cluster of three hosts', () => {
     assert.equal(await outside.line(), '198.18.0.12')
     await lab.ask(lab.outside, 'udp', '198.18.0.12', 7006)
     assert.equal(await host.line(), '198.18.0.10')
-    sh(`nsenter --net=${cluster.netns('w2')} ip route del 10.255.2.9`)
+    for (const id of ['w2', 'w3']) sh(`nsenter --net=${cluster.netns(id)} ip route del 10.255.2.9`)
     for (const companion of [outside, host]) await companion.end()
     await cluster.die('v1')
   })
@@ -364,11 +366,13 @@ describe('a cluster of three hosts', () => {
     ] as const) {
       for (const source of ['10.0.3.21', '10.0.2.21', '198.18.0.10'])
         sh(`nsenter --net=${lab.outside} sh -c 'echo | socat -u - UDP4:${node}:${port},bind=${source},ip-transparent'`)
+      // This node has no route for the internal network, so a machine may have that address. The container sees another.
+      if (listener === beside) assert.equal(await listener.line(), '192.0.0.8')
       assert.equal(await listener.line(), '198.18.0.10', `${node}:${port}`)
     }
     // Real tasks, and programs on their node, come with the node's address.
     assert.deepEqual(await lab.ask(cluster.netns('t2'), 'udp', '198.18.0.12', 8053), ['till 198.18.0.12'])
-    assert.deepEqual(await lab.ask(cluster.host(2).netns, 'udp', '10.0.3.1', 8053), ['till 198.18.0.12'])
+    assert.deepEqual(await lab.ask(cluster.host(2).netns, 'udp', '198.18.0.12', 8053), ['till 198.18.0.12'])
     await Promise.all([till.end(), beside.end(), cluster.host(1).plane.destroySandbox(direct.containerId)])
     cluster.services.pop()
     for (const id of ['t1', 't2']) await cluster.die(id)
