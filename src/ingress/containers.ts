@@ -35,7 +35,12 @@ const isTask = (labels: Labels): boolean => 'com.docker.swarm.task.id' in labels
 export const mayHaveRoutes = (labels: Labels): boolean => !isTask(labels) && wantsRoutes(labels)
 
 /** Returns the running containers that have routes, and their login services. */
-export async function readContainers({ engine, imageLabels, isOverlay, logger }: ContainerSources): Promise<RoutedContainer[]> {
+export async function readContainers({
+  engine,
+  imageLabels,
+  isOverlay,
+  logger,
+}: ContainerSources): Promise<RoutedContainer[]> {
   const running = await engine.list({ all: false, size: false, filters: new Map() })
   const candidates = running.flatMap((container) => {
     // Any container of a Compose project may be the login service of another one.
@@ -65,7 +70,10 @@ function toCandidate(container: ContainerSummary, imageLabels: Labels): Candidat
   return { kind: 'container', name: container.Names[0]?.slice(1) ?? container.Id, stack, shortName, container, labels }
 }
 
-function toRoutedContainer({ container, labels, ...member }: Candidate, isOverlay: ContainerSources['isOverlay']): RoutedContainer {
+function toRoutedContainer(
+  { container, labels, ...member }: Candidate,
+  isOverlay: ContainerSources['isOverlay'],
+): RoutedContainer {
   const { name, stack, shortName } = member
   const ports = container.Ports.filter(({ Type }) => Type === 'tcp').map(({ PrivatePort }) => PrivatePort)
   const sources = new WeakMap<TraefikSettings, RouteSource>()

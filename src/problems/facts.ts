@@ -1,6 +1,15 @@
 /** The input of `findProblems`. */
 import type { BackupItem } from '../../proto/gen/backup.ts'
-import type { BackupSettings, CertificateState, Network, Node, Release, Service, Task, Volume } from '../../proto/gen/objects.ts'
+import type {
+  BackupSettings,
+  CertificateState,
+  Network,
+  Node,
+  Release,
+  Service,
+  Task,
+  Volume,
+} from '../../proto/gen/objects.ts'
 import type { ProblemsRequest } from '../../proto/gen/status.ts'
 import type { StrayData } from '../base/volume-notices.ts'
 

@@ -35,20 +35,52 @@ function companion(command: readonly string[]): LineProcess {
 }
 
 before(async () => {
-  cluster = await TestCluster.start({ name: 'e2cloud', prefix: '10.0.0', hosts: ['m1', 'w1'], product: buildPrevious() })
+  cluster = await TestCluster.start({
+    name: 'e2cloud',
+    prefix: '10.0.0',
+    hosts: ['m1', 'w1'],
+    product: buildPrevious(),
+  })
   ;[m1, w1] = [cluster.host('m1'), cluster.host('w1')]
-  for (const address of [...MACHINES, ELSEWHERE]) await cluster.network.runOutside(['ip', 'address', 'add', address, 'dev', 'lo'])
+  for (const address of [...MACHINES, ELSEWHERE])
+    await cluster.network.runOutside(['ip', 'address', 'add', address, 'dev', 'lo'])
   companion(outside('socat', 'TCP4-LISTEN:7,fork', 'SYSTEM:echo machine'))
   await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage(IMAGE)])
   await essaim(m1, 'http', 'enable')
   await m1.docker('network', 'create', '--driver', 'overlay', '--attachable', 'back')
   const web = '--name web --network back --publish 8080:80 --publish 8081:81 --constraint node.role==worker'
-  await m1.docker('service', 'create', '--detach', ...web.split(' '), ...route('web', 'PathPrefix(`/`)'), IMAGE, ...SERVE)
-  await m1.docker('run', '--detach', '--name', 'solo', '--network', 'back', ...route('solo', 'Host(`solo.test`)'), IMAGE, ...SERVE)
+  await m1.docker(
+    'service',
+    'create',
+    '--detach',
+    ...web.split(' '),
+    ...route('web', 'PathPrefix(`/`)'),
+    IMAGE,
+    ...SERVE,
+  )
+  await m1.docker(
+    'run',
+    '--detach',
+    '--name',
+    'solo',
+    '--network',
+    'back',
+    ...route('solo', 'Host(`solo.test`)'),
+    IMAGE,
+    ...SERVE,
+  )
   // The web server of busybox loses connections on a busy machine.
   await importServers([w1], 'busy', 1)
   const busy = '--name busy --network back --publish 8090:80 --constraint node.role==worker --no-resolve-image'
-  await m1.docker('service', 'create', '--detach', ...busy.split(' '), ...route('busy', 'PathPrefix(`/busy`)'), ...NODE_MOUNTS, 'busy:1')
+  await m1.docker(
+    'service',
+    'create',
+    '--detach',
+    ...busy.split(' '),
+    ...route('busy', 'PathPrefix(`/busy`)'),
+    ...NODE_MOUNTS,
+    'busy:1',
+  )
   for (const url of [...pages(), ...busyPages()]) await eventually(url, () => cluster.curl(url, '--fail'))
 })
 after(async () => {
@@ -64,7 +96,10 @@ const busyPages = (): readonly string[] =>
 const webTask = (): Promise<string> => w1.docker('ps', '--quiet', '--filter', 'name=web')
 
 const callMachine = (host: TestHost, address: string): Promise<string> =>
-  host.host.run(['socat', '-u', `TCP4:${address}:7,connect-timeout=2`, '-']).then((text) => text.trim(), () => 'unreachable')
+  host.host.run(['socat', '-u', `TCP4:${address}:7,connect-timeout=2`, '-']).then(
+    (text) => text.trim(),
+    () => 'unreachable',
+  )
 
 interface Conversation {
   readonly client: LineProcess
@@ -85,57 +120,70 @@ async function connect(
   return { client, server }
 }
 
-test('the upgrade gives the nodes their network back, and loses no request and no idle connection', { timeout: 300_000 }, async () => {
-  for (const address of MACHINES) assert.equal(await callMachine(w1, address), 'unreachable', address)
-  const pid = await w1.docker('inspect', '--format', '{{.State.Pid}}', await webTask())
-  const inTask = (...command: string[]) => w1.host.enter(['nsenter', `--net=/proc/${pid}/ns/net`, ...command])
-  const onNode = (...command: string[]) => w1.host.enter(command)
-  const towardsTask = [
-    await connect(outside, `${m1.address}:8081`, inTask, 81),
-    await connect(onNode, '127.0.0.1:8081', inTask, 81),
-  ]
-  const fromTask = [
-    await connect(inTask, `${ELSEWHERE}:82`, outside, 82),
-    await connect(inTask, `${w1.address}:83`, onNode, 83),
-    await connect(inTask, '10.0.1.1:84', onNode, 84),
-  ]
-  // A request through the proxy that is still open when the proxy is replaced.
-  const slow = companion(outside('socat', '-', `TCP4:${m1.address}:80`))
-  await w1.docker('exec', await webTask(), 'sh', '-c',
-    `printf '#!/bin/sh\\necho; echo first; until [ -e /tmp/go ]; do sleep 1; done; echo last' >/www/cgi-bin/slow; busybox chmod +x /www/cgi-bin/slow`)
-  slow.say('GET /cgi-bin/slow HTTP/1.0\r\nHost: web.test\r\n\r\n')
-  const untilLine = async (wanted: string): Promise<void> => {
-    for (let line = ''; line !== wanted; line = await slow.line()) assert.notEqual(line, '(ended)')
-  }
-  await untilLine('first')
+test(
+  'the upgrade gives the nodes their network back, and loses no request and no idle connection',
+  { timeout: 300_000 },
+  async () => {
+    for (const address of MACHINES) assert.equal(await callMachine(w1, address), 'unreachable', address)
+    const pid = await w1.docker('inspect', '--format', '{{.State.Pid}}', await webTask())
+    const inTask = (...command: string[]) => w1.host.enter(['nsenter', `--net=/proc/${pid}/ns/net`, ...command])
+    const onNode = (...command: string[]) => w1.host.enter(command)
+    const towardsTask = [
+      await connect(outside, `${m1.address}:8081`, inTask, 81),
+      await connect(onNode, '127.0.0.1:8081', inTask, 81),
+    ]
+    const fromTask = [
+      await connect(inTask, `${ELSEWHERE}:82`, outside, 82),
+      await connect(inTask, `${w1.address}:83`, onNode, 83),
+      await connect(inTask, '10.0.1.1:84', onNode, 84),
+    ]
+    // A request through the proxy that is still open when the proxy is replaced.
+    const slow = companion(outside('socat', '-', `TCP4:${m1.address}:80`))
+    await w1.docker(
+      'exec',
+      await webTask(),
+      'sh',
+      '-c',
+      `printf '#!/bin/sh\\necho; echo first; until [ -e /tmp/go ]; do sleep 1; done; echo last' >/www/cgi-bin/slow; busybox chmod +x /www/cgi-bin/slow`,
+    )
+    slow.say('GET /cgi-bin/slow HTTP/1.0\r\nHost: web.test\r\n\r\n')
+    const untilLine = async (wanted: string): Promise<void> => {
+      for (let line = ''; line !== wanted; line = await slow.line()) assert.notEqual(line, '(ended)')
+    }
+    await untilLine('first')
 
-  using load = startLoad(cluster, busyPages(), 100)
-  // The worker starts without its manager, so its proxy of the previous build must go on.
-  await Promise.all([m1.killDaemon('SIGTERM'), w1.killDaemon('SIGTERM')])
-  for (const host of [w1, m1]) {
-    host.product = PRODUCT
-    await host.startDaemon()
-  }
-  for (const host of cluster.hosts)
-    await eventually(`${host.name} to have only its own routes`, async () => !(await host.host.run(['ip', 'route'])).includes(' ov'))
-  // In each connection, the end outside the overlay speaks first.
-  for (const [speaker, listener] of [
-    ...towardsTask.map(({ client, server }) => [client, server] as const),
-    ...fromTask.map(({ client, server }) => [server, client] as const),
-  ]) {
-    speaker.say('still there?\n')
-    assert.equal(await listener.line(), 'still there?')
-    listener.say('yes\n')
-    assert.equal(await speaker.line(), 'yes')
-  }
-  await w1.docker('exec', await webTask(), 'sh', '-c', 'echo >/tmp/go')
-  await untilLine('last')
-  for (const host of cluster.hosts)
-    for (const address of MACHINES) assert.equal(await callMachine(host, address), 'machine', `${host.name} to ${address}`)
-  const { answered, failures, losses } = await load.stop()
-  assert.deepEqual(failures, {}, `the first failed requests: ${JSON.stringify(losses)}`)
-  assert.ok(answered > 100, `only ${answered} requests were answered`)
-})
+    using load = startLoad(cluster, busyPages(), 100)
+    // The worker starts without its manager, so its proxy of the previous build must go on.
+    await Promise.all([m1.killDaemon('SIGTERM'), w1.killDaemon('SIGTERM')])
+    for (const host of [w1, m1]) {
+      host.product = PRODUCT
+      await host.startDaemon()
+    }
+    for (const host of cluster.hosts)
+      await eventually(
+        `${host.name} to have only its own routes`,
+        async () => !(await host.host.run(['ip', 'route'])).includes(' ov'),
+      )
+    // In each connection, the end outside the overlay speaks first.
+    for (const [speaker, listener] of [
+      ...towardsTask.map(({ client, server }) => [client, server] as const),
+      ...fromTask.map(({ client, server }) => [server, client] as const),
+    ]) {
+      speaker.say('still there?\n')
+      assert.equal(await listener.line(), 'still there?')
+      listener.say('yes\n')
+      assert.equal(await speaker.line(), 'yes')
+    }
+    await w1.docker('exec', await webTask(), 'sh', '-c', 'echo >/tmp/go')
+    await untilLine('last')
+    for (const host of cluster.hosts)
+      for (const address of MACHINES)
+        assert.equal(await callMachine(host, address), 'machine', `${host.name} to ${address}`)
+    const { answered, failures, losses } = await load.stop()
+    assert.deepEqual(failures, {}, `the first failed requests: ${JSON.stringify(losses)}`)
+    assert.ok(answered > 100, `only ${answered} requests were answered`)
+  },
+)
 
 test('routes and published ports answer visitors who have addresses of the overlays', async () => {
   for (const visitor of MACHINES) {
@@ -158,7 +206,10 @@ test("a service runs on an overlay with the nodes' own subnet, and the status na
   for (const { address } of cluster.hosts)
     await eventually('the route', () => cluster.curl(`http://${address}/page`, '--fail', '--header', 'Host: same.test'))
   const { body } = await m1.api('GET', '/status')
-  assert.match(JSON.stringify(body), /Network same \(10\.0\.0\.0\/25\) overlaps with the network 10\.0\.0\.0\/24 of node \w+ and 1 other node/)
+  assert.match(
+    JSON.stringify(body),
+    /Network same \(10\.0\.0\.0\/25\) overlaps with the network 10\.0\.0\.0\/24 of node \w+ and 1 other node/,
+  )
   assert.equal(await callMachine(w1, '10.0.0.1'), 'machine')
 })
 
@@ -166,6 +217,13 @@ test('a new cluster leaves the usual private networks to the machines', async ()
   await w1.docker('swarm', 'leave')
   await w1.docker('swarm', 'init', '--advertise-addr', w1.address)
   await w1.docker('network', 'create', '--driver', 'overlay', 'first')
-  const subnets = await w1.docker('network', 'inspect', '--format', '{{(index .IPAM.Config 0).Subnet}}', 'ingress', 'first')
+  const subnets = await w1.docker(
+    'network',
+    'inspect',
+    '--format',
+    '{{(index .IPAM.Config 0).Subnet}}',
+    'ingress',
+    'first',
+  )
   assert.equal(subnets, '10.72.0.0/17\n10.72.128.0/24')
 })

@@ -87,5 +87,10 @@ export class DiskWatch {
  */
 export async function diskSpace(path: string): Promise<DiskSpace> {
   const { blocks, bfree, bavail, bsize, files, ffree } = await statfs(path)
-  return { freeBytes: bavail * bsize, totalBytes: (blocks - bfree + bavail) * bsize, freeInodes: ffree, totalInodes: files }
+  return {
+    freeBytes: bavail * bsize,
+    totalBytes: (blocks - bfree + bavail) * bsize,
+    freeInodes: ffree,
+    totalInodes: files,
+  }
 }

@@ -208,9 +208,7 @@ export class Haproxy {
         dashboardDomain,
         hasIpv6: existsSync('/proc/net/if_inet6'),
       },
-      routes: this.#quarantine.filter(
-        routes.map((each) => ({ ...each, profile: toProfile(each.route) })),
-      ),
+      routes: this.#quarantine.filter(routes.map((each) => ({ ...each, profile: toProfile(each.route) }))),
       certificates: new Map(files.filter(([file]) => file !== '')),
       challenges,
     }

@@ -23,7 +23,10 @@ export interface WantedRoute {
 }
 
 /** Returns the arguments of `server` and `add server` that follow the name. */
-export function formatServer({ profile, onOverlays }: Pick<WantedRoute, 'profile' | 'onOverlays'>, address: string): string {
+export function formatServer(
+  { profile, onOverlays }: Pick<WantedRoute, 'profile' | 'onOverlays'>,
+  address: string,
+): string {
   return `${address} ${profile.serverOptions}${onOverlays?.has(address) === true ? ` source ${OVERLAY_SOURCE}` : ''}`
 }
 
@@ -144,7 +147,12 @@ export function serversOnlyIn(layout: Layout, other: Layout): readonly Server[] 
     if (servers.every((address, at) => address === others[at])) return []
     const known = new Set(others)
     const addresses = servers.filter((address) => !known.has(address))
-    return addresses.map((address) => ({ backend, profile, settings: formatServer(each, address), id: `${backend}/${address}` }))
+    return addresses.map((address) => ({
+      backend,
+      profile,
+      settings: formatServer(each, address),
+      id: `${backend}/${address}`,
+    }))
   })
 }
 

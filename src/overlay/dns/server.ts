@@ -142,7 +142,9 @@ export class DnsServer {
         return
       }
       const servers = this.#source.upstreams(sandbox)
-      const forwarded = await this.#forwarder.forward(containerId, message, servers, transport, (server) => this.#source.sourceFor?.(sandbox, server))
+      const forwarded = await this.#forwarder.forward(containerId, message, servers, transport, (server) =>
+        this.#source.sourceFor?.(sandbox, server),
+      )
       send(forwarded ?? encodeAnswer(serverFailure(query), query, transport))
     } catch (thrown) {
       this.#logger.debug({ container: containerId, reason: messageOf(thrown) }, 'DNS query failed')

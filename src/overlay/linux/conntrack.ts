@@ -133,7 +133,10 @@ export function deleteFlow(socket: NetlinkSocket, flow: Flow): void {
 /** Sets bits in a flow's mark. Does nothing when the flow has ended. */
 export function markFlow(socket: NetlinkSocket, flow: Flow, bits: number): void {
   const message = header(IPCTNL_MSG_CT_NEW, NLM_F_ACK, familyOf(flow.original.source))
-  message.attr(CTA_TUPLE_ORIG | 0x8000, flow.rawOriginal).attrU32BE(CTA_MARK, bits).attrU32BE(CTA_MARK_MASK, bits)
+  message
+    .attr(CTA_TUPLE_ORIG | 0x8000, flow.rawOriginal)
+    .attrU32BE(CTA_MARK, bits)
+    .attrU32BE(CTA_MARK_MASK, bits)
   if (flow.zone !== 0) message.attrU16BE(CTA_ZONE, flow.zone)
   ignoringAbsence(() => socket.change(message, 'mark a connection'))
 }

@@ -6,7 +6,16 @@ import { ALIAS_PREFIX } from '../model/names.ts'
 import { CONNECTION, OVERLAY_MARK, planRouting } from '../model/routing.ts'
 import { TABLE } from '../model/ruleset.ts'
 import { openProbeSocket, probeClient } from './client-probe.ts'
-import { deleteFlow, destroyTcpSocket, flowsTo, IPPROTO_TCP, IPPROTO_UDP, markFlow, visitFlows, type Flow } from './conntrack.ts'
+import {
+  deleteFlow,
+  destroyTcpSocket,
+  flowsTo,
+  IPPROTO_TCP,
+  IPPROTO_UDP,
+  markFlow,
+  visitFlows,
+  type Flow,
+} from './conntrack.ts'
 import { familyOf } from './addresses.ts'
 import { AF_INET } from './libc.ts'
 import { forwardRules, openForward } from './host-firewall.ts'
@@ -50,8 +59,7 @@ const executors: Executors = {
   'link.settle': (spaces, step) => spaces.route(step.ns).settleLink(step.name),
   'link.delete': (spaces, step) => spaces.route(step.ns).deleteLink(step.name),
   'port.flags': (spaces, step) => spaces.route(step.ns).setPortFlags(step.name, step.flags),
-  'address.add': (spaces, step) =>
-    spaces.route(step.ns).addAddress(step.link, step.address, step.prefixLength, step),
+  'address.add': (spaces, step) => spaces.route(step.ns).addAddress(step.link, step.address, step.prefixLength, step),
   'address.delete': (spaces, step) => spaces.route(step.ns).deleteAddress(step.link, step.address, step.prefixLength),
   'route.add': (spaces, step) => spaces.route(step.ns).changeRoute('add', step.route),
   'route.delete': (spaces, step) => spaces.route(step.ns).changeRoute('delete', step.route),

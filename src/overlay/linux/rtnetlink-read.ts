@@ -2,7 +2,14 @@
 import { existsSync } from 'node:fs'
 import { addressText, macText, NO_BYTES } from './addresses.ts'
 import { AF_BRIDGE, AF_INET, AF_INET6 } from './libc.ts'
-import type { ObservedAddress, ObservedLink, ObservedNeighbour, ObservedRoute, ObservedRule, RouteType } from '../model/links.ts'
+import type {
+  ObservedAddress,
+  ObservedLink,
+  ObservedNeighbour,
+  ObservedRoute,
+  ObservedRule,
+  RouteType,
+} from '../model/links.ts'
 import { attributeString, MessageWriter, NLM_F_DUMP, parseAttributes, type NetlinkSocket } from './netlink.ts'
 import {
   RTM_NEWLINK,
@@ -52,7 +59,9 @@ import type { Observation, ObservationDepth } from '../model/steps.ts'
 const EVERY_FAMILY = 0
 
 const TYPE_NAMES = new Map<number, RouteType>(
-  (['local', 'broadcast', 'refusal'] as const).flatMap((name) => ROUTE_TYPES[name].map((number) => [number, name] as const)),
+  (['local', 'broadcast', 'refusal'] as const).flatMap((name) =>
+    ROUTE_TYPES[name].map((number) => [number, name] as const),
+  ),
 )
 
 function links(socket: NetlinkSocket): readonly ObservedLink[] {
@@ -110,7 +119,8 @@ function routes(socket: NetlinkSocket, family: number): readonly ObservedRoute[]
 function rules(socket: NetlinkSocket): readonly ObservedRule[] {
   const found: ObservedRule[] = []
   socket.query(dumpRequest(RTM_GETRULE, EVERY_FAMILY), 'list rules', (type, payload) => {
-    if (type !== RTM_NEWRULE || !FAMILIES.includes(payload.readUInt8(0)) || payload.readUInt8(7) !== FR_ACT_TO_TBL) return
+    if (type !== RTM_NEWRULE || !FAMILIES.includes(payload.readUInt8(0)) || payload.readUInt8(7) !== FR_ACT_TO_TBL)
+      return
     const attributes = parseAttributes(payload.subarray(12))
     found.push({
       ipv6: payload.readUInt8(0) === AF_INET6,

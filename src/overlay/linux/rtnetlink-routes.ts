@@ -17,9 +17,15 @@ export function routeMessage(change: 'add' | 'delete', route: RouteOptions, link
   const message = isNew
     ? new MessageWriter(n.RTM_NEWROUTE, NLM_F_ACK | NLM_F_CREATE | NLM_F_REPLACE)
     : new MessageWriter(n.RTM_DELROUTE, NLM_F_ACK)
-  message.u8(familyOf(`${destination}${gateway}`)).u8(Number(length)).u16(0).u8(shortTable(table))
+  message
+    .u8(familyOf(`${destination}${gateway}`))
+    .u8(Number(length))
+    .u16(0)
+    .u8(shortTable(table))
   message.u8(isNew ? n.RTPROT_STATIC : 0).u8(isNew ? scope : n.RT_SCOPE_NOWHERE)
-  message.u8(type === undefined ? n.RTN_UNICAST : n.ROUTE_TYPES[type][0]).u32(route.onLink === true ? n.RTNH_F_ONLINK : 0)
+  message
+    .u8(type === undefined ? n.RTN_UNICAST : n.ROUTE_TYPES[type][0])
+    .u32(route.onLink === true ? n.RTNH_F_ONLINK : 0)
   if (address !== '') message.attr(n.RTA_DST, addressBytes(address))
   if (gateway !== '') message.attr(n.RTA_GATEWAY, addressBytes(gateway))
   message.attrU32(n.RTA_OIF, linkIndex).attrU32(n.RTA_TABLE, table)
@@ -34,7 +40,11 @@ export function ruleMessage(change: 'add' | 'delete', rule: RuleOptions): Messag
     change === 'add'
       ? new MessageWriter(n.RTM_NEWRULE, NLM_F_ACK | NLM_F_CREATE | (rule.isCopy === true ? 0 : NLM_F_EXCL))
       : new MessageWriter(n.RTM_DELRULE, NLM_F_ACK)
-  message.u8(rule.ipv6 === true ? AF_INET6 : AF_INET).u8(0).u8(8 * source.length).u8(0)
+  message
+    .u8(rule.ipv6 === true ? AF_INET6 : AF_INET)
+    .u8(0)
+    .u8(8 * source.length)
+    .u8(0)
   message.u8(shortTable(table)).u16(0).u8(n.FR_ACT_TO_TBL).u32(0)
   message.attrU32(n.FRA_PRIORITY, priority).attrU32(n.FRA_TABLE, table)
   if (source.length > 0) message.attr(n.FRA_SRC, source)

@@ -335,7 +335,12 @@ export class RouteSocket {
     this.#socket.change(linkMessage(RTM_DELLINK, NLM_F_ACK, 0).attrString(IFLA_IFNAME, name), `delete ${name}`)
   }
 
-  addAddress(link: string, address: string, prefixLength: number, options: { readonly exclusive?: boolean; readonly withoutRoute?: boolean } = {}): void {
+  addAddress(
+    link: string,
+    address: string,
+    prefixLength: number,
+    options: { readonly exclusive?: boolean; readonly withoutRoute?: boolean } = {},
+  ): void {
     const flags = NLM_F_CREATE | (options.exclusive === true ? NLM_F_EXCL : NLM_F_REPLACE)
     this.#address(RTM_NEWADDR, flags, link, address, prefixLength, options.withoutRoute)
   }
@@ -344,7 +349,14 @@ export class RouteSocket {
     this.#address(RTM_DELADDR, 0, link, address, prefixLength)
   }
 
-  #address(type: number, flags: number, link: string, address: string, prefixLength: number, withoutRoute = false): void {
+  #address(
+    type: number,
+    flags: number,
+    link: string,
+    address: string,
+    prefixLength: number,
+    withoutRoute = false,
+  ): void {
     const action = `address ${address}/${prefixLength} on ${link}`
     const data = addressBytes(address)
     const family = familyOf(address)

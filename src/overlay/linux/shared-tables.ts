@@ -65,8 +65,7 @@ export function trimConnectionTable(
   const latestS = Uint32Array.from(seconds).sort()[surplus - 1] ?? 0
   const chosen: Flow[] = []
   visitFlows(socket, (flow) => {
-    if (chosen.length < surplus && flow.expiresInS <= latestS && ownerOf(flow) === owner)
-      chosen.push(flow)
+    if (chosen.length < surplus && flow.expiresInS <= latestS && ownerOf(flow) === owner) chosen.push(flow)
   })
   for (const flow of chosen) deleteFlow(socket, flow)
   return owner

@@ -13,7 +13,7 @@ import type { KernelStep, Observation } from './steps.ts'
 /** Any unused number would do. This is the usual port of VXLAN. */
 export const OVERLAY_TABLE = 4789
 export const MAIN_TABLE = 254
-const LOCAL_TABLE = 255
+export const LOCAL_TABLE = 255
 
 /** Bit of a packet's mark that selects `OVERLAY_TABLE`. wg-quick, Tailscale and kube-proxy use other bits. */
 export const OVERLAY_MARK = 0x1000_0000
@@ -29,7 +29,8 @@ export const CONNECTION = {
 } as const
 
 /** Returns a key for an address that tells a container on an overlay from a machine with the same address. */
-export const toAddressKey = (address: string, isInOverlay: boolean): string => (isInOverlay ? `${address}%overlay` : address)
+export const toAddressKey = (address: string, isInOverlay: boolean): string =>
+  isInOverlay ? `${address}%overlay` : address
 
 /** Tells the plane's own routes in the main table from those that the kernel has made for an earlier version. */
 const MAIN_METRIC = OVERLAY_TABLE
@@ -128,7 +129,9 @@ function rulesOf(ipv6: boolean): readonly RuleOptions[] {
 function ruleSteps(ipv6: boolean, isNeeded: boolean, all: readonly ObservedRule[]): readonly KernelStep[] {
   const found = all.filter((rule) => rule.ipv6 === ipv6)
   const exists = ({ table, priority, mark, source = '' }: RuleOptions): boolean =>
-    found.some((each) => each.table === table && each.priority === priority && each.mark === mark && each.source === source)
+    found.some(
+      (each) => each.table === table && each.priority === priority && each.mark === mark && each.source === source,
+    )
   const rules = rulesOf(ipv6)
   if (!isNeeded) return rules.filter(exists).map((rule) => ({ do: 'rule.delete', ns: '', ...rule }))
   const missing = rules.filter((rule) => !exists(rule))

@@ -328,7 +328,12 @@ export function hostRulesInput(model: Model): HostRulesInput {
       if (sandbox.ports.length > 0) selfPairs.push([target.address, target.address])
       for (const port of sandbox.ports) {
         if (isIpv6Text(port.hostAddress)) continue
-        forwards.push({ ...port, targetAddress: target.address, targetPort: port.containerPort, isOnOverlay: target.driver === 'overlay' })
+        forwards.push({
+          ...port,
+          targetAddress: target.address,
+          targetPort: port.containerPort,
+          isOnOverlay: target.driver === 'overlay',
+        })
       }
     }
     const ingress = sandbox.endpoints.find((endpoint) => endpoint.ingress)

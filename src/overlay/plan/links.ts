@@ -1,7 +1,7 @@
 /** Plans the steps that change the links in the host's namespace from their current to their wanted state. */
 import { isIpv6Text } from '../ipam/ipv6.ts'
 import { WIREGUARD_LINK } from '../model/names.ts'
-import type { RoutedBridge } from '../model/routing.ts'
+import { LOCAL_TABLE, type RoutedBridge } from '../model/routing.ts'
 import type { KernelStep } from '../model/steps.ts'
 import { parseVlanName } from './driver-options.ts'
 import { type WireguardPlan } from './encryption.ts'
@@ -179,15 +179,26 @@ function bridgeSteps(name: string, before: BridgePlan | undefined, after: Bridge
     const tolerate = ['EADDRNOTAVAIL']
     if (before !== undefined && before.address !== '')
       steps.push({ do: 'address.delete', ns: NS, link: name, ...parseAddress(before.address), tolerate })
-    const apart = after.routing && { withoutRoute: true }
-    if (after.address !== '')
-      steps.push({ do: 'address.add', ns: NS, link: name, ...parseAddress(after.address), ...apart })
+    if (after.address !== '') steps.push(...addressSteps(name, after))
   }
   steps.push(...ipv6Steps(name, before?.address6 ?? '', after.address6 ?? ''))
   // With `accept_local`, replies may have the host's address before they are routed (rules/steering.ts).
   for (const key of (before?.loopback ?? false) === after.loopback ? [] : ['route_localnet', 'accept_local'])
     steps.push(sysctl(`net/ipv4/conf/${name}/${key}`, after.loopback ? '1' : '0'))
-  return after.routing === undefined || before?.routing !== undefined ? steps : [...steps, ...gatewaySteps(after.routing)]
+  return after.routing === undefined || before?.routing !== undefined
+    ? steps
+    : [...steps, ...gatewaySteps(after.routing)]
+}
+
+function addressSteps(link: string, { address: cidr, routing }: BridgePlan): KernelStep[] {
+  const address = { do: 'address.add', ns: NS, link, ...parseAddress(cidr) } as const
+  if (routing === undefined) return [address]
+  // Until the kernel's local route is gone, the host answers for a machine that has the gateway's address.
+  const route = { link, destination: `${address.address}/32`, gateway: '', table: LOCAL_TABLE, type: 'local' } as const
+  return [
+    { ...address, withoutRoute: true },
+    { do: 'route.delete', ns: NS, route, tolerate: GONE },
+  ]
 }
 
 const sysctl = (key: string, value: string): KernelStep => ({ do: 'sysctl', ns: NS, key, value })

@@ -89,7 +89,10 @@ export function hiddenSources({ cluster, sandboxes }: Model, family: Family): Hi
   const ingressId = networks.find(({ ingress }) => ingress)?.id
   const tasks = cluster.endpoints.filter(({ networkId }) => networkId === ingressId)
   for (const { address, otherSubnets = [] } of tasks) add(addressPart(address), otherSubnets)
-  const addresses = [...cluster.peers.flatMap((peer) => peer.ingressAddress ?? []), ...tasks.map((task) => task.address)]
+  const addresses = [
+    ...cluster.peers.flatMap((peer) => peer.ingressAddress ?? []),
+    ...tasks.map((task) => task.address),
+  ]
   const isInOverlay = [...(cluster.overlaySubnets ?? []), ...networks.flatMap(subnetsOf)].some(
     (subnet) => Prefix.parse(subnet)?.member(cluster.dataPathAddress) !== undefined,
   )

@@ -79,7 +79,11 @@ function endpointRepair(
       (entry) => entry.index === link.index && entry.address === address && entry.prefixLength === prefixLength,
     )
     if (present || address === '') continue
-    steps.push(address === endpoint.address ? addressStep(ns, endpoint) : { do: 'address.add', ns, link: name, address, prefixLength })
+    steps.push(
+      address === endpoint.address
+        ? addressStep(ns, endpoint)
+        : { do: 'address.add', ns, link: name, address, prefixLength },
+    )
   }
   if (!link.up) steps.push({ do: 'link.change', ns, change: { name, up: true } })
   return steps.length === 0 ? steps : [...steps, ...pluginRouteSteps(ns, endpoint)]
@@ -142,7 +146,8 @@ function existingMeshRoutes(
   const ingress = record.endpoints.find((endpoint) => endpoint.ingress)
   const index = ingress === undefined ? undefined : links.get(ingress.interfaceName)?.index
   const ours = observation.rules.filter(
-    (rule) => !rule.ipv6 && rule.mark !== 0 && rule.priority === rule.table && rule.table === MESH_TABLE_BASE + rule.mark,
+    (rule) =>
+      !rule.ipv6 && rule.mark !== 0 && rule.priority === rule.table && rule.table === MESH_TABLE_BASE + rule.mark,
   )
   return new Map(
     ours.map((rule) => {

@@ -84,7 +84,10 @@ export function endpointSteps(site: EndpointSite, endpoint: EndpointRecord): Ker
  * Returns the step that adds an endpoint's IPv4 address. The ingress network gets no route to its subnet: tasks send only
  * to gateways there, and can so reach machines that have an address of that subnet.
  */
-export function addressStep(ns: string, { interfaceName: link, address, prefixLength, ingress }: EndpointRecord): KernelStep {
+export function addressStep(
+  ns: string,
+  { interfaceName: link, address, prefixLength, ingress }: EndpointRecord,
+): KernelStep {
   return { do: 'address.add', ns, link, address, prefixLength, ...(ingress && { withoutRoute: true }) }
 }
 
@@ -195,7 +198,13 @@ export function defaultRouteSteps(
   // route. The host forwards new connections on this route only for tasks that are on no other network (`e_outgoing` in
   // rules/host.ts).
   if (ingress !== undefined && nodeGateway !== '' && !before.some((endpoint) => endpoint.ingress)) {
-    const route = { link: ingress.interfaceName, destination: '', gateway: nodeGateway, metric: INGRESS_METRIC, onLink: true }
+    const route = {
+      link: ingress.interfaceName,
+      destination: '',
+      gateway: nodeGateway,
+      metric: INGRESS_METRIC,
+      onLink: true,
+    }
     steps.push({ do: 'route.add', ns: path, route })
   }
   return steps
@@ -213,10 +222,7 @@ export function meshRouteSteps(
 ): KernelStep[] {
   const steps: KernelStep[] = []
   const gone = ['ENOENT', 'ESRCH', 'ENODEV', 'ENETUNREACH']
-  const route = (
-    ordinal: number,
-    gateway: string,
-  ): RouteOptions => ({
+  const route = (ordinal: number, gateway: string): RouteOptions => ({
     link: interfaceName,
     destination: '',
     gateway,

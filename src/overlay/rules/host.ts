@@ -128,8 +128,16 @@ export function hostRuleset(input: HostRulesInput, words = IPV4): Ruleset {
     [...passages, ...forwardRules(input, ingress, words)],
     'type filter hook forward priority 0',
   )
-  builder.chain('e_local_out', ['oifname @e_overlays', IS_MARKED].map((isInto) => `${isInto} ${ip} daddr @e_dead goto e_reset`), 'type filter hook output priority 0')
-  builder.chain('e_post', [...hideSources(builder, input, ingress, words), ...postroutingRules(input, ingress, words)], 'type nat hook postrouting priority 100')
+  builder.chain(
+    'e_local_out',
+    ['oifname @e_overlays', IS_MARKED].map((isInto) => `${isInto} ${ip} daddr @e_dead goto e_reset`),
+    'type filter hook output priority 0',
+  )
+  builder.chain(
+    'e_post',
+    [...hideSources(builder, input, ingress, words), ...postroutingRules(input, ingress, words)],
+    'type nat hook postrouting priority 100',
+  )
   limitRoutedNeighbours(builder, words, input.neighbourTableSize)
   throttleConnections(builder, words, input.throttled)
   return builder.build()

@@ -66,7 +66,11 @@ export function addSteering(builder: RulesetBuilder, input: SteeringInput, words
   // Before NAT, which routes the packet again.
   builder.chain(
     'e_steer_out',
-    [`oifname @e_overlays ${IS_FIRST} ${record(CONNECTION.toOverlay)}`, 'oifname @e_overlays accept', ...TOWARDS_OVERLAY],
+    [
+      `oifname @e_overlays ${IS_FIRST} ${record(CONNECTION.toOverlay)}`,
+      'oifname @e_overlays accept',
+      ...TOWARDS_OVERLAY,
+    ],
     'type route hook output priority -140',
   )
   // VXLAN would route its own packet with the mark, and a node may have an address of an overlay.

@@ -378,7 +378,10 @@ class ContainerController {
 
   async counters(): Promise<TaskCounters> {
     const stats = await this.#components.engine.stats(this.#id ?? containerName(this.#task()))
-    return { cpuNs: stats.cpu_stats.cpu_usage.total_usage, memoryBytes: withoutCache(stats.memory_stats.usage ?? 0, stats.memory_stats.stats ?? {}) }
+    return {
+      cpuNs: stats.cpu_stats.cpu_usage.total_usage,
+      memoryBytes: withoutCache(stats.memory_stats.usage ?? 0, stats.memory_stats.stats ?? {}),
+    }
   }
 
   async #ports(id: string): Promise<readonly PortConfig[]> {

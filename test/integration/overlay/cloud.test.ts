@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { after, before, describe, it } from 'node:test'
 import { OVERLAY_SOURCE } from '../../../src/base/overlay-source.ts'
 import { Cloud, EVERY_MACHINE, familyOf, MACHINES, NODES, PLAIN_PORT } from './cloud.ts'
-import { sandboxRequest, sh } from './hosts.ts'
+import { here, sandboxRequest, sh } from './hosts.ts'
 
 const [NODE] = NODES
 const HIDDEN = { 4: '192.0.0.8', 6: '100:0:0:1::8' }
@@ -48,19 +48,36 @@ for (const [settings, script] of Object.entries(SETTINGS)) {
     before(async () => void (cloud = await Cloud.start(script)))
     after(() => cloud[Symbol.asyncDispose]())
 
-    async function assertReaches(netns: string, machines: readonly string[], node: (typeof NODES)[number] = NODE): Promise<void> {
+    async function assertReaches(
+      netns: string,
+      machines: readonly string[],
+      node: (typeof NODES)[number] = NODE,
+    ): Promise<void> {
       const call = cloud.lab.caller(netns)
       for (const [transport, address] of callsFor(machines))
-        assert.equal(await call(`${transport} ${address} 80`), `machine ${node[familyOf(address)]}`, `${transport} to ${address}`)
+        assert.equal(
+          await call(`${transport} ${address} 80`),
+          `machine ${node[familyOf(address)]}`,
+          `${transport} to ${address}`,
+        )
     }
 
     /** `hidden` are the visitors whose address the server must not see. */
-    async function assertAnswers(server: string, port: number, visitors: readonly string[], hidden: readonly string[] = []): Promise<void> {
+    async function assertAnswers(
+      server: string,
+      port: number,
+      visitors: readonly string[],
+      hidden: readonly string[] = [],
+    ): Promise<void> {
       const call = cloud.lab.caller(cloud.lab.outside)
       for (const [transport, visitor] of callsFor(visitors, server === 'node')) {
         const family = familyOf(visitor)
         const expected = `${server} ${hidden.includes(visitor) ? HIDDEN[family] : visitor}`
-        assert.equal(await call(`${transport} ${NODE[family]} ${port} ${visitor}`), expected, `${server}: ${transport} from ${visitor}`)
+        assert.equal(
+          await call(`${transport} ${NODE[family]} ${port} ${visitor}`),
+          expected,
+          `${server}: ${transport} from ${visitor}`,
+        )
       }
     }
 
@@ -79,7 +96,10 @@ for (const [settings, script] of Object.entries(SETTINGS)) {
       await assertReaches(cloud.namespace('twin'), except('shop'))
       const others = except('shop').filter((address) => address !== '10.1.0.11' && address !== '10.1.255.255')
       await assertReaches(cloud.namespace('web'), others, NODES[1])
-      await assertReaches(cloud.namespace('alone'), only4(EVERY_MACHINE).filter((address) => address !== '10.1.0.2' && address !== '10.1.255.255'))
+      await assertReaches(
+        cloud.namespace('alone'),
+        only4(EVERY_MACHINE).filter((address) => address !== '10.1.0.2' && address !== '10.1.255.255'),
+      )
     })
 
     it('answers every visitor of a published port, and hides those that a task would take for its neighbours', async () => {
@@ -116,7 +136,11 @@ for (const [settings, script] of Object.entries(SETTINGS)) {
         const call = cloud.lab.caller(netns)
         for (const [transport, address] of callsFor(addresses, false))
           for (const [name, port] of Object.entries(ports))
-            assert.match(await call(`${transport} ${address} ${port}`), new RegExp(`^${name} `), `${transport} from ${netns} to ${address} for ${name}`)
+            assert.match(
+              await call(`${transport} ${address} ${port}`),
+              new RegExp(`^${name} `),
+              `${transport} from ${netns} to ${address} for ${name}`,
+            )
       }
       assert.equal(await cloud.lab.caller(cloud.namespace('db'))('tcp fd00:3::1 8084'), 'db fd00:3::1')
     })
@@ -134,12 +158,18 @@ for (const [settings, script] of Object.entries(SETTINGS)) {
       const send = (netns: string, port: number): string =>
         sh(`echo | nsenter --net=${netns} socat -t 0.5 - UDP4:${NODE[4]}:4791,bind=10.0.3.5:${port}`).trim()
       const sides = [cloud.lab.outside, cloud.namespace('db')]
-      for (const [port, [first, second]] of [[5001, sides], [5002, sides.toReversed()]] as const) {
+      for (const [port, [first, second]] of [
+        [5001, sides],
+        [5002, sides.toReversed()],
+      ] as const) {
         assert.equal(send(first!, port), 'node 10.0.3.5')
         assert.equal(send(second!, port), '')
       }
       await server.end()
-      assert.deepEqual([await server.line(), await server.line(), await server.line()], ['10.0.3.5', '10.0.3.5', '(ended)'])
+      assert.deepEqual(
+        [await server.line(), await server.line(), await server.line()],
+        ['10.0.3.5', '10.0.3.5', '(ended)'],
+      )
     })
 
     it('restores routes and rules that another program has changed', async () => {
@@ -176,6 +206,18 @@ describe('a node with routing of its own', () => {
     assert.equal(await db(`tcp ${NODE[4]} 80`), 'node 10.0.3.5')
   })
 
+  it("asks the container on the overlay, and not the machine with its address, if it is a task's DNS server", async () => {
+    const server = cloud.lab.companion(cloud.namespace('db'), [process.execPath, here('./dns-upstream.ts')])
+    assert.equal(await server.line(), 'ready')
+    const { netnsPath } = await cloud.first.plane.createSandbox(
+      sandboxRequest('asker', [], {
+        endpoints: [{ networkId: 'secret', address: '10.0.3.7/24', aliases: [], driverOptions: {} }],
+        dns: { nameservers: ['10.0.3.5'], search: [], options: [] },
+      }),
+    )
+    assert.equal(cloud.lab.resolve(netnsPath, 'www.example.com'), '203.0.113.5')
+  })
+
   it('answers published ports through a second interface that has source routing', async () => {
     sh(`ip link add eth1 netns ${cloud.first.name} type veth peer name eth1 netns ${cloud.lab.outside}`)
     // As in a cloud, each link passes only the addresses that belong to it.
@@ -188,7 +230,11 @@ describe('a node with routing of its own', () => {
     for (const [name, port] of Object.entries({ web: 8080, alone: 8082, db: 8084, plain: PLAIN_PORT })) {
       for (const [transport, visitor] of callsFor(port < 8083 ? ['198.18.5.5'] : MACHINES.none, false)) {
         for (const node of familyOf(visitor) === 4 ? ['198.18.9.2', NODE[4]] : ['fd00:9::2', NODE[6]])
-          assert.equal(await call(`${transport} ${node} ${port} ${visitor}`), `${name} ${visitor}`, `${transport} to ${node}:${port}`)
+          assert.equal(
+            await call(`${transport} ${node} ${port} ${visitor}`),
+            `${name} ${visitor}`,
+            `${transport} to ${node}:${port}`,
+          )
       }
     }
   })

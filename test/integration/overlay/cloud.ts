@@ -118,7 +118,10 @@ export class Cloud implements AsyncDisposable {
         aliases: [],
         driverOptions: {},
       }))
-      await this.#create(this.lab.hosts[node]!, sandboxRequest(taskId, [], { taskId, endpoints, ports: hostPorts(hostPort) }))
+      await this.#create(
+        this.lab.hosts[node]!,
+        sandboxRequest(taskId, [], { taskId, endpoints, ports: hostPorts(hostPort) }),
+      )
     }
     const { id } = await this.first.plane.createNetwork(networkRequest('local', { ipv6: true }))
     await this.#create(this.first, sandboxRequest('plain', [id], { ports: hostPorts(PLAIN_PORT) }))
@@ -156,13 +159,24 @@ export class Cloud implements AsyncDisposable {
       }),
       endpoints: tasks.flatMap(([name, { node, addresses }]) =>
         Object.entries(addresses).map(([networkId, address]) => ({
-          ...{ taskId: name, serviceId: name, name, nodeId: `n${node}`, networkId, address, aliases: [], serving: true },
+          ...{
+            taskId: name,
+            serviceId: name,
+            name,
+            nodeId: `n${node}`,
+            networkId,
+            address,
+            aliases: [],
+            serving: true,
+          },
           otherSubnets: networkId === 'ingress' ? Object.values(addresses).filter((each) => each !== address) : [],
         })),
       ),
     }
     await Promise.all(
-      NODES.map((node, at) => this.lab.hosts[at]!.call('program', [{ ...state, nodeId: `n${at}`, dataPathAddress: node[4] }])),
+      NODES.map((node, at) =>
+        this.lab.hosts[at]!.call('program', [{ ...state, nodeId: `n${at}`, dataPathAddress: node[4] }]),
+      ),
     )
   }
 

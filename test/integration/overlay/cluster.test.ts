@@ -300,8 +300,12 @@ describe('a cluster of three hosts', () => {
     assert.deepEqual(await lab.ask(lab.outside, 'tcp', '198.18.0.13', 8443), ['v1 198.18.0.10'])
     const outside = await lab.server(lab.outside, 'stranger', 7005)
     const host = await lab.server(lab.hosts[1]!.netns, 'host', 7006)
-    sh(`nsenter --net=${cluster.netns('w2')} ip route add 10.255.2.9 via 10.255.0.2 dev ${cluster.sandboxes.get('w2')!.endpoints.at(-1)!.interfaceName} onlink`)
-    sh(`nsenter --net=${cluster.netns('w3')} ip route add 10.255.2.9 dev ${cluster.sandboxes.get('w3')!.endpoints.at(-1)!.interfaceName}`)
+    sh(
+      `nsenter --net=${cluster.netns('w2')} ip route add 10.255.2.9 via 10.255.0.2 dev ${cluster.sandboxes.get('w2')!.endpoints.at(-1)!.interfaceName} onlink`,
+    )
+    sh(
+      `nsenter --net=${cluster.netns('w3')} ip route add 10.255.2.9 dev ${cluster.sandboxes.get('w3')!.endpoints.at(-1)!.interfaceName}`,
+    )
     const closed: readonly (readonly [from: string, transport: 'tcp' | 'udp', address: string, port: number])[] = [
       ['v1', 'tcp', '198.18.0.10', 7005],
       ['v1', 'udp', '198.18.0.10', 7005],

@@ -257,7 +257,13 @@ export class Lab {
 
   /** Starts an echo server in a sandbox. Resolves when it listens. */
   async server(netns: string, name: string, port = 80, udpAddresses: readonly string[] = []): Promise<LineProcess> {
-    const companion = this.companion(netns, [process.execPath, here('./echo-server.ts'), name, String(port), ...udpAddresses])
+    const companion = this.companion(netns, [
+      process.execPath,
+      here('./echo-server.ts'),
+      name,
+      String(port),
+      ...udpAddresses,
+    ])
     if ((await companion.line()) !== 'ready') throw new Error(`the server ${name} did not start`)
     return companion
   }

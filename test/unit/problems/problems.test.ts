@@ -62,7 +62,10 @@ async function findProblems(scene: Scene): Promise<readonly Problem[]> {
     }
     for (const each of services) view.create('service', each)
     for (const each of scene.networks ?? [])
-      view.create('network', Network.fromPartial({ id: 'n', vni: 1, ipam: { configs: [{ subnet: '10.0.3.0/24' }] }, ...each }))
+      view.create(
+        'network',
+        Network.fromPartial({ id: 'n', vni: 1, ipam: { configs: [{ subnet: '10.0.3.0/24' }] }, ...each }),
+      )
     for (const each of scene.volumes ?? [])
       view.create('volume', Volume.fromPartial({ id: 'v', name: 'data', nodeId: 'w1', hostname: 'w1', ...each }))
   })
@@ -89,7 +92,10 @@ const updating = service('web', { updateStatus: { state: UpdateState.UPDATING } 
 const inCloud = { description: { localSubnets: ['172.17.0.0/16', '10.0.0.0/16'] } }
 
 const HEALTHY: Readonly<Record<string, Scene>> = {
-  "an ingress network that overlaps with a node's network": { nodes: { w1: inCloud }, networks: [{ spec: { ingress: true } }] },
+  "an ingress network that overlaps with a node's network": {
+    nodes: { w1: inCloud },
+    networks: [{ spec: { ingress: true } }],
+  },
   'a running service': {},
   'a task that starts': { tasks: [starting] },
   'a service that was scaled to zero after a failure': { services: [service('web', {}, 0)], tasks: [failed] },

@@ -101,7 +101,12 @@ const markConfined = (labels: Readonly<Record<string, string>> = {}) =>
   CONFINED_LABEL in labels ? { confined: true } : {}
 
 /** Returns a task's endpoint on one network, or undefined if it has no address there. */
-export function toEndpoint(task: Task, networkId: string, node: Node | undefined, ingress: boolean): TaskEndpoint | undefined {
+export function toEndpoint(
+  task: Task,
+  networkId: string,
+  node: Node | undefined,
+  ingress: boolean,
+): TaskEndpoint | undefined {
   if (!isLive(task)) return undefined
   const attachment = task.networks.find((candidate) => candidate.networkId === networkId)
   const address = attachment?.addresses[0]

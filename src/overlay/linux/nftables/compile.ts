@@ -114,7 +114,10 @@ const STATEMENTS: readonly (readonly [words: string, compile: (rule: Compiler) =
   ['dnat to', (rule) => rule.natTo(rule.next())],
   ['snat to', (rule) => rule.natFrom(rule.next())],
   ['ct original zone set', (rule) => rule.putFromMap(x.setConnection(x.CT.zone, 0))],
-  ['ct mark set ct mark', (rule) => rule.put(x.loadConnection(x.CT.mark, 0), rule.bitwise(), x.setConnection(x.CT.mark))],
+  [
+    'ct mark set ct mark',
+    (rule) => rule.put(x.loadConnection(x.CT.mark, 0), rule.bitwise(), x.setConnection(x.CT.mark)),
+  ],
   ['meta mark set meta mark', (rule) => rule.put(x.loadMeta(x.META.mark, 0), rule.bitwise(), x.setMeta(x.META.mark))],
   ['ct mark set', (rule) => rule.putFromMap(x.setConnection(x.CT.mark))],
   ['meta mark set ct mark', (rule) => rule.put(x.loadConnection(x.CT.mark, 0), x.setMeta(x.META.mark))],
@@ -123,7 +126,10 @@ const STATEMENTS: readonly (readonly [words: string, compile: (rule: Compiler) =
     (rule) => rule.put(x.immediate(TYPES.classid.parse(rule.next()), 0), x.setMeta(x.META.priority)),
   ],
   ['tcp option maxseg size set rt mtu', (rule) => rule.put(...x.loadSegmentSize, x.lowerSegmentSize)],
-  ['tcp option maxseg size set', (rule) => rule.put(x.immediate(TYPES.inet_service.parse(rule.next()), 0), x.lowerSegmentSize)],
+  [
+    'tcp option maxseg size set',
+    (rule) => rule.put(x.immediate(TYPES.inet_service.parse(rule.next()), 0), x.lowerSegmentSize),
+  ],
   ['ip saddr set ct original ip daddr', (rule) => rule.put(...x.restoreSource(false))],
   ['ip6 saddr set ct original ip6 daddr', (rule) => rule.put(...x.restoreSource(true))],
   ['fib saddr . iif oif missing', (rule) => rule.put(x.loadIsSymmetric, x.compare(Buffer.alloc(4), false))],

@@ -113,8 +113,7 @@ export const loadSourceKind = (slot: number): Expression => loadFib(FIB_SADDR, F
 export const loadIsSymmetric: Expression = loadFib(FIB_SADDR | FIB_IIF | FIB_PRESENT, FIB_RESULT_OIF, 0)
 
 /** Loads the name of the interface through which a reply would leave. */
-export const loadWayBack = (slot: number): Expression =>
-  loadFib(FIB_SADDR, FIB_RESULT_OIFNAME, slot)
+export const loadWayBack = (slot: number): Expression => loadFib(FIB_SADDR, FIB_RESULT_OIFNAME, slot)
 
 /** Ends the rule when the register differs from the value. With `unequal`, ends it when they are equal. */
 export const compare = (value: Buffer, unequal: boolean): Expression =>
@@ -135,9 +134,17 @@ const IPV4_CHECKSUM_OFFSET = 10
 const CHECKSUM_PSEUDO_HEADER = 1
 /** Replaces the packet's source with the address that the client has called, and corrects the checksums. */
 export const restoreSource = (ipv6: boolean): readonly Expression[] => [
-  expression('ct', (w) => w.attrU32BE(2, ipv6 ? CT.daddr6 : CT.daddr4).attrU32BE(1, registerAt(0)).attrU8(3, 0)),
+  expression('ct', (w) =>
+    w
+      .attrU32BE(2, ipv6 ? CT.daddr6 : CT.daddr4)
+      .attrU32BE(1, registerAt(0))
+      .attrU8(3, 0),
+  ),
   expression('payload', (w) => {
-    w.attrU32BE(5, registerAt(0)).attrU32BE(2, PAYLOAD.network).attrU32BE(3, ipv6 ? 8 : 12).attrU32BE(4, ipv6 ? 16 : 4)
+    w.attrU32BE(5, registerAt(0))
+      .attrU32BE(2, PAYLOAD.network)
+      .attrU32BE(3, ipv6 ? 8 : 12)
+      .attrU32BE(4, ipv6 ? 16 : 4)
     if (!ipv6) w.attrU32BE(6, CHECKSUM_INET).attrU32BE(7, IPV4_CHECKSUM_OFFSET)
     w.attrU32BE(8, CHECKSUM_PSEUDO_HEADER)
   }),
@@ -283,7 +290,12 @@ const TCP_OPTION_MSS = 2
 const EXTHDR_TCP = 1
 /** Lowers the segment size in the option of a SYN packet to the register's value. It has two bytes at offset 2. */
 export const lowerSegmentSize: Expression = expression('exthdr', (w) =>
-  w.attrU32BE(7, registerAt(0)).attr(2, Uint8Array.of(TCP_OPTION_MSS)).attrU32BE(3, 2).attrU32BE(4, 2).attrU32BE(6, EXTHDR_TCP),
+  w
+    .attrU32BE(7, registerAt(0))
+    .attr(2, Uint8Array.of(TCP_OPTION_MSS))
+    .attrU32BE(3, 2)
+    .attrU32BE(4, 2)
+    .attrU32BE(6, EXTHDR_TCP),
 )
 
 /** Loads the segment size that the route allows, in network byte order. */

@@ -91,7 +91,12 @@ export const TYPES = {
     hostOrder: true,
     parse: (text) => u32(named({ invalid: 1, established: 2, related: 4, new: 8, untracked: 64 }, text)),
   },
-  ct_status: { id: 28, bytes: 4, hostOrder: true, parse: (text) => u32(named({ confirmed: 8, snat: 0x10, dnat: 0x20 }, text)) },
+  ct_status: {
+    id: 28,
+    bytes: 4,
+    hostOrder: true,
+    parse: (text) => u32(named({ confirmed: 8, snat: 0x10, dnat: 0x20 }, text)),
+  },
   ct_dir: { id: 27, bytes: 1, hostOrder: true, parse: (text) => Buffer.of(named({ original: 0, reply: 1 }, text)) },
   ct_zone: { id: 4, bytes: 2, hostOrder: true, parse: (text) => Buffer.of(Number(text) & 255, Number(text) >> 8) },
   fib_addrtype: { id: 38, bytes: 4, hostOrder: true, parse: (text) => u32(named({ local: 2 }, text)) },
