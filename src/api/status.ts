@@ -1,5 +1,6 @@
 /** Maps error classes to HTTP statuses. Where dockerd sends another status, an error has it in the fact `status`. */
 import { EssaimError, messageOf, type ErrorClass } from '../base/errors.ts'
+import { toPlainLines } from '../base/safe-text.ts'
 
 const STATUS_OF_CLASS: Readonly<Record<ErrorClass, number>> = {
   'invalid-argument': 400,
@@ -27,7 +28,8 @@ export interface ErrorReply {
 
 /** Returns the status and the message for a client. The hint follows the message. */
 export function replyOfError(thrown: unknown): ErrorReply {
-  if (!(thrown instanceof EssaimError)) return { status: 500, message: messageOf(thrown) }
+  if (!(thrown instanceof EssaimError)) return { status: 500, message: toPlainLines(messageOf(thrown)) }
   const status = typeof thrown.facts['status'] === 'number' ? thrown.facts['status'] : STATUS_OF_CLASS[thrown.class]
-  return { status, message: thrown.hint === undefined ? thrown.message : `${thrown.message}: ${thrown.hint}` }
+  const message = thrown.hint === undefined ? thrown.message : `${thrown.message}: ${thrown.hint}`
+  return { status, message: toPlainLines(message) }
 }

@@ -5,6 +5,7 @@ import { parseRegistryAuth } from '../api-types/registry-auth.ts'
 import type { ControlClient } from '../peer/control-client.ts'
 import type { Clock } from '../base/clock.ts'
 import { EssaimError, failedPrecondition, hasCode, internalError, messageOf, notFound } from '../base/errors.ts'
+import { toSafeText } from '../base/safe-text.ts'
 import type { Peers } from '../peer/index.ts'
 import type { ImageService } from '../runtime/image/index.ts'
 import type { Gateway } from './gateway.ts'
@@ -45,7 +46,7 @@ export function findItem({ items }: BackupOverview, id: string): BackupItem | un
 
 /** Returns a text that is safe to store and to print. It may come from a worker or a container. */
 export function toReason(error: unknown): string {
-  const text = messageOf(error).replace(/\p{Cc}+/gu, ' ') || 'unknown error'
+  const text = toSafeText(messageOf(error)) || 'unknown error'
   // restic's conclusion is at the end.
   const half = REASON_LENGTH / 2
   return text.length <= REASON_LENGTH ? text : `${text.slice(0, half)} … ${text.slice(-half)}`

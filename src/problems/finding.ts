@@ -4,6 +4,7 @@ import { Problem, type Problem_Subject as Subject } from '../../proto/gen/status
 import type { Problem as ApiProblem, ProblemKind, ProblemSubject } from '../api-types/status.ts'
 import { ownerOf } from '../base/stack-labels.ts'
 import { formatRfc3339 } from '../base/units.ts'
+import { toSafeText } from '../base/safe-text.ts'
 
 export interface ProblemFinding extends Problem {
   /** The ids of findings that would explain this one. They need not exist. */
@@ -16,9 +17,9 @@ type FindingFields = Pick<ProblemFinding, 'subject' | 'message' | 'advice'> &
 /** Two such texts fit into a message of Discord, the smallest among the targets of alerts. */
 const MAX_TEXT_LENGTH = 600
 
-/** Texts quote containers and nodes. On a terminal, control characters are commands. */
-function toPlainText(text: string): string {
-  const plain = text.replaceAll(/[\p{Cc}\p{Cf}]+/gu, ' ').trim()
+/** Texts quote containers and nodes. */
+function toText(text: string): string {
+  const plain = toSafeText(text).trim()
   return plain.length > MAX_TEXT_LENGTH ? `${plain.slice(0, MAX_TEXT_LENGTH).toWellFormed()}…` : plain
 }
 
@@ -27,8 +28,8 @@ export function createFinding(
   id: string,
   { causes = [], ...fields }: FindingFields,
 ): ProblemFinding {
-  const [message = '', detail = '', advice = ''] = [fields.message, fields.detail ?? '', fields.advice].map(toPlainText)
-  return { ...Problem.create({ ...fields, id: toPlainText(id), kind, message, detail, advice }), causes }
+  const [message = '', detail = '', advice = ''] = [fields.message, fields.detail ?? '', fields.advice].map(toText)
+  return { ...Problem.create({ ...fields, id: toText(id), kind, message, detail, advice }), causes }
 }
 
 export const CLUSTER: Subject = { type: 'cluster', id: '', name: 'cluster', stack: '' }

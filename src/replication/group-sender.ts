@@ -4,6 +4,7 @@ import { EssaimError, hasCode, internalError, unavailable } from '../base/errors
 import { newLocalId } from '../base/ids.ts'
 import { KeyedQueue, SerialQueue } from '../base/lifecycle.ts'
 import { readAtMost } from '../base/streams.ts'
+import { toSafeText } from '../base/safe-text.ts'
 import { parseMessage } from '../peer/calls/index.ts'
 import type { LiveVolume } from '../runtime/volume/index.ts'
 import { readSubvolume } from './btrfs.ts'
@@ -251,7 +252,7 @@ export class GroupSender {
       const receipt = readAtMost(socket, LONGEST_RECEIPT_BYTES).then(String)
       const answer: unknown = JSON.parse(await Promise.race([receipt, sender.ended.then(() => receipt)]))
       const { error } = parseMessage(RECEIPT, answer, 'bad-reply', 'receipt')
-      if (error !== '') throw internalError('copy-failed', error.replace(/\p{Cc}+/gu, ' '))
+      if (error !== '') throw internalError('copy-failed', toSafeText(error))
     } catch (error) {
       if (error instanceof EssaimError) throw error
       throw unavailable('node-unreachable', 'the connection to the copy broke during a transfer', { cause: error })

@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict'
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { after, before, test } from 'node:test'
-import { DOCKER, eventually, runCommand, TestCluster, type CommandResult, type TestHost } from '../kit/cluster.ts'
+import { DOCKER, eventually, PRODUCT, runCommand, TestCluster, type CommandResult, type TestHost } from '../kit/cluster.ts'
 import { killManager, managerState } from '../kit/manager-state.ts'
 import { settledTasks } from '../kit/service-tasks.ts'
 
@@ -190,4 +190,32 @@ test('secrets, credentials and keys are in no file, log, answer or command line'
   }
   // With autolock, the manager's own key is encrypted too.
   assert.deepEqual(await filesWith('-----BEGIN PRIVATE KEY', m1.host.stateDir), [])
+})
+
+test('the messages about failed tasks have no password and no control character', async () => {
+  const create = ['service', 'create', '--detach', '--no-resolve-image', '--constraint', 'node.hostname == w1']
+  const options = `volume-opt=type=nosuchfs,volume-opt=device=//share/x,"volume-opt=o=username=u,password=a ${PASSWORD}"`
+  const failing = {
+    share: ['--mount', `src=share,dst=/data,${options}`, IMAGE],
+    logs: ['--log-driver', 'syslog', '--log-opt', `syslog-address=nope://u:${PASSWORD}@logs:1`, IMAGE],
+    escape: ['--entrypoint', '/\x1b]0;title\x07\x1b[2J', IMAGE],
+  }
+  const names = Object.keys(failing)
+  for (const [name, rest] of Object.entries(failing)) await m1.docker(...create, '--name', name, ...rest)
+  const essaim = async (...args: readonly string[]): Promise<string> =>
+    (await runCommand(`${PRODUCT}/bin/essaim`, ['-H', `unix://${m1.socket}`, ...args])).stdout
+  const readers = [
+    () => m1.docker('service', 'ps', '--no-trunc', ...names),
+    () => m1.docker('events', '--since', '10m', '--until', '0s', '--filter', 'type=task'),
+    () => essaim('history'),
+    () => essaim('status'),
+  ]
+  for (const read of readers) {
+    const text = await eventually('the failed mount and command', async () => {
+      const output = (await read()).replaceAll(/\n */g, ' ')
+      return output.includes('failed to mount') && output.includes(']0;title') ? output : undefined
+    })
+    assert.doesNotMatch(text, new RegExp(`${PASSWORD}|\\p{Cc}`, 'u'))
+  }
+  assert.doesNotMatch(w1.log(), new RegExp(`password=a ${PASSWORD}`))
 })

@@ -12,6 +12,7 @@ import { fieldError } from '../../service-spec/codec.ts'
 import { metaToJson, omitEmpty, omitUndefined, timeToJson } from './json.ts'
 import { FieldTree } from './read.ts'
 import { endpointSpecToJson, portToJson, SERVICE, SERVICE_FIELDS } from '../../service-spec/service.ts'
+import { toSafeText } from '../../base/safe-text.ts'
 
 const TREE = new FieldTree(SERVICE_FIELDS)
 const UPDATE_STATES = [
@@ -120,6 +121,6 @@ function updateStatusToJson({
     State: UPDATE_STATES[state] ?? '',
     ...(startedAtMs === 0 ? {} : { StartedAt: timeToJson(startedAtMs) }),
     ...(completedAtMs === 0 ? {} : { CompletedAt: timeToJson(completedAtMs) }),
-    Message: message,
+    Message: toSafeText(message),
   }
 }

@@ -9,6 +9,7 @@ import type {
 import { portToJson } from '../../service-spec/service.ts'
 import { annotationsToJson, driverToJson, metaToJson, omitEmpty, timeToJson } from './json.ts'
 import { genericsToJson } from '../../service-spec/task.ts'
+import { toSafeText } from '../../base/safe-text.ts'
 
 const STATE_NAMES = new Map(Object.entries(TaskState).map(([name, state]) => [state, name.toLowerCase()]))
 
@@ -58,7 +59,8 @@ function statusToJson(status: TaskStatus | undefined): StatusJson {
   return {
     Timestamp: timeToJson(status.timestampMs),
     State: taskStateName(status.state),
-    ...omitEmpty({ Message: status.message, Err: status.error }),
+    // The managers' own loops write errors too, and so did earlier builds.
+    ...omitEmpty({ Message: status.message, Err: toSafeText(status.error) }),
     ...(container && {
       ContainerStatus: { ContainerID: container.containerId, PID: container.pid, ExitCode: container.exitCode },
     }),

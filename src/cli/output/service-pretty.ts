@@ -1,6 +1,7 @@
 /** Output of `service inspect --pretty`. Follows docker/cli, cli/command/service/formatter.go. */
 import type { ServiceObject } from '../swarm-types.ts'
 import { formatDuration } from '../../base/units.ts'
+import { toPlainLines } from '../../base/safe-text.ts'
 import { binarySize, humanDuration } from './units.ts'
 
 type Json = Readonly<Record<string, unknown>>
@@ -21,7 +22,7 @@ const optional = (name: string, value: unknown): Lines =>
 export function renderService(service: ServiceObject, networkNames: ReadonlyMap<string, string>): string {
   const { Spec: spec } = service
   const template = object(spec.TaskTemplate)
-  return [
+  const lines = [
     '',
     line('ID', service.ID),
     line('Name', spec.Name),
@@ -39,7 +40,8 @@ export function renderService(service: ServiceObject, networkNames: ReadonlyMap<
     ...healthcheck(object(object(template['ContainerSpec'])['Healthcheck'])),
     '',
     '',
-  ].join('\n')
+  ]
+  return toPlainLines(lines.join('\n'))
 }
 
 function labels(title: string, values: Readonly<Record<string, string>> | undefined): Lines {

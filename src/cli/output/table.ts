@@ -1,11 +1,14 @@
 /** Formats tables like Docker: each column has the width of its widest cell plus three spaces. */
+import { toPlainLines } from '../../base/safe-text.ts'
 
 /** Docker's settings for Go's tabwriter: minimum width 10, padding 3. */
 const MIN_WIDTH = 10
 const PADDING = 3
 
 /** Formats rows as a table. Columns are at least `minWidth` wide. The last column is not padded. */
-export function renderTable(rows: readonly (readonly string[])[], minWidth = MIN_WIDTH): string {
+export function renderTable(cells: readonly (readonly string[])[], minWidth = MIN_WIDTH): string {
+  // Cells quote what other users have written.
+  const rows = cells.map((row) => row.map(toPlainLines))
   const widths: number[] = []
   for (const row of rows) {
     row.forEach((cell, index) => {

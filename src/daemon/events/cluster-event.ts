@@ -5,6 +5,7 @@ import { StoreActionKind, TaskState } from '../../../proto/gen/objects.ts'
 import { apiNode } from '../../api/convert/nodes.ts'
 import { serviceToJson } from '../../api/convert/services.ts'
 import { ownerOf } from '../../base/stack-labels.ts'
+import { toSafeText } from '../../base/safe-text.ts'
 import { containerName } from '../../service-spec/templates.ts'
 
 type Attributes = Readonly<Record<string, string>>
@@ -84,7 +85,7 @@ function toTaskEvent(task: Task, action: ClusterEvent['action'] | undefined): Cl
     ...((action === 'fail' || action === 'complete') &&
       status.container && { exitCode: String(status.container.exitCode) }),
     // `docker events` prints it as it is.
-    ...(status.error !== '' && { error: status.error.slice(0, MAX_ERROR_LENGTH).replaceAll(/\p{C}/gu, ' ') }),
+    ...(status.error !== '' && { error: toSafeText(status.error).slice(0, MAX_ERROR_LENGTH).toWellFormed() }),
   }
   return { type: 'task', action, id, attributes, stack: ownerOf(serviceAnnotations?.labels) }
 }

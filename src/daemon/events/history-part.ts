@@ -4,6 +4,7 @@ import type { HistoryEvent } from '../../api-types/history.ts'
 import type { ControlClient } from '../../api/control-client.ts'
 import { historyRoutes } from '../../api/routes/history.ts'
 import { messageOf } from '../../base/errors.ts'
+import { toSafeText } from '../../base/safe-text.ts'
 import { HistoryWriter } from '../../history/entries.ts'
 import type { ManagerHistoryStore } from '../../history/index.ts'
 import type { Basics, NodePart } from '../node-part.ts'
@@ -65,5 +66,5 @@ export function createHistoryPart({ clock, logger }: Basics, { control, swarm, h
 
 function toSafeLine(data: Uint8Array): string {
   const text = stripVTControlCharacters(Buffer.from(data.subarray(0, MAX_LINE_BYTES)).toString())
-  return text.replaceAll(/[\p{C}\p{Zl}\p{Zp}]/gu, ' ').trimEnd()
+  return toSafeText(text).trimEnd()
 }

@@ -5,6 +5,7 @@
 import type { TaskStatusUpdate } from '../../../proto/gen/dispatcher.ts'
 import { NodeDescription, TaskState, type Task, type TaskStatus } from '../../../proto/gen/objects.ts'
 import { invalidArgument, type EssaimError } from '../../base/errors.ts'
+import { findSecretValues, toPlainText, toSafeText } from '../../base/safe-text.ts'
 import type { ReadView } from '../store/contract.ts'
 
 /** Longer messages and errors are cut. */
@@ -34,14 +35,14 @@ function bounded(status: TaskStatus, task: Task): TaskStatus {
   return {
     ...status,
     timestampMs: Math.min(Math.max(status.timestampMs, 0), LATEST_MS),
-    message: cut(status.message, MAX_TEXT_LENGTH),
-    error: cut(status.error, MAX_TEXT_LENGTH),
+    message: toSafeText(cut(status.message, MAX_TEXT_LENGTH)),
+    error: status.error && toSafeText(cut(status.error, MAX_TEXT_LENGTH), listSecrets(task)),
     container: container && {
       ...container,
       containerId: cut(container.containerId, MAX_NAME_LENGTH),
       ...(container.database && { database: cut(container.database, MAX_NAME_LENGTH) }),
       ...(container.imageVolumes && {
-        imageVolumes: cut(container.imageVolumes, MAX_TEXT_LENGTH).replace(/\p{Cc}/gu, ' '),
+        imageVolumes: toPlainText(cut(container.imageVolumes, MAX_TEXT_LENGTH)),
       }),
     },
     ports: status.ports
@@ -49,6 +50,16 @@ function bounded(status: TaskStatus, task: Task): TaskStatus {
       .map((port) => ({ ...port, name: cut(port.name, MAX_NAME_LENGTH) })),
     appliedBy: '',
   }
+}
+
+/** Viewers and the targets of alerts read a task's error. A driver or a plugin may quote these values of its spec there. */
+function listSecrets({ spec, logDriver = spec?.logDriver }: Task): readonly string[] {
+  const { env = [], mounts = [] } = spec?.runtime?.$case === 'container' ? spec.runtime.value : {}
+  const options = [logDriver?.options, ...mounts.map(({ volume }) => volume?.driverOptions)]
+  return findSecretValues([
+    ...options.flatMap((each) => Object.entries(each ?? {})),
+    ...env.map((line) => ['', line] as const),
+  ])
 }
 
 /** Copies the start of a long text, because a slice would keep all of it in memory. */

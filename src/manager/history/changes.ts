@@ -3,6 +3,7 @@ import type { ServiceSpec } from '../../../proto/gen/objects.ts'
 import type { FieldChange } from '../../api-types/history.ts'
 import { isEmpty } from '../../api-types/field.ts'
 import { formatDuration } from '../../base/units.ts'
+import { toSafeText } from '../../base/safe-text.ts'
 import { SERVICE } from '../../service-spec/service.ts'
 
 /** Only these values are shown. Every other field may hold a password, and is only named. */
@@ -33,8 +34,8 @@ export function listChanges(before: ServiceSpec, after: ServiceSpec): readonly F
 
 /** Returns one line of at most `length` characters that cannot control a terminal. Digests keep 12 digits. */
 export function shorten(text: string, length = MAX_TEXT_LENGTH): string {
-  const short = text.replaceAll(/(sha256:[\da-f]{12})[\da-f]{52}/g, '$1')
-  return (short.length > length ? `${short.slice(0, length - 1)}…` : short).replaceAll(/[\p{C}\p{Zl}\p{Zp}]/gu, ' ')
+  const short = toSafeText(text).replaceAll(/(sha256:[\da-f]{12})[\da-f]{52}/g, '$1')
+  return short.length > length ? `${short.slice(0, length - 1).toWellFormed()}…` : short
 }
 
 /** Returns the values that are set, by their path in the API's JSON without `TaskTemplate` and `ContainerSpec`. */

@@ -11,6 +11,7 @@ import { invalidArgument, permissionDenied } from '../../base/errors.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
 import type { Random } from '../../base/random.ts'
 import { MAX_REPORT_ITEMS } from '../../base/volume-limits.ts'
+import { toSafeText } from '../../base/safe-text.ts'
 import type { Handlers } from '../rpc/contract.ts'
 import { volumeKeys, type Store, type WriteView } from '../store/index.ts'
 import { bindingOf, setClaim } from './binding.ts'
@@ -201,7 +202,7 @@ export function writeProgress(view: WriteView, node: Node, report: OperationRepo
   const actor = operation.phase === OperationPhase.STOPPING ? volume.nodeId : operation.nodeId
   if (actor !== node.id || operation.done) return
   if (report.error !== '') {
-    abortOperation(view, operation.id, report.error.slice(0, MAX_ERROR_LENGTH).replace(/\p{Cc}/gu, ' '), nowMs)
+    abortOperation(view, operation.id, toSafeText(report.error.slice(0, MAX_ERROR_LENGTH)), nowMs)
     return
   }
   const isLast = report.done && operation.phase === OperationPhase.FINISHING

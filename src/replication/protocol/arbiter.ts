@@ -5,6 +5,7 @@ import type { Group, Review, Sighting } from './group.ts'
 import { Grants, listStandbys, renewalPeriodMs, toLeaseMs, wantedLeaseMs } from './lease.ts'
 import { decide, followOwner } from './review.ts'
 import { isSnapshotName } from './snapshots.ts'
+import { toSafeText } from '../../base/safe-text.ts'
 
 /** A copy that has not reported for so many renewal periods is not available. */
 const REPORT_PERIODS = 3
@@ -147,7 +148,7 @@ export class Arbiter {
 
 /** Users see these texts, and their terminals would obey escape sequences. */
 function toPrintable(text: string): string {
-  return text.slice(0, LONGEST_TEXT).replace(/\p{Cc}+/gu, ' ')
+  return toSafeText(text.slice(0, LONGEST_TEXT))
 }
 
 /** Returns the parts of a record on which nodes act. Their change needs a new version. */

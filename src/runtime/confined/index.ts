@@ -11,6 +11,7 @@ import { existsSync, lstatSync, readlinkSync } from 'node:fs'
 import type { Duplex, Readable, Writable } from 'node:stream'
 import { failedPrecondition, internalError, systemErrorCode } from '../../base/errors.ts'
 import { killGroup } from '../../base/process-group.ts'
+import { toSafeText } from '../../base/safe-text.ts'
 
 /** Lets a program read every file. CAP_DAC_READ_SEARCH is not used, because it opens files by handle, anywhere. */
 export const READ_FILES = ['CAP_DAC_OVERRIDE']
@@ -102,7 +103,7 @@ async function awaitEnd(child: ChildProcess, { command, tolerated = [], signal }
     signal.throwIfAborted()
     if (code === 0 || (code !== null && tolerated.includes(code))) return code
     // The text may contain names of hostile files, and users' terminals would obey their escape sequences.
-    const reason = errorText.trim().replace(/\p{Cc}+/gu, ' ') || `exit code ${String(code)}`
+    const reason = toSafeText(errorText.trim()) || `exit code ${String(code)}`
     throw internalError('program-failed', `${command[0] ?? ''} failed: ${reason}`, { facts: { exitCode: code ?? -1 } })
   } catch (error) {
     if (systemErrorCode(error) !== 'ENOENT') throw error

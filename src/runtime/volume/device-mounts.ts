@@ -3,6 +3,7 @@ import { lookup } from 'node:dns/promises'
 import { closeSync, existsSync, fstatSync, mkdirSync, openSync } from 'node:fs'
 import { join } from 'node:path'
 import { failedPrecondition, invalidArgument, messageOf, notFound, systemErrorCode } from '../../base/errors.ts'
+import { toSafeText } from '../../base/safe-text.ts'
 import {
   MNT_DETACH,
   MS_BIND,
@@ -51,11 +52,21 @@ export async function mountDevice({
     if (isMounted) unmount(path, MNT_DETACH)
     throw failedPrecondition(
       'volume-mount-failed',
-      `error while mounting volume '${path}': failed to mount local volume: mount ${plan.device}:${path}, flags: ` +
-        `0x${plan.flags.toString(16)}${plan.data === '' ? '' : `, data: ${plan.data}`}: ${reason(error)}`,
+      `error while mounting volume '${path}': failed to mount local volume: mount ${toSafeText(plan.device)}:${path}, flags: ` +
+        `0x${plan.flags.toString(16)}${plan.data === '' ? '' : `, data: ${hideValues(plan.data)}`}: ${reason(error)}`,
       { cause: error },
     )
   }
+}
+
+/** The options whose values help to find a mistake, and are no secrets. */
+const PUBLIC_OPTION = /^(addr|(nfs)?vers|port|proto|sec|size|[ug]id|(file_|dir_)?mode)=[\w.:%-]*$/
+
+/** Leaves out even the names of other options, because a password with a comma would look like several. */
+function hideValues(data: string): string {
+  const options = data.split(/(?<!,),(?!,)/)
+  const shown = options.filter((option) => PUBLIC_OPTION.test(option))
+  return [...shown, ...(shown.length < options.length ? ['***'] : [])].join()
 }
 
 const REASONS: Readonly<Record<string, string>> = {
