@@ -1847,6 +1847,8 @@ export interface UserSpec {
   readonly nanoCpus: number;
   readonly tasks: number;
   readonly imageBytes: number;
+  /** Whether the user's tasks stay off the managers. */
+  readonly workersOnly?: boolean | undefined;
 }
 
 export interface UserSpec_GrantsEntry {
@@ -1885,6 +1887,8 @@ export interface UserSession {
   readonly notAfterMs: number;
   readonly address: string;
   readonly browser: string;
+  /** The other users who have made the link, or the link of the session that has made it. It ends with their keys. */
+  readonly creatorIds: readonly string[];
 }
 
 /**
@@ -15384,7 +15388,16 @@ export const ApiSettings = {
 };
 
 function createBaseUserSpec(): UserSpec {
-  return { annotations: undefined, role: "", grants: {}, memoryBytes: 0, nanoCpus: 0, tasks: 0, imageBytes: 0 };
+  return {
+    annotations: undefined,
+    role: "",
+    grants: {},
+    memoryBytes: 0,
+    nanoCpus: 0,
+    tasks: 0,
+    imageBytes: 0,
+    workersOnly: undefined,
+  };
 }
 
 export const UserSpec = {
@@ -15409,6 +15422,9 @@ export const UserSpec = {
     }
     if (message.imageBytes !== 0) {
       writer.uint32(56).int64(message.imageBytes);
+    }
+    if (message.workersOnly !== undefined) {
+      writer.uint32(64).bool(message.workersOnly);
     }
     return writer;
   },
@@ -15472,6 +15488,13 @@ export const UserSpec = {
 
           message.imageBytes = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 8:
+          if (tag !== 64) {
+            break;
+          }
+
+          message.workersOnly = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -15503,6 +15526,7 @@ export const UserSpec = {
     message.nanoCpus = object.nanoCpus ?? 0;
     message.tasks = object.tasks ?? 0;
     message.imageBytes = object.imageBytes ?? 0;
+    message.workersOnly = object.workersOnly ?? undefined;
     return message;
   },
 };
@@ -15756,7 +15780,16 @@ export const StoredUser_Certificate = {
 };
 
 function createBaseUserSession(): UserSession {
-  return { id: "", secretHash: "", started: false, createdAtMs: 0, notAfterMs: 0, address: "", browser: "" };
+  return {
+    id: "",
+    secretHash: "",
+    started: false,
+    createdAtMs: 0,
+    notAfterMs: 0,
+    address: "",
+    browser: "",
+    creatorIds: [],
+  };
 }
 
 export const UserSession = {
@@ -15781,6 +15814,9 @@ export const UserSession = {
     }
     if (message.browser !== "") {
       writer.uint32(58).string(message.browser);
+    }
+    for (const v of message.creatorIds) {
+      writer.uint32(66).string(v!);
     }
     return writer;
   },
@@ -15841,6 +15877,13 @@ export const UserSession = {
 
           message.browser = reader.string();
           continue;
+        case 8:
+          if (tag !== 66) {
+            break;
+          }
+
+          message.creatorIds.push(reader.string());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -15862,6 +15905,7 @@ export const UserSession = {
     message.notAfterMs = object.notAfterMs ?? 0;
     message.address = object.address ?? "";
     message.browser = object.browser ?? "";
+    message.creatorIds = object.creatorIds?.map((e) => e) || [];
     return message;
   },
 };

@@ -1,8 +1,9 @@
 /** Judges each object that a deployer's call writes. */
 import { MountType, NetworkSpec } from '../../proto/gen/objects.ts'
-import type { Network, Service, ServiceSpec, StackVariables, Volume } from '../../proto/gen/objects.ts'
+import type { Config, Network, Service, ServiceSpec, StackVariables, Volume } from '../../proto/gen/objects.ts'
 import { ownerOf } from '../base/stack-labels.ts'
-import { judgeCount, judgeResources, judgeSize } from './limits.ts'
+import { CONFINED_LABEL } from '../ingress/routes/index.ts'
+import { judgeCount, judgeFileSize, judgeLabelSize, judgePayloadSize, judgeResources, judgeSize } from './limits.ts'
 import { judgeLabels, judgeName } from './names.ts'
 import { judgeRoutes } from './routes.ts'
 import { containerIn, imagesIn, judgeFields, judgeNamesOnNetworks, judgeTaskSpec } from './tasks.ts'
@@ -44,7 +45,9 @@ function judgeStackObject(deployer: Deployer, { kind, before, after }: StoreWrit
   if (before === undefined) {
     judgeName(deployer, stack, 'Name', nameOf(after))
     judgeCount(deployer, kind)
+    if (kind === 'secret' || kind === 'config') judgePayloadSize(deployer, after as Config)
   }
+  if (kind !== 'service') judgeLabelSize(deployer, after)
   if (kind === 'service') judgeService(deployer, stack, before as Service | undefined, after as Service)
   else judgeLabels(deployer, stack, 'Labels', (after as Annotated).spec?.annotations?.labels ?? {})
   if (kind === 'network') judgeNetwork(deployer, after as Network)
@@ -89,9 +92,11 @@ function judgeService(deployer: Deployer, stack: string, before: Service | undef
   if (spec?.task === undefined) throw refusal(deployer.user, 'TaskTemplate', 'store a service without tasks')
   judgeSize(deployer, spec)
   judgeResources(deployer, before, after)
+  if (CONFINED_LABEL in (spec.annotations?.labels ?? {}) || !isScaling(before?.spec, spec)) judgePlacement(deployer, spec)
   // This leaves the code, the data and the privileges as they are, even if an admin has chosen them.
   if (before !== undefined && isScaling(before.spec, spec)) return
   judgeFields(deployer, spec)
+  judgeFileSize(deployer, after)
   const labels = Object.entries(spec.annotations?.labels ?? {}).filter(([key]) => !RETENTION_LABELS.includes(key))
   judgeLabels(deployer, stack, 'Labels', Object.fromEntries(labels), SERVICE_LABELS)
   const changed = RETENTION_LABELS.find(
@@ -108,6 +113,19 @@ function judgeService(deployer: Deployer, stack: string, before: Service | undef
   const known = [...deployer.images, ...earlier.flatMap((each) => imagesIn(each?.task))]
   const unproven = imagesIn(spec.task).find((image) => !known.includes(image))
   if (unproven !== undefined) throw refusal(deployer.user, 'TaskTemplate.ContainerSpec.Image', `use ${unproven}`)
+}
+
+/** The leader adds this to the services of a user with `workersOnly`. */
+export const OFF_MANAGERS = 'node.role != manager'
+
+export function lacksConstraint({ user }: Deployer, spec: ServiceSpec): boolean {
+  return user.spec?.workersOnly === true && spec.task?.placement?.constraints.includes(OFF_MANAGERS) !== true
+}
+
+function judgePlacement(deployer: Deployer, spec: ServiceSpec): void {
+  if (!lacksConstraint(deployer, spec)) return
+  const advice = 'deploy this version again instead of returning to it'
+  throw refusal(deployer.user, 'TaskTemplate.Placement', 'run tasks on managers', { advice })
 }
 
 /** An admin's rule keeps the old backups of a volume only while this service mounts it. */

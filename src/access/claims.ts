@@ -2,11 +2,11 @@
  * Completes the specs that a deployer sends, before the handlers see them: it writes the owner into their labels. These
  * are only claims. `judgeChange` checks the result.
  */
-import { MountType, type Annotations, type ContainerSpec, type Mount } from '../../proto/gen/objects.ts'
+import { MountType, Placement, type Annotations, type ContainerSpec, type Mount } from '../../proto/gen/objects.ts'
 import type { Network, NetworkAttachmentConfig, Service, ServiceSpec } from '../../proto/gen/objects.ts'
 import { OWNER_LABEL, ownerOf, STACK_LABEL } from '../base/stack-labels.ts'
 import { CONFINED_LABEL } from '../ingress/routes/index.ts'
-import { isScaling } from './changes.ts'
+import { isScaling, lacksConstraint, OFF_MANAGERS } from './changes.ts'
 import { findPrefix } from './names.ts'
 import { containerIn, isPlainVolume, judgeFiles, requireNetwork, withServiceName } from './tasks.ts'
 import { grantsOf, mayDeploy, refusal, stackOwning, type Annotated, type Deployer } from './users.ts'
@@ -43,7 +43,12 @@ export function claimService(
   findNetwork: (reference: string) => Network | undefined,
 ): ServiceSpec {
   const container = containerIn(spec.task)
-  if (spec.task === undefined || container === undefined || isScaling(current?.spec, spec)) return spec
+  if (spec.task === undefined || container === undefined) return spec
+  const isMisplaced = lacksConstraint(deployer, spec)
+  // An admin's service stays as it is. The user's own leaves the managers with its next change.
+  if (isScaling(current?.spec, spec) && !(isMisplaced && CONFINED_LABEL in (spec.annotations?.labels ?? {}))) return spec
+  const { placement = Placement.create() } = spec.task
+  const placed = isMisplaced && { placement: { ...placement, constraints: [...placement.constraints, OFF_MANAGERS] } }
   const { name = '', labels = {} } = spec.annotations ?? {}
   const stack = chooseStack(deployer, spec.annotations, current)
   // The handlers would only say that they do not find these objects.
@@ -61,7 +66,7 @@ export function claimService(
     ...spec,
     annotations: { name, labels: { ...labels, [STACK_LABEL]: stack, [CONFINED_LABEL]: confined.join() } },
     networks: [],
-    task: { ...spec.task, networks, runtime: { $case: 'container', value } },
+    task: { ...spec.task, ...placed, networks, runtime: { $case: 'container', value } },
   }
 }
 

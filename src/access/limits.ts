@@ -1,10 +1,21 @@
 /** Keeps a deployer from using up the cluster. */
-import { UpdateState, type Service, type ServiceSpec } from '../../proto/gen/objects.ts'
+import { UpdateState, type Config, type Secret, type Service, type ServiceSpec } from '../../proto/gen/objects.ts'
 import { MAX_RUNS_AT_ONCE } from '../base/cluster-defaults.ts'
-import { limitsOf, mayDeploy, refusal, stackOwning, type Deployer } from './users.ts'
+import { containerIn } from './tasks.ts'
+import { limitsOf, mayDeploy, refusal, stackOwning, type Annotated, type Deployer } from './users.ts'
 
 /** For all stacks of a user. Secrets and configs are in the memory of every manager, with up to 1 MB each. */
 const MAX_OBJECTS = { service: 100, network: 30, secret: 100, config: 100 }
+const MAX_PAYLOAD_BYTES = 32 << 20
+const MAX_LABEL_CHARACTERS = 16 * 1024
+/** A task's secrets and configs are files in its node's memory, outside of its own limit. Each is also a mount. */
+const MAX_FILES = 200
+const MAX_FILE_BYTES = 32 << 20
+/** So much is not counted, or a password would not fit beside tasks that use the whole limit. */
+const FREE_FILE_BYTES = 1 << 20
+/** What the templates of one task can expand to (src/worker/executor/memory-files.ts). */
+const TEMPLATE_BYTES = 16 << 20
+const PAGE_BYTES = 4_096
 /** Every task carries its spec to a node. */
 const MAX_SPEC_CHARACTERS = 128 * 1024
 /** The completed tasks of a job stay in the store. */
@@ -14,6 +25,40 @@ export function judgeCount({ user, facts }: Deployer, kind: keyof typeof MAX_OBJ
   const count = [...facts.list(kind)].filter((object) => mayDeploy(user, stackOwning(object))).length
   if (count >= MAX_OBJECTS[kind])
     throw refusal(user, '', `have more than ${MAX_OBJECTS[kind]} ${kind}s`, { advice: 'remove those that are unused' })
+}
+
+/** For networks, secrets and configs. The labels of a service count towards its size. */
+export function judgeLabelSize({ user }: Deployer, { spec }: Annotated): void {
+  if (JSON.stringify(spec?.annotations?.labels ?? {}).length > MAX_LABEL_CHARACTERS)
+    throw refusal(user, 'Labels', 'store more than 16 KiB of labels', { advice: 'put large values into configs' })
+}
+
+export function judgePayloadSize({ user, facts }: Deployer, added: Secret | Config): void {
+  const own = [...facts.list('secret'), ...facts.list('config')].filter((each) => mayDeploy(user, stackOwning(each)))
+  if ([added, ...own].reduce((sum, { spec }) => sum + (spec?.data.length ?? 0), 0) > MAX_PAYLOAD_BYTES)
+    throw refusal(user, 'Data', 'have more than 32 MiB of secrets and configs', {
+      advice: 'remove those that are unused',
+    })
+}
+
+function listFiles({ facts }: Deployer, { spec }: Service): readonly (Secret | Config | undefined)[] {
+  const { secrets = [], configs = [] } = containerIn(spec?.task) ?? {}
+  return [
+    ...secrets.map(({ objectId }) => facts.get('secret', objectId)),
+    ...configs.map(({ objectId }) => facts.get('config', objectId)),
+  ]
+}
+
+function countFileBytes(files: ReturnType<typeof listFiles>): number {
+  const pages = files.reduce((sum, file) => sum + Math.ceil((file?.spec?.data.length ?? 0) / PAGE_BYTES), 0)
+  return pages * PAGE_BYTES + (files.some((file) => file?.spec?.templating?.name === 'golang') ? TEMPLATE_BYTES : 0)
+}
+
+export function judgeFileSize(deployer: Deployer, service: Service): void {
+  const files = listFiles(deployer, service)
+  if (files.length <= MAX_FILES && countFileBytes(files) <= MAX_FILE_BYTES) return
+  const action = `give a task more than ${MAX_FILES} secrets and configs, or more than 32 MiB of them`
+  throw refusal(deployer.user, 'TaskTemplate.ContainerSpec', action, { advice: 'put the files into the image' })
 }
 
 /** Returns how many tasks the service can have at once, also after its labels have scaled it. */
@@ -64,18 +109,21 @@ const rolledBack = (service: Service): Service | undefined =>
  * @param isRestored the service gets back a spec that it had, which may be an admin's without limits
  */
 export function judgeResources(
-  { user, facts }: Deployer,
+  deployer: Deployer,
   before: Service | undefined,
   after: Service,
   isRestored = false,
 ): void {
+  const { user, facts } = deployer
   const nodes = [...facts.list('node')].length
   const others = [...facts.list('service')].filter((each) => each.id !== after.id && mayDeploy(user, stackOwning(each)))
   for (const { key, field, noun, option } of RESOURCES) {
     const usedBy = (service: Service | undefined, ifUnlimited: number): number => {
       const { limits, reservations } = service?.spec?.task?.resources ?? {}
       const each = key === 'tasks' ? 1 : Math.max(limits?.[key] || ifUnlimited, reservations?.[key] ?? 0)
-      return service === undefined ? 0 : each * countTasks(service, nodes) || 0
+      if (service === undefined) return 0
+      const fileBytes = key === 'memoryBytes' ? countFileBytes(listFiles(deployer, service)) : 0
+      return (each + (fileBytes > FREE_FILE_BYTES ? fileBytes : 0)) * countTasks(service, nodes) || 0
     }
     const [limit, wanted] = [limitsOf(user)[key], usedBy(after, isRestored ? 0 : Infinity)]
     if (wanted === Infinity && limit < Infinity)

@@ -151,6 +151,8 @@ export function validateUserSpec(spec: UserSpec | undefined): asserts spec is Us
   }
   if (spec.role === 'deployer' && spec.grants['Stacks']?.values.includes(ALL_STACKS))
     throw bad('Grants.Stacks', 'of a deployer must name each stack')
+  if (spec.workersOnly && spec.role !== 'deployer')
+    throw bad('Limits.WorkersOnly', `would have no effect for the role ${spec.role}; turn it off`)
   if ([spec.memoryBytes, spec.nanoCpus, spec.tasks, spec.imageBytes].some((limit) => limit < 0))
     throw bad('Limits', 'must not be negative')
 }

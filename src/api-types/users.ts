@@ -31,6 +31,8 @@ export interface UserLimits {
   readonly Tasks: number
   /** For `docker load`, on each manager. */
   readonly ImageBytes: number
+  /** Keeps the tasks off the managers. */
+  readonly WorkersOnly?: boolean
 }
 
 export interface UserSpecJson {

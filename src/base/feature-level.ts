@@ -49,6 +49,9 @@ export const DATABASES_LEVEL = 7
 /** From this level on, a node keeps overlays out of its main routing table, so they may overlap with its networks. */
 export const OVERLAY_TABLE_LEVEL = 7
 
+/** Needed for `UserSpec.workers_only` and `UserSession.creator_ids`, which an earlier build drops. */
+export const USER_LIMITS_LEVEL = 7
+
 /**
  * Checks that the cluster supports a feature. Code that sends a request to the leader may have to call this too: a
  * leader with an earlier build does not know the feature, and would drop it instead of refusing it.

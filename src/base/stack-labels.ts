@@ -17,3 +17,9 @@ export const OWNER_LABEL = 'essaim.owner'
 export function ownerOf(labels: Readonly<Record<string, string>> | undefined): string {
   return labels?.[STACK_LABEL] ?? labels?.[OWNER_LABEL] ?? ''
 }
+
+/**
+ * The leader puts this label on the services of deployers. Such a service refers only to the middlewares, balancers and
+ * login services of its stack, and no other stack refers to its own. The value lists the middlewares that it was granted.
+ */
+export const CONFINED_LABEL = 'essaim.http.confined'

@@ -174,6 +174,8 @@ function refuse(response: ServerResponse, error: unknown): void {
   const { status, message } = replyOfError(error)
   response.writeHead(status, {
     'Content-Type': 'application/json',
+    // Otherwise the connection would wait for the rest of a stranger's body.
+    ...(!response.req.complete && { Connection: 'close' }),
     ...(status === 401 && { 'WWW-Authenticate': 'Bearer' }),
   })
   response.end(JSON.stringify({ message }))

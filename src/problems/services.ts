@@ -49,7 +49,9 @@ export function findServiceProblem(facts: StatusFacts, subject: CheckedService):
     critical,
     subject: named,
     message: `${subject.isJob ? 'Job' : 'Service'} ${named.name} ${text}${task ? `: ${explain(facts, task)}` : ''}`,
-    advice: diagnosis.advice ?? advise(named.name, task),
+    ...(task?.status?.error.includes('the node has no memory left')
+      ? explainFullNode(facts, named.name, task.nodeId)
+      : { advice: diagnosis.advice ?? advise(named.name, task) }),
     sinceMs,
     causes: [
       ...(isOutOfSpace ? [`disk/${task?.nodeId ?? ''}`] : []),
@@ -179,6 +181,22 @@ function explain(facts: StatusFacts, task: Task): string {
     .replace('dockerexec: unhealthy container', 'its health check fails')
   const fallback = hasCompleted(task) ? 'its command ends with code 0' : `a task is still ${message}`
   return `${reason || fallback}${task.nodeId === '' ? '' : ` (on ${node})`}`
+}
+
+const LISTED_SERVICES = 5
+
+/** A higher limit would not help this service. Only admins get the detail, because it names services of other stacks. */
+function explainFullNode({ services }: StatusFacts, name: string, nodeId: string) {
+  const unlimited = services
+    .filter(({ service }) => !service.spec?.task?.resources?.limits?.memoryBytes)
+    .filter(({ slots }) => slots.some((tasks) => tasks.some((task) => task.nodeId === nodeId)))
+    .map(({ service }) => toServiceSubject(service).name)
+  const more = unlimited.length > LISTED_SERVICES ? ` and ${unlimited.length - LISTED_SERVICES} more` : ''
+  const names = unlimited.slice(0, LISTED_SERVICES).join(', ') + more
+  return {
+    detail: names === '' ? 'the limits of its tasks add up to more' : `these services have no limit there: ${names}`,
+    advice: `Limit the service that grows ("essaim top" shows it), and protect ${name} with "docker service update --reserve-memory SIZE ${name}"`,
+  }
 }
 
 function advise(name: string, task: Task | undefined): string {

@@ -8,7 +8,7 @@ import type { Page } from 'playwright-core'
 import type { DashboardSession } from '../../src/api-types/dashboard.ts'
 import { hashSecret } from '../../src/dashboard/index.ts'
 import { findViolations, LocalDashboard, TestBrowser } from '../kit/browser.ts'
-import { eventually, ROOT, TestCluster, type TestHost } from '../kit/cluster.ts'
+import { eventually, ROOT, runCommand, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { commandsOf } from '../kit/page.ts'
 import { Pebble } from '../kit/pebble.ts'
 import { TestUsers } from '../kit/users.ts'
@@ -284,6 +284,20 @@ test('a user creates a link for a phone in the settings, and ends its session th
   await page.getByRole('row', { name: 'Firefox on Android' }).getByRole('button', { name: 'End' }).click()
   await page.getByRole('dialog').getByRole('button', { name: 'End' }).click()
   await untilLoggedOut(pages.at(-1)!)
+})
+
+test('unfinished requests of a stranger do not turn the dashboard off', async () => {
+  const flood = `const start = (path, bytes) => new Promise((resolve) => {
+      const socket = require('tls').connect({ host: '${m2.address}', port: 443, rejectUnauthorized: false })
+      const head = 'POST ' + path + ' HTTP/1.1\\r\\nHost: ${new URL(SITE).host}\\r\\nOrigin: ${SITE}\\r\\n'
+      socket.on('error', resolve).write(head + 'Content-Length: ' + (bytes + 99) + '\\r\\n\\r\\n' + ' '.repeat(bytes), resolve)
+    })
+    Promise.all(Array.from({ length: 520 }, () => start('/login', 1)))
+      .then(() => console.log(require('child_process').execSync(process.argv[1]).toString()))
+      .then(() => process.exit())`
+  const visit = `curl -sk --max-time 8 --connect-to ::${m2.address}: ${SITE}`
+  const [file, ...args] = cluster.network.enterOutside([process.execPath, '-e', flood, visit])
+  assert.match((await runCommand(file, args)).stdout, /<title>Essaim/)
 })
 
 test('logging out ends the session on the managers', async () => {

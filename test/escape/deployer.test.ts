@@ -610,6 +610,43 @@ test('a deployer cannot use up the cluster with replicas, jobs, labels, objects 
   assert.equal(answers.filter(({ status }) => status === 201).length, 100)
 })
 
+test('the files, labels and data of a deployer count, and large objects break no list', async () => {
+  const large = 'x'.repeat(1_000_000)
+  const { ID } = (await mallory.ok('POST /configs/create', { Name: 'shop_large', Data: btoa(large) })).json as Json
+  const mounted = (times: number): Json => {
+    const file = (at: number): Json => ({ Name: `/f${at}`, UID: '0', GID: '0', Mode: 0o444 })
+    const Configs = Array.from({ length: times }, (_, at) => ({ ConfigID: ID, ConfigName: 'shop_large', File: file(at) }))
+    const TaskTemplate = { ContainerSpec: { Configs }, Resources: { Limits: { MemoryBytes: 6 << 20 } } }
+    return { Mode: { Replicated: { Replicas: 4 } }, TaskTemplate }
+  }
+  await admin('essaim user update mallory --limit-memory 100M')
+  await refuses([
+    [mounted(25), /exceed its limit of memory/],
+    [{ ...mounted(300), Mode: PLAIN.Mode }, /more than 200 secrets and configs/],
+  ])
+  const labelled = { Name: 'shop_l', Data: 'eA==', Labels: { large } }
+  assertRefused(await mallory.call('POST /configs/create', labelled), /16 KiB of labels/, 'labels')
+  const statuses: number[] = []
+  for (let at = 0; at < 34; at += 1)
+    statuses.push((await mallory.call('POST /configs/create', { Name: `shop_c${at}`, Data: btoa(large) })).status)
+  assert.deepEqual(statuses.slice(-3), [201, 403, 403])
+  for (let at = 0; at < 70; at += 1) await host.api('POST', '/secrets/create', { ...labelled, Name: `large${at}` })
+  assert.equal((await admin(`docker secret ls --format {{.Name}} | grep -c ^large`)).trim(), '70')
+})
+
+test('the tasks of a user with --workers-only stay off the managers, also after a rollback or a scaling', async () => {
+  const limited = merge(PLAIN, { TaskTemplate: { Resources: { Limits: { MemoryBytes: 6 << 20 } } } }) as Json
+  await mallory.ok('POST /services/create', limited)
+  await admin('essaim user update mallory --workers-only')
+  await users.run('mallory', 'docker service scale --detach shop_try=1')
+  await eventually('the task to wait', async () =>
+    /no suitable node.*constraint/.test(await admin('docker service ps --no-trunc shop_try')),
+  )
+  assertRefused(await update('shop_try', limited, '&rollback=previous'), /run tasks on managers/, 'rollback')
+  await admin('essaim user update mallory --workers-only=false')
+  assert.equal((await update('shop_try', limited, '&rollback=previous')).status, 200)
+})
+
 test("a deployer cannot pose as another stack's service on its own network, once others have joined it", async () => {
   await admin(
     `docker service create ${RUN} --replicas 0 --name monitor --network shop_default --network bank_default demo:1`,

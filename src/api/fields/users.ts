@@ -18,6 +18,7 @@ export const USER_FIELDS: readonly Field[] = fieldsUnder('', [
   ['Limits.NanoCPUs', 'integer', 'sum of their CPU limits'],
   ['Limits.Tasks', 'integer', 'number of tasks'],
   ['Limits.ImageBytes', 'integer', 'size of the loaded images on each manager'],
+  ['Limits.WorkersOnly', 'flag', 'keep the tasks off the managers'],
 ])
 
 export const USER_CERTIFICATE_FIELDS: readonly Field[] = fieldsUnder('', [

@@ -11,6 +11,7 @@ import {
 } from '../../api-types/users.ts'
 import type { UserCertificateReply, UserCertificateRequest } from '../../api-types/users.ts'
 import { invalidArgument, notFound } from '../../base/errors.ts'
+import { requireLevel, USER_LIMITS_LEVEL } from '../../base/feature-level.ts'
 import { MAX_QUERY_RECORDS } from '../../history/contract.ts'
 import type { HistoryStore } from '../../history/index.ts'
 import type { ControlClient } from '../control-client.ts'
@@ -111,11 +112,19 @@ async function put(ctx: RouteContext, { control, settle }: UserRouteDeps): Promi
     nanoCpus: Limits.NanoCPUs ?? 0,
     tasks: Limits.Tasks ?? 0,
     imageBytes: Limits.ImageBytes ?? 0,
+    workersOnly: Limits.WorkersOnly || undefined,
   })
+  if (spec.workersOnly) await requireWorkersOnly(ctx, control)
   const version = reference === '' ? 0 : parseVersion(ctx, 'user')
   const user = await control.putUser({ reference, version, spec }, ctx.signal)
   await settle()
   return userToJson(user)
+}
+
+/** A leader with an earlier build would drop the setting. */
+async function requireWorkersOnly({ signal }: RouteContext, control: ControlClient): Promise<void> {
+  const { featureLevel } = await control.getCluster({ reference: '' }, signal)
+  requireLevel(featureLevel, USER_LIMITS_LEVEL, 'tasks can be kept off the managers')
 }
 
 async function certify(ctx: RouteContext, deps: UserRouteDeps): Promise<UserCertificateReply> {
@@ -159,7 +168,7 @@ async function audit({ query }: RouteContext, { historyStore, now }: UserRouteDe
 }
 
 function userToJson(user: StoredUser): UserJson {
-  const { role, grants, memoryBytes, nanoCpus, tasks, imageBytes } = user.spec ?? UserSpec.create()
+  const { role, grants, memoryBytes, nanoCpus, tasks, imageBytes, workersOnly } = user.spec ?? UserSpec.create()
   return {
     ID: user.id,
     Version: { Index: user.meta?.version ?? 0 },
@@ -167,7 +176,7 @@ function userToJson(user: StoredUser): UserJson {
       Name: nameOf(user),
       Role: role,
       Grants: Object.fromEntries(Object.entries(grants).map(([name, { values }]) => [name, values])),
-      Limits: { MemoryBytes: memoryBytes, NanoCPUs: nanoCpus, Tasks: tasks, ImageBytes: imageBytes },
+      Limits: { MemoryBytes: memoryBytes, NanoCPUs: nanoCpus, Tasks: tasks, ImageBytes: imageBytes, ...(workersOnly && { WorkersOnly: true }) },
     },
     Certificates: user.certificates.map(({ fingerprint, notAfterMs }) => ({
       Fingerprint: fingerprint,

@@ -88,6 +88,7 @@ const SPEC_OPTIONS: readonly OptionSpec[] = [
   { flags: '--limit-images <bytes>', help: 'Size of the images that the user may load (default 10G)' },
   { flags: '--limit-memory <bytes>', help: 'Sum of the memory limits of all tasks (0: no limit)' },
   { flags: '--limit-tasks <uint>', help: 'Number of tasks (default 100)' },
+  { flags: '--workers-only', bool: true, help: "Keep the user's tasks off the managers" },
 ]
 
 function parseLimits(options: OptionValues, old: Partial<UserLimits> = {}): object {
@@ -97,6 +98,7 @@ function parseLimits(options: OptionValues, old: Partial<UserLimits> = {}): obje
     ImageBytes: size('limit-images') ?? old.ImageBytes,
     NanoCPUs: parseOption(options, 'limit-cpu', 'a number of cores', (text) => Number(text) * 1e9) ?? old.NanoCPUs,
     Tasks: parseOption(options, 'limit-tasks', 'a number', Number) ?? old.Tasks,
+    WorkersOnly: options['workersOnly'] ?? old.WorkersOnly,
   }
 }
 
@@ -277,7 +279,8 @@ const whoami: CommandSpec = {
       `User: ${Name}`,
       `Role: ${Role}`,
       ...GRANT_NAMES.flatMap((grant) => (Grants[grant] ? `${grant}: ${Grants[grant].join(', ')}` : [])),
-      ...Object.entries(Limits).flatMap(([name, limit]) => (limit ? `Limit of ${name}: ${limit}` : [])),
+      ...Object.entries(Limits).flatMap(([name, limit]) => (limit && limit !== true ? `Limit of ${name}: ${limit}` : [])),
+      ...(Limits.WorkersOnly ? ['Tasks run only on workers'] : []),
       ...(user.Certificates.length > 0 ? [`Expires: ${expiryOf(user)}`] : []),
     ]
     cli.stdout.write(`${lines.join('\n')}\n`)

@@ -50,6 +50,7 @@ import { DatabaseGuard } from './databases.ts'
 import { deviceNumbers, deviceRequestsOf } from './devices.ts'
 import type { HealthMonitor } from './health-monitor.ts'
 import { releaseRun } from './release.ts'
+import { OomScores } from './oom-scores.ts'
 import { specInput, type Prepared } from './spec-input.ts'
 import { exitCodeOfFailure, startError } from './start-error.ts'
 import pLimit, { type LimitFunction } from 'p-limit'
@@ -66,6 +67,7 @@ const FAILED_START_DELAY_MS = 5_000
 
 export class Lifecycle {
   readonly #context: EngineContext
+  readonly #oomScores: OomScores
   readonly #health: HealthMonitor
   readonly #forwarding: LogForwarding
   readonly #launches: LimitFunction
@@ -82,6 +84,7 @@ export class Lifecycle {
 
   constructor(context: EngineContext, health: HealthMonitor, forwarding: LogForwarding) {
     this.#context = context
+    this.#oomScores = new OomScores(context)
     this.#health = health
     this.#forwarding = forwarding
     this.#databases = new DatabaseGuard(context)
@@ -173,6 +176,7 @@ export class Lifecycle {
     const { pid, monitorPid } = await this.#withLaunchLimit(() =>
       runtime.create(this.#createRequest(container, bundle, spec)),
     )
+    this.#oomScores.settle(container)
     const [identity, monitor] = [identify(pid), identify(monitorPid)]
     if (container.hub.wanted) container.hub.connect(bundle)
     if (identity) progress.process = identity
@@ -209,7 +213,8 @@ export class Lifecycle {
 
   async #spec(container: Container, prepared: Prepared): Promise<OciSpec> {
     const { devices, logger } = this.#context.options
-    const { spec, warnings } = buildSpec(specInput(container, prepared), this.#context.kernel)
+    const oomScoreAdj = this.#oomScores.plan(container)
+    const { spec, warnings } = buildSpec({ ...specInput(container, prepared), oomScoreAdj }, this.#context.kernel)
     for (const warning of warnings) logger.warn({ container: container.id, warning }, 'container limit is not applied')
     return applyEdits(spec, await devices.editsFor(deviceRequestsOf(container.facts.hostConfig)), deviceNumbers)
   }

@@ -135,6 +135,11 @@ function dashboardBackend({ dashboardDomain, ports }: Listeners): readonly strin
     `http-error status 503 content-type text/plain string ${word(NO_DASHBOARD)}`,
     // The audit log must not get an address that an imported proxy has passed on.
     'http-request set-header x-real-ip %ci',
+    // A request takes one of the server's connections only when it is complete, and one visitor cannot take them all.
+    'http-request wait-for-body time 10s',
+    'stick-table type ipv6 size 10k expire 1s store conn_cur',
+    'http-request track-sc0 src,ipmask(32,64)',
+    'http-request deny deny_status 429 if { sc_conn_cur(0) gt 128 }',
     'retries 0',
     `server essaimd unix@${DASHBOARD_SOCKET} maxconn 512`,
   ]

@@ -27,4 +27,5 @@ export {
   type Term,
 } from './rule.ts'
 export { storedName, trustedBy, type Scheme, type TraefikSettings } from './settings.ts'
-export { CONFINED_LABEL, settingsOf, sourcesOfServices } from './sources.ts'
+export { CONFINED_LABEL } from '../../base/stack-labels.ts'
+export { settingsOf, sourcesOfServices } from './sources.ts'

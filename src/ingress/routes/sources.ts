@@ -1,5 +1,6 @@
 /** Turns the services that the managers assign into sources of routes. */
 import type { HttpService } from '../../../proto/gen/dispatcher.ts'
+import { CONFINED_LABEL } from '../../base/stack-labels.ts'
 import { toServiceMember } from './hosts.ts'
 import { LabelTree } from './label-tree.ts'
 import { DEFAULT_SETTINGS, parseRoutes, readImported } from './labels.ts'
@@ -8,12 +9,6 @@ import { readSettings, type TraefikSettings } from './settings.ts'
 
 /** Id and name of the service that holds the imported configuration. No real service can have them. */
 export const IMPORTED_ID = '@file'
-
-/**
- * The leader puts this label on the services of deployers. Such a service refers only to the middlewares, balancers and
- * login services of its stack, and no other stack refers to its own. The value lists the middlewares that it was granted.
- */
-export const CONFINED_LABEL = 'essaim.http.confined'
 
 /** The results are cached, because a node links all routes after every change. */
 const knownSettings = new WeakMap<HttpService['labels'], TraefikSettings>()

@@ -6,10 +6,10 @@
  */
 export const MAX_MESSAGE_BYTES = 4 * 1024 * 1024
 /**
- * Limit for a reply to another manager or to this machine's essaimd. A list of 10,000 nodes or services has about 30
- * MB.
+ * Limit for a reply to another manager or to this machine's essaimd: the largest message of protobuf. A list is a part
+ * of the store, which both can hold in memory. With a lower limit, one user's objects could break a list for everybody.
  */
-export const MAX_REPLY_BYTES = 64 * 1024 * 1024
+export const MAX_REPLY_BYTES = 2 ** 31 - 1
 /** A follower sends all forwarded calls of its users over one connection. */
 export const MAX_STREAMS_PER_CONNECTION = 1_000
 
@@ -32,9 +32,10 @@ export const MAX_ANONYMOUS_STREAMS = 4
 export const MAX_CONNECTIONS_PER_NODE = 64
 /**
  * Memory that HTTP/2 may use for one connection, mainly for replies that the client does not read. Beyond it, the
- * connection gets no new streams. Enough for several of the largest replies.
+ * connection gets no new streams. Workers get no lists.
  */
 export const MAX_SESSION_MEMORY_MB = 64
+export const MAX_MANAGER_SESSION_MEMORY_MB = 4_096
 /** A connection without traffic for this long is checked with a ping. Those of agents are kept busy by heartbeats. */
 export const KEEPALIVE_TIME_MS = 30_000
 export const KEEPALIVE_TIMEOUT_MS = 10_000

@@ -19,6 +19,7 @@ import {
   KEEPALIVE_TIMEOUT_MS,
   LOCAL_KEEPALIVE_TIMEOUT_MS,
   MAX_CONNECTIONS_PER_NODE,
+  MAX_MANAGER_SESSION_MEMORY_MB,
   MAX_MESSAGE_BYTES,
   MAX_REPLY_BYTES,
   MAX_SESSION_MEMORY_MB,
@@ -40,6 +41,11 @@ const SERVER_OPTIONS: ServerOptions = {
   'grpc.keepalive_timeout_ms': KEEPALIVE_TIMEOUT_MS,
   'grpc-node.max_session_memory': MAX_SESSION_MEMORY_MB,
   'grpc.enable_channelz': 0,
+}
+
+const MANAGER_OPTIONS: ServerOptions = {
+  ...SERVER_OPTIONS,
+  'grpc-node.max_session_memory': MAX_MANAGER_SESSION_MEMORY_MB,
 }
 
 const ANONYMOUS_OPTIONS: ServerOptions = {
@@ -74,7 +80,7 @@ export class ControlServer {
   readonly #listener: TlsListener
   /** By the role in the client's certificate. Each has its own limits. */
   readonly #servers = {
-    manager: innerServer(SERVER_OPTIONS),
+    manager: innerServer(MANAGER_OPTIONS),
     worker: innerServer({ ...SERVER_OPTIONS, 'grpc.max_concurrent_streams': MAX_WORKER_STREAMS }),
     anonymous: innerServer(ANONYMOUS_OPTIONS),
   }
@@ -199,7 +205,7 @@ export class ControlServer {
  * can never open it, not even while it is being created.
  */
 export class LocalServer {
-  readonly #server = new Server({ ...SERVER_OPTIONS, 'grpc.keepalive_timeout_ms': LOCAL_KEEPALIVE_TIMEOUT_MS })
+  readonly #server = new Server({ ...MANAGER_OPTIONS, 'grpc.keepalive_timeout_ms': LOCAL_KEEPALIVE_TIMEOUT_MS })
   readonly #openChanges = new OpenChanges()
   readonly #socketPath: string
   readonly #logger: Logger

@@ -13,6 +13,7 @@ import {
 } from '../../../proto/gen/objects.ts'
 import { requestsAmong } from '../../base/device-requests.ts'
 import { invalidArgument } from '../../base/errors.ts'
+import { CONFINED_LABEL } from '../../base/stack-labels.ts'
 import type { ContainerCreateRequest, EndpointSettings, HostConfig, Sent } from '../../api-types/containers.ts'
 import { SHARED_LABEL } from '../../service-spec/databases.ts'
 import { containerSettings } from '../../service-spec/index.ts'
@@ -49,6 +50,7 @@ export function containerRequest(task: Task, node: TaskNode, networks: TaskNetwo
   const settings = containerSettings(task.spec ?? TaskSpec.create(), (text) => expandTemplate(text, context))
   const logDriver = task.logDriver ?? task.spec?.logDriver
   const ports = hostPorts(task)
+  const isOfDeployer = CONFINED_LABEL in (task.serviceAnnotations?.labels ?? {})
   return {
     ...settings,
     Env: [...(settings.Env ?? []), ...genericResourceEnvironment(task.assignedGenericResources)],
@@ -57,6 +59,8 @@ export function containerRequest(task: Task, node: TaskNode, networks: TaskNetwo
     HostConfig: {
       ...settings.HostConfig,
       ...deviceRequests(task),
+      // A deployer may only offer its task to the OOM killer. Beside reservations, a small number would protect it.
+      ...(isOfDeployer && settings.HostConfig?.OomScoreAdj ? { OomScoreAdj: 1_000 } : {}),
       ...(logDriver === undefined ? {} : { LogConfig: { Type: logDriver.name, Config: logDriver.options } }),
       NetworkMode: networkMode(task, networks),
       PortBindings: portBindings(ports),
