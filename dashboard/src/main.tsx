@@ -2,8 +2,10 @@
 import { render } from 'preact'
 import { LOGIN_FRAGMENT } from '../../src/api-types/dashboard.ts'
 import { messageOf } from '../../src/base/errors.ts'
+import { api } from './api.ts'
 import { App } from './app/app.tsx'
 import { LoggedOut } from './login/logged-out.tsx'
+import { ReplaceSession } from './login/replace-session.tsx'
 import { logIn, onSessionEnd, readToken } from './login/session.ts'
 
 const root = document.getElementById('root') as HTMLElement
@@ -13,7 +15,15 @@ async function followLink(): Promise<string> {
   if (!location.hash.startsWith(LOGIN_FRAGMENT)) return ''
   const code = location.hash.slice(LOGIN_FRAGMENT.length)
   history.replaceState(null, '', '#/')
-  return logIn(code).then(() => '', messageOf)
+  return (await mayReplaceSession()) ? logIn(code).then(() => '', messageOf) : ''
+}
+
+/** All links of `essaim dashboard` on loopback are for the same user. */
+async function mayReplaceSession(): Promise<boolean> {
+  if (location.protocol !== 'https:' || readToken() === '') return true
+  // This forgets the token if its session has ended.
+  await api.get('/whoami').catch(() => undefined)
+  return readToken() === '' || new Promise((resolve) => render(<ReplaceSession onAnswer={resolve} />, root))
 }
 
 onSessionEnd((reason) => render(<LoggedOut reason={reason} />, root))

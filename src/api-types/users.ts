@@ -76,6 +76,8 @@ export interface AuditEntry {
   readonly Time: string
   readonly User: string
   readonly Address: string
+  /** `key` with the start of the certificate's fingerprint, or `session` with its id. '' for the local socket. */
+  readonly Credential: string
   /** Hostname of the manager that got the request. */
   readonly Node: string
   /** Such as `service update`, `container exec` or `login`. */
@@ -83,5 +85,11 @@ export interface AuditEntry {
   readonly Object: string
   /** `unknown` if the client has left before the answer. */
   readonly Result: 'ok' | 'refused' | 'failed' | 'unknown'
+  /** Such as the image, and the rights that were given or taken: `+host-folder /etc, -port 80`. */
   readonly Detail: string
+}
+
+export interface UserRemoval {
+  /** What the user may still know, and how to replace it. */
+  readonly Warnings: readonly string[]
 }

@@ -23,7 +23,7 @@ export interface DashboardBackend {
   isOwnHost(host: string): boolean
   /** Uses up a code, and returns the token of a new session. @throws unauthenticated */
   logIn(code: string, request: IncomingMessage): Promise<string>
-  logOut(token: string): Promise<void>
+  logOut(token: string, request: IncomingMessage): Promise<void>
   /** Returns the headers that tell the API who calls. @throws unauthenticated, unless the API checks the token */
   identify(token: string, request: IncomingMessage): OutgoingHttpHeaders
   /** Opens a connection to the API. */
@@ -94,7 +94,7 @@ export function createDashboardServer(backend: DashboardBackend): Server {
     const token = joinToken(backend, request, readBearer(headers))
     if (API_PATH.test(url)) return proxy.forward(request, calls.add(response, token), backend.identify(token, request))
     if (method !== 'POST' || url !== '/logout') throw notFound('page-not-found', 'page not found')
-    await backend.logOut(token)
+    await backend.logOut(token, request)
     calls.end(token)
     response.writeHead(204).end()
   }

@@ -300,6 +300,46 @@ test('unfinished requests of a stranger do not turn the dashboard off', async ()
   assert.match((await runCommand(file, args)).stdout, /<title>Essaim/)
 })
 
+test('a link asks before it replaces a session', async () => {
+  const page = await logIn('ana')
+  const link = await essaim('dashboard link --quiet eye')
+  for (const [button, name] of [['Stay logged in', 'ana'], ['Use the link', 'eye']] as const) {
+    await page.goto(link)
+    await page.getByRole('button', { name: button }).click()
+    await page.getByRole('button', { name: 'Log out' }).waitFor()
+    assert.match((await call(page, 'GET /whoami')).text, new RegExp(`"Name":"${name}"`))
+  }
+})
+
+test('removing an admin ends the links that it has made, also through another user, and says what to rotate', async () => {
+  await essaim('user add chief --role admin')
+  const linkBy = async (page: Page): Promise<string> =>
+    (JSON.parse((await call(page, 'POST /dashboard/links', { User: 'eye' })).text) as { URL: string }).URL
+  const [chief, own] = [await logIn('chief'), await logIn('eye')]
+  const posing = await open(await linkBy(chief))
+  await posing.getByRole('button', { name: 'Log out' }).waitFor()
+  const unopened = await linkBy(posing)
+  assert.match(await refusalOf('user rm chief'), /join-token --rotate/)
+  await untilLoggedOut(posing)
+  await (await open(unopened)).getByText('already used').waitFor()
+  assert.equal((await call(own, 'GET /whoami')).status, 200)
+})
+
+test('the audit log has every login, wrong link and logout, and names the session of a change', async () => {
+  await logIn('eye')
+  const page = await logIn('eye')
+  const { ID } = await findOwnSession(page)
+  await call(page, 'POST /dashboard/links', {})
+  await page.getByRole('button', { name: 'Log out' }).click()
+  await untilLoggedOut(page)
+  await untilLoggedOut(await open(`${SITE}/#login=wrong`))
+  const lines = [`${ID} +eye +\\S+ +login +ok +Chrome`, `${ID} +eye +\\S+ +dashboard links +ok`, `${ID} +eye +\\S+ +logout +ok`]
+  await eventually('the entries', async () => {
+    const log = await essaim('audit --tail 12')
+    return [...lines, 'unknown +\\S+ +login +refused'].every((line) => new RegExp(line).test(log))
+  })
+})
+
 test('logging out ends the session on the managers', async () => {
   const page = await logIn('eye')
   const { ID } = await findOwnSession(page)

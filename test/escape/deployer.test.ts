@@ -691,6 +691,29 @@ test("a node's certificate is no user, and a user's certificate is no node", asy
   await assert.rejects(call('user.pem'))
 })
 
+test('the audit log names the rights that a change gives or takes, and the key that made it', async () => {
+  await users.add('boss', '--role admin')
+  await users.run(
+    'boss',
+    `essaim user update mallory --host-folder-add /etc --network-rm spare
+    docker service create ${RUN} --replicas 0 --name tool --network shop_default --cap-add SYS_TIME -e K=bank-env demo:1
+    docker service update --detach --mount-add type=bind,src=/etc,dst=/e --cap-add NET_ADMIN tool
+    docker node update --availability pause m1; docker node update --availability active m1
+    docker swarm join-token -q --rotate worker; docker create --privileged -v /:/host demo:1`,
+  )
+  const key = await admin(`essaim user inspect -f '{{range .Certificates}}{{.Fingerprint}}{{end}}' boss`)
+  const log = await admin('essaim audit --user boss')
+  const expected = [
+    /user update +mallory +ok +\+host-folder \/etc, -network spare$/m,
+    /service create +tool +ok +demo:1; \+capability CAP_SYS_TIME, \+network shop_default$/m,
+    /service update +tool +ok +demo:1; \+capability CAP_NET_ADMIN, \+mount \/etc$/m,
+    /node update +\w+ +ok +\+availability pause, -availability active$/m,
+    /swarm update +ok +\+new worker token$/m,
+    /container create +ok +demo:1; \+privileged, \+mount \/:\/host$/m,
+  ]
+  for (const line of expected) assert.match(log, new RegExp(`key ${key.slice(0, 11)} +boss +\\S+ +${line.source}`, 'm'))
+})
+
 test('the audit log has the refusals of a deployer, without control characters or secrets', async () => {
   await mallory.call(
     'POST /services/create',

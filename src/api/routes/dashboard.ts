@@ -69,8 +69,9 @@ async function createLink(ctx: RouteContext, deps: Deps): Promise<DashboardLink>
   const code = createCode()
   const { id: callerId = '', certificates = [] } = ctx.user ?? {}
   const callerFingerprints = certificates.map(({ fingerprint }) => fingerprint)
+  const callerTokenHash = hashSecret(readBearer(ctx.headers))
   const link = await deps.control.createLink(
-    { user: User, codeHash: hashSecret(code), callerId, callerFingerprints },
+    { user: User, codeHash: hashSecret(code), callerId, callerFingerprints, callerTokenHash },
     ctx.signal,
   )
   const { URL } = await readStatus(ctx, deps)

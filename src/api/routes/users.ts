@@ -9,7 +9,7 @@ import {
   type UserJson,
   type UserSpecJson,
 } from '../../api-types/users.ts'
-import type { UserCertificateReply, UserCertificateRequest } from '../../api-types/users.ts'
+import type { UserCertificateReply, UserCertificateRequest, UserRemoval } from '../../api-types/users.ts'
 import { invalidArgument, notFound } from '../../base/errors.ts'
 import { requireLevel, USER_LIMITS_LEVEL } from '../../base/feature-level.ts'
 import { MAX_QUERY_RECORDS } from '../../history/contract.ts'
@@ -144,11 +144,21 @@ async function certify(ctx: RouteContext, deps: UserRouteDeps): Promise<UserCert
   return { Certificate: certificatePem, CA: caPem, Expires: new Date(notAfterMs).toISOString(), Address }
 }
 
-async function remove(ctx: RouteContext, { control, settle }: UserRouteDeps): Promise<object> {
-  await control.removeUser({ reference: ctx.params['id'] ?? '', force: false }, ctx.signal)
-  await settle()
-  return {}
+async function remove(ctx: RouteContext, deps: UserRouteDeps): Promise<UserRemoval> {
+  const { Name, Role } = (await inspect(ctx, deps)).Spec
+  await deps.control.removeUser({ reference: ctx.params['id'] ?? '', force: false }, ctx.signal)
+  await deps.settle()
+  return { Warnings: Role === 'admin' ? listKnownSecrets(Name) : [] }
 }
+
+const listKnownSecrets = (name: string): readonly string[] => [
+  `${name} was an admin, and so root on every node. The links that ${name} made for others have ended. Rotate what ${name} could read:`,
+  '- the join tokens: "docker swarm join-token --rotate worker", and the same for manager',
+  '- the unlock key, if autolock is on: "docker swarm unlock-key --rotate"',
+  '- the root certificate: "docker swarm ca --rotate"',
+  '- secrets, registry logins, webhooks, the URLs of alerts, and the login and recovery key of backups',
+  `- the keys that ${name} made for other users: find them with "essaim audit --user ${name}", and run "essaim user renew USER"`,
+]
 
 async function audit({ query }: RouteContext, { historyStore, now }: UserRouteDeps): Promise<readonly AuditEntry[]> {
   const limit = query.integer('tail') ?? DEFAULT_AUDIT_ENTRIES
@@ -161,13 +171,15 @@ async function audit({ query }: RouteContext, { historyStore, now }: UserRouteDe
   const users = query.has('user') ? query.all('user') : undefined
   const { records } = await historyStore.query({ kinds: ['audit', 'audit-failure'], users, sinceMs, untilMs, limit })
   return records.map(({ atMs, user, data }) => ({
-    ...(data as AuditEntry),
+    // Entries of earlier builds have no credential.
+    Credential: '',
+    ...(data as Omit<AuditEntry, 'Credential'>),
     Time: new Date(atMs).toISOString(),
     User: user,
   }))
 }
 
-function userToJson(user: StoredUser): UserJson {
+export function userToJson(user: StoredUser): UserJson {
   const { role, grants, memoryBytes, nanoCpus, tasks, imageBytes, workersOnly } = user.spec ?? UserSpec.create()
   return {
     ID: user.id,

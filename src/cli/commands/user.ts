@@ -4,7 +4,7 @@ import { accessSync, constants } from 'node:fs'
 import { dirname } from 'node:path'
 import { Readable } from 'node:stream'
 import { ALL_STACKS, GRANT_NAMES, GRANTS, ROLES, type ApiStatus, type AuditEntry } from '../../api-types/users.ts'
-import type { UserCertificateReply, UserJson, UserLimits } from '../../api-types/users.ts'
+import type { UserCertificateReply, UserJson, UserLimits, UserRemoval } from '../../api-types/users.ts'
 import { failedPrecondition, invalidArgument, systemErrorCode } from '../../base/errors.ts'
 import { durationNs, instantMs, sizeBytes } from '../../base/units.ts'
 import type { Cli, CommandSpec, GroupSpec, OptionSpec, OptionValues } from '../command.ts'
@@ -264,8 +264,9 @@ const remove: CommandSpec = {
   help: 'Remove users; their services keep running',
   run: (cli, names) =>
     forEach(cli, names, async (name) => {
-      await cli.client().json('DELETE', userPath(name))
+      const { Warnings = [] } = await cli.client().json<Partial<UserRemoval>>('DELETE', userPath(name))
       cli.stdout.write(`${name}\n`)
+      for (const line of Warnings) cli.stderr.write(`${line}\n`)
     }),
 }
 
@@ -288,7 +289,7 @@ const whoami: CommandSpec = {
   },
 }
 
-const AUDIT_COLUMNS = ['Time', 'User', 'Address', 'Node', 'Action', 'Object', 'Result', 'Detail'] as const
+const AUDIT_COLUMNS = ['Time', 'Credential', 'User', 'Address', 'Node', 'Action', 'Object', 'Result', 'Detail'] as const
 const AUDIT_FIELDS: Fields<AuditEntry> = Object.fromEntries(
   AUDIT_COLUMNS.map((name) => [name, [name.toUpperCase(), (entry: AuditEntry) => entry[name]]]),
 )

@@ -1,7 +1,7 @@
 /**
  * Writes the audit log: every change, shell, login and refusal on this manager, once the API has been enabled.
  *
- * It takes only names from a request, and from an error only its code or the text of a refusal. So it has no secrets.
+ * It takes only names and rights from a request, and from an error only its code or the text of a refusal. So it has no secrets.
  */
 import { hostname } from 'node:os'
 import { nameOf } from '../../access/index.ts'
@@ -13,6 +13,7 @@ import { EssaimError } from '../../base/errors.ts'
 import { RateLimit } from '../../base/rate-limit.ts'
 import type { HistoryStore } from '../../history/index.ts'
 import { containerName } from '../../service-spec/templates.ts'
+import { formatChanges, listSentRights, readField, readStoredRights, type StoredRights } from './rights.ts'
 
 interface AuditNeeds {
   readonly clock: Clock
@@ -23,6 +24,8 @@ interface AuditNeeds {
 
 const KEEP_MS = 365 * 24 * 3_600_000
 const MAX_TEXT_LENGTH = 400
+/** Enough for hundreds of grants or mounts. */
+const MAX_DETAIL_LENGTH = 8_000
 const LOOKUP_TIMEOUT_MS = 1_000
 /** Reads that give away keys or files. */
 const SENSITIVE = /^GET \/(swarm(\/unlockkey)?|containers\/\{id\}\/(archive|export|attach\/ws)|images\/(.*\/)?get)$/
@@ -35,10 +38,11 @@ const VERBS: Readonly<Record<string, string>> = { GET: 'read', HEAD: 'read', PUT
 
 export class AuditLog {
   readonly #needs: AuditNeeds
-  /** Clients open a connection for each command. A user at one address counts as one login per hour. */
+  /** Clients open a connection for each command. So the use of a key or session at one address is noted once an hour. */
   readonly #logins: RateLimit
   /** Port scanners must not keep the disks busy. */
   readonly #strangers: RateLimit
+  readonly #credentials = new WeakMap<ApiRequest['exchange'], string>()
 
   constructor(needs: AuditNeeds) {
     this.#needs = needs
@@ -46,9 +50,20 @@ export class AuditLog {
     this.#strangers = new RateLimit(needs, { perSecond: 1 / 10, burst: 20, maxKeys: 10_000 })
   }
 
-  noteLogin(request: ApiRequest): void {
-    if (this.#logins.take(`${request.exchange.user?.id ?? ''} ${addressOf(request)}`))
-      this.#add(request, addressOf(request), { Action: 'login', Object: '', Result: 'ok', Detail: '' })
+  /** Notes with which key or session a user makes a request. See `Login.name`. */
+  noteLogin(request: ApiRequest, credential = ''): void {
+    this.#credentials.set(request.exchange, credential)
+    if (!this.#logins.take(`${credential} ${addressOf(request)}`)) return
+    const Action = credential.startsWith('session') ? 'session use' : 'login'
+    this.#add(request, addressOf(request), { Action, Object: '', Result: 'ok', Detail: '' })
+  }
+
+  /** Records a login or a logout at the dashboard, which are no requests to the API. */
+  noteSession({ user = 'unknown', ...entry }: SessionEvent): void {
+    const { Address, Credential, Result } = entry
+    if (Result !== 'ok' && !this.#strangers.take(Address)) return
+    if (Result === 'ok') this.#logins.take(`${Credential} ${Address}`)
+    this.#write(user, { ...entry, Object: '' })
   }
 
   /** See `RequestObserver`. */
@@ -62,11 +77,15 @@ export class AuditLog {
     const address = addressOf(request)
     let name = exchange.params['id'] ?? exchange.params['name'] ?? ''
     let isAdmitted = false
+    let stored: StoredRights | undefined
     return {
       admitted: async () => {
         isAdmitted = true
         // Clients name objects by their ids, which mean nothing after a removal.
-        if (isRecorded) name = await this.#lookUp(key, name).catch(() => name)
+        if (!isRecorded) return
+        const reading = readStoredRights(this.#needs.control, key, name).catch(() => undefined)
+        name = await this.#lookUp(key, name).catch(() => name)
+        stored = await reading
       },
       ended: (outcome) => {
         const isRefused = outcome.error instanceof EssaimError && REFUSALS.test(outcome.error.code)
@@ -76,7 +95,9 @@ export class AuditLog {
         // The leader completes a change even if the client leaves before the answer.
         const failure = isAdmitted && exchange.signal.aborted ? 'unknown' : 'failed'
         const Result = isRefused ? 'refused' : outcome.error === undefined && outcome.status < 400 ? 'ok' : failure
-        const Detail = mayHaveEffect(Result) ? sent.detail : formatFailure(outcome, isRefused)
+        const changes = formatChanges(stored?.rights ?? [], listSentRights(key, exchange, stored))
+        const done = [sent.detail, changes].filter((text) => text !== '').join('; ')
+        const Detail = mayHaveEffect(Result) ? done : formatFailure(outcome, isRefused)
         this.#add(request, address, { Action: formatAction(key), Object: name || sent.name, Result, Detail }, isRefused)
       },
     }
@@ -102,7 +123,12 @@ export class AuditLog {
 
   #add({ exchange }: ApiRequest, Address: string, facts: Facts, isRefused = false): void {
     const user = exchange.user ? nameOf(exchange.user) : isRefused ? 'unknown' : 'local'
-    const data = { ...facts, Object: clean(facts.Object), Detail: clean(facts.Detail), Address, Node: hostname() }
+    this.#write(user, { ...facts, Address, Credential: this.#credentials.get(exchange) ?? '' })
+  }
+
+  #write(user: string, facts: Omit<AuditEntry, 'Time' | 'User' | 'Node'>): void {
+    const texts = { Object: clean(facts.Object), Detail: clean(facts.Detail, MAX_DETAIL_LENGTH) }
+    const data = { ...facts, ...texts, Node: hostname() }
     const subject = `${facts.Action.split(' ')[0] ?? ''}/${data.Object}`
     // A full history store cuts each kind by itself, so a flood of refusals does not push out the user's changes.
     const kind = mayHaveEffect(facts.Result) ? 'audit' : 'audit-failure'
@@ -111,6 +137,11 @@ export class AuditLog {
 }
 
 type Facts = Pick<AuditEntry, 'Action' | 'Object' | 'Result' | 'Detail'>
+
+type SessionEvent = Pick<AuditEntry, 'Action' | 'Result' | 'Detail' | 'Address' | 'Credential'> & {
+  /** Undefined for a wrong link. */
+  readonly user: string | undefined
+}
 
 const mayHaveEffect = (result: Facts['Result']): boolean => result === 'ok' || result === 'unknown'
 
@@ -123,7 +154,7 @@ const addressOf = ({ message: { socket, headers } }: ApiRequest): string =>
   ('encrypted' in socket ? '' : clean(String(headers['x-real-ip'] ?? '')))
 
 /** The text is the client's, and is shown on an admin's terminal. */
-const clean = (text: string): string => text.slice(0, MAX_TEXT_LENGTH).replaceAll(/[\p{C}\p{Zl}\p{Zp}]/gu, '?')
+const clean = (text: string, length = MAX_TEXT_LENGTH): string => text.slice(0, length).replaceAll(/[\p{C}\p{Zl}\p{Zp}]/gu, '?')
 
 /** `POST /services/{id}/update` is `service update`, and `DELETE /secrets/{id}` is `secret remove`. */
 function formatAction(key: string): string {
@@ -138,7 +169,7 @@ function formatFailure({ status, error }: RequestOutcome, isRefused: boolean): s
   return isRefused ? error.message : error.code
 }
 
-/** Returns the object's name in the body or query, and its image, role or program. Arguments may contain passwords. */
+/** Returns the object's name in the body or query, and its image or program. Arguments may contain passwords. */
 function sentNames({ exchange }: ApiRequest, key: string): { readonly name: string; readonly detail: string } {
   const body = exchange.received
   const text = (...path: readonly string[]): string => {
@@ -149,16 +180,11 @@ function sentNames({ exchange }: ApiRequest, key: string): { readonly name: stri
   const findDetail = (): string => {
     if (key === 'POST /dashboard/links') return text('User')
     if (key.endsWith('/exec')) return /^[\w./-]{2,}$/.exec(text('Cmd', '0'))?.[0] ?? ''
+    if (key.endsWith('/certificate')) return readField(body, 'KeepOld') === true ? 'key added' : 'keys replaced'
     const rollback = key === 'POST /services/{id}/update' ? (exchange.query.text('rollback') ?? '') : ''
     if (rollback === 'previous') return 'rollback'
     if (/^\d+$/.test(rollback)) return `rollback to version ${rollback}`
-    return key.includes(' /services/') ? text('TaskTemplate', 'ContainerSpec', 'Image') : text('Image') || text('Role')
+    return key.includes(' /services/') ? text('TaskTemplate', 'ContainerSpec', 'Image') : text('Image')
   }
   return { name: text('Name') || (exchange.query.text('name') ?? ''), detail: findDetail() }
-}
-
-/** Reads a field as the routes do: in any case, and the last of several spellings. */
-function readField(from: unknown, name: string): unknown {
-  const fields = typeof from === 'object' && from !== null ? Object.entries(from) : []
-  return fields.findLast(([key, value]) => key.toLowerCase() === name.toLowerCase() && value !== null)?.[1]
 }

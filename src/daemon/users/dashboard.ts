@@ -8,12 +8,15 @@ import { rmSync } from 'node:fs'
 import { createServer, type IncomingMessage, type Server } from 'node:http'
 import { connect, isIP } from 'node:net'
 import { join } from 'node:path'
+import { nameOf } from '../../access/index.ts'
+import type { AuditEntry } from '../../api-types/users.ts'
 import type { ApiRequest } from '../../api/server.ts'
-import { resourceExhausted, unavailable } from '../../base/errors.ts'
+import { messageOf, resourceExhausted, unavailable } from '../../base/errors.ts'
 import { RateLimit } from '../../base/rate-limit.ts'
 import { createDashboardServer, createToken, hashSecret, readBearer } from '../../dashboard/index.ts'
 import type { DashboardBackend } from '../../dashboard/index.ts'
 import { PRODUCT_ROOT } from '../paths.ts'
+import type { Login } from './directory.ts'
 import type { Gate, GateNeeds } from './gate.ts'
 
 /** More than HAProxy passes on at once. */
@@ -61,22 +64,37 @@ export class TeamDashboard implements DashboardBackend {
 
   async logIn(code: string, request: IncomingMessage): Promise<string> {
     const { control, directory } = this.#needs
-    const [codeHash, token] = [hashSecret(code), createToken()]
-    if (directory.find({ kind: 'link', id: codeHash }) === undefined && !this.#unknownCodes.take(''))
-      throw resourceExhausted('too-many-requests', 'too many wrong links; try again later', { facts: { status: 429 } })
+    const [codeHash, token, address] = [hashSecret(code), createToken(), readAddress(request)]
     const browser = formatBrowser(request.headers['user-agent'] ?? '')
-    await control.startSession({ codeHash, tokenHash: hashSecret(token), address: readAddress(request), browser })
+    const link = directory.find({ kind: 'link', id: codeHash })
+    try {
+      if (link === undefined && !this.#unknownCodes.take(''))
+        throw resourceExhausted('too-many-requests', 'too many wrong links; try again later', { facts: { status: 429 } })
+      await control.startSession({ codeHash, tokenHash: hashSecret(token), address, browser })
+    } catch (error) {
+      this.#record(request, link, { Action: 'login', Result: 'refused', Detail: messageOf(error) })
+      throw error
+    }
     await directory.confirm()
+    const session = directory.find({ kind: 'session', id: hashSecret(token) }) ?? link
+    this.#record(request, session, { Action: 'login', Result: 'ok', Detail: browser })
     return token
   }
 
-  async logOut(token: string): Promise<void> {
+  async logOut(token: string, request: IncomingMessage): Promise<void> {
     const { control, directory } = this.#needs
     const id = hashSecret(token)
-    const session = directory.find({ kind: 'session', id })?.user.sessions.find(({ secretHash }) => secretHash === id)
+    const login = directory.find({ kind: 'session', id })
+    const session = login?.user.sessions.find(({ secretHash }) => secretHash === id)
     if (session === undefined) return
     await control.endSession({ reference: session.id, force: false })
+    this.#record(request, login, { Action: 'logout', Result: 'ok', Detail: '' })
     await directory.confirm()
+  }
+
+  #record(request: IncomingMessage, login: Login | undefined, facts: Pick<AuditEntry, 'Action' | 'Result' | 'Detail'>): void {
+    const [user, Credential = ''] = [login && nameOf(login.user), login?.name]
+    this.#needs.audit.noteSession({ ...facts, user, Credential, Address: readAddress(request) })
   }
 
   identify(token: string, request: IncomingMessage) {

@@ -28,6 +28,8 @@ export interface UserCredential {
 
 export interface Login {
   readonly user: StoredUser
+  /** Names the credential as `user inspect` and `dashboard sessions` show it. A link has the name of its later session. */
+  readonly name: string
   readonly notAfterMs: number
 }
 
@@ -117,11 +119,11 @@ export class UserDirectory {
     this.#logins = new Map(
       users.flatMap((user) => [
         ...(settings?.enabled === true ? user.certificates : []).map(
-          ({ fingerprint, notAfterMs }) => [`certificate ${fingerprint}`, { user, notAfterMs }] as const,
+          ({ fingerprint, notAfterMs }) => [`certificate ${fingerprint}`, { user, name: `key ${fingerprint.slice(0, 11)}`, notAfterMs }] as const,
         ),
         ...user.sessions.map(
-          ({ started, secretHash, notAfterMs }) =>
-            [`${started ? 'session' : 'link'} ${secretHash}`, { user, notAfterMs }] as const,
+          ({ id, started, secretHash, notAfterMs }) =>
+            [`${started ? 'session' : 'link'} ${secretHash}`, { user, name: `session ${id}`, notAfterMs }] as const,
         ),
       ]),
     )

@@ -64,7 +64,7 @@ export class Gate {
     this.#identify(request, credential)
     const isCurrent = await this.#needs.directory.isCurrent(!onlyReads)
     const user = this.#identify(request, credential)
-    this.#needs.audit.noteLogin(request)
+    this.#needs.audit.noteLogin(request, this.#needs.directory.find(credential)?.name)
     if (!isCurrent && !onlyReads)
       throw unavailable('users-unconfirmed', `${NO_LEADER}; it allows only reads. Use another manager`)
     if (!isCurrent) exchange.setHeader('Warning', `110 - "${NO_LEADER}"`)

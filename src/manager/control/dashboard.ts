@@ -5,6 +5,7 @@ import { UserSession, type StoredUser } from '../../../proto/gen/objects.ts'
 import { nameOf } from '../../access/index.ts'
 import { failedPrecondition, unauthenticated } from '../../base/errors.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
+import { USER_LIMITS_LEVEL } from '../../base/feature-level.ts'
 import { hostsOf, sourcesOfServices } from '../../ingress/routes/index.ts'
 import { isDomain, isWildcard } from '../acme/index.ts'
 import { httpServices } from '../http-services.ts'
@@ -38,7 +39,9 @@ export function dashboardHandlers(parts: ControlParts) {
         if (!view.cluster()?.api?.dashboardDomain)
           throw failedPrecondition('dashboard-disabled', 'links need a domain: run "essaim dashboard enable" first')
         requireCaller(view, request)
-        return putSession(view, findUser(view, reference), link, systemClock.wallMs())
+        const user = findUser(view, reference)
+        const creatorIds = listCreators(view, request).filter((id) => id !== user.id)
+        return putSession(view, user, { ...link, creatorIds }, systemClock.wallMs())
       })
     },
 
@@ -69,6 +72,13 @@ export function dashboardHandlers(parts: ControlParts) {
       return {}
     },
   }
+}
+
+/** An admin who opens its own link for another user must not get a lasting session by making a further link there. */
+function listCreators(view: ReadView, { callerId, callerTokenHash }: CreateLinkRequest): readonly string[] {
+  if (callerId === '' || (view.cluster()?.featureLevel ?? 0) < USER_LIMITS_LEVEL) return []
+  const session = view.get('user', callerId)?.sessions.find(({ secretHash }) => secretHash === callerTokenHash)
+  return [...new Set([callerId, ...(session?.creatorIds ?? [])])]
 }
 
 /** A request with a stolen key may be on its way while an admin renews or removes the user. Its link would outlive that. */

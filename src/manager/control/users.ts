@@ -48,19 +48,30 @@ export function userHandlers(parts: ControlParts) {
         requireSpecSeen(user.meta, version)
         if (nameOf(user) !== name) throw badField('Name', 'users cannot be renamed')
         view.update('user', { ...user, spec })
+        if (user.spec?.role === 'admin' && spec.role !== 'admin') endLinksOf(view, user.id)
       })
       return store.view((view) => findUser(view, name))
     },
 
     async removeUser({ reference }: RemoveRequest): Promise<Empty> {
       await store.update((view) => {
-        view.remove('user', findUser(view, reference).id)
+        const { id } = findUser(view, reference)
+        endLinksOf(view, id)
+        view.remove('user', id)
         changeSettings(view)
       })
       return {}
     },
 
     findContainer: (): Promise<Task> => Promise.reject(notImplemented('only-for-users', 'see as-user.ts')),
+  }
+}
+
+/** Ends the links that a user has made for others, and their sessions: the user may have opened them itself. */
+function endLinksOf(view: WriteView, creatorId: string): void {
+  for (const user of [...view.list('user')]) {
+    const sessions = user.sessions.filter(({ creatorIds }) => !creatorIds.includes(creatorId))
+    if (sessions.length < user.sessions.length) view.update('user', { ...user, sessions })
   }
 }
 
@@ -144,6 +155,7 @@ async function issueCertificate(parts: ControlParts, request: ApiCertificateRequ
       // Whoever had the old key may have made links with it.
       const sessions = request.keepOld ? current.sessions : []
       view.update('user', { ...current, certificates: [...kept, issued], sessions })
+      if (!request.keepOld) endLinksOf(view, current.id)
       changeSettings(view)
     })
   return { certificatePem, caPem, notAfterMs: leaf.notAfterMs }

@@ -165,13 +165,16 @@ function EditUser(props: { readonly user: UserJson | undefined }) {
   )
 }
 
+const ADMIN_KNOWS =
+  ' Its links for others end too. Afterwards, rotate the join tokens, the unlock key, secrets, and the keys that it made for others.'
+
 function RemoveUser({ user: { ID, Spec } }: { readonly user: UserJson }) {
   return (
     <ActionDialog
       title={`Remove ${Spec.Name}`}
       confirm="Remove"
       command={['essaim', 'user', 'rm', Spec.Name]}
-      loses="Its keys and sessions stop working at once. Its stacks keep running."
+      loses={`Its keys and sessions stop working at once. Its stacks keep running.${Spec.Role === 'admin' ? ADMIN_KNOWS : ''}`}
       run={() => api.delete(`/users/${ID}`)}
     />
   )

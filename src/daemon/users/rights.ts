@@ -1,0 +1,166 @@
+/** Names the rights that a request gives or takes, for the audit log. It reads only fields that cannot hold a secret. */
+import { NodeAvailability, NodeRole } from '../../../proto/gen/objects.ts'
+import { nameOf } from '../../access/index.ts'
+import { GRANT_NAMES, GRANTS } from '../../api-types/users.ts'
+import type { ControlClient } from '../../api/control-client.ts'
+import { serviceSpecToJson } from '../../api/convert/services.ts'
+import { userToJson } from '../../api/routes/users.ts'
+import type { ApiRequest } from '../../api/server.ts'
+
+/** What an object has before a request changes it. */
+export interface StoredRights {
+  readonly rights: readonly string[]
+  /** By id, because clients send either. */
+  readonly networkNames?: ReadonlyMap<unknown, string>
+}
+
+const LOOKUP_TIMEOUT_MS = 1_000
+
+/** @param key method and path of the route */
+export async function readStoredRights(control: ControlClient, key: string, reference: string): Promise<StoredRights> {
+  const signal = AbortSignal.timeout(LOOKUP_TIMEOUT_MS)
+  if (key === 'POST /users/{id}/update') {
+    const { users } = await control.getAccess({ knownRevision: -1 }, signal)
+    const user = users.find((each) => nameOf(each) === reference) ?? users.find(({ id }) => id === reference)
+    return { rights: ofUser(user && userToJson(user).Spec) }
+  }
+  if (key === 'POST /nodes/{id}/update') {
+    const { spec } = await control.getNode({ reference }, signal)
+    const Role = spec?.desiredRole === NodeRole.MANAGER ? 'manager' : 'worker'
+    const [state] = Object.entries(NodeAvailability).find(([, value]) => value === spec?.availability) ?? []
+    return { rights: ofNode({ Role, Availability: state?.toLowerCase(), Labels: spec?.annotations?.labels }) }
+  }
+  if (key === 'POST /swarm/update') {
+    const { unlockKey } = await control.getCluster({ reference: '' }, signal)
+    return { rights: unlockKey === '' ? [] : ['autolock'] }
+  }
+  if (!SERVICE_WRITE.test(key)) return { rights: [] }
+  const [{ networks }, service] = await Promise.all([
+    control.listNetworks({ filters: {} }, signal),
+    reference === '' ? undefined : control.getService({ reference }, signal),
+  ])
+  const networkNames = new Map(networks.map((network) => [network.id, nameOf(network)]))
+  return { networkNames, rights: ofService(service?.spec && serviceSpecToJson(service.spec), networkNames) }
+}
+
+const SERVICE_WRITE = /^POST \/services\/(create|\{id\}\/update)$/
+
+const ROTATIONS = {
+  rotateWorkerToken: 'new worker token',
+  rotateManagerToken: 'new manager token',
+  rotateManagerUnlockKey: 'new unlock key',
+}
+
+/** Returns what the object has if the request succeeds. */
+export function listSentRights(
+  key: string,
+  { received, query }: ApiRequest['exchange'],
+  { rights, networkNames = new Map() }: StoredRights = { rights: [] },
+): readonly string[] {
+  // A rollback ignores the body.
+  if (SERVICE_WRITE.test(key))
+    return key.endsWith('/update') && /^(previous|\d+)$/.test(query.text('rollback') ?? '')
+      ? rights
+      : ofService(received, networkNames)
+  if (/^POST \/users\/(create|\{id\}\/update)$/.test(key)) return ofUser(received)
+  if (key === 'POST /nodes/{id}/update') return ofNode(received)
+  if (/^POST \/(containers\/(create|\{id\}\/exec)|volumes\/create)$/.test(key)) return ofContainer(received)
+  if (key !== 'POST /swarm/update') return []
+  // As in dockerd, every value but these is true.
+  const isOn = (name: string): boolean => !/^(|0|no|false|none)$/i.test(query.text(name)?.trim() ?? '')
+  return [
+    ...Object.entries(ROTATIONS).flatMap(([name, text]) => (isOn(name) ? text : [])),
+    ...named('autolock', received, 'EncryptionConfig.AutoLockManagers'),
+  ]
+}
+
+/** Reads a field as the routes do: in any case, and the last of several spellings. */
+export function readField(from: unknown, name: string): unknown {
+  const fields = typeof from === 'object' && from !== null ? Object.entries(from) : []
+  return fields.findLast(([key, value]) => key.toLowerCase() === name.toLowerCase() && value !== null)?.[1]
+}
+
+const read = (from: unknown, path: string): unknown => path.split('.').reduce(readField, from)
+
+const toList = (value: unknown): readonly unknown[] => (Array.isArray(value) ? value : [value])
+
+/** Returns `<noun> <value>` for each value at the path, or only the noun for `true`. */
+function named(noun: string, from: unknown, path: string): readonly string[] {
+  return toList(read(from, path)).flatMap((value) => {
+    if (value === true) return noun
+    return value && (typeof value === 'string' || typeof value === 'number') ? `${noun} ${value}` : []
+  })
+}
+
+const namedInEach = (noun: string, list: unknown, path: string): readonly string[] =>
+  toList(list).flatMap((each) => named(noun, each, path))
+
+function ofMounts(mounts: unknown): readonly string[] {
+  return toList(mounts).flatMap((mount) => {
+    const type = read(mount, 'Type')
+    const own = type === 'bind' || type === 'volume' ? named(type === 'bind' ? 'mount' : 'volume', mount, 'Source') : []
+    const mode = read(mount, 'ReadOnly') === true ? ':ro' : ''
+    return [...named('device', mount, 'VolumeOptions.DriverConfig.Options.device'), ...own.map((each) => each + mode)]
+  })
+}
+
+function ofUser(spec: unknown): readonly string[] {
+  const limits = { MemoryBytes: 'memory', NanoCPUs: 'nano-cpus', Tasks: 'tasks', ImageBytes: 'images' }
+  return [
+    ...named('role', spec, 'Role'),
+    ...GRANT_NAMES.toReversed().flatMap((grant) => named(GRANTS[grant].flag, spec, `Grants.${grant}`)),
+    ...Object.entries(limits).flatMap(([field, noun]) => named(`limit-${noun}`, spec, `Limits.${field}`)),
+    ...named('workers-only', spec, 'Limits.WorkersOnly'),
+  ]
+}
+
+function ofService(spec: unknown, networkNames: ReadonlyMap<unknown, string>): readonly string[] {
+  const container = read(spec, 'TaskTemplate.ContainerSpec')
+  const networks = [...toList(read(spec, 'TaskTemplate.Networks')), ...toList(read(spec, 'Networks'))]
+    .map((each) => read(each, 'Target'))
+    .map((target) => ({ name: networkNames.get(target) ?? target }))
+  return [
+    ...ofPrivileges(container),
+    ...named('capability', container, 'CapabilityAdd'),
+    ...ofMounts(read(container, 'Mounts')),
+    ...namedInEach('network', networks, 'name'),
+    ...namedInEach('port', read(spec, 'EndpointSpec.Ports'), 'PublishedPort'),
+    ...namedInEach('secret', read(container, 'Secrets'), 'SecretName'),
+  ]
+}
+
+/** For containers, execs and volumes. */
+function ofContainer(request: unknown): readonly string[] {
+  const host = read(request, 'HostConfig')
+  return [
+    ...[request, host].flatMap(ofPrivileges),
+    ...named('capability', host, 'CapAdd'),
+    ...named('mount', host, 'Binds'),
+    ...ofMounts(read(host, 'Mounts')),
+    ...named('device', request, 'DriverOpts.device'),
+    ...(read(host, 'NetworkMode') === 'host' ? ['network host'] : []),
+  ]
+}
+
+function ofPrivileges(settings: unknown): readonly string[] {
+  const modes = ['Pid', 'Ipc', 'Userns'].filter((kind) => read(settings, `${kind}Mode`) === 'host')
+  return [
+    ...named('privileged', settings, 'Privileged'),
+    ...modes.map((kind) => `${kind.toLowerCase()} host`),
+    ...namedInEach('device', read(settings, 'Devices'), 'PathOnHost'),
+  ]
+}
+
+const ofNode = (spec: unknown): readonly string[] => [
+  ...named('role', spec, 'Role'),
+  ...named('availability', spec, 'Availability'),
+  // Labels decide which tasks and secrets a node gets. Their values may be anything.
+  ...Object.keys(Object(read(spec, 'Labels')) as object).map((key) => `label ${key}`),
+]
+
+/** Returns `+new -old`, or ''. */
+export function formatChanges(before: readonly string[], after: readonly string[]): string {
+  const [old, now] = [new Set(before), new Set(after)]
+  const signed = (sign: string, rights: Set<string>): string[] => [...rights].map((right) => sign + right)
+  return [...signed('+', now.difference(old)), ...signed('-', old.difference(now))].join(', ')
+}
