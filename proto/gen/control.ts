@@ -525,6 +525,8 @@ export interface CreateLinkRequest {
   /** The user who asks, and its certificates as essaimd knew them. "" for the local socket. */
   readonly callerId: string;
   readonly callerFingerprints: readonly string[];
+  /** The hash of the caller's token, if it has a session. */
+  readonly callerTokenHash?: string | undefined;
 }
 
 export interface StartSessionRequest {
@@ -4839,7 +4841,7 @@ export const UpdateDashboardRequest = {
 };
 
 function createBaseCreateLinkRequest(): CreateLinkRequest {
-  return { user: "", codeHash: "", callerId: "", callerFingerprints: [] };
+  return { user: "", codeHash: "", callerId: "", callerFingerprints: [], callerTokenHash: undefined };
 }
 
 export const CreateLinkRequest = {
@@ -4855,6 +4857,9 @@ export const CreateLinkRequest = {
     }
     for (const v of message.callerFingerprints) {
       writer.uint32(34).string(v!);
+    }
+    if (message.callerTokenHash !== undefined) {
+      writer.uint32(42).string(message.callerTokenHash);
     }
     return writer;
   },
@@ -4894,6 +4899,13 @@ export const CreateLinkRequest = {
 
           message.callerFingerprints.push(reader.string());
           continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.callerTokenHash = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -4912,6 +4924,7 @@ export const CreateLinkRequest = {
     message.codeHash = object.codeHash ?? "";
     message.callerId = object.callerId ?? "";
     message.callerFingerprints = object.callerFingerprints?.map((e) => e) || [];
+    message.callerTokenHash = object.callerTokenHash ?? undefined;
     return message;
   },
 };
