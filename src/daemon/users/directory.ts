@@ -117,7 +117,7 @@ export class UserDirectory {
   #replace(settings: ApiSettings | undefined, users: readonly StoredUser[]): void {
     this.settings = settings
     this.#logins = new Map(
-      users.flatMap((user) => [
+      users.flatMap((user): (readonly [string, Login])[] => [
         ...(settings?.enabled === true ? user.certificates : []).map(
           ({ fingerprint, notAfterMs }) => [`certificate ${fingerprint}`, { user, name: `key ${fingerprint.slice(0, 11)}`, notAfterMs }] as const,
         ),

@@ -3,7 +3,7 @@
  * deployer that comes second. If the deployer was first, its routes lose those hosts here, on every node.
  */
 import type { Router } from './labels.ts'
-import type { RouteSource } from './link.ts'
+import type { RouteSource } from './route.ts'
 import { escapePattern } from './pattern.ts'
 import { hostOf, wildcardFor, type Condition, type Term } from './rule.ts'
 

@@ -7,43 +7,15 @@
 import { hasCode } from '../../base/errors.ts'
 import { TO_TASKS, type Balancer } from './balancers.ts'
 import { HostClaims } from './host-claims.ts'
-import { isSameStack, membersNamed, type StackMember } from './hosts.ts'
+import { isSameStack, membersNamed } from './hosts.ts'
 import { badLabel, type Invalid } from './label-tree.ts'
-import type { Declarations, Router } from './labels.ts'
+import type { Router } from './labels.ts'
 import { isLimit, parseUser, type Middleware } from './middlewares.ts'
 import { guardHttps, isGuarded } from './plain-routers.ts'
+import type { Route, RouteSource } from './route.ts'
 import { hostsOf, isExactHost } from './rule.ts'
 import { storedName } from './settings.ts'
 import { MiddlewareBudget } from './sizes.ts'
-
-/** A service or a container with routing labels, or the imported configuration (`file`). */
-export interface RouteSource extends StackMember {
-  readonly id: string
-  readonly declarations: Declarations
-  /** Content of the files that `basicauth.usersfile` names, by path. */
-  readonly userFiles: Readonly<Record<string, string>>
-  /** Whether requests wait for a task while there is none. */
-  readonly scalesToZero: boolean
-  /** Set for the service of a deployer: see `CONFINED_LABEL`. */
-  readonly sharedMiddlewares?: readonly string[] | undefined
-  /** Also only for the service of a deployer: the hosts that it has by name, and the stacks that may share its others. */
-  readonly grants?: { readonly hosts: readonly string[]; readonly stacks: readonly string[] } | undefined
-}
-
-export interface Route {
-  /** `<source>/<router>` */
-  readonly id: string
-  /** The source that declares the router. */
-  readonly source: RouteSource
-  readonly router: Router
-  readonly middlewares: readonly Middleware[]
-  /** Undefined if the route has no tasks to send requests to. */
-  readonly balancer: Balancer | undefined
-  /** The sources whose tasks get the requests. Sources that declare the same route share it, as replicas do. */
-  readonly targets: readonly RouteSource[]
-  /** Why the route answers every request with 503. '' if it works. */
-  readonly problem: string
-}
 
 /** Limits the expansion of chains, which may include each other. */
 const MIDDLEWARE_LIMIT = 64

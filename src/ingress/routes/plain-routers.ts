@@ -2,7 +2,7 @@
  * Traefik serves a router without `tls` only over plain HTTP, unless its entry point has TLS. Essaim also serves it over
  * HTTPS. This file keeps those extra requests from passing by a guard.
  */
-import type { Route } from './link.ts'
+import type { Route } from './route.ts'
 import { isGuard } from './middlewares.ts'
 import { hostOf, wildcardFor, type Term } from './rule.ts'
 

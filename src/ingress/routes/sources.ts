@@ -4,7 +4,7 @@ import { CONFINED_LABEL } from '../../base/stack-labels.ts'
 import { toServiceMember } from './hosts.ts'
 import { LabelTree } from './label-tree.ts'
 import { DEFAULT_SETTINGS, parseRoutes, readImported } from './labels.ts'
-import type { RouteSource } from './link.ts'
+import type { RouteSource } from './route.ts'
 import { readSettings, type TraefikSettings } from './settings.ts'
 
 /** Id and name of the service that holds the imported configuration. No real service can have them. */
