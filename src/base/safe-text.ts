@@ -27,7 +27,7 @@ export function toSafeText(text: string, secrets: readonly string[] = []): strin
   return toPlainText(rest).replaceAll(SECRET_VALUE, `$1${HIDDEN}`).replaceAll(URL_PASSWORD, `$1${HIDDEN}@`)
 }
 
-/** Returns the values of the options or variables whose names end like `password`, also inside a list such as `a=1,b=2`. */
+/** Returns the values of the options whose names end like `password`, also inside a list such as `a=1,b=2`. */
 export function findSecretValues(options: Iterable<readonly [name: string, value: string]>): readonly string[] {
   return [...options].flatMap(([name, value]) => {
     const inner = value.split(/(?<!,),(?!,)/).map((option) => option.split(/=(.*)/s))

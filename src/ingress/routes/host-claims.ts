@@ -9,36 +9,46 @@ import { hostOf, wildcardFor, type Condition, type Term } from './rule.ts'
 
 /** The hosts that a wildcard has lost share patterns of this size, because each condition costs time in every request. */
 const HOSTS_PER_PATTERN = 100
+/** Each wildcard in the rules of a service repeats the hosts below it. Beyond this sum, it is lost as a whole. */
+const EXCLUSION_LIMIT = 4_000
 
 /** Returns whether the source has the host only through a grant with a wildcard. */
 const isBorrowed = ({ grants }: RouteSource, host: string): boolean => grants?.hosts.includes(host) === false
 
+/** Use each instance for one pass over the routers, because it counts their exclusions. */
 export class HostClaims {
-  /** The claims for `shop.example.org` and for `*.example.org` are both listed under `*.example.org`. */
-  readonly #claims: ReadonlyMap<string, readonly { readonly host: string; readonly owner?: RouteSource }[]>
+  /** The stacks that name each host. '' stands for all that are no service's stack. */
+  readonly #stacks = new Map<string, Set<string>>()
+  /** The named hosts, by the wildcard that matches them. */
+  readonly #hosts: ReadonlyMap<string, readonly string[]>
+  readonly #exclusions = new Map<RouteSource, number>()
 
   /** @param reserved hosts that belong to the cluster itself */
   constructor(sources: readonly RouteSource[], reserved: readonly string[]) {
-    const owners = sources.some(({ grants }) => grants !== undefined) ? sources : []
-    const named = owners.flatMap((owner) =>
-      owner.declarations.routers.flatMap(({ terms }) =>
-        terms.flatMap((term) => hostOf(term) ?? []).flatMap((host) => (isBorrowed(owner, host) ? [] : { host, owner })),
-      ),
-    )
-    this.#claims = Map.groupBy([...named, ...reserved.map((host) => ({ host }))], ({ host }) => wildcardFor(host))
+    const add = (host: string, stack: string): unknown =>
+      this.#stacks.set(host, (this.#stacks.get(host) ?? new Set<string>()).add(stack))
+    for (const host of reserved) add(host, '')
+    for (const owner of sources.some(({ grants }) => grants !== undefined) ? sources : []) {
+      const hosts = owner.declarations.routers.flatMap(({ terms }) => terms.flatMap((term) => hostOf(term) ?? []))
+      for (const host of hosts) if (!isBorrowed(owner, host)) add(host, owner.kind === 'service' ? owner.stack : '')
+    }
+    this.#hosts = Map.groupBy([...this.#stacks.keys()].sort(), wildcardFor)
   }
 
   /** Returns the router without the hosts of other stacks. It is the same object if it loses none. */
   restrict(source: RouteSource, router: Router): Router {
     if (source.grants === undefined) return router
+    const friends = new Set(source.grants.stacks)
+    const isTaken = (host: string): boolean => this.#stacks.get(host)?.isSubsetOf(friends) === false
     const lostHosts = new Set<string>()
     const terms = router.terms.flatMap((term): readonly Term[] => {
       const host = hostOf(term)
-      const rivals = host !== undefined && isBorrowed(source, host) ? this.#findRivals(source, host) : []
-      if (host === undefined || rivals.length === 0) return [term]
-      const isLost = rivals.includes(host) || rivals.includes(wildcardFor(host))
-      for (const each of isLost ? [host] : rivals) lostHosts.add(each)
-      return isLost ? [] : [[...term, ...excluding(rivals)]]
+      if (host === undefined || !isBorrowed(source, host)) return [term]
+      const below = this.#hosts.get(host) ?? []
+      const isLost = isTaken(host) || isTaken(wildcardFor(host)) || !this.#mayExclude(source, below.length)
+      const lost = isLost ? [host] : below.filter(isTaken)
+      for (const each of lost) lostHosts.add(each)
+      return isLost ? [] : [[...term, ...excluding(lost)]]
     })
     if (lostHosts.size === 0) return router
     // A router without terms would count as an internal one.
@@ -46,13 +56,10 @@ export class HostClaims {
     return { ...router, ...rest, lostHosts: [...lostHosts] }
   }
 
-  #findRivals({ grants }: RouteSource, host: string): readonly string[] {
-    const rivals = (this.#claims.get(wildcardFor(host)) ?? []).filter(
-      ({ host: other, owner }) =>
-        (other === host || other.startsWith('*.') || host.startsWith('*.')) &&
-        !(owner?.kind === 'service' && grants?.stacks.includes(owner.stack)),
-    )
-    return [...new Set(rivals.map((rival) => rival.host))].sort()
+  #mayExclude(source: RouteSource, count: number): boolean {
+    const total = (this.#exclusions.get(source) ?? 0) + count
+    if (total <= EXCLUSION_LIMIT) this.#exclusions.set(source, total)
+    return total <= EXCLUSION_LIMIT
   }
 }
 

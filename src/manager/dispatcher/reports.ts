@@ -54,12 +54,9 @@ function bounded(status: TaskStatus, task: Task): TaskStatus {
 
 /** Viewers and the targets of alerts read a task's error. A driver or a plugin may quote these values of its spec there. */
 function listSecrets({ spec, logDriver = spec?.logDriver }: Task): readonly string[] {
-  const { env = [], mounts = [] } = spec?.runtime?.$case === 'container' ? spec.runtime.value : {}
+  const { mounts = [] } = spec?.runtime?.$case === 'container' ? spec.runtime.value : {}
   const options = [logDriver?.options, ...mounts.map(({ volume }) => volume?.driverOptions)]
-  return findSecretValues([
-    ...options.flatMap((each) => Object.entries(each ?? {})),
-    ...env.map((line) => ['', line] as const),
-  ])
+  return findSecretValues(options.flatMap((each) => Object.entries(each ?? {})))
 }
 
 /** Copies the start of a long text, because a slice would keep all of it in memory. */

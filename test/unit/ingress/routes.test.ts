@@ -276,3 +276,29 @@ test('without an import, a guard for HTTP also gets HTTPS where a router without
   for (const open of harmless) assert.equal(schemesOfGuard(open), 'http', JSON.stringify(open))
   assert.equal(schemesOfGuard({ entrypoints: 'websecure' }, 'Host(`a.test`)'), 'http')
 })
+
+test('a route from a wildcard grant never matches a host that another stack names, and keeps all others', () => {
+  const HOSTS = ['a.x.test', 'b.x.test', 'c.y.test', 'd.a.x.test']
+  const rule = fc.subarray([...HOSTS, '*.x.test', '*.y.test', '*.a.x.test'], { minLength: 1, maxLength: 3 })
+  const service = (stack: string, hosts: readonly string[], more: Partial<HttpService> = {}): HttpService => {
+    const labels = { 'traefik.http.routers.r.rule': hosts.map((host) => `Host(\`${host}\`)`).join(' || ') }
+    return { ...HttpService.create({ id: stack, name: `${stack}_web`, stack, labels, ports: [80] }), ...more }
+  }
+  const names = (hosts: readonly string[], host: string): boolean =>
+    hosts.includes(host) || hosts.includes(host.replace(/^\w+/, '*'))
+  fc.assert(
+    fc.property(rule, rule, fc.subarray(HOSTS), (own, others, granted) => {
+      const shop = service('shop', own, { grants: { hosts: granted, stacks: ['shop'] } })
+      const { router } = linkRoutes(sourcesOfServices([shop, service('bank', others)])).find(
+        ({ id }) => id === 'shop_web/r',
+      )!
+      for (const host of HOSTS) {
+        const matches = router.terms.some((term) =>
+          term.every(({ test, value, negated }) => negated !== (test === 'equals' ? value === host : new RegExp(value).test(host))),
+        )
+        const isOwn = (own.includes(host) && granted.includes(host)) || (names(own, host) && !names(others, host))
+        assert.equal(matches && router.schemes.length > 0, isOwn, host)
+      }
+    }),
+  )
+})
