@@ -708,7 +708,7 @@ test('the audit log names the rights that a change gives or takes, and the key t
     /service create +tool +ok +demo:1; \+capability CAP_SYS_TIME, \+network shop_default$/m,
     /service update +tool +ok +demo:1; \+capability CAP_NET_ADMIN, \+mount \/etc$/m,
     /node update +\w+ +ok +\+availability pause, -availability active$/m,
-    /swarm update +ok +\+new worker token$/m,
+    /swarm update +default +ok +\+new worker token$/m,
     /container create +ok +demo:1; \+privileged, \+mount \/:\/host$/m,
   ]
   for (const line of expected) assert.match(log, new RegExp(`key ${key.slice(0, 11)} +boss +\\S+ +${line.source}`, 'm'))
