@@ -92,7 +92,8 @@ function judgeService(deployer: Deployer, stack: string, before: Service | undef
   if (spec?.task === undefined) throw refusal(deployer.user, 'TaskTemplate', 'store a service without tasks')
   judgeSize(deployer, spec)
   judgeResources(deployer, before, after)
-  if (CONFINED_LABEL in (spec.annotations?.labels ?? {}) || !isScaling(before?.spec, spec)) judgePlacement(deployer, spec)
+  if (CONFINED_LABEL in (spec.annotations?.labels ?? {}) || !isScaling(before?.spec, spec))
+    judgePlacement(deployer, spec)
   // This leaves the code, the data and the privileges as they are, even if an admin has chosen them.
   if (before !== undefined && isScaling(before.spec, spec)) return
   judgeFields(deployer, spec)

@@ -46,7 +46,8 @@ export function claimService(
   if (spec.task === undefined || container === undefined) return spec
   const isMisplaced = lacksConstraint(deployer, spec)
   // An admin's service stays as it is. The user's own leaves the managers with its next change.
-  if (isScaling(current?.spec, spec) && !(isMisplaced && CONFINED_LABEL in (spec.annotations?.labels ?? {}))) return spec
+  if (isScaling(current?.spec, spec) && !(isMisplaced && CONFINED_LABEL in (spec.annotations?.labels ?? {})))
+    return spec
   const { placement = Placement.create() } = spec.task
   const placed = isMisplaced && { placement: { ...placement, constraints: [...placement.constraints, OFF_MANAGERS] } }
   const { name = '', labels = {} } = spec.annotations ?? {}

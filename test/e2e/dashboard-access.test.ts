@@ -303,7 +303,10 @@ test('unfinished requests of a stranger do not turn the dashboard off', async ()
 test('a link asks before it replaces a session', async () => {
   const page = await logIn('ana')
   const link = await essaim('dashboard link --quiet eye')
-  for (const [button, name] of [['Stay logged in', 'ana'], ['Use the link', 'eye']] as const) {
+  for (const [button, name] of [
+    ['Stay logged in', 'ana'],
+    ['Use the link', 'eye'],
+  ] as const) {
     await page.goto(link)
     await page.getByRole('button', { name: button }).click()
     await page.getByRole('button', { name: 'Log out' }).waitFor()
@@ -333,7 +336,11 @@ test('the audit log has every login, wrong link and logout, and names the sessio
   await page.getByRole('button', { name: 'Log out' }).click()
   await untilLoggedOut(page)
   await untilLoggedOut(await open(`${SITE}/#login=wrong`))
-  const lines = [`${ID} +eye +\\S+ +login +ok +Chrome`, `${ID} +eye +\\S+ +dashboard links +ok`, `${ID} +eye +\\S+ +logout +ok`]
+  const lines = [
+    `${ID} +eye +\\S+ +login +ok +Chrome`,
+    `${ID} +eye +\\S+ +dashboard links +ok`,
+    `${ID} +eye +\\S+ +logout +ok`,
+  ]
   await eventually('the entries', async () => {
     const log = await essaim('audit --tail 12')
     return [...lines, 'unknown +\\S+ +login +refused'].every((line) => new RegExp(line).test(log))

@@ -5,7 +5,15 @@
 import assert from 'node:assert/strict'
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { after, before, test } from 'node:test'
-import { DOCKER, eventually, PRODUCT, runCommand, TestCluster, type CommandResult, type TestHost } from '../kit/cluster.ts'
+import {
+  DOCKER,
+  eventually,
+  PRODUCT,
+  runCommand,
+  TestCluster,
+  type CommandResult,
+  type TestHost,
+} from '../kit/cluster.ts'
 import { killManager, managerState } from '../kit/manager-state.ts'
 import { settledTasks } from '../kit/service-tasks.ts'
 

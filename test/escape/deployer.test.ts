@@ -615,7 +615,11 @@ test('the files, labels and data of a deployer count, and large objects break no
   const { ID } = (await mallory.ok('POST /configs/create', { Name: 'shop_large', Data: btoa(large) })).json as Json
   const mounted = (times: number): Json => {
     const file = (at: number): Json => ({ Name: `/f${at}`, UID: '0', GID: '0', Mode: 0o444 })
-    const Configs = Array.from({ length: times }, (_, at) => ({ ConfigID: ID, ConfigName: 'shop_large', File: file(at) }))
+    const Configs = Array.from({ length: times }, (_, at) => ({
+      ConfigID: ID,
+      ConfigName: 'shop_large',
+      File: file(at),
+    }))
     const TaskTemplate = { ContainerSpec: { Configs }, Resources: { Limits: { MemoryBytes: 6 << 20 } } }
     return { Mode: { Replicated: { Replicas: 4 } }, TaskTemplate }
   }

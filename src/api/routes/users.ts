@@ -188,7 +188,13 @@ export function userToJson(user: StoredUser): UserJson {
       Name: nameOf(user),
       Role: role,
       Grants: Object.fromEntries(Object.entries(grants).map(([name, { values }]) => [name, values])),
-      Limits: { MemoryBytes: memoryBytes, NanoCPUs: nanoCpus, Tasks: tasks, ImageBytes: imageBytes, ...(workersOnly && { WorkersOnly: true }) },
+      Limits: {
+        MemoryBytes: memoryBytes,
+        NanoCPUs: nanoCpus,
+        Tasks: tasks,
+        ImageBytes: imageBytes,
+        ...(workersOnly && { WorkersOnly: true }),
+      },
     },
     Certificates: user.certificates.map(({ fingerprint, notAfterMs }) => ({
       Fingerprint: fingerprint,

@@ -280,7 +280,9 @@ const whoami: CommandSpec = {
       `User: ${Name}`,
       `Role: ${Role}`,
       ...GRANT_NAMES.flatMap((grant) => (Grants[grant] ? `${grant}: ${Grants[grant].join(', ')}` : [])),
-      ...Object.entries(Limits).flatMap(([name, limit]) => (limit && limit !== true ? `Limit of ${name}: ${limit}` : [])),
+      ...Object.entries(Limits).flatMap(([name, limit]) =>
+        limit && limit !== true ? `Limit of ${name}: ${limit}` : [],
+      ),
       ...(Limits.WorkersOnly ? ['Tasks run only on workers'] : []),
       ...(user.Certificates.length > 0 ? [`Expires: ${expiryOf(user)}`] : []),
     ]

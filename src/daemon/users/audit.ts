@@ -111,6 +111,8 @@ export class AuditLog {
       const [task, another] = tasks
       return task && !another ? containerName(await control.getTask({ reference: task.id }, signal)) : reference
     }
+    if (key.includes(' /nodes/{id}'))
+      return (await control.getNode({ reference }, signal)).description?.hostname ?? reference
     const get = new Map<string, ControlClient['getService' | 'getNetwork' | 'getSecret' | 'getConfig']>([
       ['services', control.getService],
       ['networks', control.getNetwork],
@@ -154,7 +156,8 @@ const addressOf = ({ message: { socket, headers } }: ApiRequest): string =>
   ('encrypted' in socket ? '' : clean(String(headers['x-real-ip'] ?? '')))
 
 /** The text is the client's, and is shown on an admin's terminal. */
-const clean = (text: string, length = MAX_TEXT_LENGTH): string => text.slice(0, length).replaceAll(/[\p{C}\p{Zl}\p{Zp}]/gu, '?')
+const clean = (text: string, length = MAX_TEXT_LENGTH): string =>
+  text.slice(0, length).replaceAll(/[\p{C}\p{Zl}\p{Zp}]/gu, '?')
 
 /** `POST /services/{id}/update` is `service update`, and `DELETE /secrets/{id}` is `secret remove`. */
 function formatAction(key: string): string {

@@ -69,7 +69,9 @@ export class TeamDashboard implements DashboardBackend {
     const link = directory.find({ kind: 'link', id: codeHash })
     try {
       if (link === undefined && !this.#unknownCodes.take(''))
-        throw resourceExhausted('too-many-requests', 'too many wrong links; try again later', { facts: { status: 429 } })
+        throw resourceExhausted('too-many-requests', 'too many wrong links; try again later', {
+          facts: { status: 429 },
+        })
       await control.startSession({ codeHash, tokenHash: hashSecret(token), address, browser })
     } catch (error) {
       this.#record(request, link, { Action: 'login', Result: 'refused', Detail: messageOf(error) })
@@ -92,7 +94,11 @@ export class TeamDashboard implements DashboardBackend {
     await directory.confirm()
   }
 
-  #record(request: IncomingMessage, login: Login | undefined, facts: Pick<AuditEntry, 'Action' | 'Result' | 'Detail'>): void {
+  #record(
+    request: IncomingMessage,
+    login: Login | undefined,
+    facts: Pick<AuditEntry, 'Action' | 'Result' | 'Detail'>,
+  ): void {
     const [user, Credential = ''] = [login && nameOf(login.user), login?.name]
     this.#needs.audit.noteSession({ ...facts, user, Credential, Address: readAddress(request) })
   }

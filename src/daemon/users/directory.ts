@@ -119,7 +119,8 @@ export class UserDirectory {
     this.#logins = new Map(
       users.flatMap((user): (readonly [string, Login])[] => [
         ...(settings?.enabled === true ? user.certificates : []).map(
-          ({ fingerprint, notAfterMs }) => [`certificate ${fingerprint}`, { user, name: `key ${fingerprint.slice(0, 11)}`, notAfterMs }] as const,
+          ({ fingerprint, notAfterMs }) =>
+            [`certificate ${fingerprint}`, { user, name: `key ${fingerprint.slice(0, 11)}`, notAfterMs }] as const,
         ),
         ...user.sessions.map(
           ({ id, started, secretHash, notAfterMs }) =>

@@ -5,9 +5,11 @@ import { findSecretValues, toSafeText } from '../../../src/base/safe-text.ts'
 
 test('a message keeps its reason, and loses passwords and control characters', () => {
   const cases = {
-    'data: username=u,password=a,,b,vers=3: permission denied': 'data: username=u,password=***,vers=3: permission denied',
+    'data: username=u,password=a,,b,vers=3: permission denied':
+      'data: username=u,password=***,vers=3: permission denied',
     'data: pass=hunter2: no such device': 'data: pass=***: no such device',
-    'GET https://ann:p@ss@logs.example/?api_key=k&a=1 failed': 'GET https://ann:***@logs.example/?api_key=***&a=1 failed',
+    'GET https://ann:p@ss@logs.example/?api_key=k&a=1 failed':
+      'GET https://ann:***@logs.example/?api_key=***&a=1 failed',
     'DB_PASSWORD=x is too long': 'DB_PASSWORD=*** is too long',
     'exec: "\x1b]0;x\x07\u009b2J\u202e": not found': 'exec: " ]0;x 2J ": not found',
     'cannot pull registry:5000/app@sha256:12, bypass=1': 'cannot pull registry:5000/app@sha256:12, bypass=1',

@@ -294,7 +294,10 @@ test('a route from a wildcard grant never matches a host that another stack name
       )!
       for (const host of HOSTS) {
         const matches = router.terms.some((term) =>
-          term.every(({ test, value, negated }) => negated !== (test === 'equals' ? value === host : new RegExp(value).test(host))),
+          term.every(
+            ({ test, value, negated }) =>
+              negated !== (test === 'equals' ? value === host : new RegExp(value).test(host)),
+          ),
         )
         const isOwn = (own.includes(host) && granted.includes(host)) || (names(own, host) && !names(others, host))
         assert.equal(matches && router.schemes.length > 0, isOwn, host)

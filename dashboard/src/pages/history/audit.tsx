@@ -39,7 +39,11 @@ const COLUMNS: readonly Column<AuditEntry>[] = [
   {
     title: 'From',
     wideOnly: true,
-    cell: ({ Address, Node, Credential }) => <span class="number" title={Credential}>{Address || `socket of ${Node}`}</span>,
+    cell: ({ Address, Node, Credential }) => (
+      <span class="number" title={Credential}>
+        {Address || `socket of ${Node}`}
+      </span>
+    ),
   },
   {
     title: 'Detail',

@@ -126,7 +126,12 @@ function EditUser(props: { readonly user: UserJson | undefined }) {
   const [{ name, role, stacks }, bind] = useForm({ name: Name, role: Role, stacks: before.join(', ') })
   const named = role === 'admin' ? [] : parseWords(stacks)
   const Stacks = role === 'viewer' && named.length === 0 ? [ALL_STACKS] : named
-  const body = { Name: name, Role: role, Grants: { ...Grants, Stacks }, Limits: { ...Limits, ...(role !== 'deployer' && { WorkersOnly: false }) } }
+  const body = {
+    Name: name,
+    Role: role,
+    Grants: { ...Grants, Stacks },
+    Limits: { ...Limits, ...(role !== 'deployer' && { WorkersOnly: false }) },
+  }
   const flags = user
     ? [
         ...toFlags('--stack-add', ...Stacks.filter((stack) => !before.includes(stack))),
