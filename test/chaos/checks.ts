@@ -47,6 +47,7 @@ export async function watch(world: World, signal: AbortSignal): Promise<void> {
       const view = await viewFrom(machine).catch(() => undefined)
       if (view === undefined) continue
       checkFacts(view.facts)
+      await world.data.observe(machine).catch(() => undefined)
       const attachments = view.running.flatMap((task) => task.NetworksAttachments ?? [])
       assertDistinct(
         attachments.flatMap(({ Addresses }) => Addresses),
@@ -128,6 +129,7 @@ async function checkAll(world: World): Promise<void> {
   world.ledger.expect()(view.facts)
   await checkNodes(world, view)
   await checkTasks(world, view)
+  await world.data.observe(manager)
   await world.onEach(checkOwners)
   await checkEndpoints(world, view)
   const inventory = await inventoryOf(manager, world.machines)

@@ -232,3 +232,33 @@ export const SINGLE_FAULTS: Readonly<Record<string, Fault>> = {
   'change-address': ({ machine }) => machine.changeAddress(),
   clone,
 }
+
+/** A failover needs a majority and a ready copy, which another fault may take away. So the outage ends after this time. */
+const LONGEST_OUTAGE_MS = 60_000
+
+/** Makes a fault last until the volume has left the machine. */
+const untilFailover =
+  (begin: (machine: Machine) => Promise<void>, end: (machine: Machine) => Promise<void>): Fault =>
+  async ({ world, machine }) => {
+    await begin(machine)
+    const endMs = performance.now() + LONGEST_OUTAGE_MS
+    while (world.data.owner === machine.name && performance.now() < endMs) await delay(500)
+    world.say(`the volume is on ${world.data.owner}`)
+    await end(machine)
+  }
+
+/** Faults that strike the node of a replicated volume. */
+export const OWNER_FAULTS: Readonly<Record<string, Fault>> = {
+  'owner-without-power': untilFailover(
+    (machine) => machine.powerOff(),
+    (machine) => machine.powerOn().then(() => machine.startDaemon()),
+  ),
+  'owner-unplugged': untilFailover(
+    (machine) => machine.host.setLink(false),
+    (machine) => machine.host.setLink(true),
+  ),
+  'owner-without-daemon': untilFailover(
+    (machine) => machine.killDaemon('SIGKILL'),
+    (machine) => machine.startDaemon(),
+  ),
+}

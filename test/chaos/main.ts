@@ -20,6 +20,7 @@ import { buildEdited } from '../kit/edited-source.ts'
 import { OLD_BUGS } from '../kit/old-bugs.ts'
 import { watch } from './checks.ts'
 import { DRIVERS, type DriverName } from './data.ts'
+import { OWNER_FAULTS } from './faults.ts'
 import { Machine } from './machine.ts'
 import { OPERATIONS } from './operations.ts'
 import { FAULT_NAMES, formCluster, runRounds } from './rounds.ts'
@@ -32,7 +33,7 @@ const { values: options } = parseArgs({
     managers: { type: 'string', default: '5' },
     workers: { type: 'string', default: '10' },
     'recovery-seconds': { type: 'string', default: '240' },
-    faults: { type: 'string', default: FAULT_NAMES.join() },
+    faults: { type: 'string', default: '' },
     operations: { type: 'string', default: Object.keys(OPERATIONS).join() },
     plant: { type: 'string', default: '' },
     driver: { type: 'string', default: 'local' },
@@ -53,7 +54,7 @@ function numberOf(flag: keyof typeof options, least: number): number {
 const plan = {
   seed: numberOf('seed', 0),
   minutes: numberOf('minutes', 0.1),
-  faults: listOf('faults', FAULT_NAMES),
+  faults: options.faults === '' ? FAULT_NAMES.filter((name) => options.driver === 'replicated' || !(name in OWNER_FAULTS)) : listOf('faults', FAULT_NAMES),
   operations: listOf('operations', Object.keys(OPERATIONS)),
 }
 

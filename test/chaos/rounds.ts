@@ -5,7 +5,7 @@ import { seededRandom, type Random } from '../../src/base/random.ts'
 import type { DistributionInspect } from '../../src/api-types/images.ts'
 import { recovered, soon } from './checks.ts'
 import { DATA, toDataFlags } from './data.ts'
-import { PASSING_FAULTS, SINGLE_FAULTS } from './faults.ts'
+import { OWNER_FAULTS, PASSING_FAULTS, SINGLE_FAULTS } from './faults.ts'
 import { checkFootprints, footprintOf, type Footprint } from './leaks.ts'
 import { ABSENT } from './ledger.ts'
 import { MANAGER, signal, type Machine } from './machine.ts'
@@ -20,7 +20,7 @@ const OPERATIONS_A_ROUND = 5
 const ROUNDS_BETWEEN_LEAK_CHECKS = 15
 const MOST_ELECTIONS = 4
 
-const FAULTS = { ...PASSING_FAULTS, ...SINGLE_FAULTS }
+const FAULTS = { ...PASSING_FAULTS, ...SINGLE_FAULTS, ...OWNER_FAULTS }
 /** This fault takes a whole round. */
 const LOST_QUORUM = 'force-new-cluster'
 export const FAULT_NAMES = [...Object.keys(FAULTS), LOST_QUORUM]
@@ -71,7 +71,7 @@ export async function runRounds(world: World, plan: Plan): Promise<number> {
     world.say('nothing has leaked')
   }
   assert(world.data.size > 0, 'nothing was written to the volume')
-  world.say(`the volume has all ${world.data.size} acknowledged files`)
+  world.say(`${world.data.size} files were acknowledged, and none was lost beyond what ${world.data.failovers.length} failovers reported`)
   return round
 }
 
@@ -99,6 +99,11 @@ async function disturb(
 
 /** Returns a machine without a fault in this round. The leader and the other managers are chosen most often. */
 function claimVictim(world: World, random: Random, fault: string, struck: Set<Machine>): Machine {
+  const owner = world.machines.find(({ name }) => name === world.data.owner)
+  if (fault in OWNER_FAULTS && owner && !struck.has(owner)) {
+ struck.add(owner)
+ return owner
+ }
   const anyone = fault.endsWith('-manager') ? world.managers : world.machines
   const group = pick(random, [[world.machine(world.settled.leader)], world.managers, anyone, anyone])
   const free = group.filter((machine) => !struck.has(machine))

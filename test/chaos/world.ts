@@ -33,7 +33,7 @@ export class World {
   readonly ledger = new Ledger()
   /** Acknowledged changes to the facts of `inventoryOf`. */
   readonly inventory = new Ledger()
-  readonly data = new DataLedger()
+  readonly data: DataLedger
   /** `IMAGE` with its digest. Its tag is not enough while the only machine that has the tag is down or a worker. */
   pinnedImage = ''
   /** Unlock keys that managers have shown, the newest first. */
@@ -48,6 +48,7 @@ export class World {
   constructor(setting: Setting) {
     this.setting = setting
     this.machines = setting.machines
+    this.data = new DataLedger(setting.machines)
   }
 
   say(text: string): void {

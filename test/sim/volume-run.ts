@@ -1,9 +1,10 @@
 /**
  * One run of a cluster whose services have volumes. It has the faults of the cluster simulation, and a user who drains,
- * moves, cancels, scales, updates and deploys again. Every container writes, and two rules are checked at each start:
+ * moves, cancels, scales, updates and deploys again. Every container writes, and three rules are checked at each start:
  *
  * 1. A slot that has had data never starts on an empty or older volume.
  * 2. Two containers of one slot never run at the same time.
+ * 3. Two database servers never run on the same files.
  */
 import { ControlService } from '../../proto/gen/control.ts'
 import {
@@ -12,6 +13,7 @@ import {
   NodeAvailability,
   OperationPhase,
   ServiceSpec,
+  UpdateOrder,
   type Volume,
 } from '../../proto/gen/objects.ts'
 import type { ReadView } from '../../src/manager/store/index.ts'
@@ -21,14 +23,28 @@ import type { Method } from './cluster-manager.ts'
 import { recoverFrom } from './cluster-recovery.ts'
 import { ClusterScene } from './cluster-scene.ts'
 import type { RunResult } from './raft-run.ts'
-import { VolumeWorker, type DataObserver, type Writer } from './volume-worker.ts'
+import { SERVER_IMAGES, VolumeWorker, type DataObserver, type Writer } from './volume-worker.ts'
 
-/** The volumes of each service. `shop` and `web` share one, and the replicas of `cache` have one on each node. */
-const SERVICES: Readonly<Record<string, { readonly sources: readonly string[]; readonly mostReplicas: number }>> = {
+interface SimService {
+  readonly sources: readonly string[]
+  readonly mostReplicas: number
+  /** For a database server: how many of its replicas can run in the end. Its update order is random. */
+  readonly servers?: number
+  readonly isRemote?: boolean
+}
+
+/**
+ * `shop` and `web` share a volume, and the replicas of `cache` have one on each node. `pg` and `renamed` compete for a
+ * database, and so do the replicas of `remote`, on any nodes.
+ */
+const SERVICES: Readonly<Record<string, SimService>> = {
   db: { sources: ['db-{{.Task.Slot}}'], mostReplicas: 3 },
   shop: { sources: ['orders', 'uploads'], mostReplicas: 1 },
   web: { sources: ['uploads'], mostReplicas: 1 },
   cache: { sources: ['cache'], mostReplicas: 3 },
+  pg: { sources: ['rows'], mostReplicas: 2, servers: 1 },
+  renamed: { sources: ['rows'], mostReplicas: 1, servers: 0 },
+  remote: { sources: ['share'], mostReplicas: 2, servers: 1, isRemote: true },
 }
 const WRITE_PERIOD_MS = 200
 const SETTLING_LIMIT_MS = 240_000
@@ -72,11 +88,12 @@ class VolumesRun implements DataObserver {
         )
     }
     for (const other of this.scene.workers)
-      for (const [otherId, { slot: otherSlot }] of other.writers())
-        if (otherSlot === slot)
-          this.checkers.found(
-            `rule 2: ${slot} starts ${taskId} on ${worker.nodeId} while ${otherId} runs on ${other.nodeId}`,
-          )
+      for (const [otherId, { slot: otherSlot, database }] of other.writers()) {
+        const overlap = `${slot} starts ${taskId} on ${worker.nodeId} while ${otherId} runs on ${other.nodeId}`
+        if (database !== undefined && database === writer.database) this.checkers.found(`rule 3: ${overlap}`)
+        else if (otherSlot === slot) this.checkers.found(`rule 2: ${overlap}`)
+      }
+    if (writer.database !== undefined) this.#count('serversStarted')
     if ((this.#lastWorker.get(slot) ?? worker) !== worker) this.#count('tasksMoved')
     this.#lastWorker.set(slot, worker)
     this.#write(writer)
@@ -173,23 +190,27 @@ class VolumesRun implements DataObserver {
   /** Creates or updates a service. Some updates keep its tasks off one node. */
   #deploy(name: string, replicas: number, mayConstrain = true): Promise<boolean> {
     const { random, workers } = this.scene
-    const mounts = (SERVICES[name]?.sources ?? []).map((source) => ({
+    const { sources = [], servers, isRemote = false } = SERVICES[name] ?? {}
+    const mounts = sources.map((source) => ({
       type: MountType.VOLUME,
       source,
-      target: `/${source}`,
+      target: servers === undefined ? `/${source}` : '/var/lib/postgresql/data',
+      volume: isRemote ? { driverOptions: { type: 'nfs', device: `:/${source}` } } : undefined,
     }))
+    const image = servers === undefined ? 'app' : SERVER_IMAGES[isRemote ? 0 : random.below(2)]
+    const order = servers !== undefined && random.below(2) === 0 ? UpdateOrder.START_FIRST : UpdateOrder.STOP_FIRST
     const constraints =
       mayConstrain && random.below(4) === 0 ? [`node.id!=${this.scene.pick(workers)?.nodeId ?? ''}`] : []
     const spec = ServiceSpec.fromPartial({
       annotations: { name },
       task: {
-        runtime: { $case: 'container', value: { image: `app:${random.below(2)}`, mounts } },
+        runtime: { $case: 'container', value: { image: `${image ?? ''}:${random.below(2)}`, mounts } },
         networks: [{ target: 'back' }],
         restart: { delayNs: 5e8 },
         placement: { constraints },
       },
       mode: { mode: { $case: 'replicated', value: { replicas } } },
-      update: { parallelism: 2, monitorNs: 5e8, failureAction: FailureAction.CONTINUE },
+      update: { parallelism: 2, monitorNs: 5e8, failureAction: FailureAction.CONTINUE, order },
     })
     const version = this.#read((view) => view.byName('service', name)[0]?.meta?.version)
     return version === undefined
@@ -259,8 +280,8 @@ class VolumesRun implements DataObserver {
       await scene.clock.run(30_000)
     }
     await this.#activateWorkers()
-    for (const [name, { mostReplicas }] of Object.entries(SERVICES))
-      if (!(await this.#deploy(name, mostReplicas, false))) await this.#deploy(name, mostReplicas, false)
+    for (const [name, { mostReplicas, servers: replicas = mostReplicas }] of Object.entries(SERVICES))
+      if (!(await this.#deploy(name, replicas, false))) await this.#deploy(name, replicas, false)
     const why = (): string | undefined =>
       scene.leader() ? this.#read((view) => this.#whyUnsettled(view)) : 'no leader'
     const limitMs = scene.clock.monotonicMs() + SETTLING_LIMIT_MS

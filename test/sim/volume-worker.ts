@@ -2,8 +2,9 @@
 import { NodeDescription, type Task } from '../../proto/gen/objects.ts'
 import { VolumesService, type VolumeReport } from '../../proto/gen/volumes.ts'
 import { sleep, type Clock } from '../../src/base/clock.ts'
-import { unavailable } from '../../src/base/errors.ts'
+import { conflict, unavailable } from '../../src/base/errors.ts'
 import { FEATURE_LEVEL } from '../../src/base/feature-level.ts'
+import { findContested, type DatabaseUse } from '../../src/service-spec/databases.ts'
 import type { Executor, TaskController, WorkerComponents } from '../../src/worker/index.ts'
 import type { VolumeJob, VolumeOperator } from '../../src/worker/volumes/index.ts'
 import { SimWorker, type WorkerContext } from './cluster-worker.ts'
@@ -16,6 +17,8 @@ export interface Writer {
   /** `service.slot`. */
   readonly slot: string
   readonly volumes: readonly SimVolume[]
+  /** For a database server, its files: the same text on all nodes that reach them. */
+  readonly database: string | undefined
 }
 
 export interface DataObserver {
@@ -26,8 +29,15 @@ export interface DataObserver {
 
 const slotOf = ({ serviceAnnotations, slot }: Task): string => `${serviceAnnotations?.name ?? ''}.${slot}`
 
-function volumeNames({ spec, slot }: Task): readonly string[] {
-  const mounts = spec?.runtime?.$case === 'container' ? spec.runtime.value.mounts : []
+/** Nodes recognise the server in both images, and managers only in the first. */
+export const SERVER_IMAGES = ['postgres', 'store']
+
+const containerOf = ({ spec }: Task) => (spec?.runtime?.$case === 'container' ? spec.runtime.value : undefined)
+
+/** Leaves out the volumes on file servers. */
+function volumeNames(task: Task): readonly string[] {
+  const { slot } = task
+  const mounts = (containerOf(task)?.mounts ?? []).filter(({ volume }) => volume === undefined)
   return mounts.map(({ source }) => source.replace('{{.Task.Slot}}', String(slot)))
 }
 
@@ -37,6 +47,8 @@ export class VolumeWorker extends SimWorker {
   readonly #observer: DataObserver
   /** By task id. */
   readonly #writers = new Map<string, Writer>()
+  /** The databases of the containers that are starting, by task id. */
+  #starting = new Map<string, string | undefined>()
 
   constructor(around: WorkerContext, nodeId: string, observer: DataObserver) {
     super(around, nodeId)
@@ -57,6 +69,7 @@ export class VolumeWorker extends SimWorker {
 
   override crash(power: boolean): void {
     if (this.place.isUp) this.disk.crash(power)
+    this.#starting = new Map()
     super.crash(power)
   }
 
@@ -98,9 +111,11 @@ export class VolumeWorker extends SimWorker {
           for (const name of volumeNames(task()))
             this.disk.provide({ name, labels: {}, driver: { name: 'local', options: {} } })
         },
-        start: async (signal) => {
+        start: async (signal, launched) => {
+          using _admitted = this.#admit(task())
           await base.start(signal)
           if (this.containers.isRunning(id) && !this.#writers.has(id)) this.#open(task())
+          launched?.()
         },
         shutdown: async (signal) => {
           if (this.containers.isRunning(id)) await sleep(clock, this.#around.random.below(LONGEST_STOP_MS))
@@ -112,9 +127,31 @@ export class VolumeWorker extends SimWorker {
     return { ...executor, controller }
   }
 
+  #databaseOf(task: Task): string | undefined {
+    const { image = '', mounts: [mount] = [] } = containerOf(task) ?? {}
+    if (mount === undefined || !SERVER_IMAGES.some((name) => image.startsWith(`${name}:`))) return undefined
+    return mount.volume === undefined ? `${mount.source}@${this.nodeId}` : mount.source
+  }
+
+  /** As the engine's `DatabaseGuard` does, with its decision. */
+  #admit(task: Task): Disposable {
+    const toUse = (path: string | undefined): DatabaseUse => {
+      const folders = path === undefined ? [] : [{ path, name: path }]
+      return { kind: 'postgres', command: '', folders, mounts: [], shared: false }
+    }
+    const own = this.#databaseOf(task)
+    const running = [...this.writers()].map(([id, { database }]) => [id, database] as const)
+    for (const [id, theirs] of [...running, ...this.#starting])
+      if (id !== task.id && task.sharesDatabase === false && findContested(toUse(own), toUse(theirs)))
+        throw conflict('database-in-use', `database in use by ${id}`)
+    const starting = this.#starting.set(task.id, own)
+    return { [Symbol.dispose]: () => void starting.delete(task.id) }
+  }
+
   #open(task: Task): void {
     try {
-      const writer = { slot: slotOf(task), volumes: volumeNames(task).map((name) => this.disk.mount(name, task.id)) }
+      const volumes = volumeNames(task).map((name) => this.disk.mount(name, task.id))
+      const writer = { slot: slotOf(task), volumes, database: this.#databaseOf(task) }
       this.#observer.opened(this, task.id, writer)
       this.#writers.set(task.id, writer)
     } catch (error) {
