@@ -15,7 +15,7 @@ export interface Database {
   readonly title: string
   /** Matches the end of an image's repository, if the image starts the server by default. */
   readonly image: RegExp
-  /** Matches a command that starts the server. The program has no folder. */
+  /** Matches a command that starts the server. The program has no folder. A word after it shows a sentence, not a command. */
   readonly server: RegExp
   /** Captures the data folder in such a command. */
   readonly folderOption: RegExp
@@ -32,7 +32,7 @@ export const DATABASES: readonly Database[] = [
     kind: 'postgres',
     title: 'PostgreSQL',
     image: /(^|\/)(postgres|postgresql|postgis|pgvector|pgvecto-rs|pgautoupgrade|paradedb|timescaledb(-ha)?)$/,
-    server: /^(postgres|postmaster|patroni|pg_ctl(cluster)?( .*)? (re)?start)( |$)/,
+    server: /^((postgres|postmaster)(?! [a-z])|patroni|pg_ctl(cluster)?( .*)? (re)?start)( |$)/,
     folderOption: / (?:-D ?|--pgdata[= ]|(?:-c ?|--)data[_-]directory=)(\/\S*)/,
     folderVariables: ['PGDATA', 'POSTGRESQL_DATA_DIR'],
     folders: ['/var/lib/postgresql/data', '/bitnami/postgresql/data'],
@@ -42,7 +42,7 @@ export const DATABASES: readonly Database[] = [
     kind: 'mysql',
     title: 'MySQL or MariaDB',
     image: /(^|\/)(mysql(-server)?|mariadb|percona(-server)?)$/,
-    server: /^(mysqld|mariadbd)([_-]safe)?( |$)/,
+    server: /^(mysqld|mariadbd)([_-]safe)?(?! [a-z])( |$)/,
     folderOption: / --datadir[= ](\/\S*)/,
     folderVariables: [],
     folders: ['/var/lib/mysql', '/bitnami/mysql/data', '/bitnami/mariadb/data'],
@@ -52,7 +52,7 @@ export const DATABASES: readonly Database[] = [
     kind: 'mongodb',
     title: 'MongoDB',
     image: /(^|\/)(mongo|mongodb(-community-server)?)$/,
-    server: /^mongod( |$)/,
+    server: /^mongod(?! [a-z])( |$)/,
     folderOption: / --dbpath[= ](\/\S*)/,
     folderVariables: [],
     folders: ['/data/db', '/bitnami/mongodb/data'],
@@ -123,11 +123,15 @@ export interface DatabaseServer {
 /** Words that only pass control to the rest of a command. */
 const WRAPPER =
   /^(\w+=\S*|(\S*\/)?(exec|env|nohup|if|then|else|do|\{|tini|dumb-init|(gosu|su-exec|sudo -u|runuser -u) \S+|su( -)? \S+ -c|(ba|da|a)?sh( -\w+)*)) /
-const ENTRYPOINT = /^\S*entrypoint\S* (?=[^-])/
+const ENTRYPOINT = /^\S{0,200}entrypoint\S{0,50} (?=[^-])/
 /** The entrypoints of the official images start their server if they get only options, or a configuration file. */
-const ONLY_OPTIONS = /^(\S*entrypoint\S*( |$))?($|-|\S+\.conf( |$))/
+const ONLY_OPTIONS = /^(\S{0,200}entrypoint\S{0,50}( |$))?($|-|\S+\.conf( |$))/
 /** Scripts may call each other. Deeper ones are not read. */
 const MAX_SCRIPT_DEPTH = 2
+/** Users and images choose these texts, so only their beginnings are read. */
+const MAX_TEXT_LENGTH = 32_768
+const MAX_COMMAND_LENGTH = 2_000
+const MAX_PASSED_LENGTH = 200
 
 /** Returns undefined for other programs, also for a database's client or backup tool in the server's image. */
 export function findDatabaseServer(launch: ContainerCommand): DatabaseServer | undefined {
@@ -158,9 +162,9 @@ export function findServiceDatabase(spec: TaskSpec | undefined): DatabaseServer 
  * replaced by its commands. This is no shell: it only has to tell `exec postgres` from `pg_dump -U postgres`.
  */
 export function listCommands(text: string, launch: Pick<ContainerCommand, 'readScript'>, depth = 0): readonly string[] {
-  const parts = text.replaceAll(/\\\n|["']/g, '').split(/[\n;&|(`]| -- /)
+  const parts = text.slice(0, MAX_TEXT_LENGTH).replaceAll(/\\\n|["']/g, '').split(/[\n;&|(`]| -- /)
   return parts.flatMap((part) => {
-    let command = part.trim().replaceAll(/\s+/g, ' ')
+    let command = part.trim().replaceAll(/\s+/g, ' ').slice(0, MAX_COMMAND_LENGTH)
     for (let before = ''; before !== command;)
       [before, command] = [command, command.replace(WRAPPER, '').replace(ENTRYPOINT, '')]
     const [program = '', ...args] = command.split(' ')
@@ -169,8 +173,9 @@ export function listCommands(text: string, launch: Pick<ContainerCommand, 'readS
     const isServer = DATABASES.some(({ server }) => server.test(plain))
     const script = isServer || depth >= MAX_SCRIPT_DEPTH ? undefined : launch.readScript?.(program)
     if (script === undefined) return [plain]
+    const passed = args.join(' ').slice(0, MAX_PASSED_LENGTH)
     return listCommands(
-      script.replaceAll(/\$@|\$\{@\}/g, () => args.join(' ')),
+      script.replaceAll(/\$@|\$\{@\}/g, () => passed),
       launch,
       depth + 1,
     )

@@ -3,8 +3,9 @@
  * created it. The servers' own lock files do not help: they contain a process id, which means nothing in another container.
  */
 import { join, relative, resolve } from 'node:path'
-import { conflict } from '../../base/errors.ts'
+import { conflict, EssaimError } from '../../base/errors.ts'
 import { isWithin, mayHang, runFileJob } from '../../runtime/file-jobs/index.ts'
+import type { ImageService, ResolvedImage } from '../../runtime/image/contract.ts'
 import { readTextInRoot } from '../../runtime/tree/index.ts'
 import {
   DATABASES,
@@ -22,7 +23,8 @@ import type { MountRecord } from '../record.ts'
 
 const MAX_SCRIPT_BYTES = 32 * 1024
 /** An image chooses its scripts, so the work for them is limited. */
-const MAX_SCRIPT_LOOKUPS = 200
+const MAX_LOOKUPS = 400
+const MAX_SCRIPTS = 16
 /** Programs that do not show what they start. */
 const OPAQUE = /^(supervisord|s6-svscan|runsvdir|(my_)?init|\S+\.sh)( |$)/
 
@@ -104,26 +106,46 @@ async function findUse(context: EngineContext, container: Container): Promise<Da
 
 async function toCommand({ options }: EngineContext, container: Container): Promise<ContainerCommand> {
   const { config, imageId } = container.facts
-  const image = options.images.resolve(imageId).config
+  const image = findImageConfig(options.images, imageId)
   const { merged } = await options.snapshots.prepareRootfs(container.id, imageId)
   const [entrypoint, args, env] = [config.Entrypoint ?? [], config.Cmd ?? [], config.Env ?? []]
   const command = entrypoint.join() === (image.Entrypoint ?? []).join() ? [] : entrypoint
-  const searched = (env.findLast((entry) => entry.startsWith('PATH=')) ?? '').slice('PATH='.length).split(':')
-  let lookups = 0
-  const read = (path: string): string =>
-    Buffer.from(container.memoryFiles.find(({ target }) => target === path)?.data ?? []).toString() ||
-    ((lookups += 1) > MAX_SCRIPT_LOOKUPS ? '' : readTextInRoot(merged, path, MAX_SCRIPT_BYTES))
   return {
     image: config.Image,
     command,
     args: command.length === 0 && args.join() === (image.Cmd ?? []).join() ? [] : args,
     env,
     imageCommand: [...(image.Entrypoint ?? []), ...(image.Cmd ?? [])],
-    readScript: (program) =>
-      (program.includes('/') ? [''] : [...searched, ''])
-        .values()
-        .map((folder) => read(resolve('/', config.WorkingDir, folder, program)))
-        .find((text) => text !== '' && !text.includes('\0')),
+    readScript: createScriptReader(container, merged),
+  }
+}
+
+/** A container outlives an image that is removed by force. Its whole command then counts as its own. */
+function findImageConfig(images: ImageService, imageId: string): Pick<ResolvedImage['config'], 'Entrypoint' | 'Cmd'> {
+  try {
+    return images.resolve(imageId).config
+  } catch (error) {
+    if (error instanceof EssaimError && error.class === 'not-found') return {}
+    throw error
+  }
+}
+
+/** Finds shell scripts in the root file system and among the configs, as the container would. */
+function createScriptReader({ facts: { config }, memoryFiles }: Container, rootfs: string) {
+  const variable = config.Env?.findLast((entry) => entry.startsWith('PATH=')) ?? ''
+  const searched = variable.slice('PATH='.length).split(':')
+  const left = { lookups: MAX_LOOKUPS, scripts: MAX_SCRIPTS }
+  return (program: string): string | undefined => {
+    for (const folder of program.includes('/') ? [''] : [...searched, '']) {
+      if ((left.lookups -= 1) < 0 || left.scripts === 0) break
+      const path = resolve('/', config.WorkingDir, folder, program)
+      const given = memoryFiles.find(({ target }) => target === path)?.data.subarray(0, MAX_SCRIPT_BYTES)
+      const text = given ? Buffer.from(given).toString() : readTextInRoot(rootfs, path, MAX_SCRIPT_BYTES)
+      if (text === '' || text.includes('\0') || /^#!(?!.*sh\b)/.test(text)) continue
+      left.scripts -= 1
+      return text
+    }
+    return undefined
   }
 }
 

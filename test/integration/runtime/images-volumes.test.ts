@@ -13,7 +13,6 @@ import {
   rmSync,
   statSync,
   symlinkSync,
-  watch,
   writeFileSync,
 } from 'node:fs'
 import { join } from 'node:path'
@@ -164,10 +163,16 @@ test('only the first use of an empty volume copies content, owner and mode', asy
 
 test("a copy of the image's files that is killed at any moment is completed by the next one", async () => {
   const rootfs = join(folder, 'rootfs')
-  const names = Array.from({ length: 5_000 }, (_, index) => `file${index}`).sort()
+  const names = Array.from({ length: 200 }, (_, index) => `file${index}`).sort()
   mkdirSync(join(rootfs, 'data'), { recursive: true })
   for (const name of names) writeFileSync(join(rootfs, 'data', name), name)
-  const program = `import { copyUp } from '${import.meta.resolve('../../../src/runtime/volume/copy-up.ts')}'; await copyUp(JSON.parse(process.argv[1]))`
+  // The copy lets other work run after every few files, so the watcher sees each stage.
+  const program = `
+    import { watch } from 'node:fs'
+    import { copyUp } from '${import.meta.resolve('../../../src/runtime/volume/copy-up.ts')}'
+    const { stage, ...request } = JSON.parse(process.argv[1])
+    watch(request.target, (_, name) => name.startsWith(stage) && process.kill(process.pid, 'SIGKILL')).unref()
+    await copyUp(request)`
   for (const stage of ['.essaim-incomplete', '.essaim-complete']) {
     const { Name: volume, Mountpoint: target } = await volumes.create({ Name: `killed${stage}` })
     const request = { rootfs, destination: '/data' }
@@ -175,11 +180,9 @@ test("a copy of the image's files that is killed at any moment is completed by t
       '--input-type=module',
       '-e',
       program,
-      JSON.stringify({ ...request, target }),
+      JSON.stringify({ ...request, target, stage }),
     ])
-    const watcher = watch(target, (_, name) => void (name?.startsWith(stage) === true && child.kill('SIGKILL')))
     await once(child, 'close')
-    watcher.close()
     assert.ok(
       readdirSync(target).some((name) => name.startsWith('.essaim-')),
       'the copy was not interrupted',

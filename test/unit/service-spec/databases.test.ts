@@ -38,6 +38,7 @@ const OTHERS: readonly (readonly [string, Partial<ContainerCommand>])[] = [
   ['a loop of dumps', { image: 'postgres', command: ['sh', '-c', 'while :; do gosu postgres pg_dumpall; done'] }],
   ['a backup script', { image: 'postgres', command: ['/backup.sh', 'postgres'] }],
   ['a script that calls itself', { command: ['/loop.sh'] }],
+  ['a message about the server', { args: ['sh', '-c', 'echo "waiting (postgres is not ready)"; sleep 9'] }],
   ['a reload', { image: 'postgres', args: ['pg_ctl', 'reload'] }],
   ['an exporter', { image: 'prometheuscommunity/postgres-exporter' }],
   ['a sentinel', { image: 'redis', args: ['redis-server', '/etc/sentinel.conf', '--sentinel'] }],
