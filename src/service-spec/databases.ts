@@ -162,7 +162,10 @@ export function findServiceDatabase(spec: TaskSpec | undefined): DatabaseServer 
  * replaced by its commands. This is no shell: it only has to tell `exec postgres` from `pg_dump -U postgres`.
  */
 export function listCommands(text: string, launch: Pick<ContainerCommand, 'readScript'>, depth = 0): readonly string[] {
-  const parts = text.slice(0, MAX_TEXT_LENGTH).replaceAll(/\\\n|["']/g, '').split(/[\n;&|(`]| -- /)
+  const parts = text
+    .slice(0, MAX_TEXT_LENGTH)
+    .replaceAll(/\\\n|["']/g, '')
+    .split(/[\n;&|(`]| -- /)
   return parts.flatMap((part) => {
     let command = part.trim().replaceAll(/\s+/g, ' ').slice(0, MAX_COMMAND_LENGTH)
     for (let before = ''; before !== command;)

@@ -80,7 +80,8 @@ export class DataLedger {
       const containers = new Set(this.#containers.keys().filter((id) => this.#containers.get(id) === this.owner))
       this.failovers.push({ containers, sinceMs: this.#ownedAtMs - MostLostSeconds * 1_000 })
     }
-    if (volume.Node !== this.owner || volume.Operation === null) [this.owner, this.#ownedAtMs] = [volume.Node, askedAtMs]
+    if (volume.Node !== this.owner || volume.Operation === null)
+      [this.owner, this.#ownedAtMs] = [volume.Node, askedAtMs]
     for (const { ID, Name } of volumes) if (Name.includes('.lost-')) await manager.api('DELETE', `/swarm/volumes/${ID}`)
     return volume
   }
@@ -117,7 +118,8 @@ export class DataLedger {
   #listUnexplained(reader: string, absent: readonly Acknowledgement[]): readonly Acknowledgement[] {
     if (this.failovers.some(({ containers }) => containers.has(reader))) return []
     return absent.filter(
-      ({ container, atMs }) => !this.failovers.some(({ containers, sinceMs }) => containers.has(container) && atMs >= sinceMs),
+      ({ container, atMs }) =>
+        !this.failovers.some(({ containers, sinceMs }) => containers.has(container) && atMs >= sinceMs),
     )
   }
 }

@@ -54,7 +54,10 @@ function numberOf(flag: keyof typeof options, least: number): number {
 const plan = {
   seed: numberOf('seed', 0),
   minutes: numberOf('minutes', 0.1),
-  faults: options.faults === '' ? FAULT_NAMES.filter((name) => options.driver === 'replicated' || !(name in OWNER_FAULTS)) : listOf('faults', FAULT_NAMES),
+  faults:
+    options.faults === ''
+      ? FAULT_NAMES.filter((name) => options.driver === 'replicated' || !(name in OWNER_FAULTS))
+      : listOf('faults', FAULT_NAMES),
   operations: listOf('operations', Object.keys(OPERATIONS)),
 }
 

@@ -71,7 +71,9 @@ export async function runRounds(world: World, plan: Plan): Promise<number> {
     world.say('nothing has leaked')
   }
   assert(world.data.size > 0, 'nothing was written to the volume')
-  world.say(`${world.data.size} files were acknowledged, and none was lost beyond what ${world.data.failovers.length} failovers reported`)
+  world.say(
+    `${world.data.size} files were acknowledged, and none was lost beyond what ${world.data.failovers.length} failovers reported`,
+  )
   return round
 }
 
@@ -101,9 +103,9 @@ async function disturb(
 function claimVictim(world: World, random: Random, fault: string, struck: Set<Machine>): Machine {
   const owner = world.machines.find(({ name }) => name === world.data.owner)
   if (fault in OWNER_FAULTS && owner && !struck.has(owner)) {
- struck.add(owner)
- return owner
- }
+    struck.add(owner)
+    return owner
+  }
   const anyone = fault.endsWith('-manager') ? world.managers : world.machines
   const group = pick(random, [[world.machine(world.settled.leader)], world.managers, anyone, anyone])
   const free = group.filter((machine) => !struck.has(machine))

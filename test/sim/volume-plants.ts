@@ -19,9 +19,13 @@ export const VOLUME_PLANTS: Readonly<Record<string, readonly SourceEdit[]>> = {
     { file: 'src/manager/volumes/reports.ts', find: 'storeIndex >= node.volumesReportedAt', put: 'true' },
   ],
   /** The scheduler assigns a second server to a database on a file server. */
-  'second-remote-server': [{ file: 'src/manager/volumes/binding.ts', find: ' ?? findRemoteServer(view, task)', put: '' }],
+  'second-remote-server': [
+    { file: 'src/manager/volumes/binding.ts', find: ' ?? findRemoteServer(view, task)', put: '' },
+  ],
   /** With start-first, a server that only its node has recognised waits for the old task, and that one for it. */
-  'start-first-deadlock': [{ file: 'src/manager/orchestrator/slot.ts', find: 'if (isHeldBack(kept.status))', put: 'if (false)' }],
+  'start-first-deadlock': [
+    { file: 'src/manager/orchestrator/slot.ts', find: 'if (isHeldBack(kept.status))', put: 'if (false)' },
+  ],
   /** A container starts while another one of its slot still stops. */
   'start-beside-rival': [
     { file: 'src/worker/volumes/gate.ts', find: '(await controller.hasRival?.()) === true', put: 'false' },
