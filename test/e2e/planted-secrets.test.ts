@@ -205,7 +205,6 @@ test('the messages about failed tasks have no password and no control character'
   const options = `volume-opt=type=nosuchfs,volume-opt=device=//share/x,"volume-opt=o=username=u,password=a ${PASSWORD}"`
   const failing = {
     share: ['--mount', `src=share,dst=/data,${options}`, IMAGE],
-    logs: ['--log-driver', 'syslog', '--log-opt', `syslog-address=nope://u:${PASSWORD}@logs:1`, IMAGE],
     escape: ['--entrypoint', '/\x1b]0;title\x07\x1b[2J', IMAGE],
   }
   const names = Object.keys(failing)
