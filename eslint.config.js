@@ -9,7 +9,7 @@ const ALLOWED = {
   peer: ['api-types'],
   history: ['peer', 'api-types', 'engine/contract.ts', 'runtime/log'],
   'api-types': [],
-  'service-spec': ['api-types'],
+  'service-spec': ['api-types', 'syntax'],
   access: ['api-types', 'ingress/routes', 'service-spec', 'syntax'],
   problems: ['api-types', 'overlay/ipam', 'service-spec/databases.ts'],
   alerts: ['api-types', 'peer', 'problems'],
@@ -138,6 +138,7 @@ for (const [parent, rows] of [
 /** Code without clock, randomness or I/O. */
 const PURE = [
   'src/{access,compose,syntax}/*.ts',
+  'src/syntax/template/*.ts',
   'src/alerts/{ledger,messages,targets}.ts',
   'src/problems/*.ts',
   'src/ingress/routes/**/*.ts',

@@ -4,7 +4,7 @@
  */
 import { EssaimError, messageOf } from '../base/errors.ts'
 import type { ExitStatus, Cli } from './command.ts'
-import { compileTemplate } from './template/index.ts'
+import { compileTemplate } from './output/template.ts'
 
 export interface InspectOptions<T> {
   get(reference: string): Promise<T>

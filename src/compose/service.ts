@@ -144,8 +144,16 @@ function environment(place: string, service: Tree, context: ServiceContext): rea
   const variables = readVariables(place, service, context.file, context.warn)
   return variables.size === 0
     ? undefined
-    : [...variables].map(([name, value]) => (value === null ? name : `${name}=${value}`)).sort()
+    : [...variables].map(([name, value]) => (value === null ? name : `${name}=${escapeTemplate(value)}`)).sort()
 }
+
+/** A placeholder of Swarm, or the escape for braces. */
+const FOR_SWARM =
+  /\.(Service\.(ID|Name|Labels)|Node\.(ID|Hostname|Platform)|Task\.(ID|Name|Slot))\b|\{\{(- )? ?(["`]|\/\*)/
+
+/** For Compose, `{{` is text, such as a template for the program. The cluster would take it for a template of its own. */
+const escapeTemplate = (value: string): string =>
+  FOR_SWARM.test(value) ? value : value.replaceAll(/\{\{+/g, '{{"$&"}}')
 
 function health(place: string, value: unknown): Record<string, unknown> | undefined {
   if (value === undefined || value === null) return undefined

@@ -20,6 +20,7 @@ import { isEmpty } from '../api-types/field.ts'
 import { fieldError, type Expand, type RowValue } from './codec.ts'
 import { SERVICE } from './service.ts'
 import { TASK } from './task.ts'
+import { createExpand } from './templates.ts'
 
 /** @throws invalid-argument `bad-spec` for the first invalid field; the fact `field` names it */
 export function validateFields(spec: ServiceSpec): void {
@@ -27,6 +28,16 @@ export function validateFields(spec: ServiceSpec): void {
     const problem = validate?.(value)
     if (problem) throw fieldError('bad-spec', path, problem)
   }
+}
+
+/** Expands the templates for an example of a task, as Swarm does. @throws invalid-argument `bad-template` */
+export function validateTemplates({ annotations, task }: ServiceSpec): void {
+  const { name = '', labels = {} } = annotations ?? {}
+  // Names have their greatest length, because a template may cut them.
+  const id = 'i'.repeat(25)
+  const node = { id, hostname: 'h'.repeat(64), os: 'linux', architecture: 'x86_64' }
+  const context = { service: { id, name, labels }, node, task: { id, name: `${name}.1.${id}`, slot: '1' } }
+  if (task !== undefined) containerSettings(task, createExpand(context))
 }
 
 /** @throws failed-precondition `feature-level` if the spec sets a field that needs a higher level than `inForce` */

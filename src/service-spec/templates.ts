@@ -1,12 +1,13 @@
 /**
- * Expands templates in task specs. Supports Swarm's placeholders in Go's syntax. Pure.
+ * Expands Go's templates in the specs, secrets and configs of tasks, as Swarm does. Pure.
  *
- * Supported are fields (`{{.Service.Name}}`) and labels (`{{index .Service.Labels "x"}}`, `{{.Service.Labels.x}}`).
- * Secrets and configs may also use the functions `secret`, `config` and `env` with one quoted name. Any other
- * placeholder is an error. Errors quote only names of fields, because viewers read them, and the text may be a password.
+ * Templates are hostile, so the work for one task has a limit. Errors quote only names of fields, because viewers read
+ * them, and the text may be a password.
  */
 import type { Task } from '../../proto/gen/objects.ts'
-import { hasCode, invalidArgument, messageOf } from '../base/errors.ts'
+import { EssaimError, hasCode, invalidArgument, messageOf } from '../base/errors.ts'
+import { checkLength, formatText, type TemplateFunction } from '../syntax/template/functions.ts'
+import { createTemplate, type TemplateBudget } from '../syntax/template/index.ts'
 
 export interface TaskNode {
   readonly id: string
@@ -28,14 +29,15 @@ export interface PayloadFunctions {
   env(name: string): string
 }
 
-/** A pattern that also matched the spaces around the expression would take hours for `{{` and many spaces. */
-const ACTION = /\{\{([^{}]*)\}\}/g
-const FIELD = /^\.(Service|Node|Task)(\.[A-Za-z]{1,32}){0,3}$/
-const INDEX = /^index\s+\.Service\.Labels\s+("(?:[^"\\]|\\.)*"|`[^`]*`)$/
-const CALL = /^(secret|config|env)\s+("(?:[^"\\]|\\.)*"|`[^`]*`)$/
+/**
+ * What the templates of one spec may use together, besides their own length. A variable can have only 128 KiB, and the
+ * leader expands host names and the names of volumes for every task.
+ */
+const SPEC_BUDGET: TemplateBudget = { steps: 5_000, characters: 256 << 10 }
+/** The same for all secrets and configs of a task. They have up to 1 MB each, and can include each other. */
+export const PAYLOAD_BUDGET: TemplateBudget = { steps: 500_000, characters: 16 << 20 }
 
-/** Four times the largest config. Short placeholders can stand for long values. */
-const MAX_EXPANDED_CHARACTERS = 4 << 20
+const FIELD = /^\.(Service|Node|Task)(\.[A-Za-z]{1,32}){0,3}$/
 
 /** Returns `web.1.<task id>`, or `web.<node id>.<task id>` for a global service. */
 export function containerName(task: Task): string {
@@ -55,27 +57,35 @@ export function templateContext(task: Task, node: TaskNode): TemplateContext {
   }
 }
 
-export function expandTemplate(text: string, context: TemplateContext, functions?: PayloadFunctions): string {
-  if (!text.includes('{{')) return text
-  let out = ''
-  let at = 0
-  let trimNext = false
-  for (const match of text.matchAll(ACTION)) {
-    let before = text.slice(at, match.index)
-    if (trimNext) before = before.trimStart()
-    const [, action = ''] = match
-    const trimsBefore = /^-\s/.test(action)
-    if (trimsBefore) before = before.trimEnd()
-    trimNext = /\s-$/.test(action)
-    const expression = action.slice(trimsBefore ? 1 : 0, trimNext ? -1 : undefined).trim()
-    out += before + (expression.startsWith('/*') ? '' : evaluate(expression, context, functions))
-    if (out.length > MAX_EXPANDED_CHARACTERS)
-      throw invalidArgument('bad-template', 'template: the result is larger than 4 MiB')
-    at = match.index + match[0].length
+/**
+ * Returns a function that expands the templates of one task. All its calls share one budget.
+ *
+ * The function throws invalid-argument `bad-template`.
+ */
+export function createExpand(
+  context: TemplateContext,
+  limits = SPEC_BUDGET,
+): (text: string, functions?: PayloadFunctions) => string {
+  const budget = { ...limits }
+  let data: object | undefined
+  return (text, functions) => {
+    if (!text.includes('{{')) return text
+    data ??= toData(context)
+    // So a long template without loops needs no budget.
+    if (limits === SPEC_BUDGET) budget.steps += text.length / 8
+    budget.characters += text.length
+    return harmlessly(() =>
+      createTemplate(withLabelKeys(text), { functions: toFunctions(functions), strict: 'fields', budget }).execute(data),
+    )
   }
-  const rest = text.slice(at)
-  if (rest.includes('{{')) throw invalidArgument('bad-template', 'template: "{{" is not closed')
-  return out + (trimNext ? rest.trimStart() : rest)
+}
+
+export const expandTemplate = (text: string, context: TemplateContext): string =>
+  text.includes('{{') ? createExpand(context)(text) : text
+
+/** Checks the syntax of a secret or config. @throws invalid-argument `bad-template` */
+export function checkPayloadTemplate(text: string): void {
+  harmlessly(() => createTemplate(withLabelKeys(text), { functions: toFunctions({ secret: String, config: String, env: String }) }))
 }
 
 /** Adds the place of a template, such as `secret key`, to the errors of its expansion. */
@@ -87,62 +97,50 @@ export function inPlace<T>(place: string, expand: () => T): T {
   }
 }
 
-function evaluate(expression: string, context: TemplateContext, functions: PayloadFunctions | undefined): string {
-  const field = fieldOf(expression, context)
-  if (field !== undefined) return field
-  const index = INDEX.exec(expression)
-  if (index?.[1] !== undefined) return labelOf(context.service.labels, unquote(index[1])) ?? ''
-  const call = CALL.exec(expression)
-  if (call?.[1] !== undefined && call[2] !== undefined && functions !== undefined) {
-    return functions[call[1] as keyof PayloadFunctions](unquote(call[2]))
-  }
-  const what = FIELD.test(expression) ? `"{{${expression}}}"` : 'the text between "{{" and "}}"'
-  throw invalidArgument('bad-template', `template: ${what} is not a known placeholder`)
-}
+/** Go cannot read `{{.Service.Labels.org.example.my-tier}}`. Earlier versions of Essaim could, so services may have it. */
+const withLabelKeys = (text: string): string =>
+  text.replaceAll(
+    /(?<!["`])(\{\{(?:- )? ?)\.Service\.Labels\.(\w{1,99}[./-][\w./-]{1,200})(?=(?: -| )?\}\})/g,
+    '$1index .Service.Labels "$2"',
+  )
 
-function fieldOf(expression: string, { service, node, task }: TemplateContext): string | undefined {
-  switch (expression) {
-    case '.Service.ID':
-      return service.id
-    case '.Service.Name':
-      return service.name
-    case '.Service.Labels':
-      return `map[${Object.entries(service.labels)
-        .sort()
-        .map(([key, value]) => `${key}:${value}`)
-        .join(' ')}]`
-    case '.Node.ID':
-      return node.id
-    case '.Node.Hostname':
-      return node.hostname
-    case '.Node.Platform.Architecture':
-      return node.architecture
-    case '.Node.Platform.OS':
-      return node.os
-    case '.Task.ID':
-      return task.id
-    case '.Task.Name':
-      return task.name
-    case '.Task.Slot':
-      return task.slot
-  }
-  const prefix = '.Service.Labels.'
-  return expression.startsWith(prefix)
-    ? (labelOf(service.labels, expression.slice(prefix.length)) ?? '<no value>')
-    : undefined
-}
-
-const labelOf = (labels: Readonly<Record<string, string>>, name: string): string | undefined =>
-  Object.hasOwn(labels, name) ? labels[name] : undefined
-
-function unquote(literal: string): string {
-  return literal.startsWith('`') ? literal.slice(1, -1) : parseQuoted(literal)
-}
-
-function parseQuoted(literal: string): string {
+function harmlessly<T>(run: () => T): T {
   try {
-    return JSON.parse(literal) as string
-  } catch {
-    throw invalidArgument('bad-template', 'template: a quoted name has an invalid escape')
+    return run()
+  } catch (error) {
+    if (!(error instanceof EssaimError) || error.code !== 'template') throw error
+    const { field, limit, problem = limit } = error.facts
+    const general = 'the text between "{{" and "}}" is not valid; write {{"{{"}} for the characters themselves'
+    const known = typeof field === 'string' && FIELD.test(field) ? `"{{${field}}}" is not a known placeholder` : general
+    throw invalidArgument('bad-template', `template: ${problem === undefined ? known : `it ${String(problem)}`}`)
+  }
+}
+
+const labelMaps = new WeakMap<object, ReadonlyMap<string, string>>()
+
+/** The tasks of a service share their labels, of which there can be thousands. */
+function toData({ service, node, task }: TemplateContext): object {
+  const Labels = labelMaps.get(service.labels) ?? new Map(Object.entries(service.labels))
+  labelMaps.set(service.labels, Labels)
+  return {
+    Service: { ID: service.id, Name: service.name, Labels },
+    Node: { ID: node.id, Hostname: node.hostname, Platform: { Architecture: node.architecture, OS: node.os } },
+    Task: { ID: task.id, Name: task.name, Slot: task.slot },
+  }
+}
+
+/** Unlike that of Docker's client, Swarm's `join` takes the separator and then the strings. */
+const join: TemplateFunction = (separator, ...texts) => {
+  checkLength(formatText(separator).length * texts.length)
+  return texts.map(formatText).join(formatText(separator))
+}
+
+function toFunctions(payload: PayloadFunctions | undefined): Readonly<Record<string, TemplateFunction>> {
+  if (payload === undefined) return { join }
+  return {
+    join,
+    secret: (target) => payload.secret(formatText(target)),
+    config: (target) => payload.config(formatText(target)),
+    env: (name) => payload.env(formatText(name)),
   }
 }

@@ -32,7 +32,7 @@ import { forEach } from '../each.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
 import { splitCsv } from '../../syntax/csv.ts'
 import { readConfigFile } from '../config-file.ts'
-import { compileTemplate } from '../template/index.ts'
+import { compileTemplate } from '../output/template.ts'
 
 const hostOverrides = (which: string): string =>
   `Warning: DOCKER_HOST environment variable overrides the active context. To use ${which}, ` +

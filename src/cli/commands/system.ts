@@ -13,8 +13,7 @@ import { events } from '../system/events.ts'
 import { renderClient, renderServer } from '../system/info.ts'
 import { prune } from '../system/prune.ts'
 import { renderVersions, type Versions } from '../system/version.ts'
-import { formatJson } from '../template/functions.ts'
-import { compileTemplate } from '../template/index.ts'
+import { compileTemplate, formatJson } from '../output/template.ts'
 import { VERSION } from '../version.ts'
 
 const FORMAT = { flags: '-f, --format <string>', help: "Format output using a custom template ('json', 'TEMPLATE')" }

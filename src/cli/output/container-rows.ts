@@ -1,7 +1,7 @@
 /** Rows of `ps`. They follow docker/cli, cli/command/formatter/container.go. */
 import type { ContainerSummary, Port } from '../../api-types/containers.ts'
 import type { OciPlatform } from '../../api-types/images.ts'
-import { Stringer } from '../template/functions.ts'
+import { Stringer } from '../../syntax/template/functions.ts'
 import { labelFields } from './labels.ts'
 import { renderListing, type Fields } from './listing.ts'
 import { humanDuration, humanSize } from './units.ts'

@@ -2,8 +2,8 @@
  * Formats lists for `--format`: `table`, `table TEMPLATE`, `json`, or a template for each row. Follows docker/cli,
  * cli/command/formatter.
  */
-import { formatJson, type Stringer } from '../template/functions.ts'
-import { compileTemplate } from '../template/index.ts'
+import type { Stringer } from '../../syntax/template/functions.ts'
+import { compileTemplate, formatJson } from './template.ts'
 import { renderTable } from './table.ts'
 
 /**

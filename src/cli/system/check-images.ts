@@ -1,7 +1,7 @@
 /** `essaim system check --images`. */
 import type { ImagesCheckReport, LayerFinding } from '../../api-types/images.ts'
 import type { Cli } from '../command.ts'
-import { formatJson } from '../template/functions.ts'
+import { formatJson } from '../output/template.ts'
 
 const short = (id: string): string => id.replace('sha256:', '').slice(0, 12)
 

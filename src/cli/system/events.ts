@@ -1,8 +1,7 @@
 /** The command `events`. Follows docker/cli, cli/command/system/events.go. */
 import type { EngineEvent } from '../../api-types/events.ts'
 import type { CommandSpec } from '../command.ts'
-import { formatJson } from '../template/functions.ts'
-import { compileTemplate } from '../template/index.ts'
+import { compileTemplate, formatJson } from '../output/template.ts'
 import { parseFilters, parseInstant } from '../values.ts'
 
 /** Formats an event: `2025-01-02T03:04:05.000000000Z container start ID (image=…, name=…)`. */

@@ -11,13 +11,14 @@ import type {
   UpdateConfigRequest,
   UpdateSecretRequest,
 } from '../../../proto/gen/control.ts'
-import type { ConfigSpec, Driver, SecretSpec, Annotations, Config, Secret } from '../../../proto/gen/objects.ts'
+import type { ConfigSpec, SecretSpec, Annotations, Config, Secret } from '../../../proto/gen/objects.ts'
 import { notImplemented, invalidArgument } from '../../base/errors.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
 import { secretsUsedBy, validateOwnCertificate } from '../acme/index.ts'
 import type { ReadView, WriteView } from '../store/contract.ts'
 import { requireSpecSeen } from '../store/spec-lock.ts'
 import { ListFilters } from './filters.ts'
+import { checkPayloadTemplate } from '../../service-spec/templates.ts'
 import type { ControlParts } from './parts.ts'
 import { redactSecret } from './redact.ts'
 import { find } from './references.ts'
@@ -41,7 +42,7 @@ function validateSecretSpec(spec: SecretSpec | undefined): asserts spec is Secre
       { facts: { field: 'Driver' } },
     )
   }
-  validateTemplating(spec.templating)
+  validateTemplating(spec)
   if (spec.data.length < 1 || spec.data.length >= SECRET_LIMIT_BYTES) {
     throw badField('Data', `secret data must be larger than 0 and less than ${SECRET_LIMIT_BYTES} bytes`)
   }
@@ -50,16 +51,17 @@ function validateSecretSpec(spec: SecretSpec | undefined): asserts spec is Secre
 function validateConfigSpec(spec: ConfigSpec | undefined): asserts spec is ConfigSpec {
   if (spec === undefined) throw badField('', 'invalid argument')
   validatePayloadAnnotations(spec.annotations)
-  validateTemplating(spec.templating)
+  validateTemplating(spec)
   if (spec.data.length < 1 || spec.data.length >= CONFIG_LIMIT_BYTES) {
     throw badField('Data', `config data must be larger than 0 and less than ${CONFIG_LIMIT_BYTES} bytes`)
   }
 }
 
-function validateTemplating(templating: Driver | undefined): void {
+function validateTemplating({ templating, data }: SecretSpec | ConfigSpec): void {
   if (templating !== undefined && !['', 'golang'].includes(templating.name)) {
     throw badField('Templating.Name', `unknown templating driver '${templating.name}' (allowed: golang)`)
   }
+  if (templating?.name === 'golang') checkPayloadTemplate(data.toString('utf8'))
 }
 
 export function addSecret(view: WriteView, id: string, spec: SecretSpec | undefined): void {

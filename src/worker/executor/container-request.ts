@@ -18,7 +18,7 @@ import type { ContainerCreateRequest, EndpointSettings, HostConfig, Sent } from 
 import { SHARED_LABEL } from '../../service-spec/databases.ts'
 import { containerSettings } from '../../service-spec/index.ts'
 import { isPredefined } from '../network/cluster-state.ts'
-import { containerName, expandTemplate, templateContext, type TaskNode } from '../../service-spec/templates.ts'
+import { containerName, createExpand, expandTemplate, templateContext, type TaskNode } from '../../service-spec/templates.ts'
 
 export function containerSpec(task: Task): ContainerSpec {
   if (task.spec?.runtime?.$case !== 'container')
@@ -47,7 +47,7 @@ export interface TaskNetworks {
 /** Returns what the fields of the spec set (see `src/service-spec`), and what the cluster has assigned to the task. */
 export function containerRequest(task: Task, node: TaskNode, networks: TaskNetworks): ContainerCreateRequest {
   const context = templateContext(task, node)
-  const settings = containerSettings(task.spec ?? TaskSpec.create(), (text) => expandTemplate(text, context))
+  const settings = containerSettings(task.spec ?? TaskSpec.create(), createExpand(context))
   const logDriver = task.logDriver ?? task.spec?.logDriver
   const ports = hostPorts(task)
   const isOfDeployer = CONFINED_LABEL in (task.serviceAnnotations?.labels ?? {})

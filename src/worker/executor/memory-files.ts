@@ -3,7 +3,13 @@ import type { Config, ContainerSpec, FileReference, Secret } from '../../../prot
 import { invalidArgument, notFound } from '../../base/errors.ts'
 import type { MemoryFile } from '../../engine/contract.ts'
 import type { TaskDependencies } from '../dependencies/index.ts'
-import { expandTemplate, inPlace, type PayloadFunctions, type TemplateContext } from '../../service-spec/templates.ts'
+import {
+  createExpand,
+  inPlace,
+  PAYLOAD_BUDGET,
+  type PayloadFunctions,
+  type TemplateContext,
+} from '../../service-spec/templates.ts'
 
 const DEFAULT_MODE = 0o444
 /** Mode bits that a mounted file can have. */
@@ -26,6 +32,7 @@ export function memoryFiles(
   env: readonly string[],
 ): readonly MemoryFile[] {
   const variables = new Map(env.toReversed().map((line) => [line.split('=', 1).join(), line]))
+  const expand = createExpand(context, PAYLOAD_BUDGET)
   let bytesLeft = MAX_TEMPLATE_BYTES
   const charge = <T extends { readonly length: number }>(text: T): T => {
     bytesLeft -= text.length + BYTES_PER_INCLUDE
@@ -36,7 +43,7 @@ export function memoryFiles(
     if (object?.spec === undefined) throw notFound('dependency-missing', `${reference.objectName} is not on this node`)
     if (object.spec.templating?.name !== 'golang' || depth >= MAX_DEPTH) return object.spec.data
     const template = charge(object.spec.data).toString('utf8')
-    return Buffer.from(charge(expandTemplate(template, context, functions(depth + 1))))
+    return Buffer.from(charge(expand(template, functions(depth + 1))))
   }
   const byTarget = (references: readonly FileReference[], target: string): FileReference | undefined =>
     references.find((reference) => reference.file?.name === target || reference.objectName === target)

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { compileTemplate } from '../../../src/cli/template/index.ts'
+import { compileTemplate } from '../../../src/cli/output/template.ts'
 
 const data = {
   Name: 'web',
@@ -29,7 +29,7 @@ describe('templates print what Go prints', () => {
     ['{{if .Empty}}x{{else if eq .Count 3}}three{{else}}y{{end}}', 'three'],
     ['{{with .NetworkSettings}}{{.IPAddress}}{{end}}', '172.17.0.2'],
     ['{{range .Nothing}}x{{else}}none{{end}}', 'none'],
-    ['{{index .Labels "a"}}{{(index .Ports 1).Port}}'.replace('(index .Ports 1).Port', 'len .Ports'), '12'],
+    ['{{index .Labels "a"}}{{(index .Ports 1).Port}}{{len .Ports}}', '14432'],
     ['{{.Name | upper | printf "%q"}}', '"WEB"'],
     ['{{printf "%-5s|%03d" .Name .Count}}', 'web  |003'],
     ['{{join (split "a,b" ",") "-"}}', 'a-b'],

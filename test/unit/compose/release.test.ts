@@ -112,6 +112,15 @@ describe('a key has the meaning that it has for Compose', () => {
   for (const [what, lines, path, expected, rest] of MEANINGS)
     test(what, () => assert.deepEqual(at(serviceOf(release(web(lines, rest))), path), expected))
 
+  test("braces in a variable reach the program, and Swarm's placeholders stay", () => {
+    const text = web(`environment: { A: '{{{ .Name }}}', B: '{{.Task.Slot}}', C: '{{"{{"}}' }`)
+    assert.deepEqual(at(serviceOf(release(text)), `${CONTAINER}.Env`), [
+      'A={{"{{{"}} .Name }}}',
+      'B={{.Task.Slot}}',
+      'C={{"{{"}}',
+    ])
+  })
+
   test('a bridge becomes an overlay, and a service without a network is alone in an internal one', () => {
     const text = web('network_mode: none', '  db: { image: db, networks: [a] }\nnetworks: { a: { driver: bridge } }')
     const networks = (input = {}): unknown =>

@@ -83,6 +83,12 @@ const TEMPLATES: readonly [string, string][] = [
   ['{{index .Service.Labels "none"}}', ''],
   ['{{/* nothing */}}x', 'x'],
   ['a {{-  /* nothing */  -}} b', 'ab'],
+  ['{{"{{ .Name }}"}}', '{{ .Name }}'],
+  ['{{if eq .Task.Slot "3"}}third{{else}}other{{end}}', 'third'],
+  ['{{printf "%s-%02s" .Service.Name .Task.Slot}}', 'web-03'],
+  ['{{join "." .Service.Name .Node.Hostname}}', 'web.host1'],
+  ['{{range $k, $v := .Service.Labels}}{{if eq $k "tier"}}{{$v}}{{end}}{{end}}', 'a'],
+  ['a{{ .Service.Labels.org.example.my-tier }}', 'a'],
   ['no template }} here', 'no template }} here'],
 ]
 for (const [text, expected] of TEMPLATES) {
@@ -131,6 +137,31 @@ test('an unclosed template with many spaces is refused without backtracking', ()
 test('a template cannot grow without limit', () => {
   const task = taskWith({}, { serviceAnnotations: { name: 'web', labels: { a: 'x'.repeat(100_000) } } })
   assert.throws(() => expandTemplate('{{.Service.Labels}}'.repeat(100), templateContext(task, NODE)), /larger than/)
+})
+
+test('hostile templates end with an error', () => {
+  const doubling = '{{$a := "a"}}{{range 40}}{{$a = print $a $a}}{{end}}'
+  for (const text of [
+    doubling,
+    '{{range 1000}}{{range 1000}}{{range 1000}}{{end}}{{end}}{{end}}',
+    '{{range 99999999999}}{{end}}',
+    '{{define "a"}}{{template "a"}}{{end}}{{template "a"}}',
+    `{{printf "${'%9999999s'.repeat(100)}" ${'"" '.repeat(100)}}}`,
+    `{{${'('.repeat(50_000)}}}`,
+    '{{if 1}}'.repeat(20_000),
+    `{{if 0}}${'{{else if 0}}'.repeat(20_000)}{{end}}`,
+    '{{.}}'.repeat(300_000),
+    '{{.constructor "a"}}',
+    '{{(index . "constructor") "a"}}',
+    '{{constructor}}',
+  ])
+    assert.throws(
+      () => expandTemplate(text, templateContext(taskWith({}), NODE)),
+      { code: 'bad-template' },
+      text.slice(0, 60),
+    )
+  const env = Array.from({ length: 100 }, (_, index) => `A${index}={{printf "%100000s" ""}}`)
+  assert.throws(() => containerRequest(taskWith({ env }), NODE, NETWORKS), /larger than/)
 })
 
 test('generic resources reach the environment', () => {

@@ -11,7 +11,7 @@ import {
   type TaskSpec,
 } from '../../../../proto/gen/objects.ts'
 import { notImplemented } from '../../../base/errors.ts'
-import { validateFields } from '../../../service-spec/index.ts'
+import { validateFields, validateTemplates } from '../../../service-spec/index.ts'
 import { parseConstraint } from '../../constraint/index.ts'
 import { strategyNames } from '../../scheduler/index.ts'
 import { badField } from '../refusals.ts'
@@ -33,6 +33,7 @@ export function validateServiceSpec(
   if (isJob(spec) && spec.update !== undefined) throw badField('UpdateConfig', 'Jobs may not have an update config')
   // A job never uses its rollback config.
   validateFields(isJob(spec) ? { ...spec, rollback: undefined } : spec)
+  validateTemplates(spec)
   if (task.resources !== undefined) validateMemory(task.resources)
   if (task.placement !== undefined) validatePlacement(task.placement)
   validateReplicatedMounts(spec)
