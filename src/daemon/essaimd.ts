@@ -4,6 +4,7 @@
  * `start` continues with the containers, networks and mounts of an earlier process, and rejects if any part fails.
  * `stop` leaves them as they are.
  */
+import { hostname } from 'node:os'
 import { chmodSync, mkdirSync } from 'node:fs'
 import { isDeepStrictEqual } from 'node:util'
 import { systemClock, type Clock } from '../base/clock.ts'
@@ -65,7 +66,7 @@ export function createEssaimd({ configuration, logger, clock = systemClock() }: 
   }
 }
 
-function reload(basics: Basics, { id, hostInfo, runtimes }: MachineFacts, bus: EventBus, next: Configuration): void {
+function reload(basics: Basics, { id, runtimes }: MachineFacts, bus: EventBus, next: Configuration): void {
   const { logger } = basics
   checkDefaultRuntime(next, runtimes)
   for (const name of changedForRestart(basics.configuration, next))
@@ -75,7 +76,7 @@ function reload(basics: Basics, { id, hostInfo, runtimes }: MachineFacts, bus: E
   const proxies = { http: withoutCredentials(http), https: withoutCredentials(https), exceptions }
   // These are dockerd's words, so that searches in the log keep working.
   logger.info({ ...pickReloadable(next), proxies }, 'Reloaded configuration')
-  bus.emit('daemon', 'reload', id, reloadAttributes(basics.configuration, hostInfo.hostname))
+  bus.emit('daemon', 'reload', id, reloadAttributes(basics.configuration, hostname()))
 }
 
 /**

@@ -56,15 +56,17 @@ const ENV: Items<string> = {
 
 const portKey = (port: PortConfigObject): string => `${port.TargetPort ?? 0}/${port.Protocol ?? 'tcp'}`
 const portKeyWithMode = (port: PortConfigObject): string => `${portKey(port)}/${port.PublishMode ?? 'ingress'}`
+const portKeyInFull = (port: PortConfigObject): string => `${portKeyWithMode(port)}:${port.PublishedPort ?? 0}`
 
 /**
- * A target port can be published several times. `--publish-rm` accepts `80`, `80/udp`, `8080:80` or
- * `target=80,mode=host`, and removes all that have this target, protocol and mode.
+ * A target port can be published several times. `--publish-rm` accepts `80`, `80/udp` or `target=80,mode=host`, and removes
+ * all that have this target, protocol and mode. `8080:80` removes only that one, unlike in Docker.
  */
 const PORTS: Items<PortConfigObject> = {
   parse: parseServicePort,
-  key: portKeyWithMode,
-  parseKey: (text, flag) => parseServicePort(text, flag).map(portKeyWithMode),
+  parseKey: (text, flag) =>
+    parseServicePort(text, flag).map((port) => (port.PublishedPort ? portKeyInFull : portKeyWithMode)(port)),
+  without: (ports, key) => ports.filter((port) => portKeyInFull(port) !== key && portKeyWithMode(port) !== key),
   addKey: (port) => `${portKey(port)}:${port.PublishedPort ?? 0}`,
 }
 

@@ -3,12 +3,11 @@
  * daemon runs.
  */
 import { existsSync, readFileSync } from 'node:fs'
-import { arch, availableParallelism, hostname, release, version as kernelVersion } from 'node:os'
+import { arch, availableParallelism, release, version as kernelVersion } from 'node:os'
 import type { Logger } from '../../base/logger.ts'
 import { loadAppArmorProfile, machineMemory } from '../../runtime/container/index.ts'
 
 export interface HostInfo {
-  readonly hostname: string
   /** Architecture as `uname -m` prints it. */
   readonly architecture: string
   /** Architecture as images name it (GOARCH). */
@@ -45,7 +44,6 @@ export function readHostInfo(logger: Logger): HostInfo {
   const unified = existsSync(`${CGROUP_ROOT}/cgroup.controllers`)
   const osRelease = keyValues(readOr('/etc/os-release', ''))
   return {
-    hostname: hostname(),
     architecture,
     goArchitecture,
     kernelRelease: release(),

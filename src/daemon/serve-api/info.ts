@@ -1,5 +1,6 @@
 /** Builds the responses of `GET /info` and `GET /version`. */
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
+import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { randomUUID } from 'node:crypto'
 import type { GenericResource } from '../../../proto/gen/objects.ts'
@@ -122,7 +123,7 @@ export async function systemInfo(parts: InfoParts): Promise<SystemInfo> {
     HttpProxy: proxyOf('HTTP_PROXY'),
     HttpsProxy: proxyOf('HTTPS_PROXY'),
     NoProxy: process.env['NO_PROXY'] ?? process.env['no_proxy'] ?? '',
-    Name: hostInfo.hostname,
+    Name: hostname(),
     Labels: configuration.labels,
     ExperimentalBuild: configuration.experimental,
     ServerVersion: serverVersion(version),

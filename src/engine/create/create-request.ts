@@ -77,7 +77,7 @@ function completeConfig(
     Tty: request.Tty ?? false,
     OpenStdin: request.OpenStdin ?? false,
     StdinOnce: request.StdinOnce ?? false,
-    Env: mergeEnvironment(list(image.Env), list(request.Env)),
+    Env: withRemoved(mergeEnvironment(list(image.Env), list(request.Env)), list(request.Env)),
     Cmd: command,
     ...(healthcheck === undefined ? {} : { Healthcheck: healthcheck }),
     Image: request.Image ?? '',
@@ -92,6 +92,12 @@ function completeConfig(
     ...(stopTimeout === undefined ? {} : { StopTimeout: stopTimeout }),
     ...((request.Shell ?? image.Shell) ? { Shell: request.Shell ?? image.Shell } : {}),
   }
+}
+
+/** Docker keeps the names without a value in `Config.Env`. A client that creates the container again sends them back. */
+function withRemoved(merged: readonly string[], own: readonly string[]): readonly string[] {
+  const names = new Set(merged.map((entry) => entry.split('=', 1)[0]))
+  return [...merged, ...new Set(own.filter((entry) => !entry.includes('=') && !names.has(entry)))]
 }
 
 /** Merges the image's variables with the user's, which take precedence. `NAME` without a value removes a variable. */

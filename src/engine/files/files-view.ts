@@ -121,6 +121,12 @@ async function mountSource(context: EngineContext, container: Container, mount: 
   )
   // Docker fills a new volume with the image's files when it creates the container. Here that happens at the first use.
   if (fillsVolume(container, mount) && subpath === undefined)
-    await volumes.copyUp({ volume: name, rootfs: await mountRootfs(context, container), destination, place })
+    await volumes.copyUp({
+      volume: name,
+      rootfs: await mountRootfs(context, container),
+      destination,
+      place,
+      isReadOnly: !mount.rw,
+    })
   return volume
 }

@@ -190,8 +190,17 @@ async function sourceOf(
   volumes.refer(name, container.id)
   const device = volumes.inspect(name).Options?.['device']
   if (mount.rw && device?.startsWith('/')) noteWritable(container, device)
-  if (fillsVolume(container, mount))
-    await volumes.copyUp({ volume: name, subpath, rootfs, destination, ...(remapping && { place }) })
+  const copies = fillsVolume(container, mount)
+  if (copies || (subpath !== undefined && mount.rw && container.progress.startedNs === ''))
+    await volumes.copyUp({
+      volume: name,
+      subpath,
+      rootfs,
+      destination,
+      copies,
+      isReadOnly: !mount.rw,
+      ...(remapping && { place }),
+    })
   return subpath === undefined ? { source: path, isFolder: true } : await partOf(place(path), subpath)
 }
 

@@ -168,7 +168,7 @@ export function linkVariables(name: string, { alias, address, ports, env }: Link
     }),
     `${prefix}_NAME=/${name}/${alias}`,
     ...env
-      .filter((entry) => !OMITTED_VARIABLES.includes(entry.split('=', 1)[0] ?? ''))
+      .filter((entry) => entry.includes('=') && !OMITTED_VARIABLES.includes(entry.split('=', 1)[0] ?? ''))
       .map((entry) => `${prefix}_ENV_${entry}`),
   ]
 }

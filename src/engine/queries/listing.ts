@@ -85,6 +85,8 @@ export async function prune(
   let spaceReclaimed = 0
   for (const container of context.directory.all()) {
     if (container.removing || !['created', 'exited', 'dead'].includes(statusOf(container)) || !test(container)) continue
+    // The task has been prepared, and waits for its start. The agent removes the container if that never comes.
+    if (statusOf(container) === 'created' && 'com.docker.swarm.task.id' in container.facts.config.Labels) continue
     try {
       const size = await context.options.snapshots.writableSize(container.id)
       await remove(container)

@@ -29,6 +29,7 @@ export function logAttributes(options: Options, subject: LogSubject): Readonly<R
 export function chosenAttributes(options: Options, subject: LogSubject): Readonly<Record<string, string>> {
   const env = Object.fromEntries(
     subject.env
+      .filter((entry) => entry.includes('='))
       .map((entry): [string, string] => [entry.slice(0, entry.indexOf('=')), entry.slice(entry.indexOf('=') + 1)])
       .filter(([name]) => name !== ''),
   )

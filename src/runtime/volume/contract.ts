@@ -26,6 +26,10 @@ export interface CopyUpRequest {
   readonly destination: string
   /** The folder within the volume that is mounted. By default, the whole volume. */
   readonly subpath?: string | undefined
+  /** False if only the folder of `subpath` is needed. */
+  readonly copies?: boolean
+  /** Whether the container may only read the volume. */
+  readonly isReadOnly?: boolean
   /** Converts the volume's path to the one with remapped file owners, as `rootfs` has them (`--userns-remap`). */
   readonly place?: (path: string) => string
 }

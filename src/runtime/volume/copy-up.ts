@@ -13,7 +13,9 @@ import {
   copyAttributes,
   copyTree,
   isEmptyFolder,
+  makeFolderInRoot,
   OPEN_FOLDER,
+  OPEN_PATH,
   openFolderAt,
   openInRoot,
   readEntries,
@@ -42,16 +44,22 @@ export async function copyUp(options: {
   readonly target: string
   /** The folder within the volume that is mounted. */
   readonly subpath?: string | undefined
+  /** False if only the folder of `subpath` is needed. */
+  readonly copies?: boolean
+  /** A reader neither creates the folder of `subpath`, nor takes the folder from its owner. */
+  readonly isReadOnly?: boolean
   /** The copy also survives a power cut. */
   readonly isDurable?: boolean
 }): Promise<void> {
+  if (options.subpath !== undefined && options.isReadOnly !== true) createIfMissing(options.target, options.subpath)
+  if (options.copies === false) return
   const source = openFolder(options.rootfs, options.destination)
   if (source === undefined) return
   try {
     const volume = openFolder(options.target, options.subpath ?? '.', RESOLVE_BENEATH)
     if (volume === undefined) return
     try {
-      await fill(source, volume, options.isDurable === true)
+      await fill(source, volume, options)
     } finally {
       closeSync(volume)
     }
@@ -66,7 +74,14 @@ export async function copyUp(options: {
   }
 }
 
-async function fill(source: number, volume: number, isDurable: boolean): Promise<void> {
+async function fill(
+  source: number,
+  volume: number,
+  { isDurable = false, isReadOnly = false }: Partial<Record<'isDurable' | 'isReadOnly', boolean>>,
+): Promise<void> {
+  const takeAttributes = (): void => {
+    if (!isReadOnly) copyAttributes(source, volume, fstatSync(source))
+  }
   const wasInterrupted = await moveUp(volume)
   if (!wasInterrupted && !(await discardIncomplete(volume))) return
   if (!wasInterrupted && !isEmptyFolder(source)) {
@@ -74,12 +89,12 @@ async function fill(source: number, volume: number, isDurable: boolean): Promise
     mkdirSync(within(volume, name), 0o700)
     using opened = new DisposableStack()
     await copyTree(source, opened.adopt(openInRoot(volume, name, OPEN_FOLDER, RESOLVE_NO_SYMLINKS), closeSync))
-    copyAttributes(source, volume, fstatSync(source))
+    takeAttributes()
     if (isDurable) await syncFilesystem(`/proc/self/fd/${volume}`)
     renameSync(within(volume, name), within(volume, COMPLETE))
     await moveUp(volume)
   }
-  copyAttributes(source, volume, fstatSync(source))
+  takeAttributes()
 }
 
 /** Moves the files of a complete copy to their places, without replacing any. Returns false if there is no such copy. */
@@ -107,6 +122,20 @@ async function discardIncomplete(volume: number): Promise<boolean> {
     await removeEntry(volume, doomed)
   }
   return true
+}
+
+/** Leaves other problems, such as a link that leads out of the volume, to the mount, which reports them. */
+function createIfMissing(volume: string, subpath: string): void {
+  try {
+    withRoot(volume, (rootFd) => closeSync(openInRoot(rootFd, subpath, OPEN_PATH, RESOLVE_BENEATH)))
+  } catch (error) {
+    if (systemErrorCode(error) !== 'ENOENT') return
+    try {
+      makeFolderInRoot(volume, subpath)
+    } catch (cause) {
+      throw internalError('copy-up-failed', `cannot create ${subpath} in the volume: ${messageOf(cause)}`, { cause })
+    }
+  }
 }
 
 /** Returns undefined when there is no folder at this path. */

@@ -14,7 +14,7 @@ const printed = (options: string, script: string): Promise<string> => docker(`ru
 
 before(async () => {
   await daemon.start()
-  await daemon.importBox(['sh', 'cat', 'ls', 'sleep', 'mkdir', 'stty', 'grep', 'ln'])
+  await daemon.importBox(['sh', 'cat', 'ls', 'sleep', 'mkdir', 'stty', 'grep', 'ln', 'chown', 'stat'])
   await docker(
     `run -d --rm --name idle --cidfile ${machine.folder}/id --pids-limit 50 --tmpfs /scratch -w /srv/ box:1 sleep 1000`,
   )
@@ -72,6 +72,37 @@ test("an empty subpath of a volume gets the image's files", async () => {
     HostConfig: { Mounts },
   })
   assert.equal(await docker('start -a part'), '/bin/sh')
+})
+
+test('a writable mount creates its subpath, and a read-only one does not', async () => {
+  const start = async (Subpath: string, ReadOnly: boolean, NoCopy = false): Promise<string> => {
+    const Mounts = [{ Type: 'volume', Source: 'fresh', Target: '/m', ReadOnly, VolumeOptions: { Subpath, NoCopy } }]
+    const request = { Image: 'box:1', Cmd: ['ls', '/m'], HostConfig: { Mounts } }
+    return docker('start -a', (await daemon.call('POST', '/containers/create', request)).json<{ Id: string }>().Id)
+  }
+  await start('a/b', false)
+  await start('c', false, true)
+  await assert.rejects(start('typo', true), /typo/)
+  assert.equal(await printed('-v fresh:/v', 'cd /v; echo * a/*'), 'a c a/b')
+})
+
+test('a read-only mount leaves the owner of an empty volume', async () => {
+  await printed('-v owned:/v', 'chown 33 /v')
+  assert.equal(await printed('-v owned:/bin:ro', 'stat -c %u /bin'), '33')
+})
+
+test('a variable without a value stays in the configuration, and does not reach the process', async () => {
+  const Cmd = ['sh', '-c', 'echo ${Foo-unset}']
+  await daemon.call('POST', '/containers/create?name=bare', { Image: 'box:1', Cmd, Env: ['Foo'] })
+  assert.match(await docker('inspect bare -f', '{{json .Config.Env}}'), /"Foo"/)
+  assert.equal(await docker('start -a bare'), 'unset')
+})
+
+test('prune leaves the container of a task that waits for its start', async () => {
+  await docker('create --name waiting -l pruned -l com.docker.swarm.task.id=t box:1 sh')
+  await docker('create -l pruned box:1 sh')
+  await docker('container prune -f --filter label=pruned')
+  assert.equal(await docker('ps -a --filter label=pruned --format', '{{.Names}}'), 'waiting')
 })
 
 test('a subpath follows links inside its volume, and refuses those that leave it', async () => {

@@ -174,6 +174,13 @@ const UPDATES: readonly [name: string, flags: OptionValues, path: string, before
     [INGRESS],
   ],
   [
+    '--publish-rm with a published port keeps the other ports of that target',
+    { publishRm: ['9155:80'] },
+    'EndpointSpec.Ports',
+    [INGRESS, { ...INGRESS, PublishedPort: 9155 }],
+    [INGRESS],
+  ],
+  [
     '--log-opt keeps the driver and its other options',
     { logOpt: ['max-file=2'] },
     'TaskTemplate.LogDriver',
