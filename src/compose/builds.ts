@@ -42,7 +42,11 @@ export function findImage(conversion: Conversion, name: string, service: Tree): 
   const [context, builtName] = [parseText(build['context']) ?? '.', toImageName(`${stack}_${name}`)]
   const current = running.get(name)
   const isPulled = image !== undefined && current !== undefined && current.labels[IMAGE_LABEL] !== builtName
-  if (isPulled && source['pull_policy'] !== 'build' && !mayChange(name, 'build', `be built, instead of using ${image}`))
+  if (
+    isPulled &&
+    source['pull_policy'] !== 'build' &&
+    !mayChange(builder, 'build', `be built, instead of using ${taggedImage(image)}`)
+  )
     return { image }
   const path = hostPath(context, file.folder)
   const isKept = conversion.keepsMissingFiles && current?.labels[IMAGE_LABEL] === builtName

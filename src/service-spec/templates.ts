@@ -75,7 +75,9 @@ export function createExpand(
     if (limits === SPEC_BUDGET) budget.steps += text.length / 8
     budget.characters += text.length
     return harmlessly(() =>
-      createTemplate(withLabelKeys(text), { functions: toFunctions(functions), strict: 'fields', budget }).execute(data),
+      createTemplate(withLabelKeys(text), { functions: toFunctions(functions), strict: 'fields', budget }).execute(
+        data,
+      ),
     )
   }
 }
@@ -85,7 +87,9 @@ export const expandTemplate = (text: string, context: TemplateContext): string =
 
 /** Checks the syntax of a secret or config. @throws invalid-argument `bad-template` */
 export function checkPayloadTemplate(text: string): void {
-  harmlessly(() => createTemplate(withLabelKeys(text), { functions: toFunctions({ secret: String, config: String, env: String }) }))
+  harmlessly(() =>
+    createTemplate(withLabelKeys(text), { functions: toFunctions({ secret: String, config: String, env: String }) }),
+  )
 }
 
 /** Adds the place of a template, such as `secret key`, to the errors of its expansion. */

@@ -9,6 +9,7 @@ import { clusterNetworks } from '../../src/api/convert/networks.ts'
 import { configRoutes } from '../../src/api/routes/configs.ts'
 import { networkRoutes } from '../../src/api/routes/networks.ts'
 import { nodeRoutes } from '../../src/api/routes/nodes.ts'
+import { releaseRoutes } from '../../src/api/routes/releases.ts'
 import { secretRoutes } from '../../src/api/routes/secrets.ts'
 import { stackVariableRoutes } from '../../src/api/routes/stack-variables.ts'
 import { pinImages, type ImageLookup } from '../../src/api/routes/image-pinning.ts'
@@ -16,6 +17,7 @@ import { serviceRoutes } from '../../src/api/routes/services.ts'
 import { taskRoutes } from '../../src/api/routes/tasks.ts'
 import type { ApiRoute } from '../../src/api/route.ts'
 import { createApiServer } from '../../src/api/server.ts'
+import { FEATURE_LEVEL } from '../../src/base/feature-level.ts'
 import { systemClock } from '../../src/base/clock.ts'
 import { IpamQueries } from '../../src/manager/allocator/index.ts'
 import { createBuildHandlers } from '../../src/manager/builds/index.ts'
@@ -85,6 +87,13 @@ export class ManagerApi implements AsyncDisposable {
     return api
   }
 
+  /** Puts the feature level of this build in force, as a leader does. */
+  async raiseFeatureLevel(): Promise<void> {
+    await this.cluster.store.update((view) =>
+      view.update('cluster', { ...view.cluster()!, featureLevel: FEATURE_LEVEL }),
+    )
+  }
+
   get socket(): string {
     return join(this.folder, 'docker.sock')
   }
@@ -106,6 +115,21 @@ export class ManagerApi implements AsyncDisposable {
     let names = 0
     // The node has no containers, and no networks that others could use.
     const plane = { networks: () => [], network: () => undefined, sandboxes: () => [] } as never
+    const services: Parameters<typeof serviceRoutes>[0] = {
+      control,
+      pinImages: (ctx, spec, current) =>
+        pinImages(ctx, { control, resolveImage, hasPulled: () => false }, spec, current),
+      localNetworkName: (reference) => (reference === 'mybridge' ? 'mybridge' : undefined),
+      generateName: () => `bold_bee${(names += 1)}`,
+    }
+    const networks: Parameters<typeof networkRoutes>[0] = {
+      plane,
+      engine: undefined as never,
+      cluster: () => clusterNetworks(control),
+      requireCluster: () => clusterNetworks(control),
+      now: () => Date.now(),
+      emit: () => undefined,
+    }
     return [
       {
         method: 'GET',
@@ -126,21 +150,9 @@ export class ManagerApi implements AsyncDisposable {
         handle: async (ctx) => ctx.json(200, { Swarm: { LocalNodeState: 'active', ControlAvailable: this.isManager } }),
       },
       distribution,
-      ...serviceRoutes({
-        control,
-        pinImages: (ctx, spec, current) =>
-          pinImages(ctx, { control, resolveImage, hasPulled: () => false }, spec, current),
-        localNetworkName: (reference) => (reference === 'mybridge' ? 'mybridge' : undefined),
-        generateName: () => `bold_bee${(names += 1)}`,
-      }),
-      ...networkRoutes({
-        plane,
-        engine: undefined as never,
-        cluster: () => clusterNetworks(control),
-        requireCluster: () => clusterNetworks(control),
-        now: () => Date.now(),
-        emit: () => undefined,
-      }),
+      ...serviceRoutes(services),
+      ...networkRoutes(networks),
+      ...releaseRoutes({ ...services, networks }),
       ...taskRoutes({ control, localNodeId: () => 'node1' }),
       ...nodeRoutes({ control }),
       ...secretRoutes({ control }),

@@ -18,7 +18,13 @@ import type { ContainerCreateRequest, EndpointSettings, HostConfig, Sent } from 
 import { SHARED_LABEL } from '../../service-spec/databases.ts'
 import { containerSettings } from '../../service-spec/index.ts'
 import { isPredefined } from '../network/cluster-state.ts'
-import { containerName, createExpand, expandTemplate, templateContext, type TaskNode } from '../../service-spec/templates.ts'
+import {
+  containerName,
+  createExpand,
+  expandTemplate,
+  templateContext,
+  type TaskNode,
+} from '../../service-spec/templates.ts'
 
 export function containerSpec(task: Task): ContainerSpec {
   if (task.spec?.runtime?.$case !== 'container')

@@ -25,10 +25,7 @@ const { nodes } = fc.letrec<Record<'text' | 'number' | 'truth' | 'value' | 'node
       all('(slice "abcdef" ', pick('0', '1 3', '6', '2 2', '4 9'), ')'),
       all('(index (split "a,b" ",") ', pick('0', '1'), ')'),
     ),
-    number: oneOf(
-      pick('0', '1', '-7', '0x1F', '010', '1_000', "'a'", '$n'),
-      all('(len ', text, ')'),
-    ),
+    number: oneOf(pick('0', '1', '-7', '0x1F', '010', '1_000', "'a'", '$n'), all('(len ', text, ')')),
     truth: oneOf(
       pick('true', 'false'),
       all('(', pick('eq', 'ne', 'lt', 'ge'), ' ', text, ' ', text, ')'),

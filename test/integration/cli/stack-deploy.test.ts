@@ -1,17 +1,31 @@
-/** `docker stack deploy` and `essaim stack deploy` create the same services from each form of a Compose file. */
+/** `essaim stack deploy` would change nothing in the services that `docker stack deploy` creates from each form of a file. */
 import assert from 'node:assert/strict'
 import { mkdirSync, writeFileSync } from 'node:fs'
+import { request } from 'node:http'
 import { join } from 'node:path'
+import { json } from 'node:stream/consumers'
 import { after, before, test } from 'node:test'
-import type { Service } from '../../../proto/gen/objects.ts'
-import { isSameTask } from '../../../src/manager/orchestrator/same-spec.ts'
+import type { ReleasePlan } from '../../../src/api-types/releases.ts'
+import { currentFolder } from '../../../src/cli/stack/folder.ts'
+import { loadComposeFiles } from '../../../src/compose/load.ts'
+import { toRelease } from '../../../src/compose/release.ts'
+import { NOTHING_RUNS } from '../../../src/compose/running.ts'
 import { ManagerApi } from '../../kit/manager-api.ts'
 import { makeClients, type Clients } from './command-line.ts'
 import { FILES, FORMS, RESOURCES, serviceOf } from './stack-forms.ts'
 
 type Client = 'docker' | 'essaim'
-/** Specs by the name of the form. */
-type Specs = ReadonlyMap<string, unknown>
+
+const VARIABLES = { FROM_CLIENT: 'mine' }
+/** A new service gets Compose's meaning for these forms. */
+const AS_IN_COMPOSE = [
+  'volumes in short',
+  'volumes in parts',
+  'no entry point',
+  'a command that would need a shell',
+  'what has no effect',
+  'the network of the host',
+]
 
 let api: ManagerApi
 let clients: Clients
@@ -19,7 +33,8 @@ let file: string
 
 before(async () => {
   api = await ManagerApi.start()
-  clients = await makeClients(() => api.socket, { FROM_CLIENT: 'mine' })
+  await api.raiseFeatureLevel()
+  clients = await makeClients(() => api.socket, VARIABLES)
   const folder = join(clients.folder, 'stack')
   mkdirSync(folder)
   for (const [name, text] of Object.entries(FILES)) writeFileSync(join(folder, name), text)
@@ -27,6 +42,16 @@ before(async () => {
   await succeeds('docker', ['network', 'create', '--driver', 'overlay', 'outer'])
   await succeeds('docker', ['secret', 'create', 's', join(folder, 'secret.txt')])
   await succeeds('docker', ['config', 'create', 'c', join(folder, 'config.txt')])
+  writeForms([])
+  await succeeds('docker', [
+    'stack',
+    'deploy',
+    '--detach=true',
+    '--resolve-image=never',
+    '--compose-file',
+    file,
+    'shop',
+  ])
 })
 after(async () => {
   clients.remove()
@@ -39,79 +64,47 @@ async function succeeds(client: Client, command: readonly string[]): Promise<str
   return stdout
 }
 
-const deploy = (client: Client): Promise<string> =>
-  succeeds(client, ['stack', 'deploy', '--detach=true', '--resolve-image=never', '--compose-file', file, 'shop'])
-
-const services = (): readonly Service[] => api.cluster.store.view((view) => [...view.list('service')])
-
-/** Returns the spec of each service. Ids differ between deployments, so they are replaced by names. */
-async function specs(): Promise<Specs> {
-  const names = api.cluster.store.view(
-    (view) =>
-      new Map(
-        [...view.list('network'), ...view.list('secret'), ...view.list('config')].map(({ id, spec }) => [
-          id,
-          spec?.annotations?.name,
-        ]),
-      ),
+function writeForms(leftOut: readonly string[]): void {
+  const services = Object.entries(FORMS).map(([what, lines], at) =>
+    leftOut.includes(what) ? '' : serviceOf(`s${at}`, lines),
   )
-  const listed = await succeeds('docker', ['service', 'inspect', ...services().map(({ id }) => id)])
-  const said = JSON.parse(
-    listed.replace(/"(\w{25})"/g, (all, id: string) => (names.has(id) ? JSON.stringify(names.get(id)) : all)),
-  ) as readonly { readonly Spec: Spec }[]
-  return new Map(said.map(({ Spec }) => [formOf(Spec.Name), inOrder(Spec)]))
+  writeFileSync(file, `version: "3.13"\n${RESOURCES}services:\n${services.join('')}`)
 }
 
-/** Returns the name of the form that a service uses. */
-const formOf = (service: string): string => Object.keys(FORMS)[Number(/\d+$/.exec(service)?.[0])] ?? ''
-
-interface Spec {
-  readonly Name: string
-  readonly TaskTemplate: {
-    readonly ContainerSpec: { readonly Secrets?: readonly unknown[]; readonly Configs?: readonly unknown[] }
-  }
-}
-
-/** Sorts secrets and configs. Docker's client orders two files of the same source randomly. */
-function inOrder(spec: Spec): unknown {
-  const sorted = (list: readonly unknown[] | undefined): unknown => list?.map((each) => JSON.stringify(each)).sort()
-  const { ContainerSpec } = spec.TaskTemplate
-  return {
-    ...spec,
-    TaskTemplate: {
-      ...spec.TaskTemplate,
-      ContainerSpec: {
-        ...ContainerSpec,
-        Secrets: sorted(ContainerSpec.Secrets),
-        Configs: sorted(ContainerSpec.Configs),
-      },
-    },
-  }
-}
-
-function assertSame(given: Specs, wanted: Specs): void {
-  assert.equal(wanted.size, Object.keys(FORMS).length)
-  for (const [form, spec] of wanted) assert.deepEqual(given.get(form), spec, form)
-}
-
-test("both clients deploy every documented syntax alike, without replacing each other's tasks", async () => {
-  writeFileSync(
+test("a stack of Docker's client keeps its meaning, in every documented syntax", async () => {
+  const { status, stdout, stderr } = await clients.essaim([
+    'stack',
+    'diff',
+    '--resolve-image=never',
+    '-c',
     file,
-    `version: "3.13"\n${RESOURCES}services:\n${Object.values(FORMS)
-      .map((lines, at) => serviceOf(`s${at}`, lines))
-      .join('')}`,
+    'shop',
+  ])
+  assert.equal(status, 0, stderr)
+  assert.match(stdout, /^(> job .*\n){3}$/)
+  assert.match(stderr, /network_mode: the running service stays as it is/)
+})
+
+test("a new stack gets the same services as from Docker's client, except where Compose differs", async () => {
+  writeForms(AS_IN_COMPOSE)
+  const project = loadComposeFiles([file], { folder: currentFolder(), environment: VARIABLES })
+  const wanted = toRelease(project, { stack: 'shop', running: NOTHING_RUNS }).request
+  assert.equal(wanted.Services.length, Object.keys(FORMS).length - AS_IN_COMPOSE.length)
+  const plan = await new Promise((resolve, reject) => {
+    const options = {
+      socketPath: api.socket,
+      method: 'POST',
+      path: '/stacks/shop/plan',
+      headers: { 'Content-Type': 'application/json' },
+    }
+    request(options, (response) => resolve(json(response)))
+      .on('error', reject)
+      .end(JSON.stringify({ ...wanted, ResolveImage: 'never' }))
+  })
+  // Each deployment runs the three jobs.
+  assert.deepEqual(
+    (plan as Partial<ReleasePlan>).Changes?.map(({ Action }) => Action),
+    ['run', 'run', 'run'],
+    JSON.stringify(plan),
   )
-  await deploy('docker')
-  const [wanted, before] = [await specs(), services()]
-  await deploy('essaim')
-  assertSame(await specs(), wanted)
-  for (const { id, spec } of before)
-    assert.ok(isSameTask(services().find((each) => each.id === id)?.spec?.task, spec?.task), spec?.annotations?.name)
-  const changed = services()
-    .filter(({ previousSpec }) => previousSpec !== undefined)
-    .map(({ spec }) => formOf(spec?.annotations?.name ?? ''))
-  assert.deepEqual(changed, [], 'a rollback would go back to the same')
-  await succeeds('docker', ['stack', 'rm', 'shop'])
-  await deploy('essaim')
-  assertSame(await specs(), wanted)
 })

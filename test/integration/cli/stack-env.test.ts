@@ -1,8 +1,6 @@
 /** `essaim stack env` keeps variables in the cluster. */
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
-import { Cluster } from '../../../proto/gen/objects.ts'
-import { FEATURE_LEVEL } from '../../../src/base/feature-level.ts'
 import { ManagerApi } from '../../kit/manager-api.ts'
 import { makeClients, type Clients, type Result } from './command-line.ts'
 
@@ -11,9 +9,7 @@ let clients: Clients
 
 before(async () => {
   api = await ManagerApi.start()
-  await api.cluster.store.update((view) =>
-    view.create('cluster', Cluster.create({ id: 'c', featureLevel: FEATURE_LEVEL })),
-  )
+  await api.raiseFeatureLevel()
   clients = await makeClients(() => api.socket, { FROM_SHELL: 'a b' })
 })
 after(async () => {

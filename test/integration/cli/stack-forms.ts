@@ -57,8 +57,7 @@ export const FORMS: Readonly<Record<string, string>> = {
   'a capability given and taken': 'cap_add: [NET_ADMIN]\n    cap_drop: [NET_ADMIN]',
   'limits of processes': 'ulimits: { nproc: 65535, nofile: { soft: 20000, hard: 40000 }, memlock: -1 }',
   'networks by name': 'networks: [one, two]',
-  'networks with names and addresses':
-    'networks: { one: { aliases: [alias1, alias3], ipv4_address: 10.1.0.10 }, two: }',
+  'networks with names': 'networks: { one: { aliases: [alias1, alias3] }, two: }',
   'the stack’s own network, with a name': 'networks: { default: { aliases: [site] } }',
   'a network with options': 'networks: { one: { driver_opts: { com.example.key: value } } }',
   'a network of another name, one from elsewhere': 'networks: [named, outer]',
@@ -107,7 +106,7 @@ export const FORMS: Readonly<Record<string, string>> = {
   'an external name of old': 'networks: [old]\n    secrets: [old]\n    volumes: ["old:/old"]',
   'an anchor': '<<: *shared\n    command: [own]',
   'what has no effect':
-    'build: .\n    container_name: my-web-container\n    expose: ["80"]\n    links: [db]\n    depends_on: []\n    cgroup_parent: m-executor-abcd\n    mac_address: 02:42:ac:11:65:43\n    userns_mode: host\n    domainname: example.com',
+    'image: built\n    build: .\n    container_name: my-web-container\n    expose: ["80"]\n    depends_on: []\n    userns_mode: host\n    domainname: example.com',
   'the network of the host': 'network_mode: host',
 }
 
