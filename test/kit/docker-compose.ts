@@ -25,7 +25,8 @@ export interface Project {
  * @returns false if Compose refuses the project
  */
 export function assertSameAsCompose({ folder, files, variables }: Project): boolean {
-  const options = ['--project-name', 'shop', ...files.flatMap((file) => ['--file', file])]
+  const stack = variables['COMPOSE_PROJECT_NAME'] ?? 'shop'
+  const options = ['--project-name', stack, ...files.flatMap((file) => ['--file', file])]
   const { status, stdout } = spawnSync(COMPOSE, [...options, 'config', '--format', 'json'], {
     cwd: folder,
     env: variables,
@@ -38,7 +39,7 @@ export function assertSameAsCompose({ folder, files, variables }: Project): bool
       environment,
       stdin: stdout,
     })
-    const { request } = toRelease(file, { stack: 'shop', running: NOTHING_RUNS })
+    const { request } = toRelease(file, { stack, running: NOTHING_RUNS })
     return JSON.parse(JSON.stringify({ ...request, Sources: [] }), withoutFormalities)
   }
   assert.deepEqual(convert(files, variables), convert(['-'], variables))
