@@ -40,8 +40,9 @@ from_debian_13() {
 [ "${1:-}" = vagrant ] || for name in docker-buildx docker-compose; do from_debian_13 usr/libexec/docker/cli-plugins/$name cli-plugins/$name $name; done
 # dockerd 26.1 for `npm run bench -- files`.
 [ "${1:-}" != bench ] || from_debian_13 usr dockerd-26/usr docker.io containerd
-# Tests have no network, so their images of real applications are built here.
-[ -n "${1:-}" ] || for recipe in "$(dirname "$0")"/../test/apps/images/*/recipe.sh; do
+# Tests have no network, so their images of real applications are built here. A recipe with `long=true` is only for test/long.
+[ "${1:-long}" != long ] || for recipe in "$(dirname "$0")"/../test/apps/images/*/recipe.sh; do
+  [ -n "${1:-}" ] || ! grep -qx long=true "$recipe" || continue
   image=$(basename "$(dirname "$recipe")")
   [ "$image" = base ] || "$(dirname "$0")"/../test/apps/build-image.sh "$image" >/dev/null || echo "cannot build the image $image" >&2
 done

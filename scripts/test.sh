@@ -135,6 +135,7 @@ for each in "$@"; do
 done
 set -- "${parts[@]}" ${given_files[0]:+files}
 [ $UID -ne 0 ] || scripts/install-test-packages.sh
+[ $UID -ne 0 ] || [[ " $* ${given_files[*]}" != *[\ /]long[\ /]* ]] || scripts/install-test-packages.sh long
 scripts/install-modules.sh
 failed=()
 left_out=()
