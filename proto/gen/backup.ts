@@ -6,7 +6,18 @@
 
 /* eslint-disable */
 import _m0 from "protobufjs/minimal.js";
-import { Backup, BackupRepository, BackupSettings, BackupTarget, Config, Secret, Task, Volume } from "./objects.ts";
+import {
+  Backup,
+  BackupRepository,
+  BackupSettings,
+  BackupTarget,
+  Config,
+  RestoreTest,
+  Secret,
+  Task,
+  Volume,
+  VolumeOperation,
+} from "./objects.ts";
 
 export const protobufPackage = "essaim.v1";
 
@@ -44,6 +55,10 @@ export interface BackupItem {
     | undefined;
   /** Only for the images: those that services use. */
   readonly images: readonly ServiceImage[];
+  /** When the next restore test is to start; 0 if there is none. */
+  readonly testDueMs: number;
+  /** Set while one of its backups is being restored. */
+  readonly restore: VolumeOperation | undefined;
 }
 
 export interface VolumeSource {
@@ -58,6 +73,10 @@ export interface VolumeSource {
   /** Set if the output of a command is saved instead of the files. */
   readonly dumpCommand: string;
   readonly containerId: string;
+  /** For the dump command, and for the service in a restore test. */
+  readonly maxSilenceMs: number;
+  /** Its services want no restore tests. */
+  readonly untested: boolean;
 }
 
 export interface ServiceImage {
@@ -81,6 +100,8 @@ export interface UpdateBackupsRequest {
   readonly recoveryKey: string;
   /** The target is new, so it has none of the listed backups. */
   readonly forgetBackups: boolean;
+  readonly testsOff?: boolean | undefined;
+  readonly recoveryTimeMs?: number | undefined;
 }
 
 /** The results of one job. They are stored in one transaction. */
@@ -101,6 +122,9 @@ export interface BackupResult {
     | { readonly $case: "verified"; readonly value: string }
     | { readonly $case: "removed"; readonly value: boolean }
     | { readonly $case: "complete"; readonly value: boolean }
+    | { readonly $case: "tested"; readonly value: RestoreTest }
+    | { readonly $case: "testPostponed"; readonly value: string }
+    | { readonly $case: "listed"; readonly value: BackupRepository }
     | undefined;
 }
 
@@ -117,6 +141,8 @@ export interface StartRestoreRequest {
   readonly asName: string;
   /** Name or id of the node that gets the data. With "", the owner keeps the volume if it is ready. */
   readonly node: string;
+  /** The stack that owns the new volume. With "", its name decides. */
+  readonly stack: string;
 }
 
 export interface StartedRestore {
@@ -131,6 +157,8 @@ export interface StartedRestore_RestoredVolume {
   readonly timeMs: number;
   /** The name of the replaced data; "" if the node has none. */
   readonly keptAs: string;
+  /** The stack that owns it, or "". */
+  readonly stack: string;
 }
 
 export interface RestoreStateRequest {
@@ -152,6 +180,33 @@ export interface DumpReader {
   readonly command: string;
   /** Where the task mounts the volume. */
   readonly mountTarget: string;
+}
+
+export interface RestoreTestRequest {
+  /** Volumes that are backed up together. */
+  readonly volumeIds: readonly string[];
+}
+
+/** The services that start on the restored volumes. */
+export interface RestoreTestPlan {
+  readonly services: readonly TestedService[];
+}
+
+export interface TestedService {
+  /** Its command is "" if the service has no restore command. */
+  readonly reader:
+    | DumpReader
+    | undefined;
+  /** See src/service-spec/databases.ts. "" for other programs. */
+  readonly database: string;
+  readonly dataFolders: readonly string[];
+  /** The names of the tested volumes, by the targets of their mounts. */
+  readonly volumes: { [key: string]: string };
+}
+
+export interface TestedService_VolumesEntry {
+  readonly key: string;
+  readonly value: string;
 }
 
 /** What a restored cluster still lacks. */
@@ -260,7 +315,17 @@ export const BackupOverview = {
 };
 
 function createBaseBackupItem(): BackupItem {
-  return { repository: undefined, state: "", problem: "", dueMs: 0, prune: false, source: undefined, images: [] };
+  return {
+    repository: undefined,
+    state: "",
+    problem: "",
+    dueMs: 0,
+    prune: false,
+    source: undefined,
+    images: [],
+    testDueMs: 0,
+    restore: undefined,
+  };
 }
 
 export const BackupItem = {
@@ -285,6 +350,12 @@ export const BackupItem = {
     }
     for (const v of message.images) {
       ServiceImage.encode(v!, writer.uint32(58).fork()).ldelim();
+    }
+    if (message.testDueMs !== 0) {
+      writer.uint32(64).int64(message.testDueMs);
+    }
+    if (message.restore !== undefined) {
+      VolumeOperation.encode(message.restore, writer.uint32(74).fork()).ldelim();
     }
     return writer;
   },
@@ -345,6 +416,20 @@ export const BackupItem = {
 
           message.images.push(ServiceImage.decode(reader, reader.uint32()));
           continue;
+        case 8:
+          if (tag !== 64) {
+            break;
+          }
+
+          message.testDueMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 9:
+          if (tag !== 74) {
+            break;
+          }
+
+          message.restore = VolumeOperation.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -370,12 +455,25 @@ export const BackupItem = {
       ? VolumeSource.fromPartial(object.source)
       : undefined;
     message.images = object.images?.map((e) => ServiceImage.fromPartial(e)) || [];
+    message.testDueMs = object.testDueMs ?? 0;
+    message.restore = (object.restore !== undefined && object.restore !== null)
+      ? VolumeOperation.fromPartial(object.restore)
+      : undefined;
     return message;
   },
 };
 
 function createBaseVolumeSource(): VolumeSource {
-  return { volume: undefined, group: "", obstacle: "", maxPauseMs: 0, dumpCommand: "", containerId: "" };
+  return {
+    volume: undefined,
+    group: "",
+    obstacle: "",
+    maxPauseMs: 0,
+    dumpCommand: "",
+    containerId: "",
+    maxSilenceMs: 0,
+    untested: false,
+  };
 }
 
 export const VolumeSource = {
@@ -397,6 +495,12 @@ export const VolumeSource = {
     }
     if (message.containerId !== "") {
       writer.uint32(50).string(message.containerId);
+    }
+    if (message.maxSilenceMs !== 0) {
+      writer.uint32(56).int64(message.maxSilenceMs);
+    }
+    if (message.untested !== false) {
+      writer.uint32(64).bool(message.untested);
     }
     return writer;
   },
@@ -450,6 +554,20 @@ export const VolumeSource = {
 
           message.containerId = reader.string();
           continue;
+        case 7:
+          if (tag !== 56) {
+            break;
+          }
+
+          message.maxSilenceMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 8:
+          if (tag !== 64) {
+            break;
+          }
+
+          message.untested = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -472,6 +590,8 @@ export const VolumeSource = {
     message.maxPauseMs = object.maxPauseMs ?? 0;
     message.dumpCommand = object.dumpCommand ?? "";
     message.containerId = object.containerId ?? "";
+    message.maxSilenceMs = object.maxSilenceMs ?? 0;
+    message.untested = object.untested ?? false;
     return message;
   },
 };
@@ -542,6 +662,8 @@ function createBaseUpdateBackupsRequest(): UpdateBackupsRequest {
     dryRun: false,
     recoveryKey: "",
     forgetBackups: false,
+    testsOff: undefined,
+    recoveryTimeMs: undefined,
   };
 }
 
@@ -570,6 +692,12 @@ export const UpdateBackupsRequest = {
     }
     if (message.forgetBackups !== false) {
       writer.uint32(64).bool(message.forgetBackups);
+    }
+    if (message.testsOff !== undefined) {
+      writer.uint32(72).bool(message.testsOff);
+    }
+    if (message.recoveryTimeMs !== undefined) {
+      writer.uint32(80).int64(message.recoveryTimeMs);
     }
     return writer;
   },
@@ -637,6 +765,20 @@ export const UpdateBackupsRequest = {
 
           message.forgetBackups = reader.bool();
           continue;
+        case 9:
+          if (tag !== 72) {
+            break;
+          }
+
+          message.testsOff = reader.bool();
+          continue;
+        case 10:
+          if (tag !== 80) {
+            break;
+          }
+
+          message.recoveryTimeMs = safeInteger(reader.int64() as unknown as number);
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -661,6 +803,8 @@ export const UpdateBackupsRequest = {
     message.dryRun = object.dryRun ?? false;
     message.recoveryKey = object.recoveryKey ?? "";
     message.forgetBackups = object.forgetBackups ?? false;
+    message.testsOff = object.testsOff ?? undefined;
+    message.recoveryTimeMs = object.recoveryTimeMs ?? undefined;
     return message;
   },
 };
@@ -755,6 +899,15 @@ export const BackupResult = {
       case "complete":
         writer.uint32(72).bool(message.outcome.value);
         break;
+      case "tested":
+        RestoreTest.encode(message.outcome.value, writer.uint32(82).fork()).ldelim();
+        break;
+      case "testPostponed":
+        writer.uint32(90).string(message.outcome.value);
+        break;
+      case "listed":
+        BackupRepository.encode(message.outcome.value, writer.uint32(98).fork()).ldelim();
+        break;
     }
     return writer;
   },
@@ -829,6 +982,27 @@ export const BackupResult = {
 
           message.outcome = { $case: "complete", value: reader.bool() };
           continue;
+        case 10:
+          if (tag !== 82) {
+            break;
+          }
+
+          message.outcome = { $case: "tested", value: RestoreTest.decode(reader, reader.uint32()) };
+          continue;
+        case 11:
+          if (tag !== 90) {
+            break;
+          }
+
+          message.outcome = { $case: "testPostponed", value: reader.string() };
+          continue;
+        case 12:
+          if (tag !== 98) {
+            break;
+          }
+
+          message.outcome = { $case: "listed", value: BackupRepository.decode(reader, reader.uint32()) };
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -869,6 +1043,17 @@ export const BackupResult = {
     }
     if (object.outcome?.$case === "complete" && object.outcome?.value !== undefined && object.outcome?.value !== null) {
       message.outcome = { $case: "complete", value: object.outcome.value };
+    }
+    if (object.outcome?.$case === "tested" && object.outcome?.value !== undefined && object.outcome?.value !== null) {
+      message.outcome = { $case: "tested", value: RestoreTest.fromPartial(object.outcome.value) };
+    }
+    if (
+      object.outcome?.$case === "testPostponed" && object.outcome?.value !== undefined && object.outcome?.value !== null
+    ) {
+      message.outcome = { $case: "testPostponed", value: object.outcome.value };
+    }
+    if (object.outcome?.$case === "listed" && object.outcome?.value !== undefined && object.outcome?.value !== null) {
+      message.outcome = { $case: "listed", value: BackupRepository.fromPartial(object.outcome.value) };
     }
     return message;
   },
@@ -920,7 +1105,7 @@ export const SnapshotIds = {
 };
 
 function createBaseStartRestoreRequest(): StartRestoreRequest {
-  return { repositories: [], atMs: 0, asName: "", node: "" };
+  return { repositories: [], atMs: 0, asName: "", node: "", stack: "" };
 }
 
 export const StartRestoreRequest = {
@@ -936,6 +1121,9 @@ export const StartRestoreRequest = {
     }
     if (message.node !== "") {
       writer.uint32(34).string(message.node);
+    }
+    if (message.stack !== "") {
+      writer.uint32(42).string(message.stack);
     }
     return writer;
   },
@@ -975,6 +1163,13 @@ export const StartRestoreRequest = {
 
           message.node = reader.string();
           continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.stack = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -993,6 +1188,7 @@ export const StartRestoreRequest = {
     message.atMs = object.atMs ?? 0;
     message.asName = object.asName ?? "";
     message.node = object.node ?? "";
+    message.stack = object.stack ?? "";
     return message;
   },
 };
@@ -1065,7 +1261,7 @@ export const StartedRestore = {
 };
 
 function createBaseStartedRestore_RestoredVolume(): StartedRestore_RestoredVolume {
-  return { volumeId: "", name: "", timeMs: 0, keptAs: "" };
+  return { volumeId: "", name: "", timeMs: 0, keptAs: "", stack: "" };
 }
 
 export const StartedRestore_RestoredVolume = {
@@ -1081,6 +1277,9 @@ export const StartedRestore_RestoredVolume = {
     }
     if (message.keptAs !== "") {
       writer.uint32(34).string(message.keptAs);
+    }
+    if (message.stack !== "") {
+      writer.uint32(42).string(message.stack);
     }
     return writer;
   },
@@ -1120,6 +1319,13 @@ export const StartedRestore_RestoredVolume = {
 
           message.keptAs = reader.string();
           continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.stack = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -1138,6 +1344,7 @@ export const StartedRestore_RestoredVolume = {
     message.name = object.name ?? "";
     message.timeMs = object.timeMs ?? 0;
     message.keptAs = object.keptAs ?? "";
+    message.stack = object.stack ?? "";
     return message;
   },
 };
@@ -1332,6 +1539,240 @@ export const DumpReader = {
     message.configs = object.configs?.map((e) => Config.fromPartial(e)) || [];
     message.command = object.command ?? "";
     message.mountTarget = object.mountTarget ?? "";
+    return message;
+  },
+};
+
+function createBaseRestoreTestRequest(): RestoreTestRequest {
+  return { volumeIds: [] };
+}
+
+export const RestoreTestRequest = {
+  encode(message: RestoreTestRequest, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.volumeIds) {
+      writer.uint32(10).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): RestoreTestRequest {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseRestoreTestRequest() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.volumeIds.push(reader.string());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<RestoreTestRequest>): RestoreTestRequest {
+    return RestoreTestRequest.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<RestoreTestRequest>): RestoreTestRequest {
+    const message = createBaseRestoreTestRequest() as any;
+    message.volumeIds = object.volumeIds?.map((e) => e) || [];
+    return message;
+  },
+};
+
+function createBaseRestoreTestPlan(): RestoreTestPlan {
+  return { services: [] };
+}
+
+export const RestoreTestPlan = {
+  encode(message: RestoreTestPlan, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.services) {
+      TestedService.encode(v!, writer.uint32(10).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): RestoreTestPlan {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseRestoreTestPlan() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.services.push(TestedService.decode(reader, reader.uint32()));
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<RestoreTestPlan>): RestoreTestPlan {
+    return RestoreTestPlan.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<RestoreTestPlan>): RestoreTestPlan {
+    const message = createBaseRestoreTestPlan() as any;
+    message.services = object.services?.map((e) => TestedService.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseTestedService(): TestedService {
+  return { reader: undefined, database: "", dataFolders: [], volumes: {} };
+}
+
+export const TestedService = {
+  encode(message: TestedService, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.reader !== undefined) {
+      DumpReader.encode(message.reader, writer.uint32(10).fork()).ldelim();
+    }
+    if (message.database !== "") {
+      writer.uint32(18).string(message.database);
+    }
+    for (const v of message.dataFolders) {
+      writer.uint32(26).string(v!);
+    }
+    Object.entries(message.volumes).forEach(([key, value]) => {
+      TestedService_VolumesEntry.encode({ key: key as any, value }, writer.uint32(34).fork()).ldelim();
+    });
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): TestedService {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseTestedService() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.reader = DumpReader.decode(reader, reader.uint32());
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.database = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.dataFolders.push(reader.string());
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          const entry4 = TestedService_VolumesEntry.decode(reader, reader.uint32());
+          if (entry4.value !== undefined) {
+            message.volumes[entry4.key] = entry4.value;
+          }
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<TestedService>): TestedService {
+    return TestedService.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<TestedService>): TestedService {
+    const message = createBaseTestedService() as any;
+    message.reader = (object.reader !== undefined && object.reader !== null)
+      ? DumpReader.fromPartial(object.reader)
+      : undefined;
+    message.database = object.database ?? "";
+    message.dataFolders = object.dataFolders?.map((e) => e) || [];
+    message.volumes = Object.entries(object.volumes ?? {}).reduce<{ [key: string]: string }>((acc, [key, value]) => {
+      if (value !== undefined) {
+        acc[key] = globalThis.String(value);
+      }
+      return acc;
+    }, {});
+    return message;
+  },
+};
+
+function createBaseTestedService_VolumesEntry(): TestedService_VolumesEntry {
+  return { key: "", value: "" };
+}
+
+export const TestedService_VolumesEntry = {
+  encode(message: TestedService_VolumesEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== "") {
+      writer.uint32(18).string(message.value);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): TestedService_VolumesEntry {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseTestedService_VolumesEntry() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.value = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<TestedService_VolumesEntry>): TestedService_VolumesEntry {
+    return TestedService_VolumesEntry.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<TestedService_VolumesEntry>): TestedService_VolumesEntry {
+    const message = createBaseTestedService_VolumesEntry() as any;
+    message.key = object.key ?? "";
+    message.value = object.value ?? "";
     return message;
   },
 };

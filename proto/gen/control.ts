@@ -26,6 +26,8 @@ import {
   RecoveryPlan,
   RestoreState,
   RestoreStateRequest,
+  RestoreTestPlan,
+  RestoreTestRequest,
   StartedRestore,
   StartRestoreRequest,
   UpdateBackupsRequest,
@@ -6247,6 +6249,16 @@ export const ControlService = {
     responseSerialize: (value: RestoreState) => Buffer.from(RestoreState.encode(value).finish()),
     responseDeserialize: (value: Buffer) => RestoreState.decode(value),
   },
+  /** Has secrets. Only for essaimd. */
+  getRestoreTest: {
+    path: "/essaim.v1.Control/GetRestoreTest",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: RestoreTestRequest) => Buffer.from(RestoreTestRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => RestoreTestRequest.decode(value),
+    responseSerialize: (value: RestoreTestPlan) => Buffer.from(RestoreTestPlan.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => RestoreTestPlan.decode(value),
+  },
   getRecoveryPlan: {
     path: "/essaim.v1.Control/GetRecoveryPlan",
     requestStream: false,
@@ -6514,6 +6526,8 @@ export interface ControlServer extends UntypedServiceImplementation {
   recordBackups: handleUnaryCall<RecordBackupsRequest, Empty>;
   startRestore: handleUnaryCall<StartRestoreRequest, StartedRestore>;
   getRestore: handleUnaryCall<RestoreStateRequest, RestoreState>;
+  /** Has secrets. Only for essaimd. */
+  getRestoreTest: handleUnaryCall<RestoreTestRequest, RestoreTestPlan>;
   getRecoveryPlan: handleUnaryCall<Empty, RecoveryPlan>;
   getProblems: handleUnaryCall<ProblemsRequest, ProblemList>;
   /** Has the URLs. Only for essaimd, which must not pass them on. */
@@ -7499,6 +7513,22 @@ export interface ControlClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: RestoreState) => void,
+  ): ClientUnaryCall;
+  /** Has secrets. Only for essaimd. */
+  getRestoreTest(
+    request: RestoreTestRequest,
+    callback: (error: ServiceError | null, response: RestoreTestPlan) => void,
+  ): ClientUnaryCall;
+  getRestoreTest(
+    request: RestoreTestRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: RestoreTestPlan) => void,
+  ): ClientUnaryCall;
+  getRestoreTest(
+    request: RestoreTestRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: RestoreTestPlan) => void,
   ): ClientUnaryCall;
   getRecoveryPlan(
     request: Empty,

@@ -1405,6 +1405,12 @@ export interface BackupSettings {
   readonly enabledAtMs: number;
   /** How often the cluster had been restored when a user last allowed it to write to the target. */
   readonly restores: number;
+  /** A user has set `schedule`, so it also counts for replicated volumes. */
+  readonly scheduleSet: boolean;
+  /** Backups are tested only when a user asks. */
+  readonly testsOff: boolean;
+  /** The time of `essaim backup restore --cluster --at`, until the restored cluster takes over. */
+  readonly recoveryTimeMs: number;
 }
 
 export interface BackupTarget {
@@ -1453,6 +1459,20 @@ export interface BackupRepository {
   readonly damage: string;
   /** Backups that the target did not list the last time. They return to `backups` if it lists them again. */
   readonly lost: readonly Backup[];
+  /** The last restore test that has come to a result. */
+  readonly test:
+    | RestoreTest
+    | undefined;
+  /** Set if later tests could not be made, for example for lack of space. */
+  readonly testPostponed: BackupFailure | undefined;
+}
+
+export interface RestoreTest {
+  readonly atMs: number;
+  /** What was tried: "files" were restored, a "service" started on them, or a "dump" was read. */
+  readonly kind: string;
+  /** "" if it has passed. */
+  readonly error: string;
 }
 
 export interface Backup {
@@ -1467,6 +1487,8 @@ export interface Backup {
   readonly image: string;
   /** When it was added to the list. For an image: when a backup of the cluster's state last needed it. */
   readonly recordedAtMs: number;
+  /** The part of `size_bytes` that used no space on the disk: the holes of sparse files. */
+  readonly holeBytes: number;
 }
 
 export interface BackupFailure {
@@ -11679,7 +11701,18 @@ export const VolumeFailure = {
 };
 
 function createBaseBackupSettings(): BackupSettings {
-  return { enabled: false, target: undefined, recoveryKey: "", schedule: "", keep: "", enabledAtMs: 0, restores: 0 };
+  return {
+    enabled: false,
+    target: undefined,
+    recoveryKey: "",
+    schedule: "",
+    keep: "",
+    enabledAtMs: 0,
+    restores: 0,
+    scheduleSet: false,
+    testsOff: false,
+    recoveryTimeMs: 0,
+  };
 }
 
 export const BackupSettings = {
@@ -11704,6 +11737,15 @@ export const BackupSettings = {
     }
     if (message.restores !== 0) {
       writer.uint32(56).int64(message.restores);
+    }
+    if (message.scheduleSet !== false) {
+      writer.uint32(64).bool(message.scheduleSet);
+    }
+    if (message.testsOff !== false) {
+      writer.uint32(72).bool(message.testsOff);
+    }
+    if (message.recoveryTimeMs !== 0) {
+      writer.uint32(80).int64(message.recoveryTimeMs);
     }
     return writer;
   },
@@ -11764,6 +11806,27 @@ export const BackupSettings = {
 
           message.restores = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 8:
+          if (tag !== 64) {
+            break;
+          }
+
+          message.scheduleSet = reader.bool();
+          continue;
+        case 9:
+          if (tag !== 72) {
+            break;
+          }
+
+          message.testsOff = reader.bool();
+          continue;
+        case 10:
+          if (tag !== 80) {
+            break;
+          }
+
+          message.recoveryTimeMs = safeInteger(reader.int64() as unknown as number);
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -11787,6 +11850,9 @@ export const BackupSettings = {
     message.keep = object.keep ?? "";
     message.enabledAtMs = object.enabledAtMs ?? 0;
     message.restores = object.restores ?? 0;
+    message.scheduleSet = object.scheduleSet ?? false;
+    message.testsOff = object.testsOff ?? false;
+    message.recoveryTimeMs = object.recoveryTimeMs ?? 0;
     return message;
   },
 };
@@ -11937,6 +12003,8 @@ function createBaseBackupRepository(): BackupRepository {
     verifiedAtMs: 0,
     damage: "",
     lost: [],
+    test: undefined,
+    testPostponed: undefined,
   };
 }
 
@@ -11974,6 +12042,12 @@ export const BackupRepository = {
     }
     for (const v of message.lost) {
       Backup.encode(v!, writer.uint32(90).fork()).ldelim();
+    }
+    if (message.test !== undefined) {
+      RestoreTest.encode(message.test, writer.uint32(98).fork()).ldelim();
+    }
+    if (message.testPostponed !== undefined) {
+      BackupFailure.encode(message.testPostponed, writer.uint32(106).fork()).ldelim();
     }
     return writer;
   },
@@ -12062,6 +12136,20 @@ export const BackupRepository = {
 
           message.lost.push(Backup.decode(reader, reader.uint32()));
           continue;
+        case 12:
+          if (tag !== 98) {
+            break;
+          }
+
+          message.test = RestoreTest.decode(reader, reader.uint32());
+          continue;
+        case 13:
+          if (tag !== 106) {
+            break;
+          }
+
+          message.testPostponed = BackupFailure.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -12091,12 +12179,85 @@ export const BackupRepository = {
     message.verifiedAtMs = object.verifiedAtMs ?? 0;
     message.damage = object.damage ?? "";
     message.lost = object.lost?.map((e) => Backup.fromPartial(e)) || [];
+    message.test = (object.test !== undefined && object.test !== null)
+      ? RestoreTest.fromPartial(object.test)
+      : undefined;
+    message.testPostponed = (object.testPostponed !== undefined && object.testPostponed !== null)
+      ? BackupFailure.fromPartial(object.testPostponed)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseRestoreTest(): RestoreTest {
+  return { atMs: 0, kind: "", error: "" };
+}
+
+export const RestoreTest = {
+  encode(message: RestoreTest, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.atMs !== 0) {
+      writer.uint32(8).int64(message.atMs);
+    }
+    if (message.kind !== "") {
+      writer.uint32(18).string(message.kind);
+    }
+    if (message.error !== "") {
+      writer.uint32(26).string(message.error);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): RestoreTest {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseRestoreTest() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 8) {
+            break;
+          }
+
+          message.atMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.kind = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.error = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<RestoreTest>): RestoreTest {
+    return RestoreTest.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<RestoreTest>): RestoreTest {
+    const message = createBaseRestoreTest() as any;
+    message.atMs = object.atMs ?? 0;
+    message.kind = object.kind ?? "";
+    message.error = object.error ?? "";
     return message;
   },
 };
 
 function createBaseBackup(): Backup {
-  return { snapshotId: "", timeMs: 0, sizeBytes: 0, dump: false, image: "", recordedAtMs: 0 };
+  return { snapshotId: "", timeMs: 0, sizeBytes: 0, dump: false, image: "", recordedAtMs: 0, holeBytes: 0 };
 }
 
 export const Backup = {
@@ -12118,6 +12279,9 @@ export const Backup = {
     }
     if (message.recordedAtMs !== 0) {
       writer.uint32(48).int64(message.recordedAtMs);
+    }
+    if (message.holeBytes !== 0) {
+      writer.uint32(56).int64(message.holeBytes);
     }
     return writer;
   },
@@ -12171,6 +12335,13 @@ export const Backup = {
 
           message.recordedAtMs = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 7:
+          if (tag !== 56) {
+            break;
+          }
+
+          message.holeBytes = safeInteger(reader.int64() as unknown as number);
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -12191,6 +12362,7 @@ export const Backup = {
     message.dump = object.dump ?? false;
     message.image = object.image ?? "";
     message.recordedAtMs = object.recordedAtMs ?? 0;
+    message.holeBytes = object.holeBytes ?? 0;
     return message;
   },
 };

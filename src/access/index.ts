@@ -16,8 +16,10 @@ export { claimObject, claimService } from './claims.ts'
 export { isSharedImage, judgeRegistry, loadedName, loadedPrefix } from './images.ts'
 export { listDomainGrants } from './routes.ts'
 export { judgeResources, judgeSize } from './limits.ts'
+export { findPrefix } from './names.ts'
 export { imagesIn, judgeShell } from './tasks.ts'
 export {
+  grantsOf,
   hasRole,
   limitsOf,
   mayDeploy,

@@ -14,6 +14,8 @@ export interface BackupTargetRequest {
 export interface BackupEnableRequest extends BackupTargetRequest {
   readonly Schedule?: string | undefined
   readonly Keep?: string | undefined
+  /** `weekly` or `off`. */
+  readonly Tests?: string | undefined
   readonly TakeOver?: boolean | undefined
 }
 
@@ -32,6 +34,8 @@ export interface BackupStatus {
   readonly URL: string
   readonly Schedule: string
   readonly Keep: string
+  /** How often the cluster tests its backups by itself. */
+  readonly Tests: 'weekly' | 'off'
   readonly Items: readonly BackupSubject[]
   readonly Warnings: readonly string[]
 }
@@ -44,13 +48,36 @@ export interface BackupSubject {
   readonly VolumeID: string
   readonly Name: string
   readonly Node: string
-  /** ok, off, waiting, overdue, failed, damaged, excluded, unused or removed. */
+  /** ok, off, waiting, overdue, failed, damaged, test-failed, incomplete, excluded, unused or removed. */
   readonly State: string
   readonly Problem: string
   readonly Next: string | null
   readonly Verified: string | null
+  /** The last restore test that has come to a result. */
+  readonly Test: RestoreTestResult | null
+  /** What is being done with its backups now. */
+  readonly Job: BackupActivity | null
+  /** What a user should know about the newest backup, or ''. */
+  readonly Warning: string
   /** The oldest first. */
   readonly Backups: readonly BackupEntry[]
+}
+
+export interface RestoreTestResult {
+  readonly Time: string
+  /** `files` were restored, a `service` started on them, or a `dump` was read. */
+  readonly Kind: string
+  /** '' if it has passed. */
+  readonly Error: string
+}
+
+export interface BackupActivity {
+  readonly Kind: 'save' | 'prune' | 'verify' | 'test' | 'restore'
+  /** False while it waits for other jobs. */
+  readonly Running: boolean
+  readonly Since: string
+  /** Transferred so far, after compression and deduplication. 0 if unknown. */
+  readonly Bytes: number
 }
 
 export interface BackupEntry {
@@ -66,6 +93,10 @@ export interface BackupOutcome {
   readonly Node: string
   /** '' after a success. */
   readonly Error: string
+  /** After a test: see `RestoreTestResult.Kind`. */
+  readonly TestKind?: string | undefined
+  /** After a backup: see `BackupSubject.Warning`. */
+  readonly Warning?: string | undefined
 }
 
 export interface VolumeRestoreRequest {
@@ -73,6 +104,7 @@ export interface VolumeRestoreRequest {
   readonly At?: string | undefined
   readonly As?: string | undefined
   readonly Node?: string | undefined
+  readonly Stack?: string | undefined
 }
 
 export interface RestoredVolume {
@@ -81,6 +113,8 @@ export interface RestoredVolume {
   readonly Time: string
   /** The volume that has the replaced data, or ''. */
   readonly KeptAs: string
+  /** The stack that owns the volume, or ''. */
+  readonly Stack: string
 }
 
 export interface ClusterRestoreRequest extends BackupTargetRequest {

@@ -1,8 +1,9 @@
 /** Runs the dump command of a service, and its restore command. */
 import assert from 'node:assert/strict'
+import { readFile } from 'node:fs/promises'
 import { hostname, machine } from 'node:os'
 import { posix } from 'node:path'
-import { Readable } from 'node:stream'
+import { PassThrough, Readable } from 'node:stream'
 import { finished } from 'node:stream/promises'
 import type { DumpReader } from '../../proto/gen/backup.ts'
 import type { Task } from '../../proto/gen/objects.ts'
@@ -15,6 +16,7 @@ import type { ImageService } from '../runtime/image/index.ts'
 import { copyFolder, usedSpace } from '../runtime/volume/index.ts'
 import { templateContext } from '../service-spec/templates.ts'
 import { containerRequest, containerSpec, imagesOf, memoryFiles } from '../worker/index.ts'
+import { SilenceLimit } from './silence.ts'
 
 export interface DumpComponents {
   readonly clock: Clock
@@ -38,7 +40,7 @@ interface Command {
 async function startCommand(
   engine: ContainerEngine,
   containerId: string,
-  { role, command }: { readonly role: 'dump' | 'restore'; readonly command: string },
+  { role, command }: { readonly role: 'dump' | 'restore' | 'probe'; readonly command: string },
   signal: AbortSignal,
 ): Promise<Command> {
   const attach = { AttachStdin: role === 'restore', AttachStdout: true, AttachStderr: true }
@@ -54,7 +56,7 @@ async function startCommand(
     } finally {
       streams?.close()
       const { Running, Pid } = await engine.execInspect(id)
-      if (Running && Pid > 0) killQuietly(Pid)
+      if (Running && Pid > 0) await killCommand(Pid)
     }
     signal.throwIfAborted()
     const { ExitCode } = await engine.execInspect(id)
@@ -65,18 +67,68 @@ async function startCommand(
   return { stdin: streams?.stdin, stdout: stdout() }
 }
 
-/** Yields the output of the command. @throws failed-precondition `dump-failed`, also if there is no output */
+/** Also kills the shell's children, which could keep locks in the database. The runtime gives each command its own session. */
+async function killCommand(pid: number): Promise<void> {
+  const stat = await readFile(`/proc/${pid}/stat`, 'latin1').catch(() => '')
+  // The container chooses the name in the parentheses. State, parent and process group follow it. Source: proc(5).
+  const group = Number(stat.slice(stat.lastIndexOf(')')).split(' ')[3])
+  if (group > 1) killQuietly(-group)
+  killQuietly(pid)
+}
+
+/**
+ * Yields the output of the command.
+ *
+ * @throws failed-precondition `dump-failed`, also if there is no output; deadline-exceeded `silent-too-long`
+ */
 export async function* readDump(
-  engine: ContainerEngine,
-  { containerId, command }: { readonly containerId: string; readonly command: string },
-  signal: AbortSignal,
+  { clock, engine }: Pick<DumpComponents, 'clock' | 'engine'>,
+  dump: { readonly containerId: string; readonly command: string; readonly maxSilenceMs: number },
+  cancelled: AbortSignal,
 ): AsyncGenerator<Buffer> {
+  using silence = new SilenceLimit(clock, dump.maxSilenceMs)
+  const signal = AbortSignal.any([cancelled, silence.signal])
+  const problem = 'the dump command has printed nothing'
   let bytes = 0
-  for await (const chunk of (await startCommand(engine, containerId, { role: 'dump', command }, signal)).stdout) {
+  silence.start(problem)
+  for await (const chunk of (await startCommand(engine, dump.containerId, { ...dump, role: 'dump' }, signal)).stdout) {
     bytes += chunk.length
+    // A slow upload is not the command's fault.
+    silence.stop()
     yield chunk
+    silence.start(problem)
   }
   if (bytes === 0) throw failedPrecondition('dump-failed', 'the dump command printed nothing')
+}
+
+/** Runs the restore command with the dump as its input. @throws failed-precondition `restore-failed` */
+export async function feedDump(
+  engine: ContainerEngine,
+  reader: { readonly containerId: string; readonly command: string; readonly onProgress?: () => void },
+  dump: Readable,
+  signal: AbortSignal,
+): Promise<void> {
+  const { containerId, command, onProgress = () => undefined } = reader
+  onProgress()
+  // Node discards the unread output of a process that has ended.
+  const held = dump.pipe(new PassThrough())
+  dump.once('close', () => held.end())
+  const { stdin, stdout } = await startCommand(engine, containerId, { role: 'restore', command }, signal)
+  if (stdin) held.on('data', onProgress).pipe(stdin.on('error', () => undefined))
+  await finished(Readable.from(stdout).resume())
+  for await (const _ of held.off('data', onProgress).unpipe())
+    throw failedPrecondition('restore-failed', 'the restore command did not read the whole dump')
+}
+
+/** Returns false if the command fails, or the container cannot run it. */
+export async function succeeds(engine: ContainerEngine, id: string, command: string, signal: AbortSignal) {
+  try {
+    await finished(Readable.from((await startCommand(engine, id, { role: 'probe', command }, signal)).stdout).resume())
+    return true
+  } catch {
+    signal.throwIfAborted()
+    return false
+  }
 }
 
 /**
@@ -96,13 +148,7 @@ export async function restoreDump(
   try {
     await engine.startContainer(id)
     await untilHealthy(components, id, signal)
-    await withDump(async (dump) => {
-      const { stdin, stdout } = await startCommand(engine, id, { role: 'restore', command: reader.command }, signal)
-      if (stdin) dump.pipe(stdin.on('error', () => undefined))
-      await finished(Readable.from(stdout).resume())
-      for await (const _ of dump.unpipe())
-        throw failedPrecondition('restore-failed', 'the restore command did not read the whole dump')
-    })
+    await withDump((dump) => feedDump(engine, { containerId: id, command: reader.command }, dump, signal))
     await engine.stopContainer(id, { timeoutSeconds: STOP_SECONDS })
     const { Mounts } = await engine.inspect(id)
     const source = Mounts.find(({ Destination }) => Destination === posix.resolve(reader.mountTarget))?.Source
@@ -114,8 +160,8 @@ export async function restoreDump(
   }
 }
 
-/** Fetches the service's images, and returns what the container of a task would be created from. */
-async function describeContainer(
+/** Fetches the service's images, and returns the container of a task, but temporary and without a network. */
+export async function describeContainer(
   { images }: DumpComponents,
   reader: DumpReader,
   signal: AbortSignal,
@@ -131,12 +177,14 @@ async function describeContainer(
   const secrets = new Map(reader.secrets.map((secret) => [secret.id, secret]))
   const configs = new Map(reader.configs.map((config) => [config.id, config]))
   return {
-    request,
+    // With the labels of a task, the agent would take the container for a leftover.
+    request: { ...request, Labels: {}, HostConfig: { ...request.HostConfig, NetworkMode: 'none' } },
+    temporary: true,
     memoryFiles: memoryFiles(container, { secrets, configs }, templateContext(task, node), request.Env ?? []),
   }
 }
 
-/** Takes the network and all data of the service away. Host folders stay, read-only, because they may hold settings. */
+/** Takes all data of the service away. Host folders stay, read-only, because they may hold settings. */
 function isolate({ request, ...rest }: CreateOptions, { mountTarget }: DumpReader): CreateOptions {
   const mounts = (request.HostConfig?.Mounts ?? []).map((mount) => {
     if (mount.Type === 'bind') return { ...mount, ReadOnly: true }
@@ -144,16 +192,15 @@ function isolate({ request, ...rest }: CreateOptions, { mountTarget }: DumpReade
     const NoCopy = mount.Target === mountTarget && mount.VolumeOptions?.NoCopy === true
     return { Type: 'volume', Target: mount.Target ?? '', VolumeOptions: { NoCopy } } as const
   })
-  const HostConfig = { ...request.HostConfig, Mounts: mounts, NetworkMode: 'none' }
-  // With the labels of a task, the agent would take the container for a leftover.
-  return { ...rest, request: { ...request, Labels: {}, HostConfig }, temporary: true }
+  return { ...rest, request: { ...request, HostConfig: { ...request.HostConfig, Mounts: mounts } } }
 }
 
-async function untilHealthy({ clock, engine }: DumpComponents, id: string, signal: AbortSignal): Promise<void> {
+/** @throws failed-precondition `restore-failed` if the container ends, or is unhealthy */
+export async function untilHealthy({ clock, engine }: DumpComponents, id: string, signal: AbortSignal): Promise<void> {
   for (;;) {
     const { Running, Health, ExitCode } = (await engine.inspectBriefly(id)).State
     const problem = Running ? Health?.Status === 'unhealthy' && 'is unhealthy' : `ended with code ${ExitCode}`
-    if (problem) throw failedPrecondition('restore-failed', `the container that is to read the dump ${problem}`)
+    if (problem) throw failedPrecondition('restore-failed', `the service ${problem} in its temporary container`)
     if (Health?.Status !== 'starting') return
     await sleep(clock, HEALTH_POLL_MS, signal)
   }

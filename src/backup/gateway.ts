@@ -45,6 +45,8 @@ export class Gateway implements AsyncDisposable {
   #snapshot: { readonly file: string; readonly data: Buffer } | undefined
   /** The last error of the target, which explains more than restic's "500 Internal Server Error". */
   failure: Error | undefined
+  /** The traffic in both directions. */
+  bytes = 0
   /** Listing the snapshots fails unless it has these ids. A prune deletes the data of every snapshot that it does not see. */
   requiredSnapshots: readonly string[] = []
 
@@ -64,6 +66,7 @@ export class Gateway implements AsyncDisposable {
     const [outer, inner] = duplexPair()
     connection.on('error', () => undefined).once('close', () => inner.destroy())
     connection.pipe(outer).pipe(connection)
+    for (const side of [connection, outer]) side.on('data', (chunk: Buffer) => (this.bytes += chunk.length))
     const session = performServerHandshake(inner, { settings }).once('close', () => connection.destroy())
     session.on('error', () => undefined).once('connect', () => session.setLocalWindowSize(4 * WINDOW_BYTES))
     let active = 0

@@ -3,8 +3,9 @@
  *
  * Promises:
  * - A listed backup is complete, and has all volumes of a task as they were at one moment.
- * - Only managers have the target's credentials and the recovery key. A worker reaches a repository only while it saves
- *   or restores that volume, and can neither change nor delete what is there.
+ * - Only managers have the target's credentials and the recovery key. A worker reaches a repository only while it saves,
+ *   tests or restores that volume, and can neither change nor delete what is there.
+ * - A restore test changes no volume. What it starts has no network, and no privilege.
  * - A restore changes nothing until the data is complete, and keeps what it replaces.
  *
  * The managers' store decides what is due (src/manager/backup). The caller passes its overview to `advance`
@@ -17,6 +18,7 @@ import type { BackupCommands } from './contract.ts'
 import { Coordinator, type CoordinatorComponents } from './coordinator.ts'
 import { restoreVolume, saveImage, saveVolumes, type BackupNodeComponents } from './node.ts'
 import { recoverCluster, type RecoveryComponents } from './recovery.ts'
+import { testRestore } from './restore-test.ts'
 import { RestoreServer, restoreVolumes } from './restores.ts'
 import { enableBackups } from './settings.ts'
 
@@ -38,6 +40,9 @@ export function createBackups(components: BackupComponents) {
   const calls: { readonly [Name in BackupCall]: CallHandler<Name> } = {
     'backup.save': (request, context) => saveVolumes(components, request, context),
     'backup.save-image': (request, context) => saveImage(components, request, context),
+    'backup.test': (request, context) => testRestore(components, request, context),
+    'backup.test-plan': async ({ token }, { caller }) => coordinator.permits.readPlan(token, caller.nodeId),
+    'backup.jobs': async () => coordinator.listJobs(),
     'backup.restore': (request, context) => restores.describe(request, context),
     'backup.command': (request, { signal }) => coordinator.execute(request, signal),
   }

@@ -1,5 +1,5 @@
 /** The jobs of the coordinator. Each reads the overview when it starts, and stores its results when it ends. */
-import type { BackupItem, BackupOverview, BackupResult, ServiceImage } from '../../proto/gen/backup.ts'
+import { RestoreTestPlan, type BackupItem, type BackupOverview, type BackupResult, type ServiceImage } from '../../proto/gen/backup.ts'
 import { Backup, type BackupRepository } from '../../proto/gen/objects.ts'
 import { parseRegistryAuth } from '../api-types/registry-auth.ts'
 import type { ControlClient } from '../peer/control-client.ts'
@@ -10,8 +10,8 @@ import type { Peers } from '../peer/index.ts'
 import type { ImageService } from '../runtime/image/index.ts'
 import type { Gateway } from './gateway.ts'
 import { deriveSnapshotKey } from './keys.ts'
-import type { Permits } from './permits.ts'
-import type { SaveRequest } from '../peer/calls/backup.ts'
+import type { Granted, Permits } from './permits.ts'
+import type { JobErrors, SaveRequest } from '../peer/calls/backup.ts'
 import { IMAGES, STATE, type TargetSession } from './session.ts'
 
 export interface BackupJobComponents {
@@ -26,7 +26,9 @@ export interface BackupJobComponents {
 export interface BackupJob extends BackupJobComponents {
   readonly overview: BackupOverview
   readonly session: TargetSession
-  readonly permits: Permits
+  readonly permits: Pick<Permits, 'offerPlan'>
+  /** Lets a node use a repository until the result is disposed. */
+  grant(repository: string, nodeId: string, access: 'append' | 'read'): Granted
   /** When a registry last offered each image. */
   readonly offeredAtMs: Map<string, number>
   readonly signal: AbortSignal
@@ -81,9 +83,12 @@ async function prepare(job: BackupJob, repository: BackupRepository): Promise<vo
   await recordLosses(job, repository)
 }
 
+const findMaxSilence = (items: readonly BackupItem[]): number =>
+  Math.max(0, ...items.map(({ source }) => source?.maxSilenceMs ?? 0))
+
 /** Lets a node save the volumes of one group. Either all of them get a backup, or none. */
 export async function saveGroup(job: BackupJob, items: readonly BackupItem[]): Promise<void> {
-  const { clock, peers, session, signal } = job
+  const { clock, peers, signal } = job
   const startMs = clock.monotonicMs()
   const obstacle = items.map(({ source }) => source?.obstacle).find(Boolean)
   if (obstacle !== undefined) throw failedPrecondition('backup-impossible', obstacle)
@@ -92,10 +97,11 @@ export async function saveGroup(job: BackupJob, items: readonly BackupItem[]): P
   await using held = new AsyncDisposableStack()
   const parts = items.map((item) => ({
     ...item,
-    ...held.use(job.permits.grant(session, repositoryOf(item).id, nodeId)),
+    ...held.use(job.grant(repositoryOf(item).id, nodeId, 'append')),
   }))
   const request: SaveRequest = {
     maxPauseMs: Math.min(...items.map(({ source }) => source?.maxPauseMs ?? Infinity)),
+    maxSilenceMs: findMaxSilence(items),
     volumes: parts.map(({ source, permit }) => ({
       name: source?.volume?.name ?? '',
       dataId: source?.volume?.secretHash ?? '',
@@ -105,7 +111,7 @@ export async function saveGroup(job: BackupJob, items: readonly BackupItem[]): P
     })),
   }
   const askedMs = clock.monotonicMs()
-  const { sizes, capturedAfterMs } = await peers
+  const { sizes, holes = [], capturedAfterMs } = await peers
     .call(nodeId, 'backup.save', request, { signal, timeoutMs: Infinity })
     .catch((error: unknown) => {
       throw parts.map(({ gateway }) => gateway.failure).find(Boolean) ?? error
@@ -114,10 +120,41 @@ export async function saveGroup(job: BackupJob, items: readonly BackupItem[]): P
   const timeMs = job.overview.nowMs + Math.ceil(Math.min(askedMs + capturedAfterMs, clock.monotonicMs()) - startMs)
   const results: BackupResult[] = []
   for (const [index, part] of parts.entries()) {
-    const fields = { timeMs, sizeBytes: sizes[index] ?? 0, dump: part.source?.dumpCommand !== '' }
+    const [sizeBytes = 0, holeBytes = 0] = [sizes[index], holes[index]]
+    const fields = { timeMs, sizeBytes, holeBytes, dump: part.source?.dumpCommand !== '' }
     results.push(saved(repositoryOf(part).id, { ...fields, snapshotId: await commit(part.gateway) }))
   }
   await job.record(results)
+}
+
+/**
+ * Lets the node of a group restore its newest backups, and start its services on them. Returns the error of each
+ * repository, or ''. Throws if the test could not be made.
+ */
+export async function testGroup(job: BackupJob, items: readonly BackupItem[]): Promise<JobErrors> {
+  const tested = items.flatMap(({ repository, source }) => {
+    const [volume, backup] = [source?.volume, repository?.backups.at(-1)]
+    return repository && volume && backup ? { repository, volume, backup } : []
+  })
+  const nodeId = tested[0]?.volume.nodeId ?? ''
+  const plan = await job.control.getRestoreTest({ volumeIds: tested.map(({ volume }) => volume.id) }, job.signal)
+  await using held = new AsyncDisposableStack()
+  const parts = tested.map((part) => ({ ...part, ...held.use(job.grant(part.repository.id, nodeId, 'read')) }))
+  const volumes = parts.map(({ volume, backup: { snapshotId, dump, sizeBytes }, permit }) => ({
+    ...{ name: volume.name, snapshotId, dump, permit },
+    sizeBytes: Math.max(sizeBytes, dump ? volume.sizeBytes : 0),
+  }))
+  using offer = job.permits.offerPlan(nodeId, Buffer.from(RestoreTestPlan.encode(plan).finish()).toString('base64'))
+  const request = { volumes, planToken: offer.token, maxSilenceMs: findMaxSilence(items) }
+  const reply = await job.peers.call(nodeId, 'backup.test', request, { signal: job.signal, timeoutMs: Infinity })
+  const results = parts.map(({ repository, gateway }, index) => {
+    const { kind, error } = reply[index] ?? { kind: 'files', error: 'the node has sent no result' }
+    return { repository, value: { atMs: 0, kind, error: error && toReason(gateway.failure ?? error) } }
+  })
+  // This throws if the target does not answer, which is no fault of the backup.
+  for (const { repository, value } of results) if (value.error !== '') await recordLosses(job, repository)
+  await job.record(results.map(({ repository: { id }, value }) => ({ repository: id, outcome: { $case: 'tested', value } })))
+  return Object.fromEntries(results.map(({ repository, value }) => [repository.id, value.error]))
 }
 
 export async function saveState(job: BackupJob): Promise<void> {
@@ -170,7 +207,7 @@ async function saveImage(job: BackupJob, reference: string): Promise<void> {
   const { peers, session, signal } = job
   await session.prepare(IMAGES)
   for (const nodeId of peers.managers()) {
-    await using granted = job.permits.grant(session, IMAGES, nodeId)
+    await using granted = job.grant(IMAGES, nodeId, 'append')
     try {
       const request = { reference, permit: granted.permit }
       const sizeBytes = await peers.call(nodeId, 'backup.save-image', request, { signal, timeoutMs: Infinity })

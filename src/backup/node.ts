@@ -4,6 +4,7 @@ import { DumpReader } from '../../proto/gen/backup.ts'
 import { EssaimError, failedPrecondition, unavailable } from '../base/errors.ts'
 import type { PeerContext, Peers, RequestOf } from '../peer/index.ts'
 import type { ImageService } from '../runtime/image/index.ts'
+import { walk } from '../runtime/tree/index.ts'
 import { claimSpace, copyFolder } from '../runtime/volume/index.ts'
 import type { VolumeJob } from '../worker/volumes/contract.ts'
 import { captureVolumes, requireVolume, type CaptureComponents } from './capture.ts'
@@ -16,8 +17,10 @@ export type BackupNodeComponents = CaptureComponents &
 
 /** Longer than the election of a new leader. */
 const MANAGER_TIMEOUT_MS = 30_000
+/** A coordinator of the previous release names no limit for a dump. */
+const DAY_MS = 24 * 3_600_000
 
-function openRestic(
+export function openRestic(
   { peers, workspace }: BackupNodeComponents,
   permit: RepositoryPermit,
   context: PeerContext,
@@ -30,10 +33,10 @@ function openRestic(
 /** Serves `backup.save`. The coordinator commits the snapshots only after this has succeeded. */
 export async function saveVolumes(
   components: BackupNodeComponents,
-  { volumes, maxPauseMs }: SaveRequest,
+  { volumes, maxPauseMs, maxSilenceMs = DAY_MS }: SaveRequest,
   context: PeerContext,
 ): Promise<SaveReply> {
-  const { clock, disk, engine } = components
+  const { clock, disk } = components
   const { signal } = context
   const startMs = clock.monotonicMs()
   for (const volume of volumes) requireVolume(disk, volume)
@@ -46,10 +49,21 @@ export async function saveVolumes(
     const { name, dump, permit } = volume
     const restic = openRestic(components, permit, context)
     sizes[volumes.indexOf(volume)] = await (dump
-      ? restic.saveStream(readDump(engine, dump, signal), name)
+      ? restic.saveStream(readDump(components, { ...dump, maxSilenceMs }, signal), name)
       : restic.saveFolder(capture?.folders.get(name) ?? '', name))
   }
-  return { sizes, capturedAfterMs }
+  const holes = await Promise.all(volumes.map(({ name }) => measureHoles(capture?.folders.get(name))))
+  return { sizes, holes, capturedAfterMs }
+}
+
+/** restic 0.14 restores holes as zeros. */
+async function measureHoles(folder: string | undefined): Promise<number> {
+  let bytes = 0
+  if (folder !== undefined)
+    await walk(folder, (_path, stats) => {
+      if (stats.isFile()) bytes += Math.max(0, stats.size - stats.blocks * 512)
+    })
+  return Math.min(bytes, Number.MAX_SAFE_INTEGER)
 }
 
 /** Serves `backup.save-image`. @throws not-found `no-such-image` */

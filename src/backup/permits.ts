@@ -1,4 +1,4 @@
-/** Lets a node add to one repository for as long as its job runs. At other times, a worker reaches no repository. */
+/** Lets a node add to or read one repository for as long as its job runs. At other times, a worker reaches no repository. */
 import type { Duplex } from 'node:stream'
 import { permissionDenied } from '../base/errors.ts'
 import { newLocalId } from '../base/ids.ts'
@@ -6,17 +6,18 @@ import { Gateway } from './gateway.ts'
 import type { RepositoryPermit } from '../peer/calls/backup.ts'
 import type { TargetSession } from './session.ts'
 
-interface Granted extends AsyncDisposable {
+export interface Granted extends AsyncDisposable {
   readonly permit: RepositoryPermit
   readonly gateway: Gateway
 }
 
 export class Permits {
   readonly #byToken = new Map<string, { readonly nodeId: string; readonly gateway: Gateway }>()
+  readonly #plans = new Map<string, { readonly nodeId: string; readonly plan: string }>()
 
-  grant(session: TargetSession, repository: string, nodeId: string): Granted {
+  grant(session: TargetSession, repository: string, nodeId: string, access: 'append' | 'read' = 'append'): Granted {
     const token = newLocalId()
-    const gateway = new Gateway(session.target, repository, 'append')
+    const gateway = new Gateway(session.target, repository, access)
     this.#byToken.set(token, { nodeId, gateway })
     return {
       permit: { token, password: session.passwordOf(repository) },
@@ -26,6 +27,20 @@ export class Permits {
         await gateway[Symbol.asyncDispose]()
       },
     }
+  }
+
+  /** Lets a node read the plan of its test, until the result is disposed. */
+  offerPlan(nodeId: string, plan: string): Disposable & { readonly token: string } {
+    const token = newLocalId()
+    this.#plans.set(token, { nodeId, plan })
+    return { token, [Symbol.dispose]: () => void this.#plans.delete(token) }
+  }
+
+  /** @throws permission-denied `no-permit` */
+  readPlan(token: string, nodeId: string): string {
+    const offered = this.#plans.get(token)
+    if (offered?.nodeId !== nodeId) throw permissionDenied('no-permit', 'this node has no permit for a test')
+    return offered.plan
   }
 
   /** Serves a connection until it ends. A permit works once. @throws permission-denied `no-permit` */

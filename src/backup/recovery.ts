@@ -1,23 +1,23 @@
 /** `essaim backup restore --cluster`: brings a cluster back from its target. Each step can be repeated. */
-import { createReadStream, createWriteStream } from 'node:fs'
-import { join } from 'node:path'
-import { pipeline } from 'node:stream/promises'
 import { StartRestoreRequest, UpdateBackupsRequest } from '../../proto/gen/backup.ts'
-import { NodeState, type Backup } from '../../proto/gen/objects.ts'
+import { NodeState, type Backup, type BackupRepository } from '../../proto/gen/objects.ts'
 import type { ClusterRestoreRequest, RecoveryMessage } from '../api-types/backups.ts'
 import { sleep } from '../base/clock.ts'
-import { failedPrecondition, invalidArgument, messageOf, notFound, permissionDenied } from '../base/errors.ts'
+import { failedPrecondition, hasCode, invalidArgument, messageOf, notFound, permissionDenied } from '../base/errors.ts'
 import type { ImageService } from '../runtime/image/index.ts'
 import { findItem, repositoryOf } from './jobs.ts'
 import type { RestoreParameters } from './contract.ts'
 import { deriveSnapshotKey, parseRecoveryKey } from './keys.ts'
 import { restoreVolumes, type RestoreComponents } from './restores.ts'
+import { chooseState, withStateFile, type SavedState } from './saved-states.ts'
 import { IMAGES, STATE, TargetSession } from './session.ts'
 import { hasWrongKey, listStates, locate, toTarget } from './settings.ts'
 
 export interface RecoveryComponents extends RestoreComponents {
   readonly swarm: { restore(request: RestoreParameters): Promise<string> }
   readonly images: Pick<ImageService, 'load' | 'resolve' | 'tag'>
+  /** Returns the lists of backups in a file of `essaim swarm snapshot`. */
+  readRepositories(key: string, file: AsyncIterable<Uint8Array>): Promise<readonly BackupRepository[]>
 }
 
 const READY_POLL_MS = 100
@@ -32,7 +32,8 @@ export async function* recoverCluster(
   const { control } = components
   const isContinued = components.nodeId() !== ''
   if (!isContinued) yield await restoreState(components, request, signal)
-  await useTarget(components, request, signal)
+  const atMs = await useTarget(components, request, signal)
+  if (atMs !== 0) await listAllBackups(components, signal)
   yield* restoreImages(components, signal)
   await untilReady(components, signal)
   const plan = await control.getRecoveryPlan({}, signal)
@@ -44,7 +45,7 @@ export async function* recoverCluster(
     }
   for (const { repositories } of request.NoVolumes === true ? [] : plan.groups) {
     try {
-      const restore = { ...StartRestoreRequest.create(), repositories, atMs: request.atMs }
+      const restore = { ...StartRestoreRequest.create(), repositories, atMs }
       for (const { Name, Node, Time } of await restoreVolumes(components, restore, signal))
         yield { Restored: `volume ${Name} on ${Node}, as of ${Time}` }
     } catch (error) {
@@ -61,10 +62,11 @@ export async function* recoverCluster(
 
 /** Only reads the target. The restored store marks the cluster as read-only by itself: see `countRestores`. */
 async function restoreState(
-  { swarm, workspace }: RecoveryComponents,
+  components: RecoveryComponents,
   request: ClusterRestoreRequest & { readonly atMs: number },
   signal: AbortSignal,
 ): Promise<RecoveryMessage> {
+  const { swarm, workspace } = components
   if (request.URL === undefined || request.RecoveryKey === undefined)
     throw invalidArgument('bad-restore', 'the target and the recovery key are required: --from URL --key-file FILE')
   const recoveryKey = parseRecoveryKey(request.RecoveryKey)
@@ -75,41 +77,72 @@ async function restoreState(
       ? permissionDenied('backup-key-wrong', `this recovery key does not open ${request.URL ?? ''}`)
       : error
   })
-  const state = states.findLast(({ timeMs }) => request.atMs === 0 || timeMs <= request.atMs)
-  if (state === undefined) {
-    const oldest = states[0] ? ` that old; the oldest is from ${new Date(states[0].timeMs).toISOString()}` : ' yet'
-    throw notFound('no-backup', `the cluster has no backup${oldest}`)
-  }
-  await using folder = await workspace.createFolder()
-  const file = join(folder.path, 'state')
-  await session.withRestic(STATE, 'read', (restic) =>
-    restic.restoreStream(state.id, (stream) => pipeline(stream, createWriteStream(file))),
-  )
+  const lists = request.atMs === 0 ? [] : await readNewestLists(components, session, recoveryKey, states)
+  const state = chooseState(states, lists, request.atMs || Infinity)
   const {
     ListenAddr: listenAddr = '0.0.0.0:2377',
     AdvertiseAddr: advertiseAddr = '',
     DataPathAddr: dataPathAddr = '',
   } = request
-  const backup = createReadStream(file)
-  await swarm
-    .restore({ listenAddr, advertiseAddr, dataPathAddr, key: deriveSnapshotKey(recoveryKey), backup })
-    .finally(() => backup.destroy())
+  await withStateFile(session, workspace, state, (backup) =>
+    swarm.restore({ listenAddr, advertiseAddr, dataPathAddr, key: deriveSnapshotKey(recoveryKey), backup }),
+  )
   return {
     Restored: `services, secrets, configs, networks and certificates, as of ${new Date(state.timeMs).toISOString()}`,
   }
 }
 
-/** The credentials in the backup may be out of date, and a folder is now on this node. */
-async function useTarget(components: RecoveryComponents, request: ClusterRestoreRequest, signal: AbortSignal) {
+/** An older state is the only way back if the newest one is damaged. So that one must not be needed. */
+async function readNewestLists(
+  { readRepositories, workspace }: RecoveryComponents,
+  session: TargetSession,
+  recoveryKey: string,
+  states: readonly SavedState[],
+): Promise<readonly BackupRepository[]> {
+  for (const state of states.toReversed()) {
+    try {
+      return await withStateFile(session, workspace, state, (file) =>
+        readRepositories(deriveSnapshotKey(recoveryKey), file),
+      )
+    } catch (error) {
+      if (!['program-failed', 'backup-damaged'].some((code) => hasCode(error, code))) throw error
+    }
+  }
+  return []
+}
+
+/** An older state lists neither the backups after it, nor which of its own have expired. The newest state does. */
+async function listAllBackups(components: RecoveryComponents, signal: AbortSignal): Promise<void> {
+  const { control, workspace } = components
+  const { target, recoveryKey = '' } = (await control.getBackups({}, signal)).settings ?? {}
+  if (target === undefined) return
+  await using session = await TargetSession.open({ target, recoveryKey, workspace, signal })
+  for (const value of await readNewestLists(components, session, recoveryKey, await listStates(session))) {
+    const results = [{ repository: value.id, outcome: { $case: 'listed', value } as const }]
+    await control.recordBackups({ targetUrl: target.url, results }, signal)
+  }
+}
+
+/**
+ * The credentials in the backup may be out of date, and a folder is now on this node. Returns the time to restore, or 0
+ * for the newest backups. The cluster remembers it, because the command may have to be run again.
+ */
+async function useTarget(
+  components: RecoveryComponents,
+  request: ClusterRestoreRequest & { readonly atMs: number },
+  signal: AbortSignal,
+): Promise<number> {
   const { control } = components
   const { readOnly, settings } = await control.getBackups({}, signal)
   if (!readOnly) {
     const advice = 'use a machine that is in no cluster, or restore single volumes by their names'
     throw failedPrecondition('already-in-swarm', `this node is part of a cluster that makes its own backups; ${advice}`)
   }
-  if (request.URL === undefined) return
-  const target = await locate(components, await toTarget(request, settings?.target), signal)
-  await control.updateBackups(UpdateBackupsRequest.fromPartial({ target }), signal)
+  const recoveryTimeMs = request.atMs || (settings?.recoveryTimeMs ?? 0)
+  const target =
+    request.URL === undefined ? undefined : await locate(components, await toTarget(request, settings?.target), signal)
+  await control.updateBackups(UpdateBackupsRequest.fromPartial({ target, recoveryTimeMs }), signal)
+  return recoveryTimeMs
 }
 
 async function* restoreImages(components: RecoveryComponents, signal: AbortSignal): AsyncGenerator<RecoveryMessage> {

@@ -44,11 +44,12 @@ export async function restoreVolumes(
   // The node puts the data in place after the commit, and then reports it.
   for (const { volumeId } of volumes)
     await until(volumeId, ({ former, sizeBytes }) => former.at(-1)?.released ?? sizeBytes >= 0)
-  return volumes.map(({ name, timeMs, keptAs }) => ({
+  return volumes.map(({ name, timeMs, keptAs, stack }) => ({
     Name: name,
     Node: hostname,
     Time: new Date(timeMs).toISOString(),
     KeptAs: keptAs,
+    Stack: stack,
   }))
 }
 

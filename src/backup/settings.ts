@@ -29,8 +29,11 @@ export async function enableBackups(
   signal: AbortSignal,
 ): Promise<BackupEnableReply> {
   const { control, workspace } = components
-  const { Schedule: schedule, Keep: keep, TakeOver: takeOver = false, ...given } = request
-  const change = { ...UpdateBackupsRequest.create(), enabled: true, schedule, keep, takeOver }
+  const { Schedule: schedule, Keep: keep, TakeOver: takeOver = false, Tests: tests, ...given } = request
+  if (tests !== undefined && tests !== 'weekly' && tests !== 'off')
+    throw invalidArgument('bad-backup-setting', `invalid value "${tests}" for Tests; use weekly or off`)
+  const testsOff = tests === undefined ? undefined : tests === 'off'
+  const change = { ...UpdateBackupsRequest.create(), enabled: true, schedule, keep, takeOver, testsOff }
   const current = (await control.updateBackups({ ...change, dryRun: true }, signal)).settings?.target
   if (current !== undefined && Object.keys(given).length === 0)
     return control.updateBackups(change, signal).then(() => ({}))

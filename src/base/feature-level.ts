@@ -52,6 +52,9 @@ export const OVERLAY_TABLE_LEVEL = 7
 /** Needed for `UserSpec.workers_only` and `UserSession.creator_ids`, which an earlier build drops. */
 export const USER_LIMITS_LEVEL = 7
 
+/** Needed for restore tests, and for the new fields of `Backup` and `BackupSettings`, which an earlier build drops. */
+export const RESTORE_TESTS_LEVEL = 7
+
 /**
  * Checks that the cluster supports a feature. Code that sends a request to the leader may have to call this too: a
  * leader with an earlier build does not know the feature, and would drop it instead of refusing it.

@@ -138,6 +138,7 @@ const CONTROL_CALLS: Readonly<Record<string, Readonly<Record<string, MethodRule>
     RecordBackups: CONTROL,
     StartRestore: CONTROL,
     GetRestore: reading(CONTROL),
+    GetRestoreTest: reading(CONTROL),
     GetRecoveryPlan: reading(CONTROL),
   },
   status: {

@@ -53,6 +53,7 @@ function findMissingBackups({ settings, readOnly, items, uncovered }: BackupFact
   )
   return [
     ...items.flatMap((item) => findItemProblem(item, isTargetDown)),
+    ...items.flatMap(findTestProblem),
     ...uncovered.map(toUncovered),
     ...(onNode === '' ? [] : [nearTarget]),
   ]
@@ -68,11 +69,12 @@ function findItemProblem({ repository, state, problem }: BackupItem, isTargetDow
     lastMs === undefined ? 'there is none yet' : `the last one is from ${formatRfc3339(lastMs).slice(0, 16)}Z`
   const named = volume ? ` ${volume.name}` : ''
   const retry = `Remove the cause, and run "essaim backup now${named}"`
+  const overdue = `If "essaim backup ls" shows that it hangs, run "essaim backup cancel${named}"; then "essaim backup now${named}"`
   const causes = [...(volume ? [`node/${volume.nodeId}`] : []), ...(isTargetDown ? ['backup/cluster'] : [])]
   const fields =
     {
       failed: { message: `The backup of ${what} has failed`, detail: problem, advice: retry, causes },
-      overdue: { message: `The backup of ${what} is overdue; ${last}`, advice: retry, causes },
+      overdue: { message: `The backup of ${what} is overdue; ${last}`, advice: overdue, causes },
       damaged: {
         critical: true,
         message: `The backups of ${what} are damaged`,
@@ -87,6 +89,29 @@ function findItemProblem({ repository, state, problem }: BackupItem, isTargetDow
     })
   const subject = volume ? toVolumeSubject(volume) : CLUSTER
   return fields ? [createFinding('backup', `backup/${id}`, { subject, ...fields })] : []
+}
+
+/** A test is postponed every six hours. Shorter obstacles need nobody's attention. */
+const POSTPONEMENTS_TOLERATED = 4
+
+function findTestProblem({ repository, source, testDueMs }: BackupItem): readonly ProblemFinding[] {
+  const { id = '', volume, test, testPostponed } = repository ?? {}
+  if (volume === undefined || source?.untested !== false) return []
+  const what = `volume ${volume.name} on ${volume.hostname}`
+  const again = `run "essaim backup test ${volume.name}"`
+  const report = (fields: { message: string; detail: string; advice: string; critical?: boolean }) => [
+    createFinding('backup', `backup-test/${id}`, { subject: toVolumeSubject(volume), ...fields }),
+  ]
+  if (test?.error)
+    return report({
+      critical: true,
+      message: `The backup of ${what} has failed its restore test`,
+      detail: test.error,
+      advice: `Remove the cause, make a new backup, and ${again}`,
+    })
+  if (testDueMs === 0 || testPostponed === undefined || testPostponed.count <= POSTPONEMENTS_TOLERATED) return []
+  const message = `The backup of ${what} cannot be tested`
+  return report({ message, detail: testPostponed.reason, advice: `Remove the cause, and ${again}` })
 }
 
 function toUncovered({ service, places, labelProblem }: UncoveredData): ProblemFinding {

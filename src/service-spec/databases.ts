@@ -25,6 +25,10 @@ export interface Database {
   readonly folders: readonly string[]
   /** A folder that has one of these files is a data folder. */
   readonly files: readonly string[]
+  /** A server may have run for long without writing any of them. */
+  readonly mayHaveNoFiles?: true
+  /** For a server that listens before it has read its data: a shell command that succeeds until then. */
+  readonly isLoading?: string
 }
 
 export const DATABASES: readonly Database[] = [
@@ -37,6 +41,8 @@ export const DATABASES: readonly Database[] = [
     folderVariables: ['PGDATA', 'POSTGRESQL_DATA_DIR'],
     folders: ['/var/lib/postgresql/data', '/bitnami/postgresql/data'],
     files: ['PG_VERSION'],
+    isLoading: `for socket in /var/run/postgresql/.s.PGSQL.*[0-9] /tmp/.s.PGSQL.*[0-9]; do
+      pg_isready -U postgres -h "\${socket%/*}" -p "\${socket##*.}"; [ $? = 1 ] && exit; done`,
   },
   {
     kind: 'mysql',
@@ -67,6 +73,8 @@ export const DATABASES: readonly Database[] = [
     folderVariables: [],
     folders: ['/data', '/bitnami/redis/data'],
     files: ['dump.rdb', 'appendonlydir', 'appendonly.aof'],
+    mayHaveNoFiles: true,
+    isLoading: '{ redis-cli ping || valkey-cli ping; } 2>&1 | grep -q LOADING',
   },
   {
     kind: 'etcd',
@@ -155,6 +163,12 @@ export function findDatabaseServer(launch: ContainerCommand): DatabaseServer | u
 /** Recognises a server by the spec alone: by the name of the image, and by the command. */
 export function findServiceDatabase(spec: TaskSpec | undefined): DatabaseServer | undefined {
   return spec?.runtime?.$case === 'container' ? findDatabaseServer(spec.runtime.value) : undefined
+}
+
+/** Returns true for a server that works only with the other members of its own cluster. */
+export function needsPeers(kind: string, spec: TaskSpec | undefined): boolean {
+  const { command = [], args = [] } = spec?.runtime?.$case === 'container' ? spec.runtime.value : {}
+  return kind === 'etcd' || /\bpatroni\b/.test([...command, ...args].join(' '))
 }
 
 /**

@@ -29,6 +29,18 @@ after(async () => {
 
 const onWorker = ['--constraint', 'node.role==worker']
 
+/** The server listens before it finds that its log is gone. Without any files, it would create an empty database. */
+async function testDamagedDatabase({ name, volume }: Database): Promise<void> {
+  await m1.docker('service', 'scale', `${name}=0`)
+  for (const [lost, reason] of [
+    ['pg_wal/0*', /the service ended with code 1 .*database system is shut down/],
+    ['*', /the backup has no database of PostgreSQL/],
+  ] as const) {
+    await cluster.host('w1').docker('run', '--rm', '-v', `${volume}:/v`, 'postgres:15', 'sh', '-c', `rm -r /v/${lost}`)
+    assert.match(await failure(m1, `essaim backup now ${volume}`, `essaim backup test ${volume}`), reason)
+  }
+}
+
 for (const engine of ENGINES)
   test(`${ROUNDS} backups of ${engine} under write load each restore all earlier rows, without gaps`, async (t) => {
     const database = await Database.create(cluster, m1, { engine, name: engine, mount: MOUNT, flags: onWorker })
@@ -51,6 +63,7 @@ for (const engine of ENGINES)
         .slice(0, 3)
         .join(', ')} ms`,
     )
+    assert.match(await shell(m1, `essaim backup test ${database.volume}`), /passed: the service started on the restored/)
     for (const { earlier, time } of rounds) {
       await shell(m1, `essaim backup restore --at ${time} ${database.volume}`)
       const stored = await database.stored()
@@ -63,23 +76,39 @@ for (const engine of ENGINES)
       assert.deepEqual(rowsAfterGaps(stored), [], time)
       assert.ok(stored.length < all.length, 'the rows after the backup are gone')
     }
+    if (engine === 'postgres') await testDamagedDatabase(database)
     await m1.docker('service', 'rm', database.name)
   })
 
-test("the guide's dump of PostgreSQL restores the database, and a restore command that fails changes nothing", async () => {
-  const database = await Database.create(cluster, m1, { engine: 'postgres', name: 'db', flags: onWorker })
-  await database.query('insert into ledger select 1, generate_series(1, 500000) on conflict do nothing')
-  const labels = BACKUP_PAGE.get('Back up a dump instead of files')!.join('\n').replace('update', 'update --detach')
-  await shell(m1, labels, 'essaim backup now db-data')
-  assert.match(await shell(m1, 'essaim backup ls db-data'), /db-data +w1 +dump/)
-  await database.query('delete from ledger where n > 7')
-  await shell(m1, `docker service update --detach --label-add 'essaim.backup.restore=echo no such role >&2; exit 1' db`)
-  assert.match(
-    await failure(m1, 'essaim backup restore db-data'),
-    /nothing was changed: the restore command ended with code 1: no such role/,
-  )
-  assert.equal(await database.query('select count(*) from ledger'), '7')
-  await shell(m1, labels, 'essaim backup restore db-data')
-  assert.equal(await database.query('select count(*) from ledger'), '500000')
-  assert.equal(await cluster.host('w1').docker('ps', '--all', '--quiet', '--filter', 'network=none'), '')
-})
+const DUMPS = {
+  postgres: { heading: 'PostgreSQL', fill: 'insert into ledger select 1, generate_series(1, 50000)' },
+  mariadb: { heading: 'MariaDB', fill: 'insert into ledger select 1, seq from seq_1_to_50000' },
+} as const
+
+for (const engine of ENGINES)
+  test(`the guide's dump of ${engine} restores, although a script of the image creates its tables`, async () => {
+    const [name, { heading, fill }] = [`dump-${engine}`, DUMPS[engine]]
+    const script = 'create table ledger (session int, n int); insert into ledger values (0, 0);'
+    await shell(m1, `echo '${script}' | docker config create ${name} -`)
+    const flags = [...onWorker, '--config', `source=${name},target=/docker-entrypoint-initdb.d/1.sql`]
+    const database = await Database.create(cluster, m1, { engine, name, flags })
+    const { volume } = database
+    await database.query(fill)
+    const example = BACKUP_PAGE.get(heading)!.join('\n').replace('update', 'update --detach').replace(/db$/, name)
+    if (engine === 'postgres') {
+      await database.query('create role clerk; grant select on ledger to clerk')
+      await shell(m1, example.replace(' --create --clean --if-exists', '').replace('template1', 'shop'))
+      await shell(m1, `essaim backup now ${volume}`)
+      const reason = /restore command ended with code 3: .*relation "ledger" already exists/
+      assert.match(await failure(m1, `essaim backup test ${volume}`), reason)
+      assert.match(await failure(m1, `essaim backup restore ${volume}`), /nothing was changed: the restore command/)
+      assert.equal(await database.query('select count(*) from ledger'), '50001')
+    }
+    await shell(m1, example, `essaim backup now ${volume}`)
+    assert.match(await shell(m1, `essaim backup ls ${volume}`), /w1 +dump/)
+    await database.query('delete from ledger where n > 7')
+    await shell(m1, `essaim backup restore ${volume}`)
+    assert.equal(await database.query('select count(*) from ledger'), '50001')
+    assert.equal(await cluster.host('w1').docker('ps', '--all', '--quiet', '--filter', 'network=none'), '')
+    await m1.docker('service', 'rm', name)
+  })

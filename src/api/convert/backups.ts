@@ -1,24 +1,57 @@
 /** Converts the manager's overview of backups to JSON. It leaves out credentials and the recovery key. */
 import type { BackupItem, BackupOverview } from '../../../proto/gen/backup.ts'
-import type { BackupStatus, BackupSubject } from '../../api-types/backups.ts'
+import type { Backup } from '../../../proto/gen/objects.ts'
+import type { BackupActivity, BackupStatus, BackupSubject } from '../../api-types/backups.ts'
 import { invalidArgument, notFound } from '../../base/errors.ts'
 
 const toTime = (ms: number): string | null => (ms === 0 ? null : new Date(ms).toISOString())
 
-export function toBackupStatus({ settings, readOnly, items, warnings }: BackupOverview): BackupStatus {
+/** Smaller holes do not decide whether a restore fits. */
+const HARMLESS_HOLE_BYTES = 100e6
+
+/** A job that runs on the coordinator, or waits there. */
+export interface CoordinatorJob {
+  readonly kind: BackupActivity['Kind']
+  readonly repositories: readonly string[]
+  readonly isRunning: boolean
+  readonly elapsedMs: number
+  readonly bytes: number
+}
+
+export function toBackupStatus({ settings, readOnly, items, warnings, nowMs }: BackupOverview, jobs: readonly CoordinatorJob[] = []): BackupStatus {
   return {
     Enabled: settings?.enabled ?? false,
     ReadOnly: readOnly,
     URL: settings?.target?.url ?? '',
     Schedule: settings?.schedule ?? '',
     Keep: settings?.keep ?? '',
-    Items: items.map(toSubject),
+    Tests: settings?.testsOff === true ? 'off' : 'weekly',
+    Items: items.map((item) => toSubject(item, toActivity(item, jobs, nowMs))),
     Warnings: warnings,
   }
 }
 
-function toSubject({ repository, state, problem, dueMs }: BackupItem): BackupSubject {
-  const { id = '', volume, backups = [], verifiedAtMs = 0 } = repository ?? {}
+function toActivity(
+  { repository, restore }: BackupItem,
+  jobs: readonly CoordinatorJob[],
+  nowMs: number,
+): BackupActivity | null {
+  if (restore)
+    return { Kind: 'restore', Running: true, Since: toTime(restore.startedAtMs) ?? '', Bytes: restore.copiedBytes }
+  const own = jobs.filter(({ repositories }) => repositories.includes(repository?.id ?? ''))
+  const job = own.find(({ isRunning }) => isRunning) ?? own[0]
+  if (job === undefined) return null
+  return { Kind: job.kind, Running: job.isRunning, Since: toTime(nowMs - job.elapsedMs) ?? '', Bytes: job.bytes }
+}
+
+function describeHoles({ sizeBytes = 0, holeBytes = 0 }: Partial<Backup> = {}): string {
+  if (holeBytes < HARMLESS_HOLE_BYTES || holeBytes < sizeBytes / 10) return ''
+  const [needed = '', used = ''] = [sizeBytes, sizeBytes - holeBytes].map((bytes) => `${Math.ceil(bytes / 1e6)} MB`)
+  return `it has sparse files, whose holes a restore fills with zeros; that needs ${needed} of free space instead of ${used}`
+}
+
+function toSubject({ repository, state, problem, dueMs }: BackupItem, Job: BackupActivity | null): BackupSubject {
+  const { id = '', volume, backups = [], verifiedAtMs = 0, test } = repository ?? {}
   return {
     Repository: id,
     VolumeID: volume?.id ?? '',
@@ -29,6 +62,9 @@ function toSubject({ repository, state, problem, dueMs }: BackupItem): BackupSub
     Problem: problem,
     Next: toTime(dueMs),
     Verified: toTime(verifiedAtMs),
+    Test: test ? { Time: toTime(test.atMs) ?? '', Kind: test.kind, Error: test.error } : null,
+    Job,
+    Warning: describeHoles(backups.at(-1)),
     Backups: backups.map(({ snapshotId, timeMs, sizeBytes, dump, image }) => ({
       ID: snapshotId,
       Time: toTime(timeMs) ?? '',

@@ -2,6 +2,7 @@
 import { fieldsUnder, type Field } from '../../api-types/field.ts'
 
 const TARGETS = { test: 'test/integration/backup/targets.test.ts' }
+const RESTORE_TESTS = { test: 'test/e2e/backup-tests.test.ts' }
 const S3 = { test: 'test/long/backup-s3.test.ts' }
 
 const TARGET_FIELDS: readonly Field[] = fieldsUnder('', [
@@ -20,6 +21,7 @@ export const BACKUP_ENABLE_FIELDS: readonly Field[] = [
   ...fieldsUnder('', [
     ['Schedule', 'text', 'cron expression; "0 3 * * *" at first'],
     ['Keep', 'text', 'retention; "last=3,daily=7,weekly=4,monthly=6" at first'],
+    ['Tests', 'text', 'weekly, as at first, or off', RESTORE_TESTS],
     ['TakeOver', 'flag', 'lets a restored cluster write to the target', { test: 'test/e2e/backup-recovery.test.ts' }],
   ]),
 ]
@@ -29,6 +31,7 @@ export const VOLUME_RESTORE_FIELDS: readonly Field[] = fieldsUnder('', [
   ['At', 'text', 'the newest backup up to this time is used'],
   ['As', 'text', 'name of a new volume to restore into'],
   ['Node', 'text', 'node that gets the data'],
+  ['Stack', 'text', 'stack that owns the new volume; by default its name decides', RESTORE_TESTS],
 ])
 
 export const CLUSTER_RESTORE_FIELDS: readonly Field[] = [

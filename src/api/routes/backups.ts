@@ -1,5 +1,5 @@
 /** The routes `/backups`, which Docker does not have. */
-import { UpdateBackupsRequest, type BackupOverview } from '../../../proto/gen/backup.ts'
+import { UpdateBackupsRequest, type BackupOverview, type VolumeSource } from '../../../proto/gen/backup.ts'
 import type {
   BackupOutcome,
   BackupSubject,
@@ -11,11 +11,12 @@ import { instantMs } from '../../base/units.ts'
 import type { BackupCommands } from '../../backup/contract.ts'
 import type { BackupCommand } from '../../peer/calls/backup.ts'
 import type { ControlClient } from '../control-client.ts'
-import { findSubject, toBackupStatus } from '../convert/backups.ts'
+import { findSubject, toBackupStatus, type CoordinatorJob } from '../convert/backups.ts'
 import { readBody } from '../fields/index.ts'
 import type { ApiRoute, JsonStream, RouteContext } from '../route.ts'
 
 type Command = BackupCommand['command']
+const COMMANDS: readonly Command[] = ['save', 'verify', 'remove', 'test', 'cancel']
 
 export interface BackupRouteDeps {
   readonly control: ControlClient
@@ -23,6 +24,7 @@ export interface BackupRouteDeps {
   commands(): Promise<BackupCommands>
   /** Returns the id of the manager that makes the backups. */
   coordinatorOf(overview: BackupOverview): string
+  listJobs(coordinator: string, signal: AbortSignal): Promise<readonly CoordinatorJob[]>
   nowMs(): number
 }
 
@@ -40,7 +42,7 @@ export function backupRoutes(deps: BackupRouteDeps): readonly ApiRoute[] {
       method: 'GET',
       path: '/backups',
       role: 'admin',
-      handle: async (ctx) => ctx.json(200, toBackupStatus(await control.getBackups({}, ctx.signal))),
+      handle: (ctx) => list(ctx, deps),
     },
     post('enable', async (ctx) => {
       const body = await readBody(ctx, 'POST /backups/enable')
@@ -51,10 +53,17 @@ export function backupRoutes(deps: BackupRouteDeps): readonly ApiRoute[] {
       ctx.empty(200)
     }),
     post('key', async (ctx) => ctx.json(200, { RecoveryKey: (await withTarget(ctx, deps)).settings?.recoveryKey })),
-    ...(['save', 'verify', 'remove'] as const).map((command) => post(command, (ctx) => run(ctx, deps, command))),
+    ...COMMANDS.map((command) => post(command, (ctx) => run(ctx, deps, command))),
     post('restore', (ctx) => restore(ctx, deps)),
     post('restore-cluster', (ctx) => recover(ctx, deps)),
   ]
+}
+
+async function list(ctx: RouteContext, deps: BackupRouteDeps): Promise<void> {
+  const overview = await deps.control.getBackups({}, ctx.signal)
+  // A coordinator that does not answer runs no job that could succeed.
+  const jobs = overview.settings?.target && (await deps.listJobs(deps.coordinatorOf(overview), ctx.signal).catch(() => []))
+  ctx.json(200, toBackupStatus(overview, jobs))
 }
 
 async function withTarget(ctx: RouteContext, { control }: BackupRouteDeps): Promise<BackupOverview> {
@@ -66,30 +75,41 @@ async function withTarget(ctx: RouteContext, { control }: BackupRouteDeps): Prom
 async function run(ctx: RouteContext, deps: BackupRouteDeps, command: Command): Promise<void> {
   const overview = await withTarget(ctx, deps)
   const { Items, Enabled, ReadOnly } = toBackupStatus(overview)
-  if (command !== 'verify' && (ReadOnly || !Enabled)) {
+  if ((command === 'save' || command === 'remove') && (ReadOnly || !Enabled)) {
     const enable = `essaim backup enable${ReadOnly ? ' --take-over' : ''}`
     throw failedPrecondition(
       'backups-off',
       `this cluster does not write to the backup target until you run "${enable}"`,
     )
   }
-  const included = new Set(overview.items.flatMap(({ source, repository }) => (source ? repository?.id : [])))
-  const applies = ({ Repository, Backups, State }: BackupSubject): boolean =>
-    command === 'save' ? included.has(Repository) : Backups.length > 0 || State === 'damaged'
+  const items = new Map(overview.items.map((item) => [item.repository?.id, item]))
+  const obstacleOf = (subject: BackupSubject) => findObstacle(command, subject, items.get(subject.Repository)?.source)
+  const applies = (subject: BackupSubject): boolean => obstacleOf(subject) === undefined
   const names = ctx.query.all('volume')
   if (command === 'remove' && names.length === 0) throw invalidArgument('bad-parameter', 'name at least one volume')
   const chosen = names.length === 0 ? Items.filter(applies) : names.map((name) => findSubject(Items, name, applies))
   const other = chosen.find((subject) => !applies(subject))
-  if (other) {
-    const reason = command === 'save' ? `is not backed up, because it is ${other.State}` : 'has no backup'
-    throw failedPrecondition('no-backup', `volume ${other.Name} ${reason}`)
-  }
+  if (other) throw failedPrecondition('no-backup', `volume ${other.Name} ${obstacleOf(other) ?? ''}`)
   const repositories = chosen.map(({ Repository }) => Repository)
   const errors = await (await deps.commands()).run(deps.coordinatorOf(overview), { command, repositories }, ctx.signal)
-  const outcomes = Items.flatMap(({ Repository, Name, Node }): BackupOutcome[] =>
-    errors[Repository] === undefined ? [] : [{ Name, Node, Error: errors[Repository] }],
-  )
+  const after = new Map(toBackupStatus(await withTarget(ctx, deps)).Items.map((each) => [each.Repository, each]))
+  const outcomes = Items.flatMap(({ Repository, Name, Node }): BackupOutcome[] => {
+    const [Error, { Test, Warning } = {}] = [errors[Repository], after.get(Repository)]
+    if (Error === undefined) return []
+    if (Error !== '') return [{ Name, Node, Error }]
+    return [{ Name, Node, Error, ...(command === 'test' && { TestKind: Test?.Kind }), ...(command === 'save' && Warning && { Warning }) }]
+  })
   ctx.json(200, outcomes)
+}
+
+/** Says why a command does not apply to a volume; undefined if it does. */
+function findObstacle(command: Command, { Backups, State }: BackupSubject, source: VolumeSource | undefined) {
+  if (command === 'cancel') return undefined
+  if (command === 'save') return source ? undefined : `is not backed up, because it is ${State}`
+  if (Backups.length === 0) return State === 'damaged' && command !== 'test' ? undefined : 'has no backup'
+  if (command !== 'test') return undefined
+  if (source === undefined) return `is not tested, because it is ${State}; "essaim backup verify" reads its backups`
+  return source.untested ? 'is not tested, because its service has the label essaim.backup.test=false' : undefined
 }
 
 function parseTime(text: string | undefined, nowMs: number): number {
@@ -102,11 +122,11 @@ function parseTime(text: string | undefined, nowMs: number): number {
 }
 
 async function restore(ctx: RouteContext, deps: BackupRouteDeps): Promise<void> {
-  const { Volumes = [], At, As = '', Node = '' }: VolumeRestoreRequest = await readBody(ctx, 'POST /backups/restore')
+  const { Volumes = [], At, As = '', Node = '', Stack = '' }: VolumeRestoreRequest = await readBody(ctx, 'POST /backups/restore')
   if (Volumes.length === 0) throw invalidArgument('bad-restore', 'name at least one volume')
   const { Items } = toBackupStatus(await withTarget(ctx, deps))
   const repositories = Volumes.map((name) => findSubject(Items, name, ({ Backups }) => Backups.length > 0).Repository)
-  const request = { repositories, atMs: parseTime(At, deps.nowMs()), asName: As, node: Node }
+  const request = { repositories, atMs: parseTime(At, deps.nowMs()), asName: As, node: Node, stack: Stack }
   ctx.json(200, await (await deps.commands()).restore(request, ctx.signal))
 }
 

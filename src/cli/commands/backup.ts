@@ -4,13 +4,13 @@ import type {
   BackupEnableReply,
   BackupEntry,
   BackupOutcome,
-  BackupStatus,
   BackupSubject,
   BackupTargetRequest,
   RecoveryMessage,
   RestoredVolume,
 } from '../../api-types/backups.ts'
 import { internalError, invalidArgument, messageOf, notFound } from '../../base/errors.ts'
+import { describeJob, readStatus, titleOf, withProgress } from '../backup-progress.ts'
 import type { Cli, CommandSpec, GroupSpec, OptionSpec, OptionValues } from '../command.ts'
 import { confirmed } from '../confirm.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
@@ -26,8 +26,6 @@ const CREDENTIAL_OPTIONS: readonly OptionSpec[] = [
 ]
 
 const text = (options: OptionValues, name: string): string | undefined => options[name] as string | undefined
-const readStatus = (cli: Cli): Promise<BackupStatus> => cli.client().json<BackupStatus>('GET', '/backups')
-const titleOf = ({ Name, Node }: { Name: string; Node: string }): string => (Node === '' ? Name : `${Name} on ${Node}`)
 const inSeconds = (time: string): string => time.replace(/\.\d+Z$/, 'Z')
 
 function readFile(options: OptionValues, name: string): string | undefined {
@@ -56,6 +54,9 @@ function warn(cli: Cli, warnings: readonly string[]): void {
   for (const warning of warnings) cli.stderr.write(`WARNING: ${warning}\n`)
 }
 
+const toWarning = (subject: Pick<BackupOutcome, 'Name' | 'Node' | 'Warning'>): readonly string[] =>
+  subject.Warning ? [`${titleOf(subject)}: ${subject.Warning}`] : []
+
 const enable: CommandSpec = {
   name: 'enable',
   help: "Back up the cluster's state and the volumes of all services regularly, or change the settings",
@@ -67,13 +68,14 @@ const enable: CommandSpec = {
       help: 'Cron expression, in UTC unless it starts with TZ=ZONE (default "0 3 * * *")',
     },
     { flags: '--take-over', help: 'Let a restored cluster write to the target, because the old cluster is gone' },
+    { flags: '--tests <string>', help: 'Test the backups by restoring them: "weekly" (default) or "off"' },
     {
       flags: '--to <url>',
       help: 'Target: s3:https://HOST/BUCKET, sftp://USER@HOST/PATH, rest:https://HOST/PATH or /FOLDER',
     },
   ],
   async run(cli, _args, options) {
-    const settings = { Schedule: options['schedule'], Keep: options['keep'], TakeOver: options['takeOver'] }
+    const settings = { Schedule: options['schedule'], Keep: options['keep'], Tests: options['tests'], TakeOver: options['takeOver'] }
     const body = { ...toTarget(cli, text(options, 'to'), options), ...settings }
     const { RecoveryKey, HostKey, FormerURL } = await cli
       .client()
@@ -87,8 +89,8 @@ const enable: CommandSpec = {
     if (HostKey) cli.stdout.write(`From now on, the server must show one of these keys:\n${HostKey}\n\n`)
     if (FormerURL !== undefined)
       warn(cli, [`the earlier backups at ${FormerURL} are not deleted, but no longer listed`])
-    const { URL, Schedule, Keep, Warnings } = await readStatus(cli)
-    cli.stdout.write(`Backups: enabled\nTarget: ${URL}\nSchedule: ${Schedule}\nKeep: ${Keep}\n`)
+    const { URL, Schedule, Keep, Tests, Warnings } = await readStatus(cli)
+    cli.stdout.write(`Backups: enabled\nTarget: ${URL}\nSchedule: ${Schedule}\nKeep: ${Keep}\nRestore tests: ${Tests}\n`)
     warn(cli, Warnings)
     return 0
   },
@@ -121,12 +123,13 @@ function subjectFields(nowMs: number): Fields<BackupSubject> {
     ID: ['ID', ({ VolumeID }) => VolumeID.slice(0, 12)],
     Name: ['NAME', ({ Name }) => Name],
     Node: ['NODE', ({ Node }) => Node],
-    State: ['STATE', ({ State }) => State],
+    State: ['STATE', ({ State, Job }) => (Job ? `${State}, ${describeJob(Job, nowMs)}` : State)],
     Backups: ['BACKUPS', ({ Backups }) => String(Backups.length)],
     Last: ['LAST', ({ Backups }) => ago(Backups.at(-1)?.Time)],
     Size: ['SIZE', ({ Backups }) => (Backups.length === 0 ? '' : humanSize(Backups.at(-1)?.Size ?? 0, 3))],
     Next: ['NEXT', ({ Next }) => (Next === null ? '' : next(Next))],
     Verified: ['VERIFIED', ({ Verified }) => ago(Verified)],
+    Tested: ['TESTED', ({ Test }) => (Test ? `${ago(Test.Time)} (${Test.Kind}${Test.Error && ', failed'})` : '')],
   }
 }
 
@@ -168,9 +171,14 @@ const ls: CommandSpec = {
       const rows = found.flatMap((subject) => subject.Backups.map((entry) => ({ ...subject, ...entry })))
       cli.stdout.write(render(rows, ENTRY_FIELDS, options))
     }
-    warn(cli, Warnings)
+    warn(cli, [...Warnings, ...Items.flatMap(toWarning)])
     return 0
   },
+}
+
+const NOTHING_TO_DO: Readonly<Record<string, string>> = {
+  cancel: 'No backup or test is running.',
+  test: 'No volume of a service has a backup to test.',
 }
 
 async function runJobs(
@@ -179,14 +187,14 @@ async function runJobs(
   volume: readonly string[],
   success: (outcome: BackupOutcome) => string,
 ) {
-  const outcomes = await cli
-    .client()
-    .json<BackupOutcome[]>('POST', `/backups/${command}`, { query: { volume }, signal: cli.signal })
+  const request = { query: { volume }, signal: cli.signal }
+  const outcomes = await withProgress(cli, cli.client().json<BackupOutcome[]>('POST', `/backups/${command}`, request))
   for (const outcome of outcomes) {
     if (outcome.Error === '') cli.stdout.write(`${titleOf(outcome)}: ${success(outcome)}\n`)
     else cli.stderr.write(`${titleOf(outcome)}: failed: ${outcome.Error}\n`)
   }
-  if (outcomes.length === 0) cli.stderr.write('There is no backup yet.\n')
+  warn(cli, outcomes.flatMap(toWarning))
+  if (outcomes.length === 0) cli.stderr.write(`${NOTHING_TO_DO[command] ?? 'There is no backup yet.'}\n`)
   return outcomes.length > 0 && outcomes.every(({ Error }) => Error === '') ? 0 : 1
 }
 
@@ -202,6 +210,26 @@ const verify: CommandSpec = {
   arguments: '[volume...]',
   help: 'Read all backups from the target, and check that they are complete and undamaged',
   run: (cli, volumes) => runJobs(cli, 'verify', volumes, () => 'verified'),
+}
+
+const PASSED: Readonly<Record<string, string>> = {
+  files: 'the files were restored',
+  service: 'the service started on the restored files',
+  dump: 'the service read the dump',
+}
+
+const test: CommandSpec = {
+  name: 'test',
+  arguments: '[volume...]',
+  help: 'Restore the newest backups to scratch volumes, start their databases there, and remove them again',
+  run: (cli, volumes) => runJobs(cli, 'test', volumes, ({ TestKind = '' }) => `passed: ${PASSED[TestKind] ?? TestKind}`),
+}
+
+const cancel: CommandSpec = {
+  name: 'cancel',
+  arguments: '[volume...]',
+  help: 'End the running backups, verifications and tests of all volumes or the named ones',
+  run: (cli, volumes) => runJobs(cli, 'cancel', volumes, () => 'cancelled'),
 }
 
 const rm: CommandSpec = {
@@ -228,6 +256,7 @@ const CLUSTER_OPTIONS: readonly OptionSpec[] = [
 const VOLUME_OPTIONS: readonly OptionSpec[] = [
   { flags: '--as <name>', help: 'Restore into a new volume of this name, and leave the original alone' },
   { flags: '--node <node>', help: 'Node that gets the volume (default: its node, or another one if that is down)' },
+  { flags: '--stack <name>', help: 'With --as: Stack that owns the new volume (default: the one that its name begins with)' },
 ]
 
 const restore: CommandSpec = {
@@ -251,12 +280,12 @@ const restore: CommandSpec = {
     }
     if (isCluster) return restoreCluster(cli, options)
     if (options['volumes'] === false) throw invalidArgument('bad-restore', '--no-volumes works only with --cluster')
-    const body = { Volumes: volumes, At: options['at'], As: options['as'], Node: options['node'] }
-    for (const volume of await cli
-      .client()
-      .json<RestoredVolume[]>('POST', '/backups/restore', { body, signal: cli.signal })) {
+    const body = { Volumes: volumes, At: options['at'], As: options['as'], Node: options['node'], Stack: options['stack'] }
+    const restored = cli.client().json<RestoredVolume[]>('POST', '/backups/restore', { body, signal: cli.signal })
+    for (const volume of await withProgress(cli, restored)) {
+      const owner = body.As !== undefined && volume.Stack ? `; it belongs to the stack ${volume.Stack}` : ''
       const kept = volume.KeptAs === '' ? '' : `; the replaced data is in the volume ${volume.KeptAs}`
-      cli.stdout.write(`${titleOf(volume)}: restored as of ${inSeconds(volume.Time)}${kept}\n`)
+      cli.stdout.write(`${titleOf(volume)}: restored as of ${inSeconds(volume.Time)}${kept}${owner}\n`)
     }
     return 0
   },
@@ -293,7 +322,7 @@ async function restoreCluster(cli: Cli, options: OptionValues): Promise<number> 
 const backup: GroupSpec = {
   name: 'backup',
   help: 'Manage backups of volumes and of the cluster',
-  commands: [disable, enable, key, ls, now, restore, rm, verify],
+  commands: [cancel, disable, enable, key, ls, now, restore, rm, test, verify],
 }
 
 export default [backup]

@@ -24,7 +24,10 @@ const IDLE_PERIOD_MS = 60_000
 /** The coordinator notices new volumes and labels within this time. */
 const ACTIVE_PERIOD_MS = 10_000
 
-const CALLS = ['backup.save', 'backup.save-image', 'backup.restore', 'backup.command'] as const
+/** `backup ls` must also answer while the coordinator does not. */
+const JOBS_TIMEOUT_MS = 2_000
+
+const CALLS = ['backup.save', 'backup.save-image', 'backup.restore', 'backup.command', 'backup.test', 'backup.test-plan', 'backup.jobs'] as const
 const STREAMS = ['backup.repository', 'backup.restore-stream'] as const
 
 export function createBackupPart(basics: Basics, needs: BackupNeeds): NodePart {
@@ -34,7 +37,10 @@ export function createBackupPart(basics: Basics, needs: BackupNeeds): NodePart {
   const workspace = new Workspace(join(configuration.dataRoot, 'backup'))
   const nodeId = (): string => swarm.identity()?.nodeId ?? ''
   const snapshotState = (key: string, signal: AbortSignal) => swarm.snapshot(key, signal)
-  const own = { clock, logger, workspace, nodeId, snapshotState, disk: volumes.cluster, wake: () => loop.kick() }
+  const readRepositories: BackupComponents['readRepositories'] = async (key, file) =>
+    (await import('../../manager/backup/state/index.ts')).readRepositories(key, file)
+  const ofState = { snapshotState, readRepositories }
+  const own = { clock, logger, workspace, nodeId, ...ofState, disk: volumes.cluster, wake: () => loop.kick() }
   let loaded: Promise<Backups> | undefined
   const load = (): Promise<Backups> =>
     (loaded ??= import('../../backup/index.ts').then(({ createBackups }) => createBackups({ ...needs, ...own })))
@@ -86,6 +92,7 @@ export function createBackupPart(basics: Basics, needs: BackupNeeds): NodePart {
     routes: backupRoutes({
       control,
       coordinatorOf,
+      listJobs: (coordinator, signal) => peers.call(coordinator, 'backup.jobs', {}, { signal, timeoutMs: JOBS_TIMEOUT_MS }),
       commands: async () => (await load()).commands,
       nowMs: () => clock.wallMs(),
     }),

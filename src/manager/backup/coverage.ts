@@ -9,6 +9,7 @@ import {
   type Volume,
 } from '../../../proto/gen/objects.ts'
 import type { ShadowedData, UncoveredData } from '../../problems/index.ts'
+import { REPLICATED } from '../../replication/protocol/index.ts'
 import { LabelReader, readTimes, type Times } from '../automation/index.ts'
 import { containerOf } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
@@ -21,6 +22,7 @@ export const IMAGE_REPOSITORY = 'images'
 export const repositoryOf = (volumeId: string): string => `volume-${volumeId}`
 
 export const DEFAULT_SCHEDULE = '0 3 * * *'
+export const HOURLY_SCHEDULE = '0 * * * *'
 export const DEFAULT_KEEP = 'last=3,daily=7,weekly=4,monthly=6'
 
 /** A service that claims a volume and still mounts it. */
@@ -97,6 +99,22 @@ export function groupVolumes(volumes: readonly Volume[]): readonly (readonly Vol
     groups.push([...group])
   }
   return groups
+}
+
+/** Returns the existing volumes with the services that use them, and the groups of those that are backed up. */
+export function listCovered(view: ReadView) {
+  const existing = [...view.list('volume')].filter(({ secretHash, removing }) => secretHash !== '' && !removing)
+  const users = new Map(existing.map((volume) => [volume, usersOf(view, volume)]))
+  const wanting = (volume: Volume): readonly MountingService[] => wantingBackups(users.get(volume) ?? [])
+  return { existing, users, wanting, groups: groupVolumes(existing.filter((volume) => wanting(volume).length > 0)) }
+}
+
+/** Returns true if the group is backed up hourly by default: its snapshots need neither a copy nor a pause. */
+export function isHourly(view: ReadView, settings: BackupSettings, group: readonly Volume[]): boolean {
+  if (settings.scheduleSet || settings.schedule !== DEFAULT_SCHEDULE) return false
+  if (!group.every(({ driver }) => driver?.name === REPLICATED)) return false
+  const policies = group.flatMap((volume) => wantingBackups(usersOf(view, volume))).map(({ policy }) => policy)
+  return policies.every(({ dump }) => dump === undefined) && policies.some(({ times }) => times === undefined)
 }
 
 /** Host paths that hold no data of a service, although services mount them writable. */

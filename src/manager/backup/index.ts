@@ -10,11 +10,13 @@ import type {
   RecordBackupsRequest,
   RestoreState,
   RestoreStateRequest,
+  RestoreTestRequest,
   StartRestoreRequest,
   UpdateBackupsRequest,
 } from '../../../proto/gen/backup.ts'
 import { BackupTarget, type BackupSettings, type Node } from '../../../proto/gen/objects.ts'
 import { failedPrecondition, invalidArgument, messageOf, notFound } from '../../base/errors.ts'
+import { requireLevel, RESTORE_TESTS_LEVEL } from '../../base/feature-level.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
 import type { Random } from '../../base/random.ts'
 import { countRestores } from './state/index.ts'
@@ -24,6 +26,7 @@ import { computeOverview, isReadOnly, settingsOf } from './overview.ts'
 import { findDumpReader, planRecovery, startRestore } from './restores.ts'
 import { applyResult } from './results.ts'
 import { parseRetention, RETENTION } from './retention.ts'
+import { findTestedServices } from './tests.ts'
 
 export { computeOverview, isReadOnly, summarizeBackups, toBackupFacts } from './overview.ts'
 export { checkBackupLabels } from './policy.ts'
@@ -40,10 +43,19 @@ export function backupHandlers({ store, random, findNode }: HandlerComponents) {
     getBackups: async () => overview(),
     peekBackups: async () => redact(overview()),
     getRecoveryPlan: async () => store.view(planRecovery),
+    getRestoreTest: async ({ volumeIds }: RestoreTestRequest) =>
+      store.view((view) => {
+        requireLevel(levelOf(view), RESTORE_TESTS_LEVEL, 'backups can be tested')
+        return findTestedServices(
+          view,
+          volumeIds.flatMap((id) => view.get('volume', id) ?? []),
+        )
+      }),
 
     async updateBackups(request: UpdateBackupsRequest): Promise<BackupOverview> {
       await store.update((view) => {
         const cluster = view.cluster()
+        if (request.testsOff === true) requireLevel(levelOf(view), RESTORE_TESTS_LEVEL, 'tests can be turned off')
         const backup = changeSettings(view, request, store.clock.wallMs())
         if (cluster && !request.dryRun) view.update('cluster', { ...cluster, backup })
       })
@@ -81,6 +93,8 @@ export function backupHandlers({ store, random, findNode }: HandlerComponents) {
   }
 }
 
+const levelOf = (view: ReadView): number => view.cluster()?.featureLevel ?? 0
+
 function changeSettings(view: ReadView, request: UpdateBackupsRequest, nowMs: number): BackupSettings {
   const current = settingsOf(view)
   const {
@@ -88,6 +102,8 @@ function changeSettings(view: ReadView, request: UpdateBackupsRequest, nowMs: nu
     target = current.target,
     schedule = current.schedule,
     keep = current.keep,
+    testsOff = current.testsOff,
+    recoveryTimeMs = current.recoveryTimeMs,
   } = request
   if (parseRetention(keep) === undefined) throw badSetting('Keep', `invalid retention "${keep}"; use ${RETENTION}`)
   try {
@@ -105,7 +121,10 @@ function changeSettings(view: ReadView, request: UpdateBackupsRequest, nowMs: nu
     enabled,
     target,
     schedule,
+    scheduleSet: current.scheduleSet || (request.schedule !== undefined && levelOf(view) >= RESTORE_TESTS_LEVEL),
     keep,
+    testsOff,
+    recoveryTimeMs: mayWrite ? 0 : recoveryTimeMs,
     recoveryKey: current.recoveryKey || request.recoveryKey,
     enabledAtMs: starts ? nowMs : current.enabledAtMs,
     restores: mayWrite ? countRestores(view.index) : current.restores,

@@ -8,6 +8,7 @@ import {
   TaskState,
   type Volume,
 } from '../../../proto/gen/objects.ts'
+import { RESTORE_TESTS_LEVEL } from '../../base/feature-level.ts'
 import { findBackupProblems, formatProblem, type BackupFacts } from '../../problems/index.ts'
 import type { Times } from '../automation/index.ts'
 import { countRestores } from './state/index.ts'
@@ -19,30 +20,34 @@ import {
   findDumper,
   findShadowed,
   findUncovered,
-  groupVolumes,
+  HOURLY_SCHEDULE,
   IMAGE_REPOSITORY,
+  isHourly,
+  listCovered,
   nameOf,
   parseSchedule,
   repositoryOf,
   STATE_REPOSITORY,
   tasksOf,
-  usersOf,
-  wantingBackups,
   type MountingService,
 } from './coverage.ts'
+import { planTest } from './tests.ts'
 import { planBackup } from './timing.ts'
 
 /**
  * - `off`: the cluster makes no backups.
  * - `waiting`: the first backup is not made yet.
+ * - `test-failed`: the last restore test has failed.
  * - `excluded`, `unused`, `removed`: no more backups are made, because of a label, or because the service or the volume
  *   is gone.
  */
-type ItemState = 'ok' | 'off' | 'waiting' | 'overdue' | 'failed' | 'damaged' | 'excluded' | 'unused' | 'removed'
+type ItemState = 'ok' | 'off' | 'waiting' | 'overdue' | 'failed' | 'damaged' | 'test-failed' | 'excluded' | 'unused' | 'removed'
 
 /** A new volume gets its first backup after this time, when its application has set itself up. */
 const FIRST_BACKUP_MS = 10 * 60_000
 const MAX_PAUSE_MS = 60_000
+/** A dump may wait for a lock during a long migration. */
+const MAX_SILENCE_MS = 30 * 60_000
 /** Freeing space reads the repository's folders and rewrites packs, so it is done once a day at most. */
 const PRUNE_PERIOD_MS = 20 * 3_600_000
 
@@ -51,6 +56,8 @@ interface Facts {
   readonly settings: BackupSettings
   /** The cluster makes backups. */
   readonly isActive: boolean
+  /** The cluster tests its backups by itself. */
+  readonly isTesting: boolean
   readonly times: Times
   readonly nowMs: number
 }
@@ -71,10 +78,11 @@ export function storedRepository(view: ReadView, id: string): BackupRepository {
 export function computeOverview(view: ReadView, nowMs: number): BackupOverview {
   const [settings, readOnly] = [settingsOf(view), isReadOnly(view)]
   const isActive = settings.enabled && !readOnly
-  const facts: Facts = { view, settings, isActive, times: parseSchedule(settings.schedule), nowMs }
+  const isTesting = isActive && !settings.testsOff && (view.cluster()?.featureLevel ?? 0) >= RESTORE_TESTS_LEVEL
+  const facts: Facts = { view, settings, isActive, isTesting, times: parseSchedule(settings.schedule), nowMs }
   const volumes = volumeItems(facts)
   const items = [...(settings.target ? clusterItems(facts, volumes) : []), ...volumes]
-  const restoring = new Set([...view.list('volume')].map(restoredFrom))
+  const restoring = new Map([...view.list('volume')].map((volume) => [restoredFrom(volume), volume.operation]))
   // Backups that the target has lost may return, and then need their data.
   const mayPrune = ({ id = '', expired = [], prunedAtMs = 0, damage = '' }: Partial<BackupRepository> = {}): boolean =>
     isActive && damage === '' && expired.length > 0 && nowMs >= prunedAtMs + PRUNE_PERIOD_MS && !restoring.has(id)
@@ -82,7 +90,7 @@ export function computeOverview(view: ReadView, nowMs: number): BackupOverview {
     settings,
     readOnly,
     nowMs,
-    items: items.map((item) => ({ ...item, prune: mayPrune(item.repository) })),
+    items: items.map((item) => ({ ...item, prune: mayPrune(item.repository), restore: restoring.get(item.repository?.id ?? '') })),
     warnings: findBackupProblems(toBackupFacts(view, items)).map(formatProblem),
   }
 }
@@ -137,13 +145,12 @@ export function serviceImages(view: ReadView): readonly ServiceImage[] {
 }
 
 function volumeItems(facts: Facts): readonly BackupItem[] {
-  const { view } = facts
-  const existing = [...view.list('volume')].filter(({ secretHash, removing }) => secretHash !== '' && !removing)
-  const users = new Map(existing.map((volume) => [volume, usersOf(view, volume)]))
-  const wanting = (volume: Volume): readonly MountingService[] => wantingBackups(users.get(volume) ?? [])
-  const included = groupVolumes(existing.filter((volume) => wanting(volume).length > 0)).flatMap((group) =>
-    group.map((volume) => includedItem(facts, volume, wanting(volume), group)),
-  )
+  const { view, settings } = facts
+  const { existing, users, wanting, groups } = listCovered(view)
+  const included = groups.flatMap((group) => {
+    const times = isHourly(view, settings, group) ? parseSchedule(HOURLY_SCHEDULE) : facts.times
+    return group.map((volume) => includedItem({ ...facts, times }, volume, wanting(volume), group))
+  })
   const others = existing
     .filter((volume) => wanting(volume).length === 0)
     .map((volume) =>
@@ -175,8 +182,16 @@ function includedItem(
   const firstMs = Math.min(createdMs + FIRST_BACKUP_MS, ...schedules.map((each) => each.after(createdMs)))
   const item = plannedItem(facts, repository, schedules, Math.max(firstMs, settings.enabledAtMs))
   const source = { ...toSource(view, volume, users), group: group[0]?.id ?? '' }
+  const testError = source.untested ? '' : (repository.test?.error ?? '')
   // A move or a restore ends soon, so the backup waits for it.
-  return { ...item, source, dueMs: group.some(({ operation }) => operation) ? 0 : item.dueMs }
+  const isBusy = group.some(({ operation }) => operation)
+  return {
+    ...item,
+    ...(item.state === 'ok' && testError !== '' && { state: 'test-failed', problem: testError }),
+    source,
+    dueMs: isBusy ? 0 : item.dueMs,
+    testDueMs: facts.isTesting && !source.untested && !isBusy ? planTest(repository) : 0,
+  }
 }
 
 function plannedItem(
@@ -196,9 +211,16 @@ function plannedItem(
 }
 
 function toSource(view: ReadView, volume: Volume, users: readonly MountingService[]): VolumeSource {
-  const limits = users.flatMap(({ policy }) => policy.maxPauseMs ?? [])
-  const maxPauseMs = limits.length > 0 ? Math.min(...limits) : MAX_PAUSE_MS
-  const source = { ...VolumeSource.create(), volume, maxPauseMs, obstacle: obstacleOf(view, volume) }
+  const limitOf = (name: 'maxPauseMs' | 'maxSilenceMs'): number | undefined =>
+    users.flatMap(({ policy }) => policy[name] ?? []).sort((left, right) => left - right)[0]
+  const source = {
+    ...VolumeSource.create(),
+    volume,
+    maxPauseMs: limitOf('maxPauseMs') ?? MAX_PAUSE_MS,
+    maxSilenceMs: limitOf('maxSilenceMs') ?? MAX_SILENCE_MS,
+    untested: users.every(({ policy }) => policy.test === 'false'),
+    obstacle: obstacleOf(view, volume),
+  }
   const dumper = findDumper(users)
   const wanted = dumper ? tasksOf(view, dumper, volume).filter((task) => task.desiredState <= TaskState.RUNNING) : []
   // The files of a service that is scaled to zero are saved instead.

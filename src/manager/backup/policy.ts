@@ -14,18 +14,22 @@ export interface BackupPolicy {
   readonly times?: Times | undefined
   readonly keep?: RetentionRule | undefined
   readonly maxPauseMs?: number | undefined
+  readonly maxSilenceMs?: number | undefined
+  /** With `files`, a restore test does not start the service. */
+  readonly test: (typeof TESTS)[number]
   readonly dump?: { readonly command: string; readonly restore: string; readonly mount: Mount } | undefined
   /** Why the labels are ignored. Only an earlier version of Essaim can have accepted them. */
   readonly problem?: string
 }
 
 export const BACKUP = 'essaim.backup'
-const SUFFIXES = ['', '.exclude', '.schedule', '.keep', '.max-pause', '.dump', '.restore', '.dump-volume']
+const SUFFIXES = ['', '.exclude', '.schedule', '.keep', '.max-pause', '.max-silence', '.test', '.dump', '.restore', '.dump-volume']
+const TESTS = ['true', 'files', 'false'] as const
 
 /** Each name is compared with all mounts. */
 const MAX_EXCLUDED = 100
 
-const NO_POLICY: BackupPolicy = { excluded: [], excludesPath: () => false }
+const NO_POLICY: BackupPolicy = { excluded: [], excludesPath: () => false, test: 'true' }
 
 /** Specs are immutable. */
 const parsed = new WeakMap<ServiceSpec, BackupPolicy>()
@@ -72,6 +76,8 @@ function readPolicy(spec: ServiceSpec): BackupPolicy {
     times: `${BACKUP}.schedule` in all ? readTimes(labels, `${BACKUP}.schedule`) : undefined,
     keep: labels.read(`${BACKUP}.keep`, RETENTION, parseRetention),
     maxPauseMs: labels.read(`${BACKUP}.max-pause`, PERIOD, periodMs),
+    maxSilenceMs: labels.read(`${BACKUP}.max-silence`, PERIOD, periodMs),
+    test: labels.read(`${BACKUP}.test`, 'true, files or false', (text) => TESTS.find((each) => each === text)) ?? 'true',
     dump: isOff(all)
       ? undefined
       : readDump(

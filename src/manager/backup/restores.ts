@@ -1,15 +1,17 @@
 /** Starts restores as operations on volumes, and plans the recovery of a restored cluster. Pure. */
 import type { DumpReader, RecoveryPlan, StartedRestore, StartRestoreRequest } from '../../../proto/gen/backup.ts'
-import { NodeState, Task, type Backup, type Node, type Service, type Volume } from '../../../proto/gen/objects.ts'
+import { NodeState, type Backup, type Node, type Service, type Volume } from '../../../proto/gen/objects.ts'
 import { alreadyExists, failedPrecondition, invalidArgument, notFound } from '../../base/errors.ts'
+import { ownerOf } from '../../base/stack-labels.ts'
 import { belongsOn, takesTasks } from '../placement/index.ts'
-import { containerOf } from '../service-state.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
 import { GLOBAL_SLOT } from '../volumes/mounts.ts'
 import { abortOperation, newVolume, startOperation } from '../volumes/operations.ts'
 import { findDumper, groupVolumes, nameOf, repositoryOf, usersOf } from './coverage.ts'
 import { storedRepository } from './overview.ts'
+import { toCopyLabels } from './owner.ts'
 import { BACKUP } from './policy.ts'
+import { toReader } from './reader.ts'
 
 interface Choice {
   readonly repository: string
@@ -19,6 +21,7 @@ interface Choice {
   /** The volume whose data is replaced. Undefined if a new one is created. */
   readonly replaced: Volume | undefined
   readonly name: string
+  readonly labels: Volume['labels']
 }
 
 const isReady = (node: Node | undefined): node is Node => node?.status?.state === NodeState.READY
@@ -40,13 +43,13 @@ export function startRestore(
     throw failedPrecondition('restore-node', `cannot restore to node ${hostnameOf(node)}: ${obstacle}`)
   const operationId = newId()
   const suffix = `.before-restore-${new Date(nowMs).toISOString().slice(0, 19).replace(/[-:]/g, '')}`
-  const volumes = choices.map(({ repository, backup, original, replaced, name }) => {
+  const volumes = choices.map(({ repository, backup, original, replaced, name, labels }) => {
     const id = replaced?.id ?? newId()
     const claims = request.asName === '' ? original.claims : []
     // `missing` keeps the node from creating it empty.
     if (!replaced)
       view.create('volume', {
-        ...newVolume({ id, name, labels: original.labels, driver: original.driver }, node),
+        ...newVolume({ id, name, labels, driver: original.driver }, node),
         claims,
         missing: true,
       })
@@ -63,7 +66,7 @@ export function startRestore(
       keepAs: () => name + suffix,
     }
     startOperation(view, [view.get('volume', id) ?? original], operation)
-    return { volumeId: id, name, timeMs: backup.timeMs, keptAs: fenced ? '' : name + suffix }
+    return { volumeId: id, name, timeMs: backup.timeMs, keptAs: fenced ? '' : name + suffix, stack: ownerOf(labels) }
   })
   return { operationId, hostname: hostnameOf(node), volumes }
 }
@@ -97,7 +100,7 @@ function endHopeless(view: WriteView, repository: string, nowMs: number): void {
 function choose(
   view: ReadView,
   repository: string,
-  { atMs, asName }: StartRestoreRequest,
+  { atMs, asName, stack }: StartRestoreRequest,
   node: Node | undefined,
 ): Choice {
   const { volume: original, backups } = storedRepository(view, repository)
@@ -111,7 +114,11 @@ function choose(
     const need = `a service that mounts it and has the label ${BACKUP}.restore`
     throw failedPrecondition('no-restore-command', `this backup of ${original.name} is a dump, which needs ${need}`)
   }
-  return { repository, backup, original, name: asName || original.name, replaced: asName === '' ? replaced : undefined }
+  const chosen = { repository, backup, original }
+  if (asName !== '')
+    return { ...chosen, name: asName, labels: toCopyLabels(view, original, { name: asName, stack }), replaced: undefined }
+  if (stack !== '') throw invalidArgument('bad-restore', 'only a new volume can be given to a stack: add --as NAME')
+  return { ...chosen, name: original.name, labels: original.labels, replaced }
 }
 
 /** Returns the volume that has taken the place of a removed one. */
@@ -182,18 +189,9 @@ export function findDumpReader(view: ReadView, volume: Volume): DumpReader | und
   const kind = volume.operation?.kind
   if (kind?.$case !== 'restore' || kind.value.backup?.dump !== true) return undefined
   const original = storedRepository(view, kind.value.repository).volume ?? volume
-  const { service, slots = [], policy } = findDumper(usersOf(view, volume)) ?? findDumper(usersOf(view, original)) ?? {}
-  if (service?.spec === undefined || policy?.dump === undefined) return undefined
-  const { secrets = [], configs = [] } = containerOf(service.spec) ?? {}
+  const dumper = findDumper(usersOf(view, volume)) ?? findDumper(usersOf(view, original))
   const { id = '', nodeId = '' } = volume.operation ?? {}
-  const { task: spec, annotations: serviceAnnotations } = service.spec
-  return {
-    task: { ...Task.create(), id, nodeId, spec, serviceAnnotations, serviceId: service.id, slot: slots[0] ?? 0 },
-    secrets: secrets.flatMap(({ objectId }) => view.get('secret', objectId) ?? []),
-    configs: configs.flatMap(({ objectId }) => view.get('config', objectId) ?? []),
-    command: policy.dump.restore,
-    mountTarget: policy.dump.mount.target,
-  }
+  return dumper && toReader(view, dumper, { id, nodeId })
 }
 
 export function planRecovery(view: ReadView): RecoveryPlan {

@@ -1,10 +1,12 @@
 /** Stores the results of backups, and applies the retention rules. Pure. */
 import type { BackupResult } from '../../../proto/gen/backup.ts'
-import { Volume, type Backup, type BackupRepository } from '../../../proto/gen/objects.ts'
+import { Volume, type Backup, type BackupFailure, type BackupRepository } from '../../../proto/gen/objects.ts'
+import { RESTORE_TESTS_LEVEL } from '../../base/feature-level.ts'
+import { REPLICATED } from '../../replication/protocol/index.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
-import { IMAGE_REPOSITORY, repositoryOf, retentionOf, STATE_REPOSITORY, usersOf } from './coverage.ts'
+import { IMAGE_REPOSITORY, isHourly, listCovered, repositoryOf, retentionOf, STATE_REPOSITORY, usersOf } from './coverage.ts'
 import { serviceImages, settingsOf, storedRepository } from './overview.ts'
-import { selectKept } from './retention.ts'
+import { selectKept, withHourly, type RetentionRule } from './retention.ts'
 
 /** Beyond this, the oldest stay at the target for ever. It happens if the target never allows a deletion. */
 const MOST_EXPIRED = 2_000
@@ -13,14 +15,24 @@ const MOST_LOST = 500
 
 export function applyResult(view: WriteView, { repository: id, outcome }: BackupResult, nowMs: number): void {
   if (outcome === undefined) return
+  if (outcome.$case === 'saved' && (view.cluster()?.featureLevel ?? 0) < RESTORE_TESTS_LEVEL)
+    outcome = { ...outcome, value: { ...outcome.value, holeBytes: 0 } }
   const volume = view.get('volume', id.slice(repositoryOf('').length))
   const stored = storedRepository(view, id)
   const before = volume ? { ...stored, volume: toDescription(volume) } : stored
   const after = withOutcome(before, outcome, nowMs)
   const isNew = outcome.$case === 'saved' && id !== IMAGE_REPOSITORY
-  const rule = retentionOf(settingsOf(view), volume ? usersOf(view, volume) : [])
-  writeRepository(view, isNew ? keepOnly(after, selectKept(after.backups, rule)) : after)
+  writeRepository(view, isNew ? keepOnly(after, selectKept(after.backups, findRule(view, volume))) : after)
   if (isNew && id === STATE_REPOSITORY) writeRepository(view, withNeededImages(view, nowMs))
+}
+
+/** The cluster's state has no volume. It is saved after each backup of any volume. */
+function findRule(view: ReadView, volume: Volume | undefined): RetentionRule {
+  const settings = settingsOf(view)
+  const rule = retentionOf(settings, volume ? usersOf(view, volume) : [])
+  if (volume && volume.driver?.name !== REPLICATED) return rule
+  const groups = listCovered(view).groups.filter((group) => !volume || group.some(({ id }) => id === volume.id))
+  return groups.some((group) => isHourly(view, settings, group)) ? withHourly(rule) : rule
 }
 
 function toDescription({ id, name, labels, driver, hostname, claims }: Volume): Volume {
@@ -41,7 +53,7 @@ function withOutcome(
     case 'complete':
       return { ...repository, failure: undefined }
     case 'failed':
-      return { ...repository, failure: { reason: outcome.value, atMs: nowMs, count: (failure?.count ?? 0) + 1 } }
+      return { ...repository, failure: withFailure(failure, outcome.value, nowMs) }
     case 'lost':
       return withLosses(repository, outcome.value.ids)
     case 'pruned': {
@@ -52,9 +64,21 @@ function withOutcome(
       return { ...repository, prunedAtMs: nowMs, pruneError: outcome.value }
     case 'verified':
       return { ...repository, verifiedAtMs: nowMs, damage: outcome.value }
-    case 'removed':
-      return { ...keepOnly(withLosses(repository, []), []), failure: undefined, damage: '' }
+    case 'tested':
+      return { ...repository, test: { ...outcome.value, atMs: nowMs }, testPostponed: undefined }
+    case 'testPostponed':
+      return { ...repository, testPostponed: withFailure(repository.testPostponed, outcome.value, nowMs) }
+    case 'listed':
+      return { ...outcome.value, id: repository.id, meta: repository.meta }
+    case 'removed': {
+      const findings = { failure: undefined, damage: '', test: undefined, testPostponed: undefined }
+      return { ...keepOnly(withLosses(repository, []), []), ...findings }
+    }
   }
+}
+
+function withFailure(last: BackupFailure | undefined, reason: string, atMs: number): BackupFailure {
+  return { reason, atMs, count: (last?.count ?? 0) + 1 }
 }
 
 function withLosses(repository: BackupRepository, absent: readonly string[]): BackupRepository {

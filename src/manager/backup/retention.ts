@@ -30,6 +30,15 @@ export function parseRetention(text: string): RetentionRule | undefined {
 }
 
 /**
+ * Adapts a rule for daily backups to hourly ones. It keeps those of one day in addition, and reaches back as far as
+ * before: `last=7` meant a week.
+ */
+export function withHourly(rule: RetentionRule): RetentionRule {
+  const days = rule.filter(({ period }) => period === 'last' || period === 'hourly')
+  return [...rule, { period: 'hourly', count: 24 }, ...days.map(({ count }) => ({ period: 'daily', count }) as const)]
+}
+
+/**
  * Returns the backups to keep, in the given order: the oldest first. The newest is always kept. The current time plays
  * no part, so neither a wrong clock nor months without a backup delete anything.
  */

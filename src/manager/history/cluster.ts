@@ -86,7 +86,7 @@ export function describeVolume({ type, object: volume, previous }: Change<'volum
 
 export function describeBackups({ type, object, previous }: Change<'backupRepository'>): readonly HistoryEvent[] {
   if (type === 'remove') return []
-  const { id, volume, failure, damage, backups } = object
+  const { id, volume, failure, damage, backups, test } = object
   const what = volume ? `the volume ${volume.name}` : id === 'cluster' ? "the cluster's state" : id
   const sentences: Sentence[] = []
   if (failure && failure.atMs !== previous?.failure?.atMs)
@@ -95,6 +95,12 @@ export function describeBackups({ type, object, previous }: Change<'backupReposi
     sentences.push(['error', `The backups of ${what} are damaged: ${damage}`])
   if ((backups.at(-1)?.timeMs ?? 0) > (previous?.backups.at(-1)?.timeMs ?? 0))
     sentences.push(['info', `A backup of ${what} was saved`])
+  if (test && test.atMs !== previous?.test?.atMs)
+    sentences.push(
+      test.error === ''
+        ? ['info', `The backup of ${what} passed its restore test`]
+        : ['error', `The backup of ${what} failed its restore test: ${test.error}`],
+    )
   return toEvents(sentences, {
     Kind: 'backup',
     ...(volume && { Volume: volume.name, Stack: ownerOf(volume.labels) }),

@@ -1,6 +1,6 @@
 /** The calls of backups and restores. */
 import * as z from 'zod/mini'
-import { listOf, MANAGERS, NODES, TEXTS, type CallTable, type MessageOf } from './declaration.ts'
+import { listOf, MANAGERS, NODES, NOTHING, TEXTS, type CallTable, type MessageOf } from './declaration.ts'
 
 /** Lets one node use one repository, for one job. */
 const PERMIT = z.object({ token: z.string(), password: z.string() })
@@ -10,6 +10,8 @@ const SIZE_BYTES = z.int().check(z.nonnegative())
 
 const SAVE_REQUEST = z.object({
   maxPauseMs: z.number(),
+  /** For dump commands. */
+  maxSilenceMs: z.optional(z.number()),
   volumes: listOf(
     z.object({
       name: z.string(),
@@ -27,6 +29,8 @@ export type SaveRequest = MessageOf<typeof SAVE_REQUEST>
 const SAVE_REPLY = z.object({
   /** In the order of the request. */
   sizes: listOf(SIZE_BYTES),
+  /** The parts of `sizes` that are holes of sparse files. */
+  holes: z.optional(listOf(SIZE_BYTES)),
   /** How long after the request the data was captured. */
   capturedAfterMs: z.number().check(z.nonnegative()),
 })
@@ -42,7 +46,34 @@ const RESTORE_REPLY = z.object({
   reader: z.optional(z.string()),
 })
 
-const COMMAND = z.object({ command: z.enum(['save', 'verify', 'remove']), repositories: TEXTS })
+const TEST_REQUEST = z.object({
+  /** For a dump, the size is that of the volume if it is larger. */
+  volumes: listOf(
+    z.object({ name: z.string(), snapshotId: z.string(), dump: z.boolean(), sizeBytes: SIZE_BYTES, permit: PERMIT }),
+  ),
+  /** For `backup.test-plan`. The plan has secrets and configs, which are too large for a request. */
+  planToken: z.string(),
+  maxSilenceMs: z.number(),
+})
+export type RestoreTestRequest = MessageOf<typeof TEST_REQUEST>
+
+/** See `RestoreTest` in proto/objects.proto. In the order of the request. */
+const TEST_REPLY = listOf(z.object({ kind: z.enum(['files', 'service', 'dump']), error: z.string() }))
+export type RestoreTestReply = MessageOf<typeof TEST_REPLY>
+
+const JOB_STATE = z.object({
+  kind: z.enum(['save', 'prune', 'verify', 'test']),
+  repositories: TEXTS,
+  /** False while it waits for other jobs. */
+  isRunning: z.boolean(),
+  /** For so long it has run, or waited. */
+  elapsedMs: z.number(),
+  /** Sent to or read from the target by the node. */
+  bytes: SIZE_BYTES,
+})
+export type BackupJobState = MessageOf<typeof JOB_STATE>
+
+const COMMAND = z.object({ command: z.enum(['save', 'verify', 'remove', 'test', 'cancel']), repositories: TEXTS })
 export type BackupCommand = MessageOf<typeof COMMAND>
 
 /** The error for each repository that the command has worked on; '' for success. */
@@ -54,6 +85,10 @@ export const BACKUP_CALLS = {
   'backup.command': { callers: MANAGERS, request: COMMAND, reply: JOB_ERRORS },
   /** The coordinator lets a node save volumes at one point in time. */
   'backup.save': { callers: MANAGERS, request: SAVE_REQUEST, reply: SAVE_REPLY },
+  /** A manager asks the coordinator what it is doing. */
+  'backup.jobs': { callers: MANAGERS, request: NOTHING, reply: listOf(JOB_STATE) },
+  /** The coordinator lets a node test the backups of its volumes. */
+  'backup.test': { callers: MANAGERS, request: TEST_REQUEST, reply: TEST_REPLY },
   /** The coordinator lets a manager save an image. */
   'backup.save-image': {
     callers: MANAGERS,
@@ -62,6 +97,8 @@ export const BACKUP_CALLS = {
   },
   /** Opens a stream to the gateway of a permit. */
   'backup.repository': { callers: NODES, request: z.object({ token: z.string() }), reply: 'stream' },
+  /** Returns the `RestoreTestPlan` of a token, in base64. */
+  'backup.test-plan': { callers: NODES, request: z.object({ token: z.string() }), reply: z.string() },
   // These two need a restore that the store assigns to the caller.
   'backup.restore': { callers: NODES, request: RESTORE_REQUEST, reply: RESTORE_REPLY },
   'backup.restore-stream': { callers: NODES, request: RESTORE_REQUEST, reply: 'stream' },

@@ -65,7 +65,13 @@ const formatKeep = (keep: string): string =>
     .replace(/(\w+)=(\d+)/g, '$2 $1')
     .replace(/, */g, ', ')
 
-function Settings({ status: { Enabled, URL, Schedule, Keep, Items } }: { readonly status: BackupStatus }) {
+function formatTests(items: BackupStatus['Items']): string {
+  const saved = items.filter(({ VolumeID, Next, Backups }) => VolumeID !== '' && Next !== null && Backups.length > 0)
+  const passed = saved.filter(({ Test }) => Test?.Error === '')
+  return saved.length === 0 ? '' : `; ${passed.length} of ${saved.length} passed`
+}
+
+function Settings({ status: { Enabled, URL, Schedule, Keep, Tests, Items } }: { readonly status: BackupStatus }) {
   if (!Enabled)
     return (
       <Empty title="The cluster makes no backups">
@@ -81,6 +87,7 @@ function Settings({ status: { Enabled, URL, Schedule, Keep, Items } }: { readonl
           Target: <code>{URL}</code>,
           Schedule: formatSchedule(Schedule),
           Keep: formatKeep(Keep),
+          'Restore tests': `${Tests === 'off' ? 'Off' : 'Every week'}${formatTests(Items)}`,
           'Last backup': last ? <Ago at={last} /> : 'None yet',
           'Next backup': state?.Next && <Ago at={state.Next} />,
         }}
@@ -98,9 +105,11 @@ function Enable({ status, onKey }: { readonly status: BackupStatus; readonly onK
   const [{ url, user, password, schedule, keep }, bind] = useForm(initial)
   // A target that is not sent keeps its credentials.
   const to = url === status.URL ? '' : url
+  // A schedule that is sent also replaces the hourly default of replicated volumes.
+  const newSchedule = schedule === status.Schedule ? '' : schedule
   const run = async (): Promise<string> => {
     const target = { URL: to || undefined, User: user || undefined, Password: password || undefined }
-    const body = { ...target, Schedule: schedule, Keep: keep }
+    const body = { ...target, Schedule: newSchedule || undefined, Keep: keep }
     onKey((await api.post<BackupEnableReply>('/backups/enable', { body })).RecoveryKey)
     return 'Backups are on.'
   }
@@ -109,7 +118,7 @@ function Enable({ status, onKey }: { readonly status: BackupStatus; readonly onK
     <ActionDialog
       title={status.Enabled ? 'Change the backups' : 'Turn on backups'}
       confirm="Save"
-      command={['essaim', 'backup', 'enable', ...flags, '--schedule', schedule, '--keep', keep]}
+      command={['essaim', 'backup', 'enable', ...flags, ...toFlags('--schedule', newSchedule), '--keep', keep]}
       loses={to !== '' && status.URL !== '' && 'The backups at the old target are not deleted, but no longer listed.'}
       run={run}
     >

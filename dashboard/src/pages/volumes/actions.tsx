@@ -72,6 +72,28 @@ export function BackupDialog({ volume: { ID, Name, Node } }: Props) {
   )
 }
 
+export function TestDialog({ subject: { VolumeID, Name, Node } }: { readonly subject: BackupSubject }) {
+  const run = async (): Promise<string> => {
+    const outcomes = await api.post<BackupOutcome[]>('/backups/test', { query: { volume: VolumeID } })
+    const failed = outcomes.find(({ Error }) => Error !== '')
+    if (failed) throw new Error(`${failed.Name}: ${failed.Error}`)
+    return `The backup of ${Name} has passed its test.`
+  }
+  return (
+    <ActionDialog
+      title={`Test the backup of ${Name}`}
+      confirm="Test"
+      command={['essaim', 'backup', 'test', `${Name}@${Node}`]}
+      run={run}
+    >
+      <p>
+        This restores the newest backup to a scratch volume, and starts its database there, without a network. The
+        service and its data are not touched.
+      </p>
+    </ActionDialog>
+  )
+}
+
 /** The parameter `target` is the id of the backup. By default, the newest one is restored. */
 export function RestoreDialog({ subject }: { readonly subject: BackupSubject }) {
   const { VolumeID, Name, Node, Backups } = subject

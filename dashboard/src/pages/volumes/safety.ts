@@ -60,7 +60,7 @@ export function formatBackupResult(
 export function formatRisk(volume: SwarmVolume): string {
   const copies = currentCopiesOf(volume)
   const loss = `If ${volume.Node} is lost,`
-  const hasBackup = /^(?!damaged).*\d[mhd] ago$/.test(volume.Backup)
+  const hasBackup = /^(?!damaged|test-failed|incomplete).*\d[mhd] ago$/.test(volume.Backup)
   const backup = hasBackup ? 'There is a backup too.' : 'There is no backup, so a deleted file is gone.'
   const behind = volume.Replication?.Copies.find(({ NodeID }) => NodeID !== volume.NodeID)
   if (copies.length > 0) return `${loss} a current copy remains on ${formatList(copies)}. ${backup}`

@@ -19,7 +19,7 @@ import {
   Table,
   type Column,
 } from '../../ui/index.ts'
-import { BackupDialog, CancelDialog, MoveDialog, RestoreDialog } from './actions.tsx'
+import { BackupDialog, CancelDialog, MoveDialog, RestoreDialog, TestDialog } from './actions.tsx'
 import { Copies } from './copies.tsx'
 import { concernsVolume, describeVolume, formatLastBackup, formatRisk } from './safety.ts'
 
@@ -129,11 +129,27 @@ const BACKUP_COLUMNS: readonly Column<BackupEntry>[] = [
   },
 ]
 
-function Backups({ subject, isEnabled }: { readonly subject: BackupSubject | undefined; readonly isEnabled: boolean }) {
-  const { Backups: entries = [], Next, Verified, Problem = '' } = subject ?? {}
-  const summary = (
+const JOBS = { save: 'A backup', prune: 'A clean-up', verify: 'A verification', test: 'A test', restore: 'A restore' }
+const TESTS: Readonly<Record<string, string>> = {
+  files: 'covered the files only',
+  service: 'started the service on the restored files',
+  dump: 'let the service read the dump',
+}
+
+function BackupSummary({ subject }: { readonly subject: BackupSubject }) {
+  const { Backups: entries, Next, Verified, Test, Job, Problem, Warning } = subject
+  return (
     <>
-      {formatSentence(Problem)}{' '}
+      {Job && `${JOBS[Job.Kind]} is ${Job.Running ? 'running' : 'queued'}.`} {formatSentence(Problem)}{' '}
+      {formatSentence(Warning)}{' '}
+      {Test ? (
+        <>
+          The last restore test {Test.Error === '' ? 'passed' : 'failed'} <Ago at={Test.Time} />. It{' '}
+          {TESTS[Test.Kind]}.
+        </>
+      ) : (
+        entries.length > 0 && 'No restore has been tested yet.'
+      )}{' '}
       {Next && (
         <>
           The next one is due <Ago at={Next} />.
@@ -146,6 +162,10 @@ function Backups({ subject, isEnabled }: { readonly subject: BackupSubject | und
       )}
     </>
   )
+}
+
+function Backups({ subject, isEnabled }: { readonly subject: BackupSubject | undefined; readonly isEnabled: boolean }) {
+  const entries = subject?.Backups ?? []
   const turnOn = (
     <a class="button primary" href={href('settings', '', { tab: 'backups' })}>
       Turn on backups
@@ -158,8 +178,16 @@ function Backups({ subject, isEnabled }: { readonly subject: BackupSubject | und
       Once they are on, all volumes and the cluster itself are saved every day.
     </Empty>
   )
+  const [action] = useParam('action')
+  const canTest = subject !== undefined && subject.State !== 'removed' && entries.length > 0
+  const actions = canTest && (
+    <ActionButton action="test" role="admin">
+      Test a restore
+    </ActionButton>
+  )
   return (
-    <Section title="Backups" summary={summary}>
+    <Section title="Backups" summary={subject && <BackupSummary subject={subject} />} actions={actions}>
+      {canTest && action === 'test' && <TestDialog subject={subject} />}
       <Table
         label="Backups"
         columns={BACKUP_COLUMNS}

@@ -9,11 +9,13 @@
  * - Before creating a backup, the caller must confirm with a majority that this manager has all acknowledged changes
  *   (`readIndex`).
  */
+import type { BackupRepository } from '../../../../proto/gen/objects.ts'
 import type { Random } from '../../../base/random.ts'
 import type { Member } from '../../raft/contract.ts'
 import { openNodeDisk, type Disk } from '../../raft/log/index.ts'
 import { SnapshotWriter } from '../../raft/log/snapshot-file.ts'
-import type { OpenedBackup } from './format.ts'
+import { objectsIn } from '../../store/index.ts'
+import { backupKeyBytes, openBackup, type OpenedBackup } from './format.ts'
 
 export { backupKeyBytes, openBackup, sealBackup, type BackupMeta, type OpenedBackup } from './format.ts'
 
@@ -27,6 +29,15 @@ const RESTORED_INDEX_STEP = 2 ** 40
 /** Returns how often the cluster was restored from a backup. It is right from the restored cluster's first moment. */
 export function countRestores(storeIndex: number): number {
   return Math.floor(storeIndex / RESTORED_INDEX_STEP)
+}
+
+/** Returns the lists of backups that a file contains. Throws the errors of `openBackup`. */
+export async function readRepositories(key: string, file: AsyncIterable<Uint8Array>): Promise<BackupRepository[]> {
+  const { chunks } = await openBackup(backupKeyBytes(key), file)
+  const found: BackupRepository[] = []
+  for await (const { kind, object } of objectsIn(chunks))
+    if (kind === 'backupRepository') found.push(object as BackupRepository)
+  return found
 }
 
 /** Writes the snapshot to an empty Raft folder `dir`. See `writeRestoredSnapshot`. */

@@ -1,84 +1,13 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { StartRestoreRequest, UpdateBackupsRequest, type BackupResult } from '../../../../proto/gen/backup.ts'
-import {
-  AlertTarget,
-  Replication,
-  Backup,
-  Cluster,
-  MountType,
-  Node,
-  NodeState,
-  Service,
-  Task,
-  TaskState,
-  Volume,
-  type DeepPartial,
-  type Mount,
-} from '../../../../proto/gen/objects.ts'
+import { UpdateBackupsRequest } from '../../../../proto/gen/backup.ts'
+import { AlertTarget, MountType, Replication, Task, TaskState } from '../../../../proto/gen/objects.ts'
 import { systemRandom } from '../../../../src/base/ids.ts'
+import { backupHandlers, checkBackupLabels } from '../../../../src/manager/backup/index.ts'
 import { createStatusHandlers } from '../../../../src/manager/control/status.ts'
 import { createStore } from '../../../../src/manager/store/index.ts'
-import { backupHandlers, checkBackupLabels } from '../../../../src/manager/backup/index.ts'
-import { ManualClock } from '../../../kit/manual-clock.ts'
 import { MemoryProposer } from '../../../kit/memory-proposer.ts'
-
-const HOUR_MS = 3_600_000
-const URL = '/backups'
-const named = (source: string): DeepPartial<Mount> => ({ type: MountType.VOLUME, source, target: `/${source}` })
-
-function service(name: string, mounts: DeepPartial<Mount>[], labels = {}, constraints: string[] = []): Service {
-  const task = {
-    runtime: { $case: 'container', value: { image: `${name}:1`, mounts } },
-    placement: { constraints },
-  } as const
-  return Service.fromPartial({ id: name, spec: { annotations: { name, labels }, task } })
-}
-
-function volume(name: string, users: readonly string[], fields: DeepPartial<Volume> = {}): Volume {
-  const claims = users.map((serviceName) => ({ serviceName, slots: [1] }))
-  return Volume.fromPartial({ id: name, name, nodeId: 'a', hostname: 'a', secretHash: 'x', claims, ...fields })
-}
-
-/** A cluster with the ready nodes `a` and `b`, the node `lost`, and backups enabled. */
-async function scene(services: readonly Service[], volumes: readonly Volume[], settings: object = {}) {
-  const clock = new ManualClock()
-  await clock.advance(24 * HOUR_MS)
-  const proposer = new MemoryProposer()
-  const store = createStore({ clock, proposer })
-  proposer.attach(store)
-  await store.update((view) => {
-    view.create('cluster', Cluster.fromPartial({ id: 'c', featureLevel: 6 }))
-    for (const [id, state] of Object.entries({ a: NodeState.READY, b: NodeState.READY, lost: NodeState.DOWN }))
-      view.create('node', Node.fromPartial({ id, spec: {}, description: { hostname: id }, status: { state } }))
-    for (const each of services) view.create('service', each)
-    for (const each of volumes) view.create('volume', each)
-  })
-  const calls = backupHandlers({ store, random: systemRandom, findNode: (view, id) => view.get('node', id)! })
-  const update = (change: object) => calls.updateBackups(UpdateBackupsRequest.fromPartial(change))
-  await update({ enabled: true, target: { url: URL, password: 'sesame' }, recoveryKey: 'the-key', ...settings })
-  const record = (repository: string, outcome: BackupResult['outcome']) =>
-    calls.recordBackups({ targetUrl: URL, results: [{ repository, outcome }] })
-  let count = 0
-  return {
-    clock,
-    store,
-    calls,
-    update,
-    record,
-    async save(repository: string, fields: Partial<Backup> = {}) {
-      await clock.advance(1_000)
-      const value = Backup.fromPartial({ snapshotId: `s${(count += 1)}`, timeMs: store.clock.wallMs(), ...fields })
-      await record(repository, { $case: 'saved', value })
-      return value
-    },
-    item: async (id: string) => (await calls.getBackups()).items.find(({ repository }) => repository?.id === id)!,
-    warnings: async () => (await calls.getBackups()).warnings.join('\n'),
-    restore: (request: Partial<StartRestoreRequest>) => calls.startRestore(StartRestoreRequest.fromPartial(request)),
-  }
-}
-
-const database = (settings = {}) => scene([service('db', [named('v')])], [volume('v', ['db'])], settings)
+import { database, HOUR_MS, named, scene, service, volume } from './scene.ts'
 
 test('volumes that tasks share are backed up in one group, and other replicas in their own', async () => {
   const { item } = await scene(
@@ -302,6 +231,7 @@ for (const [labels, message] of [
   [{ 'essaim.backup': 'no' }, /use true or false/],
   [{ 'essaim.backup.shedule': '@daily' }, /unknown label/],
   [{ 'essaim.backup.schedule': '61 * * * *' }, /invalid schedule/],
+  [{ 'essaim.backup.test': 'weekly' }, /use true, files or false/],
   [{ 'essaim.backup.keep': '7' }, /such as "last=3,daily=7"/],
   [{ 'essaim.backup.exclude': '/,'.repeat(101) }, /at most 100/],
   [{ 'essaim.backup.exclude': 'u' }, /no mount "u"; use v, w/],

@@ -1,0 +1,23 @@
+/** Describes a service to a node that runs a temporary container of it, for a restore or a test. Pure. */
+import type { DumpReader } from '../../../proto/gen/backup.ts'
+import { Task } from '../../../proto/gen/objects.ts'
+import { containerOf } from '../service-state.ts'
+import type { ReadView } from '../store/index.ts'
+import type { MountingService } from './coverage.ts'
+
+/** @param ids stand for those of a task in templates */
+export function toReader(
+  view: ReadView,
+  { service, slots, policy }: MountingService,
+  ids: Pick<Task, 'id' | 'nodeId'>,
+): DumpReader {
+  const { secrets = [], configs = [] } = containerOf(service.spec) ?? {}
+  const [spec, serviceAnnotations] = [service.spec?.task, service.spec?.annotations]
+  return {
+    task: { ...Task.create(), ...ids, spec, serviceAnnotations, serviceId: service.id, slot: slots[0] ?? 0 },
+    secrets: secrets.flatMap(({ objectId }) => view.get('secret', objectId) ?? []),
+    configs: configs.flatMap(({ objectId }) => view.get('config', objectId) ?? []),
+    command: policy.dump?.restore ?? '',
+    mountTarget: policy.dump?.mount.target ?? '',
+  }
+}
