@@ -85,7 +85,7 @@ const MANAGER_ALLOWED = {
   releases: [
     'store',
     'acme',
-    'automation',
+    'automation', 'backup',
     'builds',
     'control',
     'history',

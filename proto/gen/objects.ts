@@ -832,6 +832,9 @@ export interface ReleaseStep {
   readonly needs: readonly ReleaseDependency[];
   /** It starts tasks, by which the release is judged. */
   readonly watched: boolean;
+  /** Only for COPY: the stack that has the data, and the volumes that the step has created. */
+  readonly dataFrom: string;
+  readonly volumeIds: readonly string[];
 }
 
 export interface ReleaseDependency {
@@ -1359,7 +1362,19 @@ export interface VolumeOperation {
     | { readonly $case: "restore"; readonly value: BackupChoice }
     | { readonly $case: "convert"; readonly value: VolumeOperation_Convert }
     | { readonly $case: "takeover"; readonly value: Takeover }
+    | { readonly $case: "copy"; readonly value: VolumeOperation_Copy }
     | undefined;
+}
+
+/** Fills a new volume from another one on the working node, which stays in use. */
+export interface VolumeOperation_Copy {
+  /** The source, with its `secret_hash` and its `generation`. */
+  readonly name: string;
+  readonly dataId: string;
+  readonly generation: number;
+  /** The number of volumes in the operation. They are copied at one point in time. */
+  readonly volumes: number;
+  readonly maxPauseMs: number;
 }
 
 export interface VolumeOperation_Convert {
@@ -6910,7 +6925,17 @@ export const Release = {
 };
 
 function createBaseReleaseStep(): ReleaseStep {
-  return { kind: 0, name: "", state: 0, startedAtMs: 0, serviceId: "", needs: [], watched: false };
+  return {
+    kind: 0,
+    name: "",
+    state: 0,
+    startedAtMs: 0,
+    serviceId: "",
+    needs: [],
+    watched: false,
+    dataFrom: "",
+    volumeIds: [],
+  };
 }
 
 export const ReleaseStep = {
@@ -6935,6 +6960,12 @@ export const ReleaseStep = {
     }
     if (message.watched !== false) {
       writer.uint32(56).bool(message.watched);
+    }
+    if (message.dataFrom !== "") {
+      writer.uint32(162).string(message.dataFrom);
+    }
+    for (const v of message.volumeIds) {
+      writer.uint32(170).string(v!);
     }
     return writer;
   },
@@ -6995,6 +7026,20 @@ export const ReleaseStep = {
 
           message.watched = reader.bool();
           continue;
+        case 20:
+          if (tag !== 162) {
+            break;
+          }
+
+          message.dataFrom = reader.string();
+          continue;
+        case 21:
+          if (tag !== 170) {
+            break;
+          }
+
+          message.volumeIds.push(reader.string());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -7016,6 +7061,8 @@ export const ReleaseStep = {
     message.serviceId = object.serviceId ?? "";
     message.needs = object.needs?.map((e) => ReleaseDependency.fromPartial(e)) || [];
     message.watched = object.watched ?? false;
+    message.dataFrom = object.dataFrom ?? "";
+    message.volumeIds = object.volumeIds?.map((e) => e) || [];
     return message;
   },
 };
@@ -11292,6 +11339,9 @@ export const VolumeOperation = {
       case "takeover":
         Takeover.encode(message.kind.value, writer.uint32(106).fork()).ldelim();
         break;
+      case "copy":
+        VolumeOperation_Copy.encode(message.kind.value, writer.uint32(114).fork()).ldelim();
+        break;
     }
     return writer;
   },
@@ -11401,6 +11451,13 @@ export const VolumeOperation = {
 
           message.kind = { $case: "takeover", value: Takeover.decode(reader, reader.uint32()) };
           continue;
+        case 14:
+          if (tag !== 114) {
+            break;
+          }
+
+          message.kind = { $case: "copy", value: VolumeOperation_Copy.decode(reader, reader.uint32()) };
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -11439,6 +11496,98 @@ export const VolumeOperation = {
     if (object.kind?.$case === "takeover" && object.kind?.value !== undefined && object.kind?.value !== null) {
       message.kind = { $case: "takeover", value: Takeover.fromPartial(object.kind.value) };
     }
+    if (object.kind?.$case === "copy" && object.kind?.value !== undefined && object.kind?.value !== null) {
+      message.kind = { $case: "copy", value: VolumeOperation_Copy.fromPartial(object.kind.value) };
+    }
+    return message;
+  },
+};
+
+function createBaseVolumeOperation_Copy(): VolumeOperation_Copy {
+  return { name: "", dataId: "", generation: 0, volumes: 0, maxPauseMs: 0 };
+}
+
+export const VolumeOperation_Copy = {
+  encode(message: VolumeOperation_Copy, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.name !== "") {
+      writer.uint32(10).string(message.name);
+    }
+    if (message.dataId !== "") {
+      writer.uint32(18).string(message.dataId);
+    }
+    if (message.generation !== 0) {
+      writer.uint32(24).int64(message.generation);
+    }
+    if (message.volumes !== 0) {
+      writer.uint32(32).int64(message.volumes);
+    }
+    if (message.maxPauseMs !== 0) {
+      writer.uint32(40).int64(message.maxPauseMs);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): VolumeOperation_Copy {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseVolumeOperation_Copy() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.name = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.dataId = reader.string();
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.generation = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.volumes = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 5:
+          if (tag !== 40) {
+            break;
+          }
+
+          message.maxPauseMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<VolumeOperation_Copy>): VolumeOperation_Copy {
+    return VolumeOperation_Copy.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<VolumeOperation_Copy>): VolumeOperation_Copy {
+    const message = createBaseVolumeOperation_Copy() as any;
+    message.name = object.name ?? "";
+    message.dataId = object.dataId ?? "";
+    message.generation = object.generation ?? 0;
+    message.volumes = object.volumes ?? 0;
+    message.maxPauseMs = object.maxPauseMs ?? 0;
     return message;
   },
 };

@@ -78,19 +78,31 @@ export async function captureVolumes(
   const signal = AbortSignal.any([options.signal, space.signal])
   const folders = new Map(names.map((name) => [name, join(staging.path, name)]))
   for (const folder of folders.values()) await mkdir(folder)
+  await copyVolumes(components, wanted, folders, { ...options, signal })
+  const kept = cleanup.move()
+  return { folders, [Symbol.asyncDispose]: () => kept.disposeAsync() }
+}
+
+/** Makes the folders equal to their volumes at one point in time. @throws deadline-exceeded `pause-too-long` */
+export async function copyVolumes(
+  components: CaptureComponents,
+  wanted: readonly WantedVolume[],
+  folders: Capture['folders'],
+  options: { readonly maxPauseMs: number; readonly signal: AbortSignal },
+): Promise<void> {
+  const { clock, disk } = components
+  const volumes = wanted.map((volume) => requireVolume(disk, volume))
   const marks = new Map<string, PassMark>()
   const pass = async (live: boolean, signal: AbortSignal): Promise<void> => {
     for (const { name, path } of volumes)
-      marks.set(name, await copyFolder(path, join(staging.path, name), { live, signal, clock, since: marks.get(name) }))
+      marks.set(name, await copyFolder(path, folders.get(name) ?? '', { live, signal, clock, since: marks.get(name) }))
   }
   for (let count = 0, tookMs = Infinity; count < LIVE_PASSES && tookMs > SHORT_PASS_MS; count += 1) {
     const startMs = clock.monotonicMs()
-    await pass(true, signal)
+    await pass(true, options.signal)
     tookMs = clock.monotonicMs() - startMs
   }
-  await whileUnchanged(components, wanted, { ...options, signal }, (limited) => pass(false, limited))
-  const kept = cleanup.move()
-  return { folders, [Symbol.asyncDispose]: () => kept.disposeAsync() }
+  await whileUnchanged(components, wanted, options, (limited) => pass(false, limited))
 }
 
 /** Runs `work` while no container can write to the volumes. Fails if one could. */

@@ -16,6 +16,7 @@ import type { CallHandler, CallName, StreamHandler, StreamName } from '../peer/i
 import type { VolumeJob } from '../worker/volumes/contract.ts'
 import type { BackupCommands } from './contract.ts'
 import { Coordinator, type CoordinatorComponents } from './coordinator.ts'
+import { VolumeCopier } from './copier.ts'
 import { restoreVolume, saveImage, saveVolumes, type BackupNodeComponents } from './node.ts'
 import { recoverCluster, type RecoveryComponents } from './recovery.ts'
 import { testRestore } from './restore-test.ts'
@@ -30,6 +31,7 @@ export type BackupStream = Extract<StreamName, `backup.${string}`>
 export function createBackups(components: BackupComponents) {
   const coordinator = new Coordinator(components)
   const restores = new RestoreServer(components)
+  const copier = new VolumeCopier(components)
   const commands: BackupCommands = {
     enable: (request, signal) => enableBackups(components, request, signal).finally(components.wake),
     run: (nodeId, command, signal) =>
@@ -53,7 +55,8 @@ export function createBackups(components: BackupComponents) {
   return {
     coordinator,
     commands,
-    restoreVolume: (job: VolumeJob) => restoreVolume(components, job),
+    fillVolume: (job: VolumeJob) =>
+      job.operation.kind?.$case === 'copy' ? copier.prepare(job) : restoreVolume(components, job),
     calls,
     streams,
   }

@@ -73,8 +73,8 @@ export function createBackupPart(basics: Basics, needs: BackupNeeds): NodePart {
     peers.onStream(name, async (request, context) => (await load()).streams[name](request, context))
   CALLS.forEach(serveCall)
   STREAMS.forEach(serveStream)
-  const restorer = {
-    prepare: async (job) => (await load()).restoreVolume(job),
+  const filler = {
+    prepare: async (job) => (await load()).fillVolume(job),
     finish: async () => undefined,
   } satisfies VolumeOperator
   return {
@@ -96,6 +96,6 @@ export function createBackupPart(basics: Basics, needs: BackupNeeds): NodePart {
       commands: async () => (await load()).commands,
       nowMs: () => clock.wallMs(),
     }),
-    volumeExtension: { operator: ({ operation }) => (operation?.kind?.$case === 'restore' ? restorer : undefined) },
+    volumeExtension: { operator: ({ operation }) => (['restore', 'copy'].includes(operation?.kind?.$case ?? '') ? filler : undefined) },
   }
 }

@@ -45,7 +45,7 @@ type ItemState = 'ok' | 'off' | 'waiting' | 'overdue' | 'failed' | 'damaged' | '
 
 /** A new volume gets its first backup after this time, when its application has set itself up. */
 const FIRST_BACKUP_MS = 10 * 60_000
-const MAX_PAUSE_MS = 60_000
+export const MAX_PAUSE_MS = 60_000
 /** A dump may wait for a lock during a long migration. */
 const MAX_SILENCE_MS = 30 * 60_000
 /** Freeing space reads the repository's folders and rewrites packs, so it is done once a day at most. */
@@ -233,7 +233,8 @@ function toSource(view: ReadView, volume: Volume, users: readonly MountingServic
   }
 }
 
-function obstacleOf(view: ReadView, { nodeId, hostname, missing, setBack, operation, name }: Volume): string {
+/** Returns why the volume cannot be read now, or ''. */
+export function obstacleOf(view: ReadView, { nodeId, hostname, missing, setBack, operation, name }: Volume): string {
   if (view.get('node', nodeId)?.status?.state !== NodeState.READY) return `node ${hostname} is not ready`
   if (setBack) return `volume ${name} has older data, because its disk was set back`
   if (missing) return `node ${hostname} does not find the data of ${name}`

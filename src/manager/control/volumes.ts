@@ -154,10 +154,10 @@ function moveVolume(view: WriteView, volume: Volume, nodeReference: string, move
   startMove(view, group, { ...move, nodeId: target.id, automatic: false })
 }
 
-/** Also ends a restore or a conversion. A service's restore command may never end. */
+/** Also ends a restore, a copy or a conversion. A service's restore command may never end. */
 export function cancelMove(view: WriteView, volume: Volume, nowMs: number): void {
   const { name, hostname, operation } = volume
-  if (operation?.kind?.$case === 'restore' || operation?.kind?.$case === 'convert') {
+  if (operation && ['restore', 'copy', 'convert'].includes(operation.kind?.$case ?? '')) {
     abortOperation(view, operation.id, 'it was cancelled', nowMs, true)
     return
   }

@@ -7,6 +7,7 @@ import type { ReleaseDependency, ReleaseStep } from '../../../proto/gen/objects.
 import { EssaimError } from '../../base/errors.ts'
 import { formatDuration } from '../../base/units.ts'
 import { imagesState, withBuiltImages } from '../builds/index.ts'
+import { copy } from './copies.ts'
 import { finish, goBack } from './ending.ts'
 import { CRASHES_AT_FIRST_START, failureActionOf, findInterference, isProven } from './judge.ts'
 import { judgeStep, noteFewRequests, type ReleaseVerdict } from './judge.ts'
@@ -65,6 +66,7 @@ function findTimeOut(run: Run): ReleaseVerdict | undefined {
 const STEPS: Readonly<Partial<Record<StepKind, (run: Run, step: ReleaseStep) => Result>>> = {
   [StepKind.BUILD]: build,
   [StepKind.DISTRIBUTE]: distribute,
+  [StepKind.COPY]: copy,
   [StepKind.JOB]: (run, step) => (step.state === StepState.PENDING ? write(run, step) : followJob(run, step)),
   [StepKind.UPDATE]: (run, step) => (step.state === StepState.PENDING ? write(run, step) : followUpdate(run, step)),
   [StepKind.REMOVE]: remove,

@@ -2,6 +2,7 @@
 import { FailureAction, ReleaseState, StepKind, StepState, TaskState } from '../../../proto/gen/objects.ts'
 import type { ReleaseStep, Service } from '../../../proto/gen/objects.ts'
 import { EssaimError } from '../../base/errors.ts'
+import { dropCopies } from '../backup/index.ts'
 import { endImages } from '../builds/index.ts'
 import { checkUnused } from '../control/networks.ts'
 import { shorten } from '../history/changes.ts'
@@ -184,6 +185,13 @@ export function finish(run: Run): void {
     return
   }
   const hasFailed = release.state === ReleaseState.REVERTING
+  // This takes a transaction of its own.
+  const copied = release.steps.find(({ volumeIds }) => hasFailed && volumeIds.length > 0)
+  if (copied) {
+    dropCopies(view, copied.volumeIds, run.nowMs)
+    run.changeStep(copied, { volumeIds: [] })
+    return
+  }
   const state = !hasFailed ? ReleaseState.COMPLETE : release.cancelled ? ReleaseState.CANCELLED : ReleaseState.FAILED
   run.change({ state, endedAtMs: run.context.dateMs })
   // What the release itself needed in order to go back is free now.

@@ -8,13 +8,14 @@ import type { ReleaseService, ReleaseStep } from '../../../proto/gen/objects.ts'
 import type { ReleaseRequest, WantedStack } from '../../../proto/gen/releases.ts'
 import { maySee, nameOf } from '../../access/index.ts'
 import type { ReleasePlan } from '../../api-types/releases.ts'
-import { failedPrecondition, invalidArgument, notImplemented } from '../../base/errors.ts'
+import { failedPrecondition, invalidArgument } from '../../base/errors.ts'
 import { RELEASES_LEVEL, requireLevel } from '../../base/feature-level.ts'
 import { STACK_LABEL } from '../../base/stack-labels.ts'
 import type { RouteConflict } from '../../problems/index.ts'
 import { routeWarnings } from '../control/http.ts'
 import { findRouteConflicts, SHARED_ROUTE_LABEL } from '../route-conflicts.ts'
 import type { ReadView } from '../store/index.ts'
+import { planCopyStep } from './copies.ts'
 import { formatImage, hasOlderTag, isOtherServer } from './databases.ts'
 import { Draft, type Preparation } from './draft.ts'
 import { planFiles, planUnusedFiles } from './plan-files.ts'
@@ -67,7 +68,9 @@ function planStack(draft: Draft, wanted: WantedStack, rollbackTo: number): Plann
   const conflicts = findRouteConflicts(view)
   planNetworks(draft, wanted)
   const files = planFiles(draft, wanted)
-  const { services, steps } = planServices(draft, wanted, files)
+  const planned = planServices(draft, wanted, files)
+  const { services } = planned
+  const steps = wanted.dataFrom === '' ? planned.steps : planCopyStep(draft, wanted.dataFrom, planned)
   if (!draft.isRollback) {
     planUnusedFiles(draft, files, wanted.prune)
     planUnusedNetworks(draft, wanted)
@@ -99,7 +102,6 @@ function validate({ writer: { stack } }: Draft, wanted: WantedStack): void {
   if (services.length > MAX_SERVICES) throw bad(`a release may have ${MAX_SERVICES} services`)
   if (networks.length + secrets.length + configs.length > MAX_FILES)
     throw bad(`a release may have ${MAX_FILES} networks, secrets and configs`)
-  if (wanted.dataFrom !== '') throw notImplemented('data-from', 'DataFrom is not supported')
   const lists = { service: services.map(({ spec }) => spec), network: networks, secret: secrets, config: configs }
   for (const [kind, specs] of Object.entries(lists)) {
     const names = specs.map((spec) => nameOf({ spec }))

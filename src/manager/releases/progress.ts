@@ -1,5 +1,6 @@
 /** Says how far a step is. This is computed when somebody asks, so that progress causes no writes. Pure. */
 import { DependencyCondition, StepKind, StepState, type Release, type ReleaseStep } from '../../../proto/gen/objects.ts'
+import { followCopies } from '../backup/index.ts'
 import { imagesState } from '../builds/index.ts'
 import { isLost } from '../orchestrator/task-life.ts'
 import type { ReadView } from '../store/index.ts'
@@ -10,6 +11,7 @@ import { findService, hasEnded, isWrite } from './records.ts'
 export function describeProgress(view: ReadView, release: Release, step: ReleaseStep): string {
   if (step.state === StepState.PENDING) return isWrite(step) ? describeWait(view, release, step) : ''
   if (step.state !== StepState.RUNNING) return ''
+  if (step.kind === StepKind.COPY) return `copying ${followCopies(view, step.volumeIds).open.join(', ')}`
   if (step.kind === StepKind.BUILD)
     return (
       imagesState(view, release.id).builds.find(({ service, state }) => service === step.name && state === 'running')

@@ -1,0 +1,132 @@
+/** Fills the volumes of a new stack with copies of another stack's: `essaim stack deploy --data-from`. Pure. */
+import { Service, type Node, type ServiceSpec, type Volume } from '../../../proto/gen/objects.ts'
+import { alreadyExists, failedPrecondition } from '../../base/errors.ts'
+import { ownerOf } from '../../base/stack-labels.ts'
+import type { ReadView, WriteView } from '../store/index.ts'
+import { driverOfMount, expandFor, findNeedingService, GLOBAL_SLOT, slotsClaiming, toUser, trackedMounts } from '../volumes/mounts.ts'
+import { abortOperation, newVolume, startOperation } from '../volumes/operations.ts'
+import { groupVolumes, nameOf, usersOf } from './coverage.ts'
+import { MAX_PAUSE_MS, obstacleOf } from './overview.ts'
+
+export interface StackCopy {
+  readonly from: string
+  readonly to: string
+  /** The services of the new stack. */
+  readonly specs: readonly ServiceSpec[]
+}
+
+export interface VolumeCopyPlan extends Pick<Volume, 'name' | 'driver' | 'labels' | 'claims'> {
+  readonly source: Volume
+}
+
+/** Each takes up to two of a transaction's 200 changes. */
+const MAX_COPIES = 80
+
+/**
+ * Returns a copy `staging_NAME` for each volume `shop_NAME` that the new stack would mount.
+ *
+ * @throws failed-precondition `data-from`; already-exists `volume-exists`
+ */
+export function planCopies(view: ReadView, request: StackCopy): readonly VolumeCopyPlan[] {
+  const { from, to, specs } = request
+  const refuse = (why: string): Error => failedPrecondition('data-from', `cannot copy the data of ${from}: ${why}`)
+  const owned = [...view.list('volume')].filter(({ labels, removing }) => ownerOf(labels) === from && !removing)
+  for (const { name } of owned)
+    if (specs.some(({ task }) => trackedMounts(task).some(({ source, readOnly }) => source === name && !readOnly)))
+      throw refuse(`${to} would write to the volume ${name} itself; remove its fixed name from the file`)
+  // A volume that a service has left behind must not compete with the one that it uses.
+  const isCurrent = (volume: Volume): boolean =>
+    usersOf(view, volume).length > 0 || owned.every((other) => other === volume || other.name !== volume.name)
+  const plans = owned.filter(isCurrent).flatMap((source) => planCopy(request, source) ?? [])
+  if (plans.length === 0) throw refuse(`it has no volume that ${to} would mount too`)
+  if (plans.length > MAX_COPIES) throw refuse(`it has more than ${MAX_COPIES} volumes`)
+  for (const { name, source } of plans) {
+    const obstacle = source.secretHash === '' ? `volume ${source.name} has no data yet` : obstacleOf(view, source)
+    if (obstacle !== '') throw refuse(obstacle)
+    if (view.byName('volume', name).length === 0) continue
+    const advice = `deploy without --data-from, or first remove the stack and run "essaim volume rm ${name}"`
+    throw alreadyExists('volume-exists', `the volume ${name} exists, and is not overwritten; ${advice}`)
+  }
+  return plans
+}
+
+/** The claims keep the new tasks from starting on empty volumes, on whichever node their constraints allow. */
+function planCopy({ from, to, specs }: StackCopy, source: Volume): VolumeCopyPlan | undefined {
+  if (!source.name.startsWith(`${from}_`)) return undefined
+  const name = to + source.name.slice(from.length)
+  const uses = specs.flatMap((spec) => {
+    const service = { ...Service.create(), spec }
+    return findSlots(spec, slotsClaiming(source, from + nameOf(service).slice(to.length)), source).flatMap((slot) => {
+      const expand = (text: string): string => expandFor(text, toUser(service, slot), source)
+      const mount = trackedMounts(spec.task).find((each) => expand(each.source) === name)
+      return mount ? { serviceName: nameOf(service), slot, mount, expand } : []
+    })
+  })
+  if (uses[0] === undefined) return undefined
+  const { mount, expand } = uses[0]
+  const expandAll = (values: Readonly<Record<string, string>> = {}) =>
+    Object.fromEntries(Object.entries(values).map(([key, value]) => [key, expand(value)]))
+  const claims = [...Map.groupBy(uses, ({ serviceName }) => serviceName)].map(([serviceName, own]) => ({
+    serviceName,
+    slots: own.map(({ slot }) => slot),
+  }))
+  const driver = driverOfMount(mount)
+  const labels = expandAll(mount.volume?.labels)
+  return { source, name, claims, labels, driver: { ...driver, options: expandAll(driver.options) } }
+}
+
+/** A slot gets the data of the same slot in the other stack. A service that only the new stack has gets that of slot 1. */
+function findSlots({ mode }: ServiceSpec, claimed: readonly number[], { claims }: Volume): readonly number[] {
+  const kind = mode?.mode
+  if (kind?.$case === 'global' || kind?.$case === 'globalJob') return [GLOBAL_SLOT]
+  const isFirst = claims.length === 0 || claims.some(({ slots }) => slots.includes(1))
+  const slots = claimed.length === 0 && isFirst ? [1] : claimed
+  const replicas = kind?.$case === 'replicated' ? Math.max(1, kind.value.replicas) : Infinity
+  return slots.filter((slot) => slot !== GLOBAL_SLOT && slot <= replicas)
+}
+
+/** Creates the volumes on the nodes of their sources. Those of one task are copied at one point in time. Returns their ids. */
+export function startCopies(
+  view: WriteView,
+  plans: readonly VolumeCopyPlan[],
+  { newId, nowMs }: { newId(): string; readonly nowMs: number },
+): readonly string[] {
+  return groupVolumes(plans.map(({ source }) => source)).flatMap((group) => {
+    const limits = group.flatMap((source) => usersOf(view, source)).flatMap(({ policy }) => policy.maxPauseMs ?? [])
+    const shared = { volumes: group.length, maxPauseMs: limits.length > 0 ? Math.min(...limits) : MAX_PAUSE_MS }
+    const operation = { id: newId(), fenced: true, startedAtMs: nowMs }
+    return plans
+      .filter(({ source }) => group.includes(source))
+      .map(({ source: { name, secretHash, generation, nodeId }, claims, ...fields }) => {
+        const id = newId()
+        // `missing` keeps the node from creating it empty.
+        view.create('volume', { ...newVolume({ id, ...fields }, view.get('node', nodeId) as Node), claims, missing: true })
+        const kind = { $case: 'copy', value: { name, dataId: secretHash, generation, ...shared } } as const
+        startOperation(view, [view.get('volume', id) as Volume], { ...operation, nodeId, kind })
+        return id
+      })
+  })
+}
+
+/** Returns the names of the volumes that are not complete yet, and the first error, or ''. */
+export function followCopies(view: ReadView, ids: readonly string[]) {
+  const volumes = ids.map((id) => view.get('volume', id))
+  const errors = volumes.flatMap((volume) => {
+    if (volume === undefined) return 'a copied volume was removed'
+    if (volume.operation !== undefined || volume.secretHash !== '') return []
+    return `cannot fill the volume ${volume.name}: ${volume.failures.at(-1)?.reason ?? 'it was cancelled'}`
+  })
+  return { open: volumes.flatMap((volume) => (volume?.secretHash === '' ? volume.name : [])), error: errors[0] ?? '' }
+}
+
+/** Removes the copies of a release that has failed, so that it can be repeated. Those that a service uses stay. */
+export function dropCopies(view: WriteView, ids: readonly string[], nowMs: number): void {
+  for (const id of ids) {
+    const { operation } = view.get('volume', id) ?? {}
+    if (operation?.kind?.$case === 'copy') abortOperation(view, operation.id, 'the release has ended', nowMs, true)
+    const volume = view.get('volume', id)
+    if (volume === undefined || volume.operation || volume.hasContainers || findNeedingService(view, volume)) continue
+    if (volume.secretHash === '') view.remove('volume', id)
+    else view.update('volume', { ...volume, removing: true })
+  }
+}

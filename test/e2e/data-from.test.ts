@@ -1,0 +1,83 @@
+/** A release with `DataFrom` fills a new stack's volumes while the other stack keeps writing. */
+import assert from 'node:assert/strict'
+import { join } from 'node:path'
+import { after, before, test } from 'node:test'
+import { isInProgress, type Release, type ReleasePlan } from '../../src/api-types/releases.ts'
+import { inTask } from '../kit/backup-cluster.ts'
+import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
+import { TestUsers } from '../kit/users.ts'
+
+/** Writes each number to one volume and then to the other, in place. */
+const COUNTER = 'n=100000000; while :; do n=$((n+1)); echo $n 1<>/a/count; echo $n 1<>/b/count; usleep 2000; done'
+let cluster: TestCluster
+let users: TestUsers
+let m1: TestHost
+let w1: TestHost
+
+function toStack(stack: string, script: string, { node = 'm1', DataFrom = '', second = `${stack}_b` } = {}) {
+  const Labels = { 'com.docker.stack.namespace': stack }
+  const toMount = (Source: string, Target: string) => ({ Type: 'volume', Source, Target, VolumeOptions: { Labels } })
+  const Mounts = [toMount(`${stack}_a`, '/a'), toMount(second, '/b')]
+  const ContainerSpec = { Image: 'app:1', Command: ['sh', '-c', script], Mounts, Healthcheck: { Test: ['NONE'] } }
+  const TaskTemplate = { ContainerSpec, Placement: { Constraints: [`node.hostname==${node}`] } }
+  const Spec = { Name: `${stack}_db`, Labels, TaskTemplate, UpdateConfig: { Parallelism: 1, Monitor: 1e9 } }
+  return { Services: [{ Spec }], Networks: [], Secrets: [], Configs: [], Sources: [], DataFrom }
+}
+
+async function release(user: string, stack: string, body: object): Promise<Release> {
+  const client = users.client(user)
+  const { Number } = (await client.ok(`POST /stacks/${stack}/releases`, body)).json as Release
+  return await eventually('the release to end', async () => {
+    const found = (await client.ok(`GET /stacks/${stack}/releases/${Number}`)).json as Release
+    return !isInProgress(found) && found
+  })
+}
+
+before(async () => {
+  cluster = await TestCluster.start({ name: 'e2dfrom', hosts: ['m1', 'w1'] })
+  ;[m1, w1] = [cluster.host('m1'), cluster.host('w1')]
+  users = new TestUsers(cluster, m1)
+  await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage('app:1')])
+  await m1.docker('save', '--output', join(users.folder, 'app.tar'), 'app:1')
+  await users.run('local', 'essaim api enable')
+  await users.add('boss', '--role admin')
+  await users.add('ci', '--role deployer --stack staging')
+  await users.run('ci', 'docker load --input app.tar')
+  assert.equal((await release('boss', 'shop', toStack('shop', COUNTER))).State, 'complete')
+})
+after(async () => {
+  users[Symbol.dispose]()
+  await cluster[Symbol.asyncDispose]()
+})
+
+const refuses = (user: string, body: object, reason: RegExp): Promise<void> =>
+  assert.rejects(users.client(user).ok('POST /stacks/staging/releases', body), reason)
+
+test('a copy is refused without the right to the data, from a stack without data, and onto the original', async () => {
+  const from = (DataFrom: string, more = {}) => toStack('staging', 'true', { DataFrom, ...more })
+  await refuses('ci', from('shop'), /read the data of shop/)
+  await refuses('boss', from('shpo'), /cannot copy the data of shpo: it has no volume/)
+  await refuses('boss', from('shop', { second: 'shop_b' }), /staging would write to the volume shop_b itself/)
+  await users.run('local', 'essaim user update --stack-add shop ci')
+})
+
+test('a release that fails removes its copies', async () => {
+  const { State, Steps } = await release('ci', 'staging', toStack('staging', 'exit 3', { DataFrom: 'shop' }))
+  assert.deepEqual([State, Steps.find(({ Kind }) => Kind === 'copy')?.State], ['failed', 'done'])
+  const isGone = async () => !(await users.run('local', 'essaim volume ls --all-nodes')).includes('staging')
+  await eventually('the copies to be removed', isGone)
+})
+
+test('a new stack starts on both volumes as they were at one moment, also on another node', async () => {
+  const container = await m1.docker('ps', '--quiet', '--filter', 'name=shop_db')
+  const body = toStack('staging', 'exec sleep 1000', { node: 'w1', DataFrom: 'shop' })
+  const { Changes } = (await users.client('ci').ok('POST /stacks/staging/plan', body)).json as ReleasePlan
+  const volumes = Changes.filter(({ Kind }) => Kind === 'volume').map(({ Name, Effect = '' }) => `${Name}: ${Effect}`)
+  assert.deepEqual(volumes.sort(), ['staging_a: a copy of shop_a', 'staging_b: a copy of shop_b'])
+  const { State, Error } = await release('ci', 'staging', body)
+  assert.equal(State, 'complete', Error)
+  const [a = 0, b = 0] = (await inTask(w1, 'staging_db', 'cat /a/count /b/count')).split('\n').map(Number)
+  assert.ok(b > 1e8 && (a === b || a === b + 1), `${a} and ${b}`)
+  assert.ok(Number(await m1.docker('exec', container, 'cat', '/b/count')) > a, 'the original has run on')
+  await refuses('ci', body, /the volume staging_\w exists, and is not overwritten/)
+})
