@@ -1504,6 +1504,15 @@ export interface Backup {
   readonly recordedAtMs: number;
   /** The part of `size_bytes` that used no space on the disk: the holes of sparse files. */
   readonly holeBytes: number;
+  /** Set if a container had written data beside the volume, which the backup therefore lacks. */
+  readonly stray: Backup_Stray | undefined;
+}
+
+/** See `StrayData` in src/base/volume-notices.ts. */
+export interface Backup_Stray {
+  readonly path: string;
+  readonly mount: string;
+  readonly file: string;
 }
 
 export interface BackupFailure {
@@ -12406,7 +12415,16 @@ export const RestoreTest = {
 };
 
 function createBaseBackup(): Backup {
-  return { snapshotId: "", timeMs: 0, sizeBytes: 0, dump: false, image: "", recordedAtMs: 0, holeBytes: 0 };
+  return {
+    snapshotId: "",
+    timeMs: 0,
+    sizeBytes: 0,
+    dump: false,
+    image: "",
+    recordedAtMs: 0,
+    holeBytes: 0,
+    stray: undefined,
+  };
 }
 
 export const Backup = {
@@ -12431,6 +12449,9 @@ export const Backup = {
     }
     if (message.holeBytes !== 0) {
       writer.uint32(56).int64(message.holeBytes);
+    }
+    if (message.stray !== undefined) {
+      Backup_Stray.encode(message.stray, writer.uint32(66).fork()).ldelim();
     }
     return writer;
   },
@@ -12491,6 +12512,13 @@ export const Backup = {
 
           message.holeBytes = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 8:
+          if (tag !== 66) {
+            break;
+          }
+
+          message.stray = Backup_Stray.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -12512,6 +12540,76 @@ export const Backup = {
     message.image = object.image ?? "";
     message.recordedAtMs = object.recordedAtMs ?? 0;
     message.holeBytes = object.holeBytes ?? 0;
+    message.stray = (object.stray !== undefined && object.stray !== null)
+      ? Backup_Stray.fromPartial(object.stray)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseBackup_Stray(): Backup_Stray {
+  return { path: "", mount: "", file: "" };
+}
+
+export const Backup_Stray = {
+  encode(message: Backup_Stray, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.path !== "") {
+      writer.uint32(10).string(message.path);
+    }
+    if (message.mount !== "") {
+      writer.uint32(18).string(message.mount);
+    }
+    if (message.file !== "") {
+      writer.uint32(26).string(message.file);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Backup_Stray {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseBackup_Stray() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.path = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.mount = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.file = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Backup_Stray>): Backup_Stray {
+    return Backup_Stray.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Backup_Stray>): Backup_Stray {
+    const message = createBaseBackup_Stray() as any;
+    message.path = object.path ?? "";
+    message.mount = object.mount ?? "";
+    message.file = object.file ?? "";
     return message;
   },
 };

@@ -7,6 +7,7 @@ import type { Clock } from '../base/clock.ts'
 import { EssaimError, failedPrecondition, hasCode, internalError, messageOf, notFound } from '../base/errors.ts'
 import { toSafeText } from '../base/safe-text.ts'
 import type { Peers } from '../peer/index.ts'
+import type { StrayData } from '../base/volume-notices.ts'
 import type { ImageService } from '../runtime/image/index.ts'
 import type { Gateway } from './gateway.ts'
 import { deriveSnapshotKey } from './keys.ts'
@@ -52,6 +53,10 @@ export function toReason(error: unknown): string {
   // restic's conclusion is at the end.
   const half = REASON_LENGTH / 2
   return text.length <= REASON_LENGTH ? text : `${text.slice(0, half)} … ${text.slice(-half)}`
+}
+
+function toStray(stray: StrayData | null | undefined): Backup['stray'] {
+  return stray ? { path: toReason(stray.path), mount: toReason(stray.mount), file: toReason(stray.file) } : undefined
 }
 
 function saved(repository: string, fields: Partial<Backup>): BackupResult {
@@ -111,7 +116,7 @@ export async function saveGroup(job: BackupJob, items: readonly BackupItem[]): P
     })),
   }
   const askedMs = clock.monotonicMs()
-  const { sizes, holes = [], capturedAfterMs } = await peers
+  const { sizes, holes = [], strays = [], capturedAfterMs } = await peers
     .call(nodeId, 'backup.save', request, { signal, timeoutMs: Infinity })
     .catch((error: unknown) => {
       throw parts.map(({ gateway }) => gateway.failure).find(Boolean) ?? error
@@ -121,7 +126,7 @@ export async function saveGroup(job: BackupJob, items: readonly BackupItem[]): P
   const results: BackupResult[] = []
   for (const [index, part] of parts.entries()) {
     const [sizeBytes = 0, holeBytes = 0] = [sizes[index], holes[index]]
-    const fields = { timeMs, sizeBytes, holeBytes, dump: part.source?.dumpCommand !== '' }
+    const fields = { timeMs, sizeBytes, holeBytes, stray: toStray(strays[index]), dump: part.source?.dumpCommand !== '' }
     results.push(saved(repositoryOf(part).id, { ...fields, snapshotId: await commit(part.gateway) }))
   }
   await job.record(results)

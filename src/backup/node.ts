@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { DumpReader } from '../../proto/gen/backup.ts'
 import { EssaimError, failedPrecondition, unavailable } from '../base/errors.ts'
+import type { StrayData } from '../base/volume-notices.ts'
 import type { PeerContext, Peers, RequestOf } from '../peer/index.ts'
 import type { ImageService } from '../runtime/image/index.ts'
 import { walk } from '../runtime/tree/index.ts'
@@ -53,7 +54,20 @@ export async function saveVolumes(
       : restic.saveFolder(capture?.folders.get(name) ?? '', name))
   }
   const holes = await Promise.all(volumes.map(({ name }) => measureHoles(capture?.folders.get(name))))
-  return { sizes, holes, capturedAfterMs }
+  const strays = await Promise.all(volumes.map(async ({ name, dump }) => (dump ? null : findStray(components, name))))
+  return { sizes, holes, strays, capturedAfterMs }
+}
+
+/** Returns data that a running container writes to an anonymous volume around this one. */
+async function findStray({ disk, engine }: BackupNodeComponents, name: string): Promise<StrayData | null> {
+  for (const id of disk.find(name)?.referrers ?? []) {
+    // The container may be removed meanwhile.
+    const container = await engine.inspect(id).catch(() => undefined)
+    const stray = container?.State.Running ? await engine.findStrayData(id).catch(() => undefined) : undefined
+    if (stray && container?.Mounts.some(({ Name, Destination }) => Name === name && Destination === stray.mount))
+      return stray
+  }
+  return null
 }
 
 /** restic 0.14 restores holes as zeros. */

@@ -115,6 +115,21 @@ test('a dump that hangs blocks no other backup, shows as running, can be cancell
   await m1.docker('service', 'rm', 'db')
 })
 
+test('a backup is not ok while its service writes beside the volume, unless a label says that this is no data', async () => {
+  await shell(
+    m1,
+    'docker service create --detach --name beside --constraint node.role==worker --no-healthcheck --mount dst=/pg \\',
+    `--mount src=inner,dst=/pg/data --entrypoint sh app:1 -c 'trap exit TERM; sleep 9999 & wait'`,
+  )
+  await inTask(w1, 'beside', 'mkdir -p /pg/18; echo row > /pg/18/table')
+  await backupsOf(m1, 'inner')
+  assert.match(await failure(m1, 'essaim backup now inner'), /lacks data .* \/pg\/18\/table .*; mount the volume at \/pg$/m)
+  assert.equal((await backupsOf(m1, 'inner')).State, 'incomplete')
+  await m1.docker('service', 'update', '--detach', '--label-add', 'essaim.backup.exclude=/pg', 'beside')
+  assert.equal((await backupsOf(m1, 'inner')).State, 'ok')
+  await m1.docker('service', 'rm', 'beside')
+})
+
 test('a copy belongs to the stack that its name begins with, which starts on it', async () => {
   const copy = BACKUP_PAGE.get('Give a copy to another stack')![0]!.replaceAll('_db', '_files')
   assert.match(await failure(m1, `${copy} --stack blog`), /needs a name that begins with "blog_"/)

@@ -93,13 +93,20 @@ async function run(ctx: RouteContext, deps: BackupRouteDeps, command: Command): 
   const repositories = chosen.map(({ Repository }) => Repository)
   const errors = await (await deps.commands()).run(deps.coordinatorOf(overview), { command, repositories }, ctx.signal)
   const after = new Map(toBackupStatus(await withTarget(ctx, deps)).Items.map((each) => [each.Repository, each]))
-  const outcomes = Items.flatMap(({ Repository, Name, Node }): BackupOutcome[] => {
-    const [Error, { Test, Warning } = {}] = [errors[Repository], after.get(Repository)]
-    if (Error === undefined) return []
-    if (Error !== '') return [{ Name, Node, Error }]
-    return [{ Name, Node, Error, ...(command === 'test' && { TestKind: Test?.Kind }), ...(command === 'save' && Warning && { Warning }) }]
+  const outcomes = Items.flatMap((subject) => {
+    const error = errors[subject.Repository]
+    return error === undefined ? [] : toOutcome(command, after.get(subject.Repository) ?? subject, error)
   })
   ctx.json(200, outcomes)
+}
+
+function toOutcome(command: Command, subject: BackupSubject, error: string): BackupOutcome {
+  const { Name, Node, State, Problem, Test, Warning } = subject
+  const outcome = { Name, Node, Error: error }
+  if (error !== '') return outcome
+  if (command === 'test') return { ...outcome, TestKind: Test?.Kind }
+  if (command !== 'save') return outcome
+  return { ...outcome, Error: State === 'incomplete' ? Problem : '', ...(Warning !== '' && { Warning }) }
 }
 
 /** Says why a command does not apply to a volume; undefined if it does. */

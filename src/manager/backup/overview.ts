@@ -9,6 +9,7 @@ import {
   type Volume,
 } from '../../../proto/gen/objects.ts'
 import { RESTORE_TESTS_LEVEL } from '../../base/feature-level.ts'
+import { formatStrayData } from '../../base/volume-notices.ts'
 import { findBackupProblems, formatProblem, type BackupFacts } from '../../problems/index.ts'
 import type { Times } from '../automation/index.ts'
 import { countRestores } from './state/index.ts'
@@ -37,11 +38,12 @@ import { planBackup } from './timing.ts'
 /**
  * - `off`: the cluster makes no backups.
  * - `waiting`: the first backup is not made yet.
+ * - `incomplete`: the service keeps data beside the volume. src/problems/volumes.ts reports that.
  * - `test-failed`: the last restore test has failed.
  * - `excluded`, `unused`, `removed`: no more backups are made, because of a label, or because the service or the volume
  *   is gone.
  */
-type ItemState = 'ok' | 'off' | 'waiting' | 'overdue' | 'failed' | 'damaged' | 'test-failed' | 'excluded' | 'unused' | 'removed'
+type ItemState = 'ok' | 'off' | 'waiting' | 'overdue' | 'failed' | 'damaged' | 'incomplete' | 'test-failed' | 'excluded' | 'unused' | 'removed'
 
 /** A new volume gets its first backup after this time, when its application has set itself up. */
 const FIRST_BACKUP_MS = 10 * 60_000
@@ -182,16 +184,29 @@ function includedItem(
   const firstMs = Math.min(createdMs + FIRST_BACKUP_MS, ...schedules.map((each) => each.after(createdMs)))
   const item = plannedItem(facts, repository, schedules, Math.max(firstMs, settings.enabledAtMs))
   const source = { ...toSource(view, volume, users), group: group[0]?.id ?? '' }
-  const testError = source.untested ? '' : (repository.test?.error ?? '')
   // A move or a restore ends soon, so the backup waits for it.
   const isBusy = group.some(({ operation }) => operation)
   return {
     ...item,
-    ...(item.state === 'ok' && testError !== '' && { state: 'test-failed', problem: testError }),
+    ...(item.state === 'ok' && findFlaw(repository, users, source)),
     source,
     dueMs: isBusy ? 0 : item.dueMs,
     testDueMs: facts.isTesting && !source.untested && !isBusy ? planTest(repository) : 0,
   }
+}
+
+/** Says why a backup that has succeeded cannot be relied on. */
+function findFlaw(
+  { backups, test }: BackupRepository,
+  users: readonly MountingService[],
+  { untested }: VolumeSource,
+): { readonly state: ItemState; readonly problem: string } | undefined {
+  const stray = backups.at(-1)?.stray
+  if (stray && !users.some(({ policy }) => policy.excludesPath(stray.path))) {
+    const problem = `the backup lacks data of the service: ${formatStrayData(stray)}; mount the volume at ${stray.path}`
+    return { state: 'incomplete', problem }
+  }
+  return test?.error && !untested ? { state: 'test-failed', problem: test.error } : undefined
 }
 
 function plannedItem(

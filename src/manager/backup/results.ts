@@ -16,7 +16,7 @@ const MOST_LOST = 500
 export function applyResult(view: WriteView, { repository: id, outcome }: BackupResult, nowMs: number): void {
   if (outcome === undefined) return
   if (outcome.$case === 'saved' && (view.cluster()?.featureLevel ?? 0) < RESTORE_TESTS_LEVEL)
-    outcome = { ...outcome, value: { ...outcome.value, holeBytes: 0 } }
+    outcome = { ...outcome, value: { ...outcome.value, holeBytes: 0, stray: undefined } }
   const volume = view.get('volume', id.slice(repositoryOf('').length))
   const stored = storedRepository(view, id)
   const before = volume ? { ...stored, volume: toDescription(volume) } : stored

@@ -3,7 +3,7 @@ import type { RestoreTestPlan, TestedService } from '../../../proto/gen/backup.t
 import type { BackupRepository, Volume } from '../../../proto/gen/objects.ts'
 import { findServiceDatabase, needsPeers } from '../../service-spec/databases.ts'
 import type { ReadView } from '../store/index.ts'
-import { expandFor, toUser, trackedMounts } from '../volumes/mounts.ts'
+import { isVolumeOf, toUser, trackedMounts } from '../volumes/mounts.ts'
 import { tasksOf, usersOf, wantingBackups, type MountingService } from './coverage.ts'
 import { toReader } from './reader.ts'
 
@@ -46,8 +46,8 @@ function toTested(
   const database = needsPeers(kind, spec) ? '' : kind
   if (policy.test !== 'true' || (database === '' && policy.dump === undefined)) return undefined
   const mounts = trackedMounts(spec).flatMap((mount) => {
-    const name = expandFor(mount.source, toUser(service, slots[0] ?? 0), node)
-    return volumes.some((volume) => volume.name === name) ? { ...mount, name } : []
+    const found = volumes.find((volume) => isVolumeOf(mount.source, toUser(service, slots[0] ?? 0), volume))
+    return found ? { ...mount, name: found.name } : []
   })
   // A scratch volume is mounted as a whole.
   if (policy.dump === undefined && mounts.some(({ volume }) => volume?.subpath)) return undefined

@@ -31,6 +31,8 @@ const SAVE_REPLY = z.object({
   sizes: listOf(SIZE_BYTES),
   /** The parts of `sizes` that are holes of sparse files. */
   holes: z.optional(listOf(SIZE_BYTES)),
+  /** See `Backup.stray`. */
+  strays: z.optional(listOf(z.nullable(z.object({ path: z.string(), mount: z.string(), file: z.string() })))),
   /** How long after the request the data was captured. */
   capturedAfterMs: z.number().check(z.nonnegative()),
 })
