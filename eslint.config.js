@@ -85,7 +85,8 @@ const MANAGER_ALLOWED = {
   releases: [
     'store',
     'acme',
-    'automation', 'backup',
+    'automation',
+    'backup',
     'builds',
     'control',
     'history',

@@ -94,7 +94,11 @@ export class Coordinator {
     const findDue = (kind: 'save' | 'test') => planGroups(kind, overview, (item) => isDue(kind, item, overview))
     const prunes = overview.items.filter(({ prune }) => prune).map((item) => [idOf(item)])
     const saves = findDue('save')
-    for (const plan of [...saves, ...prunes.map((repositories) => ({ kind: 'prune', repositories }) as const), ...findDue('test')])
+    for (const plan of [
+      ...saves,
+      ...prunes.map((repositories) => ({ kind: 'prune', repositories }) as const),
+      ...findDue('test'),
+    ])
       this.#schedule(`${plan.kind} ${plan.repositories[0] ?? ''}`, (signal) => this.#run(plan, true, signal))
     const aside = [...this.#active.keys()].flatMap(({ plan, turn }) => (turn?.isAside ? plan.repositories : []))
     const isSaving = saves.some(({ repositories }) => !repositories.some((id) => aside.includes(id)))

@@ -1,5 +1,11 @@
 /** The jobs of the coordinator. Each reads the overview when it starts, and stores its results when it ends. */
-import { RestoreTestPlan, type BackupItem, type BackupOverview, type BackupResult, type ServiceImage } from '../../proto/gen/backup.ts'
+import {
+  RestoreTestPlan,
+  type BackupItem,
+  type BackupOverview,
+  type BackupResult,
+  type ServiceImage,
+} from '../../proto/gen/backup.ts'
 import { Backup, type BackupRepository } from '../../proto/gen/objects.ts'
 import { parseRegistryAuth } from '../api-types/registry-auth.ts'
 import type { ControlClient } from '../peer/control-client.ts'
@@ -116,17 +122,26 @@ export async function saveGroup(job: BackupJob, items: readonly BackupItem[]): P
     })),
   }
   const askedMs = clock.monotonicMs()
-  const { sizes, holes = [], strays = [], capturedAfterMs } = await peers
-    .call(nodeId, 'backup.save', request, { signal, timeoutMs: Infinity })
-    .catch((error: unknown) => {
-      throw parts.map(({ gateway }) => gateway.failure).find(Boolean) ?? error
-    })
+  const {
+    sizes,
+    holes = [],
+    strays = [],
+    capturedAfterMs,
+  } = await peers.call(nodeId, 'backup.save', request, { signal, timeoutMs: Infinity }).catch((error: unknown) => {
+    throw parts.map(({ gateway }) => gateway.failure).find(Boolean) ?? error
+  })
   // The worker's word counts only within the time of the call.
   const timeMs = job.overview.nowMs + Math.ceil(Math.min(askedMs + capturedAfterMs, clock.monotonicMs()) - startMs)
   const results: BackupResult[] = []
   for (const [index, part] of parts.entries()) {
     const [sizeBytes = 0, holeBytes = 0] = [sizes[index], holes[index]]
-    const fields = { timeMs, sizeBytes, holeBytes, stray: toStray(strays[index]), dump: part.source?.dumpCommand !== '' }
+    const fields = {
+      timeMs,
+      sizeBytes,
+      holeBytes,
+      stray: toStray(strays[index]),
+      dump: part.source?.dumpCommand !== '',
+    }
     results.push(saved(repositoryOf(part).id, { ...fields, snapshotId: await commit(part.gateway) }))
   }
   await job.record(results)
@@ -158,7 +173,9 @@ export async function testGroup(job: BackupJob, items: readonly BackupItem[]): P
   })
   // This throws if the target does not answer, which is no fault of the backup.
   for (const { repository, value } of results) if (value.error !== '') await recordLosses(job, repository)
-  await job.record(results.map(({ repository: { id }, value }) => ({ repository: id, outcome: { $case: 'tested', value } })))
+  await job.record(
+    results.map(({ repository: { id }, value }) => ({ repository: id, outcome: { $case: 'tested', value } })),
+  )
   return Object.fromEntries(results.map(({ repository, value }) => [repository.id, value.error]))
 }
 

@@ -119,7 +119,10 @@ async function testFiles(scene: Scene, service: TestedService): Promise<TestResu
     service.dataFolders.some((folder) => isAround(target, folder)),
   )
   if (!isExpected || database.mayHaveNoFiles) return undefined
-  return { kind: 'service', error: `the backup has no database of ${database.title}; check where the volume is mounted` }
+  return {
+    kind: 'service',
+    error: `the backup has no database of ${database.title}; check where the volume is mounted`,
+  }
 }
 
 const findDatabase = ({ database }: TestedService): Database | undefined =>
@@ -186,7 +189,7 @@ async function untilSteady(
   signal: AbortSignal,
 ): Promise<void> {
   const { clock, engine } = components
-  for (let polls = 0; polls < STEADY_POLLS; ) {
+  for (let polls = 0; polls < STEADY_POLLS;) {
     await sleep(clock, POLL_MS, signal)
     await untilHealthy(components, id, signal)
     const listens = !database || (await listTcpListeners((await engine.inspectBriefly(id)).State.Pid)).length > 0

@@ -11,7 +11,8 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { runCommand, type TestHost } from '../kit/cluster.ts'
 
-export type AppImage = 'postgres' | 'mariadb' | 'wordpress' | 'etcd' | 'redis' | 'prometheus' | 'node-exporter' | 'sshd' | 'postgres-tools'
+export type AppImage =
+  'postgres' | 'mariadb' | 'wordpress' | 'etcd' | 'redis' | 'prometheus' | 'node-exporter' | 'sshd' | 'postgres-tools'
 
 /** Includes the wait for the builds of other tests. */
 const BUILD_TIMEOUT_MS = 600_000

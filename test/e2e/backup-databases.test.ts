@@ -63,7 +63,10 @@ for (const engine of ENGINES)
         .slice(0, 3)
         .join(', ')} ms`,
     )
-    assert.match(await shell(m1, `essaim backup test ${database.volume}`), /passed: the service started on the restored/)
+    assert.match(
+      await shell(m1, `essaim backup test ${database.volume}`),
+      /passed: the service started on the restored/,
+    )
     for (const { earlier, time } of rounds) {
       await shell(m1, `essaim backup restore --at ${time} ${database.volume}`)
       const stored = await database.stored()

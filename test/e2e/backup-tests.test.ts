@@ -24,7 +24,13 @@ let m1: TestHost
 let w1: TestHost
 
 const label = (...labels: readonly string[]): Promise<string> =>
-  m1.docker('service', 'update', '--detach', ...labels.flatMap((each) => ['--label-add', `essaim.backup.${each}`]), 'db')
+  m1.docker(
+    'service',
+    'update',
+    '--detach',
+    ...labels.flatMap((each) => ['--label-add', `essaim.backup.${each}`]),
+    'db',
+  )
 const status = (): Promise<string> => shell(m1, 'essaim status || true')
 
 async function assertNothingLeft(): Promise<void> {
@@ -65,7 +71,8 @@ test('a backup warns about sparse files, and the test of a service that is no da
   await inTask(w1, 'shop_files', 'rm /data/sparse; echo second > /data/note')
   assert.doesNotMatch(await shell(m1, 'essaim backup now shop_files'), /sparse/)
   const report = await shell(m1, BACKUP_PAGE.get('Test a restore')![0]!)
-  for (const name of ['shop_files', 'db-data']) assert.ok(report.includes(`${name} on w1: passed: the files were`), report)
+  for (const name of ['shop_files', 'db-data'])
+    assert.ok(report.includes(`${name} on w1: passed: the files were`), report)
   assert.match(await shell(m1, 'essaim backup ls'), /shop_files .* ago \(files\)/)
   await assertNothingLeft()
 })
@@ -123,7 +130,10 @@ test('a backup is not ok while its service writes beside the volume, unless a la
   )
   await inTask(w1, 'beside', 'mkdir -p /pg/18; echo row > /pg/18/table')
   await backupsOf(m1, 'inner')
-  assert.match(await failure(m1, 'essaim backup now inner'), /lacks data .* \/pg\/18\/table .*; mount the volume at \/pg$/m)
+  assert.match(
+    await failure(m1, 'essaim backup now inner'),
+    /lacks data .* \/pg\/18\/table .*; mount the volume at \/pg$/m,
+  )
   assert.equal((await backupsOf(m1, 'inner')).State, 'incomplete')
   await m1.docker('service', 'update', '--detach', '--label-add', 'essaim.backup.exclude=/pg', 'beside')
   assert.equal((await backupsOf(m1, 'inner')).State, 'ok')
@@ -152,7 +162,10 @@ test("a cluster returns to the time of a volume's first backup, and still lists 
   assert.ok(report.includes(`Restored volume shop_files on new, as of ${Backups[0]!.Time}`), report)
   assert.deepEqual((await backupsOf(fresh, 'shop_files')).Backups, Backups)
   await shell(fresh, 'essaim backup restore shop_files')
-  assert.equal(await fresh.docker('run', '--rm', '-v', 'shop_files:/v', '--entrypoint', 'cat', 'app:1', '/v/note'), 'second')
+  assert.equal(
+    await fresh.docker('run', '--rm', '-v', 'shop_files:/v', '--entrypoint', 'cat', 'app:1', '/v/note'),
+    'second',
+  )
 })
 
 test('a test finds a damaged repository', async () => {

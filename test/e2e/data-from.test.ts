@@ -1,27 +1,44 @@
 /** A release with `DataFrom` fills a new stack's volumes while the other stack keeps writing. */
 import assert from 'node:assert/strict'
+import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
-import { isInProgress, type Release, type ReleasePlan } from '../../src/api-types/releases.ts'
+import { isInProgress, type Release } from '../../src/api-types/releases.ts'
 import { inTask } from '../kit/backup-cluster.ts'
 import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { TestUsers } from '../kit/users.ts'
 
 /** Writes each number to one volume and then to the other, in place. */
 const COUNTER = 'n=100000000; while :; do n=$((n+1)); echo $n 1<>/a/count; echo $n 1<>/b/count; usleep 2000; done'
+const STAGING = `
+services:
+  db:
+    image: app:1
+    entrypoint: [sleep, '1000']
+    healthcheck: { disable: true }
+    volumes: ['a:/a', 'b:/b']
+    deploy: { placement: { constraints: [node.hostname==w1] } }
+volumes: { a: {}, b: {} }
+`
 let cluster: TestCluster
 let users: TestUsers
 let m1: TestHost
 let w1: TestHost
 
-function toStack(stack: string, script: string, { node = 'm1', DataFrom = '', second = `${stack}_b` } = {}) {
+function toStack(stack: string, script: string, { DataFrom = '', second = `${stack}_b` } = {}) {
   const Labels = { 'com.docker.stack.namespace': stack }
   const toMount = (Source: string, Target: string) => ({ Type: 'volume', Source, Target, VolumeOptions: { Labels } })
   const Mounts = [toMount(`${stack}_a`, '/a'), toMount(second, '/b')]
   const ContainerSpec = { Image: 'app:1', Command: ['sh', '-c', script], Mounts, Healthcheck: { Test: ['NONE'] } }
-  const TaskTemplate = { ContainerSpec, Placement: { Constraints: [`node.hostname==${node}`] } }
+  const Name = `${stack}_default`
+  const Networks = [{ Name, External: false, Request: { Driver: 'overlay', Labels } }]
+  const TaskTemplate = {
+    ContainerSpec,
+    Networks: [{ Target: Name }],
+    Placement: { Constraints: ['node.hostname==m1'] },
+  }
   const Spec = { Name: `${stack}_db`, Labels, TaskTemplate, UpdateConfig: { Parallelism: 1, Monitor: 1e9 } }
-  return { Services: [{ Spec }], Networks: [], Secrets: [], Configs: [], Sources: [], DataFrom }
+  return { Services: [{ Spec }], Networks, Secrets: [], Configs: [], Sources: [], DataFrom }
 }
 
 async function release(user: string, stack: string, body: object): Promise<Release> {
@@ -70,14 +87,11 @@ test('a release that fails removes its copies', async () => {
 
 test('a new stack starts on both volumes as they were at one moment, also on another node', async () => {
   const container = await m1.docker('ps', '--quiet', '--filter', 'name=shop_db')
-  const body = toStack('staging', 'exec sleep 1000', { node: 'w1', DataFrom: 'shop' })
-  const { Changes } = (await users.client('ci').ok('POST /stacks/staging/plan', body)).json as ReleasePlan
-  const volumes = Changes.filter(({ Kind }) => Kind === 'volume').map(({ Name, Effect = '' }) => `${Name}: ${Effect}`)
-  assert.deepEqual(volumes.sort(), ['staging_a: a copy of shop_a', 'staging_b: a copy of shop_b'])
-  const { State, Error } = await release('ci', 'staging', body)
-  assert.equal(State, 'complete', Error)
+  writeFileSync(join(users.folder, 'compose.yaml'), STAGING)
+  const deploy = 'essaim stack deploy --data-from shop staging 2>&1'
+  assert.match(await users.run('ci', deploy), /staging_a.*a copy of shop_a/)
   const [a = 0, b = 0] = (await inTask(w1, 'staging_db', 'cat /a/count /b/count')).split('\n').map(Number)
   assert.ok(b > 1e8 && (a === b || a === b + 1), `${a} and ${b}`)
   assert.ok(Number(await m1.docker('exec', container, 'cat', '/b/count')) > a, 'the original has run on')
-  await refuses('ci', body, /the volume staging_\w exists, and is not overwritten/)
+  await assert.rejects(users.run('ci', deploy), /the volume staging_\w exists, and is not overwritten/)
 })

@@ -214,7 +214,7 @@ scenario('a local volume becomes a replicated one, which with failover=manual wa
 scenario('a replicated volume is backed up from a snapshot, and the restored data reaches its copy', async () => {
   const task = await runningTask(cluster, m1, 'files')
   await cluster.startAgain(otherWorker(task.host))
-  await essaim(m1, 'backup', 'enable', '--to', `${m1.host.stateDir}/backups`)
+  await essaim(m1, 'backup', 'enable', '--to', `${m1.host.stateDir}/backups`, '--schedule', '@every 24h')
   await essaim(m1, 'backup', 'now', 'files')
   await shell(task, 'echo damaged >/a/page')
   await essaim(m1, 'backup', 'restore', 'files')

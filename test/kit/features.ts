@@ -12,12 +12,12 @@ const WORDS = {
   services:
     'service orchestrat schedul placement constraint automation rolling deploy(?!er) forecast bad-specs memory pressure ' +
     'scale job manager/control worker executor updates-page',
-  stacks: 'stack compose release deploy(?!er)',
+  stacks: 'stack compose release deploy(?!er) data-from',
   nodes:
     'raft store membership ca/ certificates root-rotation peer rpc dispatcher composition swarm node failover failure ' +
     'manager(?!/) integration/manager/(?!acme) linearizable two-of-five reboot restart chaos hostile-clients disk leader',
   networks: 'network overlay allocator ipam port dns wireguard firewall public-cloud global-plugin',
-  volumes: 'volume replicat database move set-back cluster-disk received-snapshots stack-edits apps',
+  volumes: 'volume replicat database move set-back cluster-disk received-snapshots stack-edits apps patroni data-from',
   backups: 'backup recover pgbackrest',
   http: 'http(?!2) ingress acme idle-services',
   users: 'user(?!ns) access deployer audit authorisation planted-secrets',

@@ -9,6 +9,8 @@ import { Shell } from '../kit/shell.ts'
 
 const ROUNDS = Number(process.env['ROUNDS'] ?? 10)
 const TIMEOUT_MS = 300_000
+/** A round takes about a minute. */
+const OPTIONS = { timeout: (ROUNDS + 1) * TIMEOUT_MS }
 const PAGE = commandsOf(join(ROOT, 'docs/guides/patroni.md'))
 const PSQL = 'PGPASSWORD=$(cat /run/secrets/postgres_password) psql -h db -U postgres -qAt -v ON_ERROR_STOP=1'
 /** Prints each number after its commit. Every connection has its own numbers, so a lost row is never written again. */
@@ -30,7 +32,7 @@ function findPrimary(cluster: TestCluster): Promise<TestHost> {
   return eventually('a primary with two standbys', attempt, TIMEOUT_MS)
 }
 
-test(`the Patroni example loses no acknowledged row in ${ROUNDS} power cuts of the primary`, async (t) => {
+test(`the Patroni example loses no acknowledged row in ${ROUNDS} power cuts of the primary`, OPTIONS, async (t) => {
   await using cluster = await TestCluster.start({ name: 'patroni', hosts: ['m1', 'w1', 'w2', 'w3'] })
   const m1 = cluster.host('m1')
   await Promise.all([cluster.formSwarm(['m1']), loadImages(cluster.hosts, 'postgres-tools', 'etcd')])

@@ -18,7 +18,10 @@ export interface CoordinatorJob {
   readonly bytes: number
 }
 
-export function toBackupStatus({ settings, readOnly, items, warnings, nowMs }: BackupOverview, jobs: readonly CoordinatorJob[] = []): BackupStatus {
+export function toBackupStatus(
+  { settings, readOnly, items, warnings, nowMs }: BackupOverview,
+  jobs: readonly CoordinatorJob[] = [],
+): BackupStatus {
   return {
     Enabled: settings?.enabled ?? false,
     ReadOnly: readOnly,

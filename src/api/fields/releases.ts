@@ -38,7 +38,12 @@ export const RELEASE_FIELDS: readonly Field[] = [
     ['Prune', 'flag', 'removes the services, networks, secrets and configs that the request lacks'],
     ['ResolveImage', 'text', 'when a tag is looked up: `always`, `changed` or `never`'],
     ['RegistryAuth', 'labels', 'the header X-Registry-Auth for each image'],
-    ['DataFrom', 'text', 'a stack from which the volumes of a new stack are filled', { test: 'test/e2e/data-from.test.ts' }],
+    [
+      'DataFrom',
+      'text',
+      'a stack from which the volumes of a new stack are filled',
+      { test: 'test/e2e/data-from.test.ts' },
+    ],
     ['RollbackTo', 'integer', 'instead of all these: an earlier release, or 0 for the last one that differs'],
     ['OlderDatabases', 'flag', 'a rollback also gives databases their older images'],
     ['Confirmed', 'texts', "ids of the plan's questions to which the user has said yes"],

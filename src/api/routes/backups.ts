@@ -62,7 +62,8 @@ export function backupRoutes(deps: BackupRouteDeps): readonly ApiRoute[] {
 async function list(ctx: RouteContext, deps: BackupRouteDeps): Promise<void> {
   const overview = await deps.control.getBackups({}, ctx.signal)
   // A coordinator that does not answer runs no job that could succeed.
-  const jobs = overview.settings?.target && (await deps.listJobs(deps.coordinatorOf(overview), ctx.signal).catch(() => []))
+  const jobs =
+    overview.settings?.target && (await deps.listJobs(deps.coordinatorOf(overview), ctx.signal).catch(() => []))
   ctx.json(200, toBackupStatus(overview, jobs))
 }
 
@@ -129,7 +130,13 @@ function parseTime(text: string | undefined, nowMs: number): number {
 }
 
 async function restore(ctx: RouteContext, deps: BackupRouteDeps): Promise<void> {
-  const { Volumes = [], At, As = '', Node = '', Stack = '' }: VolumeRestoreRequest = await readBody(ctx, 'POST /backups/restore')
+  const {
+    Volumes = [],
+    At,
+    As = '',
+    Node = '',
+    Stack = '',
+  }: VolumeRestoreRequest = await readBody(ctx, 'POST /backups/restore')
   if (Volumes.length === 0) throw invalidArgument('bad-restore', 'name at least one volume')
   const { Items } = toBackupStatus(await withTarget(ctx, deps))
   const repositories = Volumes.map((name) => findSubject(Items, name, ({ Backups }) => Backups.length > 0).Repository)

@@ -75,7 +75,12 @@ const enable: CommandSpec = {
     },
   ],
   async run(cli, _args, options) {
-    const settings = { Schedule: options['schedule'], Keep: options['keep'], Tests: options['tests'], TakeOver: options['takeOver'] }
+    const settings = {
+      Schedule: options['schedule'],
+      Keep: options['keep'],
+      Tests: options['tests'],
+      TakeOver: options['takeOver'],
+    }
     const body = { ...toTarget(cli, text(options, 'to'), options), ...settings }
     const { RecoveryKey, HostKey, FormerURL } = await cli
       .client()
@@ -90,7 +95,9 @@ const enable: CommandSpec = {
     if (FormerURL !== undefined)
       warn(cli, [`the earlier backups at ${FormerURL} are not deleted, but no longer listed`])
     const { URL, Schedule, Keep, Tests, Warnings } = await readStatus(cli)
-    cli.stdout.write(`Backups: enabled\nTarget: ${URL}\nSchedule: ${Schedule}\nKeep: ${Keep}\nRestore tests: ${Tests}\n`)
+    cli.stdout.write(
+      `Backups: enabled\nTarget: ${URL}\nSchedule: ${Schedule}\nKeep: ${Keep}\nRestore tests: ${Tests}\n`,
+    )
     warn(cli, Warnings)
     return 0
   },
@@ -222,7 +229,8 @@ const test: CommandSpec = {
   name: 'test',
   arguments: '[volume...]',
   help: 'Restore the newest backups to scratch volumes, start their databases there, and remove them again',
-  run: (cli, volumes) => runJobs(cli, 'test', volumes, ({ TestKind = '' }) => `passed: ${PASSED[TestKind] ?? TestKind}`),
+  run: (cli, volumes) =>
+    runJobs(cli, 'test', volumes, ({ TestKind = '' }) => `passed: ${PASSED[TestKind] ?? TestKind}`),
 }
 
 const cancel: CommandSpec = {
@@ -256,7 +264,10 @@ const CLUSTER_OPTIONS: readonly OptionSpec[] = [
 const VOLUME_OPTIONS: readonly OptionSpec[] = [
   { flags: '--as <name>', help: 'Restore into a new volume of this name, and leave the original alone' },
   { flags: '--node <node>', help: 'Node that gets the volume (default: its node, or another one if that is down)' },
-  { flags: '--stack <name>', help: 'With --as: Stack that owns the new volume (default: the one that its name begins with)' },
+  {
+    flags: '--stack <name>',
+    help: 'With --as: Stack that owns the new volume (default: the one that its name begins with)',
+  },
 ]
 
 const restore: CommandSpec = {
@@ -280,7 +291,13 @@ const restore: CommandSpec = {
     }
     if (isCluster) return restoreCluster(cli, options)
     if (options['volumes'] === false) throw invalidArgument('bad-restore', '--no-volumes works only with --cluster')
-    const body = { Volumes: volumes, At: options['at'], As: options['as'], Node: options['node'], Stack: options['stack'] }
+    const body = {
+      Volumes: volumes,
+      At: options['at'],
+      As: options['as'],
+      Node: options['node'],
+      Stack: options['stack'],
+    }
     const restored = cli.client().json<RestoredVolume[]>('POST', '/backups/restore', { body, signal: cli.signal })
     for (const volume of await withProgress(cli, restored)) {
       const owner = body.As !== undefined && volume.Stack ? `; it belongs to the stack ${volume.Stack}` : ''

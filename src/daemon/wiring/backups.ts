@@ -27,7 +27,15 @@ const ACTIVE_PERIOD_MS = 10_000
 /** `backup ls` must also answer while the coordinator does not. */
 const JOBS_TIMEOUT_MS = 2_000
 
-const CALLS = ['backup.save', 'backup.save-image', 'backup.restore', 'backup.command', 'backup.test', 'backup.test-plan', 'backup.jobs'] as const
+const CALLS = [
+  'backup.save',
+  'backup.save-image',
+  'backup.restore',
+  'backup.command',
+  'backup.test',
+  'backup.test-plan',
+  'backup.jobs',
+] as const
 const STREAMS = ['backup.repository', 'backup.restore-stream'] as const
 
 export function createBackupPart(basics: Basics, needs: BackupNeeds): NodePart {
@@ -92,10 +100,13 @@ export function createBackupPart(basics: Basics, needs: BackupNeeds): NodePart {
     routes: backupRoutes({
       control,
       coordinatorOf,
-      listJobs: (coordinator, signal) => peers.call(coordinator, 'backup.jobs', {}, { signal, timeoutMs: JOBS_TIMEOUT_MS }),
+      listJobs: (coordinator, signal) =>
+        peers.call(coordinator, 'backup.jobs', {}, { signal, timeoutMs: JOBS_TIMEOUT_MS }),
       commands: async () => (await load()).commands,
       nowMs: () => clock.wallMs(),
     }),
-    volumeExtension: { operator: ({ operation }) => (['restore', 'copy'].includes(operation?.kind?.$case ?? '') ? filler : undefined) },
+    volumeExtension: {
+      operator: ({ operation }) => (['restore', 'copy'].includes(operation?.kind?.$case ?? '') ? filler : undefined),
+    },
   }
 }

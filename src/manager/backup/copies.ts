@@ -3,7 +3,15 @@ import { Service, type Node, type ServiceSpec, type Volume } from '../../../prot
 import { alreadyExists, failedPrecondition } from '../../base/errors.ts'
 import { ownerOf } from '../../base/stack-labels.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
-import { driverOfMount, expandFor, findNeedingService, GLOBAL_SLOT, slotsClaiming, toUser, trackedMounts } from '../volumes/mounts.ts'
+import {
+  driverOfMount,
+  expandFor,
+  findNeedingService,
+  GLOBAL_SLOT,
+  slotsClaiming,
+  toUser,
+  trackedMounts,
+} from '../volumes/mounts.ts'
 import { abortOperation, newVolume, startOperation } from '../volumes/operations.ts'
 import { groupVolumes, nameOf, usersOf } from './coverage.ts'
 import { MAX_PAUSE_MS, obstacleOf } from './overview.ts'
@@ -100,7 +108,11 @@ export function startCopies(
       .map(({ source: { name, secretHash, generation, nodeId }, claims, ...fields }) => {
         const id = newId()
         // `missing` keeps the node from creating it empty.
-        view.create('volume', { ...newVolume({ id, ...fields }, view.get('node', nodeId) as Node), claims, missing: true })
+        view.create('volume', {
+          ...newVolume({ id, ...fields }, view.get('node', nodeId) as Node),
+          claims,
+          missing: true,
+        })
         const kind = { $case: 'copy', value: { name, dataId: secretHash, generation, ...shared } } as const
         startOperation(view, [view.get('volume', id) as Volume], { ...operation, nodeId, kind })
         return id

@@ -43,7 +43,18 @@ import { planBackup } from './timing.ts'
  * - `excluded`, `unused`, `removed`: no more backups are made, because of a label, or because the service or the volume
  *   is gone.
  */
-type ItemState = 'ok' | 'off' | 'waiting' | 'overdue' | 'failed' | 'damaged' | 'incomplete' | 'test-failed' | 'excluded' | 'unused' | 'removed'
+type ItemState =
+  | 'ok'
+  | 'off'
+  | 'waiting'
+  | 'overdue'
+  | 'failed'
+  | 'damaged'
+  | 'incomplete'
+  | 'test-failed'
+  | 'excluded'
+  | 'unused'
+  | 'removed'
 
 /** A new volume gets its first backup after this time, when its application has set itself up. */
 const FIRST_BACKUP_MS = 10 * 60_000
@@ -92,7 +103,11 @@ export function computeOverview(view: ReadView, nowMs: number): BackupOverview {
     settings,
     readOnly,
     nowMs,
-    items: items.map((item) => ({ ...item, prune: mayPrune(item.repository), restore: restoring.get(item.repository?.id ?? '') })),
+    items: items.map((item) => ({
+      ...item,
+      prune: mayPrune(item.repository),
+      restore: restoring.get(item.repository?.id ?? ''),
+    })),
     warnings: findBackupProblems(toBackupFacts(view, items)).map(formatProblem),
   }
 }

@@ -23,7 +23,18 @@ export interface BackupPolicy {
 }
 
 export const BACKUP = 'essaim.backup'
-const SUFFIXES = ['', '.exclude', '.schedule', '.keep', '.max-pause', '.max-silence', '.test', '.dump', '.restore', '.dump-volume']
+const SUFFIXES = [
+  '',
+  '.exclude',
+  '.schedule',
+  '.keep',
+  '.max-pause',
+  '.max-silence',
+  '.test',
+  '.dump',
+  '.restore',
+  '.dump-volume',
+]
 const TESTS = ['true', 'files', 'false'] as const
 
 /** Each name is compared with all mounts. */
@@ -77,7 +88,8 @@ function readPolicy(spec: ServiceSpec): BackupPolicy {
     keep: labels.read(`${BACKUP}.keep`, RETENTION, parseRetention),
     maxPauseMs: labels.read(`${BACKUP}.max-pause`, PERIOD, periodMs),
     maxSilenceMs: labels.read(`${BACKUP}.max-silence`, PERIOD, periodMs),
-    test: labels.read(`${BACKUP}.test`, 'true, files or false', (text) => TESTS.find((each) => each === text)) ?? 'true',
+    test:
+      labels.read(`${BACKUP}.test`, 'true, files or false', (text) => TESTS.find((each) => each === text)) ?? 'true',
     dump: isOff(all)
       ? undefined
       : readDump(

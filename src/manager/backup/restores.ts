@@ -116,7 +116,12 @@ function choose(
   }
   const chosen = { repository, backup, original }
   if (asName !== '')
-    return { ...chosen, name: asName, labels: toCopyLabels(view, original, { name: asName, stack }), replaced: undefined }
+    return {
+      ...chosen,
+      name: asName,
+      labels: toCopyLabels(view, original, { name: asName, stack }),
+      replaced: undefined,
+    }
   if (stack !== '') throw invalidArgument('bad-restore', 'only a new volume can be given to a stack: add --as NAME')
   return { ...chosen, name: original.name, labels: original.labels, replaced }
 }

@@ -4,7 +4,15 @@ import { Volume, type Backup, type BackupFailure, type BackupRepository } from '
 import { RESTORE_TESTS_LEVEL } from '../../base/feature-level.ts'
 import { REPLICATED } from '../../replication/protocol/index.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
-import { IMAGE_REPOSITORY, isHourly, listCovered, repositoryOf, retentionOf, STATE_REPOSITORY, usersOf } from './coverage.ts'
+import {
+  IMAGE_REPOSITORY,
+  isHourly,
+  listCovered,
+  repositoryOf,
+  retentionOf,
+  STATE_REPOSITORY,
+  usersOf,
+} from './coverage.ts'
 import { serviceImages, settingsOf, storedRepository } from './overview.ts'
 import { selectKept, withHourly, type RetentionRule } from './retention.ts'
 

@@ -28,7 +28,9 @@ export function planTest({ backups: [oldest], test, testPostponed }: BackupRepos
 export function findTestedServices(view: ReadView, volumes: readonly Volume[]): RestoreTestPlan {
   const uses = volumes.flatMap((volume) => wantingBackups(usersOf(view, volume)).map((user) => ({ user, volume })))
   const byService = new Map(uses.toReversed().map((use) => [use.user.service.id, use]))
-  return { services: [...byService.values()].flatMap(({ user, volume }) => toTested(view, user, volume, volumes) ?? []) }
+  return {
+    services: [...byService.values()].flatMap(({ user, volume }) => toTested(view, user, volume, volumes) ?? []),
+  }
 }
 
 function toTested(
@@ -55,6 +57,8 @@ function toTested(
     reader: toReader(view, user, { id: node.id, nodeId: node.nodeId }),
     database,
     dataFolders: [...(server?.folders ?? [])],
-    volumes: Object.fromEntries(mounts.flatMap(({ target, name, volume }) => (volume?.subpath ? [] : [[target, name]]))),
+    volumes: Object.fromEntries(
+      mounts.flatMap(({ target, name, volume }) => (volume?.subpath ? [] : [[target, name]])),
+    ),
   }
 }

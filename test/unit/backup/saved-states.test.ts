@@ -21,5 +21,8 @@ for (const [minute, id, why] of [
   })
 
 test('a time before all backups is refused, with the oldest time that works', () => {
-  assert.throws(() => chooseState(STATES, LISTS, 99 * MINUTE_MS), { code: 'no-backup', message: /from 1970-01-01T01:40/ })
+  assert.throws(() => chooseState(STATES, LISTS, 99 * MINUTE_MS), {
+    code: 'no-backup',
+    message: /from 1970-01-01T01:40/,
+  })
 })

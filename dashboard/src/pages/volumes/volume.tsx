@@ -144,8 +144,7 @@ function BackupSummary({ subject }: { readonly subject: BackupSubject }) {
       {formatSentence(Warning)}{' '}
       {Test ? (
         <>
-          The last restore test {Test.Error === '' ? 'passed' : 'failed'} <Ago at={Test.Time} />. It{' '}
-          {TESTS[Test.Kind]}.
+          The last restore test {Test.Error === '' ? 'passed' : 'failed'} <Ago at={Test.Time} />. It {TESTS[Test.Kind]}.
         </>
       ) : (
         entries.length > 0 && 'No restore has been tested yet.'

@@ -1,6 +1,16 @@
 /** A store with services, volumes and backups, for the tests of this folder. */
 import { StartRestoreRequest, UpdateBackupsRequest, type BackupResult } from '../../../../proto/gen/backup.ts'
-import { Backup, Cluster, MountType, Node, NodeState, Service, Volume, type DeepPartial, type Mount } from '../../../../proto/gen/objects.ts'
+import {
+  Backup,
+  Cluster,
+  MountType,
+  Node,
+  NodeState,
+  Service,
+  Volume,
+  type DeepPartial,
+  type Mount,
+} from '../../../../proto/gen/objects.ts'
 import { systemRandom } from '../../../../src/base/ids.ts'
 import { backupHandlers } from '../../../../src/manager/backup/index.ts'
 import { createStore } from '../../../../src/manager/store/index.ts'
@@ -63,4 +73,3 @@ export async function scene(services: readonly Service[], volumes: readonly Volu
 }
 
 export const database = (settings = {}) => scene([service('db', [named('v')])], [volume('v', ['db'])], settings)
-

@@ -3,7 +3,8 @@ import { test } from 'node:test'
 import { RestoreTest, Task } from '../../../../proto/gen/objects.ts'
 import { database, HOUR_MS, named, scene, service, volume } from './scene.ts'
 
-const tested = (error: string) => ({ $case: 'tested', value: RestoreTest.fromPartial({ kind: 'files', error }) }) as const
+const tested = (error: string) =>
+  ({ $case: 'tested', value: RestoreTest.fromPartial({ kind: 'files', error }) }) as const
 const REPLICATED = { driver: { name: 'replicated' } }
 
 test('a backup is tested after an hour, then weekly, and daily while its test fails', async () => {
@@ -61,7 +62,13 @@ test('only known databases and services with a restore command start in a test',
 for (const [what, hours, labels, second, settings] of [
   ['only replicated volumes', 1, {}, REPLICATED, {}],
   ['a local volume too', 3, {}, {}, {}],
-  ['a dump', 3, { 'essaim.backup.dump': 'd', 'essaim.backup.restore': 'r', 'essaim.backup.dump-volume': 'w' }, REPLICATED, {}],
+  [
+    'a dump',
+    3,
+    { 'essaim.backup.dump': 'd', 'essaim.backup.restore': 'r', 'essaim.backup.dump-volume': 'w' },
+    REPLICATED,
+    {},
+  ],
   ['its own schedule', 5, { 'essaim.backup.schedule': '0 5 * * *' }, REPLICATED, {}],
   ['a schedule of the cluster that equals the default', 3, {}, REPLICATED, { schedule: '0 3 * * *' }],
 ] as const)
@@ -99,5 +106,8 @@ for (const [asName, stack, owner] of [
     const { restore, save, store } = await scene(services, [volume('shop_db', ['db'], { labels: toLabels('shop') })])
     await save('volume-shop_db')
     await restore({ repositories: ['volume-shop_db'], asName, stack })
-    assert.deepEqual(store.view((view) => view.byName('volume', asName)[0]?.labels), toLabels(owner))
+    assert.deepEqual(
+      store.view((view) => view.byName('volume', asName)[0]?.labels),
+      toLabels(owner),
+    )
   })
