@@ -19,8 +19,8 @@ const MANAGERS = ['m1', 'm2', 'm3']
 /** Each version gets to be a worker and a manager beside the other version. */
 const ORDER = ['w1', 'm1', 'm2', 'm3', 'w2']
 
-/** Serves its volume, and adds a line to it at each start. */
-const KEEPER = 'trap exit TERM; echo started >>/data/log; /busybox httpd -f -p 80 -h /data & wait'
+/** Adds a line to its volume at each start. busybox's httpd would drop requests on a busy machine, so Node serves them. */
+const KEEPER = 'echo started >>/data/log; exec /node/bin/node /server.cjs'
 const SHOP = `
 services:
   site:
@@ -83,7 +83,7 @@ async function createServices(): Promise<void> {
   const create = (flags: string, ...rest: readonly string[]): Promise<string> =>
     m1.docker('service', 'create', '--detach', ...flags.split(' '), ...rest)
   const keep = (flags: string): Promise<string> =>
-    create(`${flags} --constraint node.role==worker`, IMAGE, '/busybox', 'sh', '-c', KEEPER)
+    create(`${flags} --constraint node.role==worker`, ...NODE_MOUNTS, ...SERVER_HEALTH, IMAGE, '/busybox', 'sh', '-c', KEEPER)
   await importServers([m1], 'upgrade', 1)
   await m1.docker('network', 'create', '--driver', 'overlay', 'back')
   await create('--name web --mode global --network back --publish 8080:80', ...NODE_MOUNTS, ...SERVER_HEALTH, IMAGE)
@@ -134,7 +134,7 @@ test(`a cluster of ${PREVIOUS_COMMIT} is upgraded node by node: no request fails
   await eventually('five tasks', async () =>
     (await m1.docker('service', 'ls', '--format', '{{.Replicas}}')).includes('5/5'),
   )
-  const urls = cluster.hosts.flatMap(({ address }) => [`http://${address}:8080/`, `http://${address}:8081/log`])
+  const urls = [8080, 8081].flatMap((port) => cluster.hosts.map(({ address }) => `http://${address}:${port}/`))
   for (const url of urls) await eventually(`an answer from ${url}`, () => cluster.curl(url))
   for (const host of cluster.hosts) await eventually(`the route on ${host.name}`, () => askShop(host))
   const atStart = { containers: await containers(), tasks: await tasks(m1) }
