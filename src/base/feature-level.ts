@@ -13,23 +13,11 @@ export const FEATURE_LEVEL = 7
 /** The level of the oldest build that can be in a cluster with this one. What it supports needs no check. */
 export const OLDEST_LEVEL = 6
 
-/**
- * Needed for `NodeDescription.volumes`, `NodeDescription.disk_nearly_full` and `Task.volume_node_id`. An earlier build
- * drops these fields, and starts tasks away from their data or on full disks.
- */
-export const LOCAL_VOLUMES_LEVEL = 3
-
 /** Needed for `ResourceRequirements.devices` and `Mount.image_subpath`, which an earlier build drops. */
 export const DEVICES_AND_IMAGE_MOUNTS_LEVEL = 4
 
 /** Needed for `PortConfig.host_address`. An earlier build drops this field, and publishes the port to everybody. */
 export const PORT_ADDRESS_LEVEL = 6
-
-/** Needed for `NodeDescription.network_problems` and `round_trip_ms`, which an earlier build drops. */
-export const NODE_PATHS_LEVEL = 6
-
-/** Needed for `NodeDescription.reserved_memory_bytes` and `Task.lost_nodes`, which an earlier build drops. */
-export const MEMORY_RESERVE_LEVEL = 6
 
 /**
  * Needed for `Release` and `ReleaseContent` objects, which an earlier build cannot read, and for `JobStatus.stopped` and

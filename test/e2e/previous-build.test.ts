@@ -83,7 +83,16 @@ async function createServices(): Promise<void> {
   const create = (flags: string, ...rest: readonly string[]): Promise<string> =>
     m1.docker('service', 'create', '--detach', ...flags.split(' '), ...rest)
   const keep = (flags: string): Promise<string> =>
-    create(`${flags} --constraint node.role==worker`, ...NODE_MOUNTS, ...SERVER_HEALTH, IMAGE, '/busybox', 'sh', '-c', KEEPER)
+    create(
+      `${flags} --constraint node.role==worker`,
+      ...NODE_MOUNTS,
+      ...SERVER_HEALTH,
+      IMAGE,
+      '/busybox',
+      'sh',
+      '-c',
+      KEEPER,
+    )
   await importServers([m1], 'upgrade', 1)
   await m1.docker('network', 'create', '--driver', 'overlay', 'back')
   await create('--name web --mode global --network back --publish 8080:80', ...NODE_MOUNTS, ...SERVER_HEALTH, IMAGE)

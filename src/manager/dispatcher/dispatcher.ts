@@ -242,9 +242,6 @@ class ManagerDispatcher implements Dispatcher {
   }
 
   #clusterCommitted(cluster: Cluster, previous: Cluster | undefined): void {
-    // The leader has dropped the fields of descriptions that the old level did not allow.
-    if (cluster.featureLevel !== previous?.featureLevel)
-      for (const session of this.#sessions.values()) this.#outbox.described(session)
     // A rotation has ended. The certificates of all nodes already lead to the new root.
     if (trustRoot(cluster) === trustRoot(previous)) return
     for (const session of this.#sessions.values()) {

@@ -1,7 +1,6 @@
 /** The changes that the leader's dispatcher writes to the store: task statuses and node states. */
 import type { TaskStatusUpdate } from '../../../../proto/gen/dispatcher.ts'
 import { NodeDescription, type NodeState, type TaskStatus } from '../../../../proto/gen/objects.ts'
-import { LOCAL_VOLUMES_LEVEL, MEMORY_RESERVE_LEVEL, NODE_PATHS_LEVEL } from '../../../base/feature-level.ts'
 import type { WriteView } from '../../store/contract.ts'
 
 export interface NodeWrite {
@@ -54,22 +53,9 @@ export function writeNode(view: WriteView, nodeId: string, write: NodeWrite): vo
     status.message === node.status.message &&
     status.address === node.status.address &&
     status.restartGraceMs === node.status.restartGraceMs
-  const description = readableByAll(view, write.description) ?? node.description
+  const description = write.description ?? node.description
   if (sameStatus && sameDescription(description, node.description)) return
   view.update('node', { ...node, status, description })
-}
-
-/** Removes fields that managers of an earlier version would drop, as long as the cluster has such managers. */
-function readableByAll(view: WriteView, description: NodeDescription | undefined): NodeDescription | undefined {
-  const level = view.cluster()?.featureLevel ?? 0
-  return (
-    description && {
-      ...description,
-      ...(level < LOCAL_VOLUMES_LEVEL && { volumes: [], diskNearlyFull: false }),
-      ...(level < NODE_PATHS_LEVEL && { networkProblems: [], roundTripMs: 0 }),
-      ...(level < MEMORY_RESERVE_LEVEL && { reservedMemoryBytes: undefined }),
-    }
-  )
 }
 
 function sameDescription(a: NodeDescription | undefined, b: NodeDescription | undefined): boolean {

@@ -641,23 +641,6 @@ test("a worker is believed about its hostname, engine labels, resources and addr
   await group.close()
 })
 
-test('the fields of a description that the feature level did not allow are stored as soon as the level rises', async () => {
-  const group = await setUp(2)
-  const session = connect(group.managers[1], 'w1')
-  const setLevel = (featureLevel: number): Promise<unknown> =>
-    group.write((view) => view.update('cluster', { ...view.cluster()!, featureLevel }))
-  const stored = (): unknown => group.managers[0]!.store.view((view) => view.get('node', 'w1')?.description?.volumes)
-  await setLevel(2)
-  await group.clock.advance(50)
-  session.channel.send(described(NodeDescription.fromPartial({ volumes: ['data'] })))
-  await group.clock.advance(150)
-  assert.deepEqual(stored(), [])
-  await setLevel(3)
-  await group.clock.advance(150)
-  assert.deepEqual(stored(), ['data'])
-  await group.close()
-})
-
 test('a large batch is acknowledged when all its parts are written', async () => {
   const group = await setUp(2)
   const ids = Array.from({ length: 600 }, (_, at) => `t${at}`)
