@@ -37,7 +37,7 @@ after(async () => {
 const DOCKERFILE = `ARG BASE
 FROM $BASE AS tools
 ARG GREETING
-RUN --mount=type=secret,id=token cat /run/secrets/token; echo; echo "$GREETING $(wc -c </run/secrets/token)" >/made
+RUN --mount=type=secret,id=token cat /run/secrets/token; echo; echo "$GREETING $(busybox wc -c </run/secrets/token)" >/made
 FROM $BASE AS web
 COPY --from=tools /made /www/made
 COPY lib /lib/app

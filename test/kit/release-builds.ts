@@ -128,6 +128,7 @@ export class BuiltProject {
       Labels: { 'com.docker.stack.namespace': this.stack },
       TaskTemplate: {
         ContainerSpec: { Image: image, StopGracePeriod: 1e8 },
+        Resources: { Limits: { MemoryBytes: 32 << 20, NanoCPUs: 5e8 } },
         Placement: { Constraints: constraint === undefined ? [] : [constraint] },
       },
       Mode: { Replicated: { Replicas: replicas } },

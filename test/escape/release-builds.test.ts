@@ -1,0 +1,158 @@
+/** A hostile deployer of the stack `shop` uses builds to reach the node, or the files, cache and images of `bank`. */
+import assert from 'node:assert/strict'
+import { hash, randomBytes } from 'node:crypto'
+import { existsSync, readdirSync, symlinkSync } from 'node:fs'
+import { join } from 'node:path'
+import { after, before, test } from 'node:test'
+import { zstdCompressSync } from 'node:zlib'
+import type { ReleaseBuild, ReleaseContent } from '../../src/api-types/releases.ts'
+import { TestCluster, type TestHost } from '../kit/cluster.ts'
+import { BuiltProject, clientOf, clientOfUser } from '../kit/release-builds.ts'
+import { TestUsers, type UserClient } from '../kit/users.ts'
+
+const PASSWORD = 'bank-password'
+/** Both stacks build this. Its first RUN has the same cache key in both, but prints the secret of each. */
+const SHARED = `FROM demo:1
+RUN --mount=type=secret,id=key cat /run/secrets/key >/key
+RUN --mount=type=cache,id=packages,target=/cache cat /key >>/cache/key && cat /cache/key >/cached
+COPY . /app
+RUN cat /key /cached | busybox rev`
+
+let cluster: TestCluster
+let host: TestHost
+let users: TestUsers
+let mallory: UserClient
+let shop: BuiltProject
+let bank: BuiltProject
+let bankContext: string
+
+const building = (Dockerfile: string, more: Partial<ReleaseBuild> = {}) => ({ app: { build: { Dockerfile, ...more }, replicas: 0 } })
+const logOf = async (Dockerfile: string, more: Partial<ReleaseBuild> = {}): Promise<string> =>
+  shop.log(await shop.deploy(building(Dockerfile, more)))
+const errorOf = async (Dockerfile: string): Promise<string> => (await shop.fail(building(Dockerfile))).error
+const reversed = (text: string): string => [...text].reverse().join('')
+
+before(async () => {
+  cluster = await TestCluster.start({ name: 'esrelbuild', hosts: ['m1'] })
+  host = cluster.host('m1')
+  users = new TestUsers(cluster, host)
+  await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage('demo:1')])
+  await users.run('local', `essaim api enable; docker commit --change 'ENV OWNER=bank' $(docker create demo:1) private:1`)
+  await users.add('mallory', '--role deployer --stack shop --image demo --limit-memory 64m --limit-cpu 0.5 --limit-images 64m')
+  await users.add('eve', '--role viewer --stack shop')
+  mallory = users.client('mallory')
+  shop = new BuiltProject('shop', users.folder, await clientOfUser(users, 'mallory')).write({ 'index.html': 'shop' })
+  bank = new BuiltProject('bank', users.folder, clientOf(host)).write({ '.env': PASSWORD })
+  const release = await bank.deploy(building(SHARED, { Secrets: { key: btoa(PASSWORD) } }))
+  assert.ok((await bank.log(release)).includes(reversed(PASSWORD + PASSWORD)))
+  const { Inputs } = await bank.client.json<ReleaseContent>('GET', '/stacks/bank/releases/1/content')
+  bankContext = Inputs['bank_app']?.Build?.Context ?? assert.fail()
+})
+after(async () => {
+  users[Symbol.dispose]()
+  await cluster[Symbol.asyncDispose]()
+})
+
+test('a deployer gets no step and no cache mount of another stack, and poisons none', async () => {
+  const log = await logOf(SHARED, { Secrets: { key: btoa('poison') } })
+  assert.match(log, new RegExp(`\n${reversed('poisonpoison')}\n`))
+  assert.doesNotMatch(log, /Using cache/)
+  const later = await bank.log(await bank.deploy(building(`${SHARED}\nRUN --mount=type=cache,id=packages,target=/c cat /c/key`)))
+  assert.match(later, new RegExp(`\n${PASSWORD}`))
+  assert.doesNotMatch(later, /poison/)
+})
+
+test("a deployer can neither build from another stack's files, nor find out whether the cluster has a file", async () => {
+  const Build = { Context: bankContext, Dockerfile: 'FROM demo:1\nCOPY .env /\nRUN cat /.env' }
+  const Spec = { Name: 'shop_app', Labels: { 'com.docker.stack.namespace': 'shop' }, TaskTemplate: { ContainerSpec: { Image: 'app' }, Resources: { Limits: { MemoryBytes: 8 << 20, NanoCPUs: 1e8 } } } }
+  const { Error } = await shop.end((await mallory.ok('POST /stacks/shop/releases', { Services: [{ Spec, Build }] })).json as never)
+  assert.match(Error ?? '', /no manager that answers has the uploaded files/)
+  const file = `sha256:${hash('sha256', PASSWORD)}`
+  const folder = JSON.stringify([{ Name: 'stolen', Type: 'file', Mode: 0o644, Digest: file, Size: PASSWORD.length }])
+  const tree = `sha256:${hash('sha256', folder)}`
+  const pack = zstdCompressSync(`${tree} ${String(folder.length).padStart(12, '0')}\n${folder}`)
+  assert.deepEqual((await mallory.ok(`POST /stacks/shop/files/${tree}`, pack)).json, { Missing: [file] })
+  assert.equal((await mallory.call(`POST /stacks/bank/files/${tree}`, pack)).status, 403)
+  assert.equal((await mallory.call('POST /stacks/shop/files/..%2F..%2Fx', pack)).status, 400)
+})
+
+test('a deployer cannot read the build log of another stack, and a viewer none', async () => {
+  assert.equal((await mallory.call('GET /stacks/shop/releases/1/log')).status, 200)
+  assert.equal((await mallory.call('GET /stacks/bank/releases/1/log')).status, 403)
+  assert.equal((await mallory.call('GET /stacks/shop/releases/..%2Fbank%2F1/log')).status, 404)
+  assert.equal((await users.client('eve').call('GET /stacks/shop/releases/1/log')).status, 403)
+})
+
+test("a deployer cannot build on another team's image, by any name or instruction", async () => {
+  const built = await bank.imageOf('app')
+  const [id, digest] = [await host.docker('image', 'inspect', '-f', '{{.Id}}', built), built.split('@')[1]]
+  for (const Dockerfile of [
+    'FROM private:1',
+    `FROM ${built}`,
+    `FROM ${id}`,
+    `FROM demo:1@${digest}`,
+    `FROM demo:1\nCOPY --from=${id.slice(7, 19)} /key /`,
+    `FROM demo:1\nRUN --mount=from=${built},target=/bank cat /bank/key`,
+    `FROM demo:1\nARG IMAGE=private:1\nRUN --mount=from=$IMAGE,target=/bank ls /bank`,
+    `FROM demo:1 AS first\nONBUILD COPY --from=${id} /key /\nFROM first`,
+  ])
+    assert.match(await errorOf(Dockerfile), /cannot find the image|may not use the registry|must be named in the Dockerfile/, Dockerfile)
+  await assert.rejects(shop.begin({ app: { image: built, replicas: 0 } }), /may not use the registry build\.invalid/)
+  await assert.rejects(shop.begin({ app: { image: 'build.invalid/bank/app', replicas: 0 } }), /may not/)
+})
+
+test("a build cannot reach the host's network, the node's containers or inner addresses", async () => {
+  const inner = await host.docker('inspect', '-f', '{{.NetworkSettings.Networks.bridge.IPAddress}}', await host.docker('run', '-d', 'demo:1'))
+  const fetch = `busybox timeout 2 wget -qO- http://${inner}/`
+  assert.match(await host.docker('run', '--rm', 'demo:1', 'sh', '-c', fetch), /answers client/)
+  assert.match(await logOf(`FROM demo:1\nRUN ip -o -4 addr && (${fetch} || echo not-$((1 + 1)))`), /eth0.*\nnot-2\n/s)
+  assert.match(await errorOf('FROM demo:1\nRUN --network=host true'), /cannot use the host's network/)
+  assert.match(await errorOf('FROM demo:1\nRUN --security=insecure true'), /insecure/)
+  for (const url of [`http://${inner}/a`, `http://${inner}/a.git`, 'http://localhost:2376/a', `http://[::ffff:${host.address}]/a`])
+    assert.match(await errorOf(`FROM demo:1\nADD ${url} /a`), /refused to connect/, url)
+})
+
+test('links in the files of a project lead nowhere on the node', async () => {
+  const project = new BuiltProject('shop', join(users.folder, 'links'), shop.client).write({ 'site/a': '' })
+  symlinkSync(host.dataRoot, join(project.folder, 'site/link'))
+  assert.ok(existsSync(join(project.folder, 'site/link/build')))
+  for (const step of ['COPY site/link/build /loot', 'RUN --mount=source=site/link,target=/loot ls /loot'])
+    assert.match((await project.fail(building(`FROM demo:1\n${step}`))).error, /does not exist/)
+  const release = await project.deploy({ app: { image: 'demo:1', shipped: { '/site': 'site/' } } })
+  const container = await host.docker('ps', '-q', '--filter', 'name=shop_app')
+  assert.equal(await host.docker('exec', container, 'sh', '-c', 'ls /site; ls /site/link/ || echo >/site/b || echo no'), 'a\nlink\nno', await project.log(release))
+})
+
+test("a build cannot use more than the deployer's memory, processor and disk", async () => {
+  const limits = await logOf('FROM demo:1\nRUN cd /sys/fs/cgroup; cat cpu.max pids.max || cat cpu/cpu.cfs_quota_us pids/pids.max')
+  assert.match(limits, /\n50000( 100000)?\n4096\n/)
+  assert.match(await errorOf('FROM demo:1\nRUN busybox tail /dev/zero'), /137; the build may have exceeded its 64 MiB of memory/)
+  const fill = 'for i in $(busybox seq 30); do busybox head -c 10000000 /dev/urandom >/$i; done; sleep 20'
+  assert.match(await errorOf(`FROM demo:1\nRUN ${fill}`), /has written more than 64 MiB/)
+  assert.match(await errorOf('FROM demo:1\nRUN busybox fallocate -l 1G /big || exit 7'), /non-zero code: 7/)
+  assert.doesNotMatch(await host.docker('ps', '-a', '--no-trunc'), /urandom|zero/)
+})
+
+test("a build cannot fill the managers' disks or attack a terminal with its output", async () => {
+  const log = await logOf(String.raw`FROM demo:1
+RUN busybox seq 400000; busybox printf '\033]0;title\007\033[2J\010last-%s\n' line`)
+  assert.ok(log.length < 1.1 * 2 ** 20, `${log.length} characters`)
+  assert.match(log, /characters of output are left out.*\n400000\n.*last-line\n/s)
+  assert.doesNotMatch(log, /[^\P{Cc}\n]/u)
+  assert.ok(readdirSync(join(host.dataRoot, 'build/logs')).length > 0)
+})
+
+test("a deployer's own docker build is refused at once, and an admin's works over TLS", { timeout: 120_000 }, async () => {
+  await users.add('boss', '--role admin')
+  const { folder } = new BuiltProject('own', users.folder, shop.client).write({
+    Dockerfile: 'FROM demo:1\nCOPY big /\nRUN echo built-$((1 + 1))',
+    big: randomBytes(20 << 20),
+  })
+  const refused = await users.try('mallory', `essaim build ${folder}`)
+  assert.deepEqual([refused.status, /user mallory may not call POST \/build/.test(refused.stderr)], [1, true], refused.stderr)
+  symlinkSync('/usr/local/lib/essaim-tests/cli-plugins', join(users.folder, 'cli-plugins'))
+  const buildx = `docker buildx build --progress plain ${folder} 2>&1`
+  assert.notEqual((await users.try('mallory', buildx)).status, 0)
+  assert.match(await users.run('boss', buildx), /built-2/)
+  assert.match(await users.run('boss', `essaim build --no-cache ${folder}`), /built-2/)
+})

@@ -1,0 +1,125 @@
+/** The decisions about the images of releases: who builds, who keeps, and what a log shows. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import fc from 'fast-check'
+import { BuildSpec, Node, NodeAvailability, NodeRole, NodeState, ServiceSpec } from '../../proto/gen/objects.ts'
+import { listSourceImages } from '../../src/build/index.ts'
+import { chooseBuildNode, type BuildPlace } from '../../src/manager/builds/nodes.ts'
+import type { ReadView } from '../../src/manager/store/index.ts'
+import { findObsolete, planKeepers, type NodeInventory } from '../../src/release-images/keep-plan.ts'
+import { RedactedOutput } from '../../src/release-images/output.ts'
+
+/** Makes a node from words such as `m1 arm drained`. Names that begin with `m` are those of managers. */
+function toNode(words: string): Node {
+  const [id = '', ...traits] = words.split(' ')
+  const has = (trait: string): boolean => traits.includes(trait)
+  return Node.fromPartial({
+    id,
+    role: id.startsWith('m') ? NodeRole.MANAGER : NodeRole.WORKER,
+    spec: {
+      availability: has('drained') ? NodeAvailability.DRAIN : NodeAvailability.ACTIVE,
+      annotations: { labels: has('builder') ? { 'essaim.builder': 'true' } : {} },
+    },
+    status: { state: has('down') ? NodeState.DOWN : NodeState.READY },
+    description: {
+      hostname: id,
+      peerAddress: `${id}:2378`,
+      featureLevel: has('old') ? 6 : 7,
+      diskNearlyFull: has('full'),
+      platform: { os: 'linux', architecture: has('arm') ? 'aarch64' : 'x86_64' },
+      resources: { memoryBytes: has('large') ? 2 ** 34 : 2 ** 31 },
+    },
+  })
+}
+
+const on = (constraint: string) => ({ service: ServiceSpec.fromPartial({ task: { placement: { constraints: [constraint] } } }) })
+
+const CHOICES: readonly (readonly [string, string, Partial<BuildPlace>, string | RegExp])[] = [
+  ['a manager that is not the leader builds', 'm1, m2, w1 large', {}, 'm2'],
+  ['the node with the cache builds', 'm1, m2 large', { cacheNodeIds: ['m1', 'm2'] }, 'm1'],
+  ['without a cache, the node with the most memory builds', 'm1 large, m2', {}, 'm1'],
+  ['a node that is down, full or too old does not build', 'm1, m2 down, m3 full, m4 old', { cacheNodeIds: ['m2'] }, 'm1'],
+  ['a node that has just failed does not build', 'm1, m2', { cacheNodeIds: ['m2'], failedNodeIds: ['m2'] }, 'm1'],
+  ['a worker of the service builds instead of a drained manager', 'm1 drained, w1, w2', on('node.hostname==w2'), 'w2'],
+  ['a worker of the service builds if no manager has its architecture', 'm1, w1 arm, w2 arm', on('node.hostname==w2'), 'w2'],
+  ['an image keeps its architecture in a mixed cluster', 'm1, m2, w1 arm', { architecture: 'arm64' }, 'w1'],
+  ['a named platform decides', 'm1, m2 arm', { spec: BuildSpec.fromPartial({ platform: 'linux/amd64' }) }, 'm1'],
+  ['only a node with the label builds, also if it is drained', 'm1, w1 builder drained', { cacheNodeIds: ['m1'] }, 'w1'],
+  ['no other node builds while the one with the label is down', 'm1, w1 builder down', {}, /has the label essaim.builder/],
+  ['a worker that may not run the service never builds', 'm1 full, w1', on('node.role==manager'), /no amd64 node/],
+]
+
+for (const [name, nodes, place, expected] of CHOICES)
+  test(name, () => {
+    const all = nodes.split(', ').map(toNode)
+    const view = { list: () => all, byName: () => [] } as unknown as ReadView
+    const usual = { spec: BuildSpec.create(), service: undefined, cacheNodeIds: [], architecture: '', failedNodeIds: [] }
+    const choose = (): string => chooseBuildNode(view, { ...usual, leaderId: 'm1', ...place }).id
+    if (typeof expected === 'string') assert.equal(choose(), expected)
+    else assert.throws(choose, expected)
+  })
+
+test('a built image ends up on two nodes, one of them a manager, and then stays there', () => {
+  const node = fc.record({ isManager: fc.boolean(), has: fc.boolean(), keeps: fc.boolean() })
+  const property = fc.property(fc.array(node, { minLength: 1, maxLength: 6 }), (facts) => {
+    fc.pre(facts.some(({ has }) => has))
+    const only = (is: boolean) => new Set(is ? ['D'] : [])
+    const nodes = facts.map(({ isManager, has, keeps }, index) => ({ nodeId: `${index}`, isManager, digests: only(has), kept: only(keeps) }))
+    const candidates = nodes.toSorted((a, b) => Number(b.isManager) - Number(a.isManager)).map(({ nodeId }) => nodeId)
+    const round = (before: readonly NodeInventory[]): readonly NodeInventory[] => {
+      const { keeperIds, newKeeperIds } = planKeepers('build.invalid/shop/web:1@D', before, candidates)
+      return before.map((each) => {
+        const keeps = [...keeperIds, ...newKeeperIds].includes(each.nodeId)
+        return { ...each, digests: only(keeps || each.digests.has('D')), kept: only(keeps) }
+      })
+    }
+    const settled = round(round(nodes))
+    const keepers = settled.filter(({ kept }) => kept.size > 0)
+    assert.equal(keepers.length, Math.min(2, nodes.length))
+    assert.equal(keepers.some(({ isManager }) => isManager), nodes.some(({ isManager }) => isManager))
+    assert.deepEqual(round(settled), settled)
+  })
+  fc.assert(property)
+})
+
+test('a built image goes with its last release, and the cache with the last image of its service', () => {
+  const [web, old, next] = ['web', 'old', 'next'].map((name) => `build.invalid/shop/${name}`)
+  const [a, b] = ['a', 'b'].map((digit) => `sha256:${digit.repeat(64)}`)
+  const kept = [`${web}:aaaaaaaaaaaa`, `${web}@${a}`, `${web}:cache-1`, `${next}:cccccccccccc`]
+  const obsolete = [`${web}:bbbbbbbbbbbb`, `${web}@${b}`, `${old}:aaaaaaaaaaaa`, `${old}:cache-1`, `${old}:failed-1`]
+  assert.deepEqual(findObsolete([...kept, ...obsolete], [`${web}:aaaaaaaaaaaa@${a}`], [next!]), obsolete)
+})
+
+test('a log hides a secret, however the output is divided', () => {
+  const secret = '{\n  //registry/:_authToken=npm_0123456789\r\n}\n'
+  const filler = fc.constantFrom('', 'text', '\n', 'x'.repeat(65_530))
+  const property = fc.property(filler, filler, fc.array(fc.integer({ min: 1, max: 40_000 })), (head, tail, sizes) => {
+    let [log, rest] = ['', `${head}${secret}${tail}Bearer npm_0123456789 ${tail}`]
+    const output = new RedactedOutput([Buffer.from(secret)], (text) => (log += text))
+    for (const size of sizes.flatMap((each) => [each, each % 7])) {
+      output.write(rest.slice(0, size))
+      rest = rest.slice(size)
+    }
+    output.write(rest)
+    output.end()
+    assert.equal(log.replaceAll(/\n+/g, ''), `${head}{  ***}${tail}Bearer *** ${tail}`.replaceAll('\n', ''))
+  })
+  fc.assert(property, { numRuns: 50 })
+})
+
+test('the images of a Dockerfile are those of the stages that the target needs', () => {
+  const dockerfile = `ARG NODE=20
+FROM node:$NODE-$TARGETARCH AS tools
+RUN --mount=type=bind,from=alpine:3,target=/a --mount=type=cache,target=/b true
+FROM golang AS unused
+FROM tools AS more
+FROM scratch AS web
+COPY --from=more /a /
+COPY --from=0 /a /
+COPY --from=ghcr.io/astral-sh/uv /uv /`
+  assert.deepEqual(listSourceImages(dockerfile, { target: 'web', args: { NODE: '24' }, platform: 'linux/arm64' }), [
+    'node:24-arm64',
+    'alpine:3',
+    'ghcr.io/astral-sh/uv',
+  ])
+})
