@@ -21,8 +21,6 @@ export interface ImageWork {
   readonly releaseId: string;
   /** Tells a release from one of a removed stack with the same name, and names its log. */
   readonly key: string;
-  /** False if the release has ended, or goes back. */
-  readonly wanted: boolean;
 }
 
 export interface ImageStepRequest {
@@ -153,7 +151,7 @@ export const OpenImageWork = {
 };
 
 function createBaseImageWork(): ImageWork {
-  return { releaseId: "", key: "", wanted: false };
+  return { releaseId: "", key: "" };
 }
 
 export const ImageWork = {
@@ -163,9 +161,6 @@ export const ImageWork = {
     }
     if (message.key !== "") {
       writer.uint32(18).string(message.key);
-    }
-    if (message.wanted !== false) {
-      writer.uint32(24).bool(message.wanted);
     }
     return writer;
   },
@@ -191,13 +186,6 @@ export const ImageWork = {
 
           message.key = reader.string();
           continue;
-        case 3:
-          if (tag !== 24) {
-            break;
-          }
-
-          message.wanted = reader.bool();
-          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -214,7 +202,6 @@ export const ImageWork = {
     const message = createBaseImageWork() as any;
     message.releaseId = object.releaseId ?? "";
     message.key = object.key ?? "";
-    message.wanted = object.wanted ?? false;
     return message;
   },
 };

@@ -77,6 +77,11 @@ export class FileStore {
       await this.#named(name).collect(kept.has(name) ? KEPT_MS : IN_USE_MS)
   }
 
+  async clear(): Promise<void> {
+    this.#stacks.clear()
+    await rm(this.#options.root, { recursive: true, force: true })
+  }
+
   #named(name: string): StackFiles {
     const files = this.#stacks.get(name) ?? new StackFiles(join(this.#options.root, name), this.#options)
     this.#stacks.set(name, files)

@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import type { BuildStep, ImageResult, ImageWork } from '../../proto/gen/builds.ts'
 import { SHIPPED_DOCKERFILE } from '../base/built-images.ts'
 import { sleep } from '../base/clock.ts'
-import { EssaimError, messageOf } from '../base/errors.ts'
+import { canceled, EssaimError, hasCode, messageOf } from '../base/errors.ts'
 import type { ImageParts } from './contract.ts'
 import { deliver } from './delivery.ts'
 import { buildOnNode } from './remote-build.ts'
@@ -17,12 +17,10 @@ const MAX_FAILURES = 8
 const FIRST_PAUSE_MS = 250
 const LONGEST_PAUSE_MS = 10_000
 /** These errors fail the release at once. */
-const FINAL_CODES = ['build-failed', 'files-missing', 'files-quota', 'image-unavailable', 'not-granted']
-const NOT_WANTED = 'the release has ended'
+const FINAL_CODES = ['build-failed', 'files-missing', 'files-quota', 'image-unavailable', 'no-such-platform', 'not-granted']
 
 interface Running {
   readonly abort: AbortController
-  readonly wanted: boolean
   readonly ended: Promise<void>
 }
 
@@ -44,31 +42,26 @@ export class ImageCoordinator {
 
   /** Starts and ends work, so that it matches the store. */
   follow(works: readonly ImageWork[]): void {
-    for (const [key, { abort, wanted }] of this.#running) {
-      if (works.some((work) => work.key === key && work.wanted === wanted)) continue
-      abort.abort(new Error(NOT_WANTED))
+    for (const [key, { abort }] of this.#running) {
+      if (works.some((work) => work.key === key)) continue
+      abort.abort(canceled('release-ended', 'the release has ended'))
       this.#running.delete(key)
     }
     for (const work of works.filter(({ key }) => !this.#running.has(key))) {
       const abort = new AbortController()
-      const run = work.wanted ? this.#work(work, abort.signal) : this.#cancel(work, abort.signal)
-      const ended = run.catch(() => undefined).finally(() => this.#parts.onWorkEnded())
-      this.#running.set(work.key, { abort, wanted: work.wanted, ended })
+      const ended = this.#work(work, abort.signal)
+        .catch(() => undefined)
+        .finally(() => this.#parts.onWorkEnded())
+      this.#running.set(work.key, { abort, ended })
     }
   }
 
   /** Ends all attempts, because this manager is no longer the leader. The builds continue on their nodes. */
   async resign(): Promise<void> {
     const running = [...this.#running.values()]
-    this.follow([])
+    this.#running.clear()
+    for (const { abort } of running) abort.abort(new Error('this manager is no longer the leader'))
     await Promise.all(running.map(({ ended }) => ended))
-  }
-
-  async #cancel(work: ImageWork, signal: AbortSignal): Promise<void> {
-    const { peers, logs } = this.#parts
-    peers.askAll('build.cancel', { key: work.key }).catch(() => undefined)
-    logs.spread(work.key)
-    await this.#record(work, { $case: 'error', value: NOT_WANTED }, signal)
   }
 
   /** Rejects only when the signal aborts. */
@@ -83,12 +76,15 @@ export class ImageCoordinator {
 
   /** Repeats the release's next step until it has a result. Returns undefined if the work has ended. */
   async #step(work: ImageWork, isFirst: boolean, signal: AbortSignal): Promise<ImageResult['result']> {
-    const { clock, logs, logger } = this.#parts
+    const { clock, peers, logs, logger } = this.#parts
     const attempts: Attempts = { failures: 0, failedNodeIds: [] }
     for (let reason = ''; ;) {
       try {
         return await this.#attempt(work, attempts, isFirst, signal)
       } catch (error) {
+        // If this call fails, the node ends the build after a while by itself.
+        if (hasCode(signal.reason, 'release-ended') && attempts.build?.node)
+          peers.call(attempts.build.node.id, 'build.cancel', { key: work.key }).catch(() => undefined)
         signal.throwIfAborted()
         const code = error instanceof EssaimError ? error.code : ''
         if (code === 'no-other-node') attempts.failedNodeIds = []

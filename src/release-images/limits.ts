@@ -35,8 +35,9 @@ export function computeLimits({ description }: Node, deployer: StoredUser | unde
   }
 }
 
-/** Returns the settings of the containers that execute RUN. */
-export function toHostConfig({ limits, extraHosts, shmBytes }: BuildOrder, network: string): Partial<HostConfig> {
+/** Returns the settings of the containers that execute RUN. @param roomBytes see `roomOn` */
+export function toHostConfig({ limits, extraHosts, shmBytes }: BuildOrder, network: string, roomBytes: number): Partial<HostConfig> {
+  const fileBytes = Math.max(0, Math.floor(Math.min(limits.diskBytes, roomBytes)))
   return {
     NetworkMode: network,
     Memory: limits.memoryBytes,
@@ -46,7 +47,7 @@ export function toHostConfig({ limits, extraHosts, shmBytes }: BuildOrder, netwo
     PidsLimit: MAX_PROCESSES,
     OomScoreAdj: 1_000,
     // `fallocate` fills a disk faster than any check can see.
-    Ulimits: [{ Name: 'fsize', Soft: limits.diskBytes, Hard: limits.diskBytes }],
+    Ulimits: [{ Name: 'fsize', Soft: fileBytes, Hard: fileBytes }],
     // The output may have secrets in it, and has no limit.
     LogConfig: { Type: 'none', Config: {} },
     ExtraHosts: extraHosts,

@@ -79,4 +79,14 @@ export class NodeImages {
     await builder.keepScopes(stacks)
     await store.collect(stacks)
   }
+
+  /** Removes the projects' files, caches and logs from a node that leaves its cluster. Its images can then be pruned. */
+  async leave(): Promise<void> {
+    const { images, dataRoot, store, builder, logs } = this.#parts
+    images.protect([])
+    await writeKept(dataRoot, [])
+    logs.keep([], Infinity)
+    await builder.keepScopes([])
+    await store.clear()
+  }
 }

@@ -6,7 +6,7 @@ import { Printer } from '../build/printer.ts'
 import type { Checkouts } from '../file-trees/index.ts'
 import type { BuildOrder } from '../peer/calls/builds.ts'
 import type { ImageParts } from './contract.ts'
-import { formatMebibytes, toHostConfig, watchLimits } from './limits.ts'
+import { formatMebibytes, roomOn, toHostConfig, watchLimits } from './limits.ts'
 import { fetchImage, listBuiltTags } from './node-images.ts'
 import type { RedactedOutput } from './output.ts'
 
@@ -97,7 +97,7 @@ async function toRequest(parts: ImageParts, { order, checkouts, output }: Ordere
     remove: true,
     forceRemove: true,
     platform: '',
-    container: toHostConfig(order, mayRun && !order.noNetwork ? await parts.isolatedNetwork() : 'none'),
+    container: toHostConfig(order, mayRun && !order.noNetwork ? await parts.isolatedNetwork() : 'none', roomOn(parts.dataRoot)),
     allowsHostNetwork: false,
     credentials: async () => ({}),
     secret: async (id) => (Object.hasOwn(secrets, id) ? Buffer.from(secrets[id] ?? '', 'base64') : undefined),

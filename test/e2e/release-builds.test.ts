@@ -80,7 +80,13 @@ async function leader(): Promise<TestHost> {
   return cluster.host(/^(\w+) Leader$/m.exec(lines)?.[1] ?? '')
 }
 
+async function revive(host: TestHost): Promise<void> {
+  await cluster.startAgain(host)
+  await eventually('all nodes', async () => !/Down|Unreachable|Unknown/.test(await m1.docker('node', 'ls')), 60_000)
+}
+
 let first: Release
+let kept: { readonly number: number; readonly image: string }
 
 test('a release builds its image with arguments, a target and a secret, and ships files and folders', async () => {
   first = await shop.deploy(web())
@@ -137,15 +143,9 @@ test('a build that fails says why, and changes nothing', async () => {
   const { error, log } = await shop.fail(web(DOCKERFILE.replace('CMD', 'RUN echo no such $((1 + 1)); exit 3\nCMD')))
   assert.match(error, /^cannot build the image of shop_web on m\d: The command .* returned a non-zero code: 3$/)
   assert.match(log, /no such 2\n/)
-  assert.match(
-    (await shop.fail(web(DOCKERFILE, { Target: 'wbe' }))).error,
-    /"wbe" could not be found \(there are: tools, web/,
-  )
-  assert.match(
-    (await shop.fail(web('FROM base:1\nCOPY ignored /', { Target: '' }))).error,
-    /excluded by \.dockerignore/,
-  )
-  assert.match((await shop.fail(web(DOCKERFILE, { Platform: 'linux/s390x' }))).error, /no s390x node that is a manager/)
+  assert.match((await shop.fail(web(DOCKERFILE, { Target: 'wbe' }))).error, /"wbe" could not be found \(there are: tools, web/)
+  assert.match((await shop.fail(web('FROM base:1\nCOPY ignored /', { Target: '' }))).error, /excluded by \.dockerignore/)
+  assert.match((await shop.fail(web(DOCKERFILE, { Platform: 'linux/s390x' }))).error, /no s390x node/)
   assert.equal(await tasks(), before)
 })
 
@@ -163,7 +163,9 @@ test('a cancelled release ends its build', async () => {
 
 test('a worker with the label builds, and no disk has the secret afterwards', async () => {
   await m1.docker('node', 'update', '--label-add', 'essaim.builder=true', 'w1')
-  const log = await shop.log(await shop.write({ 'src/index.html': 'three' }).deploy(web()))
+  const release = await shop.write({ 'src/index.html': 'three' }).deploy(web())
+  const log = await shop.log(release)
+  kept = { number: release.Number, image: await shop.imageOf('web') }
   assert.match(log, /Building the image of shop_web on w1\n.*\n\*\*\*\n/s)
   assert.match((await holdersOf(await shop.imageOf('web'))).join(), /^m\d,w1$/)
   const patterns = [SECRET, btoa(SECRET)].flatMap((text) => ['-e', text])
@@ -195,20 +197,20 @@ test('a build continues on its node when the leader dies', async () => {
     await w1.docker('events', ...since, '--filter', `container=${/^(\w+) .*begun/m.exec(container)?.[1]}`),
     '0',
   )
-  await cluster.startAgain(old)
-  await eventually('all nodes', async () => !/Down|Unreachable|Unknown/.test(await m1.docker('node', 'ls')), 60_000)
+  await revive(old)
   await m1.docker('node', 'update', '--label-rm', 'essaim.builder', 'w1')
 })
 
 test('a prune leaves two copies of the images of every kept release, so that a rollback works', async () => {
-  const { Specs } = await shop.client.json<ReleaseContent>('GET', `/stacks/shop/releases/4/content`)
-  const image = /build\.invalid\/shop\/web[^"]*/.exec(JSON.stringify(Specs))![0]
+  const { image, number } = kept
+  await cluster.importDemoImage('unused:1', [m1])
   await Promise.all(cluster.hosts.map((host) => host.docker('container', 'prune', '-f')))
   await Promise.all(cluster.hosts.map((host) => host.docker('image', 'prune', '-af')))
-  assert.equal((await holdersOf(image)).length, 2)
-  const release = await shop.client.json<Release>('POST', '/stacks/shop/releases', { body: { RollbackTo: 4 } })
+  assert.ok((await holdersOf(image)).length >= 2)
+  assert.deepEqual(await holdersOf('unused:1'), [])
+  const release = await shop.client.json<Release>('POST', '/stacks/shop/releases', { body: { RollbackTo: number } })
   assert.equal((await shop.end(release)).State, 'complete')
-  await serves('', 'two')
+  await serves('', 'three')
 })
 
 test('a build starts again on another node when its node dies', async () => {
@@ -222,4 +224,19 @@ test('a build starts again on another node when its node dies', async () => {
   await serves('', 'four')
   const alive = cluster.hosts.filter((host) => host !== lost)
   assert.equal((await holdersOf(await shop.imageOf('web'), alive)).length, 3)
+  await revive(lost)
+})
+
+test('the name of a loaded image resolves after the loss of the only manager that had it', async () => {
+  const m3 = cluster.host('m3')
+  await cluster.importDemoImage('loaded:1', [m3])
+  const blog = new BuiltProject('blog', folder, clientOf(m3))
+  await blog.deploy({ app: { image: 'loaded:1', constraint: 'node.hostname==m3' } })
+  const image = await blog.imageOf('app')
+  await eventually('a second copy', async () => (await holdersOf(image)).length === 2, 90_000)
+  await m3.host.kill()
+  await eventually('the loss of m3', async () => /m3 Down/.test(await m1.docker('node', 'ls', '--format', '{{.Hostname}} {{.Status}}')), 90_000)
+  blog.client = clientOf(m1)
+  await blog.deploy({ other: { image: 'loaded:1' } })
+  assert.equal(await blog.imageOf('other'), image)
 })

@@ -3,11 +3,15 @@ import assert from 'node:assert/strict'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { text } from 'node:stream/consumers'
+import { setTimeout as delay } from 'node:timers/promises'
 import { isInProgress, type Release, type ReleaseBuild, type ReleasePlan } from '../../src/api-types/releases.ts'
 import { createEngineClient, type EngineClient } from '../../src/cli/client.ts'
 import { ProjectFiles } from '../../src/cli/stack/project-files.ts'
 import { eventually, type TestHost } from './cluster.ts'
 import type { TestUsers } from './users.ts'
+
+/** Each read of a log makes the manager ask the others. */
+const POLL_MS = 200
 
 export interface BuiltService {
   /** Built with the project's folder as its context. */
@@ -68,6 +72,7 @@ export class BuiltProject {
 
   end({ Number }: Release): Promise<Release> {
     const attempt = async () => {
+      await delay(POLL_MS)
       const release = await this.client.json<Release>('GET', `/stacks/${this.stack}/releases/${Number}`)
       return !isInProgress(release) && release
     }
@@ -95,7 +100,7 @@ export class BuiltProject {
 
   /** Waits until the log of a release matches, and returns the match. */
   logs(release: Release, pattern: RegExp): Promise<RegExpExecArray> {
-    return eventually(`${pattern} in the log`, async () => pattern.exec(await this.log(release)) ?? false, 90_000)
+    return eventually(`${pattern} in the log`, () => delay(POLL_MS).then(async () => pattern.exec(await this.log(release)) ?? false), 90_000)
   }
 
   async imageOf(service: string): Promise<string> {

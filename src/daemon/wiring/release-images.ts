@@ -1,4 +1,6 @@
 /** Connects src/release-images to the daemon. Its code is loaded when the node first takes part in a release. */
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
 import { localNetworkRequest } from '../../api/convert/networks.ts'
 import { releaseBuildRoutes } from '../../api/routes/release-builds.ts'
 import { messageOf } from '../../base/errors.ts'
@@ -8,7 +10,7 @@ import type { NetworkPlane } from '../../overlay/index.ts'
 import { OPTION_INTER_CONTAINER } from '../../overlay/plan/model.ts'
 import type { PeerLayer } from '../../peer/index.ts'
 import type { ImageComponents, ReleaseImageWork } from '../../release-images/index.ts'
-import { readKept, writeKept } from '../../release-images/kept-file.ts'
+import { readKept } from '../../release-images/kept-file.ts'
 import type { DiskCollection } from '../disk/collection.ts'
 import type { Basics, NodePart } from '../node-part.ts'
 import { createBlobSources } from '../node/node-routes.ts'
@@ -54,9 +56,12 @@ export function createReleaseImagesPart(basics: Basics, needs: ReleaseImageNeeds
   const leading = new Leading(components, swarm, load)
   serveCalls(peers, load)
   return {
-    async start() {
-      // A node that has left its cluster keeps nothing for it.
-      if (swarm.status().state === 'inactive') await writeKept(dataRoot, [])
+    workerFeature: () => ({
+      async leave() {
+        if (existsSync(join(dataRoot, 'build', 'files')) || readKept(dataRoot).length > 0) await (await load()).images.leave()
+      },
+    }),
+    start() {
       images.protect(readKept(dataRoot))
       swarm.onManagerState(() => leading.follow())
       leading.follow()

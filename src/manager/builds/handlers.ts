@@ -4,7 +4,7 @@ import { isDeepStrictEqual } from 'node:util'
 import type * as calls from '../../../proto/gen/builds.ts'
 import type { Empty } from '../../../proto/gen/control.ts'
 import type { ImageTicket } from '../../../proto/gen/dispatcher.ts'
-import { ReleaseState, type ImageBuild, type ReleaseImages, type ServiceSpec } from '../../../proto/gen/objects.ts'
+import type { ImageBuild, ReleaseImages, ServiceSpec } from '../../../proto/gen/objects.ts'
 import type { BuildSpec, StoredUser } from '../../../proto/gen/objects.ts'
 import { imagesIn, mayDeploy } from '../../access/index.ts'
 import { notFound, permissionDenied } from '../../base/errors.ts'
@@ -24,7 +24,7 @@ export interface BuildHandlerParts {
 export function createBuildHandlers({ store, nodeId, issueTicket }: BuildHandlerParts) {
   return {
     async watchImageWork(_: Empty, replies: MessageSink<calls.OpenImageWork>, { signal }: CallContext): Promise<void> {
-      const { initial, watch } = store.watch(findOpenWork, { kinds: ['release', 'releaseImages'] })
+      const { initial, watch } = store.watch(findOpenWork, { kinds: ['releaseImages'] })
       const close = (): void => watch.close()
       signal.addEventListener('abort', close, { once: true })
       try {
@@ -53,7 +53,7 @@ export function createBuildHandlers({ store, nodeId, issueTicket }: BuildHandler
         if (view.get('release', releaseId) === undefined)
           throw notFound('no-such-release', `no such release: ${releaseId}`)
         const images = view.get('releaseImages', releaseId)
-        return images === undefined ? { releaseId, key: '', wanted: false } : toWork(view, images)
+        return { releaseId, key: images === undefined ? '' : toKey(images) }
       })
     },
 
@@ -73,13 +73,9 @@ const toKey = ({ id, meta }: ReleaseImages): string =>
     .digest('hex')
     .slice(0, 32)
 
-function toWork(view: ReadView, images: ReleaseImages): calls.ImageWork {
-  const wanted = !images.ended && view.get('release', images.id)?.state === ReleaseState.RUNNING
-  return { releaseId: images.id, key: toKey(images), wanted }
-}
-
 function findOpenWork(view: ReadView): calls.OpenImageWork {
-  return { works: [...view.list('releaseImages')].filter(({ ended }) => !ended).map((images) => toWork(view, images)) }
+  const open = [...view.list('releaseImages')].filter(({ ended }) => !ended)
+  return { works: open.map((images) => ({ releaseId: images.id, key: toKey(images) })) }
 }
 
 function findOpen(view: ReadView, { releaseId, key }: { releaseId: string; key: string }): ReleaseImages | undefined {

@@ -5,7 +5,7 @@
  * in between (src/release-images), and stores each result through the calls of `handlers.ts`. So the next leader continues
  * with the first image that is missing.
  *
- * Callers must remove a `ReleaseImages` object together with its release.
+ * Callers must call `endImages` when a release fails, and remove a `ReleaseImages` object together with its release.
  */
 export { startImages } from './delivery.ts'
 export { createBuildHandlers, type BuildHandlers } from './handlers.ts'

@@ -66,7 +66,7 @@ export interface BuildPlace {
  * Chooses the node for a build. That node decides what the service runs, and gets the build's secrets. So a worker builds
  * only if it has the label, or if it may run the service and no manager can build.
  *
- * @throws failed-precondition `no-build-node`; unavailable `no-other-node` if all suitable nodes have failed
+ * @throws failed-precondition `no-such-platform`, `no-build-node`; unavailable `no-other-node` if all suitable nodes have failed
  */
 export function chooseBuildNode(view: ReadView, place: BuildPlace): Node {
   const { spec, cacheNodeIds, failedNodeIds, leaderId } = place
@@ -77,13 +77,14 @@ export function chooseBuildNode(view: ReadView, place: BuildPlace): Node {
   const isActive = (node: Node): boolean => node.spec?.availability === NodeAvailability.ACTIVE
   const isAllowed = (node: Node): boolean =>
     hasLabels ? isLabelled(node) : isManager(node) || ofService.includes(node)
-  const suitable = all.filter(
-    (node) => isAllowed(node) && isUsable(node) && architectureOf(node) === imageArchitecture(architecture),
-  )
+  const fitting = all.filter((node) => architectureOf(node) === imageArchitecture(architecture))
+  const refusal = `no node can build the image of ${spec.service}`
+  if (fitting.length === 0)
+    throw failedPrecondition('no-such-platform', `${refusal}: the cluster has no ${architecture} node; change its platform`)
+  const suitable = fitting.filter((node) => isAllowed(node) && isUsable(node))
   if (suitable.length === 0) {
     const which = hasLabels ? `has the label ${BUILDER_LABEL}=true` : 'is a manager or can run the service'
-    const why = `no ${architecture} node that ${which} is ready and has free disk space`
-    throw failedPrecondition('no-build-node', `no node can build the image of ${spec.service}: ${why}`)
+    throw failedPrecondition('no-build-node', `${refusal}: no ${architecture} node that ${which} is ready and has free disk space`)
   }
   const [best] = ranked(
     suitable.filter(({ id }) => !failedNodeIds.includes(id)),
