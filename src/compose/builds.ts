@@ -21,6 +21,8 @@ export interface Upload {
   readonly kind: 'context' | 'folder' | 'file'
   /** The text of the `.dockerignore` that applies. Empty for what is no build context. */
   readonly ignore: string
+  /** The files of the project's build secrets. They are left out of a context, which the build node keeps on its disk. */
+  readonly without?: readonly string[]
 }
 
 export interface ServiceImage {
@@ -83,7 +85,8 @@ function toBuild(conversion: Conversion, place: string, build: Tree, path: strin
   const dockerfile = existing(candidates) ?? resolve(path, candidates[0] ?? '')
   const ignoreFile = existing([...(inline === undefined ? [`${dockerfile}.dockerignore`] : []), '.dockerignore'])
   const ignore = ignoreFile === undefined ? '' : readText(folder, ignoreFile)
-  const upload: Upload = { id: `context ${path} ${ignoreFile ?? ''}`, path, kind: 'context', ignore }
+  const without = listSecretFiles(conversion)
+  const upload: Upload = { id: `context ${path} ${ignoreFile ?? ''}`, path, kind: 'context', ignore, ...(without.length > 0 && { without }) }
   // An argument without a value that the client lacks keeps the default of the Dockerfile.
   const args = Object.entries(parsePairs(build['args'])).map(([key, value]) => [
     key,
@@ -109,6 +112,12 @@ function toBuild(conversion: Conversion, place: string, build: Tree, path: strin
 
 export const referencesIn = (value: unknown): readonly Tree[] =>
   listed(value).map((each) => (isRecord(each) ? each : { source: each }))
+
+function listSecretFiles({ file, services }: Conversion): readonly string[] {
+  const used = [...services.values()].flatMap(({ build }) => secretsOf(tree(build)['secrets']))
+  const paths = used.map(({ source }) => tree(tree(file.tree['secrets'])[String(source)])['file'])
+  return paths.flatMap((path) => (typeof path === 'string' ? hostPath(path, file.folder) : []))
+}
 
 /** Returns the content of each secret by its id in the Dockerfile. */
 function toSecrets({ file, keepsMissingFiles, refuse }: Conversion, place: string, value: unknown): Tree {

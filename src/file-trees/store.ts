@@ -9,7 +9,7 @@
  */
 import { createHash, hash } from 'node:crypto'
 import { closeSync, createReadStream, mkdirSync, openSync, readFileSync, renameSync, rmSync, statSync } from 'node:fs'
-import { utimesSync, writeFileSync } from 'node:fs'
+import { existsSync, utimesSync, writeFileSync } from 'node:fs'
 import { readdir, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Readable } from 'node:stream'
@@ -68,6 +68,11 @@ export class FileStore {
 
   of(stack: string): StackFiles {
     return this.#named(toFolderName(stack))
+  }
+
+  /** Whether this node has ever received files. */
+  get isInUse(): boolean {
+    return existsSync(this.#options.root)
   }
 
   /** Removes old trees, and those of stacks that no longer exist. */

@@ -5,6 +5,8 @@ export interface NodeInventory {
   readonly nodeId: string
   readonly isManager: boolean
   readonly digests: ReadonlySet<string>
+  /** The digests that it has got from a registry. */
+  readonly pulled: ReadonlySet<string>
   /** The digests that it protects now. */
   readonly kept: ReadonlySet<string>
 }
@@ -22,6 +24,7 @@ const COPIES = 2
 /**
  * Chooses two nodes for an image. If no registry can have it, one of them is a manager, because a task fetches images only
  * from managers and from the nodes on its networks. Nodes that protect the image already come first, so the choice lasts.
+ * An image from a registry gets no new copy: the registry has one, and a manager's disk may be too small for it.
  *
  * @param nodes those that have answered
  * @param candidateIds the nodes that can take a copy, managers first
@@ -33,11 +36,13 @@ export function planKeepers(
 ): KeepPlan {
   const digest = reference.split('@')[1] ?? ''
   const rank = ({ kept, isManager }: NodeInventory): number => 2 * Number(isManager) + Number(kept.has(digest))
-  const holders = nodes.filter(({ digests }) => digests.has(digest)).sort((a, b) => rank(b) - rank(a))
+  const isOwn = /^[^/]+\.invalid\//.test(reference)
+  const pullers = isOwn ? [] : nodes.filter(({ pulled }) => pulled.has(digest))
+  const holders = (pullers.length > 0 ? pullers : nodes.filter(({ digests }) => digests.has(digest))).sort((a, b) => rank(b) - rank(a))
   const keeperIds = holders.slice(0, COPIES).map(({ nodeId }) => nodeId)
-  if (holders.length === 0) return { reference, keeperIds, newKeeperIds: [] }
+  if (holders.length === 0 || pullers.length > 0) return { reference, keeperIds, newKeeperIds: [] }
   const others = candidateIds.flatMap((id) => nodes.find((node) => node.nodeId === id && !holders.includes(node)) ?? [])
-  const lacksManager = /^[^/]+\.invalid\//.test(reference) && !holders[0]?.isManager && others[0]?.isManager === true
+  const lacksManager = isOwn && !holders[0]?.isManager && others[0]?.isManager === true
   const missing = Math.max(COPIES - keeperIds.length, Number(lacksManager))
   return { reference, keeperIds, newKeeperIds: others.slice(0, missing).map(({ nodeId }) => nodeId) }
 }

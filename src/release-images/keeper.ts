@@ -10,6 +10,7 @@ import { findObsolete, planKeepers, type KeepPlan, type NodeInventory } from './
 
 interface Inventory extends NodeInventory {
   readonly builtTags: readonly string[]
+  readonly hasFiles: boolean
 }
 
 /** One slow copy must not keep the others waiting for ever. The next round continues with the layers that have arrived. */
@@ -30,7 +31,12 @@ export class Keeper {
     const kept = await control.listKeptImages({}, signal)
     const references = new Map(kept.references.toReversed().map((reference) => [digestIn(reference), reference]))
     const plans = [...references.values()].reverse().map((reference) => planKeepers(reference, nodes, kept.keeperIds))
-    await Promise.all(nodes.map((node) => this.#order(node.nodeId, toOrder(node, plans, kept), signal)))
+    const orders = nodes.map(async (node) => {
+      const order = toOrder(node, plans, kept)
+      const isConcerned = node.hasFiles || node.kept.size + order.digests.length + order.obsolete.length > 0
+      if (isConcerned || node.isManager) await this.#order(node.nodeId, order, signal)
+    })
+    await Promise.all(orders)
     for (const plan of plans) for (const nodeId of plan.newKeeperIds) await this.#copy(plan, nodeId, signal)
   }
 
@@ -39,13 +45,10 @@ export class Keeper {
     return (await peers.askAll('images.list', {}, { signal })).flatMap(({ nodeId, reply }) => {
       if (reply === undefined) return []
       const isManager = peers.managers().includes(nodeId)
-      return {
-        nodeId,
-        isManager,
-        digests: new Set(reply.digests),
-        kept: new Set(reply.kept),
-        builtTags: reply.builtTags,
-      }
+      const { images, kept, builtTags, hasFiles } = reply
+      const toSet = (list: typeof images) => new Set(list.map(({ digest }) => digest))
+      const pulled = toSet(images.filter(({ isPulled }) => isPulled))
+      return { nodeId, isManager, digests: toSet(images), pulled, kept: new Set(kept), builtTags, hasFiles }
     })
   }
 

@@ -60,8 +60,8 @@ export class NodeImages {
 
   /** Serves `images.list`. */
   list(): ReplyOf<'images.list'> {
-    const { images, dataRoot } = this.#parts
-    return { digests: images.digests(), kept: readKept(dataRoot), builtTags: listBuiltTags(images) }
+    const { images, dataRoot, store } = this.#parts
+    return { images: images.digests(), kept: readKept(dataRoot), builtTags: listBuiltTags(images), hasFiles: store.isInUse }
   }
 
   /** Serves `images.keep`. */

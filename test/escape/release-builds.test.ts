@@ -6,7 +6,8 @@ import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { zstdCompressSync } from 'node:zlib'
 import type { ReleaseBuild, ReleaseContent } from '../../src/api-types/releases.ts'
-import { TestCluster, type TestHost } from '../kit/cluster.ts'
+import { htpasswd } from '../integration/runtime/images-fixture.ts'
+import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { BuiltProject, clientOf, clientOfUser } from '../kit/release-builds.ts'
 import { TestUsers, type UserClient } from '../kit/users.ts'
 
@@ -99,6 +100,26 @@ test("a deployer cannot build on another team's image, by any name or instructio
     assert.match(await errorOf(Dockerfile), /cannot find the image|may not use the registry|must be named in the Dockerfile/, Dockerfile)
   await assert.rejects(shop.begin({ app: { image: built, replicas: 0 } }), /may not use the registry build\.invalid/)
   await assert.rejects(shop.begin({ app: { image: 'build.invalid/bank/app', replicas: 0 } }), /may not/)
+})
+
+test("a deployer builds on a registry's image only with its own login, and its secret's file is not uploaded", async () => {
+  const registry = '127.0.0.1:5001'
+  users.write('registry.yml', `version: 0.1\nstorage: { inmemory: {} }\nhttp: { addr: '${registry}' }\nauth:\n${htpasswd(users)}`)
+  host.host.spawn(['docker-registry', 'serve', `${users.folder}/registry.yml`], { logFile: '/dev/null' })
+  const login = `docker login -u tester -p secret ${registry}`
+  await eventually('the registry', () => users.run('local', login))
+  await users.run('local', `docker tag private:1 ${registry}/base:1; docker push ${registry}/base:1; docker logout ${registry}
+    essaim user update mallory --registry-add ${registry}`)
+  const { folder } = new BuiltProject('shop', join(users.folder, 'compose'), shop.client).write({
+    'compose.yaml': `services: { app: { build: { context: ., secrets: [token] }, deploy: { replicas: 0, resources: { limits: { cpus: '0.1', memory: 8m } } } } }
+secrets: { token: { file: token.txt } }`,
+    'token.txt': 'sesame',
+    Dockerfile: `FROM ${registry}/base:1\nCOPY . /app\nRUN --mount=type=secret,id=token echo $OWNER $(ls /app) $(cat /run/secrets/token)`,
+  })
+  const deploy = `cd ${folder}; essaim stack deploy --prune --with-registry-auth shop 2>&1`
+  const refused = await users.try('mallory', deploy)
+  assert.deepEqual([refused.status, /cannot find the image 127\S*base:1/.test(refused.stdout)], [1, true], refused.stdout)
+  assert.match(await users.run('mallory', `${login}; ${deploy}`), /bank Dockerfile compose\.yaml \*\*\*/)
 })
 
 test("a build cannot reach the host's network, the node's containers or inner addresses", async () => {

@@ -64,7 +64,7 @@ test('a built image ends up on two nodes, one of them a manager, and then stays 
   const property = fc.property(fc.array(node, { minLength: 1, maxLength: 6 }), (facts) => {
     fc.pre(facts.some(({ has }) => has))
     const only = (is: boolean) => new Set(is ? ['D'] : [])
-    const nodes = facts.map(({ isManager, has, keeps }, index) => ({ nodeId: `${index}`, isManager, digests: only(has), kept: only(keeps) }))
+    const nodes = facts.map(({ isManager, has, keeps }, index) => ({ nodeId: `${index}`, isManager, digests: only(has), pulled: only(has), kept: only(keeps) }))
     const candidates = nodes.toSorted((a, b) => Number(b.isManager) - Number(a.isManager)).map(({ nodeId }) => nodeId)
     const round = (before: readonly NodeInventory[]): readonly NodeInventory[] => {
       const { keeperIds, newKeeperIds } = planKeepers('build.invalid/shop/web:1@D', before, candidates)
@@ -80,6 +80,15 @@ test('a built image ends up on two nodes, one of them a manager, and then stays 
     assert.deepEqual(round(settled), settled)
   })
   fc.assert(property)
+})
+
+test('an image from a registry is protected where it was pulled, and is not copied to a manager', () => {
+  const [none, it] = [new Set<string>(), new Set(['D'])]
+  const manager = { nodeId: 'm1', isManager: true, digests: none, pulled: none, kept: none }
+  const worker = { ...manager, nodeId: 'w1', isManager: false, digests: it }
+  const plan = (pulled: Set<string>) => planKeepers('web:1@D', [manager, { ...worker, pulled }], ['m1', 'w1'])
+  assert.deepEqual(plan(it), { reference: 'web:1@D', keeperIds: ['w1'], newKeeperIds: [] })
+  assert.deepEqual(plan(none).newKeeperIds, ['m1'])
 })
 
 test('a built image goes with its last release, and the cache with the last image of its service', () => {

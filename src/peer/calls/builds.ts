@@ -90,7 +90,7 @@ export const BUILD_CALLS = {
   'images.list': {
     callers: MANAGERS,
     request: NOTHING,
-    reply: z.object({ digests: listOf(DIGEST), kept: listOf(DIGEST), builtTags: TEXTS }),
+    reply: z.object({ images: listOf(z.object({ digest: DIGEST, isPulled: z.boolean() })), kept: listOf(DIGEST), builtTags: TEXTS, hasFiles: z.boolean() }),
   },
   'images.keep': { callers: MANAGERS, request: NOTHING, reply: 'stream' },
 } as const satisfies CallTable

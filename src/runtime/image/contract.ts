@@ -216,11 +216,14 @@ export interface ImageService {
    * @param kept references of images that stay with all their tags
    */
   prune(filters: ImageFilters, kept?: readonly string[]): Promise<ImagesPruneReport>
-  /** Sets the digests of the images that `prune` and `removeOldestOfTasks` leave alone. They last until the next start. */
+  /**
+   * Sets the digests of the images that `prune` leaves alone, until the next start. `removeOldestOfTasks` does so too,
+   * unless it can pull the image again.
+   */
   protect(digests: readonly string[]): void
   isProtected(imageId: string): boolean
   /** Returns the digests of all manifests and indexes by which an image of this node can be found. */
-  digests(): readonly string[]
+  digests(): readonly { readonly digest: string; readonly isPulled: boolean }[]
   /**
    * Removes one image that was fetched for tasks: the least recently used. Skips images that have a container, that a
    * user has used, or that were requested after `beforeMs` (monotonic clock).

@@ -64,7 +64,7 @@ import { saveImages } from './save.ts'
 import type { Signatures } from './signatures.ts'
 import type { ImageTransfers, TransferContext } from './transfers.ts'
 import { manifestSummaries, variantFor } from './variants.ts'
-import { identityOf, imageHistory, inspectImage, listImages, resolved } from './views.ts'
+import { identityOf, imageHistory, inspectImage, isPulled, listImages, resolved } from './views.ts'
 
 export interface ImageServiceParts {
   readonly store: ImageStore
@@ -299,9 +299,11 @@ export class Images implements ImageService {
     )
   }
 
-  digests(): readonly string[] {
-    const forms = [...this.#store.records.images()].flatMap((image) => image.forms)
-    return [...new Set(forms.flatMap(({ target, manifest }) => [target.digest, manifest.digest]))]
+  digests(): readonly { readonly digest: string; readonly isPulled: boolean }[] {
+    return [...this.#store.records.images()].flatMap((image) => {
+      const digests = new Set(image.forms.flatMap(({ target, manifest }) => [target.digest, manifest.digest]))
+      return [...digests].map((digest) => ({ digest, isPulled: isPulled(image) }))
+    })
   }
 
   #removal(): {
@@ -315,8 +317,8 @@ export class Images implements ImageService {
     const { records } = this.#store
     const parents = new Set([...records.images()].map(({ parent }) => parent))
     const unused = [...records.images()].filter(
-      ({ id, ofTasks }) =>
-        ofTasks === true && !parents.has(id) && !this.isProtected(id) && this.#usersOf(id).length === 0,
+      (image) =>
+ image.ofTasks === true && !parents.has(image.id) && this.#usersOf(image.id).length === 0 && (isPulled(image) || !this.isProtected(image.id)),
     )
     const usedMs = (id: string): number => this.#ensuredMs.get(id) ?? 0
     const [oldest] = unused.filter(({ id }) => usedMs(id) < beforeMs).sort((a, b) => usedMs(a.id) - usedMs(b.id))

@@ -38,6 +38,8 @@ export function descriptorWithPlatform(image: StoredImage, { mediaType, digest, 
   return { mediaType, digest, size, platform: platformOf(image.document) }
 }
 
+export const isPulled = ({ forms }: StoredImage): boolean => forms.some(({ pulledFrom = [] }) => pulledFrom.length > 0)
+
 export function resolved(store: ImageStore, image: StoredImage, reference: string): ResolvedImage {
   const names = store.records.namesOf(image.id)
   const form = store.formOf(reference, image)
@@ -48,7 +50,7 @@ export function resolved(store: ImageStore, image: StoredImage, reference: strin
     targetDigest: form?.target.digest ?? '',
     repoTags: repoTags(names),
     repoDigests: repoDigests(names),
-    isPulled: image.forms.some(({ pulledFrom = [] }) => pulledFrom.length > 0),
+    isPulled: isPulled(image),
     config: image.document.config ?? {},
     os: image.document.os,
     architecture: image.document.architecture,

@@ -178,8 +178,8 @@ describe('a key has the meaning that it has for Compose', () => {
       [Build, Build],
     )
     assert.deepEqual(
-      uploads.map(({ path, ignore }) => [path, ignore]),
-      [['/shop', 'data']],
+      uploads.map(({ path, ignore, without }) => [path, ignore, without]),
+      [['/shop', 'data', ['/shop/token']]],
     )
     assert.deepEqual(request.Secrets, [])
   })
