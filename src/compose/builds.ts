@@ -114,7 +114,7 @@ export const referencesIn = (value: unknown): readonly Tree[] =>
   listed(value).map((each) => (isRecord(each) ? each : { source: each }))
 
 function listSecretFiles({ file, services }: Conversion): readonly string[] {
-  const used = [...services.values()].flatMap(({ build }) => secretsOf(tree(build)['secrets']))
+  const used = [...services.values()].flatMap(({ build }) => referencesIn(tree(build)['secrets']))
   const paths = used.map(({ source }) => tree(tree(file.tree['secrets'])[String(source)])['file'])
   return paths.flatMap((path) => (typeof path === 'string' ? hostPath(path, file.folder) : []))
 }

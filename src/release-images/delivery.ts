@@ -2,7 +2,7 @@
 import pLimit from 'p-limit'
 import type { DeliveryStep, DeliveryStep_Image } from '../../proto/gen/builds.ts'
 import { EssaimError, failedPrecondition, messageOf } from '../base/errors.ts'
-import type { ImageSource } from '../peer/calls/builds.ts'
+import type { FetchOrder } from '../peer/calls/builds.ts'
 import type { ImageParts } from './contract.ts'
 
 /** A node that answers later is left out. Its tasks fetch the image themselves. */
@@ -21,9 +21,9 @@ export const isOfTransport = (error: unknown): boolean =>
 export async function toSource(
   { control }: ImageParts,
   nodeId: string,
-  image: Omit<ImageSource, 'ticket'>,
+  image: Omit<FetchOrder, 'ticket'>,
   signal: AbortSignal,
-): Promise<ImageSource> {
+): Promise<FetchOrder> {
   const digest = digestIn(image.reference)
   return { ...image, ticket: digest && (await control.issueImageTicket({ nodeId, digest }, signal)).ticket }
 }
@@ -32,7 +32,7 @@ export async function toSource(
 export async function copyImage(
   parts: ImageParts,
   nodeId: string,
-  image: Omit<ImageSource, 'ticket'>,
+  image: Omit<FetchOrder, 'ticket'>,
   signal: AbortSignal,
 ): Promise<void> {
   await parts.peers.call(nodeId, 'images.fetch', await toSource(parts, nodeId, image, signal), {

@@ -21,7 +21,7 @@ import { Keeper } from './keeper.ts'
 import { roomOn } from './limits.ts'
 import { BuildLogs } from './logs.ts'
 import { NodeBuilds } from './node-builds.ts'
-import { NodeImages } from './node-images.ts'
+import { HeldImages } from './node-images.ts'
 
 export type { ImageComponents } from './contract.ts'
 
@@ -39,7 +39,7 @@ export function createReleaseImages(components: ImageComponents) {
     logs,
     trees,
     builds: new NodeBuilds(parts),
-    images: new NodeImages(parts),
+    images: new HeldImages(parts),
     coordinator: new ImageCoordinator(parts),
     keeper: new Keeper(parts),
   }

@@ -1,7 +1,7 @@
 /** Decides which nodes keep the images of releases, and which built images can go. Pure. */
 import { toBuiltTag } from '../base/built-images.ts'
 
-export interface NodeInventory {
+export interface ImageInventory {
   readonly nodeId: string
   readonly isManager: boolean
   readonly digests: ReadonlySet<string>
@@ -31,11 +31,11 @@ const COPIES = 2
  */
 export function planKeepers(
   reference: string,
-  nodes: readonly NodeInventory[],
+  nodes: readonly ImageInventory[],
   candidateIds: readonly string[],
 ): KeepPlan {
   const digest = reference.split('@')[1] ?? ''
-  const rank = ({ kept, isManager }: NodeInventory): number => 2 * Number(isManager) + Number(kept.has(digest))
+  const rank = ({ kept, isManager }: ImageInventory): number => 2 * Number(isManager) + Number(kept.has(digest))
   const isOwn = /^[^/]+\.invalid\//.test(reference)
   const pullers = isOwn ? [] : nodes.filter(({ pulled }) => pulled.has(digest))
   const holders = (pullers.length > 0 ? pullers : nodes.filter(({ digests }) => digests.has(digest))).sort((a, b) => rank(b) - rank(a))

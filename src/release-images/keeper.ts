@@ -6,9 +6,9 @@ import type { KeepOrder } from '../peer/calls/builds.ts'
 import type { ImageParts } from './contract.ts'
 import { copyImage, digestIn } from './delivery.ts'
 import { readMessage, sendMessage } from './frames.ts'
-import { findObsolete, planKeepers, type KeepPlan, type NodeInventory } from './keep-plan.ts'
+import { findObsolete, planKeepers, type KeepPlan, type ImageInventory } from './keep-plan.ts'
 
-interface Inventory extends NodeInventory {
+interface Inventory extends ImageInventory {
   readonly builtTags: readonly string[]
   readonly hasFiles: boolean
 }

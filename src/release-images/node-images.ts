@@ -2,7 +2,7 @@
 import { parseRegistryAuth } from '../api-types/registry-auth.ts'
 import { BUILT_PREFIX } from '../base/built-images.ts'
 import { hasCode } from '../base/errors.ts'
-import { KEEP_ORDER, type ImageSource } from '../peer/calls/builds.ts'
+import { KEEP_ORDER, type FetchOrder } from '../peer/calls/builds.ts'
 import type { ReplyOf, StreamContext } from '../peer/index.ts'
 import type { ImageService, ResolvedImage } from '../runtime/image/index.ts'
 import type { ImageParts } from './contract.ts'
@@ -15,7 +15,7 @@ const NEW_LOG_MS = 10 * 60_000
 /** Fetches an image as a task would, so that the disk collection may remove it when nothing needs it. */
 export function fetchImage(
   { images, blobSources, withRoom, nodeId }: ImageParts,
-  { reference, registryAuth, ticket, nodeIds }: ImageSource,
+  { reference, registryAuth, ticket, nodeIds }: FetchOrder,
   options: { readonly signal?: AbortSignal; readonly platform?: string },
 ): Promise<ResolvedImage> {
   const peers = () =>
@@ -35,7 +35,7 @@ export function listBuiltTags(images: ImageService): readonly string[] {
     .filter((name) => name.startsWith(BUILT_PREFIX))
 }
 
-export class NodeImages {
+export class HeldImages {
   readonly #parts: ImageParts
 
   constructor(parts: ImageParts) {
@@ -54,7 +54,7 @@ export class NodeImages {
   }
 
   /** Serves `images.fetch`. */
-  async fetch(source: ImageSource, signal: AbortSignal): Promise<void> {
+  async fetch(source: FetchOrder, signal: AbortSignal): Promise<void> {
     await fetchImage(this.#parts, source, { signal })
   }
 

@@ -4,7 +4,7 @@ import { ImageBuild, NodeRole, type BuildSpec, type Node } from '../../proto/gen
 import { toBuiltTag } from '../base/built-images.ts'
 import { EssaimError, failedPrecondition, invalidArgument, messageOf, unavailable } from '../base/errors.ts'
 import { listSourceImages } from '../build/index.ts'
-import { BUILD_EVENT, type BuildEvent, type BuildOrder, type ImageSource } from '../peer/calls/builds.ts'
+import { BUILD_EVENT, type BuildEvent, type BuildOrder, type FetchOrder } from '../peer/calls/builds.ts'
 import { parseReference } from '../runtime/image/index.ts'
 import type { ImageParts } from './contract.ts'
 import { askWhoHas, copyImage, holdersIn, toSource } from './delivery.ts'
@@ -46,7 +46,7 @@ export async function buildOnNode(parts: ImageParts, build: RemoteBuild): Promis
 /** Pins the images that the Dockerfile names, with the rights of the user who has made the release. */
 async function findBases(parts: ImageParts, build: RemoteBuild) {
   const { spec, node, architecture, signal } = build
-  const sources = new Map<string, ImageSource>()
+  const sources = new Map<string, FetchOrder>()
   const bases = new Map<string, string>()
   try {
     const names = listSourceImages(spec.dockerfile, { ...spec, platform: `linux/${architecture}` })

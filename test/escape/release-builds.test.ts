@@ -65,8 +65,8 @@ test('a deployer gets no step and no cache mount of another stack, and poisons n
 
 test("a deployer can neither build from another stack's files, nor find out whether the cluster has a file", async () => {
   const Build = { Context: bankContext, Dockerfile: 'FROM demo:1\nCOPY .env /\nRUN cat /.env' }
-  const Spec = { Name: 'shop_app', Labels: { 'com.docker.stack.namespace': 'shop' }, TaskTemplate: { ContainerSpec: { Image: 'app' }, Resources: { Limits: { MemoryBytes: 8 << 20, NanoCPUs: 1e8 } } } }
-  const { Error } = await shop.end((await mallory.ok('POST /stacks/shop/releases', { Services: [{ Spec, Build }] })).json as never)
+  const Spec = { Name: 'shop_app', Labels: { 'com.docker.stack.namespace': 'shop' }, TaskTemplate: { ContainerSpec: { Image: 'app' }, Networks: [{ Target: 'shop_default' }], Resources: { Limits: { MemoryBytes: 8 << 20, NanoCPUs: 1e8 } } } }
+  const { Error } = await shop.end((await mallory.ok('POST /stacks/shop/releases', { Services: [{ Spec, Build }], Networks: [{ Name: 'shop_default', External: true }] })).json as never)
   assert.match(Error ?? '', /no manager that answers has the uploaded files/)
   const file = `sha256:${hash('sha256', PASSWORD)}`
   const folder = JSON.stringify([{ Name: 'stolen', Type: 'file', Mode: 0o644, Digest: file, Size: PASSWORD.length }])

@@ -124,7 +124,8 @@ export class BuiltProject {
       }
       Services.push({ Spec: this.#toSpec(name, service), Build, Shipped })
     }
-    return { Services, Networks: [], Secrets: [], Configs: [], Sources: [], Prune: true }
+    const Request = { Driver: 'overlay', Labels: { 'com.docker.stack.namespace': this.stack } }
+    return { Services, Networks: [{ Name: `${this.stack}_default`, External: false, Request }], Secrets: [], Configs: [], Sources: [], Prune: true }
   }
 
   #toSpec(name: string, { image = name, replicas = 1, port, constraint }: BuiltService): object {
@@ -134,6 +135,7 @@ export class BuiltProject {
       TaskTemplate: {
         ContainerSpec: { Image: image, StopGracePeriod: 1e8 },
         Resources: { Limits: { MemoryBytes: 32 << 20, NanoCPUs: 5e8 } },
+        Networks: [{ Target: `${this.stack}_default` }],
         Placement: { Constraints: constraint === undefined ? [] : [constraint] },
       },
       Mode: { Replicated: { Replicas: replicas } },

@@ -6,7 +6,7 @@ import { BuildSpec, Node, NodeAvailability, NodeRole, NodeState, ServiceSpec } f
 import { listSourceImages } from '../../src/build/index.ts'
 import { chooseBuildNode, type BuildPlace } from '../../src/manager/builds/nodes.ts'
 import type { ReadView } from '../../src/manager/store/index.ts'
-import { findObsolete, planKeepers, type NodeInventory } from '../../src/release-images/keep-plan.ts'
+import { findObsolete, planKeepers, type ImageInventory } from '../../src/release-images/keep-plan.ts'
 import { RedactedOutput } from '../../src/release-images/output.ts'
 
 /** Makes a node from words such as `m1 arm drained`. Names that begin with `m` are those of managers. */
@@ -66,7 +66,7 @@ test('a built image ends up on two nodes, one of them a manager, and then stays 
     const only = (is: boolean) => new Set(is ? ['D'] : [])
     const nodes = facts.map(({ isManager, has, keeps }, index) => ({ nodeId: `${index}`, isManager, digests: only(has), pulled: only(has), kept: only(keeps) }))
     const candidates = nodes.toSorted((a, b) => Number(b.isManager) - Number(a.isManager)).map(({ nodeId }) => nodeId)
-    const round = (before: readonly NodeInventory[]): readonly NodeInventory[] => {
+    const round = (before: readonly ImageInventory[]): readonly ImageInventory[] => {
       const { keeperIds, newKeeperIds } = planKeepers('build.invalid/shop/web:1@D', before, candidates)
       return before.map((each) => {
         const keeps = [...keeperIds, ...newKeeperIds].includes(each.nodeId)

@@ -2,7 +2,7 @@
  * Routes for builds. `/build` and `/build/prune` are the classic builder's protocol. `/grpc` and `/session` are
  * BuildKit's. Source: Engine API 1.24 to 1.55.
  */
-import type { Duplex } from 'node:stream'
+import { Duplex } from 'node:stream'
 import { invalidArgument } from '../../base/errors.ts'
 import type { Builder } from '../../build/contract.ts'
 import type { Buildkit } from '../../build/buildkit/index.ts'
@@ -62,8 +62,26 @@ function upgraded(ctx: RouteContext): Duplex {
   // HTTP/2 ends its streams with frames, and never half-closes the connection. So a client that closes its side is
   // gone.
   connection.allowHalfOpen = false
-  // Node's server refuses a TLS connection that has not chosen HTTP/2 in its handshake. This one has chosen it just now.
-  return 'alpnProtocol' in connection ? Object.assign(connection, { alpnProtocol: 'h2' }) : connection
+  return 'encrypted' in connection ? withoutHandle(connection) : connection
+}
+
+/**
+ * Hides a TLS socket from Node's HTTP/2. Its server refuses a socket that has not chosen HTTP/2 in the handshake. It
+ * would also take over the native handle, and abort the process when the write of the response to the upgrade ends.
+ */
+function withoutHandle(socket: Duplex): Duplex {
+  const plain = new Duplex({
+    allowHalfOpen: false,
+    read: () => void socket.resume(),
+    write: (chunk, _encoding, done) => void socket.write(chunk, done),
+    final: (done) => void socket.end(done),
+    destroy(error, done) {
+      socket.destroy()
+      done(error)
+    },
+  })
+  socket.on('data', (chunk) => plain.push(chunk) || socket.pause()).once('close', () => plain.destroy())
+  return plain.on('error', () => undefined)
 }
 
 async function session(ctx: RouteContext, { buildkit }: BuildRouteDeps): Promise<void> {

@@ -8,13 +8,13 @@ const TEXT_MAP = z.record(z.string(), z.string())
 const TREE = z.object({ stack: z.string(), tree: DIGEST })
 
 /** An image, and how a node gets it: from the other nodes with the ticket, or else from its registry. */
-const IMAGE_SOURCE = z.object({
+const FETCH_ORDER = z.object({
   reference: z.string(),
   registryAuth: z.string(),
   ticket: z.string(),
   nodeIds: listOf(ID),
 })
-export type ImageSource = MessageOf<typeof IMAGE_SOURCE>
+export type FetchOrder = MessageOf<typeof FETCH_ORDER>
 
 /** The first frame of the stream `build.run`. It is too large for a request. */
 export const BUILD_ORDER = z.object({
@@ -34,7 +34,7 @@ export const BUILD_ORDER = z.object({
   shmBytes: z.number(),
   isOfDeployer: z.boolean(),
   /** All images that the build may use, by their names in the Dockerfile. */
-  bases: z.record(z.string(), IMAGE_SOURCE),
+  bases: z.record(z.string(), FETCH_ORDER),
   limits: z.object({ memoryBytes: z.number(), nanoCpus: z.number(), diskBytes: z.number(), timeMs: z.number() }),
 })
 export type BuildOrder = MessageOf<typeof BUILD_ORDER>
@@ -86,7 +86,7 @@ export const BUILD_CALLS = {
     request: z.object({ reference: z.string() }),
     reply: z.object({ image: z.optional(HELD_IMAGE) }),
   },
-  'images.fetch': { callers: MANAGERS, request: IMAGE_SOURCE, reply: NOTHING },
+  'images.fetch': { callers: MANAGERS, request: FETCH_ORDER, reply: NOTHING },
   'images.list': {
     callers: MANAGERS,
     request: NOTHING,
