@@ -87,7 +87,7 @@ export interface ImageResult {
 }
 
 export interface KeptImages {
-  /** The images of the kept releases, with digests, newest release first. */
+  /** The images and base images of the kept releases, with digests, newest release first. */
   readonly references: readonly string[];
   /** Those of all services, also of the versions to which they can return. */
   readonly ofServices: readonly string[];

@@ -976,7 +976,7 @@ export interface ImageBuild {
   readonly architecture: string;
   /** With its digest; "" until it is built. */
   readonly image: string;
-  /** The versions of the base images that came from registries, by their names in the Dockerfile. */
+  /** The versions of the base images, by their names in the Dockerfile. */
   readonly bases: { [key: string]: string };
 }
 

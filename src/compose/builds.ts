@@ -86,7 +86,13 @@ function toBuild(conversion: Conversion, place: string, build: Tree, path: strin
   const ignoreFile = existing([...(inline === undefined ? [`${dockerfile}.dockerignore`] : []), '.dockerignore'])
   const ignore = ignoreFile === undefined ? '' : readText(folder, ignoreFile)
   const without = listSecretFiles(conversion)
-  const upload: Upload = { id: `context ${path} ${ignoreFile ?? ''}`, path, kind: 'context', ignore, ...(without.length > 0 && { without }) }
+  const upload: Upload = {
+    id: `context ${path} ${ignoreFile ?? ''}`,
+    path,
+    kind: 'context',
+    ignore,
+    ...(without.length > 0 && { without }),
+  }
   // An argument without a value that the client lacks keeps the default of the Dockerfile.
   const args = Object.entries(parsePairs(build['args'])).map(([key, value]) => [
     key,

@@ -17,7 +17,14 @@ const MAX_FAILURES = 8
 const FIRST_PAUSE_MS = 250
 const LONGEST_PAUSE_MS = 10_000
 /** These errors fail the release at once. */
-const FINAL_CODES = ['build-failed', 'files-missing', 'files-quota', 'image-unavailable', 'no-such-platform', 'not-granted']
+const FINAL_CODES = [
+  'build-failed',
+  'files-missing',
+  'files-quota',
+  'image-unavailable',
+  'no-such-platform',
+  'not-granted',
+]
 
 interface Running {
   readonly abort: AbortController
@@ -125,7 +132,14 @@ export class ImageCoordinator {
     logs.append(work.key, `Building ${describeImage(step.value)} on ${node.description?.hostname ?? node.id}\n`)
     return {
       $case: 'built',
-      value: await buildOnNode(this.#parts, { ...step.value, spec, node, workKey: work.key, signal }),
+      value: await buildOnNode(this.#parts, {
+        ...step.value,
+        spec,
+        node,
+        releaseId: work.releaseId,
+        workKey: work.key,
+        signal,
+      }),
     }
   }
 

@@ -38,7 +38,9 @@ export function planKeepers(
   const rank = ({ kept, isManager }: ImageInventory): number => 2 * Number(isManager) + Number(kept.has(digest))
   const isOwn = /^[^/]+\.invalid\//.test(reference)
   const pullers = isOwn ? [] : nodes.filter(({ pulled }) => pulled.has(digest))
-  const holders = (pullers.length > 0 ? pullers : nodes.filter(({ digests }) => digests.has(digest))).sort((a, b) => rank(b) - rank(a))
+  const holders = (pullers.length > 0 ? pullers : nodes.filter(({ digests }) => digests.has(digest))).sort(
+    (a, b) => rank(b) - rank(a),
+  )
   const keeperIds = holders.slice(0, COPIES).map(({ nodeId }) => nodeId)
   if (holders.length === 0 || pullers.length > 0) return { reference, keeperIds, newKeeperIds: [] }
   const others = candidateIds.flatMap((id) => nodes.find((node) => node.nodeId === id && !holders.includes(node)) ?? [])

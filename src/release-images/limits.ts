@@ -36,7 +36,11 @@ export function computeLimits({ description }: Node, deployer: StoredUser | unde
 }
 
 /** Returns the settings of the containers that execute RUN. @param roomBytes see `roomOn` */
-export function toHostConfig({ limits, extraHosts, shmBytes }: BuildOrder, network: string, roomBytes: number): Partial<HostConfig> {
+export function toHostConfig(
+  { limits, extraHosts, shmBytes }: BuildOrder,
+  network: string,
+  roomBytes: number,
+): Partial<HostConfig> {
   const fileBytes = Math.max(0, Math.floor(Math.min(limits.diskBytes, roomBytes)))
   return {
     NetworkMode: network,

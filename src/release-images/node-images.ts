@@ -61,7 +61,12 @@ export class HeldImages {
   /** Serves `images.list`. */
   list(): ReplyOf<'images.list'> {
     const { images, dataRoot, store } = this.#parts
-    return { images: images.digests(), kept: readKept(dataRoot), builtTags: listBuiltTags(images), hasFiles: store.isInUse }
+    return {
+      images: images.digests(),
+      kept: readKept(dataRoot),
+      builtTags: listBuiltTags(images),
+      hasFiles: store.isInUse,
+    }
   }
 
   /** Serves `images.keep`. */

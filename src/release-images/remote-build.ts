@@ -14,6 +14,7 @@ import { computeLimits } from './limits.ts'
 export interface RemoteBuild extends BuildStep {
   readonly spec: BuildSpec
   readonly node: Node
+  readonly releaseId: string
   /** `ImageWork.key`. */
   readonly workKey: string
   readonly signal: AbortSignal
@@ -22,6 +23,8 @@ export interface RemoteBuild extends BuildStep {
 /** The node sends a heartbeat every 2 s. Its essaimd may be slow while it unpacks a layer on a busy machine. */
 const SILENCE_MS = 20_000
 const MAX_BASE_IMAGES = 50
+/** The nodes that are asked whether they have a base image. Managers come first. */
+const MAX_NODES_ASKED = 20
 const MAX_ERROR_LENGTH = 1_000
 /** The nodes that are asked to take the second copy, one after another. */
 const MAX_KEEPERS_TRIED = 3
@@ -31,7 +34,13 @@ const MAX_KEEPERS_TRIED = 3
  */
 export async function buildOnNode(parts: ImageParts, build: RemoteBuild): Promise<ImageBuild> {
   const { stack, spec, node, key, signal } = build
-  const { sources, bases } = await findBases(parts, build)
+  const sources = await findBases(parts, build)
+  const bases = Object.fromEntries(Object.entries(sources).map(([name, { reference }]) => [name, reference]))
+  // The next leader must find the same versions.
+  if (Object.entries(bases).some(([name, reference]) => build.knownBases[name] !== reference)) {
+    const result = { $case: 'built', value: ImageBuild.fromPartial({ key, bases }) } as const
+    await parts.control.recordImageResult({ releaseId: build.releaseId, key: build.workKey, result }, signal)
+  }
   await parts.trees.bringTo(node.id, { stack, tree: spec.context }, signal)
   const { built, failure } = await follow(parts, build, toOrder(build, sources))
   if (built === undefined) {
@@ -45,18 +54,16 @@ export async function buildOnNode(parts: ImageParts, build: RemoteBuild): Promis
 
 /** Pins the images that the Dockerfile names, with the rights of the user who has made the release. */
 async function findBases(parts: ImageParts, build: RemoteBuild) {
-  const { spec, node, architecture, signal } = build
+  const { spec, node, architecture, keeperIds, signal } = build
   const sources = new Map<string, FetchOrder>()
-  const bases = new Map<string, string>()
   try {
     const names = listSourceImages(spec.dockerfile, { ...spec, platform: `linux/${architecture}` })
     if (names.length > MAX_BASE_IMAGES)
       throw invalidArgument('bad-dockerfile', `the Dockerfile names more than ${MAX_BASE_IMAGES} images`)
     for (const name of names) {
       const registryAuth = spec.registryAuth[parseReference(name).domain] ?? ''
-      const { reference, isFromRegistry } = await findBase(parts, build, name, registryAuth)
-      if (isFromRegistry) bases.set(name, reference)
-      const nodeIds = holdersIn(await askWhoHas(parts, reference, parts.peers.managers(), signal))
+      const reference = await findBase(parts, build, name, registryAuth)
+      const nodeIds = holdersIn(await askWhoHas(parts, reference, keeperIds.slice(0, MAX_NODES_ASKED), signal))
       sources.set(name, await toSource(parts, node.id, { reference, registryAuth, nodeIds }, signal))
     }
   } catch (error) {
@@ -64,16 +71,15 @@ async function findBases(parts: ImageParts, build: RemoteBuild) {
     if (error instanceof EssaimError && error.class === 'unavailable') throw error
     throw failedPrecondition('build-failed', messageOf(error), { cause: error })
   }
-  return { sources: Object.fromEntries(sources), bases: Object.fromEntries(bases) }
+  return Object.fromEntries(sources)
 }
 
-/** As in Docker, a base image keeps its version until a build has `pull`. */
-async function findBase({ names }: ImageParts, build: RemoteBuild, name: string, login: string) {
+/** As in Docker, a base image keeps its version until a build has `pull`. So it also survives the manager that had its name. */
+async function findBase({ names }: ImageParts, build: RemoteBuild, name: string, login: string): Promise<string> {
   const { deployer, knownBases, spec, signal } = build
-  const own = spec.pull ? undefined : await names.findOnManagers(deployer, name, signal)
-  if (own !== undefined) return { reference: own, isFromRegistry: false }
-  const known = !spec.pull && Object.hasOwn(knownBases, name) ? knownBases[name] : undefined
-  return { reference: known ?? (await names.findInRegistry(deployer, name, login, signal)), isFromRegistry: true }
+  const known = Object.hasOwn(knownBases, name) ? knownBases[name] : undefined
+  const present = spec.pull ? undefined : ((await names.findOnManagers(deployer, name, signal)) ?? known)
+  return present ?? (await names.findInRegistry(deployer, name, login, signal))
 }
 
 function toOrder({ stack, spec, node, deployer }: RemoteBuild, bases: BuildOrder['bases']): BuildOrder {

@@ -97,7 +97,11 @@ async function toRequest(parts: ImageParts, { order, checkouts, output }: Ordere
     remove: true,
     forceRemove: true,
     platform: '',
-    container: toHostConfig(order, mayRun && !order.noNetwork ? await parts.isolatedNetwork() : 'none', roomOn(parts.dataRoot)),
+    container: toHostConfig(
+      order,
+      mayRun && !order.noNetwork ? await parts.isolatedNetwork() : 'none',
+      roomOn(parts.dataRoot),
+    ),
     allowsHostNetwork: false,
     credentials: async () => ({}),
     secret: async (id) => (Object.hasOwn(secrets, id) ? Buffer.from(secrets[id] ?? '', 'base64') : undefined),

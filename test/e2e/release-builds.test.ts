@@ -143,8 +143,14 @@ test('a build that fails says why, and changes nothing', async () => {
   const { error, log } = await shop.fail(web(DOCKERFILE.replace('CMD', 'RUN echo no such $((1 + 1)); exit 3\nCMD')))
   assert.match(error, /^cannot build the image of shop_web on m\d: The command .* returned a non-zero code: 3$/)
   assert.match(log, /no such 2\n/)
-  assert.match((await shop.fail(web(DOCKERFILE, { Target: 'wbe' }))).error, /"wbe" could not be found \(there are: tools, web/)
-  assert.match((await shop.fail(web('FROM base:1\nCOPY ignored /', { Target: '' }))).error, /excluded by \.dockerignore/)
+  assert.match(
+    (await shop.fail(web(DOCKERFILE, { Target: 'wbe' }))).error,
+    /"wbe" could not be found \(there are: tools, web/,
+  )
+  assert.match(
+    (await shop.fail(web('FROM base:1\nCOPY ignored /', { Target: '' }))).error,
+    /excluded by \.dockerignore/,
+  )
   assert.match((await shop.fail(web(DOCKERFILE, { Platform: 'linux/s390x' }))).error, /no s390x node/)
   assert.equal(await tasks(), before)
 })
@@ -181,7 +187,8 @@ test('a build continues on its node when the leader dies', async () => {
   const container = await w1.docker('ps', '--no-trunc', '--format', '{{.ID}} {{.Command}}')
   await old.host.kill()
   shop.client = clientOf(cluster.hosts.find((host) => host !== old)!)
-  assert.equal((await shop.end(release)).State, 'complete')
+  const ended = await shop.end(release)
+  assert.deepEqual([ended.State, ended.Error], ['complete', undefined])
   assert.match(await shop.log(release), /begun-2\n.*Successfully built/s)
   const since = [
     '--since',
@@ -214,7 +221,6 @@ test('a prune leaves two copies of the images of every kept release, so that a r
 })
 
 test('a build starts again on another node when its node dies', async () => {
-  await cluster.importDemoImage('base:1', cluster.hosts)
   const release = await shop.write({ 'src/index.html': 'four' }).begin(slow(4))
   const lost = await buildNodeOf(release)
   await lost.host.kill()
@@ -235,7 +241,11 @@ test('the name of a loaded image resolves after the loss of the only manager tha
   const image = await blog.imageOf('app')
   await eventually('a second copy', async () => (await holdersOf(image)).length === 2, 90_000)
   await m3.host.kill()
-  await eventually('the loss of m3', async () => /m3 Down/.test(await m1.docker('node', 'ls', '--format', '{{.Hostname}} {{.Status}}')), 90_000)
+  await eventually(
+    'the loss of m3',
+    async () => /m3 Down/.test(await m1.docker('node', 'ls', '--format', '{{.Hostname}} {{.Status}}')),
+    90_000,
+  )
   blog.client = clientOf(m1)
   await blog.deploy({ other: { image: 'loaded:1' } })
   assert.equal(await blog.imageOf('other'), image)

@@ -27,7 +27,9 @@ let shop: BuiltProject
 let bank: BuiltProject
 let bankContext: string
 
-const building = (Dockerfile: string, more: Partial<ReleaseBuild> = {}) => ({ app: { build: { Dockerfile, ...more }, replicas: 0 } })
+const building = (Dockerfile: string, more: Partial<ReleaseBuild> = {}) => ({
+  app: { build: { Dockerfile, ...more }, replicas: 0 },
+})
 const logOf = async (Dockerfile: string, more: Partial<ReleaseBuild> = {}): Promise<string> =>
   shop.log(await shop.deploy(building(Dockerfile, more)))
 const errorOf = async (Dockerfile: string): Promise<string> => (await shop.fail(building(Dockerfile))).error
@@ -38,8 +40,14 @@ before(async () => {
   host = cluster.host('m1')
   users = new TestUsers(cluster, host)
   await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage('demo:1')])
-  await users.run('local', `essaim api enable; docker commit --change 'ENV OWNER=bank' $(docker create demo:1) private:1`)
-  await users.add('mallory', '--role deployer --stack shop --image demo --limit-memory 64m --limit-cpu 0.5 --limit-images 64m')
+  await users.run(
+    'local',
+    `essaim api enable; docker commit --change 'ENV OWNER=bank' $(docker create demo:1) private:1`,
+  )
+  await users.add(
+    'mallory',
+    '--role deployer --stack shop --image demo --limit-memory 64m --limit-cpu 0.5 --limit-images 64m',
+  )
   await users.add('eve', '--role viewer --stack shop')
   mallory = users.client('mallory')
   shop = new BuiltProject('shop', users.folder, await clientOfUser(users, 'mallory')).write({ 'index.html': 'shop' })
@@ -58,15 +66,32 @@ test('a deployer gets no step and no cache mount of another stack, and poisons n
   const log = await logOf(SHARED, { Secrets: { key: btoa('poison') } })
   assert.match(log, new RegExp(`\n${reversed('poisonpoison')}\n`))
   assert.doesNotMatch(log, /Using cache/)
-  const later = await bank.log(await bank.deploy(building(`${SHARED}\nRUN --mount=type=cache,id=packages,target=/c cat /c/key`)))
+  const later = await bank.log(
+    await bank.deploy(building(`${SHARED}\nRUN --mount=type=cache,id=packages,target=/c cat /c/key`)),
+  )
   assert.match(later, new RegExp(`\n${PASSWORD}`))
   assert.doesNotMatch(later, /poison/)
 })
 
 test("a deployer can neither build from another stack's files, nor find out whether the cluster has a file", async () => {
   const Build = { Context: bankContext, Dockerfile: 'FROM demo:1\nCOPY .env /\nRUN cat /.env' }
-  const Spec = { Name: 'shop_app', Labels: { 'com.docker.stack.namespace': 'shop' }, TaskTemplate: { ContainerSpec: { Image: 'app' }, Networks: [{ Target: 'shop_default' }], Resources: { Limits: { MemoryBytes: 8 << 20, NanoCPUs: 1e8 } } } }
-  const { Error } = await shop.end((await mallory.ok('POST /stacks/shop/releases', { Services: [{ Spec, Build }], Networks: [{ Name: 'shop_default', External: true }] })).json as never)
+  const Spec = {
+    Name: 'shop_app',
+    Labels: { 'com.docker.stack.namespace': 'shop' },
+    TaskTemplate: {
+      ContainerSpec: { Image: 'app' },
+      Networks: [{ Target: 'shop_default' }],
+      Resources: { Limits: { MemoryBytes: 8 << 20, NanoCPUs: 1e8 } },
+    },
+  }
+  const { Error } = await shop.end(
+    (
+      await mallory.ok('POST /stacks/shop/releases', {
+        Services: [{ Spec, Build }],
+        Networks: [{ Name: 'shop_default', External: true }],
+      })
+    ).json as never,
+  )
   assert.match(Error ?? '', /no manager that answers has the uploaded files/)
   const file = `sha256:${hash('sha256', PASSWORD)}`
   const folder = JSON.stringify([{ Name: 'stolen', Type: 'file', Mode: 0o644, Digest: file, Size: PASSWORD.length }])
@@ -97,19 +122,29 @@ test("a deployer cannot build on another team's image, by any name or instructio
     `FROM demo:1\nARG IMAGE=private:1\nRUN --mount=from=$IMAGE,target=/bank ls /bank`,
     `FROM demo:1 AS first\nONBUILD COPY --from=${id} /key /\nFROM first`,
   ])
-    assert.match(await errorOf(Dockerfile), /cannot find the image|may not use the registry|must be named in the Dockerfile/, Dockerfile)
+    assert.match(
+      await errorOf(Dockerfile),
+      /cannot find the image|may not use the registry|must be named in the Dockerfile/,
+      Dockerfile,
+    )
   await assert.rejects(shop.begin({ app: { image: built, replicas: 0 } }), /may not use the registry build\.invalid/)
   await assert.rejects(shop.begin({ app: { image: 'build.invalid/bank/app', replicas: 0 } }), /may not/)
 })
 
 test("a deployer builds on a registry's image only with its own login, and its secret's file is not uploaded", async () => {
   const registry = '127.0.0.1:5001'
-  users.write('registry.yml', `version: 0.1\nstorage: { inmemory: {} }\nhttp: { addr: '${registry}' }\nauth:\n${htpasswd(users)}`)
+  users.write(
+    'registry.yml',
+    `version: 0.1\nstorage: { inmemory: {} }\nhttp: { addr: '${registry}' }\nauth:\n${htpasswd(users)}`,
+  )
   host.host.spawn(['docker-registry', 'serve', `${users.folder}/registry.yml`], { logFile: '/dev/null' })
   const login = `docker login -u tester -p secret ${registry}`
   await eventually('the registry', () => users.run('local', login))
-  await users.run('local', `docker tag private:1 ${registry}/base:1; docker push ${registry}/base:1; docker logout ${registry}
-    essaim user update mallory --registry-add ${registry}`)
+  await users.run(
+    'local',
+    `docker tag private:1 ${registry}/base:1; docker push ${registry}/base:1; docker logout ${registry}
+    essaim user update mallory --registry-add ${registry}`,
+  )
   const { folder } = new BuiltProject('shop', join(users.folder, 'compose'), shop.client).write({
     'compose.yaml': `services: { app: { build: { context: ., secrets: [token] }, deploy: { replicas: 0, resources: { limits: { cpus: '0.1', memory: 8m } } } } }
 secrets: { token: { file: token.txt } }`,
@@ -118,18 +153,32 @@ secrets: { token: { file: token.txt } }`,
   })
   const deploy = `cd ${folder}; essaim stack deploy --prune --with-registry-auth shop 2>&1`
   const refused = await users.try('mallory', deploy)
-  assert.deepEqual([refused.status, /cannot find the image 127\S*base:1/.test(refused.stdout)], [1, true], refused.stdout)
+  assert.deepEqual(
+    [refused.status, /cannot find the image 127\S*base:1/.test(refused.stdout)],
+    [1, true],
+    refused.stdout,
+  )
   assert.match(await users.run('mallory', `${login}; ${deploy}`), /bank Dockerfile compose\.yaml \*\*\*/)
 })
 
 test("a build cannot reach the host's network, the node's containers or inner addresses", async () => {
-  const inner = await host.docker('inspect', '-f', '{{.NetworkSettings.Networks.bridge.IPAddress}}', await host.docker('run', '-d', 'demo:1'))
+  const inner = await host.docker(
+    'inspect',
+    '-f',
+    '{{.NetworkSettings.Networks.bridge.IPAddress}}',
+    await host.docker('run', '-d', 'demo:1'),
+  )
   const fetch = `busybox timeout 2 wget -qO- http://${inner}/`
   assert.match(await host.docker('run', '--rm', 'demo:1', 'sh', '-c', fetch), /answers client/)
   assert.match(await logOf(`FROM demo:1\nRUN ip -o -4 addr && (${fetch} || echo not-$((1 + 1)))`), /eth0.*\nnot-2\n/s)
   assert.match(await errorOf('FROM demo:1\nRUN --network=host true'), /cannot use the host's network/)
   assert.match(await errorOf('FROM demo:1\nRUN --security=insecure true'), /insecure/)
-  for (const url of [`http://${inner}/a`, `http://${inner}/a.git`, 'http://localhost:2376/a', `http://[::ffff:${host.address}]/a`])
+  for (const url of [
+    `http://${inner}/a`,
+    `http://${inner}/a.git`,
+    'http://localhost:2376/a',
+    `http://[::ffff:${host.address}]/a`,
+  ])
     assert.match(await errorOf(`FROM demo:1\nADD ${url} /a`), /refused to connect/, url)
 })
 
@@ -141,13 +190,22 @@ test('links in the files of a project lead nowhere on the node', async () => {
     assert.match((await project.fail(building(`FROM demo:1\n${step}`))).error, /does not exist/)
   const release = await project.deploy({ app: { image: 'demo:1', shipped: { '/site': 'site/' } } })
   const container = await host.docker('ps', '-q', '--filter', 'name=shop_app')
-  assert.equal(await host.docker('exec', container, 'sh', '-c', 'ls /site; ls /site/link/ || echo >/site/b || echo no'), 'a\nlink\nno', await project.log(release))
+  assert.equal(
+    await host.docker('exec', container, 'sh', '-c', 'ls /site; ls /site/link/ || echo >/site/b || echo no'),
+    'a\nlink\nno',
+    await project.log(release),
+  )
 })
 
 test("a build cannot use more than the deployer's memory, processor and disk", async () => {
-  const limits = await logOf('FROM demo:1\nRUN cd /sys/fs/cgroup; cat cpu.max pids.max || cat cpu/cpu.cfs_quota_us pids/pids.max')
+  const limits = await logOf(
+    'FROM demo:1\nRUN cd /sys/fs/cgroup; cat cpu.max pids.max || cat cpu/cpu.cfs_quota_us pids/pids.max',
+  )
   assert.match(limits, /\n50000( 100000)?\n4096\n/)
-  assert.match(await errorOf('FROM demo:1\nRUN busybox tail /dev/zero'), /137; the build may have exceeded its 64 MiB of memory/)
+  assert.match(
+    await errorOf('FROM demo:1\nRUN busybox tail /dev/zero'),
+    /137; the build may have exceeded its 64 MiB of memory/,
+  )
   const fill = 'for i in $(busybox seq 30); do busybox head -c 10000000 /dev/urandom >/$i; done; sleep 20'
   assert.match(await errorOf(`FROM demo:1\nRUN ${fill}`), /has written more than 64 MiB/)
   assert.match(await errorOf('FROM demo:1\nRUN busybox fallocate -l 1G /big || exit 7'), /non-zero code: 7/)
@@ -163,17 +221,25 @@ RUN busybox seq 400000; busybox printf '\033]0;title\007\033[2J\010last-%s\n' li
   assert.ok(readdirSync(join(host.dataRoot, 'build/logs')).length > 0)
 })
 
-test("a deployer's own docker build is refused at once, and an admin's works over TLS", { timeout: 120_000 }, async () => {
-  await users.add('boss', '--role admin')
-  const { folder } = new BuiltProject('own', users.folder, shop.client).write({
-    Dockerfile: 'FROM demo:1\nCOPY big /\nRUN echo built-$((1 + 1))',
-    big: randomBytes(20 << 20),
-  })
-  const refused = await users.try('mallory', `essaim build ${folder}`)
-  assert.deepEqual([refused.status, /user mallory may not call POST \/build/.test(refused.stderr)], [1, true], refused.stderr)
-  symlinkSync('/usr/local/lib/essaim-tests/cli-plugins', join(users.folder, 'cli-plugins'))
-  const buildx = `docker buildx build --progress plain ${folder} 2>&1`
-  assert.notEqual((await users.try('mallory', buildx)).status, 0)
-  assert.match(await users.run('boss', buildx), /built-2/)
-  assert.match(await users.run('boss', `essaim build --no-cache ${folder}`), /built-2/)
-})
+test(
+  "a deployer's own docker build is refused at once, and an admin's works over TLS",
+  { timeout: 120_000 },
+  async () => {
+    await users.add('boss', '--role admin')
+    const { folder } = new BuiltProject('own', users.folder, shop.client).write({
+      Dockerfile: 'FROM demo:1\nCOPY big /\nRUN echo built-$((1 + 1))',
+      big: randomBytes(20 << 20),
+    })
+    const refused = await users.try('mallory', `essaim build ${folder}`)
+    assert.deepEqual(
+      [refused.status, /user mallory may not call POST \/build/.test(refused.stderr)],
+      [1, true],
+      refused.stderr,
+    )
+    symlinkSync('/usr/local/lib/essaim-tests/cli-plugins', join(users.folder, 'cli-plugins'))
+    const buildx = `docker buildx build --progress plain ${folder} 2>&1`
+    assert.notEqual((await users.try('mallory', buildx)).status, 0)
+    assert.match(await users.run('boss', buildx), /built-2/)
+    assert.match(await users.run('boss', `essaim build --no-cache ${folder}`), /built-2/)
+  },
+)

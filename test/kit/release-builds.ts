@@ -100,7 +100,11 @@ export class BuiltProject {
 
   /** Waits until the log of a release matches, and returns the match. */
   logs(release: Release, pattern: RegExp): Promise<RegExpExecArray> {
-    return eventually(`${pattern} in the log`, () => delay(POLL_MS).then(async () => pattern.exec(await this.log(release)) ?? false), 90_000)
+    return eventually(
+      `${pattern} in the log`,
+      () => delay(POLL_MS).then(async () => pattern.exec(await this.log(release)) ?? false),
+      90_000,
+    )
   }
 
   async imageOf(service: string): Promise<string> {
@@ -125,7 +129,14 @@ export class BuiltProject {
       Services.push({ Spec: this.#toSpec(name, service), Build, Shipped })
     }
     const Request = { Driver: 'overlay', Labels: { 'com.docker.stack.namespace': this.stack } }
-    return { Services, Networks: [{ Name: `${this.stack}_default`, External: false, Request }], Secrets: [], Configs: [], Sources: [], Prune: true }
+    return {
+      Services,
+      Networks: [{ Name: `${this.stack}_default`, External: false, Request }],
+      Secrets: [],
+      Configs: [],
+      Sources: [],
+      Prune: true,
+    }
   }
 
   #toSpec(name: string, { image = name, replicas = 1, port, constraint }: BuiltService): object {

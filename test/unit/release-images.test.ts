@@ -32,20 +32,42 @@ function toNode(words: string): Node {
   })
 }
 
-const on = (constraint: string) => ({ service: ServiceSpec.fromPartial({ task: { placement: { constraints: [constraint] } } }) })
+const on = (constraint: string) => ({
+  service: ServiceSpec.fromPartial({ task: { placement: { constraints: [constraint] } } }),
+})
 
 const CHOICES: readonly (readonly [string, string, Partial<BuildPlace>, string | RegExp])[] = [
   ['a manager that is not the leader builds', 'm1, m2, w1 large', {}, 'm2'],
   ['the node with the cache builds', 'm1, m2 large', { cacheNodeIds: ['m1', 'm2'] }, 'm1'],
   ['without a cache, the node with the most memory builds', 'm1 large, m2', {}, 'm1'],
-  ['a node that is down, full or too old does not build', 'm1, m2 down, m3 full, m4 old', { cacheNodeIds: ['m2'] }, 'm1'],
+  [
+    'a node that is down, full or too old does not build',
+    'm1, m2 down, m3 full, m4 old',
+    { cacheNodeIds: ['m2'] },
+    'm1',
+  ],
   ['a node that has just failed does not build', 'm1, m2', { cacheNodeIds: ['m2'], failedNodeIds: ['m2'] }, 'm1'],
   ['a worker of the service builds instead of a drained manager', 'm1 drained, w1, w2', on('node.hostname==w2'), 'w2'],
-  ['a worker of the service builds if no manager has its architecture', 'm1, w1 arm, w2 arm', on('node.hostname==w2'), 'w2'],
+  [
+    'a worker of the service builds if no manager has its architecture',
+    'm1, w1 arm, w2 arm',
+    on('node.hostname==w2'),
+    'w2',
+  ],
   ['an image keeps its architecture in a mixed cluster', 'm1, m2, w1 arm', { architecture: 'arm64' }, 'w1'],
   ['a named platform decides', 'm1, m2 arm', { spec: BuildSpec.fromPartial({ platform: 'linux/amd64' }) }, 'm1'],
-  ['only a node with the label builds, also if it is drained', 'm1, w1 builder drained', { cacheNodeIds: ['m1'] }, 'w1'],
-  ['no other node builds while the one with the label is down', 'm1, w1 builder down', {}, /has the label essaim.builder/],
+  [
+    'only a node with the label builds, also if it is drained',
+    'm1, w1 builder drained',
+    { cacheNodeIds: ['m1'] },
+    'w1',
+  ],
+  [
+    'no other node builds while the one with the label is down',
+    'm1, w1 builder down',
+    {},
+    /has the label essaim.builder/,
+  ],
   ['a worker that may not run the service never builds', 'm1 full, w1', on('node.role==manager'), /no amd64 node/],
 ]
 
@@ -53,7 +75,13 @@ for (const [name, nodes, place, expected] of CHOICES)
   test(name, () => {
     const all = nodes.split(', ').map(toNode)
     const view = { list: () => all, byName: () => [] } as unknown as ReadView
-    const usual = { spec: BuildSpec.create(), service: undefined, cacheNodeIds: [], architecture: '', failedNodeIds: [] }
+    const usual = {
+      spec: BuildSpec.create(),
+      service: undefined,
+      cacheNodeIds: [],
+      architecture: '',
+      failedNodeIds: [],
+    }
     const choose = (): string => chooseBuildNode(view, { ...usual, leaderId: 'm1', ...place }).id
     if (typeof expected === 'string') assert.equal(choose(), expected)
     else assert.throws(choose, expected)
@@ -64,7 +92,13 @@ test('a built image ends up on two nodes, one of them a manager, and then stays 
   const property = fc.property(fc.array(node, { minLength: 1, maxLength: 6 }), (facts) => {
     fc.pre(facts.some(({ has }) => has))
     const only = (is: boolean) => new Set(is ? ['D'] : [])
-    const nodes = facts.map(({ isManager, has, keeps }, index) => ({ nodeId: `${index}`, isManager, digests: only(has), pulled: only(has), kept: only(keeps) }))
+    const nodes = facts.map(({ isManager, has, keeps }, index) => ({
+      nodeId: `${index}`,
+      isManager,
+      digests: only(has),
+      pulled: only(has),
+      kept: only(keeps),
+    }))
     const candidates = nodes.toSorted((a, b) => Number(b.isManager) - Number(a.isManager)).map(({ nodeId }) => nodeId)
     const round = (before: readonly ImageInventory[]): readonly ImageInventory[] => {
       const { keeperIds, newKeeperIds } = planKeepers('build.invalid/shop/web:1@D', before, candidates)
@@ -76,7 +110,10 @@ test('a built image ends up on two nodes, one of them a manager, and then stays 
     const settled = round(round(nodes))
     const keepers = settled.filter(({ kept }) => kept.size > 0)
     assert.equal(keepers.length, Math.min(2, nodes.length))
-    assert.equal(keepers.some(({ isManager }) => isManager), nodes.some(({ isManager }) => isManager))
+    assert.equal(
+      keepers.some(({ isManager }) => isManager),
+      nodes.some(({ isManager }) => isManager),
+    )
     assert.deepEqual(round(settled), settled)
   })
   fc.assert(property)

@@ -26,8 +26,9 @@ function namesFor(deployer: StoredUser | undefined, repository: string): readonl
   return [loadedName(deployer, repository), ...(isSharedImage(deployer, repository) ? [repository] : [])]
 }
 
-export function createImageNames(images: ImageService, managers: OtherManagers): ImageNames {
-  const resolver = createImageResolver(images, managers)
+export function createImageNames(images: ImageService, { peers, remoteEngine }: OtherManagers): ImageNames {
+  // A build knows the base images of earlier releases itself.
+  const resolver = createImageResolver(images, { peers, remoteEngine })
   return {
     async findOnManagers(deployer, name, signal) {
       const reference = parseReference(name)

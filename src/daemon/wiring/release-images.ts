@@ -58,7 +58,8 @@ export function createReleaseImagesPart(basics: Basics, needs: ReleaseImageNeeds
   return {
     workerFeature: () => ({
       async leave() {
-        if (existsSync(join(dataRoot, 'build', 'files')) || readKept(dataRoot).length > 0) await (await load()).images.leave()
+        if (existsSync(join(dataRoot, 'build', 'files')) || readKept(dataRoot).length > 0)
+          await (await load()).images.leave()
       },
     }),
     start() {

@@ -145,7 +145,7 @@ function record(view: WriteView, { result, ...work }: calls.ImageResult): void {
   if (result.$case === 'error') endImages(view, images.id, result.value)
   else {
     const { key, image, architecture, bases } = result.value
-    updateBuild(view, images, key, { image, architecture, bases, spec: undefined })
+    updateBuild(view, images, key, image === '' ? { bases } : { image, architecture, bases, spec: undefined })
   }
 }
 
@@ -155,7 +155,9 @@ function listKept(view: ReadView): calls.KeptImages {
   const releases = [...view.list('release')].sort((a, b) => b.createdAtMs - a.createdAtMs)
   const references = releases.flatMap(({ id }) => [
     ...pinned(view.get('releaseContent', id)?.services.map(({ spec }) => spec) ?? []),
-    ...(view.get('releaseImages', id)?.builds.flatMap(({ image }) => image || []) ?? []),
+    ...(view
+      .get('releaseImages', id)
+      ?.builds.flatMap(({ image, bases }) => [image || [], Object.values(bases)].flat()) ?? []),
   ])
   const versions = [...view.list('serviceVersions')].flatMap(({ versions: each }) => each.map(({ spec }) => spec))
   const current = [...view.list('service')].flatMap(({ spec, previousSpec }) => [spec, previousSpec])

@@ -80,11 +80,17 @@ export function chooseBuildNode(view: ReadView, place: BuildPlace): Node {
   const fitting = all.filter((node) => architectureOf(node) === imageArchitecture(architecture))
   const refusal = `no node can build the image of ${spec.service}`
   if (fitting.length === 0)
-    throw failedPrecondition('no-such-platform', `${refusal}: the cluster has no ${architecture} node; change its platform`)
+    throw failedPrecondition(
+      'no-such-platform',
+      `${refusal}: the cluster has no ${architecture} node; change its platform`,
+    )
   const suitable = fitting.filter((node) => isAllowed(node) && isUsable(node))
   if (suitable.length === 0) {
     const which = hasLabels ? `has the label ${BUILDER_LABEL}=true` : 'is a manager or can run the service'
-    throw failedPrecondition('no-build-node', `${refusal}: no ${architecture} node that ${which} is ready and has free disk space`)
+    throw failedPrecondition(
+      'no-build-node',
+      `${refusal}: no ${architecture} node that ${which} is ready and has free disk space`,
+    )
   }
   const [best] = ranked(
     suitable.filter(({ id }) => !failedNodeIds.includes(id)),

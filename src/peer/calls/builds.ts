@@ -90,7 +90,12 @@ export const BUILD_CALLS = {
   'images.list': {
     callers: MANAGERS,
     request: NOTHING,
-    reply: z.object({ images: listOf(z.object({ digest: DIGEST, isPulled: z.boolean() })), kept: listOf(DIGEST), builtTags: TEXTS, hasFiles: z.boolean() }),
+    reply: z.object({
+      images: listOf(z.object({ digest: DIGEST, isPulled: z.boolean() })),
+      kept: listOf(DIGEST),
+      builtTags: TEXTS,
+      hasFiles: z.boolean(),
+    }),
   },
   'images.keep': { callers: MANAGERS, request: NOTHING, reply: 'stream' },
 } as const satisfies CallTable

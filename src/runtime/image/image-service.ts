@@ -318,7 +318,10 @@ export class Images implements ImageService {
     const parents = new Set([...records.images()].map(({ parent }) => parent))
     const unused = [...records.images()].filter(
       (image) =>
- image.ofTasks === true && !parents.has(image.id) && this.#usersOf(image.id).length === 0 && (isPulled(image) || !this.isProtected(image.id)),
+        image.ofTasks === true &&
+        !parents.has(image.id) &&
+        this.#usersOf(image.id).length === 0 &&
+        (isPulled(image) || !this.isProtected(image.id)),
     )
     const usedMs = (id: string): number => this.#ensuredMs.get(id) ?? 0
     const [oldest] = unused.filter(({ id }) => usedMs(id) < beforeMs).sort((a, b) => usedMs(a.id) - usedMs(b.id))
