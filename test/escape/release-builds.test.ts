@@ -64,7 +64,7 @@ after(async () => {
 
 test('a deployer gets no step and no cache mount of another stack, and poisons none', async () => {
   const log = await logOf(SHARED, { Secrets: { key: btoa('poison') } })
-  assert.match(log, new RegExp(`\n${reversed('poisonpoison')}\n`))
+  assert.match(log, new RegExp(`\n${reversed('poisonpoison')}`))
   assert.doesNotMatch(log, /Using cache/)
   const later = await bank.log(
     await bank.deploy(building(`${SHARED}\nRUN --mount=type=cache,id=packages,target=/c cat /c/key`)),

@@ -37,6 +37,7 @@ const on = (constraint: string) => ({
 })
 
 const CHOICES: readonly (readonly [string, string, Partial<BuildPlace>, string | RegExp])[] = [
+  ['no manager builds for a user who is kept off the managers', 'm1 builder, m2, w1', { workersOnly: true }, 'w1'],
   ['a manager that is not the leader builds', 'm1, m2, w1 large', {}, 'm2'],
   ['the node with the cache builds', 'm1, m2 large', { cacheNodeIds: ['m1', 'm2'] }, 'm1'],
   ['without a cache, the node with the most memory builds', 'm1 large, m2', {}, 'm1'],
@@ -82,7 +83,7 @@ for (const [name, nodes, place, expected] of CHOICES)
       architecture: '',
       failedNodeIds: [],
     }
-    const choose = (): string => chooseBuildNode(view, { ...usual, leaderId: 'm1', ...place }).id
+    const choose = (): string => chooseBuildNode(view, { ...usual, leaderId: 'm1', workersOnly: false, ...place }).id
     if (typeof expected === 'string') assert.equal(choose(), expected)
     else assert.throws(choose, expected)
   })

@@ -108,6 +108,7 @@ function assignBuild(
   const node = chooseBuildNode(view, {
     ...options,
     spec,
+    workersOnly: deployer?.spec?.workersOnly === true,
     service: view.get('releaseContent', id)?.services.find((service) => service.name === build.service)?.spec,
     // The stack's other images often share base images and steps with this one.
     cacheNodeIds: [...(earlier ?? []), ...(others ?? [])].flatMap(({ nodeId }) => nodeId || []),

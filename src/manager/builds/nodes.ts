@@ -60,6 +60,8 @@ export interface BuildPlace {
   readonly architecture: string
   readonly failedNodeIds: readonly string[]
   readonly leaderId: string
+  /** The release's user may run nothing on managers. */
+  readonly workersOnly: boolean
 }
 
 /**
@@ -70,7 +72,7 @@ export interface BuildPlace {
  */
 export function chooseBuildNode(view: ReadView, place: BuildPlace): Node {
   const { spec, cacheNodeIds, failedNodeIds, leaderId } = place
-  const all = [...view.list('node')]
+  const all = [...view.list('node')].filter((node) => !(place.workersOnly && isManager(node)))
   const ofService = nodesForService(view, place.service)
   const architecture = spec.platform.split('/')[1] ?? chooseArchitecture(place, ofService.length > 0 ? ofService : all)
   const hasLabels = all.some(isLabelled)
@@ -82,11 +84,12 @@ export function chooseBuildNode(view: ReadView, place: BuildPlace): Node {
   if (fitting.length === 0)
     throw failedPrecondition(
       'no-such-platform',
-      `${refusal}: the cluster has no ${architecture} node; change its platform`,
+      `${refusal}: the cluster has no ${architecture} ${place.workersOnly ? 'worker' : 'node'}`,
     )
   const suitable = fitting.filter((node) => isAllowed(node) && isUsable(node))
   if (suitable.length === 0) {
-    const which = hasLabels ? `has the label ${BUILDER_LABEL}=true` : 'is a manager or can run the service'
+    const usual = place.workersOnly ? 'can run the service' : 'is a manager or can run the service'
+    const which = hasLabels ? `has the label ${BUILDER_LABEL}=true` : usual
     throw failedPrecondition(
       'no-build-node',
       `${refusal}: no ${architecture} node that ${which} is ready and has free disk space`,
