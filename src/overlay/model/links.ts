@@ -103,3 +103,12 @@ export interface RouteOptions {
   /** Set if no route leads to the gateway. */
   readonly onLink?: boolean
 }
+
+/** The bridge of an overlay that is not internal. */
+export interface RoutedBridge {
+  readonly name: string
+  /** The gateway's address in each family, in CIDR notation. */
+  readonly gateways: readonly string[]
+  /** Set while the routes of an earlier version must stay in the host's tables. */
+  readonly isOld: boolean
+}

@@ -7,7 +7,7 @@
 import { OVERLAY_SOURCE } from '../../base/overlay-source.ts'
 import { addressPart } from '../ipam/cidr.ts'
 import { Prefix } from '../ipam/prefix.ts'
-import type { ObservedRoute, ObservedRule, RouteOptions, RuleOptions } from './links.ts'
+import type { ObservedRoute, ObservedRule, RoutedBridge, RouteOptions, RuleOptions } from './links.ts'
 import type { KernelStep, Observation } from './steps.ts'
 
 /** Any unused number would do. This is the usual port of VXLAN. */
@@ -34,15 +34,6 @@ export const toAddressKey = (address: string, isInOverlay: boolean): string =>
 
 /** Tells the plane's own routes in the main table from those that the kernel has made for an earlier version. */
 const MAIN_METRIC = OVERLAY_TABLE
-
-/** The bridge of an overlay that is not internal. */
-export interface RoutedBridge {
-  readonly name: string
-  /** The gateway's address in each family, in CIDR notation. */
-  readonly gateways: readonly string[]
-  /** Set while the routes of an earlier version must stay in the host's tables. */
-  readonly isOld: boolean
-}
 
 /** Returns the steps that give the host these bridges' routes and the rules. Returns none if it has them. */
 export function planRouting(bridges: readonly RoutedBridge[], host: Observation): readonly KernelStep[] {

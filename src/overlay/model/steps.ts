@@ -13,10 +13,10 @@ import type {
   ObservedRoute,
   ObservedRule,
   PortFlags,
+  RoutedBridge,
   RouteOptions,
   RuleOptions,
 } from './links.ts'
-import type { RoutedBridge } from './routing.ts'
 import type { Ruleset, TableChange } from './ruleset.ts'
 
 interface Tolerant {

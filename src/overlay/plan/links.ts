@@ -1,7 +1,8 @@
 /** Plans the steps that change the links in the host's namespace from their current to their wanted state. */
 import { isIpv6Text } from '../ipam/ipv6.ts'
 import { WIREGUARD_LINK } from '../model/names.ts'
-import { LOCAL_TABLE, type RoutedBridge } from '../model/routing.ts'
+import type { RoutedBridge } from '../model/links.ts'
+import { LOCAL_TABLE } from '../model/routing.ts'
 import type { KernelStep } from '../model/steps.ts'
 import { parseVlanName } from './driver-options.ts'
 import { type WireguardPlan } from './encryption.ts'

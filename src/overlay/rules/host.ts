@@ -91,7 +91,7 @@ export function hostRuleset(input: HostRulesInput, words = IPV4): Ruleset {
   addSteering(builder, input, words)
   // VXLAN packets need no connection tracking.
   const vxlan = input.vxlanPort === undefined ? [] : [`udp dport ${input.vxlanPort} notrack`]
-  const vxlanIn = vxlan.map((rule) => `iifname != @e_ours ${rule}`)
+  const vxlanIn = vxlan.map((rule) => `iifname != @e_ours ${rule} accept`)
   builder.chain(
     'e_raw',
     [
@@ -101,10 +101,10 @@ export function hostRuleset(input: HostRulesInput, words = IPV4): Ruleset {
       `iifname != "lo" ${ip} saddr ${words.loopback} drop`,
       ...forgedSources(builder, input.bridges, words),
       PASSING_RULE,
-      // With this mark, a firewall that checks the way back to the source finds the overlay. `e_steer` removes it.
-      ...(hasOverlays(input) ? [`iifname @e_overlays ${MARK}`] : []),
       ...encryptedOnly(input, 'iifname'),
       ...vxlanIn,
+      // With this mark, a firewall that checks the way back to the source finds the overlay. `e_steer` removes it.
+      ...(hasOverlays(input) ? [`iifname @e_overlays ${MARK}`] : []),
       ...(ip === 'ip' ? [hostSources(builder, input.bridges)] : []),
     ],
     'type filter hook prerouting priority -300',

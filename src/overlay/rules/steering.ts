@@ -23,6 +23,9 @@ export const INTO_OVERLAY = `${record(CONNECTION.toOverlay)} ${MARK}`
 /** Unlike `ct state new`, this does not match further packets of a connection that has had no reply. */
 const IS_FIRST = 'ct direction original ct status and confirmed == 0'
 
+/** VXLAN packets and frames that only pass through a bridge are most of the traffic, and need none of these rules. */
+const SKIP_UNTRACKED = 'ct state untracked accept'
+
 const TOWARDS_OVERLAY = [
   `ct direction original ${has(CONNECTION.toOverlay)} ${MARK} accept`,
   `ct direction reply ${has(CONNECTION.fromOverlay)} ${MARK} accept`,
@@ -58,7 +61,7 @@ export function addSteering(builder: RulesetBuilder, input: SteeringInput, words
   // After other programs have set their marks, and checked the source with the one from `e_raw`.
   builder.chain(
     'e_steer',
-    [...routeBySource(words), ...(hasOverlays(input) ? [...TOWARDS_OVERLAY, ...leaving] : [])],
+    [SKIP_UNTRACKED, ...routeBySource(words), ...(hasOverlays(input) ? [...TOWARDS_OVERLAY, ...leaving] : [])],
     'type filter hook prerouting priority 200',
   )
   if (!hasOverlays(input)) return
@@ -67,14 +70,19 @@ export function addSteering(builder: RulesetBuilder, input: SteeringInput, words
   builder.chain(
     'e_steer_out',
     [
-      `oifname @e_overlays ${IS_FIRST} ${record(CONNECTION.toOverlay)}`,
+      SKIP_UNTRACKED,
+      `${IS_FIRST} oifname @e_overlays ${record(CONNECTION.toOverlay)}`,
       'oifname @e_overlays accept',
       ...TOWARDS_OVERLAY,
     ],
     'type route hook output priority -140',
   )
   // VXLAN would route its own packet with the mark, and a node may have an address of an overlay.
-  builder.chain('e_steered', [`oifname @e_overlays ${UNMARK}`], 'type filter hook postrouting priority 200')
+  builder.chain(
+    'e_steered',
+    [`${IS_MARKED} oifname @e_overlays ${UNMARK}`],
+    'type filter hook postrouting priority 200',
+  )
 }
 
 /**
@@ -97,6 +105,7 @@ function addSides(builder: RulesetBuilder, input: SteeringInput, words: FamilyWo
   builder.chain(
     'e_side',
     [
+      SKIP_UNTRACKED,
       'iifname @e_overlays goto e_inside',
       'iifname "lo" accept',
       ...guards(has),
@@ -115,7 +124,10 @@ function refuseNodeProbes({ bridges, vxlanPort }: SteeringInput, words: FamilyWo
   if (vxlanPort === undefined) return []
   return bridges
     .filter(({ kind }) => kind === 'ingress')
-    .map(({ name }) => `iifname ${quoted(name)} ${toGateway(words)} tcp dport ${vxlanPort} reject with tcp reset`)
+    .map(
+      ({ name }) =>
+        `ct state new iifname ${quoted(name)} ${toGateway(words)} tcp dport ${vxlanPort} reject with tcp reset`,
+    )
 }
 
 /**
