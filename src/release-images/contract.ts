@@ -4,12 +4,9 @@ import type { ControlClient } from '../peer/control-client.ts'
 import type { Clock } from '../base/clock.ts'
 import type { Logger } from '../base/logger.ts'
 import type { Builder } from '../build/index.ts'
-import type { FileStore } from '../file-trees/index.ts'
 import type { Peers } from '../peer/index.ts'
 import type { ImageService } from '../runtime/image/index.ts'
 import type { BlobSource } from '../runtime/registry/index.ts'
-import type { ProjectTrees } from './files.ts'
-import type { BuildLogs } from './logs.ts'
 
 /** Finds images by their names, with the rights of an admin or of a deployer. It works on managers. */
 export interface ImageNames {
@@ -36,10 +33,4 @@ export interface ImageComponents {
   isolatedNetwork(): Promise<string>
   /** Called when the work for a release has ended. */
   onWorkEnded(): void
-}
-
-export interface ImageParts extends ImageComponents {
-  readonly store: FileStore
-  readonly logs: BuildLogs
-  readonly trees: ProjectTrees
 }

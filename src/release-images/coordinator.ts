@@ -7,7 +7,7 @@ import type { BuildStep, ImageResult, ImageWork } from '../../proto/gen/builds.t
 import { SHIPPED_DOCKERFILE } from '../base/built-images.ts'
 import { sleep } from '../base/clock.ts'
 import { canceled, EssaimError, hasCode, messageOf } from '../base/errors.ts'
-import type { ImageParts } from './contract.ts'
+import type { ImageParts } from './parts.ts'
 import { deliver } from './delivery.ts'
 import { buildOnNode } from './remote-build.ts'
 

@@ -3,7 +3,7 @@ import pLimit from 'p-limit'
 import type { DeliveryStep, DeliveryStep_Image } from '../../proto/gen/builds.ts'
 import { EssaimError, failedPrecondition, messageOf } from '../base/errors.ts'
 import type { FetchOrder } from '../peer/calls/builds.ts'
-import type { ImageParts } from './contract.ts'
+import type { ImageParts } from './parts.ts'
 
 /** A node that answers later is left out. Its tasks fetch the image themselves. */
 const FIND_TIMEOUT_MS = 5_000

@@ -14,7 +14,8 @@
  */
 import { join } from 'node:path'
 import { FileStore } from '../file-trees/index.ts'
-import type { ImageComponents, ImageParts } from './contract.ts'
+import type { ImageComponents } from './contract.ts'
+import type { ImageParts } from './parts.ts'
 import { ImageCoordinator } from './coordinator.ts'
 import { ProjectTrees } from './files.ts'
 import { Keeper } from './keeper.ts'

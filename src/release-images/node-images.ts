@@ -5,7 +5,7 @@ import { hasCode } from '../base/errors.ts'
 import { KEEP_ORDER, type FetchOrder } from '../peer/calls/builds.ts'
 import type { ReplyOf, StreamContext } from '../peer/index.ts'
 import type { ImageService, ResolvedImage } from '../runtime/image/index.ts'
-import type { ImageParts } from './contract.ts'
+import type { ImageParts } from './parts.ts'
 import { readMessage, sendMessage } from './frames.ts'
 import { readKept, writeKept } from './kept-file.ts'
 

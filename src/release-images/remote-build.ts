@@ -6,7 +6,7 @@ import { EssaimError, failedPrecondition, invalidArgument, messageOf, unavailabl
 import { listSourceImages } from '../build/index.ts'
 import { BUILD_EVENT, type BuildEvent, type BuildOrder, type FetchOrder } from '../peer/calls/builds.ts'
 import { parseReference } from '../runtime/image/index.ts'
-import type { ImageParts } from './contract.ts'
+import type { ImageParts } from './parts.ts'
 import { askWhoHas, copyImage, holdersIn, toSource } from './delivery.ts'
 import { readMessage, sendMessage } from './frames.ts'
 import { computeLimits } from './limits.ts'

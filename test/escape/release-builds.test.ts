@@ -104,7 +104,7 @@ test("a deployer can neither build from another stack's files, nor find out whet
 
 test('a deployer cannot read the build log of another stack, and a viewer none', async () => {
   assert.equal((await mallory.call('GET /stacks/shop/releases/1/log')).status, 200)
-  assert.equal((await mallory.call('GET /stacks/bank/releases/1/log')).status, 403)
+  assert.equal((await mallory.call('GET /stacks/bank/releases/1/log')).status, 404)
   assert.equal((await mallory.call('GET /stacks/shop/releases/..%2Fbank%2F1/log')).status, 404)
   assert.equal((await users.client('eve').call('GET /stacks/shop/releases/1/log')).status, 403)
 })

@@ -2,7 +2,7 @@
 import type { Readable } from 'node:stream'
 import { mayDeploy, hasRole, refusal } from '../../access/index.ts'
 import type { MissingFiles } from '../../api-types/releases.ts'
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument, notFound } from '../../base/errors.ts'
 import { RELEASES_LEVEL, requireLevel } from '../../base/feature-level.ts'
 import { TREE_DIGEST } from '../../file-trees/format.ts'
 import type { ControlClient } from '../../peer/control-client.ts'
@@ -34,24 +34,24 @@ export function releaseBuildRoutes(deps: ReleaseBuildDeps): readonly ApiRoute[] 
   ]
 }
 
-/** @throws permission-denied `not-granted` */
-function requireStack({ user, params }: RouteContext): string {
-  const stack = params['name'] ?? ''
-  if (user === undefined || hasRole(user, 'admin') || mayDeploy(user, stack)) return stack
-  throw refusal(user, '', `deploy the stack ${stack}`, ['Stacks', stack])
-}
+const isDeployer = ({ user }: RouteContext, stack: string): boolean =>
+  user === undefined || hasRole(user, 'admin') || mayDeploy(user, stack)
 
 async function upload(ctx: RouteContext, deps: ReleaseBuildDeps): Promise<void> {
-  const [stack, tree = ''] = [requireStack(ctx), ctx.params['tree']]
+  const { name: stack = '', tree = '' } = ctx.params
   if (!TREE_DIGEST.test(tree))
     throw invalidArgument('bad-tree', 'the name of a tree is sha256: and 64 hexadecimal digits')
+  if (ctx.user && !isDeployer(ctx, stack)) throw refusal(ctx.user, '', `deploy the stack ${stack}`, ['Stacks', stack])
   const { featureLevel } = await deps.control.getCluster({ reference: '' }, ctx.signal)
   requireLevel(featureLevel, RELEASES_LEVEL, 'the cluster can build images')
   ctx.json(200, { Missing: await deps.upload(stack, tree, ctx.bodyStream) } satisfies MissingFiles)
 }
 
 async function readLog(ctx: RouteContext, deps: ReleaseBuildDeps): Promise<void> {
-  const releaseId = `${requireStack(ctx)}/${Number(ctx.params['number'])}`
+  const { name: stack = '', number } = ctx.params
+  const releaseId = `${stack}/${Number(number)}`
+  // For a deployer, the releases of other stacks do not exist.
+  if (!isDeployer(ctx, stack)) throw notFound('no-such-release', `no such release: ${releaseId}`)
   const offset = ctx.query.integer('offset') ?? 0
   if (offset < 0) throw invalidArgument('bad-parameter', 'offset must not be negative')
   const { key } = await deps.control.getImageWork({ releaseId, key: '', failedNodeIds: [] }, ctx.signal)
