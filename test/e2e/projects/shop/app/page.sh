@@ -1,2 +1,2 @@
 read -r version </app/version
-printf 'Content-Length: %d\r\n\r\n%s' ${#version} "$version"
+printf 'Connection: close\r\nContent-Length: %d\r\n\r\n%s' ${#version} "$version"
