@@ -1,6 +1,6 @@
 /** The files that a Compose file may refer to, and their paths. Paths have the form of Linux. */
 import { invalidArgument } from '../base/errors.ts'
-import { errorAt } from './places.ts'
+import { errorAt } from './errors.ts'
 
 /** The client reads them from its disk. A browser gets them from its user. */
 export interface ComposeFolder {

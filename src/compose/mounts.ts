@@ -3,7 +3,7 @@
  * cli/compose/convert/volume.go.
  */
 import { resolve, type ComposeFolder } from './files.ts'
-import { errorAt } from './places.ts'
+import { errorAt } from './errors.ts'
 import { isRecord } from './schema.ts'
 import { nameOf, NAMESPACE_LABEL } from './names.ts'
 import {

@@ -1,5 +1,5 @@
 /** Names and labels of a stack's objects. Follows docker/cli, cli/compose/convert. */
-import { errorAt } from './places.ts'
+import { errorAt } from './errors.ts'
 import { isRecord } from './schema.ts'
 import { parseBool, parseText, type Tree } from './values.ts'
 

@@ -1,5 +1,4 @@
 /** Finds the file and line of a place in the merged project, such as `services.web.volumes[1]`. */
-import { invalidArgument, type EssaimError } from '../base/errors.ts'
 import type { ComposeDocument } from './document.ts'
 import type { Path } from './interpolate.ts'
 import { targetOf, type Tree } from './merge.ts'
@@ -13,10 +12,6 @@ export interface Origin {
   /** Set if it only gave its service `name` to the service `heir`, by `extends`. */
   readonly extended?: { readonly name: string; readonly heir: string }
 }
-
-/** Returns an error about a place. `toRelease` adds the file and line. */
-export const errorAt = (place: string, message: string, { cause }: { readonly cause?: unknown } = {}): EssaimError =>
-  invalidArgument('compose-file', message, { facts: { place }, cause })
 
 /** Returns `file:line` in the last file that has the place, or else as much of it as any file has. */
 export function locate(project: { readonly tree: Tree; readonly origins: readonly Origin[] }, place: string): string {

@@ -12,7 +12,7 @@ import type { PortConfigObject } from '../syntax/ports.ts'
 import type { ComposeFile } from './load.ts'
 import { parseHosts } from './merge.ts'
 import { mounts, type MountContext } from './mounts.ts'
-import { errorAt } from './places.ts'
+import { errorAt } from './errors.ts'
 import { isRecord } from './schema.ts'
 import { NODE_NETWORKS, IMAGE_LABEL, NAMESPACE_LABEL, type StackFile, type StackNetwork } from './names.ts'
 import {

@@ -1,7 +1,7 @@
 /** Converts values of compose files to those of the Engine API. */
 import { durationNs, sizeBytes } from '../base/units.ts'
 import { parsePairs, type Tree } from './merge.ts'
-import { errorAt } from './places.ts'
+import { errorAt } from './errors.ts'
 
 export type { Tree }
 

@@ -5,7 +5,7 @@ import { readText, resolve } from './files.ts'
 import { valueOf } from './interpolate.ts'
 import type { ComposeFile } from './load.ts'
 import { listed, parsePairs } from './merge.ts'
-import { errorAt } from './places.ts'
+import { errorAt } from './errors.ts'
 import { isRecord } from './schema.ts'
 import { parseBool, parseText, type Tree } from './values.ts'
 
