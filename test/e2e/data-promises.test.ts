@@ -77,6 +77,19 @@ scenario('a changed driver is refused with the command that converts the volume,
   await protectedVolume(m1, 'notes')
 })
 
+scenario('volume ls shows the lag of a copy that has fallen behind', async () => {
+  const standby = cluster.host((await protectedVolume(m1, 'notes')).Replication?.Copies[0]?.Node ?? '')
+  const pid = await standby.daemonPid()
+  process.kill(pid, 'SIGSTOP')
+  try {
+    await shell('notes', 'echo >/data/later')
+    await eventually('the lag', async () => /the copy on w\d is \d\d+ s behind/.test(await essaim(m1, 'volume', 'ls')))
+  } finally {
+    process.kill(pid, 'SIGCONT')
+  }
+  await volumeWhere(m1, 'notes', ({ Status }) => Status === '')
+})
+
 scenario('the node of a copy fetches a new image in advance, and a prune keeps it', async () => {
   await derive(m1, 'notes:2', 'ENV VERSION=2')
   await replaceTask('notes', '--image', 'notes:2')
