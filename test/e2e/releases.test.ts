@@ -101,7 +101,10 @@ test('a release that crashes goes back as a whole, shows the last lines, and los
 
 test('a release that answers with status 500 goes back as a whole', async () => {
   using _version = project.edit('app/version', () => 'errors')
-  using _bug = project.edit('app/page.sh', () => String.raw`printf 'Status: 500 Oops\r\nConnection: close\r\nContent-Length: 0\r\n\r\n'`)
+  using _bug = project.edit(
+    'app/page.sh',
+    () => String.raw`printf 'Status: 500 Oops\r\nConnection: close\r\nContent-Length: 0\r\n\r\n'`,
+  )
   await underLoad(async () => {
     const { status, stderr } = await project.try('dev', 'essaim stack deploy shop')
     assert.equal(status, 1)
