@@ -8,7 +8,7 @@ import { isInProgress, type Release, type ReleasePlan } from '../../src/api-type
 import { STACK_LABEL } from '../../src/base/stack-labels.ts'
 import type { Caller } from '../../src/manager/rpc/index.ts'
 import { containerOf } from '../../src/manager/service-state.ts'
-import type { ReadView } from '../../src/manager/store/index.ts'
+import type { ReadView, WriteView } from '../../src/manager/store/index.ts'
 import { ClusterCheckers } from './cluster-checkers.ts'
 import type { Method } from './cluster-manager.ts'
 import { ClusterScene } from './cluster-scene.ts'
@@ -21,6 +21,10 @@ export interface ServiceSketch {
   /** Each task exits with this code after `runsMs`. A job exits with 0 by default. */
   readonly exits?: number
   readonly runsMs?: number
+  /** A job is restarted after a failure. */
+  readonly retries?: boolean
+  readonly args?: readonly string[]
+  readonly login?: string
   readonly port?: number
   readonly host?: string
   /** A host folder that it writes to. */
@@ -66,6 +70,8 @@ function toSpec(stack: string, name: string, sketch: ServiceSketch): ServiceSpec
   }
   const container = {
     image,
+    args: sketch.args ?? [],
+    registryAuth: sketch.login ?? '',
     env: exits === undefined ? [] : [`EXITS=${exits}`, `RUNS_MS=${runsMs}`],
     mounts: folder ? [{ type: MountType.BIND, source: folder, target: '/data' }] : [],
     secrets: files(sketch.secret),
@@ -80,7 +86,9 @@ function toSpec(stack: string, name: string, sketch: ServiceSketch): ServiceSpec
     task: {
       runtime: { $case: 'container', value: container },
       networks: [{ target: `${stack}_${network}` }],
-      restart: { condition: replicas === 'job' ? RestartCondition.NONE : RestartCondition.ANY },
+      restart: {
+        condition: replicas === 'job' && sketch.retries !== true ? RestartCondition.NONE : RestartCondition.ANY,
+      },
       placement: { constraints: sketch.constraint ? [sketch.constraint] : [] },
     },
     mode: { mode: typeof replicas === 'number' ? { $case: 'replicated', value: { replicas } } : modes[replicas] },
@@ -266,6 +274,16 @@ export class ReleaseScene {
 
   async deploy(stack: StackSketch | ReleaseRequest): Promise<Release> {
     return this.end(await this.begin(stack))
+  }
+
+  /** Changes the leader's store directly. */
+  async write(change: (view: WriteView) => void): Promise<void> {
+    const written = this.cluster.leader()?.manager?.store.update(change)
+    if (written === undefined || !(await this.cluster.drive(written))) throw new Error('the change was not stored')
+  }
+
+  async remove(...services: readonly string[]): Promise<void> {
+    for (const reference of services) await this.ask(ControlService.removeService, { reference, force: false })
   }
 
   /** Changes a service as `service update` does. */

@@ -1,33 +1,10 @@
 /** Releases on a simulated cluster: their order, their failures, and what goes back. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ControlService } from '../../../../proto/gen/control.ts'
 import { FailureAction, NodeAvailability, UpdateOrder } from '../../../../proto/gen/objects.ts'
-import type { Release } from '../../../../src/api-types/releases.ts'
 import { withContainer } from '../../../../src/manager/releases/specs.ts'
 import { ReleaseScene, toRequest, type ServiceSketch, type StackSketch } from '../../../sim/release-scene.ts'
-
-function shop(image: string, changes: Readonly<Record<string, ServiceSketch>> = {}): StackSketch {
-  const services: Record<string, ServiceSketch> = {
-    worker: { image },
-    web: { image, replicas: 2, port: 80, needs: { migrate: 'COMPLETED' } },
-    migrate: { image, replicas: 'job', needs: { db: 'HEALTHY' } },
-    db: { image: 'postgres:16', folder: '/srv/db' },
-  }
-  for (const [name, fields] of Object.entries(changes)) services[name] = { ...services[name], ...fields }
-  return { services }
-}
-
-async function withShop(changes: Readonly<Record<string, ServiceSketch>> = {}): Promise<ReleaseScene> {
-  const scene = await ReleaseScene.start()
-  assert.equal((await scene.deploy(shop('app:1', changes))).State, 'complete')
-  return scene
-}
-
-const OLD = ['shop_db postgres:16', 'shop_web app:1', 'shop_web app:1', 'shop_worker app:1']
-const stepsOf = ({ Steps }: Release): readonly string[] =>
-  Steps.map(({ Kind, Name, State }) => `${Kind} ${Name} ${State}`)
-const startsOf = (scene: ReleaseScene, image: string) => scene.starts.filter((start) => start.image === image)
+import { OLD, shop, startsOf, stepsOf, withShop } from './shop.ts'
 
 test('the migration runs before any service changes, and only services that take requests start first', async () => {
   const scene = await withShop()
@@ -237,8 +214,7 @@ test('a port moves from one service to another in one release, and back after a 
 test('removing the stack cancels its release, which creates nothing again', async () => {
   const scene = await withShop()
   const begun = await scene.begin(shop('app:2', { later: { needs: { migrate: 'COMPLETED' } } }))
-  for (const reference of scene.names('service'))
-    await scene.ask(ControlService.removeService, { reference, force: false })
+  await scene.remove(...scene.names('service'))
   assert.equal((await scene.end(begun)).State, 'cancelled')
   assert.deepEqual(scene.names('service'), [])
 })

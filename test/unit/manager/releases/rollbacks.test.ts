@@ -6,7 +6,6 @@ import { ApiSettings, HttpSettings, StoredUser } from '../../../../proto/gen/obj
 import { ProblemsRequest, type ProblemList } from '../../../../proto/gen/status.ts'
 import { isWorse } from '../../../../src/manager/releases/answers.ts'
 import { containerOf } from '../../../../src/manager/service-state.ts'
-import type { WriteView } from '../../../../src/manager/store/index.ts'
 import { ReleaseScene, toRollback, type ServiceSketch, type StackSketch } from '../../../sim/release-scene.ts'
 
 function version(number: number, more: Readonly<Record<string, ServiceSketch>> = {}): StackSketch {
@@ -20,10 +19,6 @@ function version(number: number, more: Readonly<Record<string, ServiceSketch>> =
     secrets: { key: `key ${number}` },
     configs: { page: `page ${number}` },
   }
-}
-
-async function write(scene: ReleaseScene, change: (view: WriteView) => void): Promise<void> {
-  assert.ok(await scene.cluster.drive(scene.cluster.leader()?.manager?.store.update(change) ?? assert.fail()))
 }
 
 test('a rollback restores images and configs, keeps the secrets, removes newer services and runs no job', async () => {
@@ -91,7 +86,7 @@ test('ten releases are kept with their configs, and among them the last complete
 
 test('a release may not share or take the route of another stack, unless a label says so', async () => {
   const scene = await ReleaseScene.start()
-  await write(scene, (view) =>
+  await scene.write((view) =>
     view.update('cluster', {
       ...(view.cluster() ?? assert.fail()),
       http: HttpSettings.create({ enabled: true, httpPort: 80, httpsPort: 443 }),
@@ -131,7 +126,7 @@ test('a release may not share or take the route of another stack, unless a label
 
 async function withDeployer(): Promise<ReleaseScene> {
   const scene = await ReleaseScene.start()
-  await write(scene, (view) => {
+  await scene.write((view) => {
     const grants = { Stacks: { values: ['shop', 'blog'] }, Ports: { values: ['8080'] } }
     view.create(
       'user',
@@ -162,7 +157,7 @@ test('a rollback is judged by the rights of today, and so is each step of a runn
   await scene.deploy(version(1, { api: { port: 8080 } }))
   await scene.deploy(version(2, { api: {} }))
   const revoke = (grant: string) =>
-    write(scene, (view) => {
+    scene.write((view) => {
       const user = view.get('user', 'u1') ?? assert.fail()
       view.update('user', {
         ...user,
