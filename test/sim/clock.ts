@@ -8,6 +8,8 @@ interface Event {
 }
 
 export class SimClock implements Clock {
+  /** How far somebody has set the time of day forward. */
+  shiftMs = 0
   readonly #settle: () => Promise<void>
   #nowMs = 0
   #order = 0
@@ -21,7 +23,7 @@ export class SimClock implements Clock {
   }
 
   wallMs(): number {
-    return 1_700_000_000_000 + this.#nowMs
+    return 1_700_000_000_000 + this.#nowMs + this.shiftMs
   }
 
   monotonicMs(): number {

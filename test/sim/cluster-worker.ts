@@ -45,6 +45,8 @@ export class SimWorker {
   /** The machine's containers. They survive the process, and remain as stopped containers after a power failure. */
   readonly containers = new FakeExecutor()
   worker: NodeWorker | undefined
+  /** How long a container takes to stop. */
+  stopMs = 0
   readonly #around: WorkerContext
   readonly #kept = new Map<string, Uint8Array>()
 
@@ -138,7 +140,8 @@ export class SimWorker {
             ),
           wait: (signal) => guard(() => base.wait(signal)),
           shutdown: (signal) =>
-            guard(() => {
+            guard(async () => {
+              if (this.stopMs > 0) await sleep(clock, this.stopMs)
               stopping()
               return base.shutdown(signal)
             }),
