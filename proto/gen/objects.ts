@@ -688,7 +688,11 @@ export interface JobStatus {
   readonly iteration: number;
   readonly lastExecutionMs: number;
   /** A release has given up this iteration. Its tasks are stopped, and get no replacements. */
-  readonly stopped?: boolean | undefined;
+  readonly stopped?:
+    | boolean
+    | undefined;
+  /** For a migration. Its task is neither stopped nor replaced while its node is down, because it may still run. */
+  readonly awaitsNode?: boolean | undefined;
 }
 
 /** The autoscaler's last decision. */
@@ -900,6 +904,8 @@ export interface ReleaseService {
   readonly wasDatabase: boolean;
   /** `Service.awaits_ports` before the release. An earlier version may never open the port that it publishes. */
   readonly awaitedPorts: boolean;
+  /** The request does not have the service, and the release leaves it alone. */
+  readonly isLeftover: boolean;
 }
 
 /** How the cluster makes an image from files of a project. See docs/design/builds.md. */
@@ -5894,7 +5900,7 @@ export const UpdateStatus = {
 };
 
 function createBaseJobStatus(): JobStatus {
-  return { iteration: 0, lastExecutionMs: 0, stopped: undefined };
+  return { iteration: 0, lastExecutionMs: 0, stopped: undefined, awaitsNode: undefined };
 }
 
 export const JobStatus = {
@@ -5907,6 +5913,9 @@ export const JobStatus = {
     }
     if (message.stopped !== undefined) {
       writer.uint32(24).bool(message.stopped);
+    }
+    if (message.awaitsNode !== undefined) {
+      writer.uint32(32).bool(message.awaitsNode);
     }
     return writer;
   },
@@ -5939,6 +5948,13 @@ export const JobStatus = {
 
           message.stopped = reader.bool();
           continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.awaitsNode = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -5956,6 +5972,7 @@ export const JobStatus = {
     message.iteration = object.iteration ?? 0;
     message.lastExecutionMs = object.lastExecutionMs ?? 0;
     message.stopped = object.stopped ?? undefined;
+    message.awaitsNode = object.awaitsNode ?? undefined;
     return message;
   },
 };
@@ -7478,6 +7495,7 @@ function createBaseReleaseService(): ReleaseService {
     hasFailureAction: false,
     wasDatabase: false,
     awaitedPorts: false,
+    isLeftover: false,
   };
 }
 
@@ -7509,6 +7527,9 @@ export const ReleaseService = {
     }
     if (message.awaitedPorts !== false) {
       writer.uint32(72).bool(message.awaitedPorts);
+    }
+    if (message.isLeftover !== false) {
+      writer.uint32(80).bool(message.isLeftover);
     }
     return writer;
   },
@@ -7583,6 +7604,13 @@ export const ReleaseService = {
 
           message.awaitedPorts = reader.bool();
           continue;
+        case 10:
+          if (tag !== 80) {
+            break;
+          }
+
+          message.isLeftover = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -7610,6 +7638,7 @@ export const ReleaseService = {
     message.hasFailureAction = object.hasFailureAction ?? false;
     message.wasDatabase = object.wasDatabase ?? false;
     message.awaitedPorts = object.awaitedPorts ?? false;
+    message.isLeftover = object.isLeftover ?? false;
     return message;
   },
 };
