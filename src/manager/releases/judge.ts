@@ -46,8 +46,12 @@ const findChange = ({ release }: Run, name: string): ReleaseStep | undefined =>
 const expectedSpec = (run: Run, { name, spec, before }: ReleaseService): ServiceSpec | undefined =>
   findChange(run, name)?.startedAtMs === 0 ? before : spec
 
-/** Returns true if somebody else has removed the service. The release itself removes the finished jobs of `pre_start`. */
+/**
+ * Returns true if somebody else has removed a service of the release. The release itself removes the finished jobs of
+ * `pre_start`. A service that is not in the file may go: a renamed database even waits for that.
+ */
 export function isMissing(run: Run, entry: ReleaseService): boolean {
+  if (entry.isLeftover) return false
   if (entry.preStartOf !== '' && findChange(run, entry.name)?.state !== StepState.RUNNING) return false
   return expectedSpec(run, entry) !== undefined && run.serviceOf(entry.name) === undefined
 }

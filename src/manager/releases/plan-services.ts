@@ -68,7 +68,7 @@ export function planServices(draft: Draft, wanted: WantedStack, files: ChosenFil
         ReleaseService.create({
           name: nameOf({ spec }),
           hasOrder: true,
-          ...(wanted.prune ? { before: spec } : { spec }),
+          ...(wanted.prune ? { before: spec } : { spec, isLeftover: true }),
         }),
       ),
     ],

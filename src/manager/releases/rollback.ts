@@ -86,7 +86,8 @@ function listRestored(draft: Draft, target: Release): readonly Entry[] {
   const newest = listReleases(view, stack).find((release) => !isInProgress(release))
   const deployed =
     newest && new Map(contentOf(view, newest).services.map((each) => [each.name, specLeftBy(newest, each)]))
-  return contentOf(view, target).services.flatMap(({ spec, ...entry }) => {
+  return contentOf(view, target).services.flatMap(({ spec, ...stored }) => {
+    const entry = { ...stored, isLeftover: false }
     const current = findService(view, stack, entry.name)?.spec
     if (spec === undefined || entry.preStartOf !== '') return []
     if ([spec, current].some(runsOnce)) return current ? { ...entry, spec: current } : []
