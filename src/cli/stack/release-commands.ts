@@ -85,7 +85,7 @@ const rollback: CommandSpec = {
     ...START_OPTIONS,
     CONFIRM,
     { flags: '--dry-run', help: 'Only show what would change' },
-    { flags: '--older-databases', help: 'Also give databases their earlier image, which may damage newer files' },
+    { flags: '--older-databases', help: 'Also give databases their earlier image and volumes, which may damage data' },
   ],
   async run(cli, [stack = '', number], options) {
     const request: RollbackRequest = {

@@ -12,7 +12,7 @@ import type { Draft } from './draft.ts'
 import { baseNameOf, findCurrentVersion, referencesOf } from './plan-files.ts'
 import { contentOf, findService, isInProgress, isSameVersion, listReleases, listServices } from './records.ts'
 import { specLeftBy, stackOfSpec } from './records.ts'
-import { replicasOf, runsOnce, sharesData, withContainer, withManualScaling } from './specs.ts'
+import { listAbandonedData, replicasOf, runsOnce, sharesData, withContainer, withManualScaling } from './specs.ts'
 
 type Entry = ReleaseService & { readonly spec: ServiceSpec }
 
@@ -29,7 +29,9 @@ export function planRollback(draft: Draft, request: RollbackTarget): Rollback {
   const target = chooseTarget(draft, request.number)
   const content = contentOf(view, target)
   const restored = listRestored(draft, target)
-  const entries = request.olderDatabases ? restored : keepDatabases(draft, target, restored)
+  const entries = request.olderDatabases ? restored : keepDatabases(draft, target, keepDatabaseFiles(draft, restored))
+  warnOfAbandonedData(draft, entries)
+  askAboutIncomplete(draft, target)
   const images = entries.flatMap(({ spec }) => imagesIn(spec.task))
   if (images.some(isPlaceholder)) throw refuse(target, 'its images were never built')
   for (const { spec } of entries) requireConfigs(draft, target, spec)
@@ -52,6 +54,14 @@ export function planRollback(draft: Draft, request: RollbackTarget): Rollback {
 
 const refuse = ({ stack, number }: Release, why: string): Error =>
   failedPrecondition('no-rollback', `cannot go back to release ${number} of ${stack}: ${why}`)
+
+/** People read "rollback 5" as "undo release 5". */
+function askAboutIncomplete({ questions }: Draft, { number, state }: Release): void {
+  if (state === ReleaseState.COMPLETE) return
+  const what = `release ${number} ${state === ReleaseState.FAILED ? 'has failed' : 'has not completed'}`
+  const Text = `${what}. A rollback to it does not undo it, but deploys it again, and runs none of its migrations`
+  questions.push({ ID: 'incomplete-release', Text })
+}
 
 function chooseTarget(draft: Draft, number: number): Release {
   const { view, stack } = draft.writer
@@ -111,6 +121,28 @@ function toCurrentSecret(draft: Draft, reference: FileReference, current: Servic
   return found ? { ...reference, objectId: found.id, objectName: nameOf(found) } : reference
 }
 
+/** Leaves each database as it is if the release had it on other files. It would start with old data, or with none. */
+function keepDatabaseFiles(draft: Draft, entries: readonly Entry[]): readonly Entry[] {
+  const { view, stack } = draft.writer
+  return entries.map((entry) => {
+    const service = findService(view, stack, entry.name)
+    const abandoned = listAbandonedData(service?.spec, entry.spec)
+    if (service?.spec === undefined || abandoned.length === 0 || !runsDatabase(view, service)) return entry
+    reportKept(draft, entry, `it would start without its data in ${abandoned.join(', ')}`)
+    return { ...entry, spec: service.spec }
+  })
+}
+
+function reportKept({ warnings }: Draft, { name }: Entry, risk: string): void {
+  warnings.push(`the database ${name} stays as it is: ${risk}; --older-databases changes it too`)
+}
+
+function warnOfAbandonedData({ writer: { view, stack }, warnings }: Draft, entries: readonly Entry[]): void {
+  for (const { name, spec } of entries)
+    for (const source of listAbandonedData(findService(view, stack, name)?.spec, spec))
+      warnings.push(`service ${name} stops using ${source}; the files stay there`)
+}
+
 /** Leaves each database as it is if the release had an older server, or one whose age cannot be told. */
 function keepDatabases(draft: Draft, target: Release, entries: readonly Entry[]): readonly Entry[] {
   const { view, stack } = draft.writer
@@ -131,7 +163,7 @@ function keepDatabases(draft: Draft, target: Release, entries: readonly Entry[])
     const risk = `${formatImage(entry.spec)} may not be able to read files that ${formatImage(last)} has opened`
     if (nameOf({ spec: last }) !== entry.name || !running.includes(last))
       throw refuse(target, `${risk}; --older-databases starts ${entry.name} all the same`)
-    draft.warnings.push(`the database ${entry.name} stays as it is: ${risk}; --older-databases changes it too`)
+    reportKept(draft, entry, risk)
     return { ...entry, spec: last }
   })
 }

@@ -1,7 +1,9 @@
 /** What people do before and during a release, on a simulated cluster. None of it may cost data or block the stack. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ReleaseScene } from '../../../sim/release-scene.ts'
+import { containerOf } from '../../../../src/manager/service-state.ts'
+import { ReleaseScene, toRollback } from '../../../sim/release-scene.ts'
+import { shop, withShop } from './shop.ts'
 
 test('removing a service that is no longer in the file does not cancel the release', async () => {
   const scene = await ReleaseScene.start()
@@ -12,4 +14,28 @@ test('removing a service that is no longer in the file does not cancel the relea
   await scene.remove('shop_db')
   assert.equal((await scene.end(begun)).State, 'complete')
   assert.deepEqual(scene.listRunning(), ['shop_postgres postgres:16'])
+})
+
+for (const [what, earlier] of [
+  ['no volume', {}],
+  ['another volume', { folder: '/srv/old' }],
+] as const)
+  test(`a rollback to a release in which the database had ${what} leaves it on its data`, async () => {
+    const scene = await ReleaseScene.start()
+    await scene.deploy({ services: { web: {}, db: { image: 'postgres:16', ...earlier } } })
+    await scene.deploy({ services: { web: { folder: '/srv/files' }, db: { image: 'postgres:16', folder: '/srv/db' } } })
+    const folders = () => containerOf(scene.service('shop_db')?.spec)?.mounts.map(({ source }) => source)
+    const { Warnings } = await scene.plan(toRollback(1))
+    await scene.deploy(toRollback(1))
+    assert.deepEqual(folders(), ['/srv/db'])
+    assert.match(Warnings.join(), /the database shop_db stays as it is.*shop_web stops using \/srv\/files/)
+    await scene.deploy(toRollback(1, true))
+    assert.notDeepEqual(folders(), ['/srv/db'])
+  })
+
+test('a rollback to a release that has failed needs consent, because people name it in order to undo it', async () => {
+  const scene = await withShop()
+  await scene.deploy(shop('app:2', { migrate: { exits: 1 } }))
+  await assert.rejects(scene.begin(toRollback(2)), { code: 'not-confirmed', message: /release 2 has failed/ })
+  assert.equal((await scene.deploy({ ...toRollback(2), confirmed: ['incomplete-release'] })).State, 'complete')
 })
