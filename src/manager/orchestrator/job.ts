@@ -39,9 +39,18 @@ function decideJobSlot(service: Service, input: SlotInput): KeyDecision {
     const stops = current.filter(isWanted).map((task) => stopStep(task, TaskState.SHUTDOWN, input.nowMs))
     return { ...DONE, steps: [...clearing, ...stops] }
   }
-  const decision = decideSlot({ ...input, tasks: current, job: true, startFirst: false, isDirty: () => false })
+  const waiting = service.jobStatus?.awaitsNode === true && { standingOf: anchoredWhileDown(input) }
+  const decision = decideSlot({ ...input, ...waiting, tasks: current })
   const active = decision.occupied && hasActive(current, decision.steps)
   return { ...decision, steps: [...clearing, ...decision.steps], outdated: false, incomingId: undefined, active }
+}
+
+/** A task on a node that is down stays, like one whose data is there, until the node returns or is removed. */
+function anchoredWhileDown(input: SlotInput): SlotInput['standingOf'] {
+  return (task) => {
+    const [node, standing] = [input.nodeOf(task), input.standingOf(task)]
+    return standing === 'free' && node !== undefined && isLost(node) ? 'anchored' : standing
+  }
 }
 
 const DONE: KeyDecision = {

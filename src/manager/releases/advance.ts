@@ -11,13 +11,13 @@ import { copy } from './copies.ts'
 import { finish, goBack } from './ending.ts'
 import { CRASHES_AT_FIRST_START, failureActionOf, findInterference, isProven } from './judge.ts'
 import { judgeStep, noteFewRequests, type ReleaseVerdict } from './judge.ts'
-import { findFailure, findLiveTask, isSettled, observe, type Failure } from './observe.ts'
-import { isAwaited, listWaiting } from './order.ts'
+import { findEarlierRun, findFailure, findLiveTask, isSettled, observe, type Failure } from './observe.ts'
+import { listWaiting } from './order.ts'
 import { describeProgress } from './progress.ts'
 import { hasEnded, isChange, isWrite } from './records.ts'
 import type { Run } from './run.ts'
 import { isScheduled } from './specs.ts'
-import { awaitPorts, deployService, dropService, stopJob } from './writes.ts'
+import { awaitNode, awaitPorts, deployService, dropService, stopJob } from './writes.ts'
 
 /** For a job that is restarted without a limit. */
 const JOB_ATTEMPTS = 3
@@ -119,13 +119,13 @@ function write(run: Run, step: ReleaseStep): Result {
   if (isFree !== true) return isFree || undefined
   const [{ spec, ...entry }, current] = [run.entryOf(name), run.serviceOf(name)]
   // A migration must not run twice at the same time, so its earlier run has to end first.
-  const isMigration = step.kind === StepKind.JOB && isAwaited(run.entryOf(name), run.content.services)
-  if (isMigration && current && findLiveTask(run.view, current.id, true)) return undefined
+  if (run.isMigration(step) && findEarlierRun(run.view, run.release.stack, name)) return undefined
   return attempt(step, () => {
     if (spec === undefined) return
     const task = spec.task && { ...spec.task, forceUpdate: current?.spec?.task?.forceUpdate ?? 0 }
     const { service } = deployService(run.writer, { ...entry, spec: { ...spec, task } })
     if (step.watched) awaitPorts(run.view, service)
+    if (run.isMigration(step)) awaitNode(run.view, service)
     run.start(step, service.id)
   })
 }
@@ -177,7 +177,7 @@ function followJob(run: Run, step: ReleaseStep): Result {
     run.end(step, StepState.FAILED)
     run.note(`${failure.error}; no service requires it`)
     return stopJob(run.view, service) ? 'wrote' : undefined
-  } else if (!isAwaited(entry, all) && run.nowMs - step.startedAtMs > UNAWAITED_JOB_MS) {
+  } else if (!run.isMigration(step) && run.nowMs - step.startedAtMs > UNAWAITED_JOB_MS) {
     run.end(step)
     run.note(`the job ${step.name} still runs; the release did not wait for it, because no service does`)
   }

@@ -11,6 +11,7 @@ import { isWanted, mayRun, newestFirst, stateOf } from '../orchestrator/task-lif
 import { belongsOn } from '../placement/index.ts'
 import { effectiveMode } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
+import { findService, listReleases } from './records.ts'
 
 /** A task without a node may wait for an old task that holds the resources, for as long as a stop can take. */
 const UNPLACED_LIMIT_MS = 70_000
@@ -161,10 +162,19 @@ export function describeCrash(service: Service, task: Task): Failure {
 
 /** Returns a task of the service that may have processes. One that waits for its restart delay has none. */
 export function findLiveTask(view: ReadView, serviceId: string, alsoLost: boolean): Task | undefined {
+  // A step without a service has this id, and so have the attachments of all containers.
+  if (serviceId === '') return undefined
   return [...view.tasks({ serviceId })].find(
     (task) =>
       mayRun(task) && task.desiredState !== TaskState.READY && (alsoLost || !isLost(view.get('node', task.nodeId))),
   )
+}
+
+/** Returns a task of the job that may have processes, also if its service or its whole stack was removed since. */
+export function findEarlierRun(view: ReadView, stack: string, name: string): Task | undefined {
+  const steps = listReleases(view, stack).flatMap((release) => release.steps.filter((step) => step.name === name))
+  const ids = new Set([findService(view, stack, name)?.id ?? '', ...steps.map(({ serviceId }) => serviceId)])
+  return [...ids].map((id) => findLiveTask(view, id, true)).find((task) => task !== undefined)
 }
 
 /** Returns what the service is waiting for, for people. */

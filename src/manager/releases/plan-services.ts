@@ -280,5 +280,6 @@ const toWrite = ({ entry: { name }, current, startsTasks }: Outcome) => ({
 
 function toEntry({ entry, current }: Outcome, isWritten: boolean): readonly ReleaseService[] {
   if (isWritten) return [{ ...entry, before: entry.preStartOf === '' ? current?.spec : undefined }]
-  return current && entry.preStartOf === '' ? [{ ...entry, spec: current.spec, before: undefined }] : []
+  // A job of `pre_start` exists only if its node was lost in an earlier release. With an entry, this one removes it.
+  return current ? [{ ...entry, spec: current.spec, before: undefined }] : []
 }

@@ -4,7 +4,7 @@ import { followCopies } from '../backup/index.ts'
 import { imagesState } from '../builds/index.ts'
 import { isLost } from '../orchestrator/task-life.ts'
 import type { ReadView } from '../store/index.ts'
-import { findLiveTask, formatLostNode, formatProgress, observe } from './observe.ts'
+import { findEarlierRun, formatLostNode, formatProgress, observe } from './observe.ts'
 import { findService, hasEnded, isWrite } from './records.ts'
 
 /** Returns '' if there is nothing to say. */
@@ -34,8 +34,7 @@ function describeWait(view: ReadView, { stack, steps }: Release, { kind, name, n
     const count = condition === DependencyCondition.COMPLETED ? observation.completed : observation.ready
     if (count < observation.wanted) return `waits for ${other}: ${formatProgress(view, observation)}`
   }
-  const earlier =
-    kind === StepKind.JOB ? findLiveTask(view, findService(view, stack, name)?.id ?? name, true) : undefined
+  const earlier = kind === StepKind.JOB ? findEarlierRun(view, stack, name) : undefined
   if (earlier === undefined) return ''
   return `waits for its earlier run to end${isLost(view.get('node', earlier.nodeId)) ? `: ${formatLostNode(view, earlier)}` : ''}`
 }

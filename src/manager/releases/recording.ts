@@ -30,9 +30,11 @@ export function record(context: RunContext, stack: string, services: readonly Se
   const [newest] = listReleases(view, stack)
   const known = newest ? contentOf(view, newest).services : []
   const left = new Map(known.map((entry) => [entry.name, newest && specLeftBy(newest, entry)]))
+  // The job of a `pre_start` outlives its release if its node is down. That is no change of the stack.
+  const isTemporary = (name: string): boolean => known.some((each) => each.name === name && each.preStartOf !== '')
   const current = new Map(services.map((service) => [nameOf(service), service]))
   const names = [...new Set([...left.keys(), ...current.keys()])].sort()
-  const changed = names.filter((name) => !isSameVersion(left.get(name), current.get(name)?.spec))
+  const changed = names.filter((name) => !isTemporary(name) && !isSameVersion(left.get(name), current.get(name)?.spec))
   const open = newest && isInProgress(newest) ? new Run(context, newest) : undefined
   const user = changed.map((name) => current.get(name)).find((service) => service !== undefined)
   const continues = open !== undefined && changed.length > 0 && belongsTo(open, changed, user)

@@ -1,9 +1,10 @@
 /** One release within one transaction: what its steps read, and the changes that they make to it. */
-import { ReleaseService, StepState, type Release, type ReleaseContent } from '../../../proto/gen/objects.ts'
+import { ReleaseService, StepKind, StepState, type Release, type ReleaseContent } from '../../../proto/gen/objects.ts'
 import type { ReleaseStep, Service } from '../../../proto/gen/objects.ts'
 import type { Random } from '../../base/random.ts'
 import type { WriteView } from '../store/index.ts'
 import type { ClusterUsage } from '../usage.ts'
+import { isAwaited } from './order.ts'
 import { contentOf, findService } from './records.ts'
 import type { Writer } from './writes.ts'
 
@@ -47,6 +48,11 @@ export class Run {
 
   entryOf(name: string): ReleaseService {
     return this.content.services.find((each) => each.name === name) ?? ReleaseService.create({ name })
+  }
+
+  /** Returns true for the step of a job that services wait for. */
+  isMigration({ kind, name }: ReleaseStep): boolean {
+    return kind === StepKind.JOB && isAwaited(this.entryOf(name), this.content.services)
   }
 
   serviceOf(name: string): Service | undefined {

@@ -72,6 +72,11 @@ export function awaitPorts(view: WriteView, { id }: Service): void {
   amend(view, id, () => ({ awaitsPorts: true }))
 }
 
+/** Keeps the cluster from interrupting or repeating a migration whose node may only be cut off. */
+export function awaitNode(view: WriteView, { id }: Service): void {
+  amend(view, id, ({ jobStatus }) => ({ jobStatus: jobStatus && { ...jobStatus, awaitsNode: true } }))
+}
+
 export function dropService(writer: Writer, { id }: Service): void {
   removeService(actorOf(writer).view, id)
 }

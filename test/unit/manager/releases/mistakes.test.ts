@@ -1,6 +1,7 @@
 /** What people do before and during a release, on a simulated cluster. None of it may cost data or block the stack. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { Task, TaskState } from '../../../../proto/gen/objects.ts'
 import { containerOf } from '../../../../src/manager/service-state.ts'
 import { ReleaseScene, toRollback } from '../../../sim/release-scene.ts'
 import { shop, withShop } from './shop.ts'
@@ -38,4 +39,17 @@ test('a rollback to a release that has failed needs consent, because people name
   await scene.deploy(shop('app:2', { migrate: { exits: 1 } }))
   await assert.rejects(scene.begin(toRollback(2)), { code: 'not-confirmed', message: /release 2 has failed/ })
   assert.equal((await scene.deploy({ ...toRollback(2), confirmed: ['incomplete-release'] })).State, 'complete')
+})
+
+test('removing a new stack ends its release at once, also while a container is attached to some network', async () => {
+  const scene = await ReleaseScene.start()
+  const attachment = { id: 'attached', nodeId: 'm1', desiredState: TaskState.RUNNING }
+  await scene.write((view) =>
+    view.create('task', Task.fromPartial({ ...attachment, status: { state: TaskState.RUNNING } })),
+  )
+  const begun = await scene.begin({ services: { web: {} } })
+  await scene.run(1_000)
+  await scene.remove('shop_web')
+  await scene.run(5_000)
+  assert.equal((await scene.get(begun)).State, 'cancelled')
 })

@@ -1,0 +1,54 @@
+/** Releases while nodes, the leader and its clock fail, on a simulated cluster. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { NodeState } from '../../../../proto/gen/objects.ts'
+import { ReleaseScene } from '../../../sim/release-scene.ts'
+import { shop, startsOf, withShop } from './shop.ts'
+
+for (const retries of [false, true])
+  test(`a migration ${retries ? 'with' : 'without'} restarts runs once, and to its end, while its node is cut off`, async () => {
+    const scene = await withShop()
+    const begun = await scene.begin(shop('app:2', { migrate: { runsMs: 100_000, retries } }))
+    await scene.run(3_000)
+    const { nodeId } = scene.running('shop_migrate')[0]?.worker ?? assert.fail()
+    scene.cluster.cut.add(`${nodeId}>m1`).add(`m1>${nodeId}`)
+    await scene.run(50_000)
+    assert.equal(scene.view.get('node', nodeId)?.status?.state, NodeState.DOWN)
+    await scene.cluster.healNetwork()
+    const { State, Error } = await scene.end(begun)
+    assert.equal(State, 'complete', Error)
+    assert.equal(startsOf(scene, 'app:2').filter(({ service }) => service === 'shop_migrate').length, 1)
+  })
+
+test('a migration waits for the one of a stack that was removed just before', async () => {
+  const scene = await withShop()
+  const first = await scene.begin(shop('app:2', { migrate: { runsMs: 1e9 } }))
+  await scene.run(3_000)
+  const { worker } = scene.running('shop_migrate')[0] ?? assert.fail()
+  worker.crash(false)
+  await scene.remove(...scene.names('service'))
+  await scene.end(first)
+  const second = await scene.begin(shop('app:3'))
+  await scene.run(30_000)
+  await scene.cluster.drive(worker.start())
+  assert.equal((await scene.end(second)).State, 'complete')
+  assert.deepEqual(startsOf(scene, 'app:3').find(({ service }) => service === 'shop_migrate')?.beside, [])
+})
+
+test('a step of pre_start on a lost node makes no release of its own, and is removed later', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.deploy({ services: { web: {} } })
+  const begun = await scene.begin({ services: { web: { image: 'app:2', preStart: [{ runsMs: 1e9 }] } } })
+  await scene.run(3_000)
+  const { worker } = scene.running('shop_web-pre-start-1')[0] ?? assert.fail()
+  worker.crash(false)
+  await scene.run(60_000)
+  await scene.cancel(begun)
+  await scene.end(begun)
+  assert.equal((await scene.history()).length, 2)
+  await scene.cluster.drive(worker.start())
+  await scene.run(10_000)
+  await scene.deploy({ services: { web: { preStart: [{}] }, other: {} } })
+  assert.deepEqual(scene.names('service'), ['shop_other', 'shop_web'])
+  assert.equal((await scene.history()).length, 3)
+})
