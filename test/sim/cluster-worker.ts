@@ -7,6 +7,7 @@ import { NodeDescription, NodeRole, type Task } from '../../proto/gen/objects.ts
 import { sleep, type Clock } from '../../src/base/clock.ts'
 import { FEATURE_LEVEL } from '../../src/base/feature-level.ts'
 import { silentLogger } from '../../src/base/logger.ts'
+import { NODE_WENT_DOWN } from '../../src/base/node-down.ts'
 import { seededRandom, type Random } from '../../src/base/random.ts'
 import {
   createWorker,
@@ -104,7 +105,8 @@ export class SimWorker {
     place.hasPower = !power
     place.machine.reset()
     this.#around.wires.ended(place)
-    if (power) for (const taskId of this.running()) this.containers.exit(taskId, { exitCode: 255, error: '' })
+    if (power)
+      for (const taskId of this.running()) this.containers.exit(taskId, { exitCode: 255, error: NODE_WENT_DOWN })
   }
 
   running(): readonly string[] {

@@ -1,6 +1,7 @@
 /** Stops, restarts, kills and removes containers. */
 import { sleep } from '../../base/clock.ts'
 import { conflict, EssaimError, messageOf } from '../../base/errors.ts'
+import { NODE_WENT_DOWN } from '../../base/node-down.ts'
 import { isAlive, signalNumber, wouldDropSignal } from '../../runtime/container/index.ts'
 import type { Container } from '../container.ts'
 import { cgroupOf, type EngineContext } from '../context.ts'
@@ -110,6 +111,8 @@ export class Ending {
     await settled(container)
     if (!container.running) return
     const { StopSignal: signal = 'SIGTERM', StopTimeout: seconds = DEFAULT_STOP_SECONDS } = container.facts.config
+    // A job that exits with 0 on its stop signal has not completed.
+    if (container.facts.task !== undefined) container.progress.error = NODE_WENT_DOWN
     const graceMs = seconds < 0 ? longestMs : Math.min(seconds * 1000, longestMs)
     void this.#sendWhenHandled(container, signalNumber(signal), graceMs)
     if (await this.#endsWithin(container, graceMs)) return

@@ -5,6 +5,7 @@
 import { readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { messageOf, systemErrorCode } from '../../base/errors.ts'
+import { NODE_WENT_DOWN } from '../../base/node-down.ts'
 import { detachMount, isAlive, signalProcess, startsWithDaemon } from '../../runtime/container/index.ts'
 import { Container } from '../container.ts'
 import { bundleFolder, cgroupOf, type EngineContext } from '../context.ts'
@@ -127,6 +128,7 @@ async function restoreState(
     }
     return
   }
+  if (container.facts.task !== undefined) progress.error = NODE_WENT_DOWN
   await lifecycle.ended(container, EXIT_UNKNOWN)
 }
 

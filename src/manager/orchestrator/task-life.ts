@@ -1,5 +1,13 @@
 /** Predicates on the state of tasks and nodes. Pure. */
-import { NodeAvailability, NodeState, TaskState, type Node, type Task } from '../../../proto/gen/objects.ts'
+import {
+  NodeAvailability,
+  NodeState,
+  RestartCondition,
+  TaskState,
+  type Node,
+  type Task,
+} from '../../../proto/gen/objects.ts'
+import { NODE_WENT_DOWN } from '../../base/node-down.ts'
 
 export function stateOf(task: Task): number {
   return task.status?.state ?? TaskState.NEW
@@ -14,6 +22,17 @@ export function isDead(task: Task): boolean {
 export function endedByItself(task: Task): boolean {
   const state = stateOf(task)
   return isDead(task) && state !== TaskState.SHUTDOWN && state !== TaskState.ORPHANED
+}
+
+/** Returns true if the task is meant to run once, such as a migration, and has succeeded. */
+export function hasDoneItsWork(task: Task): boolean {
+  const runsForEver = (task.spec?.restart?.condition ?? RestartCondition.ANY) === RestartCondition.ANY
+  return stateOf(task) === TaskState.COMPLETE && (task.jobIteration !== undefined || !runsForEver)
+}
+
+/** Returns true if the task has ended in a way for which its spec is to blame, and not its machine. */
+export function hasCrashed(task: Task): boolean {
+  return endedByItself(task) && !hasDoneItsWork(task) && task.status?.error.endsWith(NODE_WENT_DOWN) !== true
 }
 
 /** Returns true if the task is meant to run, now or later. Tasks of jobs have the desired state COMPLETE. */

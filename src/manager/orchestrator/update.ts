@@ -3,16 +3,9 @@
  * only in the leader's memory. A new leader continues with the slots that are still outdated. In this file, a "worker"
  * is not a node: an update has `parallelism` workers, and each replaces one slot at a time.
  */
-import {
-  FailureAction,
-  RestartCondition,
-  TaskState,
-  type Service,
-  type Task,
-  type UpdateConfig,
-} from '../../../proto/gen/objects.ts'
+import { FailureAction, TaskState, type Service, type Task, type UpdateConfig } from '../../../proto/gen/objects.ts'
 import { OLD_TASK_WAIT_MS } from './restart.ts'
-import { endedByItself, isDead, isStuck, isWanted, nsToMs, stateOf } from './task-life.ts'
+import { hasCrashed, isDead, isStuck, isWanted, nsToMs, stateOf } from './task-life.ts'
 import {
   isPaused,
   isRollingBack,
@@ -94,7 +87,7 @@ export class UpdateProgress {
     if (attempt === undefined || attempt.settled) return
     if (isStuck(task) && !attempt.stuck) attempt.waitsUntilMs = Math.max(attempt.waitsUntilMs, nowMs)
     attempt.stuck = isStuck(task)
-    if (isDead(task)) this.#ended(task.id, attempt, endedByItself(task) && !hasDoneItsWork(task), config, nowMs)
+    if (isDead(task)) this.#ended(task.id, attempt, hasCrashed(task), config, nowMs)
     else if (!isWanted(task)) this.#settle(attempt, config, nowMs)
     else if (stateOf(task) === TaskState.RUNNING && attempt.runningSinceMs === undefined) {
       attempt.runningSinceMs = nowMs
@@ -149,9 +142,9 @@ export class UpdateProgress {
     return this.#byTask.size === 0 ? this.#lastEventMs : workersDoneMs + monitorMs(config)
   }
 
-  #ended(taskId: string, attempt: Attempt, byItself: boolean, config: UpdateConfig, nowMs: number): void {
+  #ended(taskId: string, attempt: Attempt, isCrash: boolean, config: UpdateConfig, nowMs: number): void {
     const since = attempt.runningSinceMs
-    if (byItself && (since === undefined || nowMs - since <= monitorMs(config))) this.#fail(taskId, attempt, nowMs)
+    if (isCrash && (since === undefined || nowMs - since <= monitorMs(config))) this.#fail(taskId, attempt, nowMs)
     this.#settle(attempt, config, nowMs)
   }
 
@@ -251,14 +244,6 @@ function decideEnd(
   if (untilMs === undefined || !isUpdating(service)) return { ...NOTHING, progress, wakeAtMs: stuckAtMs }
   if (untilMs > nowMs) return { ...NOTHING, progress, wakeAtMs: untilMs }
   return { ...NOTHING, service: updateCompleted(service, nowMs) }
-}
-
-/** Returns true for a task that is meant to run once, such as a migration, and has succeeded. */
-function hasDoneItsWork(task: Task): boolean {
-  return (
-    stateOf(task) === TaskState.COMPLETE &&
-    (task.spec?.restart?.condition ?? RestartCondition.ANY) !== RestartCondition.ANY
-  )
 }
 
 function monitorMs(config: UpdateConfig): number {

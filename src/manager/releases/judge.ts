@@ -1,13 +1,13 @@
 /** Judges the services that a release has changed, by their tasks and by their answers. */
 import { FailureAction, ReleaseOrigin, StepState, TaskState, UpdateState } from '../../../proto/gen/objects.ts'
-import type { ReleaseService, ReleaseStep, Service, ServiceSpec, TaskSpec } from '../../../proto/gen/objects.ts'
+import type { ReleaseService, ReleaseStep, Service, ServiceSpec, Task, TaskSpec } from '../../../proto/gen/objects.ts'
 import { hasRoutes } from '../http-services.ts'
 import { isSameTask } from '../orchestrator/same-spec.ts'
-import { createdAtMs, nsToMs, stateOf } from '../orchestrator/task-life.ts'
+import { createdAtMs, hasCrashed, isDead, isLost, nsToMs, stateOf } from '../orchestrator/task-life.ts'
 import { DEFAULT_MONITOR_MS } from '../orchestrator/update.ts'
 import { isPaused } from '../orchestrator/update-status.ts'
 import { isWorse, MIN_REQUESTS, sumAnswers } from './answers.ts'
-import { changedAtMs, describeCrash, findFailure, hasCrashed, isSettled, observe } from './observe.ts'
+import { changedAtMs, describeCrash, findFailure, isSettled, observe } from './observe.ts'
 import type { Failure, TaskCensus } from './observe.ts'
 import { isChange, isSameVersion, isWrite } from './records.ts'
 import type { Run } from './run.ts'
@@ -105,7 +105,13 @@ export function judgeStep(
 }
 
 function answersOf(run: Run, { name, startedAtMs }: ReleaseStep, { service, slots }: TaskCensus) {
+  // The proxies count an error for each request that they send to a node that has just died.
+  const hasLostNode = (task: Task): boolean =>
+    isLost(run.view.get('node', task.nodeId)) || (isDead(task) && !hasCrashed(task))
   const taskIds = new Set(slots.flat().flatMap((task) => (createdAtMs(task) >= startedAtMs ? task.id : [])))
+  const countedIds = new Set(
+    slots.flat().flatMap((task) => (taskIds.has(task.id) && !hasLostNode(task) ? task.id : [])),
+  )
   const answers = [...run.context.usage.reports().values()].flatMap((report) =>
     report.answers.filter(({ serviceId }) => serviceId === service.id),
   )
@@ -115,7 +121,7 @@ function answersOf(run: Run, { name, startedAtMs }: ReleaseStep, { service, slot
     return !taskIds.has(taskId) && (task === undefined || isSameCode(task.spec, run.entryOf(name).before?.task))
   }
   const sumOf = (isWanted: (taskId: string) => boolean) => sumAnswers(answers.filter(({ taskId }) => isWanted(taskId)))
-  return { taskIds, old: sumOf(isOld), fresh: sumOf((taskId) => taskIds.has(taskId)) }
+  return { taskIds, old: sumOf(isOld), fresh: sumOf((taskId) => countedIds.has(taskId)) }
 }
 
 const isSameCode = (left: TaskSpec | undefined, right: TaskSpec | undefined): boolean =>

@@ -1,12 +1,20 @@
 /** Tells from the tasks of a service how far its update or its run has come, and whether it has failed. Pure. */
-import { NodeState, RestartCondition, TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
+import { NodeState, TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
 import { nameOf } from '../../access/index.ts'
 import { shorten } from '../history/changes.ts'
 import { isTaskDirty } from '../orchestrator/dirty.ts'
 import { eligibility } from '../orchestrator/eligibility.ts'
 import { historyLimit } from '../orchestrator/reaper.ts'
 import { shouldRestart } from '../orchestrator/restart.ts'
-import { createdAtMs, endedByItself, isDead, isDrained, isLost, isStuck } from '../orchestrator/task-life.ts'
+import {
+  createdAtMs,
+  hasCrashed,
+  hasDoneItsWork,
+  isDead,
+  isDrained,
+  isLost,
+  isStuck,
+} from '../orchestrator/task-life.ts'
 import { isWanted, mayRun, newestFirst, stateOf } from '../orchestrator/task-life.ts'
 import { belongsOn } from '../placement/index.ts'
 import { effectiveMode } from '../service-state.ts'
@@ -86,18 +94,10 @@ function countWanted(view: ReadView, service: Service): number {
   return [...view.list('node')].filter((node) => eligibility(service, node) === 'takes').length
 }
 
-/** Returns true for a task that is meant to run once, and has succeeded. */
-function hasDoneItsWork(task: Task): boolean {
-  const runsForEver = (task.spec?.restart?.condition ?? RestartCondition.ANY) === RestartCondition.ANY
-  return stateOf(task) === TaskState.COMPLETE && (task.jobIteration !== undefined || !runsForEver)
-}
-
 export const isSettled = ({ ready, wanted, outdated }: TaskCensus): boolean => ready >= wanted && outdated === 0
 
 /** Returns when the task entered its state, by the store's clock. */
 export const changedAtMs = (task: Task): number => task.status?.appliedAtMs || createdAtMs(task)
-
-export const hasCrashed = (task: Task): boolean => endedByItself(task) && !hasDoneItsWork(task)
 
 export interface Patience {
   /** Earlier crashes do not count. */

@@ -2,8 +2,29 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { NodeState } from '../../../../proto/gen/objects.ts'
-import { ReleaseScene } from '../../../sim/release-scene.ts'
+import { ReleaseScene, type StackSketch } from '../../../sim/release-scene.ts'
 import { shop, startsOf, withShop } from './shop.ts'
+
+for (const [moment, afterMs] of [
+  ['the update', 1_500],
+  ['the watch', 10_000],
+] as const)
+  for (const offMs of [2_000, 40_000])
+    test(`a power cut of ${offMs / 1000} s during ${moment} is no failure`, async () => {
+      const scene = await ReleaseScene.start()
+      const stack = (image: string): StackSketch => ({
+        services: { web: { image, replicas: 3, update: { monitorNs: 60e9 } } },
+      })
+      await scene.deploy(stack('app:1'))
+      const begun = await scene.begin(stack('app:2'))
+      await scene.run(afterMs)
+      const { worker } = startsOf(scene, 'app:2')[0] ?? assert.fail()
+      worker.crash(true)
+      await scene.run(offMs)
+      await scene.cluster.drive(worker.start())
+      const { State, Error } = await scene.end(begun)
+      assert.equal(State, 'complete', Error)
+    })
 
 for (const retries of [false, true])
   test(`a migration ${retries ? 'with' : 'without'} restarts runs once, and to its end, while its node is cut off`, async () => {

@@ -1,0 +1,5 @@
+/**
+ * Ends the error of a task whose container did not end by itself, but with its machine: by a power cut or a shutdown.
+ * The exit code cannot tell that, because programs exit with 255 too.
+ */
+export const NODE_WENT_DOWN = 'its node went down'
