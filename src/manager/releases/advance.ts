@@ -10,7 +10,7 @@ import { imagesState, withBuiltImages } from '../builds/index.ts'
 import { copy } from './copies.ts'
 import { finish, goBack } from './ending.ts'
 import { CRASHES_AT_FIRST_START, failureActionOf, findInterference, isProven } from './judge.ts'
-import { judgeStep, noteFewRequests, type ReleaseVerdict } from './judge.ts'
+import { judgeStart, judgeStep, noteFewRequests, type ReleaseVerdict } from './judge.ts'
 import { findEarlierRun, findFailure, findLiveTask, isSettled, observe, type Failure } from './observe.ts'
 import { listWaiting } from './order.ts'
 import { describeProgress } from './progress.ts'
@@ -155,13 +155,8 @@ function checkNeed(run: Run, { service: name, condition }: ReleaseDependency): '
   if (count >= wanted) return 'met'
   // Its own step reports its failure.
   if (step !== undefined && !hasEnded(step)) return 'waiting'
-  const patience = {
-    sinceMs: run.release.meta?.createdAtMs ?? 0,
-    nowMs: run.nowMs,
-    crashes: CRASHES_AT_FIRST_START,
-    ratio: 0,
-  }
-  return findFailure(run.view, observation, patience) ?? 'waiting'
+  const patience = { sinceMs: run.release.meta?.createdAtMs ?? 0, crashes: CRASHES_AT_FIRST_START }
+  return findFailure(run, observation, patience) ?? 'waiting'
 }
 
 function followJob(run: Run, step: ReleaseStep): Result {
@@ -169,7 +164,7 @@ function followJob(run: Run, step: ReleaseStep): Result {
   if (hasEnded(step) || service === undefined) return undefined
   const [observation, entry, all] = [observe(run.view, service), run.entryOf(step.name), run.content.services]
   const crashes = service.spec?.task?.restart?.maxAttempts ? Infinity : JOB_ATTEMPTS
-  const failure = findFailure(run.view, observation, { sinceMs: step.startedAtMs, nowMs: run.nowMs, crashes, ratio: 0 })
+  const failure = judgeStart(run, step, observation, crashes)
   if (isSettled(observation)) run.end(step)
   else if (failure !== undefined) {
     const waiting = listWaiting(entry, all)

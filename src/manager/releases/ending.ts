@@ -161,10 +161,8 @@ function follow(run: Run, step: ReleaseStep, isLate: boolean): void {
   const observation = service && service.jobStatus === undefined ? observe(run.view, service) : undefined
   const hasStopped = (): boolean =>
     service?.schedule !== undefined || findLiveTask(run.view, step.serviceId, false) === undefined
-  const patience = { sinceMs: step.startedAtMs, nowMs: run.nowMs, crashes: CRASHES_AT_FIRST_START, ratio: 0 }
-  const failure =
-    observation &&
-    findFailure(run.view, observation, isPaused(observation.service) ? { ...patience, crashes: 1 } : patience)
+  const crashes = service && isPaused(service) ? 1 : CRASHES_AT_FIRST_START
+  const failure = observation && findFailure(run, observation, { sinceMs: step.startedAtMs, crashes })
   if (observation ? isSettled(observation) : hasStopped()) run.end(step)
   else if (failure !== undefined) fail(run, step, failure.error)
   else if (isLate) fail(run, step, 'its tasks were not replaced in time')

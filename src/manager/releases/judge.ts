@@ -1,6 +1,14 @@
 /** Judges the services that a release has changed, by their tasks and by their answers. */
-import { FailureAction, ReleaseOrigin, StepState, TaskState, UpdateState } from '../../../proto/gen/objects.ts'
+import {
+  FailureAction,
+  ReleaseOrigin,
+  StepKind,
+  StepState,
+  TaskState,
+  UpdateState,
+} from '../../../proto/gen/objects.ts'
 import type { ReleaseService, ReleaseStep, Service, ServiceSpec, Task, TaskSpec } from '../../../proto/gen/objects.ts'
+import { findServiceDatabase } from '../../service-spec/databases.ts'
 import { hasRoutes } from '../http-services.ts'
 import { isSameTask } from '../orchestrator/same-spec.ts'
 import { createdAtMs, hasCrashed, isDead, isLost, nsToMs, stateOf } from '../orchestrator/task-life.ts'
@@ -9,13 +17,16 @@ import { isPaused } from '../orchestrator/update-status.ts'
 import { isWorse, MIN_REQUESTS, sumAnswers } from './answers.ts'
 import { changedAtMs, describeCrash, findFailure, isSettled, observe } from './observe.ts'
 import type { Failure, TaskCensus } from './observe.ts'
-import { isChange, isSameVersion, isWrite } from './records.ts'
+import { sortByNeeds } from './order.ts'
+import { hasEnded, isChange, isSameVersion, isWrite } from './records.ts'
 import type { Run } from './run.ts'
 
 /** The proxies report their counts every second, and a small site needs some seconds for enough requests. */
 const WATCH_REQUESTS_MS = 10_000
-/** Many applications end while their new database initialises, and rely on a restart. This gives them 15 s. */
+/** Many applications end if another service does not answer yet, and rely on a restart. This gives them 15 s. */
 export const CRASHES_AT_FIRST_START = 4
+/** Without a health check, a server runs long before it answers. MySQL needs half a minute to create its files. */
+const SERVER_START_MS = 45_000
 
 export interface ReleaseVerdict extends Failure {
   /** The service, if one is to blame. */
@@ -89,12 +100,9 @@ export function judgeStep(
   const { service, slots } = observation
   const isCreated = run.entryOf(step.name).before === undefined
   const hasCompany = run.release.origin === ReleaseOrigin.SERVICES || run.release.steps.filter(isWrite).length > 1
-  const failure = findFailure(run.view, observation, {
-    sinceMs: step.startedAtMs,
-    nowMs: run.nowMs,
-    crashes: isCreated && hasCompany ? CRASHES_AT_FIRST_START : 1,
-    ratio: isCreated ? 0 : ratio,
-  })
+  const failure = isCreated
+    ? judgeStart(run, step, observation, hasCompany ? CRASHES_AT_FIRST_START : 1)
+    : findFailure(run, observation, { sinceMs: step.startedAtMs, crashes: 1, ratio })
   if (failure !== undefined) return failure
   if (isPaused(service)) {
     const task = slots.flat().find((each) => each.status?.error)
@@ -102,6 +110,33 @@ export function judgeStep(
     return task && hasCrashed(task) ? describeCrash(service, task) : { error, taskId: task?.id ?? '' }
   }
   return judgeAnswers(run, step, observation)
+}
+
+/** Judges a new service or a job. Its crashes count only when what it may need has had the time to get ready. */
+export function judgeStart(run: Run, step: ReleaseStep, census: TaskCensus, crashes: number): Failure | undefined {
+  const patience = { sinceMs: step.startedAtMs, crashes }
+  const failure = findFailure(run, census, patience)
+  if (failure === undefined || startsDatabase(run, step)) return failure
+  const others = run.release.steps.filter((other) => isWrite(other) && other.name !== step.name)
+  const graceUntilMs = Math.max(0, ...others.map((other) => readyAtMs(run, other, step)))
+  return findFailure(run, census, { ...patience, graceUntilMs })
+}
+
+const startsDatabase = (run: Run, { name, watched }: ReleaseStep): boolean =>
+  watched && findServiceDatabase(run.entryOf(name).spec?.task) !== undefined
+
+/** Returns from when on `user` can rely on what the step starts; 0 if it hardly needs that. */
+function readyAtMs(run: Run, step: ReleaseStep, user: ReleaseStep): number {
+  const needsOf = (name: string) => findChange(run, name)?.needs ?? []
+  if (step.kind !== StepKind.JOB) {
+    const isServer =
+      startsDatabase(run, step) || (step.watched && user.needs.some(({ service }) => service === step.name))
+    return isServer ? step.startedAtMs + SERVER_START_MS : 0
+  }
+  // Neither may wait for the other for ever.
+  if (user.kind === StepKind.JOB || !run.isMigration(step) || sortByNeeds([step.name], needsOf).includes(user.name))
+    return 0
+  return hasEnded(step) ? Math.max(0, ...[...run.view.tasks({ serviceId: step.serviceId })].map(changedAtMs)) : Infinity
 }
 
 function answersOf(run: Run, { name, startedAtMs }: ReleaseStep, { service, slots }: TaskCensus) {

@@ -102,43 +102,60 @@ export const changedAtMs = (task: Task): number => task.status?.appliedAtMs || c
 export interface Patience {
   /** Earlier crashes do not count. */
   readonly sinceMs: number
-  readonly nowMs: number
   /** A slot has failed after this many crashes. */
   readonly crashes: number
-  /** The share of the slots that may fail. */
-  readonly ratio: number
+  /** The share of the slots that may fail. Default: none. */
+  readonly ratio?: number
+  /** Until this time, a program that has started may crash, if its restart policy starts it again. */
+  readonly graceUntilMs?: number
+}
+
+export interface Moment {
+  readonly view: ReadView
+  /** By the store's clock. */
+  readonly nowMs: number
 }
 
 /** Returns why the service will not get its tasks running, or undefined while it may. */
-export function findFailure(view: ReadView, observation: TaskCensus, patience: Patience): Failure | undefined {
-  const { service, slots, wanted } = observation
-  const failures = slots.flatMap((slot) => findSlotFailure(view, service, slot, patience) ?? [])
-  return failures.length > patience.ratio * Math.max(1, wanted) ? failures[0] : undefined
+export function findFailure(moment: Moment, census: TaskCensus, patience: Patience): Failure | undefined {
+  const { service, slots, wanted } = census
+  const failures = slots.flatMap((slot) => {
+    if (slot.some(hasDoneItsWork)) return []
+    const crashed = findLastCrash(moment.view, service, slot, patience)
+    return crashed ? describeCrash(service, crashed) : (findHopelessWait(moment, service, slot[0], patience) ?? [])
+  })
+  return failures.length > (patience.ratio ?? 0) * Math.max(1, wanted) ? failures[0] : undefined
 }
 
-function findSlotFailure(
-  view: ReadView,
-  service: Service,
-  slot: readonly Task[],
-  patience: Patience,
-): Failure | undefined {
-  const [newest] = slot
-  if (newest === undefined || slot.some(hasDoneItsWork)) return undefined
-  const isJob = service.jobStatus !== undefined
-  const crashes = slot.filter((task) => hasCrashed(task) && changedAtMs(task) >= patience.sinceMs)
+/** Returns the task with which a slot has used up its attempts. @param slot its tasks, newest first */
+function findLastCrash(view: ReadView, service: Service, slot: readonly Task[], patience: Patience): Task | undefined {
+  const ended = slot.filter((task) => hasCrashed(task) && changedAtMs(task) >= patience.sinceMs)
+  const crashes = ended.filter((task) => changedAtMs(task) >= (patience.graceUntilMs ?? 0))
   // The reaper keeps only so many tasks, and one of them is the next attempt.
   const kept = historyLimit(view.cluster(), service)
   const limit = kept < 0 ? patience.crashes : Math.max(1, Math.min(patience.crashes, kept - 1))
-  const cause = crashes.length >= limit ? crashes[0] : crashes.find((task) => stateOf(task) === TaskState.REJECTED)
-  if (cause !== undefined) return describeCrash(service, cause)
-  if (isDead(newest) && !shouldRestart(newest, slot, isJob)) return describeCrash(service, newest)
-  const waitedMs = patience.nowMs - Math.max(patience.sinceMs, changedAtMs(newest))
-  const error = newest.status?.error ?? ''
-  const isHopeless = isStuck(newest)
-    ? waitedMs > UNPLACED_LIMIT_MS && error.startsWith('no suitable node') && !awaitsNode(view, newest)
-    : waitedMs > CLOSED_PORT_LIMIT_MS && error !== '' && stateOf(newest) === TaskState.STARTING
-  if (!isHopeless || !isWanted(newest)) return undefined
-  return { error: `${nameOf(service)} cannot start: ${shorten(error, MAX_ERROR_LENGTH)}`, taskId: newest.id }
+  if (crashes.length >= limit) return crashes[0]
+  const [newest] = slot
+  const isFinal =
+    newest !== undefined && isDead(newest) && !shouldRestart(newest, slot, service.jobStatus !== undefined)
+  return ended.find((task) => stateOf(task) === TaskState.REJECTED) ?? (isFinal ? newest : undefined)
+}
+
+/** Finds a task that has waited too long for a node, or for its port. */
+function findHopelessWait(
+  { view, nowMs }: Moment,
+  service: Service,
+  task: Task | undefined,
+  { sinceMs }: Patience,
+): Failure | undefined {
+  if (task === undefined || !isWanted(task)) return undefined
+  const waitedMs = nowMs - Math.max(sinceMs, changedAtMs(task))
+  const error = task.status?.error ?? ''
+  const isHopeless = isStuck(task)
+    ? waitedMs > UNPLACED_LIMIT_MS && error.startsWith('no suitable node') && !awaitsNode(view, task)
+    : waitedMs > CLOSED_PORT_LIMIT_MS && error !== '' && stateOf(task) === TaskState.STARTING
+  if (!isHopeless) return undefined
+  return { error: `${nameOf(service)} cannot start: ${shorten(error, MAX_ERROR_LENGTH)}`, taskId: task.id }
 }
 
 /** A lost node is no failure of a release: the task may find room when it returns. */

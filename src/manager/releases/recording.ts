@@ -11,8 +11,8 @@ import { nameOf } from '../../access/index.ts'
 import type { ReleaseChange } from '../../api-types/releases.ts'
 import { isSameEndpoint, isSameTask } from '../orchestrator/same-spec.ts'
 import type { ReadView } from '../store/index.ts'
-import { CRASHES_AT_FIRST_START, findRollbackCause, isProven, judgeStep } from './judge.ts'
-import { findFailure, isSettled, observe, type Failure } from './observe.ts'
+import { CRASHES_AT_FIRST_START, findRollbackCause, isProven, judgeStart, judgeStep } from './judge.ts'
+import { isSettled, observe, type Failure } from './observe.ts'
 import { listNetworks } from './plan.ts'
 import { addRelease, contentOf, hasEnded, isInProgress, isSameVersion, listReleases } from './records.ts'
 import { MAX_CONTENT_BYTES, newStep, releaseId, sizeOf, specLeftBy } from './records.ts'
@@ -153,11 +153,10 @@ export function watch(run: Run, isReplaced: boolean): void {
     const service = run.view.get('service', step.serviceId)
     const isOurs = service !== undefined && isSameVersion(run.entryOf(step.name).spec, service.spec)
     const observation = isOurs ? observe(run.view, service) : undefined
-    const patience = { sinceMs: step.startedAtMs, nowMs: run.nowMs, crashes: CRASHES_AT_FIRST_START, ratio: 0 }
     const failure = !observation
       ? service && findRollbackCause(run, step, service)
       : step.kind === StepKind.JOB
-        ? findFailure(run.view, observation, patience)
+        ? judgeStart(run, step, observation, CRASHES_AT_FIRST_START)
         : judgeStep(run, step, observation)
     if (failure !== undefined) {
       run.end(step, StepState.FAILED)

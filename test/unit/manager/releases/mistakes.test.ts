@@ -41,6 +41,27 @@ test('a rollback to a release that has failed needs consent, because people name
   assert.equal((await scene.deploy({ ...toRollback(2), confirmed: ['incomplete-release'] })).State, 'complete')
 })
 
+/** Lets every task of the worker crash for so long, as one does that cannot use its database yet. */
+async function crashWorker(scene: ReleaseScene, seconds: number): Promise<void> {
+  for (let passed = 0; passed < seconds; passed += 1) {
+    await scene.run(1_000)
+    for (const { worker, taskId } of scene.running('shop_worker'))
+      worker.containers.exit(taskId, { exitCode: 1, error: '' })
+  }
+}
+
+for (const [what, seconds, runsMs] of [
+  ['its new database initialises', 40, 1_000],
+  ['a long migration runs', 120, 120_000],
+] as const)
+  test(`a new service may crash while ${what}`, async () => {
+    const scene = await ReleaseScene.start()
+    const begun = await scene.begin(shop('app:1', { migrate: { runsMs } }))
+    await crashWorker(scene, seconds)
+    const { State, Error } = await scene.end(begun)
+    assert.equal(State, 'complete', Error)
+  })
+
 test('removing a new stack ends its release at once, also while a container is attached to some network', async () => {
   const scene = await ReleaseScene.start()
   const attachment = { id: 'attached', nodeId: 'm1', desiredState: TaskState.RUNNING }

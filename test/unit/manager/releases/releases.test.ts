@@ -104,9 +104,13 @@ test('a new service may crash while its stack starts, but not for ever', async (
   const scene = await ReleaseScene.start()
   const release = await scene.deploy(shop('app:1', { worker: { exits: 1 } }))
   assert.equal(release.State, 'failed')
-  assert.equal(scene.starts.filter(({ service }) => service === 'shop_worker').length, 4)
+  const attempts = (): number => scene.starts.filter(({ service }) => service === 'shop_worker').length
+  // Eight fall into the 45 s in which the database may initialise.
+  assert.equal(attempts(), 8 + 4)
   assert.deepEqual([scene.names('service'), scene.names('network'), release.LastLines], [[], [], ['exits with 1']])
   assert.equal((await scene.history()).length, 1)
+  await scene.deploy({ services: { web: {}, worker: { exits: 1 } } })
+  assert.equal(attempts(), 8 + 4 + 4)
 })
 
 test('a dependency that cannot start makes the release fail, and does not make it wait for ever', async () => {
