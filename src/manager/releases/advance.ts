@@ -30,22 +30,39 @@ type Result = ReleaseVerdict | 'wrote' | undefined
 export function advance(run: Run): void {
   const result = findInterference(run) ?? takeSteps(run)
   if (result === 'wrote') return
-  const verdict = result ?? findTimeOut(run)
+  const verdict = result === undefined || awaitsMigration(run, result) ? findTimeOut(run) : result
   if (verdict !== undefined) goBack(run, verdict)
   else if (run.release.steps.every(hasEnded)) finish(run)
 }
 
+/** The steps that have started come first, so that no further service is changed after a failure. */
 function takeSteps(run: Run): Result {
-  for (const index of run.release.steps.keys()) {
+  const indexes = [...run.release.steps.keys()]
+  const isPending = (index: number): boolean => run.release.steps[index]?.state === StepState.PENDING
+  for (const index of indexes.sort((a, b) => Number(isPending(a)) - Number(isPending(b)))) {
     const { steps } = run.release
     const step = steps[index]
-    if (step === undefined) break
-    // Steps of one phase run at the same time. A phase begins when the earlier ones have ended.
-    const isDue = steps.slice(0, index).every((each) => hasEnded(each) || phaseOf(steps, each) === phaseOf(steps, step))
-    const result = isDue || step.state !== StepState.PENDING ? STEPS[step.kind]?.(run, step) : undefined
+    if (step === undefined || (isPending(index) && !isDue(steps, step))) continue
+    const result = STEPS[step.kind]?.(run, step)
     if (result !== undefined) return result
   }
   return undefined
+}
+
+/** Steps of one phase run at the same time. A phase begins when the earlier ones have ended. */
+function isDue(steps: readonly ReleaseStep[], step: ReleaseStep): boolean {
+  const phase = phaseOf(steps, step)
+  return steps.slice(0, steps.indexOf(step)).every((each) => hasEnded(each) || phaseOf(steps, each) === phase)
+}
+
+/** A migration that is stopped may leave the data half changed. So the failure of another step waits for its end. */
+function awaitsMigration(run: Run, { name, cancelled }: ReleaseVerdict): boolean {
+  const runs = (step: ReleaseStep): boolean =>
+    step.state === StepState.RUNNING &&
+    step.name !== name &&
+    run.isMigration(step) &&
+    findLiveTask(run.view, step.serviceId, false) !== undefined
+  return cancelled !== true && run.release.steps.some(runs)
 }
 
 /** A removal that makes room for another service belongs to the updates. */

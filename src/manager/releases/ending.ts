@@ -46,8 +46,7 @@ export function goBack(run: Run, { name, error, taskId, cancelled = false }: Rel
     .filter((step) => !staying.includes(step.name))
     .map((step) => newStep(StepKind.REVERT, step.name))
   if (isHeld) run.note(`nothing has gone back, because the failure_action of ${name} is pause`)
-  for (const job of changed.filter(({ kind, state }) => kind === StepKind.JOB && state === StepState.DONE))
-    run.note(`the job ${job.name} has run; what it has done to the data stays`)
+  for (const job of changed.filter((step) => step.kind === StepKind.JOB && step.name !== name)) noteJob(run, job)
   endImages(run.view, id, 'the release has ended')
   run.change({
     state: ReleaseState.REVERTING,
@@ -57,6 +56,14 @@ export function goBack(run: Run, { name, error, taskId, cancelled = false }: Rel
     failedTaskId: taskId,
     steps: [...steps.map(toEnded), ...reverts.reverse()],
   })
+}
+
+function noteJob(run: Run, { name, state, serviceId }: ReleaseStep): void {
+  if (state === StepState.FAILED) return
+  const service = run.view.get('service', serviceId)
+  const hasCompleted = service === undefined ? state === StepState.DONE : isSettled(observe(run.view, service))
+  const what = hasCompleted ? 'has run' : 'was stopped before it had completed'
+  run.note(`the job ${name} ${what}; what it has done to the data stays`)
 }
 
 const hasChanged = (step: ReleaseStep): boolean => isChange(step) && step.startedAtMs > 0
@@ -72,7 +79,8 @@ function listDatabasesThatStay(run: Run, changed: readonly ReleaseStep[]): reado
     const old = entries.find(({ before, wasDatabase }) => isOtherServer(spec, before, wasDatabase))
     if (old === undefined || !mayHaveStarted(run, step)) return []
     run.note(
-      `the database ${name} stays on ${formatImage(spec)}, because an older server may not be able to read its files now`,
+      `the database ${name} stays on ${formatImage(spec)}, because an older server may not be able to read its files now; ` +
+        `if it has not changed them, "essaim stack rollback --older-databases ${run.release.stack}" takes it back`,
     )
     return [name, old.name]
   })

@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { Task, TaskState } from '../../../../proto/gen/objects.ts'
 import { containerOf } from '../../../../src/manager/service-state.ts'
 import { ReleaseScene, toRollback } from '../../../sim/release-scene.ts'
-import { shop, withShop } from './shop.ts'
+import { shop, startsOf, withShop } from './shop.ts'
 
 test('removing a service that is no longer in the file does not cancel the release', async () => {
   const scene = await ReleaseScene.start()
@@ -61,6 +61,23 @@ for (const [what, seconds, runsMs] of [
     const { State, Error } = await scene.end(begun)
     assert.equal(State, 'complete', Error)
   })
+
+test('the failure of a service does not interrupt a migration', async () => {
+  const scene = await withShop()
+  const cache = { constraint: 'node.labels.disk==ssd' }
+  const release = await scene.deploy(shop('app:2', { cache, migrate: { runsMs: 100_000 } }))
+  assert.match(release.Error ?? '', /^shop_cache cannot start/)
+  assert.deepEqual(release.Notes, ['the job shop_migrate has run; what it has done to the data stays'])
+  assert.equal(startsOf(scene, 'app:2').length, 1)
+})
+
+test('the result names a migration that was stopped', async () => {
+  const scene = await withShop()
+  const begun = await scene.begin(shop('app:2', { migrate: { runsMs: 1e9 } }))
+  await scene.run(3_000)
+  await scene.cancel(begun)
+  assert.match((await scene.end(begun)).Notes.join(), /^the job shop_migrate was stopped before it had completed/)
+})
 
 test('removing a new stack ends its release at once, also while a container is attached to some network', async () => {
   const scene = await ReleaseScene.start()
