@@ -97,7 +97,8 @@ function findOwnRelease(view: ReadView, selector: ReleaseSelector, call: CallCon
 }
 
 function toRun({ store, clock, random, usage }: ReleaseHandlerParts, view: WriteView, release: Release): Run {
-  return new Run({ view, random, usage, nowMs: store.clock.wallMs(), dateMs: clock.wallMs() }, release)
+  const nowMs = store.clock.wallMs()
+  return new Run({ view, random, usage, nowMs, awakeSinceMs: nowMs, dateMs: clock.wallMs() }, release)
 }
 
 function cancel(run: Run, user: string): void {

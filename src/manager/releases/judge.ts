@@ -1,6 +1,7 @@
 /** Judges the services that a release has changed, by their tasks and by their answers. */
 import {
   FailureAction,
+  NodeState,
   ReleaseOrigin,
   StepKind,
   StepState,
@@ -183,8 +184,12 @@ export function isProven(run: Run, step: ReleaseStep, observation: TaskCensus): 
   const monitorNs = service.spec?.update?.monitorNs
   const byDefault = isJudgedByAnswers(run, step, service) ? WATCH_REQUESTS_MS : DEFAULT_MONITOR_MS
   const watchMs = monitorNs === undefined ? byDefault : nsToMs(monitorNs)
+  // A new leader has not heard of the latest crashes and answers yet, and a silent node cannot tell of them.
+  const isInformed = run.nowMs - run.awakeSinceMs >= Math.min(watchMs, WATCH_REQUESTS_MS)
+  const hasLasted = (task: Task): boolean =>
+    run.nowMs - changedAtMs(task) >= watchMs && run.view.get('node', task.nodeId)?.status?.state !== NodeState.UNKNOWN
   const running = slots.flat().filter((task) => stateOf(task) === TaskState.RUNNING)
-  return isSettled(observation) && running.every((task) => run.nowMs - changedAtMs(task) >= watchMs)
+  return isInformed && isSettled(observation) && running.every(hasLasted)
 }
 
 /** Says so if the requests were too few to judge the service by. */

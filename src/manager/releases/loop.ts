@@ -36,6 +36,8 @@ const PERIOD_MS = 500
 const TASK_DELAY_MS = 20
 /** A stack without services keeps its history for this long, so that a user can read why it has none. */
 const FORGET_AFTER_MS = 24 * 3_600_000
+/** If the time of day gains more than this between two rounds, somebody has set the clock, or the machine has slept. */
+const CLOCK_JUMP_MS = 5_000
 const LOG_LINES = 20
 const LOG_LINE_LENGTH = 300
 /** A node that does not answer delays the end of a failed release by this time. */
@@ -53,6 +55,10 @@ export class ReleaseLoop extends RoundLoop {
   readonly #services = new Map<string, Set<string>>()
   /** Releases whose failed task's log is being read. */
   readonly #reading = new Set<string>()
+  /** See `Moment`. */
+  #awakeSinceMs = 0
+  /** The store's clock minus the monotonic one, at the last round. */
+  #clockOffsetMs = 0
 
   constructor(components: ReleaseLoopComponents) {
     super(components, { name: 'releases' })
@@ -61,6 +67,7 @@ export class ReleaseLoop extends RoundLoop {
 
   protected follow(): readonly Cleanup[] {
     const { store } = this.#components
+    this.#awakeSinceMs = store.clock.wallMs()
     store.view((view) => {
       for (const object of view.list('service')) this.#onService({ kind: 'service', type: 'create', object })
       for (const { stack } of view.list('release')) this.#due.add(stack)
@@ -103,12 +110,28 @@ export class ReleaseLoop extends RoundLoop {
   protected async round(signal: AbortSignal): Promise<void> {
     const { store } = this.#components
     if (store.view((view) => view.cluster()?.featureLevel ?? 0) < RELEASES_LEVEL) return
+    await this.#allowForClockJump(signal)
     for (const [stack, atMs] of this.#nextMs) if (atMs <= store.clock.wallMs()) this.#due.add(stack)
     const stacks = [...this.#due].sort()
     this.#due.clear()
     const results = await Promise.allSettled(stacks.map((stack) => this.#work(stack, signal)))
     for (const atMs of this.#nextMs.values()) this.wakeWithin(Math.max(0, atMs - store.clock.wallMs()))
     for (const result of results) if (result.status === 'rejected') throw result.reason
+  }
+
+  /** Moves the time limits by as much as the clock has jumped forward. Otherwise the jump would stop migrations. */
+  async #allowForClockJump(signal: AbortSignal): Promise<void> {
+    const { store } = this.#components
+    const nowMs = store.clock.wallMs()
+    const jumpMs = Math.round(nowMs - store.clock.monotonicMs() - this.#clockOffsetMs)
+    this.#clockOffsetMs += jumpMs
+    if (jumpMs < CLOCK_JUMP_MS || this.#active.size === 0) return
+    this.#awakeSinceMs = nowMs
+    const postpone = (view: WriteView, stack: string): void => {
+      const [newest] = listReleases(view, stack)
+      if (newest && isCarriedOut(newest)) view.update('release', { ...newest, deadlineMs: newest.deadlineMs + jumpMs })
+    }
+    await Promise.all([...this.#active].map((stack) => store.update((view) => postpone(view, stack), signal)))
   }
 
   async #work(stack: string, signal: AbortSignal): Promise<void> {
@@ -127,7 +150,14 @@ export class ReleaseLoop extends RoundLoop {
 
   #contextOf(view: WriteView): RunContext {
     const { store, clock, random, usage } = this.#components
-    return { view, random, usage, nowMs: store.clock.wallMs(), dateMs: clock.wallMs() }
+    return {
+      view,
+      random,
+      usage,
+      nowMs: store.clock.wallMs(),
+      awakeSinceMs: this.#awakeSinceMs,
+      dateMs: clock.wallMs(),
+    }
   }
 
   #step(view: WriteView, stack: string): void {

@@ -1,5 +1,12 @@
 /** Tells from the tasks of a service how far its update or its run has come, and whether it has failed. Pure. */
-import { NodeState, TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
+import {
+  NodeAvailability,
+  NodeState,
+  TaskState,
+  type Node,
+  type Service,
+  type Task,
+} from '../../../proto/gen/objects.ts'
 import { nameOf } from '../../access/index.ts'
 import { shorten } from '../history/changes.ts'
 import { isTaskDirty } from '../orchestrator/dirty.ts'
@@ -49,9 +56,8 @@ export interface Failure {
 
 export function observe(view: ReadView, service: Service): TaskCensus {
   const isGlobal = effectiveMode(service)?.$case.startsWith('global') === true
-  // The orchestrator does not update a global service on a node that takes no tasks.
   const counts = ({ desiredState, nodeId }: Task): boolean =>
-    desiredState !== TaskState.REMOVE && (!isGlobal || eligibility(service, view.get('node', nodeId)) === 'takes')
+    desiredState !== TaskState.REMOVE && (!isGlobal || getsGlobalTask(service, view.get('node', nodeId)))
   const tasks = [...view.tasks({ serviceId: service.id })].filter(counts)
   const isCurrent = createCurrentCheck(view, service)
   const isThere = (task: Task): boolean => task.nodeId === '' || !isLost(view.get('node', task.nodeId))
@@ -91,7 +97,13 @@ function countWanted(view: ReadView, service: Service): number {
   const mode = effectiveMode(service)
   if (mode?.$case === 'replicated') return mode.value.replicas
   if (mode?.$case === 'replicatedJob') return mode.value.totalCompletions
-  return [...view.list('node')].filter((node) => eligibility(service, node) === 'takes').length
+  return [...view.list('node')].filter((node) => getsGlobalTask(service, node)).length
+}
+
+/** The orchestrator does not update a global service on a paused node. It does on a silent one, unless that goes down. */
+function getsGlobalTask(service: Service, node: Node | undefined): boolean {
+  const isSilent = node?.status?.state === NodeState.UNKNOWN && node.spec?.availability === NodeAvailability.ACTIVE
+  return eligibility(service, node) === (isSilent ? 'keeps' : 'takes')
 }
 
 export const isSettled = ({ ready, wanted, outdated }: TaskCensus): boolean => ready >= wanted && outdated === 0
@@ -114,6 +126,8 @@ export interface Moment {
   readonly view: ReadView
   /** By the store's clock. */
   readonly nowMs: number
+  /** Since then, this leader has followed the cluster without a pause. What happened before may not be reported yet. */
+  readonly awakeSinceMs: number
 }
 
 /** Returns why the service will not get its tasks running, or undefined while it may. */
@@ -143,13 +157,13 @@ function findLastCrash(view: ReadView, service: Service, slot: readonly Task[], 
 
 /** Finds a task that has waited too long for a node, or for its port. */
 function findHopelessWait(
-  { view, nowMs }: Moment,
+  { view, nowMs, awakeSinceMs }: Moment,
   service: Service,
   task: Task | undefined,
   { sinceMs }: Patience,
 ): Failure | undefined {
   if (task === undefined || !isWanted(task)) return undefined
-  const waitedMs = nowMs - Math.max(sinceMs, changedAtMs(task))
+  const waitedMs = nowMs - Math.max(sinceMs, awakeSinceMs, changedAtMs(task))
   const error = task.status?.error ?? ''
   const isHopeless = isStuck(task)
     ? waitedMs > UNPLACED_LIMIT_MS && error.startsWith('no suitable node') && !awaitsNode(view, task)

@@ -4,6 +4,7 @@ import type { ReleaseStep, Service } from '../../../proto/gen/objects.ts'
 import type { Random } from '../../base/random.ts'
 import type { WriteView } from '../store/index.ts'
 import type { ClusterUsage } from '../usage.ts'
+import type { Moment } from './observe.ts'
 import { isAwaited } from './order.ts'
 import { contentOf, findService } from './records.ts'
 import type { Writer } from './writes.ts'
@@ -11,12 +12,10 @@ import type { Writer } from './writes.ts'
 /** Further notes are dropped. */
 const MAX_NOTES = 50
 
-export interface RunContext {
+export interface RunContext extends Moment {
   readonly view: WriteView
   readonly random: Random
   readonly usage: Pick<ClusterUsage, 'reports'>
-  /** By the store's clock. */
-  readonly nowMs: number
   /** By this machine's clock, for people. */
   readonly dateMs: number
 }
@@ -25,6 +24,7 @@ export class Run {
   readonly context: RunContext
   readonly view: WriteView
   readonly nowMs: number
+  readonly awakeSinceMs: number
   readonly content: ReleaseContent
   readonly writer: Writer
   #release: Release
@@ -36,6 +36,7 @@ export class Run {
     this.context = context
     this.view = view
     this.nowMs = nowMs
+    this.awakeSinceMs = context.awakeSinceMs
     this.content = contentOf(view, release)
     this.writer = { view, random, nowMs, stack, number, user, deployerId }
     this.#release = release

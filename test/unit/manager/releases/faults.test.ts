@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { NodeState } from '../../../../proto/gen/objects.ts'
 import { ReleaseScene, type StackSketch } from '../../../sim/release-scene.ts'
-import { shop, startsOf, withShop } from './shop.ts'
+import { OLD, shop, startsOf, withShop } from './shop.ts'
 
 for (const [moment, afterMs] of [
   ['the update', 1_500],
@@ -72,4 +72,43 @@ test('a step of pre_start on a lost node makes no release of its own, and is rem
   await scene.deploy({ services: { web: { preStart: [{}] }, other: {} } })
   assert.deepEqual(scene.names('service'), ['shop_other', 'shop_web'])
   assert.equal((await scene.history()).length, 3)
+})
+
+test('a new leader does not take its own absence for a watch', async () => {
+  const scene = await withShop()
+  const begun = await scene.begin(shop('app:2', { worker: { exits: 1, runsMs: 4_900 } }))
+  const isWatched = async () => (await scene.get(begun)).Steps.at(-1)?.State === 'running'
+  while (!(await isWatched())) await scene.run(100)
+  const leader = scene.cluster.leader() ?? assert.fail()
+  leader.crash(false)
+  await scene.run(20_000)
+  await scene.cluster.restartManager(leader)
+  assert.equal((await scene.end(begun)).State, 'failed')
+  assert.deepEqual(scene.listRunning(), OLD)
+})
+
+test('a global service is not done while its node only misses heartbeats', async () => {
+  const scene = await ReleaseScene.start()
+  const agent = { replicas: 'global', constraint: 'node.hostname==w1' } as const
+  await scene.deploy({ services: { agent } })
+  await scene.write((view) => {
+    const node = view.get('node', 'w1') ?? assert.fail()
+    view.update('node', { ...node, status: node.status && { ...node.status, state: NodeState.UNKNOWN } })
+  })
+  const begun = await scene.begin({ services: { agent: { ...agent, exits: 1 } } })
+  await scene.run(3_000)
+  assert.equal((await scene.get(begun)).State, 'running')
+  const [worker = assert.fail()] = scene.cluster.workers
+  worker.crash(false)
+  await scene.cluster.drive(worker.start())
+  assert.equal((await scene.end(begun)).State, 'failed')
+})
+
+test("a jump of the leader's clock does not stop a migration", async () => {
+  const scene = await withShop()
+  const begun = await scene.begin(shop('app:2', { migrate: { runsMs: 20_000 } }))
+  await scene.run(3_000)
+  scene.cluster.clock.shiftMs = 2 * 3_600_000
+  const { State, Error } = await scene.end(begun)
+  assert.equal(State, 'complete', Error)
 })
