@@ -23,6 +23,8 @@ export interface Database {
   readonly folderVariables: readonly string[]
   /** Where the common images keep their data. */
   readonly folders: readonly string[]
+  /** The server uses its working folder. The first of `folders` is only that of the common images. */
+  readonly usesWorkingFolder?: true
   /** A folder that has one of these files is a data folder. */
   readonly files: readonly string[]
   /** A server may have run for long without writing any of them. */
@@ -36,7 +38,7 @@ export const DATABASES: readonly Database[] = [
     kind: 'postgres',
     title: 'PostgreSQL',
     image: /(^|\/)(postgres|postgresql|postgis|pgvector|pgvecto-rs|pgautoupgrade|paradedb|timescaledb(-ha)?)$/,
-    server: /^((postgres|postmaster)(?! [a-z])|patroni|pg_ctl(cluster)?( .*)? (re)?start)( |$)/,
+    server: /^((postgres|postmaster)(?! [a-z=:])|patroni|pg_ctl(cluster)?( .*)? (re)?start)( |$)/,
     folderOption: / (?:-D ?|--pgdata[= ]|(?:-c ?|--)data[_-]directory=)(\/\S*)/,
     folderVariables: ['PGDATA', 'POSTGRESQL_DATA_DIR'],
     folders: ['/var/lib/postgresql/data', '/bitnami/postgresql/data'],
@@ -48,7 +50,7 @@ export const DATABASES: readonly Database[] = [
     kind: 'mysql',
     title: 'MySQL or MariaDB',
     image: /(^|\/)(mysql(-server)?|mariadb|percona(-server)?)$/,
-    server: /^(mysqld|mariadbd)([_-]safe)?(?! [a-z])( |$)/,
+    server: /^(mysqld|mariadbd)([_-]safe)?(?! [a-z=:])( |$)/,
     folderOption: / --datadir[= ](\/\S*)/,
     folderVariables: [],
     folders: ['/var/lib/mysql', '/bitnami/mysql/data', '/bitnami/mariadb/data'],
@@ -58,7 +60,7 @@ export const DATABASES: readonly Database[] = [
     kind: 'mongodb',
     title: 'MongoDB',
     image: /(^|\/)(mongo|mongodb(-community-server)?)$/,
-    server: /^mongod(?! [a-z])( |$)/,
+    server: /^mongod(?! [a-z=:])( |$)/,
     folderOption: / --dbpath[= ](\/\S*)/,
     folderVariables: [],
     folders: ['/data/db', '/bitnami/mongodb/data'],
@@ -72,6 +74,7 @@ export const DATABASES: readonly Database[] = [
     folderOption: / --dir (\/\S*)/,
     folderVariables: [],
     folders: ['/data', '/bitnami/redis/data'],
+    usesWorkingFolder: true,
     files: ['dump.rdb', 'appendonlydir', 'appendonly.aof'],
     mayHaveNoFiles: true,
     isLoading: '{ redis-cli ping || valkey-cli ping; } 2>&1 | grep -q LOADING',
@@ -116,6 +119,8 @@ export interface ContainerCommand {
   readonly args: readonly string[]
   /** `NAME=value`. */
   readonly env: readonly string[]
+  /** The working folder. */
+  readonly dir?: string
   /** The image's entrypoint, followed by its command. */
   readonly imageCommand?: readonly string[]
   /** Returns the text of a program, or undefined if it is no script or cannot be read. */
@@ -134,6 +139,8 @@ const WRAPPER =
 const ENTRYPOINT = /^\S{0,200}entrypoint\S{0,50} (?=[^-])/
 /** The entrypoints of the official images start their server if they get only options, or a configuration file. */
 const ONLY_OPTIONS = /^(\S{0,200}entrypoint\S{0,50}( |$))?($|-|\S+\.conf( |$))/
+/** With these options, a server only prints something. */
+const INQUIRY = / (-V|--version|--help)(\W|$)/
 /** Scripts may call each other. Deeper ones are not read. */
 const MAX_SCRIPT_DEPTH = 2
 /** Users and images choose these texts, so only their beginnings are read. */
@@ -157,7 +164,10 @@ export function findDatabaseServer(launch: ContainerCommand): DatabaseServer | u
     ),
     ...database.folderVariables.map((name) => launch.env.findLast((entry) => entry.startsWith(`${name}=/`))),
   ].find((folder) => folder !== undefined)
-  return { database, folders: named === undefined ? database.folders : [named.slice(named.indexOf('/'))] }
+  if (named !== undefined) return { database, folders: [named.slice(named.indexOf('/'))] }
+  const isElsewhere =
+    database.usesWorkingFolder && !database.image.test(repository) && launch.dir !== database.folders[0]
+  return { database, folders: database.folders.slice(isElsewhere ? 1 : 0) }
 }
 
 /** Recognises a server by the spec alone: by the name of the image, and by the command. */
@@ -165,10 +175,37 @@ export function findServiceDatabase(spec: TaskSpec | undefined): DatabaseServer 
   return spec?.runtime?.$case === 'container' ? findDatabaseServer(spec.runtime.value) : undefined
 }
 
-/** Returns true for a server that works only with the other members of its own cluster. */
+const CLUSTER_SOFTWARE = /\b(patroni|spilo|repmgr|galera|xtradb-cluster|wsrep[_-]cluster[_-]address)\b/
+const CLUSTER_VARIABLE = /^(PATRONI_|REPMGR_|\w*GALERA_|\w+_(REPLICATION|REPLICA_SET)_MODE=(slave|replica|secondary))/
+
+/** Returns true for a server that starts only with the other members of its own cluster. */
 export function needsPeers(kind: string, spec: TaskSpec | undefined): boolean {
-  const { command = [], args = [] } = spec?.runtime?.$case === 'container' ? spec.runtime.value : {}
-  return kind === 'etcd' || /\bpatroni\b/.test([...command, ...args].join(' '))
+  const {
+    image = '',
+    command = [],
+    args = [],
+    env = [],
+  } = spec?.runtime?.$case === 'container' ? spec.runtime.value : {}
+  return (
+    kind === 'etcd' ||
+    CLUSTER_SOFTWARE.test([image, ...command, ...args].join(' ')) ||
+    env.some((entry) => CLUSTER_VARIABLE.test(entry.slice(0, MAX_PASSED_LENGTH)))
+  )
+}
+
+/** Splits at everything that may begin a command, except where scripts only mention names. */
+function splitCommands(text: string): readonly string[] {
+  const comment = /(^[ \t]*#| # ).*/gm
+  const quotedValue = /(?<=^|[\s;])\w{1,100}=("[^"\n]{0,2000}"|'[^'\n]{0,2000}')/g
+  const caseLabel = /(^[ \t]*|\bin |;; )[^\s()|]+( ?\| ?[^\s()|]+){0,20} ?\)/gm
+  const alternative = /(?<=\w)\|(?=\w)/g
+  return text
+    .replaceAll(comment, '')
+    .replaceAll(quotedValue, (assignment) => assignment.replaceAll(/\s/g, '_'))
+    .replaceAll(/\\\n|["']/g, '')
+    .replaceAll(caseLabel, ';')
+    .replaceAll(alternative, '_')
+    .split(/[\n;&|(`]| -- /)
 }
 
 /**
@@ -176,16 +213,12 @@ export function needsPeers(kind: string, spec: TaskSpec | undefined): boolean {
  * replaced by its commands. This is no shell: it only has to tell `exec postgres` from `pg_dump -U postgres`.
  */
 export function listCommands(text: string, launch: Pick<ContainerCommand, 'readScript'>, depth = 0): readonly string[] {
-  const parts = text
-    .slice(0, MAX_TEXT_LENGTH)
-    .replaceAll(/\\\n|["']/g, '')
-    .split(/[\n;&|(`]| -- /)
-  return parts.flatMap((part) => {
+  return splitCommands(text.slice(0, MAX_TEXT_LENGTH)).flatMap((part) => {
     let command = part.trim().replaceAll(/\s+/g, ' ').slice(0, MAX_COMMAND_LENGTH)
     for (let before = ''; before !== command;)
       [before, command] = [command, command.replace(WRAPPER, '').replace(ENTRYPOINT, '')]
     const [program = '', ...args] = command.split(' ')
-    if (program === '' || program.startsWith('#')) return []
+    if (program === '' || program.startsWith('#') || INQUIRY.test(command)) return []
     const plain = command.replace(/^\S*\//, '')
     const isServer = DATABASES.some(({ server }) => server.test(plain))
     const script = isServer || depth >= MAX_SCRIPT_DEPTH ? undefined : launch.readScript?.(program)
@@ -212,14 +245,19 @@ export interface DatabaseUse {
   readonly shared: boolean
 }
 
+/** Returns the kind of database that the container keeps. An application may start Redis as a cache, and keep nothing. */
+export function findKeptDatabase({ kind, folders }: DatabaseUse): string | undefined {
+  return folders.length === 0 && DATABASES.find((each) => each.kind === kind)?.mayHaveNoFiles ? undefined : kind
+}
+
 /** Returns the name of the place in which a starting container would meet a running one as its second server. */
 export function findContested(own: DatabaseUse, running: DatabaseUse): string | undefined {
   if (own.shared || running.shared) return undefined
   // An opaque command may belong to a sidecar. Only its twin is known to do the same with the files.
   if ((own.kind === undefined || running.kind === undefined) && own.command !== running.command) return undefined
+  const roots = running.kind === own.kind ? running.mounts : []
   const isUsed = (path: string): boolean =>
-    running.folders.some((folder) => folder.path === path) ||
-    running.mounts.some((root) => `${path}/`.startsWith(`${root}/`))
+    running.folders.some((folder) => folder.path === path) || roots.some((root) => `${path}/`.startsWith(`${root}/`))
   return own.folders.find(({ path }) => isUsed(path))?.name
 }
 

@@ -115,6 +115,7 @@ async function toCommand({ options }: EngineContext, container: Container): Prom
     command,
     args: command.length === 0 && args.join() === (image.Cmd ?? []).join() ? [] : args,
     env,
+    dir: config.WorkingDir,
     imageCommand: [...(image.Entrypoint ?? []), ...(image.Cmd ?? [])],
     readScript: createScriptReader(container, merged),
   }

@@ -8,6 +8,7 @@ import type {
 } from '../../api-types/containers.ts'
 import { formatTimestampNs } from '../../runtime/log/index.ts'
 import { chooseAppArmor, DEFAULT_MASKED_PATHS, DEFAULT_READONLY_PATHS } from '../../runtime/spec/index.ts'
+import { findKeptDatabase } from '../../service-spec/databases.ts'
 import type { Container } from '../container.ts'
 import type { BriefInspect } from '../contract.ts'
 import { logPath, nowNs, type EngineContext } from '../context.ts'
@@ -69,7 +70,8 @@ function mountPoints(container: Container): readonly MountPoint[] {
 /** Returns the part of `inspectContainer` that needs no lookups. */
 export function briefInspect(container: Container): BriefInspect {
   const { id, facts, progress } = container
-  return { Id: id, State: toState(container), Config: facts.config, database: progress.database?.kind }
+  const database = progress.database ? findKeptDatabase(progress.database) : undefined
+  return { Id: id, State: toState(container), Config: facts.config, database }
 }
 
 export function inspectContainer(

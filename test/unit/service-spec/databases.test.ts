@@ -1,11 +1,20 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { findDatabaseServer, type ContainerCommand } from '../../../src/service-spec/databases.ts'
+import { TaskSpec } from '../../../proto/gen/objects.ts'
+import {
+  findContested,
+  findDatabaseServer,
+  findKeptDatabase,
+  needsPeers,
+  type ContainerCommand,
+  type DatabaseUse,
+} from '../../../src/service-spec/databases.ts'
 
 const SCRIPTS: Readonly<Record<string, string>> = {
   '/start.sh': '#!/bin/sh\nchown -R postgres /data\nexec gosu postgres postgres \\\n  -D /data/pg\n',
   '/wrap.sh': '#!/bin/sh\n# postgres is started below\nexec "$@"\n',
   '/backup.sh': '#!/bin/sh\ncase $1 in\npostgres) pg_dump -h "$@" ;;\nesac\n',
+  '/roles.sh': '#!/bin/sh\ncase $ROLE in\n  db | all) exec mysqld ;;\nesac\n',
   '/loop.sh': '#!/bin/sh\n/loop.sh\n',
 }
 const OFFICIAL = ['docker-entrypoint.sh', 'postgres']
@@ -24,6 +33,9 @@ const SERVERS: readonly (readonly [string, Partial<ContainerCommand>, string, st
   ['a script', { imageCommand: ['/start.sh'] }, 'postgres', '/data/pg'],
   ['a script that runs its arguments', { command: ['/wrap.sh'], args: ['mongod'] }, 'mongodb', '/data/db'],
   ['an init process', { command: ['tini', '-g', '--', '/usr/sbin/mysqld', '--datadir=/my'] }, 'mysql', '/my'],
+  ['a branch of a script', { imageCommand: ['/roles.sh'] }, 'mysql', '/var/lib/mysql'],
+  ['its output in a pipe', { command: ['sh', '-c', 'mongod | tee /log # for the host'] }, 'mongodb', '/data/db'],
+  ['its working folder', { imageCommand: ['redis-server'], dir: '/data' }, 'redis', '/data'],
   ['a configuration file', { image: 'valkey/valkey', args: ['/etc/valkey.conf'] }, 'redis', '/data'],
 ]
 
@@ -46,3 +58,53 @@ const OTHERS: readonly (readonly [string, Partial<ContainerCommand>])[] = [
 ]
 
 for (const [what, launch] of OTHERS) test(`${what} is no database server`, () => assert.equal(find(launch), undefined))
+
+/** Lines from the start scripts of applications and backup tools. */
+const MENTIONS = [
+  'case "$DB_TYPE" in\n  postgres|postgresql) port=5432 ;;\nesac',
+  'case $1 in\n  "pg" | "postgres" | "pgsql" )\n    port=5432 ;;\nesac',
+  'case $STORE in etcd | consul) port=1 ;; postgres ) port=2 ;; esac',
+  `echo "$URL" | grep -E '^(postgres|mysql)://'`,
+  '# The host is called `postgres` in our stack',
+  'wait-for db # or (postgres , if it is older)',
+  'WAIT_FOR="redis postgres"',
+  'version=$(postgres -V | cut -c 23-)',
+  'mysqld --verbose --help | grep ^datadir',
+  'redis-server --version',
+  'cat > pgbouncer.ini <<EOF\n[databases]\npostgres = host=db\nEOF',
+]
+
+for (const line of MENTIONS)
+  test(`a script with ${JSON.stringify(line)} starts no database server`, () => {
+    const readScript = (path: string) => (path === '/app.sh' ? `#!/bin/sh\n${line}\nexec node app\n` : undefined)
+    assert.equal(find({ imageCommand: ['/app.sh'], readScript }), undefined)
+  })
+
+const use = (kind: string, paths: readonly string[], mounts: readonly string[] = []): DatabaseUse => ({
+  ...{ kind, command: kind, mounts, shared: false },
+  folders: paths.map((path) => ({ path, name: path })),
+})
+
+test('an application that starts Redis as its cache may share /data, and does not count as a database', () => {
+  const server = find({ command: ['sh', '-c', 'redis-server --daemonize yes; node app'], dir: '/app' })
+  assert.equal(server?.folders.includes('/data'), false)
+  assert.deepEqual([use('redis', [], ['/uploads']), use('redis', ['/kv'])].map(findKeptDatabase), [undefined, 'redis'])
+})
+
+test('a server whose folder is unknown keeps only servers of its own kind out of its mounts', () => {
+  const contest = (kind: string) => findContested(use('postgres', ['/srv/pg']), use(kind, [], ['/srv']))
+  assert.deepEqual([contest('postgres'), contest('redis')], ['/srv/pg', undefined])
+  assert.equal(findContested(use('postgres', ['/srv/pg']), use('redis', ['/srv/pg'])), '/srv/pg')
+})
+
+for (const [expected, container] of [
+  [true, { image: 'ghcr.io/zalando/spilo-16:3.2' }],
+  [true, { image: 'shop/db', env: ['PATRONI_SCOPE=shop'] }],
+  [true, { image: 'mariadb', args: ['--wsrep-cluster-address=gcomm://db1,db2'] }],
+  [true, { image: 'bitnami/postgresql', env: ['POSTGRESQL_REPLICATION_MODE=slave'] }],
+  [false, { image: 'bitnami/postgresql', env: ['POSTGRESQL_REPLICATION_MODE=master', 'POSTGRES_DB=galera'] }],
+] as const)
+  test(`${JSON.stringify(container)} ${expected ? 'needs' : 'does not need'} the other members of its cluster`, () => {
+    const spec = TaskSpec.fromPartial({ runtime: { $case: 'container', value: container } })
+    assert.equal(needsPeers('postgres', spec), expected)
+  })
