@@ -23,6 +23,8 @@ export interface DataFolder {
   readonly below: string
 }
 
+const PER_TASK = /\.Task\.(ID|Name)/
+
 /** Stored specs are immutable, and shared by the tasks of a version. */
 const dataFolders = new WeakMap<TaskSpec, readonly DataFolder[]>()
 
@@ -71,8 +73,7 @@ export function needsStopFirst(service: Service): boolean {
 /** Returns true if every node may reach the same files: on a file server, or through a plugin. */
 export function isRemote(mount: Mount): boolean {
   const driver = driverOfMount(mount)
-  if (mount.type !== MountType.VOLUME || traitsOf(driver) !== undefined || /\.Task\.(ID|Name)/.test(mount.source))
-    return false
+  if (mount.type !== MountType.VOLUME || traitsOf(driver) !== undefined || PER_TASK.test(mount.source)) return false
   return driver.name !== 'local' || /^(\/\/|[^/]*:)/.test(driver.options['device'] ?? '')
 }
 
@@ -80,11 +81,13 @@ export const hasRemoteDatabase = ({ spec }: Pick<Task, 'spec'>): boolean =>
   listDataFolders(spec).some(({ mount }) => isRemote(mount))
 
 /** Returns a text that is equal for tasks that use the same files. */
-function identify(task: VolumeUser & Pick<Task, 'nodeId'>, { mount, below }: DataFolder): string {
-  const { device = '', o = '' } = driverOfMount(mount).options
-  const source = device === '' ? mount.source : `${/\baddr=([^,]*)/.exec(o)?.[1] ?? ''}${device}`
-  const path = expandFor(source, task, { nodeId: task.nodeId, hostname: task.nodeId })
-  return `${isRemote(mount) ? '' : task.nodeId} ${path}/${below}`
+export function identify(task: VolumeUser & Pick<Task, 'nodeId'>, { mount, below }: DataFolder): string {
+  const { device = '', o = '', type } = driverOfMount(mount).options
+  const source = device === '' || type === 'tmpfs' ? mount.source : `${/\baddr=([^,]*)/.exec(o)?.[1] ?? ''}${device}`
+  const template = `${source}/${below}`
+  if (PER_TASK.test(template)) return toParty(task).name
+  const path = expandFor(template, task, { nodeId: task.nodeId, hostname: task.nodeId })
+  return `${isRemote(mount) ? '' : task.nodeId} ${path}`
 }
 
 const mayRun = ({ status }: Task): boolean =>
@@ -139,7 +142,8 @@ function listSharingTasks(tasks: Iterable<Task>): readonly (readonly Task[])[] {
 /** Returns the groups of database servers that run on the same files, although no label allows it. */
 export function listSharingServers(view: ReadView): readonly (readonly Task[])[] {
   const isUnlabelled = (task: Task): boolean =>
-    !hasSharedLabel({ spec: task.spec, serviceAnnotations: view.get('service', task.serviceId)?.spec?.annotations })
+    !hasSharedLabel({ spec: task.spec, serviceAnnotations: view.get('service', task.serviceId)?.spec?.annotations }) &&
+    task.volumeIds.every((id) => view.get('volume', id)?.labels[SHARED_LABEL] !== 'true')
   const isServer = ({ spec, status, sharesDatabase }: Task): boolean =>
     listDataFolders(spec).length > 0 || (sharesDatabase === true && status?.container?.database !== undefined)
   return listSharingTasks([...view.list('task')].filter(isServer)).filter((tasks) => tasks.every(isUnlabelled))

@@ -185,3 +185,30 @@ test('replicas of a database on a file server are warned that only one runs', as
   const warnings = (await storeWith({})).view((view) => volumeWarnings(view, server('db', NFS, { replicas: 2 })))
   assert.match(warnings.join(), /only one replica runs/)
 })
+
+test('replicas with a folder for each slot on one file server do not wait for each other', async () => {
+  const members = server('db', NFS, { replicas: 2, env: ['PGDATA=/var/lib/postgresql/data/{{.Task.Slot}}'] })
+  const store = await storeWith({ services: [members], tasks: [task(members, 1, { nodeId: 'a' })] })
+  assert.equal(store.view((view) => bindingOf(view, waiting(members))).waitsFor, undefined)
+})
+
+const IN_MEMORY = { driverOptions: { type: 'tmpfs', device: 'tmpfs' } }
+const SEPARATE: Readonly<Record<string, readonly [Service, Service]>> = {
+  'two volumes in memory': [server('one', IN_MEMORY), server('two', IN_MEMORY, { source: 'other' })],
+  'volumes that are named after their tasks': [
+    server('one', {}, { source: '{{.Task.Name}}' }),
+    server('two', {}, { source: '{{.Task.Name}}' }),
+  ],
+  'a volume that was created with the label for sharing': [
+    server('one', {}, { source: 'labelled' }),
+    server('two', {}, { source: 'labelled' }),
+  ],
+}
+
+for (const [what, services] of Object.entries(SEPARATE))
+  test(`servers on ${what} are not reported`, async () => {
+    const volumeIds = what.includes('label') ? ['labelled@a'] : []
+    const tasks = services.map((each) => task(each, 1, { nodeId: 'a', volumeIds }))
+    const volumes = [volume('labelled@a', {}, { labels: { 'essaim.volume.shared': 'true' } })]
+    assert.deepEqual((await storeWith({ services, tasks, volumes })).view(listSharingServers), [])
+  })
