@@ -112,8 +112,10 @@ export function findNameOn(view: ReadView, user: VolumeUser, source: string, nod
   const known = view
     .byName('volume', volumeKeys.node(node.id))
     .filter((volume) => volume.nodeId === node.id && isVolumeOf(source, user, volume))
-  const own = known.find((volume) => slotsClaiming(volume, serviceNameOf(user)).includes(user.slot))
-  return (own ?? known.find((volume) => volume.name === name) ?? known[0])?.name ?? name
+  // All tasks of a global service have the same slot, so the restored volume of another node has its claim too.
+  const own = known.filter((volume) => slotsClaiming(volume, serviceNameOf(user)).includes(user.slot))
+  const names = (own.length > 0 ? own : known).map((volume) => volume.name)
+  return names.includes(name) ? name : (names[0] ?? name)
 }
 
 /** Returns the volume with another owner, or with its owner's new hostname. */

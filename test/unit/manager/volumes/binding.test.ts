@@ -163,3 +163,11 @@ test('a renamed database is warned of the old service, but a second user of an o
   assert.match((await warnings('/data')).join(), /^postgres: service db also writes to volume data/)
   assert.deepEqual(await warnings('/other'), [])
 })
+
+test("a global task keeps its own volume when that of a lost node is restored to the task's node", async () => {
+  const agent = service('agent', { sources: ['v-{{.Node.Hostname}}'] })
+  const restored = volume('v-a@b', { agent: [0] }, { namedFor: { nodeId: 'a', hostname: 'a' } })
+  const store = await storeWith({ services: [agent], volumes: [restored, volume('v-b@b', { agent: [0] })] })
+  const ids = await store.update((view) => claimVolumes(view, task(agent, 0, { nodeId: 'b' }), view.get('node', 'b')!))
+  assert.deepEqual(ids, ['v-b@b'])
+})
