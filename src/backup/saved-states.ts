@@ -50,7 +50,13 @@ export function chooseState(
   const times = repositories.flatMap(({ volume, backups }) => (volume ? backups.map(({ timeMs }) => timeMs) : []))
   const isFollowed = ({ timeMs: stateMs }: SavedState): boolean =>
     times.some((ms) => ms <= atMs && (!before || (ms > before.timeMs && stateMs - ms <= STATE_DELAY_MS)))
-  const chosen = after && isFollowed(after) ? after : before
+  // The earlier state may not know such a volume at all.
+  const hasFirstBackup = ({ timeMs: stateMs }: SavedState): boolean =>
+    repositories.some(({ volume, backups: [first] }) => {
+      const isBetween = volume && first && first.timeMs <= atMs && first.timeMs > (before?.timeMs ?? 0)
+      return isBetween && stateMs - first.recordedAtMs <= STATE_DELAY_MS
+    })
+  const chosen = after && (isFollowed(after) || hasFirstBackup(after)) ? after : before
   if (chosen) return chosen
   const oldestMs = times.reduce((least, ms) => Math.min(least, ms), states[0]?.timeMs ?? Infinity)
   const oldest = states[0] ? ` that old; the oldest is from ${new Date(oldestMs).toISOString()}` : ' yet'

@@ -26,3 +26,11 @@ test('a time before all backups is refused, with the oldest time that works', ()
     message: /from 1970-01-01T01:40/,
   })
 })
+
+test("the time of a volume's first backup gets a state that has the volume, also after a long upload", () => {
+  const first = BackupRepository.fromPartial({
+    volume: {},
+    backups: [{ timeMs: 310 * MINUTE_MS, recordedAtMs: 389 * MINUTE_MS }],
+  })
+  assert.equal(chooseState(STATES, [...LISTS, first], 310 * MINUTE_MS).id, '390')
+})
