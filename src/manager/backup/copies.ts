@@ -1,19 +1,24 @@
 /** Fills the volumes of a new stack with copies of another stack's: `essaim stack deploy --data-from`. Pure. */
-import { Service, type Node, type ServiceSpec, type Volume } from '../../../proto/gen/objects.ts'
+import { MountType, Service, type Mount, type Node, type ServiceSpec, type Volume } from '../../../proto/gen/objects.ts'
 import { alreadyExists, failedPrecondition } from '../../base/errors.ts'
 import { ownerOf } from '../../base/stack-labels.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
+import { identify } from '../volumes/databases.ts'
 import {
   driverOfMount,
   expandFor,
   findNeedingService,
   GLOBAL_SLOT,
+  isVolumeOf,
+  nameOfNode,
   slotsClaiming,
   toUser,
   trackedMounts,
+  withOwner,
+  writableMounts,
 } from '../volumes/mounts.ts'
 import { abortOperation, newVolume, startOperation } from '../volumes/operations.ts'
-import { groupVolumes, nameOf, usersOf } from './coverage.ts'
+import { groupVolumes, nameOf, NO_DATA, usersOf } from './coverage.ts'
 import { MAX_PAUSE_MS, obstacleOf } from './overview.ts'
 
 export interface StackCopy {
@@ -25,6 +30,8 @@ export interface StackCopy {
 
 export interface VolumeCopyPlan extends Pick<Volume, 'name' | 'driver' | 'labels' | 'claims'> {
   readonly source: Volume
+  /** The mounts of the new stack that get the copy. */
+  readonly mounts: readonly Mount[]
 }
 
 /** Each takes up to two of a transaction's 200 changes. */
@@ -58,6 +65,29 @@ export function planCopies(view: ReadView, request: StackCopy): readonly VolumeC
   return plans
 }
 
+/** Returns the writable volumes of the new stack that get no copy. */
+export function listUncopied({ specs }: StackCopy, plans: readonly VolumeCopyPlan[]): readonly string[] {
+  const copied = new Set(plans.flatMap(({ mounts }) => mounts.map(({ source }) => source)))
+  const volumes = specs.flatMap(({ task }) => writableMounts(task)).filter(({ type }) => type === MountType.VOLUME)
+  return [...new Set(volumes.map(({ source }) => source)).difference(copied)]
+}
+
+/** Returns the places to which both stacks would write, such as "the host folder /srv/uploads". No copy protects them. */
+export function findSharedWrites(view: ReadView, { from, specs }: StackCopy): readonly string[] {
+  const listWrites = (spec: ServiceSpec | undefined) => {
+    const task = { ...toUser({ ...Service.create(), spec }, 1), nodeId: '' }
+    return writableMounts(spec?.task)
+      .filter(({ source }) => !NO_DATA.test(source))
+      .map((mount) => ({ mount, place: identify(task, { mount, below: '' }) }))
+  }
+  const originals = [...view.list('service')].filter(({ spec }) => ownerOf(spec?.annotations?.labels) === from)
+  const places = new Set(originals.flatMap(({ spec }) => listWrites(spec)).map(({ place }) => place))
+  const shared = specs.flatMap(listWrites).flatMap(({ mount, place }) => (places.has(place) ? mount : []))
+  return [
+    ...new Set(shared.map(({ type, source }) => `the ${type === MountType.BIND ? 'host folder' : 'volume'} ${source}`)),
+  ]
+}
+
 /** The claims keep the new tasks from starting on empty volumes, on whichever node their constraints allow. */
 function planCopy({ from, to, specs }: StackCopy, source: Volume): VolumeCopyPlan | undefined {
   if (!source.name.startsWith(`${from}_`)) return undefined
@@ -65,8 +95,9 @@ function planCopy({ from, to, specs }: StackCopy, source: Volume): VolumeCopyPla
   const uses = specs.flatMap((spec) => {
     const service = { ...Service.create(), spec }
     return findSlots(spec, slotsClaiming(source, from + nameOf(service).slice(to.length)), source).flatMap((slot) => {
-      const expand = (text: string): string => expandFor(text, toUser(service, slot), source)
-      const mount = trackedMounts(spec.task).find((each) => expand(each.source) === name)
+      const user = toUser(service, slot)
+      const expand = (text: string): string => expandFor(text, user, source)
+      const mount = trackedMounts(spec.task).find((each) => isVolumeOf(each.source, user, { ...source, name }))
       return mount ? { serviceName: nameOf(service), slot, mount, expand } : []
     })
   })
@@ -80,7 +111,8 @@ function planCopy({ from, to, specs }: StackCopy, source: Volume): VolumeCopyPla
   }))
   const driver = driverOfMount(mount)
   const labels = expandAll(mount.volume?.labels)
-  return { source, name, claims, labels, driver: { ...driver, options: expandAll(driver.options) } }
+  const mounts = uses.map((use) => use.mount)
+  return { source, mounts, name, claims, labels, driver: { ...driver, options: expandAll(driver.options) } }
 }
 
 /** A slot gets the data of the same slot in the other stack. A service that only the new stack has gets that of slot 1. */
@@ -105,14 +137,12 @@ export function startCopies(
     const operation = { id: newId(), fenced: true, startedAtMs: nowMs }
     return plans
       .filter(({ source }) => group.includes(source))
-      .map(({ source: { name, secretHash, generation, nodeId }, claims, ...fields }) => {
-        const id = newId()
+      .map((plan) => {
+        const { name, secretHash, generation, nodeId, hostname, namedFor } = plan.source
+        const [id, node] = [newId(), view.get('node', nodeId) as Node]
         // `missing` keeps the node from creating it empty.
-        view.create('volume', {
-          ...newVolume({ id, ...fields }, view.get('node', nodeId) as Node),
-          claims,
-          missing: true,
-        })
+        const created = { ...newVolume({ id, ...plan }, node), claims: plan.claims, missing: true }
+        view.create('volume', withOwner(view, { ...created, hostname, namedFor }, nameOfNode(node)))
         const kind = { $case: 'copy', value: { name, dataId: secretHash, generation, ...shared } } as const
         startOperation(view, [view.get('volume', id) as Volume], { ...operation, nodeId, kind })
         return id

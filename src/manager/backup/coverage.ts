@@ -118,7 +118,7 @@ export function isHourly(view: ReadView, settings: BackupSettings, group: readon
 }
 
 /** Host paths that hold no data of a service, although services mount them writable. */
-const NO_DATA = /^\/(dev|proc|sys|run|var\/run)(\/|$)|\.sock$|^\/etc\/(localtime|timezone)$/
+export const NO_DATA = /^\/(dev|proc|sys|run|var\/run)(\/|$)|\.sock$|^\/etc\/(localtime|timezone)$/
 
 /** Returns the writable mounts of the service that no backup covers; undefined if there are none. */
 export function findUncovered(view: ReadView, service: Service): UncoveredData | undefined {

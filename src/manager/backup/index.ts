@@ -28,7 +28,7 @@ import { applyResult } from './results.ts'
 import { parseRetention, RETENTION } from './retention.ts'
 import { findTestedServices } from './tests.ts'
 
-export { dropCopies, followCopies, planCopies, startCopies } from './copies.ts'
+export { dropCopies, findSharedWrites, followCopies, listUncopied, planCopies, startCopies } from './copies.ts'
 export { computeOverview, isReadOnly, summarizeBackups, toBackupFacts } from './overview.ts'
 export { checkBackupLabels } from './policy.ts'
 

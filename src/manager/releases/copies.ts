@@ -3,7 +3,7 @@ import { StepKind, StepState, type ReleaseService, type ReleaseStep } from '../.
 import { mayDeploy, refusal } from '../../access/index.ts'
 import { EssaimError, invalidArgument } from '../../base/errors.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
-import { followCopies, planCopies, startCopies } from '../backup/index.ts'
+import { findSharedWrites, followCopies, listUncopied, planCopies, startCopies } from '../backup/index.ts'
 import type { Draft } from './draft.ts'
 import type { ReleaseVerdict } from './judge.ts'
 import { hasEnded, newStep } from './records.ts'
@@ -15,7 +15,8 @@ function findCopies(writer: Writer, from: string, services: readonly ReleaseServ
   const { user } = actorOf(writer)
   if (user && !mayDeploy(user, from)) throw refusal(user, 'DataFrom', `read the data of ${from}`, ['Stacks', from])
   if (from === writer.stack) throw invalidArgument('bad-release', 'DataFrom must name another stack')
-  return planCopies(writer.view, { from, to: writer.stack, specs: services.flatMap(({ spec }) => spec ?? []) })
+  const request = { from, to: writer.stack, specs: services.flatMap(({ spec }) => spec ?? []) }
+  return { request, plans: planCopies(writer.view, request) }
 }
 
 /** Returns the steps with one more, which ends before any service is written. */
@@ -24,8 +25,16 @@ export function planCopyStep(
   dataFrom: string,
   { services, steps }: { readonly services: readonly ReleaseService[]; readonly steps: readonly ReleaseStep[] },
 ): readonly ReleaseStep[] {
-  for (const { name, source } of findCopies(draft.writer, dataFrom, services))
+  const { request, plans } = findCopies(draft.writer, dataFrom, services)
+  for (const { name, source } of plans)
     draft.changes.push({ Action: 'create', Kind: 'volume', Name: name, Effect: `a copy of ${source.name}` })
+  for (const name of listUncopied(request, plans))
+    draft.warnings.push(`volume ${name} gets no copy, because ${dataFrom} has no such volume that the cluster manages`)
+  const shared = findSharedWrites(draft.writer.view, request)
+  if (shared.length > 0) {
+    const Text = `${request.to} would write to ${shared.join(' and ')}, as ${dataFrom} does. That is the real data, not a copy`
+    draft.questions.push({ ID: `shared-data:${dataFrom}`, Text })
+  }
   const earlier = steps.filter(({ kind }) => kind === StepKind.BUILD || kind === StepKind.DISTRIBUTE)
   return [...earlier, newStep(StepKind.COPY, '', { dataFrom }), ...steps.slice(earlier.length)]
 }
@@ -43,7 +52,7 @@ export function copy(run: Run, step: ReleaseStep): ReleaseVerdict | 'wrote' | un
 function start(run: Run, step: ReleaseStep): ReleaseVerdict | 'wrote' {
   const { view, writer, content, nowMs } = run
   try {
-    const plans = findCopies(writer, step.dataFrom, content.services)
+    const { plans } = findCopies(writer, step.dataFrom, content.services)
     run.start(step)
     const volumeIds = startCopies(view, plans, { newId: () => newClusterObjectId(writer.random), nowMs })
     run.changeStep(step, { volumeIds })
