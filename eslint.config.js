@@ -80,7 +80,7 @@ const MANAGER_ALLOWED = {
   rpc: [],
   constraint: [],
   backup: ['store', 'automation', 'placement', 'raft', 'volumes'],
-  builds: ['store', 'placement', 'rpc'],
+  builds: ['store', 'orchestrator', 'placement', 'rpc'],
   forecast: ['store', 'orchestrator', 'placement', 'scheduler', 'volumes'],
   releases: [
     'store',

@@ -12,6 +12,9 @@ import { readKept, writeKept } from './kept-file.ts'
 /** The list of an order may be older than a log that has just begun. */
 const NEW_LOG_MS = 10 * 60_000
 
+/** Returns the name of a cache. Admins have their own, because they can give a service privileges that a deployer lacks. */
+export const toScope = (stack: string, isOfDeployer: boolean): string => (isOfDeployer ? `${stack}/deployers` : stack)
+
 /** Fetches an image as a task would, so that the disk collection may remove it when nothing needs it. */
 export function fetchImage(
   { images, blobSources, withRoom, nodeId }: ImageParts,
@@ -81,7 +84,7 @@ export class HeldImages {
     for (const name of obsolete.filter((each) => each.startsWith(BUILT_PREFIX)))
       await images.remove(name, { force: false, prune: true }).catch(() => undefined)
     logs.keep(keys, clock.wallMs() - NEW_LOG_MS)
-    await builder.keepScopes(stacks)
+    await builder.keepScopes(stacks.flatMap((stack) => [toScope(stack, false), toScope(stack, true)]))
     await store.collect(stacks)
   }
 

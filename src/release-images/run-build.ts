@@ -7,7 +7,7 @@ import type { Checkouts } from '../file-trees/index.ts'
 import type { BuildOrder } from '../peer/calls/builds.ts'
 import type { ImageParts } from './parts.ts'
 import { formatMebibytes, roomOn, toHostConfig, watchLimits } from './limits.ts'
-import { fetchImage, listBuiltTags } from './node-images.ts'
+import { fetchImage, listBuiltTags, toScope } from './node-images.ts'
 import type { RedactedOutput } from './output.ts'
 
 /** The exit code of a command that the kernel has killed. */
@@ -62,10 +62,10 @@ export async function runBuild(
     const id = await builder.build(await toRequest(parts, run), printer, signal)
     const { targetDigest: digest, architecture } = images.resolve(id)
     await images.tag(id, toBuiltTag(order.name, digest))
-    await tagStages(parts, order.name, 'cache', printer.stageImages)
+    await tagStages(parts, order, 'cache', printer.stageImages)
     return { digest, architecture }
   } catch (error) {
-    await tagStages(parts, order.name, 'failed', printer.stageImages)
+    await tagStages(parts, order, 'failed', printer.stageImages)
     signal.throwIfAborted()
     if (!hasCode(error, 'command-failed') || error.facts['exitCode'] !== KILLED) throw error
     const cause = `the build may have exceeded its ${formatMebibytes(order.limits.memoryBytes)} of memory`
@@ -107,7 +107,7 @@ async function toRequest(parts: ImageParts, { order, checkouts, output }: Ordere
     secret: async (id) => (Object.hasOwn(secrets, id) ? Buffer.from(secrets[id] ?? '', 'base64') : undefined),
     sshAgent: async () => undefined,
     confinement: {
-      scope: stack,
+      scope: toScope(stack, order.isOfDeployer),
       onlyPublicDownloads: order.isOfDeployer,
       findImage(name, { platform, signal }) {
         const source = Object.hasOwn(bases, name) ? bases[name] : undefined
@@ -124,10 +124,11 @@ async function toRequest(parts: ImageParts, { order, checkouts, output }: Ordere
  * Replaces the tags of the earlier build's stages. This removes the steps that only that build had. A failed build keeps
  * the stages of the last good one. Never rejects.
  */
-async function tagStages({ images }: ImageParts, name: string, kind: 'cache' | 'failed', ids: readonly string[]) {
-  const tags = new Map(ids.map((id) => [`${name}:${kind}-${id.slice(7, 19)}`, id]))
+async function tagStages({ images }: ImageParts, order: BuildOrder, kind: 'cache' | 'failed', ids: readonly string[]) {
+  const toPrefix = (each: string): string => `${order.name}:${each}-${order.isOfDeployer ? 'deployer' : 'admin'}-`
+  const tags = new Map(ids.map((id) => [toPrefix(kind) + id.slice(7, 19), id]))
   const isReplaced = (tag: string): boolean =>
-    !tags.has(tag) && [kind, 'failed'].some((each) => tag.startsWith(`${name}:${each}-`))
+    !tags.has(tag) && [kind, 'failed'].some((each) => tag.startsWith(toPrefix(each)))
   for (const [tag, id] of tags) await images.tag(id, tag).catch(() => undefined)
   for (const tag of listBuiltTags(images).filter(isReplaced))
     await images.remove(tag, { force: false, prune: true }).catch(() => undefined)

@@ -73,6 +73,23 @@ test('a deployer gets no step and no cache mount of another stack, and poisons n
   assert.doesNotMatch(later, /poison/)
 })
 
+test("a deployer cannot plant code in an admin's service, nor get the base image of an admin's build", async () => {
+  const admin = new BuiltProject('shop', users.folder, clientOf(host))
+  const Dockerfile = 'FROM demo:1\nRUN --mount=type=secret,id=key cat /run/secrets/key >/key\nRUN busybox rev /key'
+  await shop.deploy(building(Dockerfile, { Secrets: { key: btoa('poison') } }))
+  const planted = await shop.imageOf('app')
+  const { app } = building(Dockerfile, { Secrets: { key: btoa('honest') } })
+  assert.deepEqual((await admin.plan({ app })).Changes, [])
+  const log = await admin.log(await admin.deploy({ app: { ...app, isPrivileged: true } }))
+  assert.match(log, new RegExp(reversed('honest')))
+  assert.notEqual(await admin.imageOf('app'), planted)
+
+  const onPrivate = building('FROM private:1 AS tools\nFROM demo:1\nCOPY --from=tools /bin/busybox /tool')
+  await admin.deploy(onPrivate)
+  await shop.deploy({ ...onPrivate, other: { image: 'demo:1', replicas: 0 } })
+  assert.match(await errorOf('FROM private:1'), /cannot find the image/)
+})
+
 test("a deployer can neither build from another stack's files, nor find out whether the cluster has a file", async () => {
   const Build = { Context: bankContext, Dockerfile: 'FROM demo:1\nCOPY .env /\nRUN cat /.env' }
   const Spec = {

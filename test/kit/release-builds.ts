@@ -20,6 +20,7 @@ export interface BuiltService {
   readonly replicas?: number
   readonly port?: number
   readonly constraint?: string
+  readonly isPrivileged?: boolean
   /** Paths of the project by their paths in the container. A folder ends with a slash. */
   readonly shipped?: Readonly<Record<string, string>>
 }
@@ -139,12 +140,12 @@ export class BuiltProject {
     }
   }
 
-  #toSpec(name: string, { image = name, replicas = 1, port, constraint }: BuiltService): object {
+  #toSpec(name: string, { image = name, replicas = 1, port, constraint, isPrivileged }: BuiltService): object {
     return {
       Name: `${this.stack}_${name}`,
       Labels: { 'com.docker.stack.namespace': this.stack },
       TaskTemplate: {
-        ContainerSpec: { Image: image, StopGracePeriod: 1e8 },
+        ContainerSpec: { Image: image, StopGracePeriod: 1e8, Privileged: isPrivileged },
         Resources: { Limits: { MemoryBytes: 32 << 20, NanoCPUs: 5e8 } },
         Networks: [{ Target: `${this.stack}_default` }],
         Placement: { Constraints: constraint === undefined ? [] : [constraint] },

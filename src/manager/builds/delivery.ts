@@ -1,9 +1,9 @@
 /** Starts the work on a release's images, and decides which nodes get them. */
 import type { DeliveryStep } from '../../../proto/gen/builds.ts'
-import { ReleaseImages, type BuildSpec, type Release, type ServiceSpec } from '../../../proto/gen/objects.ts'
+import { ReleaseImages, type ImageBuild, type Release, type ServiceSpec } from '../../../proto/gen/objects.ts'
 import { imagesIn } from '../../access/index.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
-import { toImageBuild, withBuiltImages } from './images.ts'
+import { withBuiltImages } from './images.ts'
 import { isUsable, nodesForService } from './nodes.ts'
 
 /** A new task may start beside the old one, on a node that has none yet. */
@@ -15,9 +15,8 @@ const MAX_DELIVERY_NODES = 100
 export function startImages(
   view: WriteView,
   { id, stack }: Pick<Release, 'id' | 'stack'>,
-  specs: readonly BuildSpec[],
+  builds: readonly ImageBuild[],
 ) {
-  const builds = specs.map((spec) => toImageBuild(view, stack, spec))
   const ended = builds.every(({ image }) => image !== '') && planDelivery(view, id).images.length === 0
   if (!ended || builds.length > 0) view.create('releaseImages', { ...ReleaseImages.create(), id, stack, builds, ended })
 }

@@ -9,4 +9,5 @@
  */
 export { startImages } from './delivery.ts'
 export { createBuildHandlers, type BuildHandlers } from './handlers.ts'
-export { endImages, imagesState, provenImages, withBuiltImages, withKnownImages, type ImagesState } from './images.ts'
+export { endImages, imagesState, provenImages, withBuiltImages, withImages, type ImagesState } from './images.ts'
+export { planBuilds } from './reuse.ts'

@@ -1,13 +1,13 @@
 /** Plans the changes of a stack's services, by making them on the draft in the order of the release. */
 import { isDeepStrictEqual } from 'node:util'
 import { MountType, NodeAvailability, PublishMode, ReleaseService, StepKind } from '../../../proto/gen/objects.ts'
-import type { BuildSpec, ReleaseDependency, ReleaseStep, Service, ServiceSpec } from '../../../proto/gen/objects.ts'
+import type { ImageBuild, ReleaseDependency, ReleaseStep, Service, ServiceSpec } from '../../../proto/gen/objects.ts'
 import type { WantedStack } from '../../../proto/gen/releases.ts'
 import { imagesIn, nameOf } from '../../access/index.ts'
 import type { ReleaseChange } from '../../api-types/releases.ts'
 import { isPlaceholder } from '../../base/built-images.ts'
 import { invalidArgument, naming } from '../../base/errors.ts'
-import { provenImages, withKnownImages } from '../builds/index.ts'
+import { planBuilds, provenImages, withImages } from '../builds/index.ts'
 import { hasRoutes } from '../http-services.ts'
 import { isSameEndpoint, isSameService, isSameTask } from '../orchestrator/same-spec.ts'
 import { isPaused } from '../orchestrator/update-status.ts'
@@ -39,6 +39,7 @@ interface Outcome {
 export interface ServicePlan {
   readonly services: readonly ReleaseService[]
   readonly steps: readonly ReleaseStep[]
+  readonly builds: readonly ImageBuild[]
 }
 
 export function planServices(draft: Draft, wanted: WantedStack, files: ChosenFiles): ServicePlan {
@@ -52,7 +53,12 @@ export function planServices(draft: Draft, wanted: WantedStack, files: ChosenFil
   const last = removed.filter((service) => !first.includes(service))
   const needs = listNeeds(all, existing)
   for (const service of first) remove(draft, service)
-  const outcomes = tryAll(draft, sortServices(all, needs), wanted.builds, files)
+  const builds = planBuilds(
+    draft.writer,
+    wanted.builds,
+    all.map(({ spec }) => withFiles(spec, files)),
+  )
+  const outcomes = tryAll(draft, sortServices(all, needs), builds, files)
   const written = chooseWritten(draft, outcomes)
   draft.changes.push(...written.flatMap(({ change }) => change ?? []))
   for (const service of last) remove(draft, service)
@@ -62,6 +68,7 @@ export function planServices(draft: Draft, wanted: WantedStack, files: ChosenFil
     written.some(({ entry }) => imagesIn(entry.spec.task).includes(name)),
   )
   return {
+    builds,
     services: [
       ...outcomes.flatMap((outcome) => toEntry(outcome, written.includes(outcome))),
       ...others.map(({ spec }) =>
@@ -136,7 +143,7 @@ function sortServices(all: readonly Wanted[], needs: Needs): readonly Wanted[] {
 function tryAll(
   draft: Draft,
   all: readonly Wanted[],
-  builds: readonly BuildSpec[],
+  builds: readonly ImageBuild[],
   files: ChosenFiles,
 ): readonly Outcome[] {
   const { view, stack, number } = draft.writer
@@ -144,7 +151,7 @@ function tryAll(
   // The user needs no proof for what the cluster builds from the stack's files.
   const images = [...draft.images, ...provenImages(view, releaseId(stack, number)), ...builds.map(({ name }) => name)]
   return all.map((entry) => {
-    const spec = withFiles(withKnownImages(view, stack, builds, entry.spec), files)
+    const spec = withFiles(withImages(entry.spec, builds), files)
     return naming(`service ${entry.name}`, () => tryOne(draft, { ...entry, spec }, { networks, images }))
   })
 }

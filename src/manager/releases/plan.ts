@@ -3,7 +3,7 @@
  * checks and the rights of the control API. So a release that has a plan meets no refusal later, unless the cluster changes.
  */
 import { hash } from 'node:crypto'
-import { ReleaseContent, StepKind, type BuildSpec, type NetworkSpec } from '../../../proto/gen/objects.ts'
+import { ReleaseContent, StepKind, type ImageBuild, type NetworkSpec } from '../../../proto/gen/objects.ts'
 import type { ReleaseService, ReleaseStep } from '../../../proto/gen/objects.ts'
 import type { ReleaseRequest, WantedStack } from '../../../proto/gen/releases.ts'
 import { maySee, nameOf } from '../../access/index.ts'
@@ -36,7 +36,7 @@ export interface PlannedRelease {
   /** What the user sees. */
   readonly shown: ReleasePlan
   readonly preparations: readonly Preparation[]
-  readonly builds: readonly BuildSpec[]
+  readonly builds: readonly ImageBuild[]
   readonly content: ReleaseContent
   readonly steps: readonly ReleaseStep[]
 }
@@ -69,7 +69,7 @@ function planStack(draft: Draft, wanted: WantedStack, rollbackTo: number): Plann
   planNetworks(draft, wanted)
   const files = planFiles(draft, wanted)
   const planned = planServices(draft, wanted, files)
-  const { services } = planned
+  const { services, builds } = planned
   const steps = wanted.dataFrom === '' ? planned.steps : planCopyStep(draft, wanted.dataFrom, planned)
   if (!draft.isRollback) {
     planUnusedFiles(draft, files, wanted.prune)
@@ -93,7 +93,7 @@ function planStack(draft: Draft, wanted: WantedStack, rollbackTo: number): Plann
   }
   const Digest = hash('sha256', JSON.stringify([rollbackTo, Changes, Questions]))
   const shown = { Digest, Changes, Warnings: [...new Set(draft.warnings)], Questions }
-  return { number, rollbackTo, commit: wanted.commit, shown, preparations, builds: wanted.builds, content, steps }
+  return { number, rollbackTo, commit: wanted.commit, shown, preparations, builds, content, steps }
 }
 
 function validate({ writer: { stack } }: Draft, wanted: WantedStack): void {
