@@ -13,6 +13,9 @@ export interface BatchOptions {
  * Runs `write` for each item, with as many items per transaction as the limit of changes allows. A transaction that has
  * too many bytes is split. Resolves with the results in the order of the items. Not atomic: after an error, earlier
  * transactions remain committed.
+ *
+ * @throws `transaction-too-large` if one item alone is too large. The other items are written first, because a loop
+ * would meet the same item in each round, and never get past it
  */
 export async function batch<T, R>(
   store: Store,
@@ -22,24 +25,18 @@ export async function batch<T, R>(
 ): Promise<R[]> {
   const perTransaction = Math.max(1, Math.floor(MAX_TRANSACTION_CHANGES / (options.changesPerItem ?? 1)))
   const results: R[] = []
-  for (let at = 0; at < items.length; at += perTransaction) {
-    results.push(...(await writeSlice(store, items.slice(at, at + perTransaction), write, options.signal)))
+  const refusals: Error[] = []
+  const writeSlice = async (slice: readonly T[]): Promise<void> => {
+    try {
+      results.push(...(await store.update((view) => slice.map((item) => write(view, item) as R), options.signal)))
+    } catch (error) {
+      if (!hasCode(error, 'transaction-too-large')) throw error
+      const half = slice.length >>> 1
+      if (half === 0) refusals.push(error)
+      else for (const part of [slice.slice(0, half), slice.slice(half)]) await writeSlice(part)
+    }
   }
+  for (let at = 0; at < items.length; at += perTransaction) await writeSlice(items.slice(at, at + perTransaction))
+  if (refusals[0] !== undefined) throw refusals[0]
   return results
-}
-
-async function writeSlice<T, R>(
-  store: Store,
-  items: readonly T[],
-  write: (view: WriteView, item: T) => NotPromise<R>,
-  signal?: AbortSignal,
-): Promise<R[]> {
-  try {
-    return await store.update((view) => items.map((item) => write(view, item) as R), signal)
-  } catch (error) {
-    if (items.length === 1 || !hasCode(error, 'transaction-too-large')) throw error
-    const half = items.length >>> 1
-    const first = await writeSlice(store, items.slice(0, half), write, signal)
-    return [...first, ...(await writeSlice(store, items.slice(half), write, signal))]
-  }
 }
