@@ -49,9 +49,9 @@ export function judgeRoutes(deployer: Deployer, stack: string, before: Service |
   const readings = [undefined, settingsOf([imported])].map((each) => parseRoutes(nameOf(service), labels, [1], each))
   let taken: readonly string[] | undefined
   // The nodes take these hosts away if another stack has named them since. That must not block the next deployment.
-  const kept = before !== undefined && CONFINED_LABEL in labelsOf(before) ? listHosts(declarationsOf(before)) : []
+  const kept = new Set(before && CONFINED_LABEL in labelsOf(before) ? listHosts(declarationsOf(before)) : [])
   const isTaken = (host: string): boolean =>
-    !kept.includes(host) &&
+    !kept.has(host) &&
     (taken ??= listHostsOfOthers(deployer, imported)).some(
       (other) => other === host || covers(host, other) || covers(other, host),
     )

@@ -1,5 +1,6 @@
 /** Finds services of different stacks that compete for the same requests. Pure. */
-import { hostsOf, sourcesOfServices, type Router, type RouteSource, type Term } from '../ingress/routes/index.ts'
+import { HostClaims, hostsOf, sourcesOfServices } from '../ingress/routes/index.ts'
+import type { Router, RouteSource, Term } from '../ingress/routes/index.ts'
 import type { Competitor, RouteConflict } from '../problems/index.ts'
 import { httpServices } from './http-services.ts'
 import type { ReadView } from './store/contract.ts'
@@ -7,12 +8,19 @@ import type { ReadView } from './store/contract.ts'
 /** With `true` on either service, a route may be shared with another stack, or taken from it. */
 export const SHARED_ROUTE_LABEL = 'essaim.http.shared'
 
+/** For one host of one stack. Further ones are not compared, so that hostile labels cause no quadratic work. */
+const MAX_CLAIMS = 64
+
 interface Claim {
   readonly source: RouteSource
   readonly router: Router
-  /** The conditions of one alternative of the rule. */
-  readonly conditions: ReadonlySet<string>
+  /** One alternative of the rule. */
+  readonly term: Term
   readonly host: string
+}
+
+interface ComparedClaim extends Claim {
+  readonly conditions: ReadonlySet<string>
 }
 
 /**
@@ -24,26 +32,37 @@ export function findRouteConflicts(view: ReadView): readonly RouteConflict[] {
   const allowed = services
     .filter(({ labels }) => /^(t|true|1)$/i.test(labels[SHARED_ROUTE_LABEL] ?? ''))
     .map(({ id }) => id)
-  const sources = sourcesOfServices(services).filter(({ id, kind }) => kind === 'service' && !allowed.includes(id))
+  const all = sourcesOfServices(services)
+  const sources = all.filter(({ id, kind }) => kind === 'service' && !allowed.includes(id))
   const byHost = Map.groupBy(sources.flatMap(listClaims), ({ host }) => host)
-  const conflicts = new Map<string, RouteConflict>()
-  for (const [host, claims] of byHost) {
-    const rivals = host === '' ? claims : [...claims, ...(byHost.get('') ?? [])]
+  const ofAnyHost = toCompared(byHost.get('') ?? [])
+  const conflicts = new Map<string, readonly [Claim, Claim]>()
+  for (const [host, group] of byHost) {
+    if (new Set([...group, ...ofAnyHost].map(({ source }) => source.stack)).size === 1) continue
+    const claims = toCompared(group)
+    const rivals = host === '' ? claims : [...claims, ...ofAnyHost]
     for (const claim of claims) {
       for (const rival of rivals.filter((each) => shadows(each, claim))) {
         const [a, b] = claim.source.name < rival.source.name ? [claim, rival] : [rival, claim]
-        conflicts.set(`${a.source.name} ${b.source.name} ${host}`, { services: [toCompetitor(a), toCompetitor(b)] })
+        conflicts.set(`${a.source.name} ${b.source.name} ${host}`, [a, b])
       }
     }
   }
-  return [...conflicts.values()]
+  const owners = new HostClaims(all, [])
+  return [...conflicts.values()].map(([a, b]) => ({ services: [toCompetitor(a, owners), toCompetitor(b, owners)] }))
+}
+
+function toCompared(claims: readonly Claim[]): readonly ComparedClaim[] {
+  return [...Map.groupBy(claims, ({ source }) => source.stack).values()]
+    .flatMap((own) => own.slice(0, MAX_CLAIMS))
+    .map((claim) => ({ ...claim, conditions: toConditions(claim.term) }))
 }
 
 function listClaims(source: RouteSource): readonly Claim[] {
   // Many stacks have the same router that only redirects to HTTPS.
   const routers = source.declarations.routers.filter(({ balancer }) => balancer !== 'noop@internal')
   return routers.flatMap((router) =>
-    router.terms.map((term) => ({ source, router, conditions: toConditions(term), host: hostsOf([term])[0] ?? '' })),
+    router.terms.map((term) => ({ source, router, term, host: hostsOf([term])[0] ?? '' })),
   )
 }
 
@@ -56,15 +75,13 @@ function toConditions(term: Term): ReadonlySet<string> {
   )
 }
 
-function shadows(broad: Claim, narrow: Claim): boolean {
+function shadows(broad: ComparedClaim, narrow: ComparedClaim): boolean {
   if (broad.source.stack === narrow.source.stack || !broad.conditions.isSubsetOf(narrow.conditions)) return false
   if (!broad.router.schemes.some((scheme) => narrow.router.schemes.includes(scheme))) return false
   return broad.router.priority >= narrow.router.priority
 }
 
-const toCompetitor = ({ source: { id, name, stack }, router: { rule } }: Claim): Competitor => ({
-  id,
-  name,
-  stack,
-  rule,
-})
+function toCompetitor({ source, router: { rule }, host }: Claim, owners: HostClaims): Competitor {
+  const { id, name, stack, grants } = source
+  return { id, name, stack, rule, host, confined: grants !== undefined, hasLost: owners.hasLost(source, host) }
+}

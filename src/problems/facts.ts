@@ -59,6 +59,12 @@ export interface Competitor {
   /** '' for a service outside stacks. */
   readonly stack: string
   readonly rule: string
+  /** '' if the competing part of the rule matches every host. */
+  readonly host: string
+  /** Whether a deployer has written the rule. */
+  readonly confined: boolean
+  /** Whether it had the host only through a wildcard grant, and so gets none of its requests. */
+  readonly hasLost: boolean
 }
 
 export interface BackupFacts {

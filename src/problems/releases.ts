@@ -29,6 +29,8 @@ function toFailedRelease({ id, stack, number, user, error, notes, meta }: Releas
 
 /** Each stack gets a problem of its own, which does not name the other one: its users may not see that. */
 function toConflicts({ services }: RouteConflict): readonly ProblemFinding[] {
+  // The problem `route-lost` reports this.
+  if (services.some(({ hasLost }) => hasLost)) return []
   return services.map(({ id, name, stack, rule }) =>
     createFinding('route-conflict', `route-conflict/${id}`, {
       subject: { type: 'service', id, name, stack },

@@ -35,18 +35,25 @@ export class HostClaims {
     this.#hosts = Map.groupBy([...this.#stacks.keys()].sort(), wildcardFor)
   }
 
+  /** Returns whether the source has the host only through a wildcard grant, and another stack names it. */
+  hasLost(source: RouteSource, host: string): boolean {
+    return isBorrowed(source, host) && [host, wildcardFor(host)].some((each) => this.#isTaken(source, each))
+  }
+
+  #isTaken({ grants }: RouteSource, host: string): boolean {
+    return this.#stacks.get(host)?.values().some((stack) => grants?.stacks.includes(stack) !== true) === true
+  }
+
   /** Returns the router without the hosts of other stacks. It is the same object if it loses none. */
   restrict(source: RouteSource, router: Router): Router {
     if (source.grants === undefined) return router
-    const friends = new Set(source.grants.stacks)
-    const isTaken = (host: string): boolean => this.#stacks.get(host)?.isSubsetOf(friends) === false
     const lostHosts = new Set<string>()
     const terms = router.terms.flatMap((term): readonly Term[] => {
       const host = hostOf(term)
       if (host === undefined || !isBorrowed(source, host)) return [term]
       const below = this.#hosts.get(host) ?? []
-      const isLost = isTaken(host) || isTaken(wildcardFor(host)) || !this.#mayExclude(source, below.length)
-      const lost = isLost ? [host] : below.filter(isTaken)
+      const isLost = this.hasLost(source, host) || !this.#mayExclude(source, below.length)
+      const lost = isLost ? [host] : below.filter((each) => this.#isTaken(source, each))
       for (const each of lost) lostHosts.add(each)
       return isLost ? [] : [[...term, ...excluding(lost)]]
     })

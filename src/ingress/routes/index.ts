@@ -6,6 +6,7 @@
  * because of a label. A route that cannot work as declared refuses its requests, and says why.
  */
 export type { Balancer } from './balancers.ts'
+export { HostClaims } from './host-claims.ts'
 export { loginHosts, loginMembers, toServiceMember, type StackMember } from './hosts.ts'
 export { addImport, importedItems, importedService, itemOf } from './imported.ts'
 export { isAddressRange, type Labels } from './label-tree.ts'

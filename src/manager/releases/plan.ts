@@ -135,15 +135,18 @@ function askAboutDatabases(draft: Draft, services: readonly ReleaseService[]): v
 function checkRoutes(draft: Draft, known: readonly RouteConflict[], steps: readonly ReleaseStep[]): void {
   const { view, stack } = draft.writer
   const keyOf = ({ services }: RouteConflict): string => services.map(({ name, rule }) => `${name} ${rule}`).join()
+  const knownKeys = new Set(known.map(keyOf))
   for (const conflict of findRouteConflicts(view)) {
     const own = conflict.services.find((each) => each.stack === stack)
     const other = conflict.services.find((each) => each !== own)
-    if (own === undefined || other === undefined) continue
+    if (own === undefined || other === undefined || own.hasLost) continue
     const rival = maySee(actorOf(draft.writer).user, other.stack) ? `the service ${other.name}` : 'another stack'
     const advice = `change its rule, or add the label ${SHARED_ROUTE_LABEL}=true if that is intended`
     const text = `service ${own.name} and ${rival} compete for the requests of ${own.rule}; ${advice}`
-    if (!known.map(keyOf).includes(keyOf(conflict))) throw failedPrecondition('route-conflict', text)
-    draft.warnings.push(text)
+    // A deployer blocks an admin only with a host that an admin has granted by name.
+    const isOverruled = other.hasLost || (other.confined && own.host === '')
+    if (!isOverruled && !knownKeys.has(keyOf(conflict))) throw failedPrecondition('route-conflict', text)
+    draft.warnings.push(other.hasLost ? `service ${own.name} takes ${other.host} from ${rival}` : text)
   }
   const updated = steps.flatMap(({ kind, name }) =>
     kind === StepKind.UPDATE ? (findService(view, stack, name)?.id ?? []) : [],
