@@ -107,7 +107,7 @@ function judgeService(deployer: Deployer, stack: string, before: Service | undef
   judgeTaskSpec(deployer, spec.task, spec.annotations)
   judgeDump(deployer, spec)
   judgeNamesOnNetworks(deployer, stack, spec.task, nameOf(after))
-  judgePorts(deployer, spec)
+  judgePorts(deployer, before?.spec, spec)
   judgeRoutes(deployer, stack, before, after)
   const versions = deployer.facts.get('serviceVersions', after.id)?.versions ?? []
   const earlier = [before?.spec, before?.previousSpec, ...versions.map((version) => version.spec)]
@@ -172,10 +172,20 @@ const sortKeys = (_key: string, value: unknown): unknown =>
     ? Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1)))
     : value
 
-function judgePorts({ user }: Deployer, { endpoint }: ServiceSpec): void {
-  const ranges = grantsOf(user, 'Ports').map((range) => range.split('-').map(Number))
+/** The defaults for HTTP, HTTPS, users, managers, nodes, overlays, encrypted overlays and Raft. */
+const CLUSTER_PORTS = [80, 443, 2376, 2377, 2378, 4789, 4790, 7946]
+
+/** A range leaves out the cluster's ports. With them, a deployer could keep a node from becoming a manager, for example. */
+function judgePorts({ user, facts }: Deployer, before: ServiceSpec | undefined, { endpoint }: ServiceSpec): void {
+  const grants = grantsOf(user, 'Ports')
+  const ranges = grants.map((range) => range.split('-').map(Number))
+  const { api, http, dataPathPort = 0 } = facts.cluster() ?? {}
+  const chosen = [api?.port, http?.httpPort, http?.httpsPort, dataPathPort, dataPathPort && dataPathPort + 1]
+  const published = new Set(before?.endpoint?.ports.map(({ publishedPort }) => publishedPort))
+  const reserved = [...CLUSTER_PORTS, ...chosen].filter((port = 0) => !published.has(port))
   for (const { publishedPort: port } of endpoint?.ports ?? []) {
-    if (ranges.some(([first = 0, last = first]) => port >= first && port <= last)) continue
+    const isInRange = ranges.some(([first = 0, last = first]) => port >= first && port <= last)
+    if (reserved.includes(port) ? grants.includes(String(port)) : isInRange) continue
     if (port !== 0) throw refusal(user, 'EndpointSpec.Ports', `publish the port ${port}`, ['Ports', String(port)])
     throw refusal(user, 'EndpointSpec.Ports', 'publish a random port', { advice: 'name a port that it was granted' })
   }
