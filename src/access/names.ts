@@ -1,5 +1,5 @@
 /** The names and labels that a deployer may give to objects. */
-import { OWNER_LABEL, STACK_LABEL } from '../base/stack-labels.ts'
+import { OWNER_LABEL, ownerOf, STACK_LABEL } from '../base/stack-labels.ts'
 import { grantsOf, refusal, stackOwning, type Deployer } from './users.ts'
 
 /** Returns the longest of the stacks that a name starts with, as in `shop_web`. */
@@ -12,18 +12,34 @@ export function findPrefix(stacks: Iterable<string>, name: string): string | und
  * Requires the stack's prefix. It proves nothing about an existing object. But it keeps a deployer from creating
  * `bank_default` before the stack `bank` does, and from taking a name in DNS or the start of an id.
  */
-export function judgeName({ user, facts }: Deployer, stack: string, field: string, name: string): void {
+export function judgeName(deployer: Deployer, stack: string, field: string, name: string): void {
+  const { user } = deployer
   if (!name.startsWith(`${stack}_`))
     throw refusal(user, field, `use the name ${name}`, { advice: `names in its stack start with ${stack}_` })
-  const known = [
-    ...[...facts.list('service')].map(stackOwning),
-    ...[...facts.list('user')].flatMap((each) => grantsOf(each, 'Stacks')),
-  ]
   // DNS ignores case.
   const isRival = (other: string): boolean =>
     other !== stack && other.length >= stack.length && name.toLowerCase().startsWith(`${other.toLowerCase()}_`)
-  if (known.some(isRival))
+  if (listStacks(deployer).some(isRival))
     throw refusal(user, field, `use the name ${name}`, { advice: 'another stack has names that start like this' })
+}
+
+/** One spec can have thousands of names. */
+const stacksByCall = new WeakMap<Deployer, readonly string[]>()
+
+/** Includes stacks without services. They are being prepared, or may be deployed again. */
+function listStacks(deployer: Deployer): readonly string[] {
+  const { facts } = deployer
+  const stacks = stacksByCall.get(deployer) ?? [
+    ...new Set([
+      ...[...facts.list('service'), ...facts.list('network')].map(stackOwning),
+      ...[...facts.list('volume')].map(({ labels }) => ownerOf(labels)),
+      ...[...facts.list('release')].map(({ stack }) => stack),
+      ...[...facts.list('stackVariables')].map(({ id }) => id),
+      ...[...facts.list('user')].flatMap((each) => grantsOf(each, 'Stacks')),
+    ]),
+  ]
+  stacksByCall.set(deployer, stacks)
+  return stacks
 }
 
 /** The cluster acts on labels with these prefixes, or will do so one day. */

@@ -4,9 +4,11 @@ import type {
   Config,
   Network,
   Node,
+  Release,
   Secret,
   Service,
   ServiceVersions,
+  StackVariables,
   Volume,
 } from '../../proto/gen/objects.ts'
 import { UserSpec, type Cluster, type StoredUser } from '../../proto/gen/objects.ts'
@@ -23,6 +25,8 @@ interface Kinds {
   readonly config: Config
   readonly volume: Volume
   readonly user: StoredUser
+  readonly release: Release
+  readonly stackVariables: StackVariables
 }
 
 /** The whole store, not only what the user sees. */

@@ -167,7 +167,11 @@ function secretFor(path: string, service: Service, view: ReadView): Secret | und
   const mounted = runtime?.$case === 'container' ? runtime.value.secrets : []
   const own = mounted.find(({ file }) => file?.name === name || file?.name === path)
   if (own !== undefined) return view.get('secret', own.objectId)
-  const found = view.byName('secret', `${stackOf(service)}_${name}`)[0] ?? view.byName('secret', name)[0]
+  // A deployer of `shop` may have created `shop_eu_users` before the stack `shop_eu` existed.
+  const ofStack = view
+    .byName('secret', `${stackOf(service)}_${name}`)
+    .find(({ spec }) => ['', stackOf(service)].includes(ownerOf(spec?.annotations?.labels)))
+  const found = ofStack ?? view.byName('secret', name)[0]
   const isForeign = ownerOf(found?.spec?.annotations?.labels) !== stackOf(service)
   return isForeign && CONFINED_LABEL in labelsOf(service) ? undefined : found
 }

@@ -19,7 +19,7 @@ import type { ReadView, WriteView } from '../store/contract.ts'
 import { ListFilters } from './filters.ts'
 import type { ControlParts } from './parts.ts'
 import { find } from './references.ts'
-import { badField, inUse, nameTaken } from './refusals.ts'
+import { badField, inUse, requireFreeName } from './refusals.ts'
 import { taskName } from './tasks.ts'
 import { isNodeLocal, validateNetworkSpec } from './validate/network.ts'
 
@@ -144,7 +144,7 @@ function checkPlugin(view: ReadView, { driver }: NetworkSpec): void {
 function checkNew(view: ReadView, spec: NetworkSpec): void {
   checkPlugin(view, spec)
   const name = spec.annotations?.name ?? ''
-  if (view.byName('network', name).length > 0) throw nameTaken('network', `network with name ${name} already exists`)
+  requireFreeName(view, 'network', spec.annotations, `network with name ${name} already exists`)
   const ingress = spec.ingress ? findIngress(view) : undefined
   if (ingress !== undefined) throw alreadyExists('ingress-exists', `ingress network (${ingress.id}) is already present`)
   for (const { subnet } of spec.ipam?.configs ?? []) {

@@ -22,7 +22,7 @@ import { checkPayloadTemplate } from '../../service-spec/templates.ts'
 import type { ControlParts } from './parts.ts'
 import { redactSecret } from './redact.ts'
 import { find } from './references.ts'
-import { badField, nameTaken } from './refusals.ts'
+import { badField, requireFreeName } from './refusals.ts'
 import { validatePayloadAnnotations } from './validate/annotations.ts'
 
 // Validates specs of secrets and configs.
@@ -171,7 +171,7 @@ function matches({ id, spec }: Payload, filters: ListFilters): boolean {
 
 function checkName(view: ReadView, kind: 'secret' | 'config', annotations: Annotations | undefined): void {
   const name = annotations?.name ?? ''
-  if (view.byName(kind, name).length > 0) throw nameTaken(kind, `${kind} ${name} already exists`)
+  requireFreeName(view, kind, annotations, `${kind} ${name} already exists`)
 }
 
 /**

@@ -1,5 +1,8 @@
 /** The errors of the control API, with swarm's texts. */
+import type { Annotations } from '../../../proto/gen/objects.ts'
 import { alreadyExists, failedPrecondition, invalidArgument, notFound } from '../../base/errors.ts'
+import { ownerOf } from '../../base/stack-labels.ts'
+import type { ReadView } from '../store/contract.ts'
 
 /** Returns an error for an invalid field. `field` is its path in the Engine API's JSON. */
 export function badField(field: string, message: string): Error {
@@ -18,6 +21,22 @@ export function ambiguous(kind: string, reference: string, matches: number): Err
 
 export function nameTaken(kind: string, message: string): Error {
   return alreadyExists(`${kind}-exists`, message)
+}
+
+/** @throws already-exists with the message. The hint names the owner, if that is another stack */
+export function requireFreeName(
+  view: ReadView,
+  kind: 'service' | 'network' | 'secret' | 'config',
+  wanted: Annotations | undefined,
+  message: string,
+): void {
+  const { name = '', labels } = wanted ?? {}
+  const [holder] = view.byName(kind, name)
+  if (holder === undefined) return
+  const [owner, stack] = [ownerOf(holder.spec?.annotations?.labels), ownerOf(labels)]
+  if (owner === '' || stack === '' || owner === stack) throw nameTaken(kind, message)
+  const hint = `it belongs to the stack ${owner}; choose another name, or run "essaim ${kind} rm ${name}"`
+  throw alreadyExists(`${kind}-exists`, message, { hint })
 }
 
 export function inUse(kind: string, message: string): Error {

@@ -40,7 +40,7 @@ import { checkPorts, checkReferences, resolveNetworks } from './dependencies.ts'
 import { checkHttpPorts, routeWarnings } from './http.ts'
 import { redactService } from './redact.ts'
 import { find } from './references.ts'
-import { badField, nameTaken } from './refusals.ts'
+import { badField, requireFreeName } from './refusals.ts'
 import { isJob, validateServiceSpec } from './validate/service.ts'
 import { portWarnings } from './ports.ts'
 import { canonical } from '../../syntax/image-reference.ts'
@@ -121,9 +121,8 @@ type ServiceUpdate = Pick<UpdateServiceRequest, 'spec' | 'rollback' | 'toVersion
 export function addService(view: WriteView, id: string, spec: ValidSpec, change: SpecChange): readonly string[] {
   const accepted = acceptSpec(view, spec, '')
   const name = accepted.annotations?.name ?? ''
-  if (view.byName('service', name).length > 0) {
-    throw nameTaken('service', `name conflicts with an existing object: service ${name} already exists`)
-  }
+  const taken = `name conflicts with an existing object: service ${name} already exists`
+  requireFreeName(view, 'service', accepted.annotations, taken)
   const service = newService(id, accepted, change.atMs)
   requireIngress(view, service)
   checkHttpPorts(view, service)

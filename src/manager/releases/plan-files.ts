@@ -11,6 +11,7 @@ import type { WantedStack } from '../../../proto/gen/releases.ts'
 import { nameOf } from '../../access/index.ts'
 import { invalidArgument, notFound } from '../../base/errors.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
+import { ownerOf } from '../../base/stack-labels.ts'
 import { secretsUsedBy, validateOwnCertificate } from '../acme/index.ts'
 import { addConfig, addSecret } from '../control/payloads.ts'
 import { containerOf } from '../service-state.ts'
@@ -88,7 +89,13 @@ export function findCurrentVersion(draft: Draft, kind: PayloadKind, base: string
   const versions = listVersions(draft, kind, base)
   const isUsed = ({ id }: Config): boolean =>
     [...view.servicesUsing(kind, id)].some(({ spec }) => stackOfSpec(spec) === stack)
-  return versions.find(isUsed) ?? versions[0]
+  return versions.find(isUsed) ?? versions.find((file) => !isForeign(draft, file))
+}
+
+/** A deployer of `shop` may have created `shop_eu_key` before the stack `shop_eu` existed. */
+function isForeign({ writer: { stack } }: Draft, file: Config): boolean {
+  const owner = ownerOf(file.spec?.annotations?.labels)
+  return owner !== '' && stack.startsWith(`${owner}_`)
 }
 
 function findExternal({ writer }: Draft, kind: PayloadKind, name: string) {
@@ -108,7 +115,7 @@ function findKept(draft: Draft, kind: PayloadKind, name: string) {
 function chooseVersion(draft: Draft, kind: PayloadKind, spec: SecretSpec) {
   const base = nameOf({ spec })
   const versions = listVersions(draft, kind, base)
-  const same = versions.find((file) => hasData(file, spec))
+  const same = versions.find((file) => hasData(file, spec) && !isForeign(draft, file))
   const number = (versions[0] ? versionOf(versions[0], base) : 0) + 1
   const name = same ? nameOf(same) : number === 1 ? base : `${base}_v${number}`
   if (name !== base && name.length > MAX_NAME_LENGTH) {
