@@ -1,9 +1,10 @@
 /** Judges each object that a deployer's call writes. */
-import { MountType, NetworkSpec } from '../../proto/gen/objects.ts'
+import { NetworkSpec } from '../../proto/gen/objects.ts'
 import type { Config, Network, Service, ServiceSpec, StackVariables, Volume } from '../../proto/gen/objects.ts'
 import { ownerOf } from '../base/stack-labels.ts'
 import { CONFINED_LABEL } from '../ingress/routes/index.ts'
 import { judgeCount, judgeFileSize, judgeLabelSize, judgePayloadSize, judgeResources, judgeSize } from './limits.ts'
+import { judgeVolumeCount, volumesOf } from './limits.ts'
 import { judgeLabels, judgeName } from './names.ts'
 import { judgeRoutes } from './routes.ts'
 import { containerIn, imagesIn, judgeFields, judgeNamesOnNetworks, judgeTaskSpec } from './tasks.ts'
@@ -92,6 +93,7 @@ function judgeService(deployer: Deployer, stack: string, before: Service | undef
   if (spec?.task === undefined) throw refusal(deployer.user, 'TaskTemplate', 'store a service without tasks')
   judgeSize(deployer, spec)
   judgeResources(deployer, before, after)
+  judgeVolumeCount(deployer, before, after)
   if (CONFINED_LABEL in (spec.annotations?.labels ?? {}) || !isScaling(before?.spec, spec))
     judgePlacement(deployer, spec)
   // This leaves the code, the data and the privileges as they are, even if an admin has chosen them.
@@ -132,10 +134,6 @@ function judgePlacement(deployer: Deployer, spec: ServiceSpec): void {
 /** An admin's rule keeps the old backups of a volume only while this service mounts it. */
 function judgeRetention({ user }: Deployer, before: Service, after: Service | undefined): void {
   if (before.spec?.annotations?.labels[KEEP_LABEL] === undefined) return
-  const volumesOf = (service: Service | undefined): readonly string[] =>
-    (containerIn(service?.spec?.task)?.mounts ?? []).flatMap(({ type, source }) =>
-      type === MountType.VOLUME && source !== '' ? source : [],
-    )
   // With these values, a slot gives up its volume when it moves.
   const policyOf = (service: Service | undefined): string =>
     service?.spec?.annotations?.labels['essaim.volume.move'] ?? ''

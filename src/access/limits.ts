@@ -1,6 +1,8 @@
 /** Keeps a deployer from using up the cluster. */
-import { UpdateState, type Config, type Secret, type Service, type ServiceSpec } from '../../proto/gen/objects.ts'
+import { MountType, UpdateState } from '../../proto/gen/objects.ts'
+import type { Config, Secret, Service, ServiceSpec } from '../../proto/gen/objects.ts'
 import { MAX_RUNS_AT_ONCE } from '../base/cluster-defaults.ts'
+import { ownerOf } from '../base/stack-labels.ts'
 import { containerIn } from './tasks.ts'
 import { limitsOf, mayDeploy, refusal, stackOwning, type Annotated, type Deployer } from './users.ts'
 
@@ -20,6 +22,11 @@ const PAGE_BYTES = 4_096
 const MAX_SPEC_CHARACTERS = 128 * 1024
 /** The completed tasks of a job stay in the store. */
 const MAX_COMPLETIONS_PER_TASK = 10
+/** The transaction that assigns a task claims its volumes and gives up the earlier ones, within 200 changes. */
+const MAX_MOUNTED_VOLUMES = 80
+/** For each task of the user's limit. Volumes are objects of the store, and outlive their services. */
+const VOLUMES_PER_TASK = 10
+const MIN_VOLUMES = 1_000
 
 export function judgeCount({ user, facts }: Deployer, kind: keyof typeof MAX_OBJECTS): void {
   const count = [...facts.list(kind)].filter((object) => mayDeploy(user, stackOwning(object))).length
@@ -35,7 +42,7 @@ export function judgeLabelSize({ user }: Deployer, { spec }: Annotated): void {
 
 export function judgePayloadSize({ user, facts }: Deployer, added: Secret | Config): void {
   const own = [...facts.list('secret'), ...facts.list('config')].filter((each) => mayDeploy(user, stackOwning(each)))
-  if ([added, ...own].reduce((sum, { spec }) => sum + (spec?.data.length ?? 0), 0) > MAX_PAYLOAD_BYTES)
+  if ([added, ...own].reduce((bytes, { spec }) => bytes + (spec?.data.length ?? 0), 0) > MAX_PAYLOAD_BYTES)
     throw refusal(user, 'Data', 'have more than 32 MiB of secrets and configs', {
       advice: 'remove those that are unused',
     })
@@ -50,7 +57,7 @@ function listFiles({ facts }: Deployer, { spec }: Service): readonly (Secret | C
 }
 
 function countFileBytes(files: ReturnType<typeof listFiles>): number {
-  const pages = files.reduce((sum, file) => sum + Math.ceil((file?.spec?.data.length ?? 0) / PAGE_BYTES), 0)
+  const pages = files.reduce((count, file) => count + Math.ceil((file?.spec?.data.length ?? 0) / PAGE_BYTES), 0)
   return pages * PAGE_BYTES + (files.some((file) => file?.spec?.templating?.name === 'golang') ? TEMPLATE_BYTES : 0)
 }
 
@@ -77,6 +84,38 @@ function countTasksOfRun({ spec }: Service, nodes: number): number {
   const { maxConcurrent, totalCompletions } = mode.value
   return Math.max(maxConcurrent || totalCompletions, totalCompletions / MAX_COMPLETIONS_PER_TASK, ...byLabels)
 }
+
+export const volumesOf = (service: Service | undefined): readonly string[] =>
+  (containerIn(service?.spec?.task)?.mounts ?? []).flatMap(({ type, source }) =>
+    type === MountType.VOLUME && source !== '' ? source : [],
+  )
+
+/** A change that needs no new volume is always allowed. */
+export function judgeVolumeCount({ user, facts }: Deployer, before: Service | undefined, after: Service): void {
+  const nodes = [...facts.list('node')].length
+  const countCopies = (service: Service | undefined, source: string): number => {
+    const tasks = service ? countTasks(service, nodes) : 0
+    return source.includes('.Task.Slot') ? tasks : Math.min(tasks, nodes)
+  }
+  const [known, sources] = [new Set(volumesOf(before)), volumesOf(after)]
+  const field = 'TaskTemplate.ContainerSpec.Mounts'
+  if (sources.length > Math.max(MAX_MOUNTED_VOLUMES, known.size))
+    throw refusal(user, field, `mount more than ${MAX_MOUNTED_VOLUMES} volumes`, { advice: 'use subpaths of one volume' })
+  const added = sum(
+    sources.map((each) => Math.max(0, countCopies(after, each) - (known.has(each) ? countCopies(before, each) : 0))),
+  )
+  if (added === 0) return
+  const stored = [...facts.list('volume')].filter(({ labels }) => mayDeploy(user, ownerOf(labels))).length
+  // The scheduler may not have created them yet.
+  const wanted = [...facts.list('service')]
+    .filter((service) => mayDeploy(user, stackOwning(service)))
+    .flatMap((service) => volumesOf(service).map((source) => countCopies(service, source)))
+  const [total, limit] = [Math.max(stored, sum(wanted)) + added, Math.max(limitsOf(user).tasks * VOLUMES_PER_TASK, MIN_VOLUMES)]
+  const option = `--limit-tasks ${Math.ceil(total / VOLUMES_PER_TASK)}`
+  if (total > limit) throw refusal(user, field, `have more than ${limit} volumes`, { option })
+}
+
+const sum = (numbers: readonly number[]): number => numbers.reduce((a, b) => a + b, 0)
 
 const RESOURCES = [
   { key: 'tasks', field: 'Mode', noun: 'tasks', option: '--limit-tasks' },
@@ -129,7 +168,7 @@ export function judgeResources(
     if (wanted === Infinity && limit < Infinity)
       throw refusal(user, field, `run a service without a limit of ${noun}`, { advice: 'set deploy.resources.limits' })
     const total = others.reduce(
-      (sum, service) => sum + Math.max(usedBy(service, 0), usedBy(rolledBack(service), 0)),
+      (used, service) => used + Math.max(usedBy(service, 0), usedBy(rolledBack(service), 0)),
       wanted,
     )
     if (total <= limit || wanted <= usedBy(before, 0)) continue
