@@ -3,6 +3,7 @@
  * may see: above all a `control` whose calls name the user. A route that is not built here is refused.
  */
 import { invalidArgument } from '../../base/errors.ts'
+import { KeyedQueue } from '../../base/lifecycle.ts'
 import type { StoredUser } from '../../../proto/gen/objects.ts'
 import { judgeRegistry, refusal, toVisibleEvent } from '../../access/index.ts'
 import type { EngineEvent } from '../../api-types/events.ts'
@@ -31,6 +32,7 @@ export class ScopedRoutes {
   readonly #system: SystemDeps
   readonly #containers: TaskContainers
   readonly #images: UserImages
+  readonly #plans = new KeyedQueue()
 
   constructor(needs: UserNeeds) {
     this.#needs = needs
@@ -46,6 +48,21 @@ export class ScopedRoutes {
       : this.#create(user, route).find(({ method, path }) => method === route.method && path === route.path)
     if (found === undefined) throw refusal(user, '', `call ${route.method} ${route.path}`)
     return found
+  }
+
+  /**
+   * The leader serves nobody else while it plans a release, not even heartbeats. So a user's plans wait for each other.
+   * They get no signal: the leader would finish a cancelled one all the same.
+   */
+  #withTurns({ id }: StoredUser, control: ControlClient): ControlClient {
+    const inTurn =
+      (method: 'planRelease' | 'createRelease'): ControlClient['planRelease'] =>
+      (request, signal) =>
+        this.#plans.run(id, () => {
+          signal?.throwIfAborted()
+          return control[method](request)
+        })
+    return { ...control, planRelease: inTurn('planRelease'), createRelease: inTurn('createRelease') }
   }
 
   #create(user: StoredUser, route: ApiRoute): readonly ApiRoute[] {
@@ -68,7 +85,7 @@ export class ScopedRoutes {
       ...systemRoutes(scopedSystem(this.#system, user)),
       ...nodeRoutes({ control }),
       ...serviceRoutes(services),
-      ...releaseRoutes({ ...services, networks: {} }),
+      ...releaseRoutes({ ...services, control: this.#withTurns(user, control), networks: {} }),
       ...taskRoutes({ control, clusterLogs, localNodeId: () => swarm.identity()?.nodeId }),
       ...secretRoutes({ control }),
       ...stackVariableRoutes({ control }),

@@ -6,9 +6,9 @@ import { hash } from 'node:crypto'
 import { ReleaseContent, StepKind, type ImageBuild, type NetworkSpec } from '../../../proto/gen/objects.ts'
 import type { ReleaseService, ReleaseStep } from '../../../proto/gen/objects.ts'
 import type { ReleaseRequest, WantedStack } from '../../../proto/gen/releases.ts'
-import { maySee, nameOf } from '../../access/index.ts'
+import { judgeSize, maySee, nameOf } from '../../access/index.ts'
 import type { ReleasePlan } from '../../api-types/releases.ts'
-import { failedPrecondition, invalidArgument } from '../../base/errors.ts'
+import { failedPrecondition, invalidArgument, naming } from '../../base/errors.ts'
 import { RELEASES_LEVEL, requireLevel } from '../../base/feature-level.ts'
 import { STACK_LABEL } from '../../base/stack-labels.ts'
 import type { RouteConflict } from '../../problems/index.ts'
@@ -28,6 +28,7 @@ import { actorOf, type Writer } from './writes.ts'
 /** The leader serves nobody else while it plans. */
 const MAX_SERVICES = 300
 const MAX_FILES = 500
+const MAX_DEPENDENCIES = 2_000
 
 export interface PlannedRelease {
   readonly number: number
@@ -96,12 +97,21 @@ function planStack(draft: Draft, wanted: WantedStack, rollbackTo: number): Plann
   return { number, rollbackTo, commit: wanted.commit, shown, preparations, builds, content, steps }
 }
 
-function validate({ writer: { stack } }: Draft, wanted: WantedStack): void {
+function validate({ writer, isRollback }: Draft, wanted: WantedStack): void {
   const { services, networks, secrets, configs } = wanted
+  const { stack, view } = writer
+  const { externalNetworks, externalSecrets, externalConfigs, keptSecrets, keptConfigs } = wanted
+  // A rollback names a file once for each service that uses it.
+  const named = isRollback ? [] : [externalNetworks, externalSecrets, externalConfigs, keptSecrets, keptConfigs].flat()
   const bad = (message: string): Error => invalidArgument('bad-release', message)
   if (services.length > MAX_SERVICES) throw bad(`a release may have ${MAX_SERVICES} services`)
-  if (networks.length + secrets.length + configs.length > MAX_FILES)
+  if (networks.length + secrets.length + configs.length + named.length > MAX_FILES)
     throw bad(`a release may have ${MAX_FILES} networks, secrets and configs`)
+  if (services.flatMap(({ dependsOn }) => dependsOn).length > MAX_DEPENDENCIES)
+    throw bad(`the services of a release may have ${MAX_DEPENDENCIES} dependencies in all`)
+  const { user } = actorOf(writer)
+  for (const { name, spec } of isRollback ? [] : services)
+    if (user && spec) naming(`service ${name}`, () => judgeSize({ user, facts: view, images: [] }, spec))
   const lists = { service: services.map(({ spec }) => spec), network: networks, secret: secrets, config: configs }
   for (const [kind, specs] of Object.entries(lists)) {
     const names = specs.map((spec) => nameOf({ spec }))

@@ -49,8 +49,8 @@ export function mayStartFirst({ annotations, endpoint, task }: ServiceSpec): boo
 
 /** Returns true if both write to the same volume or host folder. */
 export function sharesData(left: ServiceSpec | undefined, right: ServiceSpec | undefined): boolean {
-  const sources = writableMounts(right?.task).map(({ source }) => source)
-  return writableMounts(left?.task).some(({ source }) => sources.includes(source))
+  const sources = new Set(writableMounts(right?.task).map(({ source }) => source))
+  return writableMounts(left?.task).some(({ source }) => sources.has(source))
 }
 
 /** Returns the volumes and host folders that `current` writes to, and `next` does not. */
@@ -62,7 +62,7 @@ export function listAbandonedData(current: ServiceSpec | undefined, next: Servic
 export function sharesPort(left: ServiceSpec | undefined, right: ServiceSpec | undefined): boolean {
   const portsOf = (spec: ServiceSpec | undefined): readonly string[] =>
     (spec?.endpoint?.ports ?? []).flatMap(({ protocol, publishedPort: port }) => (port ? `${port}/${protocol}` : []))
-  return portsOf(left).some((port) => portsOf(right).includes(port))
+  return !new Set(portsOf(left)).isDisjointFrom(new Set(portsOf(right)))
 }
 
 /** @param networks names by id */
