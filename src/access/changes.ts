@@ -1,5 +1,5 @@
 /** Judges each object that a deployer's call writes. */
-import { NetworkSpec } from '../../proto/gen/objects.ts'
+import { NetworkSpec, Placement, type StoredUser } from '../../proto/gen/objects.ts'
 import type { Config, Network, Service, ServiceSpec, StackVariables, Volume } from '../../proto/gen/objects.ts'
 import { ownerOf } from '../base/stack-labels.ts'
 import { CONFINED_LABEL } from '../ingress/routes/index.ts'
@@ -119,14 +119,22 @@ function judgeService(deployer: Deployer, stack: string, before: Service | undef
 }
 
 /** The leader adds this to the services of a user with `workersOnly`. */
-export const OFF_MANAGERS = 'node.role != manager'
+const OFF_MANAGERS = 'node.role != manager'
 
-export function lacksConstraint({ user }: Deployer, spec: ServiceSpec): boolean {
+function lacksConstraint(user: StoredUser, spec: ServiceSpec): boolean {
   return user.spec?.workersOnly === true && spec.task?.placement?.constraints.includes(OFF_MANAGERS) !== true
 }
 
+/** Returns the same object unless a deployer has written the spec, and it lacks the constraint that this user needs. */
+export function keepOffManagers(user: StoredUser, spec: ServiceSpec): ServiceSpec {
+  const { task, annotations } = spec
+  if (task === undefined || !(CONFINED_LABEL in (annotations?.labels ?? {})) || !lacksConstraint(user, spec)) return spec
+  const { placement = Placement.create() } = task
+  return { ...spec, task: { ...task, placement: { ...placement, constraints: [...placement.constraints, OFF_MANAGERS] } } }
+}
+
 function judgePlacement(deployer: Deployer, spec: ServiceSpec): void {
-  if (!lacksConstraint(deployer, spec)) return
+  if (!lacksConstraint(deployer.user, spec)) return
   const advice = 'deploy this version again instead of returning to it'
   throw refusal(deployer.user, 'TaskTemplate.Placement', 'run tasks on managers', { advice })
 }

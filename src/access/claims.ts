@@ -2,11 +2,11 @@
  * Completes the specs that a deployer sends, before the handlers see them: it writes the owner into their labels. These
  * are only claims. `judgeChange` checks the result.
  */
-import { MountType, Placement, type Annotations, type ContainerSpec, type Mount } from '../../proto/gen/objects.ts'
+import { MountType, type Annotations, type ContainerSpec, type Mount } from '../../proto/gen/objects.ts'
 import type { Network, NetworkAttachmentConfig, Service, ServiceSpec } from '../../proto/gen/objects.ts'
 import { OWNER_LABEL, ownerOf, STACK_LABEL } from '../base/stack-labels.ts'
 import { CONFINED_LABEL } from '../ingress/routes/index.ts'
-import { isScaling, lacksConstraint, OFF_MANAGERS } from './changes.ts'
+import { isScaling, keepOffManagers } from './changes.ts'
 import { findPrefix } from './names.ts'
 import { containerIn, isPlainVolume, judgeFiles, requireNetwork, withServiceName } from './tasks.ts'
 import { grantsOf, mayDeploy, refusal, stackOwning, type Annotated, type Deployer } from './users.ts'
@@ -44,12 +44,8 @@ export function claimService(
 ): ServiceSpec {
   const container = containerIn(spec.task)
   if (spec.task === undefined || container === undefined) return spec
-  const isMisplaced = lacksConstraint(deployer, spec)
   // An admin's service stays as it is. The user's own leaves the managers with its next change.
-  if (isScaling(current?.spec, spec) && !(isMisplaced && CONFINED_LABEL in (spec.annotations?.labels ?? {})))
-    return spec
-  const { placement = Placement.create() } = spec.task
-  const placed = isMisplaced && { placement: { ...placement, constraints: [...placement.constraints, OFF_MANAGERS] } }
+  if (isScaling(current?.spec, spec) && keepOffManagers(deployer.user, spec) === spec) return spec
   const { name = '', labels = {} } = spec.annotations ?? {}
   const stack = chooseStack(deployer, spec.annotations, current)
   // The handlers would only say that they do not find these objects.
@@ -63,12 +59,12 @@ export function claimService(
     Object.values(labels).some((value) => value.toLowerCase().includes(each)),
   )
   const value = claimContainer(deployer, { stack, name }, container, containerIn(current?.spec?.task))
-  return {
+  return keepOffManagers(deployer.user, {
     ...spec,
     annotations: { name, labels: { ...labels, [STACK_LABEL]: stack, [CONFINED_LABEL]: confined.join() } },
     networks: [],
-    task: { ...spec.task, ...placed, networks, runtime: { $case: 'container', value } },
-  }
+    task: { ...spec.task, networks, runtime: { $case: 'container', value } },
+  })
 }
 
 /** `stack deploy` gives `shop_db` the alias `db` on all networks. On a shared one, that name may be somebody else's. */

@@ -11,7 +11,7 @@
  * Everything that is not allowed here is refused: kinds of objects, fields of a service (see `safeRow` in
  * `src/service-spec`), and labels that the cluster acts on. docs/design/access.md explains the rules.
  */
-export { isScaling, judgeChange, judgeVariables, type StoreWrite } from './changes.ts'
+export { isScaling, judgeChange, judgeVariables, keepOffManagers, type StoreWrite } from './changes.ts'
 export { claimObject, claimService } from './claims.ts'
 export { isSharedImage, judgeRegistry, loadedName, loadedPrefix } from './images.ts'
 export { listDomainGrants } from './routes.ts'

@@ -12,6 +12,7 @@ import type { ReadView, WriteView } from '../store/contract.ts'
 import { requireSpecSeen } from '../store/spec-lock.ts'
 import type { ControlParts } from './parts.ts'
 import { badField, missing, nameTaken } from './refusals.ts'
+import { moveOffManagers } from './workers-only.ts'
 
 /** Docker's port for the API with TLS. */
 const DEFAULT_PORT = 2376
@@ -50,7 +51,9 @@ export function userHandlers(parts: ControlParts) {
         view.update('user', { ...user, spec })
         if (user.spec?.role === 'admin' && spec.role !== 'admin') endLinksOf(view, user.id)
       })
-      return store.view((view) => findUser(view, name))
+      const stored = store.view((view) => findUser(view, name))
+      await moveOffManagers(parts, stored)
+      return stored
     },
 
     async removeUser({ reference }: RemoveRequest): Promise<Empty> {
