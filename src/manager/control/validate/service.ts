@@ -14,9 +14,14 @@ import { notImplemented } from '../../../base/errors.ts'
 import { validateFields, validateTemplates } from '../../../service-spec/index.ts'
 import { parseConstraint } from '../../constraint/index.ts'
 import { strategyNames } from '../../scheduler/index.ts'
+import { MAX_TRANSACTION_CHANGES } from '../../store/limits.ts'
+import { trackedMounts } from '../../volumes/mounts.ts'
 import { badField } from '../refusals.ts'
 import { validateAnnotations } from './annotations.ts'
 import { validateReplicatedMounts } from './replicated-mounts.ts'
+
+/** One transaction assigns a task, and claims its volumes. */
+const MAX_VOLUMES = MAX_TRANSACTION_CHANGES - 1
 
 /** @throws invalid-argument `bad-spec` (fact `field`), `bad-constraint`, `unknown-constraint-key` */
 export function validateServiceSpec(
@@ -37,6 +42,8 @@ export function validateServiceSpec(
   if (task.resources !== undefined) validateMemory(task.resources)
   if (task.placement !== undefined) validatePlacement(task.placement)
   validateReplicatedMounts(spec)
+  if (trackedMounts(task).length > MAX_VOLUMES)
+    throw badField('TaskTemplate.ContainerSpec.Mounts', `a service can mount at most ${MAX_VOLUMES} volumes`)
   if (spec.rebalance && mode.mode.$case !== 'replicated')
     throw badField('Rebalance', 'rebalance can only be used with replicated services')
   if (endpoint?.mode === ResolutionMode.DNSRR && endpoint.ports.some((port) => port.mode === PublishMode.INGRESS))
