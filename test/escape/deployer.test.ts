@@ -724,6 +724,6 @@ test('the audit log has the refusals of a deployer, without control characters o
     merge(PLAIN, { Name: 'x\u001b[2J\ny', ...container({ Env: ['K=bank-env'] }) }),
   )
   const log = await admin('essaim audit --tail 10000')
-  assert.match(log, /mallory .* service create +x\?\[2J\?y +refused/)
+  assert.match(log, /mallory .* service create +x \[2J y +refused/)
   assert.doesNotMatch(log, SECRETS)
 })

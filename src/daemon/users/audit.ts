@@ -11,9 +11,11 @@ import type { ApiRequest, RequestObserver, RequestOutcome } from '../../api/serv
 import type { Clock } from '../../base/clock.ts'
 import { EssaimError } from '../../base/errors.ts'
 import { RateLimit } from '../../base/rate-limit.ts'
+import { toPlainText } from '../../base/safe-text.ts'
 import type { HistoryStore } from '../../history/index.ts'
 import { containerName } from '../../service-spec/templates.ts'
-import { formatChanges, listSentRights, readField, readStoredRights, type StoredRights } from './rights.ts'
+import { describeRequest, formatChanges, listSentRights, readField } from './rights.ts'
+import { readStoredRights, type StoredRights } from './rights.ts'
 
 interface AuditNeeds {
   readonly clock: Clock
@@ -27,8 +29,8 @@ const MAX_TEXT_LENGTH = 400
 /** Enough for hundreds of grants or mounts. */
 const MAX_DETAIL_LENGTH = 8_000
 const LOOKUP_TIMEOUT_MS = 1_000
-/** Reads that give away keys or files. */
-const SENSITIVE = /^GET \/(swarm(\/unlockkey)?|containers\/\{id\}\/(archive|export|attach\/ws)|images\/(.*\/)?get)$/
+/** Reads that give away keys, passwords or files. */
+const SENSITIVE = /^GET \/(swarm(\/unlockkey)?|containers\/\{id\}\/(archive|export|attach\/ws)|images\/(.*\/)?get|stacks\/.*\/variables)$/
 /** These only belong to a request that has its own entry, or change nothing. */
 const UNINTERESTING = /^POST .*\/(resize|wait|plan)$|^POST \/(exec|stacks\/\{name\}\/files)\//
 const REFUSALS =
@@ -96,7 +98,7 @@ export class AuditLog {
         const failure = isAdmitted && exchange.signal.aborted ? 'unknown' : 'failed'
         const Result = isRefused ? 'refused' : outcome.error === undefined && outcome.status < 400 ? 'ok' : failure
         const changes = formatChanges(stored?.rights ?? [], listSentRights(key, exchange, stored))
-        const done = [sent.detail, changes].filter((text) => text !== '').join('; ')
+        const done = [sent.detail, describeRequest(key, exchange), changes].filter((text) => text !== '').join('; ')
         const Detail = mayHaveEffect(Result) ? done : formatFailure(outcome, isRefused)
         this.#add(request, address, { Action: formatAction(key), Object: name || sent.name, Result, Detail }, isRefused)
       },
@@ -157,7 +159,7 @@ const addressOf = ({ message: { socket, headers } }: ApiRequest): string =>
 
 /** The text is the client's, and is shown on an admin's terminal. */
 const clean = (text: string, length = MAX_TEXT_LENGTH): string =>
-  text.slice(0, length).replaceAll(/[\p{C}\p{Zl}\p{Zp}]/gu, '?')
+  toPlainText(text.length > length ? `${text.slice(0, length).toWellFormed()}…` : text)
 
 /** `POST /services/{id}/update` is `service update`, and `DELETE /secrets/{id}` is `secret remove`. */
 function formatAction(key: string): string {

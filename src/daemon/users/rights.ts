@@ -1,17 +1,20 @@
 /** Names the rights that a request gives or takes, for the audit log. It reads only fields that cannot hold a secret. */
-import { NodeAvailability, NodeRole } from '../../../proto/gen/objects.ts'
+import { NodeAvailability, NodeRole, type Service } from '../../../proto/gen/objects.ts'
 import { nameOf } from '../../access/index.ts'
 import { GRANT_NAMES, GRANTS } from '../../api-types/users.ts'
 import type { ControlClient } from '../../api/control-client.ts'
 import { serviceSpecToJson } from '../../api/convert/services.ts'
 import { userToJson } from '../../api/routes/users.ts'
 import type { ApiRequest } from '../../api/server.ts'
+import { STACK_LABEL } from '../../base/stack-labels.ts'
 
 /** What an object has before a request changes it. */
 export interface StoredRights {
   readonly rights: readonly string[]
   /** By id, because clients send either. */
   readonly networkNames?: ReadonlyMap<unknown, string>
+  /** For a stack: the rights of each service, by its name. */
+  readonly services?: ReadonlyMap<unknown, readonly string[]>
 }
 
 const LOOKUP_TIMEOUT_MS = 1_000
@@ -34,6 +37,7 @@ export async function readStoredRights(control: ControlClient, key: string, refe
     const { unlockKey } = await control.getCluster({ reference: '' }, signal)
     return { rights: unlockKey === '' ? [] : ['autolock'] }
   }
+  if (key === RELEASE) return readStackRights(control, reference, signal)
   if (!SERVICE_WRITE.test(key)) return { rights: [] }
   const [{ networks }, service] = await Promise.all([
     control.listNetworks({ filters: {} }, signal),
@@ -43,6 +47,18 @@ export async function readStoredRights(control: ControlClient, key: string, refe
   return { networkNames, rights: ofService(service?.spec && serviceSpecToJson(service.spec), networkNames) }
 }
 
+async function readStackRights(control: ControlClient, stack: string, signal: AbortSignal): Promise<StoredRights> {
+  const [{ networks }, list] = await Promise.all([
+    control.listNetworks({ filters: {} }, signal),
+    control.listServices({ filters: { label: { values: [`${STACK_LABEL}=${stack}`] } } }, signal),
+  ])
+  const networkNames = new Map(networks.map((network) => [network.id, nameOf(network)]))
+  const toRights = ({ spec }: Service): readonly string[] => ofMember(spec && serviceSpecToJson(spec), networkNames)
+  const services = new Map(list.services.map((service) => [nameOf(service), toRights(service)]))
+  return { networkNames, services, rights: [...services.values()].flat() }
+}
+
+const RELEASE = 'POST /stacks/{name}/releases'
 const SERVICE_WRITE = /^POST \/services\/(create|\{id\}\/update)$/
 
 const ROTATIONS = {
@@ -55,8 +71,10 @@ const ROTATIONS = {
 export function listSentRights(
   key: string,
   { received, query }: ApiRequest['exchange'],
-  { rights, networkNames = new Map() }: StoredRights = { rights: [] },
+  stored: StoredRights = { rights: [] },
 ): readonly string[] {
+  const { rights, networkNames = new Map<unknown, string>() } = stored
+  if (key === RELEASE) return ofRelease(received, stored)
   // A rollback ignores the body.
   if (SERVICE_WRITE.test(key))
     return key.endsWith('/update') && /^(previous|\d+)$/.test(query.text('rollback') ?? '')
@@ -126,8 +144,49 @@ function ofService(spec: unknown, networkNames: ReadonlyMap<unknown, string>): r
     ...namedInEach('network', networks, 'name'),
     ...namedInEach('port', read(spec, 'EndpointSpec.Ports'), 'PublishedPort'),
     ...namedInEach('secret', read(container, 'Secrets'), 'SecretName'),
+    ...namedInEach('config', read(container, 'Configs'), 'ConfigName'),
   ]
 }
+
+/** A release names a secret or config by its first version, so `_v2` is left out. */
+function ofMember(spec: unknown, networkNames: ReadonlyMap<unknown, string>): readonly string[] {
+  const [service = ''] = named('for', spec, 'Name')
+  return ofService(spec, networkNames).map(
+    (right) => `${right.replace(/^((?:secret|config) .*)_v\d+$/, '$1')} ${service}`,
+  )
+}
+
+function ofRelease(request: unknown, { rights, networkNames = new Map(), services }: StoredRights): readonly string[] {
+  const sent = read(request, 'Services')
+  if (sent === undefined) return rights
+  const specs = toList(sent).flatMap((each) => [read(each, 'Spec'), ...toList(read(each, 'PreStart') ?? [])])
+  const names = new Set(specs.map((spec) => read(spec, 'Name')))
+  const others = read(request, 'Prune') === true ? [] : [...(services ?? [])].filter(([name]) => !names.has(name))
+  return [...specs.flatMap((spec) => ofMember(spec, networkNames)), ...others.flatMap(([, own]) => own)]
+}
+
+/** Returns what a request about a stack or a backup asks for, or ''. */
+export function describeRequest(key: string, { received, params, query }: ApiRequest['exchange']): string {
+  const describe = (): readonly string[] => {
+    if (key === 'POST /stacks/{name}/variables') {
+      const names = Object.keys(Object(read(received, 'Set')) as object)
+      // A refused name may be a misplaced value, but such a request has no details.
+      return [...named('set', { names }, 'names'), ...named('removed', received, 'Remove')]
+    }
+    if (key.startsWith('POST /backups/'))
+      return [
+        ...named('volume', { names: query.all('volume') }, 'names'),
+        ...Object.entries(RESTORE_FIELDS).flatMap(([field, noun]) => named(noun, received, field)),
+      ]
+    if (key !== RELEASE) return named('release', params, 'number')
+    const rollback = read(received, 'RollbackTo')
+    if (typeof rollback === 'number') return [rollback === 0 ? 'rollback' : `rollback to release ${rollback}`]
+    return [...named('commit', received, 'Commit'), ...named('data from', received, 'DataFrom')]
+  }
+  return describe().join(', ')
+}
+
+const RESTORE_FIELDS = { Volumes: 'volume', As: 'as', Stack: 'for the stack' }
 
 /** For containers, execs and volumes. */
 function ofContainer(request: unknown): readonly string[] {
@@ -148,6 +207,11 @@ function ofPrivileges(settings: unknown): readonly string[] {
     ...named('privileged', settings, 'Privileged'),
     ...modes.map((kind) => `${kind.toLowerCase()} host`),
     ...namedInEach('device', read(settings, 'Devices'), 'PathOnHost'),
+    // A value may be a whole seccomp profile.
+    ...named('security-opt', settings, 'SecurityOpt').map((option) => option.replace(/\{.*/s, '…')),
+    ...(['Seccomp', 'AppArmor'] as const).flatMap((kind) =>
+      named(kind.toLowerCase(), settings, `Privileges.${kind}.Mode`).filter((mode) => !mode.endsWith(' default')),
+    ),
   ]
 }
 

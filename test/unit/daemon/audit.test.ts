@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { AuditEntry } from '../../../src/api-types/users.ts'
 import type { ControlClient } from '../../../src/api/control-client.ts'
+import { serviceSpecFromJson } from '../../../src/api/convert/services.ts'
 import type { ApiRequest } from '../../../src/api/server.ts'
 import { systemClock } from '../../../src/base/clock.ts'
 import { unavailable } from '../../../src/base/errors.ts'
@@ -14,18 +15,19 @@ async function record(
   received: object,
   more: object = {},
   error?: Error,
+  control: object = {},
 ): Promise<AuditEntry | undefined> {
   const entries: AuditEntry[] = []
   const historyStore = { add: ({ data }: { data: AuditEntry }) => entries.push(data) } as unknown as HistoryStore
   const audit = new AuditLog({
     clock: systemClock(),
-    control: {} as ControlClient,
+    control: control as ControlClient,
     historyStore,
     isEnabled: () => true,
   })
-  const query = { text: () => undefined }
+  const query = { text: () => undefined, all: () => [] }
   const exchange = { method: 'POST', params: {}, query, received, signal: new AbortController().signal, ...more }
-  const request = { message: { socket: {}, headers: {} }, exchange, route: { method: 'POST', path } }
+  const request = { message: { socket: {}, headers: {} }, exchange, route: { method: exchange.method, path } }
   const observer = audit.observe(request as unknown as ApiRequest)
   await observer?.admitted()
   observer?.ended({ status: error ? 500 : 201, error })
@@ -68,4 +70,37 @@ test('only the dashboard can name the address of its client in the audit log', (
 test("a stranger's call to a dashboard without a leader is recorded as refused, not as a local change", async () => {
   const error = unavailable('sessions-unconfirmed', 'no leader')
   assert.equal((await record('/services/create', {}, {}, error))?.Result, 'refused')
+})
+
+test('the audit log names the rights that a release gives and takes, for each service', async () => {
+  const spec = (Name: string, container: object) => ({
+    Name,
+    TaskTemplate: { ContainerSpec: { Image: 'a', ...container }, Networks: [{ Target: 'n1' }] },
+  })
+  const secret = (SecretName: string) => ({ Secrets: [{ SecretID: 'x', SecretName, File: { Name: 'key' } }] })
+  const running = [spec('shop_web', secret('shop_key_v2')), spec('shop_old', { CapabilityAdd: ['CAP_SYS_TIME'] })]
+  const options = { version: 55, registryAuth: '', generateName: () => '' }
+  const control = {
+    listNetworks: async () => ({ networks: [{ id: 'n1', spec: { annotations: { name: 'shop_default' } } }] }),
+    listServices: async () => ({ services: running.map((json) => ({ spec: serviceSpecFromJson(json, options) })) }),
+  }
+  const detail = async (sent: object) =>
+    (await record('/stacks/{name}/releases', sent, { params: { name: 'shop' } }, undefined, control))?.Detail
+  const web = { ...secret('shop_key'), Mounts: [{ Type: 'bind', Source: '/etc' }], Env: ['PASSWORD=hunter2'] }
+  const Services = [{ Spec: spec('shop_web', web), PreStart: [spec('shop_pre', { Privileged: true })] }]
+  const given = '+mount /etc for shop_web, +privileged for shop_pre, +network shop_default for shop_pre'
+  assert.equal(await detail({ Services, Commit: 'c0ffee', DataFrom: 'bank' }), `commit c0ffee, data from bank; ${given}`)
+  assert.equal(
+    await detail({ Services, Prune: true }),
+    `${given}, -capability CAP_SYS_TIME for shop_old, -network shop_default for shop_old`,
+  )
+  assert.equal(await detail({ RollbackTo: 3 }), 'rollback to release 3')
+})
+
+test('the audit log names changed variables without their values, and who gets a restored volume', async () => {
+  const variables = await record('/stacks/{name}/variables', { Set: { KEY: 'hunter2' }, Remove: ['OLD'] })
+  assert.equal(variables?.Detail, 'set KEY, removed OLD')
+  assert.equal((await record('/stacks/{name}/variables', {}, { method: 'GET' }))?.Action, 'stack variables read')
+  const restore = await record('/backups/restore', { Volumes: ['bank_db'], As: 'shop_db', Stack: 'shop' })
+  assert.equal(restore?.Detail, 'volume bank_db, as shop_db, for the stack shop')
 })
