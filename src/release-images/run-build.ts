@@ -67,9 +67,13 @@ export async function runBuild(
   } catch (error) {
     await tagStages(parts, order, 'failed', printer.stageImages)
     signal.throwIfAborted()
-    if (!hasCode(error, 'command-failed') || error.facts['exitCode'] !== KILLED) throw error
+    if (!hasCode(error, 'command-failed')) throw error
+    // Viewers and the targets of alerts get this message, and a command may contain a password.
+    output.write(`${error.message}\n`)
+    const { exitCode } = error.facts
+    const message = `The command of the last step in the build's log returned a non-zero code: ${String(exitCode)}`
     const cause = `the build may have exceeded its ${formatMebibytes(order.limits.memoryBytes)} of memory`
-    throw failedPrecondition('command-failed', `${error.message}; ${cause}`, { cause: error })
+    throw failedPrecondition('command-failed', exitCode === KILLED ? `${message}; ${cause}` : message)
   }
 }
 
