@@ -5,6 +5,7 @@ import type { AlertMessage } from '../api-types/status.ts'
 import { messageOf } from '../base/errors.ts'
 import { untilAborted } from '../base/lifecycle.ts'
 import { webRequest } from '../base/web-request.ts'
+import { toSafeText } from '../base/safe-text.ts'
 import { toMail, toWebhookRequest } from './messages.ts'
 
 const TIMEOUT_MS = 15_000
@@ -23,11 +24,7 @@ export async function deliver(target: AlertTarget, message: AlertMessage, stoppi
     return status >= 200 && status < 300 ? '' : `${url.origin} answers with status ${status}`
   } catch (error) {
     if (limit.aborted) return `${url.host} does not answer in time`
-    return (
-      messageOf(error)
-        .replaceAll(/\p{Cc}+/gu, ' ')
-        .slice(0, 300) || `cannot reach ${url.host}`
-    )
+    return toSafeText(messageOf(error)).slice(0, 300) || `cannot reach ${url.host}`
   }
 }
 

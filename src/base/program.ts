@@ -7,6 +7,7 @@ import { addAbortListener, once } from 'node:events'
 import { setTimeout as delay } from 'node:timers/promises'
 import { failedPrecondition, internalError, messageOf, systemErrorCode, type EssaimError } from './errors.ts'
 import { killGroup } from './process-group.ts'
+import { toPlainText } from './safe-text.ts'
 
 /** Enough for all firewall rules of a machine with many containers. A program that prints more is killed. */
 const MAX_OUTPUT_BYTES = 16 << 20
@@ -127,7 +128,7 @@ function toResult(program: string, ending: Ending, { anyExitCode = false }: Comm
   const { status, signal, stdout, stderr } = ending
   if (status === null) throw toFailure(program, `it was ended by ${String(signal)}`)
   if (status === 0 || anyExitCode) return { exitCode: status, stdout, stderr }
-  throw toFailure(program, stderr.trim().replace(/\p{Cc}+/gu, ' ') || `exit code ${status}`, status)
+  throw toFailure(program, toPlainText(stderr.trim()) || `exit code ${status}`, status)
 }
 
 function toFailure(program: string, reason: string, exitCode = -1): EssaimError {

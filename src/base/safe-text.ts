@@ -3,9 +3,13 @@
 /** On a terminal, control characters are commands. Format characters can hide text or reverse it. */
 const CONTROLS = /[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]+/gu
 const SECRET_NAME = String.raw`(?:pass(?:word|wd)?|pwd|secret|token|(?:api|access|secret|private)[_-]?key)\d?`
+/** `bypass=1` is no secret, but `PGPASSWORD=x` is. */
+const NAME_START = '(?:(?<![a-z])|(?=password|secret|token))'
 /** In the options of a CIFS mount, `,,` is a comma of the password. A colon before a space ends the quotation. */
-const SECRET_VALUE = new RegExp(String.raw`(?<![a-z])(${SECRET_NAME}=)(?:,,|(?!: )[^\s,&])+`, 'gi')
+const SECRET_VALUE = new RegExp(String.raw`${NAME_START}(${SECRET_NAME}=)(?:,,|(?!: )[^\s,&])+`, 'gi')
 const URL_PASSWORD = /(\/\/[^\s/:@]{0,256}:)[^\s/]{1,1024}@/g
+/** As in JSON, and in the header of a request. */
+const QUOTED_SECRET = new RegExp(String.raw`(${SECRET_NAME}": ?")(?:\\.|[^"\\])+|(authorization: (?:basic|bearer) )[\w.~+/=-]+`, 'gi')
 const ENDS_LIKE_SECRET = new RegExp(`${SECRET_NAME}$`, 'i')
 const HIDDEN = '***'
 /** Shorter values would also match ordinary words. */
@@ -24,7 +28,7 @@ export const toPlainLines = (text: string): string => text.replaceAll(/[^\n\t]+/
 export function toSafeText(text: string, secrets: readonly string[] = []): string {
   const known = secrets.filter(({ length }) => length >= MIN_SECRET_LENGTH).sort((a, b) => b.length - a.length)
   const rest = known.reduce((each, secret) => each.replaceAll(secret, HIDDEN), text)
-  return toPlainText(rest).replaceAll(SECRET_VALUE, `$1${HIDDEN}`).replaceAll(URL_PASSWORD, `$1${HIDDEN}@`)
+  return toPlainText(rest).replaceAll(SECRET_VALUE, `$1${HIDDEN}`).replaceAll(QUOTED_SECRET, `$1$2${HIDDEN}`).replaceAll(URL_PASSWORD, `$1${HIDDEN}@`)
 }
 
 /** Returns the values of the options whose names end like `password`, also inside a list such as `a=1,b=2`. */

@@ -3,6 +3,7 @@
  * cli/command/inspect.
  */
 import { EssaimError, messageOf } from '../base/errors.ts'
+import { toOutputText } from './output/terminal-text.ts'
 import type { ExitStatus, Cli } from './command.ts'
 import { compileTemplate } from './output/template.ts'
 
@@ -28,7 +29,7 @@ export async function inspectObjects<T>(
       errors.push(messageOf(error))
     }
   }
-  render(objects, options, (text) => void cli.stdout.write(text))
+  render(objects, options, (text) => void cli.stdout.write(toOutputText(cli.stdout, text)))
   for (const error of errors) cli.stderr.write(`${error}\n`)
   return errors.length > 0 ? 1 : 0
 }

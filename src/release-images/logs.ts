@@ -14,6 +14,7 @@ import {
 } from 'node:fs'
 import { join } from 'node:path'
 import { messageOf } from '../base/errors.ts'
+import { toPlainLines } from '../base/safe-text.ts'
 import type { ImageComponents } from './contract.ts'
 
 /** One build writes at most 1 MiB. Text beyond this limit is dropped. */
@@ -35,7 +36,7 @@ export class BuildLogs {
     try {
       mkdirSync(this.#folder, { recursive: true, mode: 0o700 })
       if (this.#sizeOf(key) + text.length <= MAX_LOG_BYTES)
-        appendFileSync(join(this.#folder, key), text.replaceAll(/[^\P{Cc}\n\t]/gu, ''), { mode: 0o600 })
+        appendFileSync(join(this.#folder, key), toPlainLines(text), { mode: 0o600 })
     } catch (error) {
       this.#components.logger.warn({ reason: messageOf(error) }, 'cannot write the log of a build')
     }

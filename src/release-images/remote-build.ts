@@ -3,6 +3,7 @@ import type { BuildStep } from '../../proto/gen/builds.ts'
 import { ImageBuild, NodeRole, type BuildSpec, type Node } from '../../proto/gen/objects.ts'
 import { toBuiltTag } from '../base/built-images.ts'
 import { EssaimError, failedPrecondition, invalidArgument, messageOf, unavailable } from '../base/errors.ts'
+import { toSafeText } from '../base/safe-text.ts'
 import { listSourceImages } from '../build/index.ts'
 import { BUILD_EVENT, type BuildEvent, type BuildOrder, type FetchOrder } from '../peer/calls/builds.ts'
 import { parseReference } from '../runtime/image/index.ts'
@@ -44,7 +45,7 @@ export async function buildOnNode(parts: ImageParts, build: RemoteBuild): Promis
   await parts.trees.bringTo(node.id, { stack, tree: spec.context }, signal)
   const { built, failure } = await follow(parts, build, toOrder(build, sources))
   if (built === undefined) {
-    const message = (failure?.message ?? '').replaceAll(/\p{Cc}+/gu, ' ').slice(0, MAX_ERROR_LENGTH)
+    const message = toSafeText(failure?.message ?? '').slice(0, MAX_ERROR_LENGTH)
     throw failure?.isOfNode === true ? unavailable('node-failed', message) : failedPrecondition('build-failed', message)
   }
   const image = `${toBuiltTag(spec.name, built.digest)}@${built.digest}`

@@ -2,6 +2,7 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { canceled, failedPrecondition, invalidArgument } from '../../base/errors.ts'
+import { toPlainText } from '../../base/safe-text.ts'
 import type { Plugin, PluginPrivilege } from '../../api-types/plugins.ts'
 import type { Cli, CommandSpec, GroupSpec } from '../command.ts'
 import { confirmed } from '../confirm.ts'
@@ -49,7 +50,7 @@ async function download(cli: Cli, { route, name, remote, grantAll, warning = '' 
   const call = { query: { remote, name }, headers: credentialsFor(cli, remote), signal: cli.signal }
   const privileges = (await cli.client().json<PluginPrivilege[] | null>('GET', '/plugins/privileges', call)) ?? []
   // Control characters from the registry could erase lines of the question.
-  const lines = privileges.map(({ Name, Value }) => ` - ${Name}: [${Value.join(' ').replace(/\p{C}/gu, '?')}]\n`)
+  const lines = privileges.map(({ Name, Value }) => ` - ${Name}: [${toPlainText(Value.join(' '))}]\n`)
   const request = `Plugin "${remote}" is requesting the following privileges:\n${lines.join('')}Do you grant the above permissions?`
   const question = [warning, grantAll || lines.length === 0 ? '' : request].filter((part) => part !== '').join('\n')
   if (question !== '' && !(await confirmed(cli, question)))
@@ -201,7 +202,7 @@ const ls: CommandSpec = {
     const fields: Fields<Plugin> = {
       ID: ['ID', idOf],
       Name: ['NAME', ({ Name }) => Name],
-      Description: ['DESCRIPTION', ({ Config }) => shortened(Config.Description.replace(/\p{C}/gu, ''))],
+      Description: ['DESCRIPTION', ({ Config }) => shortened(toPlainText(Config.Description))],
       Enabled: ['ENABLED', ({ Enabled }) => Enabled],
       PluginReference: ['IMAGE', ({ PluginReference = '' }) => PluginReference],
     }

@@ -3,9 +3,10 @@ import { describeStep, summarizeChanges } from '../../api-types/release-texts.ts
 import type { Release, ReleaseChange, ReleaseFieldChange, ReleaseStep } from '../../api-types/releases.ts'
 import { formatLocalTime } from './history.ts'
 import type { Fields } from './listing.ts'
+import { toPlainText } from '../../base/safe-text.ts'
 
 export const toLines = (lines: readonly string[]): string =>
-  lines.map((line) => `${line.replace(/\p{Cc}+/gu, ' ')}\n`).join('')
+  lines.map((line) => `${toPlainText(line)}\n`).join('')
 
 const SIGNS = { create: '+', update: '~', remove: '-', run: '>' }
 

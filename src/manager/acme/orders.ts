@@ -14,6 +14,7 @@ import {
 import { sleep, type Clock } from '../../base/clock.ts'
 import { deadlineExceeded, EssaimError, hasCode, messageOf } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
+import { toSafeText } from '../../base/safe-text.ts'
 import type { Store } from '../store/contract.ts'
 import { Authority, createKey, createRequest, refusal } from './authority.ts'
 import { changeRecord, recordNameFor, untilVisible, type DnsAccess } from './dns.ts'
@@ -207,9 +208,7 @@ function toFailure(
   const retryAfterMs = error instanceof EssaimError ? Number(error.facts['retryAfterMs'] ?? 0) : 0
   const limitedForUnknownTime = hasCode(error, 'acme-rate-limited') && retryAfterMs === 0
   return countFailure(previous, {
-    reason: messageOf(error)
-      .replace(/\p{C}+/gu, ' ')
-      .slice(0, MAX_REASON_CHARACTERS),
+    reason: toSafeText(messageOf(error)).slice(0, MAX_REASON_CHARACTERS),
     refused: hasCode(error, 'acme-refused') || hasCode(error, 'bad-certificate') || limitedForUnknownTime,
     atMs: store.clock.wallMs(),
     retryAfterMs,

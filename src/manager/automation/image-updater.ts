@@ -2,6 +2,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { TaskState, UpdateState, type ImageUpdateStatus, type Service, type Task } from '../../../proto/gen/objects.ts'
 import { messageOf } from '../../base/errors.ts'
+import { toSafeText } from '../../base/safe-text.ts'
 import type { Cleanup } from '../round-loop.ts'
 import { containerOf, nextSpecVersion } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
@@ -76,9 +77,7 @@ export class ImageUpdater extends PolicyLoop {
     const found = await this.#registry.digestOf(tag, containerOf(service.spec)?.registryAuth ?? '', signal).then(
       (digest) => ({ image: `${tag}@${digest}` }),
       (error: unknown) => ({
-        error: `cannot check ${tag}: ${messageOf(error)
-          .slice(0, MAX_ERROR_LENGTH)
-          .replaceAll(/\p{Cc}/gu, ' ')}`,
+        error: `cannot check ${tag}: ${toSafeText(messageOf(error)).slice(0, MAX_ERROR_LENGTH)}`,
       }),
     )
     check.result = { ...found, atMs: this.clock.monotonicMs() }

@@ -5,6 +5,7 @@
 import { MountType, type Task, type Volume } from '../../../proto/gen/objects.ts'
 import { TaskNeed, type TaskNeeds } from '../../../proto/gen/replication.ts'
 import { DATABASES_LEVEL } from '../../base/feature-level.ts'
+import { toSafeText } from '../../base/safe-text.ts'
 import { refusalOfAll, type RefusalKind } from '../placement/index.ts'
 import type { ReadView } from '../store/index.ts'
 import { groupOf } from '../volumes/moves.ts'
@@ -42,7 +43,7 @@ export class CopyNeeds {
   hear(nodeId: string, report: TaskNeeds | undefined): void {
     const toEntry = (need: TaskNeed): readonly [string, string] => [
       keyOf(need),
-      need.problem.slice(0, MAX_TEXT_LENGTH).replace(/\p{Cc}+/gu, ' '),
+      toSafeText(need.problem.slice(0, MAX_TEXT_LENGTH)),
     ]
     if (report === undefined) this.#reports.delete(nodeId)
     else this.#reports.set(nodeId, new Map(report.items.slice(0, MAX_NEEDS).map(toEntry)))

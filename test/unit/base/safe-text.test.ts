@@ -10,6 +10,10 @@ test('a message keeps its reason, and loses passwords and control characters', (
     'data: pass=hunter2: no such device': 'data: pass=***: no such device',
     'GET https://ann:p@ss@logs.example/?api_key=k&a=1 failed':
       'GET https://ann:***@logs.example/?api_key=***&a=1 failed',
+    'PGPASSWORD=x psql failed': 'PGPASSWORD=*** psql failed',
+    'bad reply {"user":"u","password": "a\\"b c"}': 'bad reply {"user":"u","password": "***"}',
+    'curl -H "Authorization: Bearer ab.c-d" failed': 'curl -H "Authorization: Bearer ***" failed',
+    'authorization: access denied': 'authorization: access denied',
     'DB_PASSWORD=x is too long': 'DB_PASSWORD=*** is too long',
     'exec: "\x1b]0;x\x07\u009b2J\u202e": not found': 'exec: " ]0;x 2J ": not found',
     'cannot pull registry:5000/app@sha256:12, bypass=1': 'cannot pull registry:5000/app@sha256:12, bypass=1',
