@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import { sleep } from '../../base/clock.ts'
 import { conflict, EssaimError, invalidArgument, messageOf, notFound } from '../../base/errors.ts'
 import { newLocalId } from '../../base/ids.ts'
+import { OomScores } from '../lifecycle/oom-scores.ts'
 import type { ExecCreateRequest, ExecInspect } from '../../api-types/containers.ts'
 import {
   killProbe,
@@ -249,7 +250,8 @@ export class ExecTable {
       capabilities: processCapabilities(planCapabilities(requested, this.#context.kernel.capabilities), user.uid),
       rlimits: spec.process.rlimits ?? [],
       noNewPrivileges: spec.process.noNewPrivileges ?? false,
-      oomScoreAdj: spec.process.oomScoreAdj ?? 0,
+      // The container may have started before any had a reservation.
+      oomScoreAdj: Math.max(spec.process.oomScoreAdj ?? 0, new OomScores(this.#context).plan(container)),
       ...(spec.process.apparmorProfile === undefined ? {} : { apparmorProfile: spec.process.apparmorProfile }),
     }
   }

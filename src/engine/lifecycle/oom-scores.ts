@@ -25,7 +25,7 @@ export class OomScores {
     this.#context = context
   }
 
-  /** Returns the adjustment for the first process of a container. */
+  /** Returns the adjustment for a new process of a container. */
   plan(container: Container): number {
     return this.#hasReservations() ? this.#scoreOf(container) : container.facts.hostConfig.OomScoreAdj
   }
@@ -49,11 +49,13 @@ export class OomScores {
     // The kernel counts in shares of the memory that has run out: that of all containers together.
     const limitBytes = machineMemory(this.#context.cgroups) - (this.#context.options.reservedMemoryBytes ?? 0)
     const share = Math.ceil((HIGHEST * reservationOf(container)) / limitBytes)
-    return container.facts.hostConfig.OomScoreAdj || Math.max(0, HIGHEST - share)
+    const chosen = container.facts.hostConfig.OomScoreAdj
+    // A user who sets a positive number wants the container to be killed earlier than the others, and never later.
+    return chosen < 0 ? chosen : Math.max(chosen, HIGHEST - share)
   }
 
   #raise(container: Container): void {
-    if (container.facts.hostConfig.OomScoreAdj !== 0) return
+    if (container.facts.hostConfig.OomScoreAdj < 0) return
     const score = String(this.#scoreOf(container))
     for (const pid of this.#context.cgroups.processes(cgroupOf(this.#context, container))) {
       try {
