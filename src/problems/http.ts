@@ -1,6 +1,6 @@
 /** Finds routes that fail, and certificates that are not renewed. */
 import type { CertificateState, Service } from '../../proto/gen/objects.ts'
-import type { Problem, RouteReport } from '../../proto/gen/status.ts'
+import type { NodeReport, Problem, RouteReport } from '../../proto/gen/status.ts'
 import type { NodeRoute } from '../api-types/http.ts'
 import { formatRfc3339 } from '../base/units.ts'
 import type { StatusFacts } from './facts.ts'
@@ -44,20 +44,26 @@ function takeTurns<T>(items: readonly T[], groupOf: (item: T) => string): readon
   return numbered.sort(([a], [b]) => a - b).map(([, item]) => item)
 }
 
-export function findRouteProblems({ reports, services }: StatusFacts): readonly ProblemFinding[] {
-  const byName = new Map(services.map(({ service }) => [toServiceSubject(service).name, service]))
+/** Returns each route once, with the traffic of all nodes. */
+export function sumRoutes(reports: readonly NodeReport[]): readonly RouteReport[] {
   const byRoute = Map.groupBy(
     reports.flatMap(({ routes }) => routes),
     ({ id }) => id,
   )
-  const findings = [...byRoute.values()].flatMap((views) => {
-    const route = views.reduce((sum, view) => ({
+  return [...byRoute.values()].map((views) =>
+    views.reduce((sum, view) => ({
       ...sum,
       problem: sum.problem || view.problem,
       loss: sum.loss || view.loss,
       requestsPerSecond: sum.requestsPerSecond + view.requestsPerSecond,
       errorsPerSecond: sum.errorsPerSecond + view.errorsPerSecond,
-    }))
+    })),
+  )
+}
+
+export function findRouteProblems({ reports, services }: StatusFacts): readonly ProblemFinding[] {
+  const byName = new Map(services.map(({ service }) => [toServiceSubject(service).name, service]))
+  const findings = sumRoutes(reports).flatMap((route) => {
     const service = byName.get(toSourceName(route.id))
     if (route.problem !== '') return toInvalidRoute(route, service)
     return findRouteErrors(route, service) ?? (route.loss === '' ? [] : toLostRoute(route, service))
@@ -122,10 +128,13 @@ export function findCertificateProblems({
     const day = formatRfc3339(notAfterMs).slice(0, 10)
     const text = { expired: `has expired on ${day}`, valid: `is not renewed, and expires on ${day}` }[state]
     // An authority that cannot be reached gives the same reason for all names.
-    const first = troubled.find((other) => reason !== '' && other.reason === reason)
+    // A deployer's name must not stand for those of others, because its stack may have used up its alerts.
+    const stackOf = (name: string): string => deployerDomains?.get(name) ?? ''
+    const same = troubled.filter((other) => reason !== '' && other.reason === reason)
+    const first = ['', stackOf(domain)].flatMap((stack) => same.find((each) => stackOf(each.domain) === stack) ?? [])[0]
     return createFinding('certificate', `certificate/${domain}`, {
       critical: state !== 'valid',
-      subject: { type: 'domain', id: '', name: domain, stack: deployerDomains?.get(domain) ?? '' },
+      subject: { type: 'domain', id: '', name: domain, stack: stackOf(domain) },
       message: `The certificate of ${domain} ${text ?? 'cannot be ordered'}`,
       detail: reason,
       advice: endsSoon(certificate)

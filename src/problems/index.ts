@@ -20,7 +20,7 @@ export { findBackupProblems } from './backups.ts'
 export type { BackupFacts, StatusFacts, CheckedService, ShadowedData, UncoveredData } from './facts.ts'
 export type { Competitor, RouteConflict } from './facts.ts'
 export { formatMessage, formatProblem, toApiProblem } from './finding.ts'
-export { concernsHttp, toRouteReports } from './http.ts'
+export { concernsHttp, sumRoutes, toRouteReports } from './http.ts'
 export { parseNodeReport } from './reports.ts'
 export { findShortage } from './space.ts'
 

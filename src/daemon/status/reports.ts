@@ -3,7 +3,7 @@ import type { NodeReport, StrayReport } from '../../../proto/gen/status.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
 import type { HttpProxy } from '../../ingress/index.ts'
 import type { NodeAnswer, Peers } from '../../peer/index.ts'
-import { parseNodeReport, toRouteReports } from '../../problems/index.ts'
+import { parseNodeReport, sumRoutes, toRouteReports } from '../../problems/index.ts'
 import type { PlaceWatch } from '../disk/places.ts'
 
 export interface ReportSources {
@@ -44,8 +44,10 @@ async function listStrays(engine: ReportSources['engine']): Promise<readonly Str
   return strays
 }
 
+/** The first report has the routes of all. Otherwise each node's copy of some broken routes would fill the call to the leader. */
 export async function collectReports(peers: Pick<Peers, 'askAll'>, timeoutMs: number): Promise<readonly NodeReport[]> {
-  return (await peers.askAll('node.report', {}, { timeoutMs })).map(toReport)
+  const reports = (await peers.askAll('node.report', {}, { timeoutMs })).map(toReport)
+  return reports.map((report, at) => ({ ...report, routes: at === 0 ? sumRoutes(reports) : [] }))
 }
 
 function toReport({ nodeId, reply, error }: NodeAnswer): NodeReport {
