@@ -1,7 +1,7 @@
 /** One request and its response, on a plain or an upgraded connection. Implements `RouteContext`. */
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
-import { Duplex, Readable, type Writable } from 'node:stream'
+import { Duplex, pipeline, Readable, type Writable } from 'node:stream'
 import type { StoredUser } from '../../proto/gen/objects.ts'
 import type { Clock, Timer } from '../base/clock.ts'
 import { deadlineExceeded, EssaimError, invalidArgument, resourceExhausted, unavailable } from '../base/errors.ts'
@@ -20,6 +20,9 @@ const STREAM_HIGH_WATER_BYTES = 256 * 1024
 const BODY_BYTES = 256 << 10
 /** A smaller chunk is passed to the route after this time. */
 const BODY_DELAY_MS = 5
+
+/** A longer list is sent in parts. An item can have 1 MB, and a string of V8 at most 512 MB. */
+const LIST_PART_ITEMS = 128
 
 export interface ExchangeInput {
   readonly request: IncomingMessage
@@ -160,7 +163,10 @@ export class Exchange implements RouteContext {
   }
 
   json(status: number, value: unknown): void {
-    this.#respond(jsonResponse(status, value))
+    // An authorisation plugin gets the whole body.
+    if (Array.isArray(value) && value.length > LIST_PART_ITEMS && !this.review)
+      pipeline(Readable.from(listParts(value), { objectMode: false }), this.stream(status, 'application/json'), () => undefined)
+    else this.#respond(jsonResponse(status, value))
   }
 
   empty(status: number): void {
@@ -313,6 +319,12 @@ export class Exchange implements RouteContext {
 
 function jsonResponse(status: number, value: unknown): ResponseSummary {
   return { status, contentType: 'application/json', body: `${JSON.stringify(value)}\n` }
+}
+
+function* listParts(items: readonly unknown[]): Generator<string> {
+  for (let at = 0; at < items.length; at += LIST_PART_ITEMS)
+    yield (at === 0 ? '[' : ',') + JSON.stringify(items.slice(at, at + LIST_PART_ITEMS)).slice(1, -1)
+  yield ']\n'
 }
 
 /** Returns the exit code of a failed build command. The client exits with the same code. */

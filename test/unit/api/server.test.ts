@@ -315,3 +315,12 @@ test('an upgrade behind an unanswered request ends only that connection', async 
   await once(socket, 'close')
   assert.equal((await fetch(`http://127.0.0.1:${port}/new`)).status, 204)
 })
+
+test('a long list is sent in parts, so that no string has to hold all of it', async () => {
+  for (const length of [128, 129, 256, 1_000]) {
+    const list = JSON.stringify(Array.from({ length }, (_, at) => ({ at })))
+    const { status, headers, text } = await call('POST', '/v1.41/echo', list, { 'Content-Type': 'application/json' })
+    assert.deepEqual([status, headers['content-type'], text], [201, 'application/json', `${list}\n`])
+    assert.equal(headers['content-length'] === undefined, length > 128)
+  }
+})
