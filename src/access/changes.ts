@@ -128,9 +128,13 @@ function lacksConstraint(user: StoredUser, spec: ServiceSpec): boolean {
 /** Returns the same object unless a deployer has written the spec, and it lacks the constraint that this user needs. */
 export function keepOffManagers(user: StoredUser, spec: ServiceSpec): ServiceSpec {
   const { task, annotations } = spec
-  if (task === undefined || !(CONFINED_LABEL in (annotations?.labels ?? {})) || !lacksConstraint(user, spec)) return spec
+  if (task === undefined || !(CONFINED_LABEL in (annotations?.labels ?? {})) || !lacksConstraint(user, spec))
+    return spec
   const { placement = Placement.create() } = task
-  return { ...spec, task: { ...task, placement: { ...placement, constraints: [...placement.constraints, OFF_MANAGERS] } } }
+  return {
+    ...spec,
+    task: { ...task, placement: { ...placement, constraints: [...placement.constraints, OFF_MANAGERS] } },
+  }
 }
 
 function judgePlacement(deployer: Deployer, spec: ServiceSpec): void {

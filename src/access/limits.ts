@@ -100,7 +100,9 @@ export function judgeVolumeCount({ user, facts }: Deployer, before: Service | un
   const [known, sources] = [new Set(volumesOf(before)), volumesOf(after)]
   const field = 'TaskTemplate.ContainerSpec.Mounts'
   if (sources.length > Math.max(MAX_MOUNTED_VOLUMES, known.size))
-    throw refusal(user, field, `mount more than ${MAX_MOUNTED_VOLUMES} volumes`, { advice: 'use subpaths of one volume' })
+    throw refusal(user, field, `mount more than ${MAX_MOUNTED_VOLUMES} volumes`, {
+      advice: 'use subpaths of one volume',
+    })
   const added = sum(
     sources.map((each) => Math.max(0, countCopies(after, each) - (known.has(each) ? countCopies(before, each) : 0))),
   )
@@ -110,7 +112,10 @@ export function judgeVolumeCount({ user, facts }: Deployer, before: Service | un
   const wanted = [...facts.list('service')]
     .filter((service) => mayDeploy(user, stackOwning(service)))
     .flatMap((service) => volumesOf(service).map((source) => countCopies(service, source)))
-  const [total, limit] = [Math.max(stored, sum(wanted)) + added, Math.max(limitsOf(user).tasks * VOLUMES_PER_TASK, MIN_VOLUMES)]
+  const [total, limit] = [
+    Math.max(stored, sum(wanted)) + added,
+    Math.max(limitsOf(user).tasks * VOLUMES_PER_TASK, MIN_VOLUMES),
+  ]
   const option = `--limit-tasks ${Math.ceil(total / VOLUMES_PER_TASK)}`
   if (total > limit) throw refusal(user, field, `have more than ${limit} volumes`, { option })
 }

@@ -165,7 +165,11 @@ export class Exchange implements RouteContext {
   json(status: number, value: unknown): void {
     // An authorisation plugin gets the whole body.
     if (Array.isArray(value) && value.length > LIST_PART_ITEMS && !this.review)
-      pipeline(Readable.from(listParts(value), { objectMode: false }), this.stream(status, 'application/json'), () => undefined)
+      pipeline(
+        Readable.from(listParts(value), { objectMode: false }),
+        this.stream(status, 'application/json'),
+        () => undefined,
+      )
     else this.#respond(jsonResponse(status, value))
   }
 

@@ -9,7 +9,10 @@ const NAME_START = '(?:(?<![a-z])|(?=password|secret|token))'
 const SECRET_VALUE = new RegExp(String.raw`${NAME_START}(${SECRET_NAME}=)(?:,,|(?!: )[^\s,&])+`, 'gi')
 const URL_PASSWORD = /(\/\/[^\s/:@]{0,256}:)[^\s/]{1,1024}@/g
 /** As in JSON, and in the header of a request. */
-const QUOTED_SECRET = new RegExp(String.raw`(${SECRET_NAME}": ?")(?:\\.|[^"\\])+|(authorization: (?:basic|bearer) )[\w.~+/=-]+`, 'gi')
+const QUOTED_SECRET = new RegExp(
+  String.raw`(${SECRET_NAME}": ?")(?:\\.|[^"\\])+|(authorization: (?:basic|bearer) )[\w.~+/=-]+`,
+  'gi',
+)
 const ENDS_LIKE_SECRET = new RegExp(`${SECRET_NAME}$`, 'i')
 const HIDDEN = '***'
 /** Shorter values would also match ordinary words. */
@@ -28,7 +31,10 @@ export const toPlainLines = (text: string): string => text.replaceAll(/[^\n\t]+/
 export function toSafeText(text: string, secrets: readonly string[] = []): string {
   const known = secrets.filter(({ length }) => length >= MIN_SECRET_LENGTH).sort((a, b) => b.length - a.length)
   const rest = known.reduce((each, secret) => each.replaceAll(secret, HIDDEN), text)
-  return toPlainText(rest).replaceAll(SECRET_VALUE, `$1${HIDDEN}`).replaceAll(QUOTED_SECRET, `$1$2${HIDDEN}`).replaceAll(URL_PASSWORD, `$1${HIDDEN}@`)
+  return toPlainText(rest)
+    .replaceAll(SECRET_VALUE, `$1${HIDDEN}`)
+    .replaceAll(QUOTED_SECRET, `$1$2${HIDDEN}`)
+    .replaceAll(URL_PASSWORD, `$1${HIDDEN}@`)
 }
 
 /** Returns the values of the options whose names end like `password`, also inside a list such as `a=1,b=2`. */

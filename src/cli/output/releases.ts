@@ -5,8 +5,7 @@ import { formatLocalTime } from './history.ts'
 import type { Fields } from './listing.ts'
 import { toPlainText } from '../../base/safe-text.ts'
 
-export const toLines = (lines: readonly string[]): string =>
-  lines.map((line) => `${toPlainText(line)}\n`).join('')
+export const toLines = (lines: readonly string[]): string => lines.map((line) => `${toPlainText(line)}\n`).join('')
 
 const SIGNS = { create: '+', update: '~', remove: '-', run: '>' }
 

@@ -30,7 +30,8 @@ const MAX_TEXT_LENGTH = 400
 const MAX_DETAIL_LENGTH = 8_000
 const LOOKUP_TIMEOUT_MS = 1_000
 /** Reads that give away keys, passwords or files. */
-const SENSITIVE = /^GET \/(swarm(\/unlockkey)?|containers\/\{id\}\/(archive|export|attach\/ws)|images\/(.*\/)?get|stacks\/.*\/variables)$/
+const SENSITIVE =
+  /^GET \/(swarm(\/unlockkey)?|containers\/\{id\}\/(archive|export|attach\/ws)|images\/(.*\/)?get|stacks\/.*\/variables)$/
 /** These only belong to a request that has its own entry, or change nothing. */
 const UNINTERESTING = /^POST .*\/(resize|wait|plan)$|^POST \/(exec|stacks\/\{name\}\/files)\//
 const REFUSALS =

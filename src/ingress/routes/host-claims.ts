@@ -41,7 +41,12 @@ export class HostClaims {
   }
 
   #isTaken({ grants }: RouteSource, host: string): boolean {
-    return this.#stacks.get(host)?.values().some((stack) => grants?.stacks.includes(stack) !== true) === true
+    return (
+      this.#stacks
+        .get(host)
+        ?.values()
+        .some((stack) => grants?.stacks.includes(stack) !== true) === true
+    )
   }
 
   /** Returns the router without the hosts of other stacks. It is the same object if it loses none. */

@@ -67,7 +67,9 @@ test("a deployer's wildcard route does not block the release of an admin", async
 
 test("a deployer's low priority does not block an admin's route for all hosts, but a granted host stays protected", async () => {
   const scene = await start()
-  await asDeployer(scene, () => scene.deploy({ services: { web: { host: 'shop.test', labels: { [PRIORITY]: '-5' } } } }))
+  await asDeployer(scene, () =>
+    scene.deploy({ services: { web: { host: 'shop.test', labels: { [PRIORITY]: '-5' } } } }),
+  )
   const other = (rule: string) => ({ name: 'bank', services: { web: { host: 'x', labels: { [RULE]: rule } } } })
   assert.match((await scene.plan(other('PathPrefix(`/`)'))).Warnings.join(), /compete/)
   await assert.rejects(scene.plan(other('Host(`shop.test`)')), { code: 'route-conflict' })
@@ -112,7 +114,10 @@ test('an admin learns which stack has a name, and a removed stack keeps its name
 test('a service whose tasks the scheduler could never assign is refused', async () => {
   const scene = await start()
   await scene.deploy({ services: { web: { replicas: 0 } } })
-  await assert.rejects(scene.update('shop_web', (spec) => withVolumes(spec, 200)), /at most 199 volumes/)
+  await assert.rejects(
+    scene.update('shop_web', (spec) => withVolumes(spec, 200)),
+    /at most 199 volumes/,
+  )
 })
 
 test('an item that is too large for a transaction does not keep a loop from writing the others', async () => {
@@ -145,9 +150,15 @@ test('the lists of a release are limited before the leader works on them', async
   const many = <T>(item: T): T[] => Array.from({ length: 3_000 }, () => item)
   const plan = (change: Parameters<typeof changed>[1]) => asDeployer(scene, () => scene.plan(changed(stack, change)))
   for (const list of ['externalNetworks', 'externalSecrets', 'externalConfigs', 'keptSecrets', 'keptConfigs'])
-    await assert.rejects(plan(() => ({ [list]: many('shop_x') })), { code: 'bad-release' }, list)
+    await assert.rejects(
+      plan(() => ({ [list]: many('shop_x') })),
+      { code: 'bad-release' },
+      list,
+    )
   await assert.rejects(
-    plan(({ services }) => ({ services: services.map((each) => ({ ...each, dependsOn: each.dependsOn.flatMap(many) })) })),
+    plan(({ services }) => ({
+      services: services.map((each) => ({ ...each, dependsOn: each.dependsOn.flatMap(many) })),
+    })),
     { code: 'bad-release' },
   )
 })

@@ -89,7 +89,10 @@ test('the audit log names the rights that a release gives and takes, for each se
   const web = { ...secret('shop_key'), Mounts: [{ Type: 'bind', Source: '/etc' }], Env: ['PASSWORD=hunter2'] }
   const Services = [{ Spec: spec('shop_web', web), PreStart: [spec('shop_pre', { Privileged: true })] }]
   const given = '+mount /etc for shop_web, +privileged for shop_pre, +network shop_default for shop_pre'
-  assert.equal(await detail({ Services, Commit: 'c0ffee', DataFrom: 'bank' }), `commit c0ffee, data from bank; ${given}`)
+  assert.equal(
+    await detail({ Services, Commit: 'c0ffee', DataFrom: 'bank' }),
+    `commit c0ffee, data from bank; ${given}`,
+  )
   assert.equal(
     await detail({ Services, Prune: true }),
     `${given}, -capability CAP_SYS_TIME for shop_old, -network shop_default for shop_old`,

@@ -6,7 +6,11 @@ import { MAX_MESSAGE_BYTES } from '../../../src/manager/rpc/limits.ts'
 import type { Peers } from '../../../src/peer/index.ts'
 
 test("one stack's broken routes on 100 nodes fit into the call that asks for the status", async () => {
-  const routes = Array.from({ length: 100 }, (_, at) => ({ id: `web/${at}`, problem: '€'.repeat(300), errorsPerSecond: 1 }))
+  const routes = Array.from({ length: 100 }, (_, at) => ({
+    id: `web/${at}`,
+    problem: '€'.repeat(300),
+    errorsPerSecond: 1,
+  }))
   const answers = Array.from({ length: 100 }, (_, at) => ({ nodeId: `n${at}`, reply: { routes } }))
   const reports = await collectReports({ askAll: async () => answers } as unknown as Peers, 1_000)
   assert.ok(ProblemsRequest.encode({ reports, undelivered: {} }).finish().length < MAX_MESSAGE_BYTES)
