@@ -104,7 +104,8 @@ function remote(
   const credentials = managerChannelCredentials(components.credentials.current(), { clusterId })
   const client = new LogRelayClient(address, credentials, managerChannelOptions())
   const call: ClientDuplexStream<LogSubscription, LogBatch> = client.subscribe()
-  call.on('close', () => client.close())
+  // A cancelled call emits no `close`, but every call ends with a status.
+  call.on('status', () => client.close())
   return clientChannel<LogBatch, LogSubscription>(call, (error) =>
     components.logger.debug({ address, error }, 'log stream from a manager was interrupted'),
   )
