@@ -231,7 +231,8 @@ const PAGE = {
   },
 }
 
-function restrictImports(folder) {
+/** @param src the way from the importing file to src/ */
+function restrictImports(folder, src = '**/../') {
   const allowed = ALLOWED[folder]
   const group = FOLDERS.filter((other) => other !== folder && other !== 'base')
     .flatMap((other) => {
@@ -240,7 +241,7 @@ function restrictImports(folder) {
         .filter((each) => each.startsWith(`${other}/`))
         // As in .gitignore, a folder must be allowed before its files can be.
         .flatMap((each) => (each.endsWith('.ts') ? [`!**/${each}`] : [`!**/${each}`, `!**/${each}/**`]))
-      return [`**/../${other}/**`, ...inside]
+      return [`${src}${other}/**`, ...inside]
     })
     .concat(['**/../daemon/**'])
   return {
@@ -276,15 +277,17 @@ function restrictOverlay(layer) {
   }
 }
 
-function restrictManager(folder) {
+/** `backup`, `history` and `replication` are folders of src/ and of the manager, so the number of `../` counts. */
+function restrictManager(folder, depth) {
+  const manager = '../'.repeat(depth + 1)
   const allowed = MANAGER_ALLOWED[folder]
   const group = Object.keys(MANAGER_ALLOWED)
     .filter((other) => other !== folder && !allowed.includes(other))
-    .map((other) => `**/../${other}/**`)
+    .map((other) => `${manager}${other}/**`)
   // A later rule replaces an earlier one, so the patterns of the whole folder are repeated.
-  const [, { patterns }] = restrictImports('manager').rules['no-restricted-imports']
+  const [, { patterns }] = restrictImports('manager', `${manager}../`).rules['no-restricted-imports']
   return {
-    files: [`src/manager/${folder}/**/*.ts`],
+    files: [`src/manager/${folder}/${'*/'.repeat(depth)}*.ts`],
     rules: {
       'no-restricted-imports': [
         'error',
@@ -330,7 +333,7 @@ export default tseslint.config(
   },
   ...FOLDERS.map(restrictImports),
   { files: ['src/base/libc.ts'], rules: { 'no-restricted-imports': 'off' } },
-  ...Object.keys(MANAGER_ALLOWED).map(restrictManager),
+  ...Object.keys(MANAGER_ALLOWED).flatMap((folder) => [0, 1, 2].map((depth) => restrictManager(folder, depth))),
   ...Object.keys(OVERLAY_ALLOWED).map(restrictOverlay),
   ONE_RUNNER,
   HOSTILE_TREES,

@@ -83,7 +83,9 @@ const badPack = (why: string): Error => invalidArgument('bad-pack', `invalid pac
  */
 export async function* readPack(pack: Readable): AsyncGenerator<TreeObject & { readonly digest: string }> {
   const plain = createZstdDecompress({ chunkSize: CHUNK_BYTES })
-  const interrupt = (): void => void (pack.readableEnded || plain.destroy(badPack('the connection was closed')))
+  const interrupt = (): void => {
+    if (!pack.readableEnded) plain.destroy(badPack('the connection was closed'))
+  }
   pack.once('close', interrupt).pipe(plain)
   if (pack.destroyed) interrupt()
   const reader = new ByteReader(plain)

@@ -48,7 +48,7 @@ async function assertVersionEverywhere(version: string): Promise<void> {
   assert.equal(await cluster.curl(page()), version)
 }
 
-async function underLoad(action: () => Promise<void>): Promise<LoadResult> {
+async function underLoad(action: () => Promise<unknown>): Promise<LoadResult> {
   using load = startLoad(cluster, [page()], REQUESTS_PER_SECOND)
   await action()
   return await load.stop()
@@ -154,9 +154,7 @@ test('one command goes back several releases, without running a migration', asyn
     `essaim stack history --format '{{.Number}} {{.Result}}' shop | grep complete`,
   )
   const wanted = parseInt(complete.split('\n')[1] ?? '')
-  const { failures } = await underLoad(
-    async () => void (await users.run('dev', `essaim stack rollback shop ${wanted}`)),
-  )
+  const { failures } = await underLoad(() => users.run('dev', `essaim stack rollback shop ${wanted}`))
   assert.deepEqual(failures, {})
   await assertVersionEverywhere(`v${GOOD_RELEASES - 1}`)
   assert.equal(await sql('SELECT count(*) FROM migrations'), migrations)

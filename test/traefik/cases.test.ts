@@ -402,7 +402,7 @@ both(
 
 const via = (client: string, ...hops: string[]): Partial<Case> => ({
   client,
-  headers: { 'x-forwarded-for': hops as never },
+  headers: { 'x-forwarded-for': hops },
 })
 const OFFICE = { 'ipallowlist.sourcerange': '192.0.2.0/24,2001:db8::' }
 

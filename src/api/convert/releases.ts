@@ -10,7 +10,9 @@ import { serviceSpecFromJson } from './services.ts'
 
 /** A request as `RELEASE_FIELDS` reads it: every field has its type, but may be missing. */
 type Sent<T> = {
-  readonly [K in keyof T]?: T[K] extends readonly (infer Item extends object)[] ? readonly Sent<Item>[] : T[K]
+  readonly [K in keyof T]?: NonNullable<T[K]> extends readonly (infer Item extends object)[]
+    ? readonly Sent<Item>[]
+    : T[K]
 }
 export type SentRelease = Sent<Json.ReleaseRequest & Json.RollbackRequest>
 

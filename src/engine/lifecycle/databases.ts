@@ -108,7 +108,7 @@ async function toCommand({ options }: EngineContext, container: Container): Prom
   const { config, imageId } = container.facts
   const image = findImageConfig(options.images, imageId)
   const { merged } = await options.snapshots.prepareRootfs(container.id, imageId)
-  const [entrypoint, args, env] = [config.Entrypoint ?? [], config.Cmd ?? [], config.Env ?? []]
+  const [entrypoint, args, env] = [config.Entrypoint ?? [], config.Cmd ?? [], config.Env]
   const command = entrypoint.join() === (image.Entrypoint ?? []).join() ? [] : entrypoint
   return {
     image: config.Image,
@@ -133,7 +133,7 @@ function findImageConfig(images: ImageService, imageId: string): Pick<ResolvedIm
 
 /** Finds shell scripts in the root file system and among the configs, as the container would. */
 function createScriptReader({ facts: { config }, memoryFiles }: Container, rootfs: string) {
-  const variable = config.Env?.findLast((entry) => entry.startsWith('PATH=')) ?? ''
+  const variable = config.Env.findLast((entry) => entry.startsWith('PATH=')) ?? ''
   const searched = variable.slice('PATH='.length).split(':')
   const left = { lookups: MAX_LOOKUPS, scripts: MAX_SCRIPTS }
   return (program: string): string | undefined => {

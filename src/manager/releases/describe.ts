@@ -68,7 +68,7 @@ export function toContentJson({ sources, services, networks, inputsJson }: Relea
       ...each,
       target: nameOf({ spec: networks[each.target] }) || each.target,
     }))
-    return [SERVICE.write({ ...spec, task: { ...spec.task, networks: named } }) as Json.ReleaseContent['Specs'][number]]
+    return SERVICE.write({ ...spec, task: { ...spec.task, networks: named } }) as Record<string, unknown>
   })
   const Inputs = JSON.parse(inputsJson || '{}') as Json.ReleaseContent['Inputs']
   return { Sources: sources.map(({ name, text }) => ({ Name: name, Text: text })), Specs, Inputs }

@@ -160,7 +160,8 @@ export function watch(run: Run, isReplaced: boolean): void {
         : judgeStep(run, step, observation)
     if (failure !== undefined) {
       run.end(step, StepState.FAILED)
-      return close(run, ReleaseState.FAILED, failure)
+      close(run, ReleaseState.FAILED, failure)
+      return
     }
     // A job may run for hours.
     const isUp =

@@ -175,7 +175,8 @@ export class TaskRunner {
     for (;;) {
       await this.#components.mayStart(signal)
       try {
-        return await this.#controller.start(signal, launched)
+        await this.#controller.start(signal, launched)
+        return
       } catch (thrown) {
         if (!hasCode(thrown, 'database-in-use')) throw thrown
         const error = messageOf(thrown)

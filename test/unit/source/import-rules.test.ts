@@ -32,6 +32,8 @@ const FORBIDDEN: readonly (readonly [folders: readonly string[], module: string]
   [['overlay', 'overlay/linux'], 'runtime/image/index.ts'],
   [['overlay/plan'], 'overlay/linux/netlink.ts'],
   [['manager/backup', 'manager/forecast', 'manager/replication'], 'manager/dispatcher/index.ts'],
+  [MANAGER, 'backup/index.ts'],
+  [['manager/scheduler', 'manager/dispatcher/leader'], 'manager/backup/index.ts'],
   [['backup'], 'api/control-client.ts'],
   [['api'], 'dashboard/server.ts'],
   [['compose', 'syntax'], 'cli/values.ts'],
@@ -49,6 +51,8 @@ for (const [folder, module] of [
   ['manager/allocator', 'overlay/ipam/index.ts'],
   ['manager/dispatcher', 'ingress/routes/index.ts'],
   ['manager/orchestrator', 'manager/placement/index.ts'],
+  ['manager/control', 'manager/backup/index.ts'],
+  ['manager/control/validate', 'replication/protocol/index.ts'],
   ['cli', 'compose/load.ts'],
 ] as const) {
   test(`ESLint allows an import of ${module} in src/${folder}`, async () => {
