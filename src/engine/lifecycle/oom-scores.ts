@@ -49,13 +49,11 @@ export class OomScores {
     // The kernel counts in shares of the memory that has run out: that of all containers together.
     const limitBytes = machineMemory(this.#context.cgroups) - (this.#context.options.reservedMemoryBytes ?? 0)
     const share = Math.ceil((HIGHEST * reservationOf(container)) / limitBytes)
-    const chosen = container.facts.hostConfig.OomScoreAdj
-    // A user who sets a positive number wants the container to be killed earlier than the others, and never later.
-    return chosen < 0 ? chosen : Math.max(chosen, HIGHEST - share)
+    return container.facts.hostConfig.OomScoreAdj || Math.max(0, HIGHEST - share)
   }
 
   #raise(container: Container): void {
-    if (container.facts.hostConfig.OomScoreAdj < 0) return
+    if (container.facts.hostConfig.OomScoreAdj !== 0) return
     const score = String(this.#scoreOf(container))
     for (const pid of this.#context.cgroups.processes(cgroupOf(this.#context, container))) {
       try {
