@@ -18,12 +18,13 @@ const servesHttps = ({ router }: Route): boolean => router.schemes.includes('htt
  * Returns the routes with two changes:
  *
  * - A guarded route for HTTP also gets HTTPS, if a router without `tls` would get its requests there.
- * - An open route loses HTTPS if Traefik is known to give its requests to a guarded router with `tls`.
+ * - An open route loses HTTPS if Traefik is known to give its requests to a guarded router with `tls`. If the entry
+ *   point is unknown, it does so only for the same rule: nobody writes a guard that can never get a request.
  *
  * @param copies for each guarded route that has only HTTP, the same route for HTTPS
  */
 export function guardHttps(routes: readonly Route[], copies: readonly Route[]): readonly Route[] {
-  const served = routes.some(({ router }) => router.usesTls === false) ? yieldToTlsGuards(routes) : routes
+  const served = yieldToTlsGuards(routes)
   if (copies.length === 0) return served
   const plain = new RoutesByHost(served.filter((each) => servesHttps(each) && !each.router.usesTls))
   const toKey = ({ source, router }: Route): string => `${source.id} ${router.priority} ${router.rule}`
@@ -40,14 +41,21 @@ export function guardHttps(routes: readonly Route[], copies: readonly Route[]): 
 
 function yieldToTlsGuards(routes: readonly Route[]): readonly Route[] {
   const guards = routes.filter((each) => each.router.usesTls && servesHttps(each) && isGuarded(each))
+  if (guards.length === 0) return routes
   // A deployer must not turn off HTTPS for another stack.
-  const byOwner = Map.groupBy(guards, ({ source }) => (source.sharedMiddlewares === undefined ? '' : source.stack))
+  const ownerOf = ({ source }: Route): string => (source.sharedMiddlewares === undefined ? '' : source.stack)
+  const byOwner = Map.groupBy(guards, ownerOf)
+  const rules = new Set(guards.map((guard) => `${ownerOf(guard)} ${guard.router.rule}`))
   const indexes = new Map(byOwner.entries().map(([owner, group]) => [owner, new RoutesByHost(group)]))
   return routes.map((route) => {
     const { router, source } = route
-    if (router.usesTls !== false || !servesHttps(route) || isGuarded(route)) return route
+    if (router.usesTls === true || !servesHttps(route) || isGuarded(route)) return route
     const isPassed = (guard: Route): boolean => guard.router.priority <= router.priority
-    if (!['', source.stack].some((owner) => indexes.get(owner)?.overlaps(route, isPassed))) return route
+    const yieldsTo = (owner: string): boolean =>
+      router.usesTls === undefined
+        ? rules.has(`${owner} ${router.rule}`)
+        : indexes.get(owner)?.overlaps(route, isPassed) === true
+    if (!['', source.stack].some(yieldsTo)) return route
     return { ...route, router: { ...router, schemes: router.schemes.filter((scheme) => scheme !== 'https') } }
   })
 }

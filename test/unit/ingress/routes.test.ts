@@ -305,3 +305,20 @@ test('a route from a wildcard grant never matches a host that another stack name
     }),
   )
 })
+
+test('without an import, an open router without tls leaves HTTPS to a protected router with tls and the same rule', () => {
+  const labels = {
+    'http.routers.a.rule': 'Host(`a.test`)',
+    'http.routers.a.middlewares': 'secure',
+    'http.routers.b.rule': 'Host(`a.test`)',
+    'http.routers.b.tls': 'true',
+    'http.routers.b.middlewares': 'lan',
+    'http.routers.c.rule': 'Host(`a.test`) && Path(`/health`)',
+    'http.middlewares.secure.redirectscheme.scheme': 'https',
+    'http.middlewares.lan.ipallowlist.sourcerange': '10.0.0.0/8',
+  }
+  assert.deepEqual(
+    linkRoutes([source('web', labels)]).map(({ router }) => `${router.name} ${router.schemes.join()}`),
+    ['a http', 'b https', 'c http,https'],
+  )
+})
