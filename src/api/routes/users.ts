@@ -156,7 +156,7 @@ const listKnownSecrets = (name: string): readonly string[] => [
   '- the join tokens: "docker swarm join-token --rotate worker", and the same for manager',
   '- the unlock key, if autolock is on: "docker swarm unlock-key --rotate"',
   '- the root certificate: "docker swarm ca --rotate"',
-  '- secrets, registry logins, webhooks, the URLs of alerts, and the login and recovery key of backups',
+  '- secrets, the variables of stacks, registry logins, webhooks, the URLs of alerts, and the login and recovery key of backups',
   `- the keys that ${name} made for other users: find them with "essaim audit --user ${name}", and run "essaim user renew USER"`,
 ]
 
