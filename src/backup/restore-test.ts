@@ -2,6 +2,7 @@
 import { mkdir } from 'node:fs/promises'
 import { freemem } from 'node:os'
 import { join, posix } from 'node:path'
+import { finished } from 'node:stream/promises'
 import { RestoreTestPlan, type DumpReader, type TestedService } from '../../proto/gen/backup.ts'
 import type { Task, TaskSpec } from '../../proto/gen/objects.ts'
 import { sleep } from '../base/clock.ts'
@@ -64,16 +65,19 @@ export async function testRestore(
     results.set(volume.name, await judge(scene, 'files', () => restoreFiles(scene, volume, scratch.path)))
   for (const service of services) {
     const own = volumes.filter(({ name }) => Object.values(service.volumes).includes(name))
-    const dumped = own.find(({ name, dump }) => dump && name === service.volumes[service.reader?.mountTarget ?? ''])
-    const files = own.filter(({ name }) => results.get(name)?.error === '')
+    const readName = service.volumes[service.reader?.mountTarget ?? '']
+    const dumped = own.find(({ name, dump }) => dump && name === readName && !results.has(name))
+    const files = own.filter(({ name, dump }) => !dump && results.get(name)?.error === '')
     if (dumped) results.set(dumped.name, await judge(scene, 'dump', () => runService(scene, service, dumped)))
     else if (files.length === own.length) {
       const result = await testFiles(scene, service)
       if (result) for (const { name } of files) results.set(name, result)
     }
   }
-  const unread = { kind: 'dump', error: 'the backup is a dump, but no service has a restore command for it' } as const
-  return volumes.map(({ name }) => results.get(name) ?? unread)
+  const reply: TestResult[] = []
+  for (const volume of volumes)
+    reply.push(results.get(volume.name) ?? (await judge(scene, 'files', () => downloadDump(scene, volume))))
+  return reply
 }
 
 /** Returns the memory that a test may use. @throws resource-exhausted `no-memory` */
@@ -106,6 +110,11 @@ async function restoreFiles({ components, context, folders }: Scene, volume: Tes
   await mkdir(folder)
   folders.set(volume.name, folder)
   await openRestic(components, volume.permit, context).restoreFolder(volume.snapshotId, folder)
+}
+
+/** Checks the hashes of a dump whose service must not start. */
+function downloadDump({ components, context }: Scene, { permit, snapshotId }: TestedVolume): Promise<void> {
+  return openRestic(components, permit, context).restoreStream(snapshotId, (dump) => finished(dump.resume()))
 }
 
 /** Starts a service on its restored files. Returns undefined if that would prove nothing. */
