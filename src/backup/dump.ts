@@ -16,6 +16,7 @@ import type { ImageService } from '../runtime/image/index.ts'
 import { copyFolder, usedSpace } from '../runtime/volume/index.ts'
 import { templateContext } from '../service-spec/templates.ts'
 import { containerRequest, containerSpec, imagesOf, memoryFiles } from '../worker/index.ts'
+import { withoutNetwork } from './sandbox.ts'
 import { SilenceLimit } from './silence.ts'
 
 export interface DumpComponents {
@@ -178,7 +179,7 @@ export async function describeContainer(
   const configs = new Map(reader.configs.map((config) => [config.id, config]))
   return {
     // With the labels of a task, the agent would take the container for a leftover.
-    request: { ...request, Labels: {}, HostConfig: { ...request.HostConfig, NetworkMode: 'none' } },
+    request: { ...withoutNetwork(request, task), Labels: {} },
     temporary: true,
     memoryFiles: memoryFiles(container, { secrets, configs }, templateContext(task, node), request.Env ?? []),
   }

@@ -1,5 +1,6 @@
-/** Reduces a service to what a restore test may use. Pure. */
-import { ContainerSpec, Mount, MountType, TaskSpec } from '../../proto/gen/objects.ts'
+/** Reduces a service to what the temporary container of a restore or a test may use. Pure. */
+import { ContainerSpec, Mount, MountType, TaskSpec, type Task } from '../../proto/gen/objects.ts'
+import type { ContainerCreateRequest } from '../api-types/containers.ts'
 import { DEFAULT_CAPABILITIES } from '../runtime/spec/index.ts'
 
 export interface Sandbox {
@@ -19,7 +20,6 @@ const KILL_FIRST = 1_000
 export function toSandboxSpec(spec: TaskSpec, container: ContainerSpec, { folders, memoryBytes }: Sandbox): TaskSpec {
   const { image, registryAuth, command, args, env, dir, user, groups, hostname, init, tty, openStdin } = container
   const { readOnly, healthCheck, secrets, configs, shmSizeBytes, capabilityDrop } = container
-  const aliases = spec.networks.flatMap((network) => network.aliases)
   const value = ContainerSpec.fromPartial({
     ...{ image, registryAuth, command, args, env, dir, user, groups, hostname, init, tty, openStdin },
     ...{ readOnly, healthCheck, secrets, configs, shmSizeBytes, capabilityDrop },
@@ -28,14 +28,14 @@ export function toSandboxSpec(spec: TaskSpec, container: ContainerSpec, { folder
       DEFAULT_CAPABILITIES.includes(`CAP_${name.toUpperCase().replace(/^CAP_/, '')}`),
     ),
     privileges: { noNewPrivileges: container.privileges?.noNewPrivileges ?? false },
-    // Health checks often connect to the name of their own service.
-    hosts: aliases.map((alias) => `127.0.0.1 ${alias}`),
     mounts: container.mounts.flatMap((mount) => toScratchMount(mount, folders) ?? []),
     oomScoreAdj: KILL_FIRST,
   })
   const { limits } = spec.resources ?? {}
   return TaskSpec.fromPartial({
     runtime: { $case: 'container', value },
+    // Only the names: see `withoutNetwork`.
+    networks: spec.networks.map(({ aliases }) => ({ aliases })),
     resources: { limits: { ...limits, memoryBytes: Math.min(limits?.memoryBytes || Infinity, memoryBytes) } },
     logDriver: { name: 'json-file', options: { 'max-size': '1m', 'max-file': '2' } },
   })
@@ -50,4 +50,13 @@ function toScratchMount(mount: Mount, folders: Sandbox['folders']): Mount | unde
   return source === undefined
     ? Mount.fromPartial({ type, target, volume: { noCopy: mount.volume?.noCopy ?? false } })
     : Mount.fromPartial({ type: MountType.BIND, source, target, readOnly })
+}
+
+/** Takes all networks away. The task's own names still resolve, because health checks and servers connect to them. */
+export function withoutNetwork(request: ContainerCreateRequest, task: Task): ContainerCreateRequest {
+  const Hostname = request.Hostname || 'essaim-restore'
+  const aliases = task.spec?.networks.flatMap((network) => network.aliases) ?? []
+  const names = [Hostname, task.serviceAnnotations?.name ?? '', ...aliases].filter((name) => /^[\w.-]+$/.test(name))
+  const ExtraHosts = [...(request.HostConfig?.ExtraHosts ?? []), ...names.map((name) => `${name}:127.0.0.1`)]
+  return { ...request, Hostname, HostConfig: { ...request.HostConfig, NetworkMode: 'none', ExtraHosts } }
 }
