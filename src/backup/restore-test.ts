@@ -1,6 +1,5 @@
 /** A node's part of a restore test: it restores backups into scratch folders, and starts their services on them. */
 import { mkdir } from 'node:fs/promises'
-import { freemem } from 'node:os'
 import { join, posix } from 'node:path'
 import { finished } from 'node:stream/promises'
 import { RestoreTestPlan, type DumpReader, type TestedService } from '../../proto/gen/backup.ts'
@@ -10,6 +9,7 @@ import { EssaimError, failedPrecondition, messageOf, resourceExhausted } from '.
 import { listTcpListeners } from '../base/tcp-listeners.ts'
 import type { RestoreTestReply, RestoreTestRequest } from '../peer/calls/backup.ts'
 import type { PeerContext } from '../peer/index.ts'
+import { freeMemory } from '../runtime/container/index.ts'
 import { walk } from '../runtime/tree/index.ts'
 import { claimSpace } from '../runtime/volume/index.ts'
 import { DATABASES, type Database } from '../service-spec/databases.ts'
@@ -54,7 +54,7 @@ export async function testRestore(
   const { volumes } = request
   const plan = await components.peers.call(caller.nodeId, 'backup.test-plan', { token: request.planToken }, { signal })
   const { services } = RestoreTestPlan.decode(Buffer.from(plan, 'base64'))
-  findSpareMemory(undefined)
+  findSpareMemory()
   await using scratch = await components.workspace.createFolder()
   const bytes = volumes.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0)
   using space = await claimSpace(components.clock, scratch.path, { bytes, purpose: 'the test' })
@@ -81,9 +81,10 @@ export async function testRestore(
 }
 
 /** Returns the memory that a test may use. @throws resource-exhausted `no-memory` */
-function findSpareMemory(spec: TaskSpec | undefined): number {
-  const neededBytes = Math.max(LEAST_MEMORY_BYTES, spec?.resources?.reservations?.memoryBytes ?? 0)
-  const spareBytes = freemem() - MEMORY_RESERVE_BYTES
+function findSpareMemory(spec?: TaskSpec, database?: Database): number {
+  const reservedBytes = spec?.resources?.reservations?.memoryBytes ?? 0
+  const neededBytes = Math.max(database?.leastMemoryBytes ?? LEAST_MEMORY_BYTES, reservedBytes)
+  const spareBytes = freeMemory() - MEMORY_RESERVE_BYTES
   if (spareBytes >= neededBytes) return spareBytes
   const [needed = '', spare = ''] = [neededBytes, Math.max(0, spareBytes)].map((each) => `${Math.ceil(each / MIB)} MiB`)
   throw resourceExhausted('no-memory', `the test needs ${needed} of memory, but the node can spare only ${spare}`)
@@ -158,7 +159,7 @@ async function runService(scene: Scene, service: TestedService, dumped: TestedVo
   const { clock, engine } = components
   const reader = service.reader as DumpReader
   const task = reader.task as Task
-  const memoryBytes = findSpareMemory(task.spec)
+  const memoryBytes = findSpareMemory(task.spec, findDatabase(service))
   const folders = dumped ? new Map<string, string>() : findFolders(scene, service)
   const spec = toSandboxSpec(task.spec as TaskSpec, containerSpec(task), { folders, memoryBytes })
   const { id } = await engine.create(
@@ -182,7 +183,9 @@ async function runService(scene: Scene, service: TestedService, dumped: TestedVo
   } catch (error) {
     context.signal.throwIfAborted()
     const isLimitedByNode = spec.resources?.limits?.memoryBytes === memoryBytes
-    if (isLimitedByNode && (await engine.inspectBriefly(id)).State.OOMKilled)
+    const { OOMKilled, Error: cause } = (await engine.inspectBriefly(id)).State
+    // The engine names a cause only if the memory of all containers together has run out.
+    if (OOMKilled && (isLimitedByNode || cause !== ''))
       throw resourceExhausted('no-memory', 'the service has used up the memory that the node can spare')
     throw await withLog(scene, id, error)
   } finally {

@@ -31,6 +31,8 @@ export interface Database {
   readonly mayHaveNoFiles?: true
   /** For a server that listens before it has read its data: a shell command that succeeds until then. */
   readonly isLoading?: string
+  /** The server refuses to start with less memory. */
+  readonly leastMemoryBytes?: number
 }
 
 export const DATABASES: readonly Database[] = [
@@ -108,6 +110,7 @@ export const DATABASES: readonly Database[] = [
     folderVariables: ['MSSQL_DATA_DIR'],
     folders: ['/var/opt/mssql/data'],
     files: ['master.mdf'],
+    leastMemoryBytes: 2 ** 31,
   },
 ]
 

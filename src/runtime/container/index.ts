@@ -22,7 +22,7 @@ export { identify, isAlive, signalProcess, type ProcessIdentity } from '../../ba
 export { decideRestart, startsWithDaemon } from './restart-policy.ts'
 export { OciRuntime, type CreatedProcess, type CreateRequest, type RuntimeName } from './oci-runtime.ts'
 export { wouldDropSignal, signalNumber } from './signals.ts'
-export { idleSample, readCounters, readMemoryUse, sample } from './stats.ts'
+export { freeMemory, idleSample, readCounters, readMemoryUse, sample } from './stats.ts'
 export { StreamHub, type Subscription } from './stream-hub.ts'
 export { defaultMemoryReserve, limitMemory, machineMemory, outOfMemoryCause } from './memory.ts'
 export { killProbe } from './probe-kill.ts'

@@ -1,9 +1,9 @@
 /** Samples a container's resource usage from its cgroups and its network namespace. */
 import { readFileSync } from 'node:fs'
-import { cpus } from 'node:os'
+import { cpus, freemem, totalmem } from 'node:os'
 import type { BlkioStatEntry, ContainerStats, CpuStats, InterfaceStats } from '../../api-types/containers.ts'
 import { withoutCache, type ResourceCounters } from '../../base/resource-counters.ts'
-import type { Cgroups } from './cgroups.ts'
+import { Cgroups } from './cgroups.ts'
 import { machineMemory } from './memory.ts'
 
 const NEVER = '0001-01-01T00:00:00Z'
@@ -245,6 +245,12 @@ function readInterfaces(pid: number): Readonly<Record<string, InterfaceStats>> |
 export function readMemoryUse(cgroups: Cgroups, cgroup: string): number {
   const usage = cgroups.read('memory', cgroup, cgroups.version === 2 ? 'memory.current' : 'memory.usage_in_bytes')
   return withoutCache(Number(usage ?? 0), table(cgroups.read('memory', cgroup, 'memory.stat')))
+}
+
+/** Returns the bytes that are available on this machine. If it is itself a container, its limit counts. */
+export function freeMemory(cgroups = Cgroups.read()): number {
+  const limit = machineMemory(cgroups)
+  return Math.min(freemem(), limit < totalmem() ? limit - readMemoryUse(cgroups, '/') : Infinity)
 }
 
 const sumMatches = (text: string | undefined, pattern: RegExp): number =>
