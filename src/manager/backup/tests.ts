@@ -1,7 +1,7 @@
 /** Decides when the backups of a volume are tested, and which services start on them. Pure. */
 import type { RestoreTestPlan, TestedService } from '../../../proto/gen/backup.ts'
 import type { BackupRepository, Volume } from '../../../proto/gen/objects.ts'
-import { findServiceDatabase, needsPeers } from '../../service-spec/databases.ts'
+import { DATABASES, findServiceDatabase, needsPeers } from '../../service-spec/databases.ts'
 import type { ReadView } from '../store/index.ts'
 import { isVolumeOf, toUser, trackedMounts } from '../volumes/mounts.ts'
 import { tasksOf, usersOf, wantingBackups, type MountingService } from './coverage.ts'
@@ -56,7 +56,7 @@ function toTested(
   return {
     reader: toReader(view, user, { id: node.id, nodeId: node.nodeId }),
     database,
-    dataFolders: [...(server?.folders ?? [])],
+    dataFolders: server?.folders ?? DATABASES.find((each) => each.kind === kind)?.folders ?? [],
     volumes: Object.fromEntries(
       mounts.flatMap(({ target, name, volume }) => (volume?.subpath ? [] : [[target, name]])),
     ),
