@@ -31,8 +31,8 @@ const keyOf = ({ image, hostPath }: TaskNeed): string => (image === '' ? `host p
 
 /** Remembers what the nodes have reported to this leader. */
 export class CopyNeeds {
-  /** By node id, and then by `keyOf`: why the node lacks it, or ''. */
-  readonly #reports = new Map<string, ReadonlyMap<string, string>>()
+  /** By node id, and then by `keyOf`: why the node lacks it, or ''. Undefined for a node of an earlier version. */
+  readonly #reports = new Map<string, ReadonlyMap<string, string> | undefined>()
   readonly #issueTicket: (nodeId: string, digest: string) => string
 
   constructor(issueTicket: (nodeId: string, digest: string) => string) {
@@ -45,8 +45,7 @@ export class CopyNeeds {
       keyOf(need),
       toSafeText(need.problem.slice(0, MAX_TEXT_LENGTH)),
     ]
-    if (report === undefined) this.#reports.delete(nodeId)
-    else this.#reports.set(nodeId, new Map(report.items.slice(0, MAX_NEEDS).map(toEntry)))
+    this.#reports.set(nodeId, report && new Map(report.items.slice(0, MAX_NEEDS).map(toEntry)))
   }
 
   /** Returns what a node must have for its copies. It gets credentials only for the images that it lacks. */
@@ -70,8 +69,10 @@ export class CopyNeeds {
     const refusal = refusalOfAll(view, bound, node)
     if (refusal && !JUDGED_ELSEWHERE.includes(refusal.kind))
       return `cannot take the tasks: ${refusal.explain(1).replace(/ on 1 node$/, '')}`
+    if (!this.#reports.has(nodeId))
+      return volume.replication?.copies.find((copy) => copy.nodeId === nodeId)?.lacks ?? ''
     const report = this.#reports.get(nodeId)
-    if (report === undefined) return volume.replication?.copies.find((copy) => copy.nodeId === nodeId)?.lacks ?? ''
+    if (report === undefined) return ''
     const key = tasks.flatMap((task) => listNeeds(task).map(keyOf)).find((each) => report.get(each) !== '')
     return key === undefined
       ? ''
