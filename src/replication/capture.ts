@@ -19,8 +19,14 @@ export async function takeTogether(
     for (const result of await Promise.allSettled(volumes.map(take)))
       if (result.status === 'rejected') throw result.reason
   }
-  if (volumes.length === 1) await takeAll()
-  else await whileFrozen([...new Set(volumes.flatMap(({ referrers }) => referrers))], takeAll)
+  let taking: Promise<void> | undefined
+  try {
+    if (volumes.length === 1) await takeAll()
+    else await whileFrozen([...new Set(volumes.flatMap(({ referrers }) => referrers))], () => (taking = takeAll()))
+  } finally {
+    // A freeze may end before its snapshots. The caller could not delete them yet, and would freeze the containers again.
+    await taking?.catch(() => undefined)
+  }
   // Checked afterwards, because one could appear between an earlier check and the snapshot.
   const nesting = volumes.find(({ path }) => hasNestedSubvolume(path))
   if (nesting !== undefined)
