@@ -184,7 +184,8 @@ export class Coordinator {
     const { clock, wake } = this.#components
     using turn = await this.#turns.take(job.plan, AbortSignal.any([signal, job.cancel.signal]), wake).catch(() => null)
     signal.throwIfAborted()
-    if (turn === null) return toErrors(job.plan, toReason(job.cancel.signal.reason))
+    // It was cancelled while it waited. Without a stored failure, it would be due again at once.
+    if (turn === null) return await this.#attempt(job, signal)
     Object.assign(job, { turn, sinceMs: clock.monotonicMs() })
     const timer = clock.after(JOB_TIMEOUT_MS, () =>
       job.cancel.abort(deadlineExceeded('backup-timeout', 'it took more than a day')),
@@ -204,6 +205,7 @@ export class Coordinator {
     }
     try {
       const signal = AbortSignal.any([interrupted, cancel.signal])
+      signal.throwIfAborted()
       return { ...toErrors(plan, ''), ...(await this.#work(job, items, { overview, record, signal })) }
     } catch (error) {
       interrupted.throwIfAborted()
