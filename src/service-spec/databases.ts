@@ -40,7 +40,8 @@ export const DATABASES: readonly Database[] = [
     kind: 'postgres',
     title: 'PostgreSQL',
     image: /(^|\/)(postgres|postgresql|postgis|pgvector|pgvecto-rs|pgautoupgrade|paradedb|timescaledb(-ha)?)$/,
-    server: /^((postgres|postmaster)(?! [a-z=:])|patroni|pg_ctl(cluster)?( .*)? (re)?start)( |$)/,
+    server:
+      /^((postgres|postmaster)(?! [a-z=:])|patroni|(pg_ctl(cluster)?( .*)?|(service )?postgresql) (re)?start)( |$)/,
     folderOption: / (?:-D ?|--pgdata[= ]|(?:-c ?|--)data[_-]directory=)(\/\S*)/,
     folderVariables: ['PGDATA', 'POSTGRESQL_DATA_DIR'],
     folders: ['/var/lib/postgresql/data', '/bitnami/postgresql/data'],
@@ -52,7 +53,7 @@ export const DATABASES: readonly Database[] = [
     kind: 'mysql',
     title: 'MySQL or MariaDB',
     image: /(^|\/)(mysql(-server)?|mariadb|percona(-server)?)$/,
-    server: /^(mysqld|mariadbd)([_-]safe)?(?! [a-z=:])( |$)/,
+    server: /^((mysqld|mariadbd)([_-]safe)?(?! [a-z=:])|(service )?(mysql|mariadb) (re)?start)( |$)/,
     folderOption: / --datadir[= ](\/\S*)/,
     folderVariables: [],
     folders: ['/var/lib/mysql', '/bitnami/mysql/data', '/bitnami/mariadb/data'],

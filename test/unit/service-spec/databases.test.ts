@@ -35,6 +35,8 @@ const SERVERS: readonly (readonly [string, Partial<ContainerCommand>, string, st
   ['an init process', { command: ['tini', '-g', '--', '/usr/sbin/mysqld', '--datadir=/my'] }, 'mysql', '/my'],
   ['a branch of a script', { imageCommand: ['/roles.sh'] }, 'mysql', '/var/lib/mysql'],
   ['its output in a pipe', { command: ['sh', '-c', 'mongod | tee /log # for the host'] }, 'mongodb', '/data/db'],
+  ['an init script', { command: ['sh', '-c', '/etc/init.d/postgresql start; node app'] }, 'postgres', DEFAULT],
+  ['the command service', { command: ['sh', '-c', 'service mysql start && node app'] }, 'mysql', '/var/lib/mysql'],
   ['its working folder', { imageCommand: ['redis-server'], dir: '/data' }, 'redis', '/data'],
   ['a configuration file', { image: 'valkey/valkey', args: ['/etc/valkey.conf'] }, 'redis', '/data'],
 ]
