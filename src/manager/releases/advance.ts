@@ -23,6 +23,8 @@ import { awaitNode, awaitPorts, deployService, dropService, stopJob } from './wr
 const JOB_ATTEMPTS = 3
 /** A job that no service waits for may be a batch of many hours. After this time, it runs on without the release. */
 const UNAWAITED_JOB_MS = 5 * 60_000
+/** The tasks of a pruned service may have a grace period of hours. If nothing needs their place, they stop without the release. */
+const LAST_STOP_MS = 60_000
 
 /** `wrote`: the step has changed another object, and the transaction has no room for a second one. */
 type Result = ReleaseVerdict | 'wrote' | undefined
@@ -238,6 +240,8 @@ function remove(run: Run, step: ReleaseStep): Result {
       dropService(run.writer, service)
       run.start(step, service.id)
     })
-  if (!hasEnded(step) && findLiveTask(run.view, step.serviceId, false) === undefined) run.end(step)
+  if (hasEnded(step)) return undefined
+  const isOverdue = phaseOf(run.release.steps, step) === StepKind.REMOVE && run.nowMs - step.startedAtMs > LAST_STOP_MS
+  if (isOverdue || findLiveTask(run.view, step.serviceId, false) === undefined) run.end(step)
   return undefined
 }

@@ -107,6 +107,22 @@ export function revert(run: Run): void {
   if (run.release.steps.every(hasEnded) && !awaitsLog(run)) finish(run)
 }
 
+/** Ends the wait for the earlier versions, once all services have their specs again. A fix may be urgent. */
+export function stopWaiting(run: Run): void {
+  const open = run.release.steps.filter((step) => !hasEnded(step))
+  if (open.some(({ state }) => state === StepState.PENDING)) return
+  for (const step of open) {
+    run.end(step, StepState.SKIPPED)
+    run.note(`${step.name} is still going back; the release no longer waits for it`)
+  }
+}
+
+/** Ends a release that cannot even go back, so that it does not block its stack. */
+export function abandon(run: Run, why: string): void {
+  for (const step of run.release.steps.filter((each) => !hasEnded(each))) fail(run, step, why)
+  run.change({ state: ReleaseState.FAILED, endedAtMs: run.context.dateMs })
+}
+
 const awaitsLog = ({ release }: Run): boolean => release.failedTaskId !== '' && release.lastLines === undefined
 
 /** Returns true if it has changed a service. */

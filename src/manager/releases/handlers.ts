@@ -12,7 +12,7 @@ import type { CallContext } from '../rpc/contract.ts'
 import type { ReadView, Store, WriteView } from '../store/index.ts'
 import type { ClusterUsage } from '../usage.ts'
 import { toContentJson, toReleaseJson } from './describe.ts'
-import { goBack } from './ending.ts'
+import { goBack, stopWaiting } from './ending.ts'
 import { planRelease, type PlannedRelease } from './plan.ts'
 import { watch } from './recording.ts'
 import { addRelease, contentOf, isInProgress, listReleases, releaseId } from './records.ts'
@@ -103,13 +103,13 @@ function toRun({ store, clock, random, usage }: ReleaseHandlerParts, view: Write
 
 function cancel(run: Run, user: string): void {
   const { stack, number, state, origin } = run.release
-  if (state === ReleaseState.REVERTING) return
   const refuse = (why: string): Error =>
     conflict('release-ended', `release ${number} of ${stack} cannot be cancelled: ${why}`)
-  if (state !== ReleaseState.RUNNING) throw refuse(`it has ended; "essaim stack rollback ${stack}" goes back`)
+  if (!isInProgress(run.release)) throw refuse(`it has ended; "essaim stack rollback ${stack}" goes back`)
   if (origin === ReleaseOrigin.SERVICES)
     throw refuse(`its services were changed one by one; "essaim stack rollback ${stack}" goes back`)
-  goBack(run, { name: '', error: `it was cancelled${user && ` by ${user}`}`, taskId: '', cancelled: true })
+  if (state === ReleaseState.REVERTING) stopWaiting(run)
+  else goBack(run, { name: '', error: `it was cancelled${user && ` by ${user}`}`, taskId: '', cancelled: true })
   run.save()
 }
 
@@ -150,11 +150,8 @@ function requireNoRelease(view: ReadView, stack: string): void {
   const [newest] = listReleases(view, stack)
   if (newest === undefined || !isInProgress(newest) || newest.origin === ReleaseOrigin.SERVICES) return
   const what = `release ${newest.number} of ${stack}${newest.user && ` by ${newest.user}`}`
-  const advice =
-    newest.state === ReleaseState.RUNNING
-      ? `is in progress; wait for it, or run "essaim stack cancel ${stack}"`
-      : 'is going back; wait for it'
-  throw conflict('release-in-progress', `${what} ${advice}`)
+  const state = newest.state === ReleaseState.RUNNING ? 'is in progress' : 'is going back'
+  throw conflict('release-in-progress', `${what} ${state}; wait for it, or run "essaim stack cancel ${stack}"`)
 }
 
 function requireConsent({ shown }: PlannedRelease, { planDigest, confirmed }: ReleaseRequest): void {

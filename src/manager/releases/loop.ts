@@ -2,7 +2,7 @@
 import type { LogsReply, LogsRequest } from '../../../proto/gen/control.ts'
 import { ReleaseOrigin, ReleaseState, type Release } from '../../../proto/gen/objects.ts'
 import type { Clock } from '../../base/clock.ts'
-import { hasCode } from '../../base/errors.ts'
+import { hasCode, messageOf } from '../../base/errors.ts'
 import { RELEASES_LEVEL } from '../../base/feature-level.ts'
 import { untilAborted } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
@@ -13,7 +13,7 @@ import type { MessageSink } from '../rpc/contract.ts'
 import type { Change, ReadView, Store, WriteView } from '../store/index.ts'
 import type { ClusterUsage } from '../usage.ts'
 import { advance } from './advance.ts'
-import { goBack, revert } from './ending.ts'
+import { abandon, goBack, revert } from './ending.ts'
 import { record } from './recording.ts'
 import { isInProgress, listReleases, removeRelease, stackOfSpec } from './records.ts'
 import { Run, type RunContext } from './run.ts'
@@ -139,11 +139,11 @@ export class ReleaseLoop extends RoundLoop {
     try {
       await store.update((view) => this.#step(view, stack), signal)
     } catch (error) {
-      if (!hasCode(error, 'transaction-too-large')) {
-        this.#due.add(stack)
-        throw error
-      }
-      await store.update((view) => this.#giveUp(view, stack, error.message), signal)
+      const isTooLarge = hasCode(error, 'transaction-too-large')
+      if (!isTooLarge) this.#due.add(stack)
+      const open = store.view((view) => listReleases(view, stack).find(isCarriedOut))
+      if (open === undefined || !(isTooLarge || open.deadlineMs <= store.clock.wallMs())) throw error
+      await store.update((view) => this.#giveUp(view, open.id, messageOf(error)), signal)
     }
     store.view((view) => this.#schedule(view, stack, signal))
   }
@@ -180,12 +180,13 @@ export class ReleaseLoop extends RoundLoop {
       for (const release of releases) removeRelease(view, release)
   }
 
-  /** A step that does not fit into a transaction would never succeed. */
-  #giveUp(view: WriteView, stack: string, error: string): void {
-    const [newest] = listReleases(view, stack)
-    if (newest?.state !== ReleaseState.RUNNING || !isCarriedOut(newest)) return
-    const run = new Run(this.#contextOf(view), newest)
-    goBack(run, { name: '', error, taskId: '' })
+  /** For a step that can never succeed: it does not fit into a transaction, or has failed until the time limit. */
+  #giveUp(view: WriteView, id: string, error: string): void {
+    const release = view.get('release', id)
+    if (release === undefined || !isInProgress(release)) return
+    const run = new Run(this.#contextOf(view), release)
+    if (release.state === ReleaseState.RUNNING) goBack(run, { name: '', error, taskId: '' })
+    else abandon(run, error)
     run.save()
   }
 

@@ -8,6 +8,7 @@ import {
   type Task,
 } from '../../../proto/gen/objects.ts'
 import { nameOf } from '../../access/index.ts'
+import { isHeldBack } from '../../service-spec/databases.ts'
 import { shorten } from '../history/changes.ts'
 import { isTaskDirty } from '../orchestrator/dirty.ts'
 import { eligibility } from '../orchestrator/eligibility.ts'
@@ -80,13 +81,13 @@ export function observe(view: ReadView, service: Service): TaskCensus {
   }
 }
 
-/** Comparing specs is slow, and the tasks of one version on one node have the same answer. */
+/** Comparing specs is slow, and the tasks of one version and state on one node have the same answer. */
 function createCurrentCheck(view: ReadView, service: Service): (task: Task) => boolean {
   const { jobStatus } = service
   if (jobStatus !== undefined) return (task) => (task.jobIteration ?? 0) === jobStatus.iteration
   const known = new Map<string, boolean>()
   return (task) => {
-    const key = [task.specVersion, task.nodeId, task.endpoint?.routed, stateOf(task) === TaskState.NEW].join()
+    const key = [task.specVersion, task.nodeId, task.endpoint?.routed, stateOf(task), isHeldBack(task.status)].join()
     const isCurrent = known.get(key) ?? !isTaskDirty(service, task, view.get('node', task.nodeId))
     known.set(key, isCurrent)
     return isCurrent

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Task, TaskState } from '../../../../proto/gen/objects.ts'
 import { containerOf } from '../../../../src/manager/service-state.ts'
-import { ReleaseScene, toRollback } from '../../../sim/release-scene.ts'
+import { ReleaseScene, toRequest, toRollback } from '../../../sim/release-scene.ts'
 import { shop, startsOf, withShop } from './shop.ts'
 
 test('removing a service that is no longer in the file does not cancel the release', async () => {
@@ -79,6 +79,20 @@ test('the result names a migration that was stopped', async () => {
   assert.match((await scene.end(begun)).Notes.join(), /^the job shop_migrate was stopped before it had completed/)
 })
 
+test('a release that waits for an earlier version that cannot start can be ended, so that a fix need not wait', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.deploy({ services: { web: { constraint: 'node.hostname==w1' } } })
+  scene.cluster.workers[0]?.crash(true)
+  await scene.run(30_000)
+  const begun = await scene.begin({ services: { web: { exits: 1 } } })
+  await scene.run(30_000)
+  await assert.rejects(scene.begin({ services: { web: {} } }), /is going back/)
+  await scene.cancel(begun)
+  await scene.run(1_000)
+  assert.equal((await scene.get(begun)).State, 'failed')
+  assert.equal((await scene.deploy({ services: { web: {} } })).State, 'complete')
+})
+
 test('removing a new stack ends its release at once, also while a container is attached to some network', async () => {
   const scene = await ReleaseScene.start()
   const attachment = { id: 'attached', nodeId: 'm1', desiredState: TaskState.RUNNING }
@@ -90,4 +104,23 @@ test('removing a new stack ends its release at once, also while a container is a
   await scene.remove('shop_web')
   await scene.run(5_000)
   assert.equal((await scene.get(begun)).State, 'cancelled')
+})
+
+test('a pruned service that takes long to stop does not make a good release go back', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.deploy({ services: { web: {}, batch: {} } })
+  for (const worker of scene.cluster.workers) worker.stopMs = 3_600_000
+  const release = await scene.deploy({ prune: true, services: { web: {} } })
+  assert.equal(release.State, 'complete', release.Error)
+})
+
+test('a task that was rejected long ago does not make a release with a new login wait for ever', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.deploy({ services: { web: { login: 'monday' } } })
+  const [task = assert.fail()] = scene.tasks('shop_web')
+  const status = task.status && { ...task.status, state: TaskState.REJECTED }
+  await scene.write((view) => view.create('task', { ...task, id: '0', desiredState: TaskState.SHUTDOWN, status }))
+  await scene.deploy({ services: { web: { login: 'tuesday' } } })
+  const release = await scene.deploy({ ...toRequest({ services: { web: { login: 'friday' } } }), timeoutMs: 60_000 })
+  assert.deepEqual([release.State, release.Changes], ['complete', []])
 })
