@@ -272,7 +272,7 @@ function withNextIteration(service: Service, nowMs: number): Service {
 }
 
 /** Returns the credentials in a spec if they are for the registry of this image. No other registry may see them. */
-function loginFor(image: string, spec: ServiceSpec | undefined): string {
+export function loginFor(image: string, spec: ServiceSpec | undefined): string {
   const runtime = spec?.task?.runtime
   const registryOf = (name: string): string =>
     canonical(name)

@@ -13,6 +13,8 @@ export class Draft {
   /** The images that the user has proven. */
   readonly images: string[]
   readonly isRollback: boolean
+  /** The services that a rollback leaves as they are, also if its user could not deploy them. */
+  readonly untouched = new Set<string>()
   readonly changes: ReleaseChange[] = []
   readonly warnings: string[] = []
   readonly questions: ReleaseQuestion[] = []

@@ -166,8 +166,7 @@ function tryOne(draft: Draft, sent: Wanted, { networks, images }: Facts): Outcom
   const { view, stack } = draft.writer
   const current = findService(view, stack, sent.name)
   const task = sent.spec.task && { ...sent.spec.task, forceUpdate: current?.spec?.task?.forceUpdate ?? 0 }
-  // A rollback leaves jobs as they are, also if the user could not deploy them.
-  if (draft.isRollback && runsOnce(sent.spec) && current?.spec)
+  if (draft.untouched.has(sent.name) && current?.spec)
     return { ...UNCHANGED, current, entry: { ...sent, spec: current.spec } }
   const { service, warnings } = deployService(draft.writer, { ...sent, spec: { ...sent.spec, task } }, images)
   // The allocator frees the old ports before the next service asks for them.

@@ -1,14 +1,19 @@
 /** Turns an earlier release into the request of a new one. */
 import { ReleaseState, type FileReference, type Release } from '../../../proto/gen/objects.ts'
-import type { ReleaseContent, ReleaseService, ServiceSpec } from '../../../proto/gen/objects.ts'
+import type { ReleaseContent, ReleaseService, Service, ServiceSpec } from '../../../proto/gen/objects.ts'
 import { WantedStack, type RollbackTarget } from '../../../proto/gen/releases.ts'
 import { imagesIn, nameOf } from '../../access/index.ts'
 import { isPlaceholder } from '../../base/built-images.ts'
 import { failedPrecondition, notFound } from '../../base/errors.ts'
-import { containerOf } from '../service-state.ts'
+import { loginFor } from '../control/services.ts'
+import { isSameService } from '../orchestrator/same-spec.ts'
+import { isPaused } from '../orchestrator/update-status.ts'
+import { withRunningState } from '../service-versions.ts'
+import type { ReadView } from '../store/index.ts'
 import { runsDatabase } from '../volumes/index.ts'
-import { formatImage, hasOlderTag, isOtherServer } from './databases.ts'
+import { formatImage, hasOlderTag, imageOf, isOtherServer } from './databases.ts'
 import type { Draft } from './draft.ts'
+import { observe } from './observe.ts'
 import { baseNameOf, findCurrentVersion, referencesOf } from './plan-files.ts'
 import { contentOf, findService, isInProgress, isSameVersion, listReleases, listServices } from './records.ts'
 import { specLeftBy, stackOfSpec } from './records.ts'
@@ -34,7 +39,10 @@ export function planRollback(draft: Draft, request: RollbackTarget): Rollback {
   askAboutIncomplete(draft, target)
   const images = entries.flatMap(({ spec }) => imagesIn(spec.task))
   if (images.some(isPlaceholder)) throw refuse(target, 'its images were never built')
-  for (const { spec } of entries) requireConfigs(draft, target, spec)
+  for (const { name, spec } of entries) {
+    requireConfigs(draft, target, spec)
+    if (runsOnce(spec) || isAtRest(view, findService(view, stack, name), spec)) draft.untouched.add(name)
+  }
   const services = entries.map((entry) => ({
     ...entry,
     spec: withNetworkNames(draft, content, entry.spec),
@@ -50,6 +58,12 @@ export function planRollback(draft: Draft, request: RollbackTarget): Rollback {
   const files = { externalSecrets: filesOf('secret'), externalConfigs: filesOf('config') }
   const about = { sources: content.sources, inputsJson: content.inputsJson, commit: target.commit, prune: true }
   return { target, images, wanted: { ...WantedStack.create(), services, networks, ...files, ...about } }
+}
+
+/** Returns true if the service has this spec, and no unfinished update. */
+function isAtRest(view: ReadView, service: Service | undefined, spec: ServiceSpec): boolean {
+  if (service === undefined || !isSameService(withRunningState(spec, service.spec ?? spec), service.spec)) return false
+  return replicasOf(spec) === replicasOf(service.spec) && !isPaused(service) && observe(view, service).outdated === 0
 }
 
 const refuse = ({ stack, number }: Release, why: string): Error =>
@@ -102,8 +116,7 @@ function listRestored(draft: Draft, target: Release): readonly Entry[] {
     if (spec === undefined || entry.preStartOf !== '') return []
     if ([spec, current].some(runsOnce)) return current ? { ...entry, spec: current } : []
     const secrets = referencesOf('secret', spec).map((reference) => toCurrentSecret(draft, reference, current))
-    // Without a login, the service keeps the one that it has.
-    const registryAuth = containerOf(current)?.registryAuth ? '' : (containerOf(spec)?.registryAuth ?? '')
+    const registryAuth = loginFor(imageOf(spec), current) || loginFor(imageOf(spec), spec)
     return {
       ...entry,
       spec: withManualScaling(withContainer(spec, { secrets, registryAuth }), deployed?.get(entry.name), current),

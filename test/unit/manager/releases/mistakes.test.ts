@@ -41,6 +41,18 @@ test('a rollback to a release that has failed needs consent, because people name
   assert.equal((await scene.deploy({ ...toRollback(2), confirmed: ['incomplete-release'] })).State, 'complete')
 })
 
+test('a rollback to an image of another registry has the login for it', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.deploy({ services: { web: { image: 'a.test/app:1', login: 'a1' } } })
+  await scene.deploy({ services: { web: { image: 'b.test/app:2', login: 'b' } } })
+  const login = () => containerOf(scene.service('shop_web')?.spec)?.registryAuth
+  await scene.deploy(toRollback(1))
+  assert.equal(login(), 'a1')
+  await scene.deploy({ services: { web: { image: 'a.test/app:3', login: 'a2' } } })
+  await scene.deploy(toRollback(1))
+  assert.equal(login(), 'a2')
+})
+
 /** Lets every task of the worker crash for so long, as one does that cannot use its database yet. */
 async function crashWorker(scene: ReleaseScene, seconds: number): Promise<void> {
   for (let passed = 0; passed < seconds; passed += 1) {

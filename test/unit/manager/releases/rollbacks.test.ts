@@ -202,3 +202,14 @@ for (const [what, old, fresh, expected] of [
     const toAnswers = ([requests, errors]: readonly [number, number]) => ({ requests, errors })
     assert.equal(isWorse(toAnswers(old), toAnswers(fresh)), expected)
   })
+
+test('a deployer can roll back a stack in which an admin has a service that stays as it is', async () => {
+  const scene = await withDeployer()
+  const { caller } = scene
+  scene.caller = { kind: 'local' }
+  await scene.deploy({ services: { backup: { folder: '/srv' } } })
+  scene.caller = caller
+  for (const number of [1, 2]) await scene.deploy(version(number))
+  assert.equal((await scene.deploy(toRollback(0))).State, 'complete')
+  assert.deepEqual(scene.listRunning(), ['shop_backup app:1', 'shop_web app:1'])
+})
