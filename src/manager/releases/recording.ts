@@ -6,7 +6,14 @@
  * like any other, but never goes back.
  */
 import { FailureAction, Release, ReleaseContent, ReleaseOrigin, ReleaseService } from '../../../proto/gen/objects.ts'
-import { ReleaseState, StepKind, StepState, type Service, type ServiceSpec } from '../../../proto/gen/objects.ts'
+import {
+  ReleaseState,
+  StepKind,
+  StepState,
+  type ReleaseStep,
+  type Service,
+  type ServiceSpec,
+} from '../../../proto/gen/objects.ts'
 import { nameOf } from '../../access/index.ts'
 import type { ReleaseChange } from '../../api-types/releases.ts'
 import { isSameEndpoint, isSameTask } from '../orchestrator/same-spec.ts'
@@ -148,35 +155,38 @@ function toChange(view: ReadView, { name: Name, spec, before }: ReleaseService):
 /** @param isReplaced another release follows now, so this one must end with what is known */
 export function watch(run: Run, isReplaced: boolean): void {
   const { steps, deadlineMs } = run.release
-  let [isSettledNow, isProvenNow] = [true, true]
-  for (const step of steps.filter(({ watched }) => watched)) {
-    const service = run.view.get('service', step.serviceId)
-    const isOurs = service !== undefined && isSameVersion(run.entryOf(step.name).spec, service.spec)
-    const observation = isOurs ? observe(run.view, service) : undefined
-    const failure = !observation
-      ? service && findRollbackCause(run, step, service)
-      : step.kind === StepKind.JOB
-        ? judgeStart(run, step, observation, CRASHES_AT_FIRST_START)
-        : judgeStep(run, step, observation)
-    if (failure !== undefined) {
-      run.end(step, StepState.FAILED)
-      close(run, ReleaseState.FAILED, failure)
-      return
-    }
-    // A job may run for hours.
-    const isUp =
-      observation &&
-      (step.kind === StepKind.JOB ? observation.started >= Math.min(1, observation.wanted) : isSettled(observation))
-    if (isUp === true && !hasEnded(step)) run.end(step)
-    isSettledNow &&= isUp ?? hasEnded(step)
-    isProvenNow &&= observation !== undefined && (step.kind === StepKind.JOB || isProven(run, step, observation))
-  }
+  const looks = steps.filter(({ watched }) => watched).map((step) => ({ step, ...lookAt(run, step) }))
+  for (const { step, isUp } of looks) if (isUp && !hasEnded(step)) run.end(step)
+  // The client may have further services to change. In a release of their own, they would look complete.
   const isQuiet = steps.every(({ startedAtMs }) => run.nowMs - startedAtMs >= GROUP_MS)
-  if (isSettledNow && (isReplaced || (isProvenNow && isQuiet))) close(run, ReleaseState.COMPLETE)
+  if (!isReplaced && !isQuiet) return
+  const failed = looks.find(({ failure }) => failure !== undefined)
+  if (failed !== undefined) {
+    run.end(failed.step, StepState.FAILED)
+    close(run, ReleaseState.FAILED, failed.failure)
+  } else if (looks.every((look) => look.isUp && (isReplaced || look.isProven))) close(run, ReleaseState.COMPLETE)
   else if (isReplaced)
     close(run, ReleaseState.CANCELLED, { error: 'a later change came before all its tasks had started', taskId: '' })
   else if (run.nowMs >= deadlineMs)
     close(run, ReleaseState.FAILED, { error: 'its tasks did not start within 30 minutes', taskId: '' })
+}
+
+interface Look {
+  readonly failure: Failure | undefined
+  readonly isUp: boolean
+  readonly isProven: boolean
+}
+
+function lookAt(run: Run, step: ReleaseStep): Look {
+  const service = run.view.get('service', step.serviceId)
+  if (service === undefined || !isSameVersion(run.entryOf(step.name).spec, service.spec))
+    return { failure: service && findRollbackCause(run, step, service), isUp: hasEnded(step), isProven: false }
+  const census = observe(run.view, service)
+  if (step.kind !== StepKind.JOB)
+    return { failure: judgeStep(run, step, census), isUp: isSettled(census), isProven: isProven(run, step, census) }
+  // A job may run for hours.
+  const isUp = census.started >= Math.min(1, census.wanted)
+  return { failure: judgeStart(run, step, census, CRASHES_AT_FIRST_START), isUp, isProven: true }
 }
 
 function close(run: Run, state: ReleaseState, failure?: Failure): void {

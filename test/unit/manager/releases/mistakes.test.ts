@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Task, TaskState } from '../../../../proto/gen/objects.ts'
+import { withContainer } from '../../../../src/manager/releases/specs.ts'
 import { containerOf } from '../../../../src/manager/service-state.ts'
 import { ReleaseScene, toRequest, toRollback } from '../../../sim/release-scene.ts'
 import { shop, startsOf, withShop } from './shop.ts'
@@ -135,4 +136,16 @@ test('a task that was rejected long ago does not make a release with a new login
   await scene.deploy({ services: { web: { login: 'tuesday' } } })
   const release = await scene.deploy({ ...toRequest({ services: { web: { login: 'friday' } } }), timeoutMs: 60_000 })
   assert.deepEqual([release.State, release.Changes], ['complete', []])
+})
+
+test('a stack that the stock client changes is not complete while its first service crashes', async () => {
+  const scene = await withShop()
+  await scene.update('shop_worker', (spec) => withContainer(spec, { env: ['EXITS=1', 'RUNS_MS=0'] }))
+  await scene.run(3_000)
+  await scene.update('shop_web', (spec) => withContainer(spec, { image: 'app:2' }))
+  await scene.run(30_000)
+  assert.deepEqual(
+    (await scene.history()).map(({ State }) => State),
+    ['failed', 'complete'],
+  )
 })
