@@ -6,16 +6,13 @@ import { SERVICE } from '../../service-spec/service.ts'
 import type { ReadView } from '../store/index.ts'
 import { describeProgress } from './progress.ts'
 import { contentOf } from './records.ts'
+import { PUBLIC_FIELD } from './specs.ts'
 
 // In the order of the stored numbers.
 const STATES = ['running', 'reverting', 'complete', 'failed', 'cancelled'] as const
 const ORIGINS = ['deploy', 'rollback', 'services'] as const
 const STEP_KINDS = ['build', 'distribute', 'copy', 'job', 'update', 'remove', 'watch', 'revert'] as const
 const STEP_STATES = ['pending', 'running', 'done', 'failed', 'skipped'] as const
-
-/** The fields whose values viewers see in a service too. Commands and labels may contain passwords. */
-const PUBLIC_FIELD =
-  /^(image$|deploy\.(replicas|resources|placement|restart_policy|update_config|rollback_config)|ports)/
 
 /** @param showsValues false for a user who may only view the stack */
 export function toReleaseJson(view: ReadView, release: Release, showsValues: boolean): Json.Release {

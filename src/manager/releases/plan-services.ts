@@ -20,7 +20,15 @@ import { observe } from './observe.ts'
 import { after, isAwaited, listDeclaredNeeds, sortByNeeds, toWriteSteps, withRemovals } from './order.ts'
 import { withFiles, type ChosenFiles } from './plan-files.ts'
 import { findService, listServices, newStep, releaseId } from './records.ts'
-import { isScheduled, listFieldChanges, replicasOf, runsOnce, sharesData, sharesPort } from './specs.ts'
+import {
+  isScheduled,
+  listFieldChanges,
+  listSecretValues,
+  replicasOf,
+  runsOnce,
+  sharesData,
+  sharesPort,
+} from './specs.ts'
 import { becomesJob, deployService, dropService } from './writes.ts'
 
 type Wanted = ReleaseService & { readonly spec: ServiceSpec }
@@ -184,7 +192,7 @@ function tryOne(draft: Draft, sent: Wanted, { networks, images }: Facts): Outcom
     const startsTasks = !isScheduled(service)
     return { entry, current, differs: true, replacesTasks: startsTasks, startsTasks, change: about }
   }
-  const Fields = listFieldChanges(current.spec, entry.spec, networks).map((field) =>
+  const Fields = listFieldChanges(current.spec, entry.spec, networks, listSecretValues(view, stack)).map((field) =>
     isPlaceholder(field.After ?? '') ? { ...field, After: '(to be built)' } : field,
   )
   const { Effect, ...effects } = describeEffect(view, current, service)

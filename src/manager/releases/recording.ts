@@ -22,9 +22,9 @@ import { CRASHES_AT_FIRST_START, findRollbackCause, isProven, judgeStart, judgeS
 import { isSettled, observe, type Failure } from './observe.ts'
 import { listNetworks } from './plan.ts'
 import { addRelease, contentOf, hasEnded, isInProgress, isSameVersion, listReleases } from './records.ts'
-import { MAX_CONTENT_BYTES, newStep, releaseId, sizeOf, specLeftBy } from './records.ts'
+import { MAX_CONTENT_BYTES, newStep, releaseId, sizeOf, specLeftBy, stackOfSpec } from './records.ts'
 import { Run, type RunContext } from './run.ts'
-import { listFieldChanges, runsOnce } from './specs.ts'
+import { listFieldChanges, listSecretValues, runsOnce } from './specs.ts'
 
 /** Changes by one user with shorter pauses are one release. The stock client looks up each image in between. */
 const GROUP_MS = 5_000
@@ -137,13 +137,9 @@ function toChange(view: ReadView, { name: Name, spec, before }: ReleaseService):
     ? ({ Action: 'run', Kind: 'job' } as const)
     : ({ Action: before ? 'update' : 'create', Kind: 'service' } as const)
   if (before === undefined) return { ...about, Name }
-  const networks = Object.entries(
-    listNetworks(
-      view,
-      [spec, before].map((each) => ({ ...ReleaseService.create(), spec: each })),
-    ),
-  )
-  const Fields = listFieldChanges(before, spec, new Map(networks.map(([id, each]) => [id, nameOf({ spec: each })])))
+  const ids = [before, spec].flatMap(({ task }) => task?.networks.map(({ target }) => target) ?? [])
+  const networks = new Map(ids.map((id) => [id, nameOf(view.get('network', id) ?? {}) || id]))
+  const Fields = listFieldChanges(before, spec, networks, listSecretValues(view, stackOfSpec(spec)))
   return {
     ...about,
     Name,

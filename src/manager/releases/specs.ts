@@ -2,7 +2,7 @@
 import { PublishMode, type ContainerSpec, type Service, type ServiceSpec } from '../../../proto/gen/objects.ts'
 import type { ReleaseFieldChange } from '../../api-types/releases.ts'
 import { IMAGE_LABEL } from '../../base/stack-labels.ts'
-import { compareSpecs } from '../../compose/spec-changes.ts'
+import { compareSpecs, type SpecDifference } from '../../compose/spec-changes.ts'
 import { wantsRoutes } from '../../ingress/routes/index.ts'
 import { withDefaults } from '../../service-spec/defaults.ts'
 import { SERVICE } from '../../service-spec/service.ts'
@@ -10,11 +10,18 @@ import { parsePolicies } from '../automation/policy.ts'
 import { isJob } from '../control/validate/service.ts'
 import { shorten } from '../history/changes.ts'
 import { containerOf } from '../service-state.ts'
+import type { ReadView } from '../store/index.ts'
 import { writableMounts } from '../volumes/index.ts'
 
 /** The changes of all services are stored with the release, so each has a limit. */
 const MAX_FIELDS = 50
 const MAX_VALUE_LENGTH = 200
+/** Shorter values, such as a port, are part of many fields by chance. */
+const MIN_SECRET_LENGTH = 8
+
+/** The fields whose values viewers see in a service too. Commands and labels may contain passwords. */
+export const PUBLIC_FIELD =
+  /^(image$|deploy\.(replicas|resources|placement|restart_policy|update_config|rollback_config)|ports)/
 
 export function withContainer(spec: ServiceSpec, fields: Partial<ContainerSpec>): ServiceSpec {
   const container = containerOf(spec)
@@ -65,11 +72,22 @@ export function sharesPort(left: ServiceSpec | undefined, right: ServiceSpec | u
   return !new Set(portsOf(left)).isDisjointFrom(new Set(portsOf(right)))
 }
 
-/** @param networks names by id */
+/** Returns the values of a stack's variables that may be passwords. */
+export function listSecretValues(view: ReadView, stack: string): readonly string[] {
+  return Object.values(view.get('stackVariables', stack)?.values ?? {}).filter(
+    ({ length }) => length >= MIN_SECRET_LENGTH,
+  )
+}
+
+/**
+ * @param networks names by id
+ * @param secrets a field that contains one shows neither of its values: the other one has the previous password
+ */
 export function listFieldChanges(
   before: ServiceSpec,
   after: ServiceSpec,
   networks: ReadonlyMap<string, string>,
+  secrets: readonly string[],
 ): readonly ReleaseFieldChange[] {
   const toJson = (spec: ServiceSpec): object => SERVICE.write(withDefaults(spec)) as object
   const [old = '', image = ''] = [before, after].map((spec) => containerOf(spec)?.image)
@@ -84,9 +102,16 @@ export function listFieldChanges(
   )
   // The image comes first, because it is what most readers look for.
   const sorted = fields.toSorted((a, b) => Number(b.field === 'image') - Number(a.field === 'image'))
-  return sorted.slice(0, MAX_FIELDS).map(({ field, before, after }) => ({
+  return sorted.slice(0, MAX_FIELDS).map((field) => toFieldChange(field, secrets))
+}
+
+function toFieldChange({ field, before, after }: SpecDifference, secrets: readonly string[]): ReleaseFieldChange {
+  // A list, such as a command, is shown as JSON.
+  const forms = secrets.flatMap((secret) => [secret, JSON.stringify(secret).slice(1, -1)])
+  const isSecret = !PUBLIC_FIELD.test(field) && forms.some((form) => `${before ?? ''}\n${after ?? ''}`.includes(form))
+  return {
     Field: shorten(field),
-    ...(before !== undefined && { Before: shorten(before, MAX_VALUE_LENGTH) }),
-    ...(after !== undefined && { After: shorten(after, MAX_VALUE_LENGTH) }),
-  }))
+    ...(before !== undefined && { Before: isSecret ? '(old value)' : shorten(before, MAX_VALUE_LENGTH) }),
+    ...(after !== undefined && { After: isSecret ? '(new value)' : shorten(after, MAX_VALUE_LENGTH) }),
+  }
 }
