@@ -8,6 +8,7 @@ import { actAs, type Actor } from '../control/as-user.ts'
 import { find } from '../control/references.ts'
 import { addService, changeService } from '../control/services.ts'
 import { validateServiceSpec } from '../control/validate/service.ts'
+import { containerOf } from '../service-state.ts'
 import { removeService, type SpecChange } from '../service-versions.ts'
 import type { WriteView } from '../store/index.ts'
 import { findService } from './records.ts'
@@ -103,7 +104,9 @@ export function restoreService(writer: Writer, entry: ReleaseService, earlier: S
   changeService(view, current, toUpdate(spec), change)
   const wasStartFirst = entry.hasOrder ? spec.update?.order === UpdateOrder.START_FIRST : mayStartFirst(spec)
   const startsFirst = spec.rollback === undefined && wasStartFirst && mayStartFirst(current.spec ?? spec)
-  return amend(view, current.id, ({ specVersion, jobStatus }) => ({
+  return amend(view, current.id, ({ specVersion, jobStatus, imageUpdate }) => ({
+    // The tag still leads to the image that has failed.
+    imageUpdate: imageUpdate && { ...imageUpdate, triedImage: containerOf(current.spec)?.image ?? '' },
     // As after an automatic rollback, `service rollback` must not bring the failed version back.
     previousSpec: undefined,
     previousSpecVersion: 0,

@@ -1,5 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { Release } from '../../../../proto/gen/objects.ts'
+import { STACK_LABEL } from '../../../../src/base/stack-labels.ts'
 import { containerOf } from '../../../../src/manager/service-state.ts'
 import { BROKEN, image, imageOf, JOB, Leader, replicated, ROUTE, specOf, withImage } from './leader.ts'
 
@@ -91,4 +93,12 @@ test("swarm-cronjob's label query-registry follows the tag", async () => {
   await push(leader, '2')
   await leader.pass(300)
   assert.equal(containerOf(leader.service.spec)?.image, image('2'))
+})
+
+test("a new image waits for the end of its stack's release, which it would cancel", async () => {
+  const leader = await Leader.with({ ...OFTEN, [STACK_LABEL]: 'shop' })
+  await leader.store.update((view) => view.create('release', Release.create({ id: 'shop/1', stack: 'shop' })))
+  assert.equal(await push(leader, '2'), image('1'))
+  await leader.store.update((view) => view.remove('release', 'shop/1'))
+  assert.equal(await push(leader, '2'), image('2'))
 })

@@ -160,3 +160,10 @@ test("the plan and the history do not show a value that contains one of the stac
   const { Changes } = await scene.deploy(stack('second-key'))
   assert.deepEqual(Changes[0]?.Fields, [{ Field: 'command', Before: '(old value)', After: '(new value)' }])
 })
+
+test('the image of a release that has gone back is not tried again by automatic updates', async () => {
+  const web = { labels: { 'essaim.update': 'webhook' } }
+  const scene = await withShop({ web })
+  await scene.deploy(shop('app:2', { web, worker: { exits: 1, runsMs: 3_000 } }))
+  assert.equal(scene.service('shop_web')?.imageUpdate?.triedImage, 'app:2')
+})
