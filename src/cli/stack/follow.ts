@@ -33,13 +33,16 @@ export async function followRelease(cli: Cli, first: Release, { quiet }: { quiet
       release = await cli.client().json<Release>('GET', releasePath(release), { signal: cli.signal })
       answeredMs = cli.now()
     } catch (error) {
-      const isRefusal = error instanceof EssaimError && !['unavailable', 'internal'].includes(error.class)
-      if (!cli.signal.aborted && !isRefusal && cli.now() - answeredMs < PATIENCE_MS) continue
+      if (!cli.signal.aborted && !isRefusal(error) && cli.now() - answeredMs < PATIENCE_MS) continue
       cli.stderr.write(describeUnfinished(release))
       throw error
     }
   }
 }
+
+/** Returns false for an error that says nothing about the request, such as a lost connection. */
+export const isRefusal = (error: unknown): boolean =>
+  error instanceof EssaimError && !['unavailable', 'deadline-exceeded', 'internal'].includes(error.class)
 
 export const describeUnfinished = ({ Stack, Number }: Release): string =>
   `Release ${Number} continues without this command. "essaim stack history ${Stack} ${Number}" shows it, ` +

@@ -7,7 +7,7 @@ import { confirmed } from '../confirm.ts'
 import { renderListing } from '../output/listing.ts'
 import { formatChanges, formatRelease, HISTORY_COLUMNS, HISTORY_FIELDS, toLines } from '../output/releases.ts'
 import { parseDuration } from '../values.ts'
-import { describeUnfinished, followRelease, formatLastLines, hasBuildFailed, releasePath } from './follow.ts'
+import { describeUnfinished, followRelease, formatLastLines, hasBuildFailed, isRefusal, releasePath } from './follow.ts'
 import { COMPOSE_FILE, stackPath } from './options.ts'
 
 const RESOLVE_MODES: readonly string[] = ['always', 'changed', 'never']
@@ -187,8 +187,7 @@ async function release(cli: Cli, { stack, request, upload }: Submission, options
   const plan = await makePlan(cli, stack, { ...request, ...limit })
   const answers = await answerQuestions(cli, plan, (options['confirm'] as string[] | undefined) ?? [])
   await upload?.()
-  const body = { ...request, ...limit, ...answers }
-  const started = await cli.client().json<Release>('POST', `${stackPath(stack)}/releases`, { body })
+  const started = await submit(cli, stack, { ...request, ...limit, ...answers })
   if (plan.Changes.length === 0 && !isInProgress(started)) {
     cli.stdout.write(`Nothing to change in ${stack}.\n`)
     return 0
@@ -200,6 +199,17 @@ async function release(cli: Cli, { stack, request, upload }: Submission, options
     return 0
   }
   return report(cli, await followRelease(cli, started, { quiet }), quiet)
+}
+
+async function submit(cli: Cli, stack: string, body: Request): Promise<Release> {
+  try {
+    return await cli.client().json<Release>('POST', `${stackPath(stack)}/releases`, { body })
+  } catch (error) {
+    // The leader may have died after it had stored the release.
+    if (!isRefusal(error))
+      cli.stderr.write(`The release may have started all the same. "essaim stack history ${stack}" shows it.\n`)
+    throw error
+  }
 }
 
 /** @throws failed-precondition `unconfirmed` unless the user says yes to every question */
@@ -228,5 +238,5 @@ async function report(cli: Cli, ended: Release, quiet: boolean): Promise<number>
 function describeEnd({ Stack, Number, State, Error }: Release): string {
   const name = `Release ${Number} of ${Stack}`
   if (State === 'complete') return `${name} is complete.`
-  return State === 'cancelled' ? `${name} was cancelled.` : `${name} has failed: ${Error ?? ''}`
+  return `${name} ${State === 'cancelled' ? 'has stopped' : 'has failed'}: ${Error ?? ''}`
 }
