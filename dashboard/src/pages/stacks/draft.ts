@@ -17,7 +17,7 @@ const FOLDER = '/(browser)'
 export interface Basis {
   readonly running: RunningStack
   readonly variables: StackVariablesBody['Variables']
-  /** The newest release that has come from a file and has not failed. */
+  /** The newest release that has come from a file and is complete. Without one, the newest attempt. */
   readonly release: (ReleaseContent & Pick<Release, 'Number'>) | undefined
   /** Whether services were changed after that release, so that its file does not describe them. */
   readonly hasDrifted: boolean
@@ -32,7 +32,8 @@ export async function loadBasis(stack: string): Promise<Basis> {
     api.get<StackVariablesBody>(`${path}/variables`),
     api.get<Release[]>(`${path}/releases`),
   ])
-  const last = releases.find(({ Origin, State }) => Origin !== 'services' && State === 'complete')
+  const ofFiles = releases.filter(({ Origin }) => Origin !== 'services')
+  const last = ofFiles.find(({ State }) => State === 'complete') ?? ofFiles[0]
   const release = last && { ...(await api.get<ReleaseContent>(`${releasePath(last)}/content`)), Number: last.Number }
   const hasDrifted = releases.some(({ Origin, Number }) => Origin === 'services' && Number > (last?.Number ?? Infinity))
   return { running: toRunningStack(specs), variables: Variables, release, hasDrifted }
