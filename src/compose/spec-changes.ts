@@ -14,12 +14,6 @@ export interface SpecDifference {
   readonly after: string | undefined
 }
 
-export interface SpecChanges {
-  readonly fields: readonly SpecDifference[]
-  /** What an update does to the tasks; undefined if it does nothing at all. */
-  readonly effect: string | undefined
-}
-
 const CONTAINER = 'TaskTemplate.ContainerSpec.'
 
 /** Beginnings of paths, and what users call them. The first match counts. */
@@ -65,24 +59,14 @@ const KEEPS_ZERO = /\.(Replicas|Parallelism|Init|StopGracePeriod|SwapBytes|Memor
 const DURATION = /(Delay|Monitor|Window|Interval|Timeout|Period)$/
 
 /** @param networks names of networks by id. A stored spec has the ids, and a file has the names */
-export function compareSpecs(current: object, next: object, networks: ReadonlyMap<string, string>): SpecChanges {
+export function compareSpecs(
+  current: object,
+  next: object,
+  networks: ReadonlyMap<string, string>,
+): readonly SpecDifference[] {
   const [before, after] = [flatten(current, '', networks), flatten(next, '', networks)]
   const paths = [...new Set([...before.keys(), ...after.keys()])].filter((path) => before.get(path) !== after.get(path))
-  const fields = paths.sort().map((path) => toChange(path, before.get(path), after.get(path)))
-  const isRoute = (path: string): boolean => path.startsWith('Labels.traefik.')
-  const getsFirstRoute = paths.some(isRoute) && ![...before.keys()].some(isRoute)
-  const mode = tree(tree(next)['Mode'])
-  const isJob = 'ReplicatedJob' in mode || 'GlobalJob' in mode
-  if (isJob && tree(tree(next)['Labels'])['essaim.schedule'] === undefined)
-    return { fields, effect: 'runs the job again' }
-  return { fields, effect: paths.length === 0 ? undefined : describeEffect(paths, getsFirstRoute) }
-}
-
-function describeEffect(paths: readonly string[], getsFirstRoute: boolean): string {
-  if (paths.some((path) => /^(EndpointSpec|TaskTemplate\.(?!Placement))/.test(path))) return 'replaces its tasks'
-  if (getsFirstRoute) return 'replaces its tasks, unless it publishes a port'
-  if (paths.some((path) => path.startsWith('TaskTemplate'))) return 'moves the tasks that no longer fit their nodes'
-  return paths.includes('Mode.Replicated.Replicas') ? 'adds or removes tasks' : 'its tasks keep running'
+  return paths.sort().map((path) => toChange(path, before.get(path), after.get(path)))
 }
 
 function toChange(path: string, before: string | undefined, after: string | undefined): SpecDifference {

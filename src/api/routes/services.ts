@@ -1,4 +1,4 @@
-/** The routes `/services`: list, create, inspect, update, preview, webhook, remove, logs. */
+/** The routes `/services`: list, create, inspect, update, webhook, remove, logs. */
 import type { ServiceSpec, TaskSpec } from '../../../proto/gen/objects.ts'
 import { nameOf } from '../../access/index.ts'
 import { hasCode, invalidArgument, permissionDenied } from '../../base/errors.ts'

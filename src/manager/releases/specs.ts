@@ -95,7 +95,7 @@ export function listFieldChanges(
   const isRenamed =
     old.replace(/.*@/, '') === image.replace(/.*@/, '') &&
     before.annotations?.labels[IMAGE_LABEL] === after.annotations?.labels[IMAGE_LABEL]
-  const { fields } = compareSpecs(
+  const fields = compareSpecs(
     toJson(before),
     toJson(isRenamed ? withContainer(after, { image: old }) : after),
     networks,

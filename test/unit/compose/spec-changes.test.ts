@@ -5,33 +5,31 @@ import { compareSpecs } from '../../../src/compose/spec-changes.ts'
 const container = (ContainerSpec: object): object => ({ TaskTemplate: { ContainerSpec } })
 const replicas = (Replicas: number): object => ({ Mode: { Replicated: { Replicas } } })
 const network = (Target: string): object => ({ TaskTemplate: { Networks: [{ Target }] } })
-const JOB = { Mode: { ReplicatedJob: {} } }
 
 const CASES: readonly (readonly [name: string, current: object, next: object, expected: string])[] = [
   ['ignores empty values', container({ Env: [], DNSConfig: {}, TTY: false }), {}, ''],
   ['takes the id and the name of a network as the same', network('id1'), network('back'), ''],
   ['ignores the labels that the cluster adds', { Labels: { 'essaim.http.confined': '' } }, {}, ''],
-  ['sees a scaling to zero', replicas(2), replicas(0), 'adds or removes tasks|deploy.replicas 2 0'],
-  ['sees a label without a value', {}, { Labels: { a: '' } }, 'its tasks keep running|deploy.labels.a - ""'],
-  ['sees a new network', {}, network('id1'), 'replaces its tasks|networks.back - attached'],
-  ['knows that an unchanged job runs again', JOB, JOB, 'runs the job again'],
+  ['sees a scaling to zero', replicas(2), replicas(0), 'deploy.replicas 2 0'],
+  ['sees a label without a value', {}, { Labels: { a: '' } }, 'deploy.labels.a - ""'],
+  ['sees a new network', {}, network('id1'), 'networks.back - attached'],
   [
     'never shows the value of a variable',
     container({ Env: ['A=1', 'B=secret'] }),
     container({ Env: ['B=other', 'A=1'] }),
-    'replaces its tasks|environment.B (old value) (new value)',
+    'environment.B (old value) (new value)',
   ],
   [
     'shows sizes with a unit',
     {},
     { TaskTemplate: { Resources: { Limits: { MemoryBytes: 2 ** 26 } } } },
-    'replaces its tasks|deploy.resources.limits.memory - 64M',
+    'deploy.resources.limits.memory - 64M',
   ],
 ]
 
 for (const [name, current, next, expected] of CASES)
   test(`the comparison of two specs ${name}`, () => {
-    const { effect = '', fields } = compareSpecs(current, next, new Map([['id1', 'back']]))
+    const fields = compareSpecs(current, next, new Map([['id1', 'back']]))
     const lines = fields.map(({ field, before = '-', after = '-' }) => `${field} ${before} ${after}`)
-    assert.equal([effect, ...lines].join('|'), expected)
+    assert.equal(lines.join('|'), expected)
   })

@@ -11,7 +11,7 @@ function compare(from: ReleaseContent, to: ReleaseContent): ReleaseChange[] {
   return [...new Set([...after.keys(), ...before.keys()])].flatMap((Name): ReleaseChange[] => {
     const [old, next] = [before.get(Name), after.get(Name)]
     if (old === undefined || next === undefined) return [{ Action: old ? 'remove' : 'create', Kind: 'service', Name }]
-    const Fields = compareSpecs(old, next, new Map()).fields.map(({ field, before, after }) => ({
+    const Fields = compareSpecs(old, next, new Map()).map(({ field, before, after }) => ({
       Field: field,
       ...(before !== undefined && { Before: before }),
       ...(after !== undefined && { After: after }),
