@@ -1,4 +1,5 @@
 /** A complete manager on a simulated machine, which can be killed, paused, disconnected and powered off. */
+import { generateKeyPairSync } from 'node:crypto'
 import { silentLogger } from '../../src/base/logger.ts'
 import { seededRandom, type Random } from '../../src/base/random.ts'
 import { unavailable, type EssaimError } from '../../src/base/errors.ts'
@@ -22,6 +23,10 @@ import { Place, type SimChannel, type Wires } from './wires.ts'
 export type Method = ServiceDefinitionOf[string]
 
 export const KEY = new Uint8Array(32).fill(9)
+/** Signs the tickets with which nodes fetch built images. No simulated node checks them. */
+const TICKET_KEY = generateKeyPairSync('ec', { namedCurve: 'P-256' })
+  .privateKey.export({ type: 'pkcs8', format: 'pem' })
+  .toString()
 /** The same time limit as for forwarded calls between real managers. */
 const FORWARD_MS = 10_000
 /** Time until the process of a removed manager ends. */
@@ -83,7 +88,7 @@ export class SimManager {
         clock,
         random: seededRandom(random.below(2 ** 31)),
         logger: silentLogger,
-        credentials: new RotatingCredentials({ ca: '', certificate: '', privateKey: '' }),
+        credentials: new RotatingCredentials({ ca: '', certificate: '', privateKey: TICKET_KEY }),
         managers: this.#caller(),
         relay: this.#relay(),
         // Only the logs of this manager's own sessions are simulated.
@@ -139,9 +144,9 @@ export class SimManager {
     else this.disk.kill()
   }
 
-  /** Makes a call as a local user, over the unix socket. */
-  ask(method: Method, request: unknown): Promise<unknown> {
-    return this.#serve(method, request, { kind: 'local' }, undefined)
+  /** Makes a call as a local user, over the unix socket. @param signal aborts when the user's program dies */
+  ask(method: Method, request: unknown, signal?: AbortSignal): Promise<unknown> {
+    return this.#serve(method, request, { kind: 'local' }, undefined, signal)
   }
 
   /** Makes a call as the node with this certificate. */
@@ -149,12 +154,18 @@ export class SimManager {
     return this.#serve(method, request, caller, undefined)
   }
 
-  #serve(method: Method, request: unknown, caller: Caller, forwardedBy: string | undefined): Promise<unknown> {
+  #serve(
+    method: Method,
+    request: unknown,
+    caller: Caller,
+    forwardedBy: string | undefined,
+    signal = new AbortController().signal,
+  ): Promise<unknown> {
     const { manager } = this
     if (manager === undefined) return Promise.reject(unavailable('manager-stopping', 'there is no manager here'))
     const context = {
       caller,
-      signal: new AbortController().signal,
+      signal,
       ...(forwardedBy === undefined ? {} : { forwardedBy }),
     }
     return manager.leaderProxy.serve(method, request, context, () => {

@@ -48,6 +48,8 @@ export class SimWorker {
   worker: NodeWorker | undefined
   /** How long a container takes to stop. */
   stopMs = 0
+  /** With an address, the leader chooses the node for builds and for copies of images. */
+  peerAddress = ''
   readonly #around: WorkerContext
   readonly #kept = new Map<string, Uint8Array>()
 
@@ -95,6 +97,7 @@ export class SimWorker {
       resources: { nanoCpus: 8e9, memoryBytes: 2 ** 34 },
       dataPathAddress: `10.9.0.${this.place.name.slice(1)}`,
       featureLevel: FEATURE_LEVEL,
+      peerAddress: this.peerAddress,
     })
   }
 

@@ -1,6 +1,13 @@
 /** A simulated cluster to which stacks are deployed. A task does what its variables say: see `ServiceSketch`. */
 import { ControlService } from '../../proto/gen/control.ts'
-import { ConfigSpec, DependencyCondition, MountType, NetworkSpec, NodeRole } from '../../proto/gen/objects.ts'
+import {
+  BuildSpec,
+  ConfigSpec,
+  DependencyCondition,
+  MountType,
+  NetworkSpec,
+  NodeRole,
+} from '../../proto/gen/objects.ts'
 import { ReleaseService, RestartCondition, SecretSpec, ServiceSpec, TaskState } from '../../proto/gen/objects.ts'
 import type { DeepPartial, Service, Task } from '../../proto/gen/objects.ts'
 import { ReleaseRequest, WantedStack, type ReleaseReply } from '../../proto/gen/releases.ts'
@@ -48,6 +55,8 @@ export interface StackSketch {
   readonly secrets?: Readonly<Record<string, string>>
   readonly configs?: Readonly<Record<string, string>>
   readonly prune?: boolean
+  /** The release builds an image from `context` for the services that name the placeholder `name`. */
+  readonly build?: { readonly name: string; readonly context: string }
 }
 
 export interface TaskStart {
@@ -121,12 +130,14 @@ export function toRequest({
   secrets = {},
   configs = {},
   prune = false,
+  build,
 }: StackSketch): ReleaseRequest {
   const annotations = (key: string) => ({ name: `${stack}_${key}`, labels: { [STACK_LABEL]: stack } })
   const toFile = ([key, text]: [string, string]) => ({ annotations: annotations(key), data: Buffer.from(text) })
   const all = Object.values(services).flatMap((service) => [service, ...(service.preStart ?? [])])
   const value = {
     ...WantedStack.create({ prune }),
+    builds: build ? [BuildSpec.fromPartial({ ...build, service: `${stack}_web`, dockerfile: 'FROM scratch' })] : [],
     services: Object.entries(services).flatMap(([name, sketch]) => toEntries(stack, name, sketch)),
     networks: [...new Set(all.map(({ network = 'default' }) => network))].map((key) =>
       NetworkSpec.fromPartial({ annotations: annotations(key) }),
