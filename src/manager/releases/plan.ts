@@ -16,7 +16,7 @@ import { routeWarnings } from '../control/http.ts'
 import { findRouteConflicts, SHARED_ROUTE_LABEL } from '../route-conflicts.ts'
 import type { ReadView } from '../store/index.ts'
 import { planCopyStep } from './copies.ts'
-import { formatImage, hasOlderTag, isOtherServer } from './databases.ts'
+import { describeLostData, formatImage, hasOlderTag, isOtherServer } from './databases.ts'
 import { Draft, type Preparation } from './draft.ts'
 import { planFiles, planUnusedFiles } from './plan-files.ts'
 import { planNetworks, planUnusedNetworks } from './plan-networks.ts'
@@ -76,6 +76,7 @@ function planStack(draft: Draft, wanted: WantedStack, rollbackTo: number): Plann
     planUnusedFiles(draft, files, wanted.prune)
     planUnusedNetworks(draft, wanted)
     askAboutDatabases(draft, services)
+    askAboutLostData(draft, services)
   }
   checkRoutes(draft, conflicts, steps)
   const { changes: Changes, questions: Questions, created, obsolete, preparations } = draft
@@ -138,6 +139,16 @@ function askAboutDatabases(draft: Draft, services: readonly ReleaseService[]): v
       `${name} would start ${formatImage(spec)} on files that the newer ${formatImage(newer)} has opened. ` +
       'An older database may refuse such files, or damage them'
     draft.questions.push({ ID: `older-database:${name}`, Text })
+  }
+}
+
+/** After a renamed volume, the migrations would fill an empty database, and the release would look good. */
+function askAboutLostData(draft: Draft, services: readonly ReleaseService[]): void {
+  for (const { name, spec, before, wasDatabase } of services) {
+    const loss = wasDatabase && spec ? describeLostData(before, spec) : undefined
+    if (loss === undefined) continue
+    const Text = `the database ${name} ${loss}. The files stay there, but nothing copies them to another volume`
+    draft.questions.push({ ID: `other-data:${name}`, Text })
   }
 }
 

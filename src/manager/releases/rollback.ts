@@ -11,7 +11,7 @@ import { isPaused } from '../orchestrator/update-status.ts'
 import { withRunningState } from '../service-versions.ts'
 import type { ReadView } from '../store/index.ts'
 import { runsDatabase } from '../volumes/index.ts'
-import { formatImage, hasOlderTag, imageOf, isOtherServer } from './databases.ts'
+import { describeLostData, formatImage, hasOlderTag, imageOf, isOtherServer } from './databases.ts'
 import type { Draft } from './draft.ts'
 import { observe } from './observe.ts'
 import { baseNameOf, findCurrentVersion, referencesOf } from './plan-files.ts'
@@ -139,9 +139,9 @@ function keepDatabaseFiles(draft: Draft, entries: readonly Entry[]): readonly En
   const { view, stack } = draft.writer
   return entries.map((entry) => {
     const service = findService(view, stack, entry.name)
-    const abandoned = listAbandonedData(service?.spec, entry.spec)
-    if (service?.spec === undefined || abandoned.length === 0 || !runsDatabase(view, service)) return entry
-    reportKept(draft, entry, `it would start without its data in ${abandoned.join(', ')}`)
+    const loss = describeLostData(service?.spec, entry.spec)
+    if (service?.spec === undefined || loss === undefined || !runsDatabase(view, service)) return entry
+    reportKept(draft, entry, `it ${loss}`)
     return { ...entry, spec: service.spec }
   })
 }

@@ -25,7 +25,8 @@ for (const [what, earlier] of [
   test(`a rollback to a release in which the database had ${what} leaves it on its data`, async () => {
     const scene = await ReleaseScene.start()
     await scene.deploy({ services: { web: {}, db: { image: 'postgres:16', ...earlier } } })
-    await scene.deploy({ services: { web: { folder: '/srv/files' }, db: { image: 'postgres:16', folder: '/srv/db' } } })
+    const services = { web: { folder: '/srv/files' }, db: { image: 'postgres:16', folder: '/srv/db' } }
+    await scene.deploy({ ...toRequest({ services }), confirmed: ['other-data:shop_db'] })
     const folders = () => containerOf(scene.service('shop_db')?.spec)?.mounts.map(({ source }) => source)
     const { Warnings } = await scene.plan(toRollback(1))
     await scene.deploy(toRollback(1))
@@ -166,4 +167,11 @@ test('the image of a release that has gone back is not tried again by automatic 
   const scene = await withShop({ web })
   await scene.deploy(shop('app:2', { web, worker: { exits: 1, runsMs: 3_000 } }))
   assert.equal(scene.service('shop_web')?.imageUpdate?.triedImage, 'app:2')
+})
+
+test('a release that would start a database on another volume needs consent', async () => {
+  const scene = await withShop()
+  const renamed = shop('app:1', { db: { folder: '/srv/postgres' } })
+  await assert.rejects(scene.begin(renamed), { code: 'not-confirmed', message: /without its data in \/srv\/db/ })
+  assert.equal((await scene.deploy({ ...toRequest(renamed), confirmed: ['other-data:shop_db'] })).State, 'complete')
 })
