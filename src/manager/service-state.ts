@@ -1,5 +1,13 @@
 /** Derives facts from a stored service, in the same way for all loops and the control API. Pure. */
-import type { ContainerSpec, Service, ServiceMode, ServiceSpec } from '../../proto/gen/objects.ts'
+import {
+  ReleaseOrigin,
+  type ContainerSpec,
+  type Service,
+  type ServiceMode,
+  type ServiceSpec,
+} from '../../proto/gen/objects.ts'
+import { STACK_LABEL } from '../base/stack-labels.ts'
+import type { ReadView } from './store/contract.ts'
 
 /**
  * Returns the mode in which the service runs. It is the mode of the spec, with two exceptions: the autoscaler sets the
@@ -22,6 +30,13 @@ export function effectiveMode({ spec, scaling, schedule, jobStatus }: Service): 
 export function nextSpecVersion(service: Service, storeIndex: number): number {
   const version = service.meta?.version ?? 0
   return Math.max(version < 0 ? storeIndex : version, service.specVersion + 1, service.previousSpecVersion + 1)
+}
+
+/** Returns true while the leader carries out a release of the service's stack. */
+export function isBeingReleased(view: ReadView, { spec }: Service): boolean {
+  return view
+    .byName('release', spec?.annotations?.labels[STACK_LABEL] ?? '')
+    .some(({ origin, endedAtMs }) => origin !== ReleaseOrigin.SERVICES && endedAtMs === 0)
 }
 
 export function containerOf(spec: ServiceSpec | undefined): ContainerSpec | undefined {

@@ -1,18 +1,10 @@
 /** Updates services whose tag points to a new digest. The orchestrator rolls such an update back if it fails. */
 import { isDeepStrictEqual } from 'node:util'
-import {
-  ReleaseOrigin,
-  TaskState,
-  UpdateState,
-  type ImageUpdateStatus,
-  type Service,
-  type Task,
-} from '../../../proto/gen/objects.ts'
+import { TaskState, UpdateState, type ImageUpdateStatus, type Service, type Task } from '../../../proto/gen/objects.ts'
 import { messageOf } from '../../base/errors.ts'
 import { toSafeText } from '../../base/safe-text.ts'
-import { STACK_LABEL } from '../../base/stack-labels.ts'
 import type { Cleanup } from '../round-loop.ts'
-import { containerOf, nextSpecVersion } from '../service-state.ts'
+import { containerOf, isBeingReleased, nextSpecVersion } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import { parsePolicies, type ImagePolicy } from './policy.ts'
 import { isUpdating, PolicyLoop, type Decide, type PolicyLoopComponents } from './policy-loop.ts'
@@ -95,7 +87,8 @@ export class ImageUpdater extends PolicyLoop {
 }
 
 function decideImage(service: Service, check: Check | undefined, view: ReadView, nowMs: number): Service {
-  if (isUpdating(service) || isBeingReleased(service, view)) return service
+  // A new image would cancel the release.
+  if (isUpdating(service) || isBeingReleased(view, service)) return service
   if (check === undefined && service.imageUpdate && service.imageUpdate.specVersion > service.specVersion)
     return withStatus(service, { message: rolledBack(service.imageUpdate.triedImage) })
   if (check?.result === undefined || check.specVersion !== service.specVersion) return service
@@ -117,13 +110,6 @@ function decideImage(service: Service, check: Check | undefined, view: ReadView,
   const specVersion = nextSpecVersion(service, view.index)
   const status = { answeredRequests, triedImage: image, specVersion, message: `updated to ${image}` }
   return withStatus(withImage(service, image, specVersion), status)
-}
-
-/** A change of one of its services would cancel the release. */
-function isBeingReleased({ spec }: Service, view: ReadView): boolean {
-  return view
-    .byName('release', spec?.annotations?.labels[STACK_LABEL] ?? '')
-    .some(({ origin, endedAtMs }) => origin !== ReleaseOrigin.SERVICES && endedAtMs === 0)
 }
 
 /** Returns true if the check found an image that the service neither runs nor was rolled back from. */

@@ -4,6 +4,7 @@
  */
 import { DEFAULT_HISTORY_LIMIT } from '../../base/cluster-defaults.ts'
 import { NodeState, TaskState, type Cluster, type Node, type Service, type Task } from '../../../proto/gen/objects.ts'
+import { isBeingReleased } from '../service-state.ts'
 import type { Change, LeaderLoop, ReadView } from '../store/index.ts'
 import { createKeyedLoop, type KeyedDecision } from './keyed-loop.ts'
 import type { LoopComponents } from './service-loop.ts'
@@ -77,6 +78,12 @@ export function historyLimit(cluster: Cluster | undefined, service: Service | un
   return limit >= 0 && attempts > 0 ? Math.max(limit, attempts + 1) : limit
 }
 
+/** As `historyLimit`. But a release judges a service by its ended tasks, so they stay for as long as it runs. */
+export function countKeptTasks(view: ReadView, service: Service): number {
+  const limit = historyLimit(view.cluster(), service)
+  return limit >= 0 && limit < DEFAULT_HISTORY_LIMIT && isBeingReleased(view, service) ? DEFAULT_HISTORY_LIMIT : limit
+}
+
 export function createTaskReaper(components: LoopComponents): LeaderLoop {
   return createKeyedLoop(components, {
     name: 'task-reaper',
@@ -92,7 +99,7 @@ export function createTaskReaper(components: LoopComponents): LeaderLoop {
       if (steps.length > 0 || service === undefined) return { steps }
       const slot = task.slot > 0 ? slotTasks(view, service.id, task.slot) : nodeTasks(view, service.id, task.nodeId)
       return {
-        steps: decideHistory(slot, historyLimit(view.cluster(), service), ({ nodeId }) => view.get('node', nodeId)),
+        steps: decideHistory(slot, countKeptTasks(view, service), ({ nodeId }) => view.get('node', nodeId)),
       }
     },
   })
@@ -100,7 +107,7 @@ export function createTaskReaper(components: LoopComponents): LeaderLoop {
 
 /**
  * Yields the tasks that may be removable after a change. These are the changed task itself, or all tasks affected by a
- * removed service, a lost or returned node, or a lower limit.
+ * removed service, a lost or returned node, a lower limit, or the end of a release.
  */
 function* concernedTasks(change: Change, view: ReadView): Generator<string, void> {
   const { kind, type, object } = change
@@ -109,6 +116,13 @@ function* concernedTasks(change: Change, view: ReadView): Generator<string, void
   else if (kind === 'node' && (type === 'remove' || reachabilityChanged(change as Change<'node'>)))
     yield* ids(view.tasks({ nodeId: object.id }))
   else if (kind === 'cluster' && changesLimit(change as Change<'cluster'>)) yield* ids(view.list('task'))
+  else if (kind === 'release') yield* listReleasedTasks(change as Change<'release'>, view)
+}
+
+function* listReleasedTasks({ object, previous }: Change<'release'>, view: ReadView): Generator<string, void> {
+  if (object.endedAtMs === 0 || previous?.endedAtMs !== 0) return
+  if (historyLimit(view.cluster(), undefined) >= DEFAULT_HISTORY_LIMIT) return
+  for (const { serviceId } of object.steps) if (serviceId !== '') yield* ids(view.tasks({ serviceId }))
 }
 
 /**

@@ -12,7 +12,7 @@ import { isHeldBack } from '../../service-spec/databases.ts'
 import { shorten } from '../history/changes.ts'
 import { isTaskDirty } from '../orchestrator/dirty.ts'
 import { eligibility } from '../orchestrator/eligibility.ts'
-import { historyLimit } from '../orchestrator/reaper.ts'
+import { countKeptTasks } from '../orchestrator/reaper.ts'
 import { shouldRestart } from '../orchestrator/restart.ts'
 import {
   createdAtMs,
@@ -147,7 +147,7 @@ function findLastCrash(view: ReadView, service: Service, slot: readonly Task[], 
   const ended = slot.filter((task) => hasCrashed(task) && changedAtMs(task) >= patience.sinceMs)
   const crashes = ended.filter((task) => changedAtMs(task) >= (patience.graceUntilMs ?? 0))
   // The reaper keeps only so many tasks, and one of them is the next attempt.
-  const kept = historyLimit(view.cluster(), service)
+  const kept = countKeptTasks(view, service)
   const limit = kept < 0 ? patience.crashes : Math.max(1, Math.min(patience.crashes, kept - 1))
   if (crashes.length >= limit) return crashes[0]
   const [newest] = slot
