@@ -25,29 +25,23 @@ const MAX_ERROR_LENGTH = 1_000
 const MAX_REMOVALS = 150
 
 /** Stops the release's steps, and adds one for each change that has to be undone. */
-export function goBack(run: Run, { name, error, taskId, cancelled = false }: ReleaseVerdict): void {
+export function goBack(run: Run, verdict: ReleaseVerdict): void {
+  const { name, error, taskId, cancelled = false } = verdict
   const { steps, id } = run.release
-  const changed = steps.filter(hasChanged)
-  const isHeld =
-    !cancelled && failureActionOf(run, name) === FailureAction.PAUSE && changed.some((step) => step.name === name)
-  const toEnded = (step: ReleaseStep): ReleaseStep => {
-    const isCause = step.name === name && (name !== '' || (!cancelled && step.state === StepState.RUNNING))
-    if (isCause && (step.kind !== StepKind.BUILD || !hasEnded(step)) && !isAfterFailedBuild(steps, step))
-      return { ...step, state: StepState.FAILED }
-    return hasEnded(step) ? step : { ...step, state: StepState.SKIPPED }
-  }
-  // If a service is missing, somebody may be removing the stack.
-  const isRemoved = run.content.services.some((each) => isMissing(run, each))
-  const undone = changed.filter((step) =>
-    isHeld ? step.kind === StepKind.JOB && !hasEnded(step) : !isRemoved || step.kind !== StepKind.REMOVE,
-  )
+  const undone = listUndone(run, verdict)
   const staying = listDatabasesThatStay(run, undone)
   const reverts = undone
     .filter((step) => !staying.includes(step.name))
     .map((step) => newStep(StepKind.REVERT, step.name))
-  if (isHeld) run.note(`nothing has gone back, because the failure_action of ${name} is pause`)
-  for (const job of changed.filter((step) => step.kind === StepKind.JOB && step.name !== name)) noteJob(run, job)
+  for (const job of steps) if (job.kind === StepKind.JOB && hasChanged(job) && job.name !== name) noteJob(run, job)
   endImages(run.view, id, 'the release has ended')
+  const causes = listCauses(steps, verdict)
+  const toEnded = (step: ReleaseStep): ReleaseStep =>
+    causes.includes(step)
+      ? { ...step, state: StepState.FAILED }
+      : hasEnded(step)
+        ? step
+        : { ...step, state: StepState.SKIPPED }
   run.change({
     state: ReleaseState.REVERTING,
     deadlineMs: run.nowMs + GO_BACK_LIMIT_MS,
@@ -56,6 +50,27 @@ export function goBack(run: Run, { name, error, taskId, cancelled = false }: Rel
     failedTaskId: taskId,
     steps: [...steps.map(toEnded), ...reverts.reverse()],
   })
+}
+
+/** Returns the steps that have failed. A service can have two: its build, and its change. */
+function listCauses(steps: readonly ReleaseStep[], { name, cancelled }: ReleaseVerdict): readonly ReleaseStep[] {
+  const named = steps.filter((step) => step.name === name)
+  if (name === '') return cancelled === true ? [] : named.filter(({ state }) => state === StepState.RUNNING)
+  const isOpenBuild = (step: ReleaseStep): boolean => step.kind === StepKind.BUILD && !hasEnded(step)
+  return named.filter(steps.some(isOpenBuild) ? isOpenBuild : isChange)
+}
+
+/** Returns the changes that have to be taken back. */
+function listUndone(run: Run, { name, cancelled }: ReleaseVerdict): readonly ReleaseStep[] {
+  const changed = run.release.steps.filter(hasChanged)
+  const pauses = failureActionOf(run, name) === FailureAction.PAUSE && changed.some((step) => step.name === name)
+  if (pauses && cancelled !== true) {
+    run.note(`nothing has gone back, because the failure_action of ${name} is pause`)
+    return changed.filter((step) => step.kind === StepKind.JOB && !hasEnded(step))
+  }
+  // If a service is missing, somebody may be removing the stack. So nothing is created again.
+  const isRemoved = run.content.services.some((each) => isMissing(run, each))
+  return isRemoved ? changed.filter(({ kind }) => kind !== StepKind.REMOVE) : changed
 }
 
 function noteJob(run: Run, { name, state, serviceId }: ReleaseStep): void {
@@ -67,9 +82,6 @@ function noteJob(run: Run, { name, state, serviceId }: ReleaseStep): void {
 }
 
 const hasChanged = (step: ReleaseStep): boolean => isChange(step) && step.startedAtMs > 0
-
-const isAfterFailedBuild = (steps: readonly ReleaseStep[], step: ReleaseStep): boolean =>
-  step.kind !== StepKind.BUILD && steps.some((each) => each.kind === StepKind.BUILD && !hasEnded(each))
 
 /** Returns the databases whose new server may have opened the files, and their predecessors under another name. */
 function listDatabasesThatStay(run: Run, changed: readonly ReleaseStep[]): readonly string[] {
@@ -131,13 +143,14 @@ function undo(run: Run, step: ReleaseStep, isLate: boolean): boolean {
   if (stopJob(run.view, service)) return true
   // The new server may have started since the release began to go back.
   const stays = listDatabasesThatStay(run, run.release.steps.filter(hasChanged)).includes(step.name)
-  const isOurs = !stays && isSameVersion(entry.spec, service?.spec)
-  if (!isOurs && isSameVersion(entry.before, service?.spec)) run.start(step, service?.id)
-  else if (!isOurs) run.end(step, StepState.SKIPPED)
-  else if (service !== undefined && (entry.before === undefined || runsOnce(entry.spec) !== runsOnce(entry.before)))
-    return withdraw(run, step, service, isLate)
-  else return restore(run, step, service, isLate)
-  return false
+  if (stays || !isSameVersion(entry.spec, service?.spec)) {
+    // The orchestrator has already rolled it back, or else it keeps what it has now.
+    if (isSameVersion(entry.before, service?.spec)) run.start(step, service?.id)
+    else run.end(step, StepState.SKIPPED)
+    return false
+  }
+  const isNew = entry.before === undefined || runsOnce(entry.spec) !== runsOnce(entry.before)
+  return service !== undefined && isNew ? withdraw(run, step, service, isLate) : restore(run, step, service, isLate)
 }
 
 /** Removes a service that the release has created. One that it has turned into a job stays a job, or it would run again. */

@@ -35,43 +35,69 @@ const WATCH_LIMIT_MS = 30 * 60_000
 export function record(context: RunContext, stack: string, services: readonly Service[]): void {
   const { view } = context
   const [newest] = listReleases(view, stack)
-  const known = newest ? contentOf(view, newest).services : []
-  const left = new Map(known.map((entry) => [entry.name, newest && specLeftBy(newest, entry)]))
-  // The job of a `pre_start` outlives its release if its node is down. That is no change of the stack.
-  const isTemporary = (name: string): boolean => known.some((each) => each.name === name && each.preStartOf !== '')
-  const current = new Map(services.map((service) => [nameOf(service), service]))
-  const names = [...new Set([...left.keys(), ...current.keys()])].sort()
-  const changed = names.filter((name) => !isTemporary(name) && !isSameVersion(left.get(name), current.get(name)?.spec))
+  const states = compareServices(view, newest, services)
+  const changed = states.filter(({ isChanged }) => isChanged)
   const open = newest && isInProgress(newest) ? new Run(context, newest) : undefined
-  const user = changed.map((name) => current.get(name)).find((service) => service !== undefined)
-  const continues = open !== undefined && changed.length > 0 && belongsTo(open, changed, user)
+  const continues = open !== undefined && changed.length > 0 && belongsTo(open, changed)
   if (open !== undefined && !continues) {
     watch(open, changed.length > 0)
     open.save()
   }
   if (changed.length === 0) return
-  const entries = names.flatMap((name) => {
-    const earlier = known.find((entry) => entry.name === name)
-    const before = changed.includes(name) ? left.get(name) : continues ? earlier?.before : undefined
-    const spec = current.get(name)?.spec
-    return (spec ?? before)
-      ? { ...toEntry(name, spec, changed.includes(name) ? undefined : earlier), spec, before }
-      : []
+  const entries = states.flatMap((state) => toEntry(state, continues) ?? [])
+  const steps = changed.map(({ name, left, service }) => toStep(context, name, left, service))
+  store(context, { stack, newest, continues, entries, steps, user: findUser(changed) ?? '' })
+}
+
+/** A service as the newest release knows it, and as it is now. */
+interface ServiceState {
+  readonly name: string
+  readonly known: ReleaseService | undefined
+  /** The spec that the release has left it with. */
+  readonly left: ServiceSpec | undefined
+  readonly service: Service | undefined
+  readonly isChanged: boolean
+}
+
+function compareServices(
+  view: ReadView,
+  newest: Release | undefined,
+  services: readonly Service[],
+): readonly ServiceState[] {
+  const entries = new Map((newest ? contentOf(view, newest).services : []).map((entry) => [entry.name, entry]))
+  const current = new Map(services.map((service) => [nameOf(service), service]))
+  return [...new Set([...entries.keys(), ...current.keys()])].sort().map((name) => {
+    const [known, service] = [entries.get(name), current.get(name)]
+    const left = newest && known && specLeftBy(newest, known)
+    // The job of a `pre_start` outlives its release if its node is down. That is no change of the stack.
+    return { name, known, left, service, isChanged: !known?.preStartOf && !isSameVersion(left, service?.spec) }
   })
-  const steps = changed.map((name) => toStep(context, name, left.get(name), current.get(name)))
-  store(context, { stack, newest, continues, entries, steps, user: user?.changedBy ?? '' })
 }
 
-function belongsTo({ release, nowMs }: Run, changed: readonly string[], first: Service | undefined): boolean {
-  const isSameUser = first === undefined || (first.changedBy ?? '') === release.user
+/** Returns undefined for removals, which leave no trace of their user. */
+function findUser(changed: readonly ServiceState[]): string | undefined {
+  const service = changed.find((each) => each.service !== undefined)?.service
+  return service && (service.changedBy ?? '')
+}
+
+function belongsTo({ release, nowMs }: Run, changed: readonly ServiceState[]): boolean {
+  const isSameUser = (findUser(changed) ?? release.user) === release.user
   const isRecent = release.steps.some(({ startedAtMs }) => nowMs - startedAtMs < GROUP_MS)
-  return isSameUser && isRecent && release.steps.every(({ name }) => !changed.includes(name))
+  return isSameUser && isRecent && release.steps.every(({ name }) => changed.every((each) => each.name !== name))
 }
 
-/** A stored spec does not tell whether the user has written a default, so an update's settings are taken as they are. */
-function toEntry(name: string, spec: ServiceSpec | undefined, known: ReleaseService | undefined): ReleaseService {
+/** Returns undefined for a service that an earlier release has removed. */
+function toEntry(
+  { name, known, left, service, isChanged }: ServiceState,
+  continues: boolean,
+): ReleaseService | undefined {
+  const spec = service?.spec
+  const before = isChanged ? left : continues ? known?.before : undefined
+  if (spec === undefined && before === undefined) return undefined
+  if (known !== undefined && !isChanged) return { ...known, spec, before }
+  // A stored spec does not tell whether the user has written a default, so an update's settings are taken as they are.
   const hasFailureAction = (spec?.update?.failureAction ?? FailureAction.PAUSE) !== FailureAction.PAUSE
-  return known ?? ReleaseService.create({ name, hasOrder: spec?.update !== undefined, hasFailureAction })
+  return { ...ReleaseService.create({ name, hasOrder: spec?.update !== undefined, hasFailureAction }), spec, before }
 }
 
 function toStep({ nowMs }: RunContext, name: string, before: ServiceSpec | undefined, service: Service | undefined) {
