@@ -51,7 +51,7 @@ export interface BuildStep {
     | undefined;
   /** `ImageBuild.bases` of this user's earlier builds for the stack. */
   readonly knownBases: { [key: string]: string };
-  /** See `KeptImages`. */
+  /** The nodes that can take a copy of the image, managers first. */
   readonly keeperIds: readonly string[];
   /** That of the node, as images name it. */
   readonly architecture: string;
@@ -94,10 +94,21 @@ export interface KeptImages {
   readonly stacks: readonly string[];
   /** `ImageWork.key` of all kept releases. */
   readonly workKeys: readonly string[];
-  /** The nodes that can take a copy of an image, managers first. */
+  /** The managers that can take a copy of an image. */
   readonly keeperIds: readonly string[];
   /** The placeholders of the builds that have not ended. */
   readonly building: readonly string[];
+  /** By reference: some workers that may run the image, and so may take a copy too. */
+  readonly workers: { [key: string]: KeptImages_Nodes };
+}
+
+export interface KeptImages_WorkersEntry {
+  readonly key: string;
+  readonly value: KeptImages_Nodes | undefined;
+}
+
+export interface KeptImages_Nodes {
+  readonly ids: readonly string[];
 }
 
 export interface ImageTicketRequest {
@@ -755,7 +766,7 @@ export const ImageResult = {
 };
 
 function createBaseKeptImages(): KeptImages {
-  return { references: [], ofServices: [], stacks: [], workKeys: [], keeperIds: [], building: [] };
+  return { references: [], ofServices: [], stacks: [], workKeys: [], keeperIds: [], building: [], workers: {} };
 }
 
 export const KeptImages = {
@@ -778,6 +789,9 @@ export const KeptImages = {
     for (const v of message.building) {
       writer.uint32(50).string(v!);
     }
+    Object.entries(message.workers).forEach(([key, value]) => {
+      KeptImages_WorkersEntry.encode({ key: key as any, value }, writer.uint32(58).fork()).ldelim();
+    });
     return writer;
   },
 
@@ -830,6 +844,16 @@ export const KeptImages = {
 
           message.building.push(reader.string());
           continue;
+        case 7:
+          if (tag !== 58) {
+            break;
+          }
+
+          const entry7 = KeptImages_WorkersEntry.decode(reader, reader.uint32());
+          if (entry7.value !== undefined) {
+            message.workers[entry7.key] = entry7.value;
+          }
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -850,6 +874,118 @@ export const KeptImages = {
     message.workKeys = object.workKeys?.map((e) => e) || [];
     message.keeperIds = object.keeperIds?.map((e) => e) || [];
     message.building = object.building?.map((e) => e) || [];
+    message.workers = Object.entries(object.workers ?? {}).reduce<{ [key: string]: KeptImages_Nodes }>(
+      (acc, [key, value]) => {
+        if (value !== undefined) {
+          acc[key] = KeptImages_Nodes.fromPartial(value);
+        }
+        return acc;
+      },
+      {},
+    );
+    return message;
+  },
+};
+
+function createBaseKeptImages_WorkersEntry(): KeptImages_WorkersEntry {
+  return { key: "", value: undefined };
+}
+
+export const KeptImages_WorkersEntry = {
+  encode(message: KeptImages_WorkersEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== undefined) {
+      KeptImages_Nodes.encode(message.value, writer.uint32(18).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): KeptImages_WorkersEntry {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseKeptImages_WorkersEntry() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.value = KeptImages_Nodes.decode(reader, reader.uint32());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<KeptImages_WorkersEntry>): KeptImages_WorkersEntry {
+    return KeptImages_WorkersEntry.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<KeptImages_WorkersEntry>): KeptImages_WorkersEntry {
+    const message = createBaseKeptImages_WorkersEntry() as any;
+    message.key = object.key ?? "";
+    message.value = (object.value !== undefined && object.value !== null)
+      ? KeptImages_Nodes.fromPartial(object.value)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseKeptImages_Nodes(): KeptImages_Nodes {
+  return { ids: [] };
+}
+
+export const KeptImages_Nodes = {
+  encode(message: KeptImages_Nodes, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.ids) {
+      writer.uint32(10).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): KeptImages_Nodes {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseKeptImages_Nodes() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.ids.push(reader.string());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<KeptImages_Nodes>): KeptImages_Nodes {
+    return KeptImages_Nodes.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<KeptImages_Nodes>): KeptImages_Nodes {
+    const message = createBaseKeptImages_Nodes() as any;
+    message.ids = object.ids?.map((e) => e) || [];
     return message;
   },
 };

@@ -30,7 +30,9 @@ export class Keeper {
     const nodes = await this.#askNodes(signal)
     const kept = await control.listKeptImages({}, signal)
     const references = new Map(kept.references.toReversed().map((reference) => [digestIn(reference), reference]))
-    const plans = [...references.values()].reverse().map((reference) => planKeepers(reference, nodes, kept.keeperIds))
+    const plans = [...references.values()]
+      .reverse()
+      .map((reference) => planKeepers(reference, nodes, [...kept.keeperIds, ...(kept.workers[reference]?.ids ?? [])]))
     const orders = nodes.map(async (node) => {
       const order = toOrder(node, plans, kept)
       const isConcerned = node.hasFiles || node.kept.size + order.digests.length + order.obsolete.length > 0

@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import { BuildSpec, Node, NodeAvailability, NodeRole, NodeState, ServiceSpec } from '../../proto/gen/objects.ts'
 import { listSourceImages } from '../../src/build/index.ts'
-import { chooseBuildNode, type BuildPlace } from '../../src/manager/builds/nodes.ts'
+import { chooseBuildNode, listKeepingWorkers, type BuildPlace } from '../../src/manager/builds/nodes.ts'
 import type { ReadView } from '../../src/manager/store/index.ts'
 import { findObsolete, planKeepers, type ImageInventory } from '../../src/release-images/keep-plan.ts'
 import { RedactedOutput } from '../../src/release-images/output.ts'
@@ -87,6 +87,14 @@ for (const [name, nodes, place, expected] of CHOICES)
     if (typeof expected === 'string') assert.equal(choose(), expected)
     else assert.throws(choose, expected)
   })
+
+test('a worker keeps a copy only of the images that it may run', () => {
+  const all = ['m1', 'w1', 'w2 down', 'w3'].map(toNode)
+  const keepers = (constraint: string) =>
+    listKeepingWorkers({ list: () => all } as unknown as ReadView, on(constraint).service)
+  assert.deepEqual(keepers('node.role==manager'), [])
+  assert.deepEqual(keepers('node.hostname!=w1'), ['w3'])
+})
 
 test('a built image ends up on two nodes, one of them a manager, and then stays there', () => {
   const node = fc.record({ isManager: fc.boolean(), has: fc.boolean(), keeps: fc.boolean() })

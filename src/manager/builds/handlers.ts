@@ -12,7 +12,7 @@ import type { CallContext, MessageSink } from '../rpc/contract.ts'
 import type { ReadView, Store, WriteView } from '../store/index.ts'
 import { planDelivery } from './delivery.ts'
 import { endImages, imagesOfStack } from './images.ts'
-import { architectureOf, chooseBuildNode, keeperIds } from './nodes.ts'
+import { architectureOf, chooseBuildNode, listKeepingManagers, listKeepingWorkers } from './nodes.ts'
 
 export interface BuildHandlerParts {
   readonly store: Store
@@ -105,11 +105,12 @@ function assignBuild(
   const [earlier, others] = [true, false].map((isSame) =>
     all.flatMap(({ builds }) => builds.filter((each) => (each.name === name) === isSame)),
   )
+  const service = view.get('releaseContent', id)?.services.find((each) => each.name === build.service)?.spec
   const node = chooseBuildNode(view, {
     ...options,
     spec,
     workersOnly: deployer?.spec?.workersOnly === true,
-    service: view.get('releaseContent', id)?.services.find((service) => service.name === build.service)?.spec,
+    service,
     // The stack's other images often share base images and steps with this one.
     cacheNodeIds: [...(earlier ?? []), ...(others ?? [])].flatMap(({ nodeId }) => nodeId || []),
     architecture: earlier?.find(({ image }) => image !== '')?.architecture ?? '',
@@ -121,7 +122,7 @@ function assignBuild(
   const hasBegun = images.builds.some(({ nodeId }) => nodeId !== '')
   const facts = {
     knownBases: Object.fromEntries(bases),
-    keeperIds: keeperIds(view),
+    keeperIds: [...listKeepingManagers(view), ...listKeepingWorkers(view, service)],
     architecture: architectureOf(node),
   }
   return { stack, spec, key, node, deployer, hasBegun, ...facts }
@@ -160,6 +161,11 @@ function listKept(view: ReadView): calls.KeptImages {
       .get('releaseImages', id)
       ?.builds.flatMap(({ image, bases }) => [image || [], Object.values(bases)].flat()) ?? []),
   ])
+  // The newest release with an image decides.
+  const workers = releases
+    .toReversed()
+    .flatMap(({ id }) => view.get('releaseContent', id)?.services ?? [])
+    .flatMap(({ spec }) => pinned([spec]).map((image) => [image, { ids: listKeepingWorkers(view, spec) }] as const))
   const versions = [...view.list('serviceVersions')].flatMap(({ versions: each }) => each.map(({ spec }) => spec))
   const current = [...view.list('service')].flatMap(({ spec, previousSpec }) => [spec, previousSpec])
   return {
@@ -167,7 +173,8 @@ function listKept(view: ReadView): calls.KeptImages {
     ofServices: [...new Set(pinned([...current, ...versions]))],
     stacks: [...new Set(releases.map(({ stack }) => stack))],
     workKeys: [...view.list('releaseImages')].map(toKey),
-    keeperIds: keeperIds(view),
+    keeperIds: listKeepingManagers(view),
+    workers: Object.fromEntries(workers),
     building: [...view.list('releaseImages')].flatMap(({ builds }) => builds.flatMap(({ spec }) => spec?.name ?? [])),
   }
 }

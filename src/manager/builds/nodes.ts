@@ -9,6 +9,9 @@ import type { ReadView } from '../store/index.ts'
 /** If any node has this label with the value `true`, only those nodes build. */
 export const BUILDER_LABEL = 'essaim.builder'
 
+/** One may have the image already, and one may not answer. */
+const KEEPING_WORKERS = 3
+
 export const architectureOf = (node: Node): string => imageArchitecture(node.description?.platform?.architecture ?? '')
 const isManager = (node: Node): boolean => node.role === NodeRole.MANAGER
 const isLabelled = (node: Node): boolean => node.spec?.annotations?.labels[BUILDER_LABEL] === 'true'
@@ -45,10 +48,17 @@ export function nodesForService(view: ReadView, spec: ServiceSpec | undefined): 
   return ranked(nodes, (node) => [running.has(node.id)])
 }
 
-/** Returns the nodes that can take a copy of an image. Managers come first, because every node can fetch from them. */
-export function keeperIds(view: ReadView): readonly string[] {
-  const nodes = [...view.list('node')].filter(isUsable)
-  return ranked(nodes, (node) => [isManager(node), takesTasks(node)]).map(({ id }) => id)
+/** Returns the managers that can take a copy of an image. They are the first choice, because every node can fetch from them. */
+export function listKeepingManagers(view: ReadView): readonly string[] {
+  const nodes = [...view.list('node')].filter((node) => isManager(node) && isUsable(node))
+  return ranked(nodes, (node) => [takesTasks(node)]).map(({ id }) => id)
+}
+
+/** Returns some workers that can take a copy of a service's images. Constraints may keep its code and files from the others. */
+export function listKeepingWorkers(view: ReadView, spec: ServiceSpec | undefined): readonly string[] {
+  const mayKeep = (node: Node): boolean => !isManager(node) && isUsable(node) && belongsOn(spec?.task, node)
+  const nodes = Iterator.from(view.list('node')).filter(mayKeep).take(KEEPING_WORKERS)
+  return nodes.map(({ id }) => id).toArray()
 }
 
 export interface BuildPlace {
