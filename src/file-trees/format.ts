@@ -20,6 +20,8 @@ export const MAX_TREE_ENTRIES = 250_000
 export const MAX_PATH_BYTES = 2_048
 /** About 50,000 entries. */
 export const MAX_FOLDER_BYTES = 8 << 20
+/** For all folders of a tree. Those of the largest usual tree have about half of this. */
+export const MAX_LIST_BYTES = 64 << 20
 const MAX_NAME_BYTES = 255
 
 export function formatFolder(entries: readonly TreeMember[]): Buffer {

@@ -20,7 +20,7 @@ import { newLocalId } from '../base/ids.ts'
 import { SerialQueue } from '../base/lifecycle.ts'
 import { badTree, MAX_FOLDER_BYTES, parseFolder, type TreeMember } from './format.ts'
 import { Survey, type StoredObjects, type Totals } from './survey.ts'
-import { readPack, type ObjectSource, type TreeObject } from './transfer.ts'
+import { MAX_PACK_OBJECTS, readPack, type ObjectSource, type TreeObject } from './transfer.ts'
 
 export interface FileStoreOptions {
   readonly root: string
@@ -38,8 +38,6 @@ const BLOCK_BYTES = 4_096
 const IN_USE_MS = 3_600_000
 /** After this time, the next deployment sends the tree again. */
 const KEPT_MS = 14 * 24 * 3_600_000
-/** The answer to a round is then at most 4 MB. */
-const MAX_MISSING = 50_000
 /** Each takes about 200 bytes of memory. Beyond this number, all are forgotten. */
 const MAX_KNOWN_FOLDERS = 20_000
 /** Only the newest trees of a stack are kept. A release has one for each build and each shipped path. */
@@ -124,7 +122,7 @@ export class StackFiles implements ObjectSource, StoredObjects {
       // Refuse now, before the client sends what cannot be stored.
       if (bytes > 0 && !(await this.#hasRoom(bytes))) await this.collect(IN_USE_MS)
       if (bytes > 0) await this.#requireRoom(bytes)
-      return missing.keys().take(MAX_MISSING).toArray()
+      return missing.keys().take(MAX_PACK_OBJECTS).toArray()
     } catch (error) {
       throw systemErrorCode(error) === 'ENOSPC' ? noSpace() : error
     }
@@ -256,7 +254,10 @@ export class StackFiles implements ObjectSource, StoredObjects {
       }
       if (`sha256:${sum.digest('hex')}` !== digest)
         throw invalidArgument('bad-pack', `invalid pack of files: the content of ${digest} has another digest`)
+      // Two uploads at the same time send the same objects.
+      const replaced = this.sizeOf(digest)
       renameSync(path, this.#pathOf(digest))
+      if (replaced !== undefined) this.#usedBytes -= toBlocks(replaced)
     } catch (error) {
       rmSync(path, { force: true })
       this.#usedBytes -= toBlocks(size)

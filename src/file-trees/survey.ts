@@ -2,7 +2,7 @@
 import { setImmediate } from 'node:timers/promises'
 import { Allowance } from '../base/allowance.ts'
 import { invalidArgument } from '../base/errors.ts'
-import { badTree, MAX_PATH_BYTES, MAX_TREE_BYTES, MAX_TREE_ENTRIES, type TreeMember } from './format.ts'
+import { badTree, MAX_LIST_BYTES, MAX_PATH_BYTES, MAX_TREE_BYTES, MAX_TREE_ENTRIES, type TreeMember } from './format.ts'
 
 export interface StoredObjects {
   /** Returns undefined if the object is missing. */
@@ -19,8 +19,6 @@ export interface Totals {
   readonly isComplete: boolean
 }
 
-/** Limits the work of a survey. The folders of the largest tree have about half of this. */
-const MAX_LIST_BYTES = 64 << 20
 const ENTRIES_AT_ONCE = 500
 const NOTHING = { bytes: 0, entries: 0, pathBytes: 0 }
 

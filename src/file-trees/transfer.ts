@@ -5,8 +5,10 @@
  * A pack is a Zstandard stream of objects. Each begins with the line `<digest> <size, as 12 digits>`.
  */
 import { pipeline, Readable } from 'node:stream'
-import { createZstdCompress, createZstdDecompress } from 'node:zlib'
+import { setImmediate } from 'node:timers/promises'
+import { constants, createZstdCompress, createZstdDecompress } from 'node:zlib'
 import { failedPrecondition, invalidArgument, notFound, systemErrorCode } from '../base/errors.ts'
+import { MAX_LIST_BYTES, MAX_TREE_BYTES } from './format.ts'
 
 export interface TreeObject {
   readonly size: number
@@ -24,6 +26,12 @@ const HEADER_BYTES = 85
 const MAX_REPEATS = 2
 /** Each write to the compressor costs a turn in the thread pool, so small files are joined. */
 const CHUNK_BYTES = 256 << 10
+/** A round asks for no more objects, so its answer is at most 4 MB. */
+export const MAX_PACK_OBJECTS = 50_000
+/** 8 MiB, the least that RFC 8878 recommends. By default, each upload could make the receiver take 128 MiB. */
+const MAX_WINDOW_LOG = 23
+/** The receiver writes small files synchronously, and one chunk can have thousands. */
+const OBJECTS_AT_ONCE = 100
 
 /**
  * @param exchange sends a pack, and returns the digests that the receiver lacks afterwards
@@ -82,19 +90,26 @@ const badPack = (why: string): Error => invalidArgument('bad-pack', `invalid pac
  * @throws invalid-argument `bad-pack`
  */
 export async function* readPack(pack: Readable): AsyncGenerator<TreeObject & { readonly digest: string }> {
-  const plain = createZstdDecompress({ chunkSize: CHUNK_BYTES })
+  const plain = createZstdDecompress({
+    chunkSize: CHUNK_BYTES,
+    params: { [constants.ZSTD_d_windowLogMax]: MAX_WINDOW_LOG },
+  })
   const interrupt = (): void => {
-    if (!pack.readableEnded) plain.destroy(badPack('the connection was closed'))
-  }
+ if (!pack.readableEnded) plain.destroy(badPack('the connection was closed'))
+ }
   pack.once('close', interrupt).pipe(plain)
   if (pack.destroyed) interrupt()
   const reader = new ByteReader(plain)
   try {
-    while (await reader.hasMore()) {
+    for (let objects = 1, bytes = 0; await reader.hasMore(); objects += 1) {
+      if (objects % OBJECTS_AT_ONCE === 0) await setImmediate()
       let header = ''
       for await (const part of reader.take(HEADER_BYTES)) header += part.toString('latin1')
       const [, digest, size] = HEADER.exec(header) ?? []
       if (digest === undefined) throw badPack('an object has no header')
+      bytes += Number(size)
+      if (objects > MAX_PACK_OBJECTS || bytes > MAX_TREE_BYTES + MAX_LIST_BYTES)
+        throw badPack('it has more than a round can ask for')
       yield { digest, size: Number(size), content: reader.take(Number(size)) }
     }
   } finally {
@@ -114,7 +129,9 @@ class ByteReader {
   async hasMore(): Promise<boolean> {
     if (this.#rest.length > 0) return true
     const next = await this.#chunks.next().catch((error: unknown) => {
-      throw systemErrorCode(error)?.startsWith('Z') === true ? badPack('it is not compressed with Zstandard') : error
+      throw systemErrorCode(error)?.startsWith('Z') === true
+        ? badPack('it must be compressed with Zstandard, with a window of up to 8 MiB')
+        : error
     })
     if (next.done !== true) this.#rest = next.value
     return next.done !== true

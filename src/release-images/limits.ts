@@ -1,5 +1,5 @@
 /** What a build may use of its node. docs/reference/build.md lists the limits. */
-import { statfsSync } from 'node:fs'
+import { statfsSync, type StatsFs } from 'node:fs'
 import type { Node, StoredUser } from '../../proto/gen/objects.ts'
 import { limitsOf } from '../access/index.ts'
 import type { HostConfig } from '../api-types/containers.ts'
@@ -17,8 +17,9 @@ const TIME_MS = 3_600_000
 const MAX_PROCESSES = 4_096
 /** A tenth of the default, so that tasks and the manager get the processor first. */
 const CPU_WEIGHT = 102
-/** The space that builds and uploads leave to Raft and to the tasks: the smaller of these two. */
+/** The space that builds and uploads leave to Raft and to the tasks: a fixed amount, or a share of a small disk. */
 const RESERVE_BYTES = 2 ** 30
+const RESERVE_INODES = 100_000
 const RESERVE_SHARE = 0.1
 /** A fast disk writes 200 MB in this time, which is well within the reserve. */
 const DISK_CHECK_MS = 100
@@ -60,8 +61,17 @@ export function toHostConfig(
 }
 
 /** Returns how many bytes may be written to the disk of a folder. Negative if its reserve is already touched. */
-export function roomOn(folder: string): number {
-  const { blocks, bavail, bsize } = statfsSync(folder)
+export const roomOn = (folder: string): number => computeRoom(statfsSync(folder))
+
+/** Empty files take no blocks, but Raft cannot write without inodes either. A file system with `files: 0` has no such limit. */
+export function computeRoom({
+  blocks,
+  bavail,
+  bsize,
+  files,
+  ffree,
+}: Pick<StatsFs, 'blocks' | 'bavail' | 'bsize' | 'files' | 'ffree'>): number {
+  if (ffree < Math.min(RESERVE_INODES, files * RESERVE_SHARE)) return -1
   return bavail * bsize - Math.min(RESERVE_BYTES, blocks * bsize * RESERVE_SHARE)
 }
 

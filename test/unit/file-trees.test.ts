@@ -6,11 +6,12 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { Readable } from 'node:stream'
 import { after, test } from 'node:test'
-import { zstdCompressSync } from 'node:zlib'
+import { constants, createZstdCompress, zstdCompressSync } from 'node:zlib'
 import fc from 'fast-check'
 import { systemClock } from '../../src/base/clock.ts'
 import { ProjectFiles } from '../../src/cli/stack/project-files.ts'
 import { Checkouts, FileStore, LocalTrees, sendTree, type StackFiles } from '../../src/file-trees/index.ts'
+import { readPack } from '../../src/file-trees/transfer.ts'
 
 const root = fs.mkdtempSync(join(tmpdir(), 'file-trees-'))
 after(() => fs.rmSync(root, { recursive: true }))
@@ -174,6 +175,22 @@ test('hostile packs are refused', async () => {
   await assert.rejects(files.receive(tree, packOf(header(one, 2 ** 30))), { code: 'files-quota' })
   const many = Array.from({ length: 300 }, (_, index) => `${index}`)
   await assert.rejects(files.receive(tree, pack(...many)), { code: 'files-quota' })
+})
+
+test('a small pack cannot take much memory, nor make the store write without end', async () => {
+  const [files, tree] = [newStore({ quotaBytes: 2 ** 40, roomBytes: 2 ** 40 }).store.of('shop'), digestOf('[]')]
+  const wide = createZstdCompress({ params: { [constants.ZSTD_c_windowLog]: 27 } })
+  wide.write(`${header(tree, 2)}[]`)
+  wide.flush(() => wide.end())
+  await assert.rejects(files.receive(tree, wide), { code: 'bad-pack', message: /window/ })
+  await assert.rejects(files.receive(tree, packOf(header(tree, 3 * 2 ** 30))), { message: /more than a round/ })
+  const many = readPack(pack(...Array<string>(50_001).fill('')))
+  await assert.rejects(Readable.from(many).toArray(), { message: /more than a round/ })
+})
+
+test('an object that arrives twice counts once', async () => {
+  const files = newStore({ quotaBytes: 1 << 20 }).store.of('shop')
+  assert.deepEqual(await files.receive(digestOf('[]'), pack(...Array<string>(300).fill('[]'))), [])
 })
 
 test('a tree that does not fit is refused before its files are sent, until older trees may go', async () => {

@@ -3,10 +3,12 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import { BuildSpec, Node, NodeAvailability, NodeRole, NodeState, ServiceSpec } from '../../proto/gen/objects.ts'
+import { toBuilds } from '../../src/api/convert/release-builds.ts'
 import { listSourceImages } from '../../src/build/index.ts'
 import { chooseBuildNode, listKeepingWorkers, type BuildPlace } from '../../src/manager/builds/nodes.ts'
 import type { ReadView } from '../../src/manager/store/index.ts'
 import { findObsolete, planKeepers, type ImageInventory } from '../../src/release-images/keep-plan.ts'
+import { computeRoom } from '../../src/release-images/limits.ts'
 import { RedactedOutput } from '../../src/release-images/output.ts'
 
 /** Makes a node from words such as `m1 arm drained`. Names that begin with `m` are those of managers. */
@@ -160,6 +162,26 @@ test('a log hides a secret, however the output is divided', () => {
     assert.equal(log.replaceAll(/\n+/g, ''), `${head}{  ***}${tail}Bearer *** ${tail}`.replaceAll('\n', ''))
   })
   fc.assert(property, { numRuns: 50 })
+})
+
+test('a build cannot have so many lines of secrets that hiding them blocks its node', () => {
+  const convert = (lines: number) => {
+    const Build = {
+      Context: `sha256:${'a'.repeat(64)}`,
+      Dockerfile: 'FROM a',
+      Secrets: { a: btoa('line\r\n'.repeat(lines)) },
+    }
+    return toBuilds('shop', [{ Spec: { Name: 'shop_web' }, Build }])
+  }
+  assert.equal(convert(4_000).builds.length, 1)
+  assert.throws(() => convert(200_000), { code: 'bad-build', message: /5000 lines/ })
+})
+
+test('a disk without inodes has no room for a build', () => {
+  const disk = { blocks: 2 ** 24, bavail: 2 ** 23, bsize: 4_096 }
+  assert.ok(computeRoom({ ...disk, files: 4e6, ffree: 9e4 }) < 0)
+  assert.ok(computeRoom({ ...disk, files: 4e6, ffree: 2e5 }) > 0)
+  assert.ok(computeRoom({ ...disk, files: 0, ffree: 0 }) > 0)
 })
 
 test('the images of a Dockerfile are those of the stages that the target needs', () => {

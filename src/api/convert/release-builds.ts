@@ -10,6 +10,8 @@ type Json = ReleaseService['Spec']
 /** The inputs of all builds of a release are one entry of the Raft log. */
 const MAX_DOCKERFILE_LENGTH = 128 << 10
 const MAX_SHIPPED_PATHS = 100
+/** The build node searches all output for each line. A bundle of all public certificates has about 3,500. */
+const MAX_SECRET_LINES = 5_000
 
 const TEXTS = z.optional(z.record(z.string(), z.string()))
 const TREE = z.string().check(z.regex(/^sha256:[a-f\d]{64}$/, 'must be the digest of an uploaded tree of files'))
@@ -91,6 +93,11 @@ function parseSources(service: string, sent: ReleaseService): z.infer<typeof SOU
 
 function toBuildSpec(name: string, service: string, build: z.infer<typeof BUILD>): BuildSpec {
   const secrets = Object.entries(build.Secrets ?? {}).map(([id, data]) => [id, Buffer.from(data, 'base64')] as const)
+  const text = Buffer.concat(secrets.map(([, data]) => data)).toString('latin1')
+  if (secrets.length + text.split(/[\r\n]+/, MAX_SECRET_LINES).length > MAX_SECRET_LINES)
+    throw invalidArgument('bad-build', `service ${service}: Build.Secrets may have ${MAX_SECRET_LINES} lines in all`, {
+      facts: { field: 'Build.Secrets' },
+    })
   return {
     name,
     service,
