@@ -2,6 +2,7 @@
 import pLimit from 'p-limit'
 import type { DeliveryStep, DeliveryStep_Image } from '../../proto/gen/builds.ts'
 import { EssaimError, failedPrecondition, messageOf } from '../base/errors.ts'
+import { KeyedQueue } from '../base/lifecycle.ts'
 import type { FetchOrder } from '../peer/calls/builds.ts'
 import type { ImageParts } from './parts.ts'
 
@@ -9,6 +10,8 @@ import type { ImageParts } from './parts.ts'
 const FIND_TIMEOUT_MS = 5_000
 /** Half of what one node serves at once. */
 const FETCHES_AT_ONCE = 8
+/** A release waits so long for copies that it can do without. One node that hangs would otherwise fail every release. */
+const SPARE_COPIES_MS = 120_000
 
 export const digestIn = (reference: string): string => reference.split('@')[1] ?? ''
 
@@ -41,6 +44,13 @@ export async function copyImage(
   })
 }
 
+/** Waits for the copies, but only for a limited time. They then continue until the work for the release ends. */
+export async function waitForSpareCopies({ clock }: ImageParts, copies: Promise<unknown>): Promise<void> {
+  const late = Promise.withResolvers<undefined>()
+  const timer = clock.after(SPARE_COPIES_MS, () => late.resolve(undefined))
+  await Promise.race([copies, late.promise]).finally(() => timer.clear())
+}
+
 /** Returns for each node that answers whether it has the image. */
 export async function askWhoHas(
   { peers }: ImageParts,
@@ -58,13 +68,15 @@ export const holdersIn = (answers: ReadonlyMap<string, boolean>): readonly strin
   [...answers].flatMap(([nodeId, has]) => (has ? [nodeId] : []))
 
 /**
- * Brings the new images of a release to the nodes that are likely to run them. A node that fails is left out, because the
+ * Brings the new images of a release to the nodes that are likely to run them. A node that fails or is slow is left out, because the
  * scheduler may not need it.
  *
  * @throws failed-precondition `image-unavailable` if no node can get an image
  */
 export async function deliver(parts: ImageParts, { images }: DeliveryStep, signal: AbortSignal): Promise<void> {
   const limit = pLimit(FETCHES_AT_ONCE)
+  // A node that hangs must not take all places.
+  const byNode = new KeyedQueue()
   const deliverOne = async ({ reference, registryAuth, nodeIds, count }: DeliveryStep_Image): Promise<void> => {
     const answers = await askWhoHas(parts, reference, [...nodeIds, ...parts.peers.managers()], signal)
     const holders = holdersIn(answers)
@@ -73,10 +85,17 @@ export async function deliver(parts: ImageParts, { images }: DeliveryStep, signa
       .filter((id) => answers.has(id))
       .slice(0, count)
       .filter((id) => !holders.includes(id))
-    const results = await Promise.allSettled(targets.map((id) => limit(() => copyImage(parts, id, source, signal))))
+    const copies = targets.map((id) => byNode.run(id, () => limit(() => copyImage(parts, id, source, signal))))
+    const all = Promise.allSettled(copies)
+    const hasOne =
+      nodeIds.some((id) => holders.includes(id)) ||
+      (await Promise.any(copies).then(
+        () => true,
+        () => false,
+      ))
     signal.throwIfAborted()
-    if (nodeIds.some((id) => holders.includes(id)) || results.some(({ status }) => status === 'fulfilled')) return
-    const errors = results.flatMap((result): unknown[] => (result.status === 'rejected' ? [result.reason] : []))
+    if (hasOne) return waitForSpareCopies(parts, all)
+    const errors = (await all).flatMap((result): unknown[] => (result.status === 'rejected' ? [result.reason] : []))
     const cause = errors.find((error) => !isOfTransport(error))
     if (cause !== undefined)
       throw failedPrecondition(

@@ -8,7 +8,7 @@
  * Promises:
  * - No file, step or cache mount of one stack's build reaches the build of another.
  * - A build's secrets are only in the memory of its node, and its log does not show them.
- * - A built image is on two nodes before a release uses it, unless only one node can take it.
+ * - A built image is on two nodes before a release uses it, unless no second node takes it within two minutes.
  *
  * The caller passes the store's open work to `ImageCoordinator.follow` while this node is the leader.
  */

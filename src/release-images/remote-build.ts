@@ -8,7 +8,7 @@ import { listSourceImages } from '../build/index.ts'
 import { BUILD_EVENT, type BuildEvent, type BuildOrder, type FetchOrder } from '../peer/calls/builds.ts'
 import { parseReference } from '../runtime/image/index.ts'
 import type { ImageParts } from './parts.ts'
-import { askWhoHas, copyImage, holdersIn, toSource } from './delivery.ts'
+import { askWhoHas, copyImage, holdersIn, toSource, waitForSpareCopies } from './delivery.ts'
 import { readMessage, sendMessage } from './frames.ts'
 import { computeLimits } from './limits.ts'
 
@@ -49,7 +49,9 @@ export async function buildOnNode(parts: ImageParts, build: RemoteBuild): Promis
     throw failure?.isOfNode === true ? unavailable('node-failed', message) : failedPrecondition('build-failed', message)
   }
   const image = `${toBuiltTag(spec.name, built.digest)}@${built.digest}`
-  await makeSecondCopy(parts, build, image)
+  const copying = makeSecondCopy(parts, build, image)
+  // Every node can fetch from a manager, and the keeper completes a copy that is late.
+  await (node.role === NodeRole.MANAGER ? waitForSpareCopies(parts, copying) : copying)
   return ImageBuild.fromPartial({ key, image, architecture: built.architecture, bases })
 }
 

@@ -1,15 +1,19 @@
 /** The decisions about the images of releases: who builds, who keeps, and what a log shows. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { setImmediate } from 'node:timers/promises'
 import fc from 'fast-check'
 import { BuildSpec, Node, NodeAvailability, NodeRole, NodeState, ServiceSpec } from '../../proto/gen/objects.ts'
 import { toBuilds } from '../../src/api/convert/release-builds.ts'
 import { listSourceImages } from '../../src/build/index.ts'
 import { chooseBuildNode, listKeepingWorkers, type BuildPlace } from '../../src/manager/builds/nodes.ts'
 import type { ReadView } from '../../src/manager/store/index.ts'
+import { deliver } from '../../src/release-images/delivery.ts'
 import { findObsolete, planKeepers, type ImageInventory } from '../../src/release-images/keep-plan.ts'
 import { computeRoom } from '../../src/release-images/limits.ts'
 import { RedactedOutput } from '../../src/release-images/output.ts'
+import type { ImageParts } from '../../src/release-images/parts.ts'
+import { SimClock } from '../sim/clock.ts'
 
 /** Makes a node from words such as `m1 arm drained`. Names that begin with `m` are those of managers. */
 function toNode(words: string): Node {
@@ -137,6 +141,25 @@ test('an image from a registry is protected where it was pulled, and is not copi
   const plan = (pulled: Set<string>) => planKeepers('web:1@D', [manager, { ...worker, pulled }], ['m1', 'w1'])
   assert.deepEqual(plan(it), { reference: 'web:1@D', keeperIds: ['w1'], newKeeperIds: [] })
   assert.deepEqual(plan(none).newKeeperIds, ['m1'])
+})
+
+test('a worker that never finishes its fetch does not hold up a release', async () => {
+  const [clock, nodeIds, fetched] = [new SimClock(), ['hung', 'w2'], [] as string[]]
+  const peers = {
+    managers: () => [],
+    askEach: async () => nodeIds.map((nodeId) => ({ nodeId, reply: {} })),
+    call: async (nodeId: string) => (nodeId === 'hung' ? new Promise(() => undefined) : fetched.push(nodeId)),
+  }
+  const images = Array.from({ length: 20 }, (_, at) => ({
+    reference: `app:${at}`,
+    registryAuth: '',
+    nodeIds,
+    count: 2,
+  }))
+  const delivered = deliver({ clock, peers } as unknown as ImageParts, { images }, new AbortController().signal)
+  await clock.run(121_000)
+  assert.equal(await Promise.race([delivered, setImmediate('waiting')]), undefined)
+  assert.equal(fetched.length, 20)
 })
 
 test('a built image goes with its last release, and the cache with the last image of its service', () => {
