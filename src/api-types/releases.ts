@@ -20,6 +20,8 @@ export interface StackSpecs {
   readonly Specs: readonly Json[]
   /** Those of its kept releases. */
   readonly EarlierSpecs: readonly Json[]
+  /** The names of the stack's volumes, which outlive its services. */
+  readonly Volumes: readonly string[]
   /** All networks of the cluster that the user sees. */
   readonly Networks: readonly { readonly Id: string; readonly Name: string; readonly Driver: string }[]
 }

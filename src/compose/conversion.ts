@@ -10,6 +10,10 @@ export interface Conversion {
   readonly services: ReadonlyMap<string, Tree>
   /** The stack's services in the cluster, by their name in the file. It may no longer have some of them. */
   readonly running: ReadonlyMap<string, RunningService>
+  /** The services of the stack's earlier releases. */
+  readonly earlier: readonly RunningService[]
+  /** The names of the stack's volumes in the cluster. */
+  readonly volumes: readonly string[]
   readonly keepsMissingFiles: boolean
   /** Records why the project cannot be deployed, and the edit that helps. The user gets all reasons at once. */
   readonly refuse: (place: string, text: string) => void

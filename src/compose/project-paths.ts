@@ -9,7 +9,6 @@ import { basename, isAbsolute, relative, resolve, type FolderEntry } from './fil
 import { listed } from './merge.ts'
 import { hostPath, shortVolume } from './mounts.ts'
 import { nameOf } from './names.ts'
-import type { RunningService } from './running.ts'
 import { isRecord } from './schema.ts'
 import { parseBool, parseText, tree, type Tree } from './values.ts'
 
@@ -64,8 +63,20 @@ function toProjectMount(
   return { service, place, entry, source, path, target: cleanTarget(entry['target']), isReadOnly }
 }
 
-/** @param earlier the services of the stack's earlier releases */
-export function toServicePaths(conversion: Conversion, earlier: readonly RunningService[], name: string): ServicePaths {
+function listProjectMounts(conversion: Conversion): readonly ProjectMount[] {
+  return [...conversion.services].flatMap(([name, service]) =>
+    listed(service['volumes']).flatMap((entry, index) => toProjectMount(conversion, name, entry, index) ?? []),
+  )
+}
+
+/** Returns whether any service may write to the path. */
+const isWritten = (conversion: Conversion, { path }: ProjectMount): boolean =>
+  listProjectMounts(conversion).some((other) => other.path === path && !other.isReadOnly)
+
+const isEmpty = (found: FolderEntry | undefined): boolean =>
+  found === undefined || (found.kind === 'folder' && found.names.every((name) => PLACEHOLDERS.includes(name)))
+
+export function toServicePaths(conversion: Conversion, name: string): ServicePaths {
   const result = { volumes: [] as unknown[], newVolumes: [] as string[], shipped: [] as [ShippedPath, Upload][] }
   for (const [index, written] of listed(conversion.services.get(name)?.['volumes']).entries()) {
     const mount = toProjectMount(conversion, name, written, index)
@@ -73,7 +84,7 @@ export function toServicePaths(conversion: Conversion, earlier: readonly Running
       result.volumes.push(withRunningOptions(conversion, name, written))
       continue
     }
-    const outcome = keepRunning(conversion, mount) ?? decide(conversion, earlier, mount)
+    const outcome = keepRunning(conversion, mount) ?? decide(conversion, mount)
     if ('refusal' in outcome) conversion.refuse(mount.place, outcome.refusal)
     else if ('entry' in outcome) {
       result.volumes.push(outcome.entry)
@@ -110,6 +121,9 @@ function volumeKeyOf({ file }: Conversion, { path }: ProjectMount): string {
   return ['dir', ...words].join('-').replaceAll(/[^\w.-]/gu, (letter) => (letter.codePointAt(0) ?? 0).toString(16))
 }
 
+const volumeNameOf = (conversion: Conversion, mount: ProjectMount): string =>
+  nameOf('volumes', volumeKeyOf(conversion, mount), {}, conversion.stack).name
+
 function asVolume(conversion: Conversion, mount: ProjectMount): Outcome {
   const { entry, isReadOnly } = mount
   const source = volumeKeyOf(conversion, mount)
@@ -121,7 +135,7 @@ function asVolume(conversion: Conversion, mount: ProjectMount): Outcome {
 
 /** Returns what the path already is in the running stack, whatever the client has there now. */
 function keepRunning(conversion: Conversion, mount: ProjectMount): Outcome | undefined {
-  const { stack, file, running, warn } = conversion
+  const { file, running, warn } = conversion
   const mounts = [...running.values()].flatMap((service) => service.mounts)
   const current = runningMount(conversion, mount.service, mount.target)
   const keepBind = (source: unknown): Outcome => {
@@ -129,8 +143,7 @@ function keepRunning(conversion: Conversion, mount: ProjectMount): Outcome | und
     return { entry: tree(withRunningOptions(conversion, mount.service, { ...mount.entry, source })) }
   }
   if (mounts.some(({ Type, Source }) => Type === 'bind' && Source === mount.path)) return keepBind(mount.path)
-  const { name } = nameOf('volumes', volumeKeyOf(conversion, mount), {}, stack)
-  if (mounts.some(({ Type, Source }) => Type === 'volume' && Source === name)) return asVolume(conversion, mount)
+  if (isVolumeAlready(conversion, mount)) return keepVolume(conversion, mount)
   if (conversion.keepsMissingFiles && current?.['Type'] === 'image' && file.folder.inspect?.(mount.path) === undefined)
     return { ship: tree(current['ImageOptions'])['Subpath'] ? 'file' : 'folder' }
   if (current?.['Type'] !== 'bind') return undefined
@@ -141,9 +154,30 @@ function keepRunning(conversion: Conversion, mount: ProjectMount): Outcome | und
   return canTravel && conversion.mayChange(mount.service, 'volumes', change) ? undefined : keepBind(current['Source'])
 }
 
+/** The volume stays after `stack rm`, and after a first release that has failed. */
+function isVolumeAlready(conversion: Conversion, mount: ProjectMount): boolean {
+  const name = volumeNameOf(conversion, mount)
+  const current = runningMount(conversion, mount.service, mount.target)
+  if (current?.['Source']) return current['Source'] === name
+  const isMounted = [...conversion.running.values()].some(({ mounts }) => mounts.some(({ Source }) => Source === name))
+  return isMounted || (conversion.volumes.includes(name) && isWritten(conversion, mount))
+}
+
+/** Returns undefined if the user has agreed that the client's files replace the volume. */
+function keepVolume(conversion: Conversion, mount: ProjectMount): Outcome | undefined {
+  const { service, source, place, path } = mount
+  const name = volumeNameOf(conversion, mount)
+  if (isEmpty(conversion.file.folder.inspect?.(path))) return asVolume(conversion, mount)
+  if (isWritten(conversion, mount))
+    conversion.warn(place, `stays the volume ${name}, so the files in ${source} are not sent`)
+  else if (conversion.mayChange(service, 'volumes', `get the files in ${source}, instead of the volume ${name}`))
+    return undefined
+  return asVolume(conversion, mount)
+}
+
 const useVolume = ({ target }: ProjectMount): string => `use a named volume, as in data:${target}`
 
-function decide(conversion: Conversion, earlier: readonly RunningService[], mount: ProjectMount): Outcome {
+function decide(conversion: Conversion, mount: ProjectMount): Outcome {
   const { source, path, isReadOnly } = mount
   const { inspect } = conversion.file.folder
   if (source.startsWith('~'))
@@ -158,14 +192,10 @@ function decide(conversion: Conversion, earlier: readonly RunningService[], moun
       refusal: `${source} is no file or folder that you can read; ${useVolume(mount)}, or an absolute path of the node`,
     }
   if (found?.kind === 'file') return decideFile(conversion, mount, found)
-  const all = [...conversion.services].flatMap(([name, service]) =>
-    listed(service['volumes']).flatMap((entry, index) => toProjectMount(conversion, name, entry, index) ?? []),
-  )
-  const isEmpty = found?.names.every((name) => PLACEHOLDERS.includes(name)) ?? true
-  if (isEmpty && all.some((other) => other.path === path && !other.isReadOnly)) {
-    const refusal = findVolumeProblem(conversion, earlier, mount, all, found === undefined)
+  if (isEmpty(found) && isWritten(conversion, mount)) {
+    const refusal = findVolumeProblem(conversion, mount, found === undefined)
     if (refusal !== undefined) return { refusal }
-    const { name } = nameOf('volumes', volumeKeyOf(conversion, mount), {}, conversion.stack)
+    const name = volumeNameOf(conversion, mount)
     conversion.warn(mount.place, `${source} becomes the volume ${name}, which starts without data`)
     return asVolume(conversion, mount)
   }
@@ -205,13 +235,7 @@ function adviseOnFolder({ services }: Conversion, mount: ProjectMount): string {
 }
 
 /** Returns why a missing or empty folder must not become a new volume. */
-function findVolumeProblem(
-  conversion: Conversion,
-  earlier: readonly RunningService[],
-  mount: ProjectMount,
-  all: readonly ProjectMount[],
-  isMissing: boolean,
-): string | undefined {
+function findVolumeProblem(conversion: Conversion, mount: ProjectMount, isMissing: boolean): string | undefined {
   const { source, path, target, entry } = mount
   const current = runningMount(conversion, mount.service, target)
   const mayCreate = parseBool(tree(entry['bind'])['create_host_path']) !== false
@@ -221,23 +245,42 @@ function findVolumeProblem(
     return `${source} is missing or empty here, but the service runs with its files; restore them, or ${useVolume(mount)}`
   if (current?.['Type'] === 'volume' && current['Source'])
     return `${source} would replace the volume ${String(current['Source'])} by an empty one; write a named volume here`
-  const bound = earlier
-    .flatMap(({ name, mounts }) =>
-      mounts.filter(
-        ({ Source, Target }) =>
-          Source === path || (name === `${conversion.stack}_${mount.service}` && cleanTarget(Target) === target),
-      ),
-    )
-    .find(({ Type }) => Type === 'bind')
+  const bound = findFormerFolder(conversion, mount)
   if (bound !== undefined)
-    return `an earlier release kept this data in ${String(bound['Source'])} of a node; write that path, or ${useVolume(mount)} to start without it`
+    return `the stack has kept this data in ${bound} of a node; write that path, or ${useVolume(mount)} to start without it`
   const key = volumeKeyOf(conversion, mount)
   const isInside = (other: ProjectMount): boolean =>
     isBelow(other.path, path) || (isBelow(path, other.path) && other.service !== mount.service)
-  const rival = all.find((other) => isInside(other) || (other.path !== path && volumeKeyOf(conversion, other) === key))
+  const rival = listProjectMounts(conversion).find(
+    (other) => isInside(other) || (other.path !== path && volumeKeyOf(conversion, other) === key),
+  )
   if (rival !== undefined)
     return `${source} and ${rival.source} cannot become separate volumes; ${useVolume(mount)}, with volume.subpath for a part of it`
   return Object.hasOwn(tree(conversion.file.tree['volumes']), key)
     ? `the name ${key} for its volume is taken; ${useVolume(mount)}`
     : undefined
+}
+
+/**
+ * Returns a folder of the nodes for which the path may have stood. A colleague's project is in another folder, and the
+ * service or the target may have another name by now.
+ */
+function findFormerFolder(conversion: Conversion, mount: ProjectMount): string | undefined {
+  const { stack, file, services, running, earlier } = conversion
+  const overlap = (a: string, b: string): boolean => a === b || isBelow(a, b) || isBelow(b, a)
+  const ending = relative(file.folder.workingDir, mount.path).replace(/^(\.\.?\/)*/, '/')
+  const written = [...services.values()].flatMap(({ volumes }) =>
+    listed(volumes).map((entry) => toLongForm(entry)['source']),
+  )
+  const isFormer = (service: string, { Type, Source, Target, ReadOnly }: Tree): boolean => {
+    const [source, target, isOwn] = [String(Source), cleanTarget(Target), service === `${stack}_${mount.service}`]
+    if (Type !== 'bind') return false
+    if (source === mount.path || (isOwn && target === mount.target)) return true
+    if (ReadOnly === true || written.includes(source)) return false
+    return overlap(source, mount.path) || source.endsWith(ending) || (isOwn && overlap(target, mount.target))
+  }
+  const [found] = [...running.values(), ...earlier].flatMap(({ name, mounts }) =>
+    mounts.filter((each) => isFormer(name, each)),
+  )
+  return found && String(found['Source'])
 }

@@ -25,7 +25,7 @@ import { locate } from './places.ts'
 import { toSteps } from './pre-start.ts'
 import { toServicePaths, type ServicePaths } from './project-paths.ts'
 import { routes } from './routes.ts'
-import { toRunningService, type RunningService, type RunningStack } from './running.ts'
+import { toRunningService, type RunningStack } from './running.ts'
 import { isEnabled, toStack, type Stack } from './stack.ts'
 import { checkService } from './unsupported.ts'
 import { given, tree, type Tree } from './values.ts'
@@ -110,6 +110,8 @@ function createConversion(
     keepsMissingFiles,
     services: new Map(services.filter(([, service]) => isEnabled(service, file.environment))),
     running: new Map(current.map((service) => [service.name.slice(stack.length + 1), service])),
+    earlier: running.earlierSpecs.map((spec) => toRunningService(spec, running)),
+    volumes: running.volumes,
     refuse: (place, text) => void refusals.add(sentence(place, text)),
     warn: (place, text) => void warnings.add(sentence(place, text)),
     mayChange(service, key, change) {
@@ -147,9 +149,9 @@ interface Prepared extends ServiceImage, ServicePaths {
   readonly steps: readonly (readonly [string, Tree])[]
 }
 
-function prepare(conversion: Conversion, earlier: readonly RunningService[], name: string, written: Tree): Prepared {
+function prepare(conversion: Conversion, name: string, written: Tree): Prepared {
   checkService(conversion, name, written)
-  const [image, paths] = [findImage(conversion, name, written), toServicePaths(conversion, earlier, name)]
+  const [image, paths] = [findImage(conversion, name, written), toServicePaths(conversion, name)]
   const meant = applyMeanings([...SERVICE_MEANINGS, ...NETWORK_MEANINGS, routes], conversion, name, written)
   const service = given({ ...withRunningNumbers(conversion, name, meant), image: image.image, volumes: paths.volumes })
   const steps = toSteps(name, service, written['image'])
@@ -162,8 +164,7 @@ function prepare(conversion: Conversion, earlier: readonly RunningService[], nam
 function convert(conversion: Conversion, running: RunningStack): Omit<ProjectRelease, 'questions'> {
   const { file, services, stack: namespace, keepsMissingFiles } = conversion
   if (services.size === 0) conversion.refuse('services', 'the project has no service, or none without a profile')
-  const earlier = running.earlierSpecs.map((spec) => toRunningService(spec, running))
-  const prepared = [...services].map(([name, service]) => prepare(conversion, earlier, name, service))
+  const prepared = [...services].map(([name, service]) => prepare(conversion, name, service))
   const rewritten = prepared.flatMap(({ name, service, steps }) => [[name, service] as const, ...steps])
   const newVolumes = prepared.flatMap((each) => each.newVolumes).map((key) => [key, null] as const)
   const whole = {

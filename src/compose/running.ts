@@ -9,17 +9,20 @@ export interface RunningStack {
   readonly specs: readonly object[]
   /** The specs of the stack's earlier releases. */
   readonly earlierSpecs: readonly object[]
+  /** The names of the stack's volumes. */
+  readonly volumes: readonly string[]
   /** All networks that the user sees. */
   readonly networks: readonly { readonly Id: string; readonly Name: string; readonly Driver: string }[]
 }
 
-export const toRunningStack = ({ Specs, EarlierSpecs, Networks }: StackSpecs): RunningStack => ({
+export const toRunningStack = ({ Specs, EarlierSpecs, Volumes, Networks }: StackSpecs): RunningStack => ({
   specs: Specs,
   earlierSpecs: EarlierSpecs,
+  volumes: Volumes,
   networks: Networks,
 })
 
-export const NOTHING_RUNS: RunningStack = { specs: [], earlierSpecs: [], networks: [] }
+export const NOTHING_RUNS: RunningStack = { specs: [], earlierSpecs: [], volumes: [], networks: [] }
 
 export interface RunningService {
   readonly name: string

@@ -73,8 +73,10 @@ export function releaseRoutes(deps: ReleaseRouteDeps): readonly ApiRoute[] {
 
 async function readSpecs(ctx: RouteContext, { control }: ReleaseRouteDeps): Promise<StackSpecs> {
   const selector = readSelector(ctx)
-  const [{ services }, networks, releases] = await Promise.all([
-    control.listServices({ filters: { label: { values: [`${STACK_LABEL}=${selector.stack}`] } } }, ctx.signal),
+  const ofStack = { filters: { label: { values: [`${STACK_LABEL}=${selector.stack}`] } } }
+  const [{ services }, { volumes }, networks, releases] = await Promise.all([
+    control.listServices(ofStack, ctx.signal),
+    control.listVolumes(ofStack, ctx.signal),
     clusterNetworks(control).list(ctx.signal),
     control.listReleases(selector, ctx.signal),
   ])
@@ -86,6 +88,7 @@ async function readSpecs(ctx: RouteContext, { control }: ReleaseRouteDeps): Prom
   return {
     Specs: services.flatMap(({ spec }) => (spec ? { ...serviceSpecToJson(spec) } : [])),
     EarlierSpecs: contents.flatMap(({ json }) => (JSON.parse(json) as ReleaseContent).Specs),
+    Volumes: [...new Set(volumes.flatMap(({ volume }) => (volume?.removing === false ? volume.name : [])))],
     Networks: networks.map(({ Id, Name, Driver }) => ({ Id, Name, Driver })),
   }
 }

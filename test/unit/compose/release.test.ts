@@ -282,6 +282,32 @@ describe('a path of the project', () => {
     assert.throws(() => release(text, { running: shipped }), /the service runs with its files/)
   })
 
+  test("never becomes an empty volume in the place of a colleague's folder, whatever else has changed", () => {
+    const input = { running: afterSwarm(web('volumes: ["/home/ann/shop/data:/var/db"]')) }
+    for (const text of [
+      web('volumes: ["./data:/other"]'),
+      web('volumes: ["./db:/var/db/17"]'),
+      web('volumes: ["./data:/var/db"]').replace('web:', 'www:'),
+      web('volumes: ["./data:/var/db"]', '  backup: { image: b, volumes: ["./data:/d:ro"] }'),
+    ])
+      assert.throws(() => release(text, input), /kept this data in \/home\/ann\/shop\/data/, text)
+    const beside = release(web('volumes: ["/home/ann/shop/data:/var/db", "./data:/other"]'), input)
+    assert.equal(at(serviceOf(beside), `${CONTAINER}.Mounts.1.Source`), 'shop_dir-data')
+  })
+
+  test('finds its volume again after stack rm, also if the folder has filled meanwhile', () => {
+    const input = { running: { ...NOTHING_RUNS, volumes: ['shop_dir-site', 'shop_dir-empty'] } }
+    const result = release(web('volumes: ["./site:/a", "./empty:/b"]'), input)
+    assert.equal(at(serviceOf(result), `${CONTAINER}.Mounts.0.Source`), 'shop_dir-site')
+    assert.match(result.warnings.join('\n'), /^[^\n]*the files in \.\/site are not sent$/)
+  })
+
+  test('that has become a volume travels when it has files and :ro, and the user agrees', () => {
+    const [text, running] = [web('volumes: ["./site:/s:ro"]'), after(release(web('volumes: ["./site:/s"]'), {}, {}))]
+    assert.match(release(text, { running }).questions[0]?.Text ?? '', /instead of the volume shop_dir-site/)
+    assert.equal(release(text, { running, confirmed: ['web.volumes'] }).uploads[0]?.path, '/shop/site')
+  })
+
   test('starts at the file that names it, whose line an error has', () => {
     const files = {
       ...FILES,
