@@ -44,7 +44,20 @@ export interface ReleaseRequest extends ReleaseOptions {
   readonly RegistryAuth?: Readonly<Record<string, string>>
   /** A stack from which the volumes of this new stack are filled. */
   readonly DataFrom?: string
+  readonly DataChecks?: readonly DataCheck[]
 }
+
+/** What must be true of the nodes, or a service would start without data that its author expects. */
+export interface DataCheck {
+  /** `volume`: a node has this volume. `no-files`: no node has files at this path, for which a new volume stands. */
+  readonly Kind: 'volume' | 'no-files'
+  readonly Name: string
+  /** The start of the refusal, such as a file and a line. */
+  readonly Place: string
+}
+
+/** Files that keep an empty folder in git, or that a Mac leaves behind. A folder with only these counts as empty. */
+export const PLACEHOLDER_FILES: readonly string[] = ['.gitkeep', '.keep', '.gitignore', '.DS_Store']
 
 /** Makes a new release with the content of an earlier one. */
 export interface RollbackRequest extends ReleaseOptions {

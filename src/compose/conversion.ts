@@ -1,4 +1,5 @@
 /** What the steps from a project to a release share. */
+import type { DataCheck } from '../api-types/releases.ts'
 import type { ComposeFile } from './load.ts'
 import type { RunningService } from './running.ts'
 import type { Tree } from './values.ts'
@@ -18,6 +19,8 @@ export interface Conversion {
   /** Records why the project cannot be deployed, and the edit that helps. The user gets all reasons at once. */
   readonly refuse: (place: string, text: string) => void
   readonly warn: (place: string, text: string) => void
+  /** Records what only the nodes can tell. */
+  readonly check: (place: string, kind: DataCheck['Kind'], name: string) => void
   /**
    * Returns whether the user has agreed that a key changes a running service. If not, it records the question. Earlier
    * versions of Essaim, and `docker stack deploy`, ignore such keys or read them differently.

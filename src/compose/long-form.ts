@@ -7,7 +7,7 @@ import { formatDuration } from '../base/units.ts'
 import { resolve, type ComposeFolder } from './files.ts'
 import type { ComposeFile } from './load.ts'
 import { parseHosts, parsePairs } from './merge.ts'
-import { hostPath, shortVolume } from './mounts.ts'
+import { hostPath, toLongVolume } from './mounts.ts'
 import { isRecord } from './schema.ts'
 import { shortPort } from './service.ts'
 import { parseBool, parseBytes, durationOf, given, parseLabels, parseList, tree, type Tree } from './values.ts'
@@ -164,7 +164,7 @@ function ports(value: unknown, place: string): unknown {
 function serviceForm(service: Tree, place: string, folder: ComposeFolder): unknown {
   const volume: Change = (entry, at) =>
     part(['type', 'source', 'target', 'read_only', 'consistency', 'bind', 'volume', 'tmpfs'])(
-      volumeForm(isRecord(entry) ? entry : shortVolume(String(entry)), at, folder),
+      volumeForm(toLongVolume(entry), at, folder),
       at,
     )
   return part([], {

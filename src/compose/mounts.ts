@@ -38,15 +38,15 @@ export function mounts(
   const tmpfs = parseList(service['tmpfs']) ?? []
   if (volumes.length === 0 && tmpfs.length === 0) return undefined
   return [
-    ...volumes.map((entry, index) =>
-      mount(`${place}.volumes[${index}]`, isRecord(entry) ? entry : shortVolume(String(entry)), context),
-    ),
+    ...volumes.map((entry, index) => mount(`${place}.volumes[${index}]`, toLongVolume(entry), context)),
     ...tmpfs.map((text) => shortTmpfs(`${place}.tmpfs`, text)),
   ]
 }
 
+export const toLongVolume = (entry: unknown): Tree => (isRecord(entry) ? entry : shortVolume(String(entry)))
+
 /** Parses the short form: `name:/path[:ro]`, `./folder:/path` or `/path`. */
-export function shortVolume(text: string): Tree {
+function shortVolume(text: string): Tree {
   const parts = text.split(':')
   if (parts.length === 1) return { type: 'volume', target: text }
   const [source = '', target, options = ''] = parts

@@ -2,14 +2,13 @@
  * Decides what a bind mount with a relative path becomes, because that path means nothing on a node. Files and read-only
  * folders travel with the release, and a folder for new data becomes a volume. Data is never replaced silently.
  */
-import type { ShippedPath } from '../api-types/releases.ts'
+import { PLACEHOLDER_FILES, type ShippedPath } from '../api-types/releases.ts'
 import type { Upload } from './builds.ts'
 import type { Conversion } from './conversion.ts'
 import { basename, isAbsolute, relative, resolve, type FolderEntry } from './files.ts'
 import { listed } from './merge.ts'
-import { hostPath, shortVolume } from './mounts.ts'
+import { hostPath, toLongVolume } from './mounts.ts'
 import { nameOf } from './names.ts'
-import { isRecord } from './schema.ts'
 import { parseBool, parseText, tree, type Tree } from './values.ts'
 
 /** What a service has instead of its `volumes`. */
@@ -38,13 +37,10 @@ type Outcome =
   | { readonly ship: 'file' | 'folder' }
   | { readonly refusal: string }
 
-/** Files that keep an empty folder in git, or that a Mac leaves behind. */
-const PLACEHOLDERS = ['.gitkeep', '.keep', '.gitignore', '.DS_Store']
 const DATA_FILE = /(\.(db|sqlite3?|rdb|aof|duckdb)|^acme\.json)$/i
 const LIKE_A_FILE =
   /\.(conf|cfg|cnf|config|ini|env|json|toml|xml|ya?ml|properties|pem|crt|key|sql|sh|[jt]s|py|php|html|txt)$|file$/i
 
-const toLongForm = (entry: unknown): Tree => (isRecord(entry) ? entry : shortVolume(String(entry)))
 const cleanTarget = (target: unknown): string => resolve('/', parseText(target) ?? '')
 const isBelow = (path: string, folder: string): boolean => path.startsWith(`${folder}/`)
 
@@ -54,7 +50,7 @@ function toProjectMount(
   written: unknown,
   index: number,
 ): ProjectMount | undefined {
-  const entry = toLongForm(written)
+  const entry = toLongVolume(written)
   const source = parseText(entry['source']) ?? ''
   if (entry['type'] !== 'bind' || source === '' || isAbsolute(source) || !parseText(entry['target'])?.startsWith('/'))
     return undefined
@@ -74,7 +70,7 @@ const isWritten = (conversion: Conversion, { path }: ProjectMount): boolean =>
   listProjectMounts(conversion).some((other) => other.path === path && !other.isReadOnly)
 
 const isEmpty = (found: FolderEntry | undefined): boolean =>
-  found === undefined || (found.kind === 'folder' && found.names.every((name) => PLACEHOLDERS.includes(name)))
+  found === undefined || (found.kind === 'folder' && found.names.every((name) => PLACEHOLDER_FILES.includes(name)))
 
 export function toServicePaths(conversion: Conversion, name: string): ServicePaths {
   const result = { volumes: [] as unknown[], newVolumes: [] as string[], shipped: [] as [ShippedPath, Upload][] }
@@ -196,6 +192,7 @@ function decide(conversion: Conversion, mount: ProjectMount): Outcome {
     const refusal = findVolumeProblem(conversion, mount, found === undefined)
     if (refusal !== undefined) return { refusal }
     const name = volumeNameOf(conversion, mount)
+    conversion.check(mount.place, 'no-files', path)
     conversion.warn(mount.place, `${source} becomes the volume ${name}, which starts without data`)
     return asVolume(conversion, mount)
   }
@@ -217,7 +214,7 @@ function decideFile({ warn }: Conversion, mount: ProjectMount, { start }: Folder
 /** A read-only folder must have the mount point of each mount inside it. */
 function decideFolder({ file, services }: Conversion, mount: ProjectMount): Outcome {
   const missing = listed(services.get(mount.service)?.['volumes'])
-    .map((entry) => cleanTarget(toLongForm(entry)['target']))
+    .map((entry) => cleanTarget(toLongVolume(entry)['target']))
     .filter((target) => isBelow(target, mount.target))
     .map((target) => target.slice(mount.target.length))
     .find((rest) => file.folder.inspect?.(mount.path + rest) === undefined)
@@ -270,7 +267,7 @@ function findFormerFolder(conversion: Conversion, mount: ProjectMount): string |
   const overlap = (a: string, b: string): boolean => a === b || isBelow(a, b) || isBelow(b, a)
   const ending = relative(file.folder.workingDir, mount.path).replace(/^(\.\.?\/)*/, '/')
   const written = [...services.values()].flatMap(({ volumes }) =>
-    listed(volumes).map((entry) => toLongForm(entry)['source']),
+    listed(volumes).map((entry) => toLongVolume(entry)['source']),
   )
   const isFormer = (service: string, { Type, Source, Target, ReadOnly }: Tree): boolean => {
     const [source, target, isOwn] = [String(Source), cleanTarget(Target), service === `${stack}_${mount.service}`]

@@ -5,6 +5,7 @@
  * Each step rewrites keys that only Compose understands to keys that Swarm has. `stack.ts` converts the result.
  */
 import type {
+  DataCheck,
   ReleaseFile,
   ReleaseQuestion,
   ReleaseRequest,
@@ -29,6 +30,7 @@ import { toRunningService, type RunningStack } from './running.ts'
 import { isEnabled, toStack, type Stack } from './stack.ts'
 import { checkService } from './unsupported.ts'
 import { given, tree, type Tree } from './values.ts'
+import { checkVolumes } from './volume-checks.ts'
 
 export type { Upload }
 
@@ -49,6 +51,8 @@ export interface ProjectRelease {
   readonly request: ReleaseRequest
   readonly uploads: readonly Upload[]
   readonly warnings: readonly string[]
+  /** For the request's `DataChecks`. Only data that the stack does not use yet has one. */
+  readonly checks: readonly DataCheck[]
   /**
    * Changes of running services that the request leaves out, because the file may only have got a new meaning. The
    * request is valid without an answer, but the user must see them. After a yes, convert the project again.
@@ -58,7 +62,7 @@ export interface ProjectRelease {
 
 /** @throws invalid-argument `compose-file`, with a line `file:line: text` for each reason */
 export function toRelease(file: ComposeFile, input: ReleaseInput): ProjectRelease {
-  const findings: Findings = { refusals: new Set(), warnings: new Set(file.warnings), questions: [] }
+  const findings: Findings = { refusals: new Set(), warnings: new Set(file.warnings), questions: [], checks: new Map() }
   const conversion = createConversion(file, input, findings)
   checkProjectName(conversion, findings)
   try {
@@ -69,6 +73,7 @@ export function toRelease(file: ComposeFile, input: ReleaseInput): ProjectReleas
         uploads,
         warnings: [...new Set([...findings.warnings, ...warnings])],
         questions: findings.questions,
+        checks: [...findings.checks.values()],
       }
   } catch (error) {
     if (!(error instanceof EssaimError)) throw error
@@ -93,12 +98,14 @@ interface Findings {
   readonly refusals: Set<string>
   readonly warnings: Set<string>
   readonly questions: ReleaseQuestion[]
+  /** By their names. */
+  readonly checks: Map<string, DataCheck>
 }
 
 function createConversion(
   file: ComposeFile,
   input: ReleaseInput,
-  { refusals, warnings, questions }: Findings,
+  { refusals, warnings, questions, checks }: Findings,
 ): Conversion {
   const { stack, running, confirmed = [], keepsMissingFiles = false } = input
   const services = Object.entries(tree(file.tree['services'])).map(([name, service]) => [name, tree(service)] as const)
@@ -114,6 +121,7 @@ function createConversion(
     volumes: running.volumes,
     refuse: (place, text) => void refusals.add(sentence(place, text)),
     warn: (place, text) => void warnings.add(sentence(place, text)),
+    check: (place, Kind, Name) => void checks.set(Name, { Kind, Name, Place: `${locate(file, place)}: ${place}` }),
     mayChange(service, key, change) {
       const ID = `${service}.${key}`
       if (confirmed.includes(ID)) return true
@@ -151,6 +159,7 @@ interface Prepared extends ServiceImage, ServicePaths {
 
 function prepare(conversion: Conversion, name: string, written: Tree): Prepared {
   checkService(conversion, name, written)
+  checkVolumes(conversion, name, written)
   const [image, paths] = [findImage(conversion, name, written), toServicePaths(conversion, name)]
   const meant = applyMeanings([...SERVICE_MEANINGS, ...NETWORK_MEANINGS, routes], conversion, name, written)
   const service = given({ ...withRunningNumbers(conversion, name, meant), image: image.image, volumes: paths.volumes })
@@ -161,7 +170,7 @@ function prepare(conversion: Conversion, name: string, written: Tree): Prepared 
   return { ...image, ...paths, name, service, steps }
 }
 
-function convert(conversion: Conversion, running: RunningStack): Omit<ProjectRelease, 'questions'> {
+function convert(conversion: Conversion, running: RunningStack): Omit<ProjectRelease, 'questions' | 'checks'> {
   const { file, services, stack: namespace, keepsMissingFiles } = conversion
   if (services.size === 0) conversion.refuse('services', 'the project has no service, or none without a profile')
   const prepared = [...services].map(([name, service]) => prepare(conversion, name, service))

@@ -24,7 +24,7 @@ import { createLogPart } from './wiring/logs.ts'
 import type { MachineFacts } from './wiring/machine.ts'
 import { createReleaseImagesPart } from './wiring/release-images.ts'
 import { createUsagePart } from './wiring/metrics.ts'
-import { createVolumeComponents, createVolumeMoves } from './wiring/volumes.ts'
+import { createDataAnswers, createVolumeComponents, createVolumeMoves } from './wiring/volumes.ts'
 import { createReplicator, FAILOVER_USER, replicationFeature, restartAnnouncement } from './wiring/replication.ts'
 
 export function createParts(basics: Basics, machine: MachineFacts): { stages: Stages; bus: EventBus } {
@@ -160,6 +160,7 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
     cluster.createNodeRoutes(basics, { machine, node, peers, images, engine, proxy }),
     replicationFeature(replicator, standby),
     createVolumeMoves(basics, { peers, volumes, disk }),
+    createDataAnswers(basics, { peers, volumes }),
     status,
     { workerFeature: taskLogs },
     { workerFeature: usageReports(proxy) },

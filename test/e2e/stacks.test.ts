@@ -15,6 +15,7 @@ import {
   type TestHost,
 } from '../kit/cluster.ts'
 import { commandsOf } from '../kit/page.ts'
+import { clientOf } from '../kit/release-builds.ts'
 import { settledTasks, tasksOf } from '../kit/service-tasks.ts'
 import { runningTask, tryEssaim } from '../kit/volumes.ts'
 
@@ -360,6 +361,25 @@ test('an invalid file changes nothing', async () => {
   assert.equal(refused.status, 1)
   assert.match(refused.stderr, /nowhere/)
   assert.ok(!(await m1.docker('stack', 'ls')).includes('other'))
+})
+
+test('a stack does not start on an empty volume in the place of files on a node, or of an external volume', async () => {
+  const project = mkdtempSync(join(folder, 'project-'))
+  const diff = async (volume: string) => {
+    const text = `services: { db: { image: '${IMAGE}', volumes: ['${volume}:/data'] } }\nvolumes: { old: { external: true } }`
+    writeFileSync(join(project, 'compose.yaml'), text)
+    return tryEssaim(m1, 'stack', 'diff', '--compose-file', join(project, 'compose.yaml'), 'other')
+  }
+  assert.match((await diff('old')).stderr, /compose\.yaml:1: .*the external volume old was not found/)
+  await cluster.host('w1').docker('volume', 'create', 'old')
+  assert.equal((await diff('old')).status, 0)
+  assert.equal((await diff('./data')).status, 0)
+  // The nodes share this machine's files, so the client would see a folder with files too.
+  const DataChecks = [{ Kind: 'no-files', Name: project, Place: 'here' }]
+  await assert.rejects(
+    clientOf(m1).json('POST', '/stacks/other/plan', { body: { Services: [], DataChecks } }),
+    /here: the node \w+ has files in/,
+  )
 })
 
 test('a stack is deployed again right after its removal, while its tasks take their time to stop', async () => {

@@ -199,6 +199,12 @@ test("a build cannot reach the host's network, the node's containers or inner ad
     assert.match(await errorOf(`FROM demo:1\nADD ${url} /a`), /refused to connect/, url)
 })
 
+test('a deployer cannot find out where a node has files', async () => {
+  const body = { Services: [], DataChecks: [{ Kind: 'no-files', Name: '/etc', Place: 'here' }] }
+  await assert.rejects(bank.client.json('POST', '/stacks/shop/plan', { body }), /has files in \/etc/)
+  await shop.client.json('POST', '/stacks/shop/plan', { body })
+})
+
 test('links in the files of a project lead nowhere on the node', async () => {
   const project = new BuiltProject('shop', join(users.folder, 'links'), shop.client).write({ 'site/a': '' })
   symlinkSync(host.dataRoot, join(project.folder, 'site/link'))

@@ -152,7 +152,7 @@ export class ManagerApi implements AsyncDisposable {
       distribution,
       ...serviceRoutes(services),
       ...networkRoutes(networks),
-      ...releaseRoutes({ ...services, networks }),
+      ...releaseRoutes({ ...services, networks, peers: { askAll: async () => [] } }),
       ...taskRoutes({ control, localNodeId: () => 'node1' }),
       ...nodeRoutes({ control }),
       ...secretRoutes({ control }),

@@ -10,6 +10,8 @@ const FILE: readonly FieldLine[] = [
   ['Driver', 'any', 'as for a new secret'],
 ]
 
+const CHECKS = { test: 'test/unit/api/data-checks.test.ts' }
+
 export const RELEASE_FIELDS: readonly Field[] = [
   ...fieldsUnder('', [
     ['Services', 'objects', "the stack's services"],
@@ -44,6 +46,15 @@ export const RELEASE_FIELDS: readonly Field[] = [
       'a stack from which the volumes of a new stack are filled',
       { test: 'test/e2e/data-from.test.ts' },
     ],
+    ['DataChecks', 'objects', 'what must be true of the nodes; the release is refused otherwise', CHECKS],
+    [
+      'DataChecks[].Kind',
+      'text',
+      '`volume`: a node has this volume; `no-files`: no node has files at this path',
+      CHECKS,
+    ],
+    ['DataChecks[].Name', 'text', 'the volume or the path', CHECKS],
+    ['DataChecks[].Place', 'text', 'the start of the refusal', CHECKS],
     ['RollbackTo', 'integer', 'instead of all these: an earlier release, or 0 for the last one that differs'],
     ['OlderDatabases', 'flag', 'a rollback also gives databases their older images'],
     ['Confirmed', 'texts', "ids of the plan's questions to which the user has said yes"],

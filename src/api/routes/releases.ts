@@ -17,12 +17,14 @@ import { serviceSpecToJson } from '../convert/services.ts'
 import { badRelease, wantedStackFromJson, type SentRelease } from '../convert/releases.ts'
 import { readBody } from '../fields/index.ts'
 import { Query, type ApiRoute, type RouteContext } from '../route.ts'
+import { runDataChecks, type DataCheckDeps } from './data-checks.ts'
 import { withImage, type PinnedSpec } from './image-pinning.ts'
 import { readSharedNetwork, type SharedNetworkDeps } from './networks.ts'
 import { checkTaskSettings, type ServiceRouteDeps } from './services.ts'
 
 export interface ReleaseRouteDeps extends Pick<ServiceRouteDeps, 'control' | 'pinImages' | 'localNetworkName'> {
   readonly networks: SharedNetworkDeps
+  readonly peers: DataCheckDeps['peers']
 }
 
 /** It is the start of names of services and networks. */
@@ -132,7 +134,9 @@ async function readRequest(ctx: RouteContext, deps: ReleaseRouteDeps): Promise<R
     throw badRelease('Secrets and Configs', 'may have 3.5 MiB together with the specs; put large files into an image')
   const networks = await readNetworks(ctx, deps, sent)
   const { services, warnings } = await pinAll(ctx, deps, stack, { ...wanted, resolve: sent.ResolveImage ?? 'always' })
-  return { ...options, target: { $case: 'wanted', value: { ...wanted, services, networks } }, warnings }
+  const doubts = await runDataChecks(ctx, deps, sent.DataChecks)
+  const value = { ...wanted, services, networks }
+  return { ...options, target: { $case: 'wanted', value }, warnings: [...warnings, ...doubts] }
 }
 
 async function readNetworks(ctx: RouteContext, deps: ReleaseRouteDeps, { Networks = [] }: SentRelease) {

@@ -46,7 +46,12 @@ export async function readProject(
   const commit = describeCommit(file)
   const convert = (answers: readonly string[]): ProjectRelease =>
     toRelease(file, { stack, running: toRunningStack(specs), confirmed: answers })
-  const { request, uploads } = await withConsent(cli, convert, (options['confirm'] as string[] | undefined) ?? [], asks)
+  const { request, uploads, checks } = await withConsent(
+    cli,
+    convert,
+    (options['confirm'] as string[] | undefined) ?? [],
+    asks,
+  )
   const [files, digests] = [new ProjectFiles(), new Map<string, string>()]
   for (const each of uploads) digests.set(each.id, await files.add(each))
   const filled = withContexts(request, (id) => digests.get(id) ?? '')
@@ -55,6 +60,7 @@ export async function readProject(
       ...(options['withRegistryAuth'] === true ? withLogins(cli, filled) : filled),
       ...(await commit),
       ...(typeof options['dataFrom'] === 'string' && { DataFrom: options['dataFrom'] }),
+      DataChecks: checks,
       Prune: options['prune'] === true,
       ResolveImage: options['resolveImage'] as NonNullable<ReleaseRequest['ResolveImage']>,
     },

@@ -158,7 +158,7 @@ function clusterRoutes(parts: RouteParts, control: ControlClient, resolver: Imag
     ...swarmRoutes({ swarm, control }),
     ...nodeRoutes({ control }),
     ...serviceRoutes(services),
-    ...releaseRoutes({ ...services, networks }),
+    ...releaseRoutes({ ...services, networks, peers: parts.peers }),
     ...taskRoutes({ control, clusterLogs, localNodeId: () => swarm.identity()?.nodeId }),
     ...secretRoutes({ control }),
     ...stackVariableRoutes({ control }),

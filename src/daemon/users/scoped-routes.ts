@@ -66,7 +66,7 @@ export class ScopedRoutes {
   }
 
   #create(user: StoredUser, route: ApiRoute): readonly ApiRoute[] {
-    const { swarm, clock, clusterLogs } = this.#needs.parts
+    const { swarm, clock, clusterLogs, peers } = this.#needs.parts
     const images: string[] = []
     const control = createControlClient({
       channel: () => swarm.controlChannel(),
@@ -85,7 +85,7 @@ export class ScopedRoutes {
       ...systemRoutes(scopedSystem(this.#system, user)),
       ...nodeRoutes({ control }),
       ...serviceRoutes(services),
-      ...releaseRoutes({ ...services, control: this.#withTurns(user, control), networks: {} }),
+      ...releaseRoutes({ ...services, control: this.#withTurns(user, control), networks: {}, peers }),
       ...taskRoutes({ control, clusterLogs, localNodeId: () => swarm.identity()?.nodeId }),
       ...secretRoutes({ control }),
       ...stackVariableRoutes({ control }),

@@ -4,6 +4,7 @@ import { EssaimError } from '../../base/errors.ts'
 import { ReconcileLoop } from '../../base/reconcile-loop.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
 import type { Peers } from '../../peer/index.ts'
+import { mayHang, runFileJob } from '../../runtime/file-jobs/index.ts'
 import type { Volumes } from '../../runtime/volume/index.ts'
 import type { FeatureContext } from '../../worker/features/contract.ts'
 import type { VolumeComponents, VolumeExtension } from '../../worker/volumes/index.ts'
@@ -36,6 +37,18 @@ export function createVolumeComponents(needs: {
       }
     },
   }
+}
+
+/** Tells the managers which data this node has, before a release creates an empty volume. */
+export function createDataAnswers({ clock }: Basics, { peers, volumes }: { peers: Peers; volumes: Volumes }): NodePart {
+  peers.onCall('data.find', async (wanted, { signal }) => {
+    const folders: string[] = []
+    for (const path of wanted.folders)
+      if (await runFileJob('hasFiles', path, { clock, signal, mayHang: mayHang(path) })) folders.push(path)
+    if (!wanted.volumes.every((name) => volumes.exists(name))) await volumes.discover()
+    return { folders, volumes: wanted.volumes.filter((name) => volumes.exists(name)) }
+  })
+  return {}
 }
 
 /** Sends and receives the files of volumes that move. List it after the parts that move some volumes in a faster way. */

@@ -1,6 +1,6 @@
-/** The calls of a volume's move. The owner answers only the node to which the volume is moving. */
+/** The calls for volumes. In a move, the owner answers only the node to which the volume is moving. */
 import * as z from 'zod/mini'
-import { NODES, type CallTable } from './declaration.ts'
+import { MANAGERS, NODES, TEXTS, type CallTable } from './declaration.ts'
 
 /** When a pass began, by the owner's clock. */
 const PASS_START = z.object({ wallMs: z.number(), bootMs: z.number() })
@@ -13,7 +13,11 @@ const PASS = z.object({
   since: z.optional(PASS_START),
 })
 
+const DATA = z.object({ folders: TEXTS, volumes: TEXTS })
+
 export const VOLUME_CALLS = {
+  /** The reply has those of the folders in which the node has files, and those of the volumes that it has. */
+  'data.find': { callers: MANAGERS, request: DATA, reply: DATA },
   /** The reply is the volume's size in bytes. */
   'volume.measure': { callers: NODES, request: PASS, reply: z.number().check(z.nonnegative()) },
   'volume.mark': { callers: NODES, request: PASS, reply: PASS_START },

@@ -323,6 +323,25 @@ describe('a path of the project', () => {
   })
 })
 
+test('the nodes are asked about a new folder and a new external volume, and not about those that the stack runs with', () => {
+  const text = web(
+    'volumes: ["./data:/a", "old:/b", "own:/c", /app/node_modules]',
+    'volumes: { old: { external: true }, own: }',
+  )
+  assert.deepEqual(release(text).checks, [
+    { Kind: 'volume', Name: 'old', Place: 'compose.yaml:4: services.web.volumes[1]' },
+    { Kind: 'no-files', Name: '/shop/data', Place: 'compose.yaml:4: services.web.volumes[0]' },
+  ])
+  assert.deepEqual(release(text, { running: after(release(text)) }).checks, [])
+})
+
+test('a volume that would be empty in a cluster is refused, unless the stack runs with it', () => {
+  const bound = web('volumes: ["v:/a"]', 'volumes: { v: { driver_opts: { type: none, o: bind, device: ./site } } }')
+  assert.throws(() => release(bound), /yaml:5: volumes\.v\.driver_opts\.device: .*absolute path/)
+  for (const text of [bound, web('volumes: [/data]')])
+    assert.deepEqual(after(release(text, { running: afterSwarm(text) })), afterSwarm(text))
+})
+
 describe('a refusal has the line and the edit', () => {
   const CASES: readonly (readonly [lines: string, advice: RegExp, rest?: string])[] = [
     ['volumes: ["./site:/s"]', /add :ro to send the files with the release, or use a named volume/],
@@ -333,6 +352,7 @@ describe('a refusal has the line and the edit', () => {
     ['volumes: ["~/.aws:/s:ro"]', /home folder/],
     ['volumes: ["./site:/s:ro", /s/cache]', /create \.\/site\/cache/],
     ['volumes: ["./data:/a"]', /cannot become separate volumes/, '  b: { image: b, volumes: ["./data/b:/b"] }'],
+    ['volumes: [/var/lib/mysql]', /name it, as in data:\/var\/lib\/mysql/],
     ['volumes: ["data"]', /must start with \//],
     ['volumes_from: [db]', /list the same named volumes/],
     ['network_mode: service:db', /reach the service by its name/],

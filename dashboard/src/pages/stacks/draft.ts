@@ -117,9 +117,12 @@ function withEarlierFiles(service: ReleaseService, release: ReleaseContent | und
 }
 
 export async function propose(draft: Draft): Promise<Proposal> {
-  const { request, warnings, questions } = convert(draft, await loadBasis(draft.name))
+  const { request, warnings, questions, checks } = convert(draft, await loadBasis(draft.name))
   const open = questions.map(({ ID, Text }) => `${Text}: use essaim stack deploy --confirm ${ID}`)
-  return { request: { ...request, Prune: draft.prunes }, warnings: [...warnings, ...open].map(withoutFolder) }
+  return {
+    request: { ...request, DataChecks: checks, Prune: draft.prunes },
+    warnings: [...warnings, ...open].map(withoutFolder),
+  }
 }
 
 const withoutFolder = (text: string): string => text.replaceAll(`${FOLDER}/`, '')

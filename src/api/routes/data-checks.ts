@@ -1,0 +1,67 @@
+/** Asks the nodes whether a release would start without data that its author expects. */
+import { grantsOf, hasRole } from '../../access/index.ts'
+import type { DataCheck } from '../../api-types/releases.ts'
+import { failedPrecondition } from '../../base/errors.ts'
+import { toSafeText } from '../../base/safe-text.ts'
+import type { Peers } from '../../peer/index.ts'
+import type { ControlClient } from '../control-client.ts'
+import { badRelease, type SentRelease } from '../convert/releases.ts'
+import type { RouteContext } from '../route.ts'
+
+export interface DataCheckDeps {
+  readonly control: Pick<ControlClient, 'listVolumes'>
+  readonly peers: Pick<Peers, 'askAll'>
+}
+
+type Caller = Pick<RouteContext, 'user' | 'signal'>
+
+/** They must fit into one call to a node. */
+const MAX_CHECKS = 200
+const ASK_TIMEOUT_MS = 10_000
+
+/**
+ * Returns warnings for the folders that not every node could look at.
+ *
+ * @throws failed-precondition `data-check`, with a line for each check that has failed
+ */
+export async function runDataChecks(
+  caller: Caller,
+  { control, peers }: DataCheckDeps,
+  sent: SentRelease['DataChecks'] = [],
+): Promise<readonly string[]> {
+  const [checks, { signal }] = [readChecks(caller, sent), caller]
+  if (checks.length === 0) return []
+  const namesOf = (kind: DataCheck['Kind']): string[] => checks.flatMap(({ Kind, Name }) => (Kind === kind ? Name : []))
+  const request = { folders: namesOf('no-files'), volumes: namesOf('volume') }
+  const [answers, { volumes }] = await Promise.all([
+    peers.askAll('data.find', request, { signal, timeoutMs: ASK_TIMEOUT_MS }),
+    control.listVolumes({ filters: {} }, signal),
+  ])
+  const silent = answers.find(({ reply }) => reply === undefined)
+  const doubt = silent && `the node ${toSafeText(silent.hostname)} has not answered`
+  const findProblem = ({ Kind, Name }: DataCheck): string | undefined => {
+    const holder = answers.find(({ reply }) => reply?.[Kind === 'volume' ? 'volumes' : 'folders'].includes(Name))
+    if (Kind === 'no-files')
+      return (
+        holder &&
+        `the node ${toSafeText(holder.hostname)} has files in ${Name}; write that path here, or use a named volume to start without them`
+      )
+    if (holder !== undefined || volumes.some(({ volume }) => volume?.name === Name)) return undefined
+    return `the external volume ${Name} was not found${doubt ? `, but ${doubt}` : ''}; correct its name, or remove "external" to start with an empty volume`
+  }
+  const refusals = checks.flatMap((check) => findProblem(check)?.replace(/^/, () => `${check.Place}: `) ?? [])
+  if (refusals.length > 0) throw failedPrecondition('data-check', refusals.join('\n'))
+  const folders = checks.filter(({ Kind }) => Kind === 'no-files')
+  return doubt ? folders.map(({ Place, Name }) => `${Place}: ${doubt} whether it has files in ${Name}`) : []
+}
+
+/** A deployer learns nothing about a folder that it may not mount. Its services cannot have left data there either. */
+function readChecks({ user }: Caller, sent: NonNullable<SentRelease['DataChecks']>): readonly DataCheck[] {
+  if (sent.length > MAX_CHECKS) throw badRelease('DataChecks', `may have ${MAX_CHECKS} entries`)
+  const mayLookAt = (path: string): boolean =>
+    user === undefined || hasRole(user, 'admin') || grantsOf(user, 'HostFolders').includes(path)
+  return sent.flatMap(({ Kind, Name = '', Place = '' }) => {
+    if (Kind !== 'volume' && Kind !== 'no-files') throw badRelease('DataChecks[].Kind', 'must be volume or no-files')
+    return Kind === 'volume' || (Name.startsWith('/') && mayLookAt(Name)) ? { Kind, Name, Place } : []
+  })
+}

@@ -1,0 +1,46 @@
+/** Finds volumes that keep their data with Docker Compose, but would be empty in a cluster. What runs already stays as it is. */
+import type { Conversion } from './conversion.ts'
+import { isAbsolute, resolve } from './files.ts'
+import { listed } from './merge.ts'
+import { toLongVolume } from './mounts.ts'
+import { nameOf } from './names.ts'
+import { parseBool, parseLabels, parseText, tree, type Tree } from './values.ts'
+
+/** The usual places of databases and uploads. Most other anonymous volumes only hide a folder such as `node_modules`. */
+const DATA_FOLDER = /^\/(var\/lib|bitnami)\/|\/(data|db|uploads|storage|media)$/
+
+export function checkVolumes(conversion: Conversion, name: string, service: Tree): void {
+  for (const [index, entry] of listed(service['volumes']).map(toLongVolume).entries()) {
+    if ((entry['type'] ?? 'volume') !== 'volume') continue
+    const [place, key] = [`services.${name}.volumes[${index}]`, parseText(entry['source'])]
+    if (key === undefined) checkAnonymous(conversion, name, place, entry)
+    else checkNamed(conversion, place, key)
+  }
+}
+
+/** Compose hands an anonymous volume on to the next container. */
+function checkAnonymous({ running, refuse }: Conversion, name: string, place: string, entry: Tree): void {
+  const target = resolve('/', parseText(entry['target']) ?? '')
+  const runs = running
+    .get(name)
+    ?.mounts.some(({ Type, Source, Target }) => Type === 'volume' && !Source && resolve('/', String(Target)) === target)
+  if (runs === true || parseBool(entry['read_only']) === true || !DATA_FOLDER.test(target)) return
+  refuse(
+    place,
+    `a volume without a name is empty again in each new task; name it, as in data:${target}, or remove this line if the files may be lost`,
+  )
+}
+
+function checkNamed({ stack, file, running, refuse, check }: Conversion, place: string, key: string): void {
+  const declared = tree(tree(file.tree['volumes'])[key])
+  const { name, external } = nameOf('volumes', key, declared, stack)
+  if ([...running.values()].some(({ mounts }) => mounts.some(({ Source }) => Source === name))) return
+  // Compose refuses an external volume that does not exist. A node would create it.
+  if (external && !name.includes('{{')) check(place, 'volume', name)
+  const { o: options = '', device = '/' } = parseLabels(declared['driver_opts'])
+  if (!external && /(^|,)r?bind(,|$)/.test(options) && !isAbsolute(device) && !device.includes('{{'))
+    refuse(
+      `volumes.${key}.driver_opts.device`,
+      `${device} is a folder of your machine; write an absolute path of the node, or remove driver_opts`,
+    )
+}
