@@ -49,7 +49,11 @@ export function loadComposeFiles(named: readonly string[], options: ComposeLoadO
   const environment = withEnvFiles({ folder, environment: { ...options.environment, ...stackVariables } }, workingDir)
   const origins: Origin[] = []
   const whole = withoutIncludes(loadTogether(files, { ...options, environment, workingDir, depth: 0, origins }))
-  const warnings = [...notes, ...listVariableWarnings(origins, options)]
+  const isPassedOver = named.length === 0 && !options.environment['COMPOSE_FILE'] && environment['COMPOSE_FILE']
+  const passedOver = isPassedOver
+    ? ["only the shell's COMPOSE_FILE is used, and not that of .env or the stack; name those files with -c"]
+    : []
+  const warnings = [...notes, ...passedOver, ...listVariableWarnings(origins, options)]
   return { folder: { ...folder, workingDir }, tree: whole, environment, stackVariables, origins, warnings }
 }
 

@@ -23,6 +23,8 @@ export interface Rewrite {
   readonly refusal?: string
   /** Returns whether a service runs as it would without the rewrite. */
   readonly isNewTo: (running: RunningService) => boolean
+  /** Returns what the service would lose without the rewrite. It cannot stay as it is then, so the user must answer. */
+  readonly findLoss?: (running: RunningService) => string | undefined
 }
 
 /** Returns undefined if the service does not use the feature. */
@@ -35,6 +37,12 @@ export function applyMeanings(meanings: readonly Meaning[], conversion: Conversi
     if (rewrite === undefined) return service
     const isKept = running && rewrite.isNewTo(running) && !conversion.mayChange(name, rewrite.key, rewrite.change)
     if (!isKept && rewrite.refusal !== undefined) conversion.refuse(`services.${name}.${rewrite.key}`, rewrite.refusal)
+    const loss = isKept && rewrite.findLoss?.(running)
+    if (loss)
+      conversion.refuse(
+        `services.${name}.${rewrite.key}`,
+        `${loss}; add --confirm ${name}.${rewrite.key} to use these instead, or remove them`,
+      )
     return isKept ? service : { ...service, ...rewrite.keys }
   }, written)
 }

@@ -22,19 +22,20 @@ function networkOfMode(name: string, service: Tree): readonly [key: string, netw
   return mode === 'bridge' || mode === 'default' ? [`${name}-bridge`, {}] : undefined
 }
 
-const networkMode: Meaning = (service, name, { stack, refuse, warn }) => {
+const networkMode: Meaning = (service, name, { stack, file, refuse, warn }) => {
   const [key, network] = networkOfMode(name, service) ?? []
   if (key === undefined || network === undefined) return undefined
   const [place, mode] = [`services.${name}`, String(service['network_mode'])]
   if (listed(service['networks']).length > 0)
     refuse(`${place}.network_mode`, 'cannot be combined with networks; remove one of them')
+  const usual = nameOf('networks', 'default', tree(tree(file.tree['networks'])['default']), stack).name
   const dropsPorts = (mode === 'host' || mode === 'none') && listed(service['ports']).length > 0
   if (dropsPorts) warn(`${place}.ports`, `has no effect with network_mode: ${mode}`)
   return {
     key: 'network_mode',
     change: `leave the stack's network for network_mode: ${mode}`,
     keys: { networks: [key], ...(dropsPorts && { ports: undefined }) },
-    isNewTo: ({ networks }) => networks.includes(`${stack}_default`),
+    isNewTo: ({ networks }) => networks.includes(usual) && usual !== network['name'],
   }
 }
 
@@ -52,6 +53,7 @@ const otherNames: Meaning = (service, name, { file, services, stack }) => {
     return !network.external && !NODE_NETWORKS.includes(network.name)
   })
   if (aliases.length === 0 || own.length === 0 || service['network_mode']) return undefined
+  const known = [name, ...Object.values(networksOf(service)).flatMap((settings) => listed(tree(settings)['aliases']))]
   const renamed = own.map(([key, settings]) => [
     key,
     { ...tree(settings), aliases: [...new Set([...listed(tree(settings)['aliases']), ...aliases])] },
@@ -60,7 +62,8 @@ const otherNames: Meaning = (service, name, { file, services, stack }) => {
     key: ownName === undefined ? 'links' : 'container_name',
     change: `be restarted, and also answer to ${aliases.join(' and ')}`,
     keys: { networks: { ...networksOf(service), ...(Object.fromEntries(renamed) as Tree) } },
-    isNewTo: (running) => !aliases.some((alias) => running.aliases.includes(alias)),
+    // A service that has other names already would lose them if it stayed without the new ones.
+    isNewTo: (running) => running.aliases.every((alias) => known.includes(alias) && !aliases.includes(alias)),
   }
 }
 

@@ -29,6 +29,10 @@ export const routes: Meaning = (service, name, { services, stack }) => {
       labels: { ...Object.fromEntries([...wanted, ...(port ?? [])]), ...parseLabels(labels) },
     }),
     ...(port === undefined && { refusal: 'the route needs the port of the service; add expose: [80] with that port' }),
+    findLoss: (running) =>
+      routingOf(running.labels).some(([key]) => /\.rule$/i.test(key))
+        ? 'the service runs with routes that deploy.labels no longer has'
+        : undefined,
     isNewTo(running) {
       const routed = withoutPorts(routingOf(running.labels))
       const isFromLabels = routed.length > 0 && isSame(routed, withoutPorts(routingOf(running.container['Labels'])))

@@ -214,6 +214,25 @@ describe('a running service keeps its meaning', () => {
     fc.assert(property, { seed: 1, numRuns: 200 })
   })
 
+  test('of network_mode, also if its default network has another name', () => {
+    const text = web('network_mode: none', 'networks: { default: { name: outer, external: true } }')
+    assert.deepEqual(after(release(text, { running: afterSwarm(text) })), afterSwarm(text))
+  })
+
+  test('and loses neither a name nor a route for want of an answer', () => {
+    const renamed = release(web('container_name: new'), { running: after(release(web('container_name: old'))) })
+    assert.deepEqual(
+      [at(serviceOf(renamed), 'Spec.TaskTemplate.Networks.0.Aliases'), renamed.questions],
+      [['new', 'web'], []],
+    )
+    const [text, running] = [
+      web(`ports: [80]\n${ROUTE}`),
+      afterSwarm(web(`deploy:\n  ${ROUTE.replace('a.org', 'b.org')}`)),
+    ]
+    assert.throws(() => release(text, { running }), /runs with routes .* --confirm web\.labels/)
+    assert.deepEqual(release(text, { running, confirmed: ['web.labels'] }).request, release(text).request)
+  })
+
   test('of a large number, which may be a password', () => {
     const env = (value: string, input = {}): unknown =>
       at(serviceOf(release(web(`environment: { A: ${value} }`), input)), `${CONTAINER}.Env`)
@@ -405,6 +424,11 @@ test('compose.yaml is found from a folder below it, and its override is left out
     () => loadComposeFiles([], { folder: folderOf({}), environment: {} }),
     /no compose\.yaml in \/shop or above/,
   )
+})
+
+test('COMPOSE_FILE in .env, which Compose would follow, gets a note', () => {
+  const { warnings } = load(web('user: me'), { '.env': 'COMPOSE_FILE=compose.yaml:production.yaml' })
+  assert.match(warnings.join(), /name those files with -c/)
 })
 
 test("the stack's variables override the shell and .env, and stand in for that file", () => {
