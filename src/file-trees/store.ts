@@ -205,10 +205,14 @@ export class StackFiles implements ObjectSource, StoredObjects {
     utimesSync(path, now, now)
   }
 
+  /** Also removes the parts of objects that a killed process has left. */
   async #count(): Promise<void> {
     let bytes = 0
-    for (const name of await namesIn(join(this.#folder, 'objects')))
-      bytes += toBlocks((await stat(join(this.#folder, 'objects', name)).catch(() => undefined))?.size ?? 0)
+    for (const name of await namesIn(join(this.#folder, 'objects'))) {
+      const path = join(this.#folder, 'objects', name)
+      if (name.endsWith('.tmp') && !this.#arriving.has(name)) await rm(path, { force: true })
+      else bytes += toBlocks((await stat(path).catch(() => undefined))?.size ?? 0)
+    }
     this.#usedBytes = bytes
   }
 

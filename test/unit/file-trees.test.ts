@@ -193,6 +193,16 @@ test('an object that arrives twice counts once', async () => {
   assert.deepEqual(await files.receive(digestOf('[]'), pack(...Array<string>(300).fill('[]'))), [])
 })
 
+test('what a killed process has left of an object goes with the next upload', async () => {
+  const { store, folder: stored } = newStore()
+  const folder = write({ a: 'one' })
+  await upload(store.of('shop'), folder)
+  const part = join(fs.globSync(`${stored}/*/objects`)[0]!, 'part.tmp')
+  fs.writeFileSync(part, 'o')
+  await upload(new FileStore({ root: stored, clock: systemClock(), roomBytes: async () => 1 << 30 }).of('shop'), folder)
+  assert.equal(fs.existsSync(part), false)
+})
+
 test('a tree that does not fit is refused before its files are sent, until older trees may go', async () => {
   const { store, time } = newStore({ quotaBytes: 1 << 20 })
   const [first, second] = ['a', 'b'].map((text) => write({ big: text.repeat(600 << 10), shared: 'one' }))
