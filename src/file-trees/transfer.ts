@@ -95,8 +95,8 @@ export async function* readPack(pack: Readable): AsyncGenerator<TreeObject & { r
     params: { [constants.ZSTD_d_windowLogMax]: MAX_WINDOW_LOG },
   })
   const interrupt = (): void => {
- if (!pack.readableEnded) plain.destroy(badPack('the connection was closed'))
- }
+    if (!pack.readableEnded) plain.destroy(badPack('the connection was closed'))
+  }
   pack.once('close', interrupt).pipe(plain)
   if (pack.destroyed) interrupt()
   const reader = new ByteReader(plain)

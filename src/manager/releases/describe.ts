@@ -59,13 +59,13 @@ function withoutValues({ Fields, ...change }: Json.ReleaseChange): Json.ReleaseC
 
 /** Networks are shown by name, because a network of an old release may no longer exist. */
 export function toContentJson({ sources, services, networks, inputsJson }: ReleaseContent): Json.ReleaseContent {
-  const Specs = services.flatMap(({ spec }) => {
+  const Specs = services.flatMap(({ spec }): Json.ReleaseContent['Specs'] => {
     if (spec?.task === undefined) return []
     const named = spec.task.networks.map((each) => ({
       ...each,
       target: nameOf({ spec: networks[each.target] }) || each.target,
     }))
-    return SERVICE.write({ ...spec, task: { ...spec.task, networks: named } }) as Record<string, unknown>
+    return [SERVICE.write({ ...spec, task: { ...spec.task, networks: named } }) as Record<string, unknown>]
   })
   const Inputs = JSON.parse(inputsJson || '{}') as Json.ReleaseContent['Inputs']
   return { Sources: sources.map(({ name, text }) => ({ Name: name, Text: text })), Specs, Inputs }

@@ -55,7 +55,7 @@ export class ReleaseLoop extends RoundLoop {
   readonly #services = new Map<string, Set<string>>()
   /** Releases whose failed task's log is being read. */
   readonly #reading = new Set<string>()
-  /** See `Moment`. */
+  /** See `Circumstances`. */
   #awakeSinceMs = 0
   /** The store's clock minus the monotonic one, at the last round. */
   #clockOffsetMs = 0

@@ -123,7 +123,7 @@ export interface Patience {
   readonly graceUntilMs?: number
 }
 
-export interface Moment {
+export interface Circumstances {
   readonly view: ReadView
   /** By the store's clock. */
   readonly nowMs: number
@@ -132,12 +132,14 @@ export interface Moment {
 }
 
 /** Returns why the service will not get its tasks running, or undefined while it may. */
-export function findFailure(moment: Moment, census: TaskCensus, patience: Patience): Failure | undefined {
+export function findFailure(circumstances: Circumstances, census: TaskCensus, patience: Patience): Failure | undefined {
   const { service, slots, wanted } = census
   const failures = slots.flatMap((slot) => {
     if (slot.some(hasDoneItsWork)) return []
-    const crashed = findLastCrash(moment.view, service, slot, patience)
-    return crashed ? describeCrash(service, crashed) : (findHopelessWait(moment, service, slot[0], patience) ?? [])
+    const crashed = findLastCrash(circumstances.view, service, slot, patience)
+    return crashed
+      ? describeCrash(service, crashed)
+      : (findHopelessWait(circumstances, service, slot[0], patience) ?? [])
   })
   return failures.length > (patience.ratio ?? 0) * Math.max(1, wanted) ? failures[0] : undefined
 }
@@ -158,7 +160,7 @@ function findLastCrash(view: ReadView, service: Service, slot: readonly Task[], 
 
 /** Finds a task that has waited too long for a node, or for its port. */
 function findHopelessWait(
-  { view, nowMs, awakeSinceMs }: Moment,
+  { view, nowMs, awakeSinceMs }: Circumstances,
   service: Service,
   task: Task | undefined,
   { sinceMs }: Patience,

@@ -4,7 +4,7 @@ import type { ReleaseStep, Service } from '../../../proto/gen/objects.ts'
 import type { Random } from '../../base/random.ts'
 import type { WriteView } from '../store/index.ts'
 import type { ClusterUsage } from '../usage.ts'
-import type { Moment } from './observe.ts'
+import type { Circumstances } from './observe.ts'
 import { isAwaited } from './order.ts'
 import { contentOf, findService } from './records.ts'
 import type { Writer } from './writes.ts'
@@ -12,7 +12,7 @@ import type { Writer } from './writes.ts'
 /** Further notes are dropped. */
 const MAX_NOTES = 50
 
-export interface RunContext extends Moment {
+export interface RunContext extends Circumstances {
   readonly view: WriteView
   readonly random: Random
   readonly usage: Pick<ClusterUsage, 'reports'>

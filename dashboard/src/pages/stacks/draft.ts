@@ -92,7 +92,7 @@ function convert(draft: Draft, { running, variables, release }: Basis): ProjectR
   // In the project's folder, `.env` may have given it the password of the database.
   for (const [name, place] of running.specs.length > 0 ? unset : [])
     throw refuse(`${place}: the variable ${name} is not set; add it under “Variables”, or with essaim stack env set`)
-  const result = toRelease(file, { stack: draft.name || 'stack', running, keepsMissingFiles: true })
+  const result = toRelease(file, { stack: draft.name || 'stack', running, keepsMissingFiles: running.specs.length > 0 })
   const Services = result.request.Services.map((service) => withEarlierFiles(service, release))
   return { ...result, request: { ...result.request, Services } }
 }
