@@ -1,6 +1,7 @@
 /** Explains step by step how this node's proxy would handle a request. No application gets the request. */
-import { connect } from 'node:net'
+import { connect, type TcpNetConnectOpts } from 'node:net'
 import type { TraceStep } from '../api-types/http.ts'
+import { OVERLAY_SOURCE } from '../base/overlay-source.ts'
 import type { HttpAssignment, HttpEndpoint } from './contract.ts'
 import type { Haproxy, Probe } from './haproxy/index.ts'
 import { hostsOf, mayRedirect, type Middleware, type Route } from './routes/index.ts'
@@ -94,16 +95,17 @@ async function taskSteps(proxy: TracedProxy, route: Route): Promise<readonly Tra
   }
   const unhealthy = (await proxy.haproxy.routes()).find((each) => each.route.id === route.id)?.unhealthy ?? []
   return Promise.all(
-    endpoints.map(async ({ name, address, port = balancer.port }) => {
+    endpoints.map(async ({ name, address, port = balancer.port, isOnOverlay }) => {
       const server = `${address}:${port}`
-      const fault = (await whyUnreachable(address, port)) ?? (unhealthy.includes(server) && 'fails its health check')
+      const target = { host: address, port, ...(isOnOverlay && { localAddress: OVERLAY_SOURCE }) }
+      const fault = (await whyUnreachable(target)) ?? (unhealthy.includes(server) && 'fails its health check')
       return step('task', fault ? 'failed' : 'ok', `${name} at ${server} ${fault || 'accepts connections'}`)
     }),
   )
 }
 
-function whyUnreachable(host: string, port: number): Promise<string | undefined> {
-  const socket = connect({ host, port, signal: AbortSignal.timeout(CONNECT_TIMEOUT_MS) })
+function whyUnreachable(target: TcpNetConnectOpts): Promise<string | undefined> {
+  const socket = connect({ ...target, signal: AbortSignal.timeout(CONNECT_TIMEOUT_MS) })
   const refused = 'refuses connections; check the label of the port, and that the application listens on 0.0.0.0'
   const silent = 'does not answer; check that the firewalls allow the data path port (4789/udp) between the nodes'
   return new Promise<string | undefined>((resolve) => {
