@@ -331,7 +331,7 @@ export default tseslint.config(
       'no-console': 'error',
     },
   },
-  ...FOLDERS.map(restrictImports),
+  ...FOLDERS.map((folder) => restrictImports(folder)),
   { files: ['src/base/libc.ts'], rules: { 'no-restricted-imports': 'off' } },
   ...Object.keys(MANAGER_ALLOWED).flatMap((folder) => [0, 1, 2].map((depth) => restrictManager(folder, depth))),
   ...Object.keys(OVERLAY_ALLOWED).map(restrictOverlay),

@@ -27,9 +27,9 @@ test("an empty entrypoint takes the image's away", () => {
   assert.equal(path, 'sh')
 })
 
-test("environment and labels override the image's, and a bare name unsets a variable", () => {
+test("environment and labels override the image's, and a bare name replaces the image's value, as in Docker", () => {
   const { config } = whole({ Env: ['B=3', 'C=4', 'A'], Labels: { y: 'own' } }, IMAGE)
-  assert.deepEqual(config.Env, ['B=3', 'C=4'])
+  assert.deepEqual(config.Env, ['B=3', 'C=4', 'A'])
   assert.deepEqual(config.Labels, { x: 'image', y: 'own' })
 })
 

@@ -36,7 +36,7 @@ describe('reads of the control API', () => {
     for (const name of Object.keys(ControlService)) {
       events.length = 0
       assert.equal(await serve(service, name), name)
-      assert.deepEqual(events, /^(get|list|find|forecast|compare)/.test(name) ? ['confirmed', name] : [name], name)
+      assert.deepEqual(events, /^(get|list|find|forecast|plan)/.test(name) ? ['confirmed', name] : [name], name)
     }
   })
 
