@@ -80,7 +80,8 @@ test('a changed network stops the deployment, and what the file no longer has is
     assert.match(stderr, RegExp(`${left} is not in the file`))
   assert.equal((await deploy(fresh, '', '--prune')).status, 0)
   const names = 'for kind in service network config secret; do docker $kind ls --format {{.Name}}; done | grep ^shop_'
-  assert.equal(await sh.run(names), 'shop_fresh\nshop_default')
+  // The config stays for a rollback to the first release.
+  assert.equal(await sh.run(names), 'shop_fresh\nshop_default\nshop_page')
 })
 
 test('a deployment that waits ends with 0 after a one-shot service, and with 1 after a task that is not restarted', async () => {
@@ -101,6 +102,6 @@ test('a deployment that waits ends with 0 after a one-shot service, and with 1 a
   for (const { status, stderr } of migration) assert.equal(status, 0, stderr)
   for (const { status, stderr } of failed) {
     assert.equal(status, 1)
-    assert.match(stderr, /Release 1 of \w+ has failed: .*status 1/)
+    assert.match(stderr, /Release 1 of \w+ has failed: .*non-zero exit \(1\)/)
   }
 })
