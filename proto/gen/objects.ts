@@ -997,6 +997,8 @@ export interface StackVariables {
   readonly id: string;
   readonly meta: Meta | undefined;
   readonly values: { [key: string]: string };
+  /** The names that a deployer has set or removed, and no admin since. */
+  readonly changedByDeployers: readonly string[];
 }
 
 export interface StackVariables_ValuesEntry {
@@ -8404,7 +8406,7 @@ export const ImageBuild_BasesEntry = {
 };
 
 function createBaseStackVariables(): StackVariables {
-  return { id: "", meta: undefined, values: {} };
+  return { id: "", meta: undefined, values: {}, changedByDeployers: [] };
 }
 
 export const StackVariables = {
@@ -8418,6 +8420,9 @@ export const StackVariables = {
     Object.entries(message.values).forEach(([key, value]) => {
       StackVariables_ValuesEntry.encode({ key: key as any, value }, writer.uint32(26).fork()).ldelim();
     });
+    for (const v of message.changedByDeployers) {
+      writer.uint32(34).string(v!);
+    }
     return writer;
   },
 
@@ -8452,6 +8457,13 @@ export const StackVariables = {
             message.values[entry3.key] = entry3.value;
           }
           continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.changedByDeployers.push(reader.string());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -8474,6 +8486,7 @@ export const StackVariables = {
       }
       return acc;
     }, {});
+    message.changedByDeployers = object.changedByDeployers?.map((e) => e) || [];
     return message;
   },
 };

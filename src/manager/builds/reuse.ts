@@ -63,7 +63,8 @@ function findKnown(wish: Wish, spec: BuildSpec, users: readonly ServiceSpec[]): 
   return view.get('release', newest.id)?.deployerId === deployerId ? build : { ...build, bases: {} }
 }
 
-function mayDeployerRun({ view, stack }: Wish, spec: ServiceSpec): boolean {
+/** Returns whether the grants of one of the stack's deployers allow the service. */
+export function mayDeployerRun({ view, stack }: Pick<Wish, 'view' | 'stack'>, spec: ServiceSpec): boolean {
   const findNetwork = (reference: string) => view.get('network', reference) ?? view.byName('network', reference)[0]
   return [...view.list('user')].some((user) => {
     if (!mayDeploy(user, stack)) return false

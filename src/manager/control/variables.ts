@@ -6,6 +6,7 @@ import type { Empty, StackVariablesRequest } from '../../../proto/gen/control.ts
 import { StackVariables } from '../../../proto/gen/objects.ts'
 import { invalidArgument, notFound } from '../../base/errors.ts'
 import { requireLevel, STACK_VARIABLES_LEVEL } from '../../base/feature-level.ts'
+import type { CallContext } from '../rpc/contract.ts'
 import type { ControlParts } from './parts.ts'
 
 const STACK_NAME = /^[a-zA-Z\d][\w.-]{0,62}$/
@@ -21,18 +22,19 @@ export function variableHandlers({ store }: ControlParts) {
     },
 
     /** Makes all changes or none. @throws not-found `no-such-variable` */
-    async updateStackVariables(request: StackVariablesRequest): Promise<Empty> {
+    async updateStackVariables(request: StackVariablesRequest, { caller }: CallContext): Promise<Empty> {
       validate(request)
       await store.update((view) => {
         requireLevel(view.cluster()?.featureLevel ?? 0, STACK_VARIABLES_LEVEL, 'a stack can have variables')
         const current = view.get('stackVariables', request.stack)
-        const next = { ...(current ?? StackVariables.create({ id: request.stack })), values: apply(current, request) }
+        const next = apply(current ?? StackVariables.create({ id: request.stack }), request, caller.kind === 'user')
         if (StackVariables.encode(next).finish().length > MAX_BYTES)
           throw invalidArgument(
             'bad-variable',
             'the variables of a stack may have 256 KiB in all; put files into secrets',
           )
-        if (Object.keys(next.values).length > 0) view[current ? 'update' : 'create']('stackVariables', next)
+        if (Object.keys(next.values).length + next.changedByDeployers.length > 0)
+          view[current ? 'update' : 'create']('stackVariables', next)
         else if (current) view.remove('stackVariables', current.id)
       })
       return {}
@@ -54,11 +56,17 @@ function validate({ stack, set, remove }: StackVariablesRequest): void {
 }
 
 function apply(
-  current: StackVariables | undefined,
+  current: StackVariables,
   { stack, set, remove }: StackVariablesRequest,
-): Record<string, string> {
-  const values = current?.values ?? {}
-  const missing = remove.find((name) => !Object.hasOwn(values, name))
+  byDeployer: boolean,
+): StackVariables {
+  const { values, changedByDeployers } = current
+  const missing = remove.find((name) => !Object.hasOwn(values, name) && !changedByDeployers.includes(name))
   if (missing !== undefined) throw notFound('no-such-variable', `stack ${stack} has no variable ${missing}`)
-  return { ...Object.fromEntries(Object.entries(values).filter(([name]) => !remove.includes(name))), ...set }
+  const [removed, changed] = [new Set(remove), new Set([...Object.keys(set), ...remove])]
+  return {
+    ...current,
+    values: { ...Object.fromEntries(Object.entries(values).filter(([name]) => !removed.has(name))), ...set },
+    changedByDeployers: [...changedByDeployers.filter((name) => !changed.has(name)), ...(byDeployer ? changed : [])],
+  }
 }

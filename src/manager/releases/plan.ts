@@ -12,6 +12,7 @@ import { failedPrecondition, invalidArgument, naming } from '../../base/errors.t
 import { RELEASES_LEVEL, requireLevel } from '../../base/feature-level.ts'
 import { STACK_LABEL } from '../../base/stack-labels.ts'
 import type { RouteConflict } from '../../problems/index.ts'
+import { mayDeployerRun } from '../builds/index.ts'
 import { routeWarnings } from '../control/http.ts'
 import { findRouteConflicts, SHARED_ROUTE_LABEL } from '../route-conflicts.ts'
 import type { ReadView } from '../store/index.ts'
@@ -20,7 +21,7 @@ import { describeLostData, formatImage, hasOlderTag, isOtherServer } from './dat
 import { Draft, type Preparation } from './draft.ts'
 import { planFiles, planUnusedFiles } from './plan-files.ts'
 import { planNetworks, planUnusedNetworks } from './plan-networks.ts'
-import { planServices } from './plan-services.ts'
+import { planServices, type ServicePlan } from './plan-services.ts'
 import { findService, listReleases, MAX_CONTENT_BYTES, sizeOf, stackOfSpec } from './records.ts'
 import { planRollback } from './rollback.ts'
 import { actorOf, type Writer } from './writes.ts'
@@ -75,6 +76,7 @@ function planStack(draft: Draft, wanted: WantedStack, rollbackTo: number): Plann
   if (!draft.isRollback) {
     planUnusedFiles(draft, files, wanted.prune)
     planUnusedNetworks(draft, wanted)
+    checkVariables(draft, planned)
     askAboutDatabases(draft, services)
     askAboutLostData(draft, services)
   }
@@ -173,4 +175,24 @@ function checkRoutes(draft: Draft, known: readonly RouteConflict[], steps: reado
     kind === StepKind.UPDATE ? (findService(view, stack, name)?.id ?? []) : [],
   )
   draft.warnings.push(...routeWarnings(view, ...updated))
+}
+
+/**
+ * A variable can choose an image, a command or a host path. So a deployer's values must not reach a service that has more
+ * rights than the deployer. The leader does not know which variables the file uses, and assumes all.
+ *
+ * @throws failed-precondition `deployer-variables`
+ */
+function checkVariables({ writer }: Draft, { services, steps }: ServicePlan): void {
+  const { view, stack, deployerId } = writer
+  const names = view.get('stackVariables', stack)?.changedByDeployers ?? []
+  if (deployerId !== '' || names.length === 0) return
+  const written = services.filter(({ name }) => steps.some((step) => step.name === name))
+  const strong = written.find(({ spec }) => spec !== undefined && !mayDeployerRun(writer, spec))
+  if (strong === undefined) return
+  throw failedPrecondition(
+    'deployer-variables',
+    `service ${strong.name} needs an admin's rights, but a deployer has changed these variables of the stack: ${names.slice(0, 20).join(', ')}. ` +
+      `Check them with "essaim stack env ls --values ${stack}", and confirm each with "essaim stack env set" or "rm"`,
+  )
 }

@@ -109,3 +109,21 @@ test('an unchanged project is built again for nodes of another architecture', as
   assert.equal(await wouldBuild(scene, project()), false)
   assert.equal(await wouldBuild(scene, project({ constraint: 'node.platform.arch==aarch64' })), true)
 })
+
+test("a deployer's variables do not reach a service that only an admin may run", async () => {
+  const scene = await withDeployer()
+  const change = async (caller: ReleaseScene['caller'], set: object, remove: readonly string[] = []): Promise<void> => {
+    scene.caller = caller
+    await scene.ask(ControlService.updateStackVariables, { stack: 'shop', set, remove })
+    scene.caller = ADMIN
+  }
+  const withHostFolder = project({ folder: '/etc' })
+  await change(DEPLOYER, { NODE_OPTIONS: '--import=evil' })
+  await scene.plan(project())
+  await assert.rejects(scene.plan(withHostFolder), /a deployer has changed .*NODE_OPTIONS/)
+  // The admin's client may have read the value just before.
+  await change(DEPLOYER, {}, ['NODE_OPTIONS'])
+  await assert.rejects(scene.plan(withHostFolder), /a deployer has changed .*NODE_OPTIONS/)
+  await change(ADMIN, {}, ['NODE_OPTIONS'])
+  await scene.plan(withHostFolder)
+})
