@@ -68,9 +68,13 @@ function listUndone(run: Run, { name, cancelled }: ReleaseVerdict): readonly Rel
     run.note(`nothing has gone back, because the failure_action of ${name} is pause`)
     return changed.filter((step) => step.kind === StepKind.JOB && !hasEnded(step))
   }
-  // If a service is missing, somebody may be removing the stack. So nothing is created again.
-  const isRemoved = run.content.services.some((each) => isMissing(run, each))
-  return isRemoved ? changed.filter(({ kind }) => kind !== StepKind.REMOVE) : changed
+  if (!run.content.services.some((each) => isMissing(run, each))) return changed
+  // Somebody may be removing the stack. So nothing is created again. Nothing is removed either, because `stack rm` fails
+  // for an object that it has listed and then does not find.
+  run.view.update('releaseContent', { ...run.content, created: [] })
+  const created = changed.filter((step) => run.entryOf(step.name).before === undefined)
+  if (created.length > 0) run.note('what the release has created stays, because somebody has removed a service')
+  return changed.filter((step) => step.kind !== StepKind.REMOVE && !created.includes(step))
 }
 
 function noteJob(run: Run, { name, state, serviceId }: ReleaseStep): void {
