@@ -92,7 +92,9 @@ class Scene {
   }
 
   machine(name: string | undefined): Machine {
-    return this.cluster.host(name ?? '') as Machine
+    const host = this.cluster.host(name ?? '')
+    assert.ok(host instanceof Machine)
+    return host
   }
 
   /** Waits until all nodes are back, and returns the leader and another manager. */

@@ -55,7 +55,7 @@ before(async () => {
   ;[browser] = await Promise.all([TestBrowser.start(), ...images])
   await users.run(
     'local',
-    `essaim api enable\ndocker tag shop:1 shop:2\ndocker tag shop:1 bank:1\ndocker save --output shop.tar shop:1 shop:2\ndocker rmi shop:1 shop:2`,
+    `essaim api enable\ndocker commit --change 'LABEL version=2' $(docker create shop:1) shop:2\ndocker container prune --force\ndocker tag shop:1 bank:1\ndocker save --output shop.tar shop:1 shop:2\ndocker rmi shop:1 shop:2`,
   )
   await Promise.all(ROLES.map((role) => users.add(role, `--role ${role} ${GRANTS[role]}`)))
   await users.run('deployer', 'docker load --input shop.tar')

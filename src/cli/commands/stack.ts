@@ -194,7 +194,7 @@ const config: CommandSpec = {
 const stack: GroupSpec = {
   name: 'stack',
   help: 'Manage Swarm stacks',
-  commands: [...RELEASE_COMMANDS, config, stackEnvCommands, stackLogsCommand, ls, ps, rm, services],
+  commands: [config, ...RELEASE_COMMANDS, stackEnvCommands, stackLogsCommand, ls, ps, rm, services],
 }
 
 export default [stack]
