@@ -112,7 +112,7 @@ part() {
     lint) npm run -s lint ;;
     generated) scripts/generate.sh --check ;;
     unit) find_files test/unit test/scenarios test/compliance; run "$(nproc)" "${files[@]}" ;;
-    sim) grep '^--' test/sim/seeds.txt | xargs -L 1 "$node" test/sim/main.ts ;;
+    sim) grep '^--' test/sim/seeds.txt | xargs -L 1 -P "$(nproc)" "$node" test/sim/main.ts ;;
     build) "$node" scripts/build.ts ;;
     quick) mapfile -t files < <(find "${ROOT_FOLDERS[@]}" -name '*.test.ts' | sort | grep -vxFf <(slow_files)); run_apart ;;
     slow) mapfile -t files < <(slow_files); run_apart ;;
