@@ -317,14 +317,16 @@ export class Volumes implements VolumeService {
   }
 
   async copyUp({ volume: name, place, ...request }: CopyUpRequest): Promise<void> {
-    await this.#volumes.changes.run(name, async () => {
+    const run = async (): Promise<void> => {
       const volume = this.#need(name)
       const path = mountPointOf(volume)
       const isMounted = this.#volumes.dataPath(volume) === undefined
       const options = { mayHang: isMounted && mayHang(path), clock: this.#clock }
       const isDurable = !Object.hasOwn(volume.labels, ANONYMOUS_LABEL)
       await runFileJob('copyUp', { ...request, isDurable, target: place?.(path) ?? path }, options)
-    })
+    }
+    // Only copies must not overlap. On a volume that hangs, a job in the queue would hold up the other containers.
+    await (request.copies === false ? run() : this.#volumes.changes.run(name, run))
   }
 
   onEvent(listener: (event: VolumeEvent) => void): () => void {
