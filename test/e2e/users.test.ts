@@ -200,7 +200,10 @@ test('every route answers each role, a removed user, an expired user and a stran
     const admitted: string[] = []
     for (const route of KNOWN_ROUTES) {
       // Another stack's variables are refused by their stack, not by the role.
-      const call = route.replace('/stacks/{name}', '/stacks/shop').replaceAll(/\{.*?\}/g, 'No-Such').replace(' ', disturbing.test(route) ? ' /v1.1' : ' ')
+      const call = route
+        .replace('/stacks/{name}', '/stacks/shop')
+        .replaceAll(/\{.*?\}/g, 'No-Such')
+        .replace(' ', disturbing.test(route) ? ' /v1.1' : ' ')
       const response = await client.open(call, route.startsWith('POST') ? '{' : undefined)
       // Only streams need a new connection afterwards.
       if (response.headers['content-length'] === undefined) response.destroy()

@@ -156,7 +156,12 @@ test("the plan and the history do not show a value that contains one of the stac
   const stack = (password: string): StackSketch => ({ services: { cache: { args: ['--requirepass', password] } } })
   await scene.deploy(stack('first-key'))
   await scene.write((view) =>
-    view.create('stackVariables', { id: 'shop', meta: undefined, values: { KEY: 'second-key' }, changedByDeployers: [] }),
+    view.create('stackVariables', {
+      id: 'shop',
+      meta: undefined,
+      values: { KEY: 'second-key' },
+      changedByDeployers: [],
+    }),
   )
   const { Changes } = await scene.deploy(stack('second-key'))
   assert.deepEqual(Changes[0]?.Fields, [{ Field: 'command', Before: '(old value)', After: '(new value)' }])
