@@ -55,7 +55,9 @@ for (const [client, file] of Object.entries(CLIENTS)) {
     await first.until(/31 91/)
     first.resize(42, 102)
     first.type('until [ "$(stty size)" = "42 102" ]; do sleep 0.1; done; echo size $((40 + 2))\n')
-    await first.until(/size 42/)
+    // docker listens for the signal only when its first call to set the size has returned, which may be after the prompt.
+    const reminder = setInterval(() => first.signal('SIGWINCH'), 500)
+    await first.until(/size 42/).finally(() => clearInterval(reminder))
     // Wait for output from cat. A signal is lost if it reaches the shell's child before exec.
     first.type('cat /proc/version -\n')
     const waiting = (await first.until(/Linux version[^\n]*\n/)).length

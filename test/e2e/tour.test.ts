@@ -42,7 +42,8 @@ after(() => started.disposeAsync())
 
 test('http: every node serves the route of a label, and no other host name', async () => {
   for (const host of cluster.hosts) {
-    assert.equal(await eventually(`the route on ${host.name}`, () => visit(host)), 'started')
+    // While a route arrives, a request may still get a temporary redirect to HTTPS.
+    await eventually(`the route on ${host.name}`, async () => (await visit(host)) === 'started')
     await assert.rejects(visit(host, 'other.example.org'), /404/)
   }
 })

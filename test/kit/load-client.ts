@@ -1,7 +1,7 @@
 /**
  * Sends HTTP requests at a fixed rate until standard input ends, and then prints the results as JSON.
  *
- *     node load-client.ts <requests per second> <keep-alive connections> <url> …
+ *     node load-client.ts <requests per second> <keep-alive connections> <most unanswered requests> <url> …
  *
  * Some requests use a new connection, and the others use keep-alive. Slow responses do not lower the rate. No request is
  * retried. The client writes HTTP itself: with `node:https`, it needs more processor time than it gets beside a cluster.
@@ -36,11 +36,9 @@ export interface Loss {
 
 const TICK_MS = 10
 const TIMEOUT_MS = 15_000
-/** Above this number, the machine is too busy for the rate, and more requests would only time out. */
-const MAX_OUTSTANDING = 1_000
 const MAX_LOSSES = 20
 
-const [rate = '500', kept = '10', ...urls] = process.argv.slice(2)
+const [rate = '500', kept = '10', maxOutstanding = '100', ...urls] = process.argv.slice(2)
 const perTick = (Number(rate) * TICK_MS) / 1_000
 const isTls = urls[0]?.startsWith('https:') === true
 const requestsPerNewConnection = isTls ? 5 : 2
@@ -164,7 +162,7 @@ const timer = setInterval(() => {
   lastTick = now
   while (due >= 1) {
     due -= 1
-    if (outstanding >= MAX_OUTSTANDING) {
+    if (outstanding >= Number(maxOutstanding)) {
       skipped += 1
       continue
     }

@@ -6,18 +6,22 @@ import type { LoadResult } from './load-client.ts'
 
 export const REQUESTS_PER_SECOND = 500
 const KEPT_CONNECTIONS = 12
+/** Above this number, the machine is too busy for the rate. More requests would queue up until they look lost. */
+const MAX_OUTSTANDING = 100
 
 /** Sends requests to the URLs in turn. `stop` returns the results. */
 export function startLoad(
   cluster: TestCluster,
   urls: readonly string[],
   perSecond = REQUESTS_PER_SECOND,
+  maxOutstanding = MAX_OUTSTANDING,
 ): Disposable & { stop(): Promise<LoadResult> } {
   const [file, ...args] = cluster.network.enterOutside([
     process.execPath,
     join(ROOT, 'test/kit/load-client.ts'),
     String(perSecond),
     String(KEPT_CONNECTIONS),
+    String(maxOutstanding),
     ...urls,
   ])
   const client = spawn(file, args, { stdio: ['pipe', 'pipe', 'inherit'] })

@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { importServers, NODE_MOUNTS, SERVER_HEALTH } from '../kit/graceful-server.ts'
 import { settledTasks } from '../kit/service-tasks.ts'
-import { startLoad } from '../kit/steady-load.ts'
+import { REQUESTS_PER_SECOND, startLoad } from '../kit/steady-load.ts'
 
 const REPLICAS = 3
 const UPDATES = 5
@@ -46,7 +46,7 @@ test('five rolling updates, a drain, a leader failure and 100 route changes lose
   const urls = cluster.hosts.map(({ address }) => `https://${address}/`)
   for (const url of urls) await eventually(url, async () => (await cluster.curl(url, '--insecure')) === 'v1')
 
-  using load = startLoad(cluster, urls)
+  using load = startLoad(cluster, urls, REQUESTS_PER_SECOND, 2 * REQUESTS_PER_SECOND)
   for (let version = 2; version <= UPDATES + 1; version += 1) await rollOut(manager, version)
 
   await manager.docker('node', 'update', '--availability', 'drain', 'm1')
