@@ -12,7 +12,7 @@ logs=out/nightly
 seeded="SEED=$seed ESSAIM_TEST_SEED=$seed"
 seeds() { echo "--seeds $seed..$((seed + $1 * minutes))"; }
 
-STEPS=(sim fuzz chaos chaos-replicated seeded traefik haproxy-3 escape-runc apps long)
+STEPS=(sim fuzz chaos chaos-replicated seeded traefik haproxy-3 escape-runc apps slowest long)
 # Prints the command of a step.
 command_of() {
   case $1 in
@@ -24,7 +24,7 @@ command_of() {
     seeded) echo "$seeded npm test -- $(grep -rlE --include='*.test.ts' "env\['(ESSAIM_TEST_)?SEED'\]" test/{unit,integration,e2e} | sort | xargs)" ;;
     traefik) echo "npm run -s test:traefik -- $((10 * minutes)) $seed" ;;
     haproxy-3) echo "$seeded SCALE=$minutes npm run -s test:haproxy-3" ;;
-    escape-runc | apps | long) echo "$seeded npm test -- $1" ;;
+    escape-runc | apps | slowest | long) echo "$seeded npm test -- $1" ;;
     *) echo "unknown step '$1': ${STEPS[*]}" >&2; return 1 ;;
   esac
 }

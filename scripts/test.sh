@@ -5,10 +5,10 @@ set -euo pipefail
 cd "$(dirname "$(readlink -f "$0")")/.."
 node=node_modules/node/bin/node
 
-WITHOUT_ROOT=(types lint generated unit sim build)
+WITHOUT_ROOT=(types generated lint unit sim build)
 ROOT_FOLDERS=(test/chaos test/e2e test/escape test/integration)
-# Files of these folders that only the part `slow` runs, so that `npm test` stays short.
-SLOW_LIST=test/slow.txt
+# Files of these folders that only the parts `slow` and `slowest` run, so that `npm test` and CI stay short.
+SLOW_LISTS=(test/slow.txt test/slowest.txt)
 # If more files than this run out of time, the cause is not the load, and none is repeated.
 REPEATS=4
 
@@ -16,7 +16,7 @@ REPEATS=4
 run() {
   local concurrency=$1
   shift
-  "$node" --test --test-concurrency="$concurrency" --test-timeout=600000 \
+  "$node" --import "$PWD/test/kit/compile-cache.ts" --test --test-concurrency="$concurrency" --test-timeout=600000 \
     --test-reporter=spec --test-reporter-destination=stdout \
     --test-reporter=./test/kit/skip-reporter.ts --test-reporter-destination=stderr "$@"
 }
@@ -27,7 +27,7 @@ find_files() {
   [ ${#files[@]} -gt 0 ] || { echo "no tests below $*" >&2; exit 1; }
 }
 
-slow_files() { grep '^test/' $SLOW_LIST; }
+listed_in() { grep -h '^test/' "$@"; }
 
 # Prints the path of a file's output. NAME.kinds has the kinds of its failures, and NAME.failed its name if it failed.
 result_of() { echo "$results/$(tr -c 'a-z0-9\n' - <<<"${1%.test.ts}")"; }
@@ -112,10 +112,10 @@ part() {
     lint) npm run -s lint ;;
     generated) scripts/generate.sh --check ;;
     unit) find_files test/unit test/scenarios test/compliance; run "$(nproc)" "${files[@]}" ;;
-    sim) grep '^--' test/sim/seeds.txt | xargs -L 1 -P "$(nproc)" "$node" test/sim/main.ts ;;
+    sim) grep '^--' test/sim/seeds.txt | xargs -L 1 -P "$(nproc)" "$node" --import ./test/kit/compile-cache.ts test/sim/main.ts ;;
     build) "$node" scripts/build.ts ;;
-    quick) mapfile -t files < <(find "${ROOT_FOLDERS[@]}" -name '*.test.ts' | sort | grep -vxFf <(slow_files)); run_apart ;;
-    slow) mapfile -t files < <(slow_files); run_apart ;;
+    quick) mapfile -t files < <(find "${ROOT_FOLDERS[@]}" -name '*.test.ts' | sort | grep -vxFf <(listed_in "${SLOW_LISTS[@]}")); run_apart ;;
+    slow | slowest) mapfile -t files < <(listed_in "test/$1.txt"); run_apart ;;
     integration | e2e | apps | chaos | escape | long) find_files "test/$1"; run_apart ;;
     escape-runc) export ESSAIM_TEST_RUNTIME=runc; find_files test/escape; run_apart ;;
     # The other parts include these files. These pages name them.
@@ -139,15 +139,35 @@ set -- "${parts[@]}" ${given_files[0]:+files}
 scripts/install-modules.sh
 failed=()
 left_out=()
+# ESLint takes minutes on one processor, so the next parts run beside it. Its output follows theirs.
+start_lint() {
+  lint_output=$(mktemp)
+  part lint >"$lint_output" 2>&1 &
+  lint_pid=$!
+}
+finish_lint() {
+  [ -n "${lint_pid:-}" ] || return 0
+  wait "$lint_pid" || failed+=(lint)
+  printf '\n==> lint (ended by %d s)\n' $SECONDS
+  cat "$lint_output"
+  rm "$lint_output"
+  lint_pid=
+}
 for each in "$@"; do
   if [ $UID -ne 0 ] && [[ " ${WITHOUT_ROOT[*]} files " != *" $each "* ]] && ! is_feature "$each"; then left_out+=("$each (needs root)"); continue; fi
   if [ $UID -ne 0 ] && [ "$each" = generated ] && ! command -v protoc >/dev/null; then left_out+=("$each (needs protoc)"); continue; fi
+  case $each in
+    lint) start_lint; continue ;;
+    unit | sim) ;;
+    *) finish_lint ;;
+  esac
   printf '\n==> %s (at %d s)\n' "$each" $SECONDS
   # Continue after a failed part, to report all failures. After a failed build, the other parts cannot run.
   (part "$each") && continue
   failed+=("$each")
   [ "$each" != build ] || break
 done
+finish_lint
 printf '\nended after %d s\n' $SECONDS
 for each in "${left_out[@]}"; do echo "left out: $each"; done
 if [ ${#failed[@]} -gt 0 ]; then

@@ -12,7 +12,7 @@ test('HACKING.md lists the features of npm test', () => {
 })
 
 test('npm test has an end-to-end case of each feature', () => {
-  const slow = read('test/slow.txt').split('\n')
+  const slow = (read('test/slow.txt') + read('test/slowest.txt')).split('\n')
   const isQuick = (file: string): boolean => file.startsWith('test/e2e/') && !slow.includes(file)
   assert.deepEqual(
     FEATURES.filter((feature) => !listFiles(feature).some(isQuick)),
