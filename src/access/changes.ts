@@ -7,6 +7,7 @@ import { judgeCount, judgeFileSize, judgeLabelSize, judgePayloadSize, judgeResou
 import { judgeVolumeCount, volumesOf } from './limits.ts'
 import { judgeLabels, judgeName } from './names.ts'
 import { judgeRoutes } from './routes.ts'
+import { withinStack } from './stack-grants.ts'
 import { containerIn, imagesIn, judgeFields, judgeNamesOnNetworks, judgeTaskSpec } from './tasks.ts'
 import { grantsOf, mayDeploy, nameOf, refusal, stackOwning, type Annotated, type Deployer } from './users.ts'
 
@@ -49,7 +50,7 @@ function judgeStackObject(deployer: Deployer, { kind, before, after }: StoreWrit
     if (kind === 'secret' || kind === 'config') judgePayloadSize(deployer, after as Config)
   }
   if (kind !== 'service') judgeLabelSize(deployer, after)
-  if (kind === 'service') judgeService(deployer, stack, before as Service | undefined, after as Service)
+  if (kind === 'service') judgeService(withinStack(deployer, stack), stack, before as Service | undefined, after as Service)
   else judgeLabels(deployer, stack, 'Labels', (after as Annotated).spec?.annotations?.labels ?? {})
   if (kind === 'network') judgeNetwork(deployer, after as Network)
 }

@@ -8,6 +8,7 @@ import { OWNER_LABEL, ownerOf, STACK_LABEL } from '../base/stack-labels.ts'
 import { CONFINED_LABEL } from '../ingress/routes/index.ts'
 import { isScaling, keepOffManagers } from './changes.ts'
 import { findPrefix } from './names.ts'
+import { withinStack } from './stack-grants.ts'
 import { containerIn, isPlainVolume, judgeFiles, requireNetwork, withServiceName } from './tasks.ts'
 import { grantsOf, mayDeploy, refusal, stackOwning, type Annotated, type Deployer } from './users.ts'
 
@@ -37,7 +38,7 @@ export function claimObject<S extends NonNullable<Annotated['spec']>>(
 
 /** @param findNetwork finds a network among those that the user sees */
 export function claimService(
-  deployer: Deployer,
+  caller: Deployer,
   spec: ServiceSpec,
   current: Service | undefined,
   findNetwork: (reference: string) => Network | undefined,
@@ -45,9 +46,11 @@ export function claimService(
   const container = containerIn(spec.task)
   if (spec.task === undefined || container === undefined) return spec
   // An admin's service stays as it is. The user's own leaves the managers with its next change.
-  if (isScaling(current?.spec, spec) && keepOffManagers(deployer.user, spec) === spec) return spec
+  const scaler = current && isScaling(current.spec, spec) ? withinStack(caller, stackOwning(current)) : undefined
+  if (scaler && keepOffManagers(scaler.user, spec) === spec) return spec
   const { name = '', labels = {} } = spec.annotations ?? {}
-  const stack = chooseStack(deployer, spec.annotations, current)
+  const stack = chooseStack(caller, spec.annotations, current)
+  const deployer = withinStack(caller, stack)
   // The handlers would only say that they do not find these objects.
   judgeFiles(deployer, container)
   const networks = (spec.task.networks.length > 0 ? spec.task.networks : spec.networks).map((config) => {

@@ -17,10 +17,12 @@ export { isSharedImage, judgeRegistry, loadedName, loadedPrefix } from './images
 export { listDomainGrants } from './routes.ts'
 export { judgeResources, judgeSize } from './limits.ts'
 export { findPrefix } from './names.ts'
+export { findDeployer, inStack, listStackAccounts, stackAccountId, withGrantsOf } from './stack-grants.ts'
 export { imagesIn, judgeShell } from './tasks.ts'
 export {
   grantsOf,
   hasRole,
+  isStackAccount,
   limitsOf,
   mayDeploy,
   maySee,

@@ -3,6 +3,7 @@ import { MountType, UpdateState } from '../../proto/gen/objects.ts'
 import type { Config, Secret, Service, ServiceSpec } from '../../proto/gen/objects.ts'
 import { MAX_RUNS_AT_ONCE } from '../base/cluster-defaults.ts'
 import { ownerOf } from '../base/stack-labels.ts'
+import { stackAccountId } from './stack-grants.ts'
 import { containerIn } from './tasks.ts'
 import { limitsOf, mayDeploy, refusal, stackOwning, type Annotated, type Deployer } from './users.ts'
 
@@ -158,10 +159,30 @@ export function judgeResources(
   after: Service,
   isRestored = false,
 ): void {
+  const { facts } = deployer
+  const account = facts.get('user', stackAccountId(stackOwning(after)))
+  // The stored user has only its own limits.
+  const user = facts.get('user', deployer.user.id) ?? deployer.user
+  const change = { before, after, isRestored }
+  const ofStack = RESOURCES.filter(({ key }) => account?.spec?.[key])
+  if (account !== undefined) judgeLimitsOf({ ...deployer, user: account }, ofStack, change)
+  judgeLimitsOf({ ...deployer, user }, RESOURCES, change)
+}
+
+function judgeLimitsOf(
+  deployer: Deployer,
+  resources: readonly (typeof RESOURCES)[number][],
+  { before, after, isRestored }: { before: Service | undefined; after: Service; isRestored: boolean },
+): void {
   const { user, facts } = deployer
   const nodes = [...facts.list('node')].length
-  const others = [...facts.list('service')].filter((each) => each.id !== after.id && mayDeploy(user, stackOwning(each)))
-  for (const { key, field, noun, option } of RESOURCES) {
+  const services = [...facts.list('service')].filter((each) => each.id !== after.id && mayDeploy(user, stackOwning(each)))
+  for (const { key, field, noun, option } of resources) {
+    // A limit of a stack takes the place of a user's default, but not of a limit that an admin has given to the user.
+    const counts = (service: Service): boolean =>
+      Boolean(user.spec?.[key]) || !facts.get('user', stackAccountId(stackOwning(service)))?.spec?.[key]
+    if (!counts(after)) continue
+    const others = services.filter(counts)
     const usedBy = (service: Service | undefined, ifUnlimited: number): number => {
       const { limits, reservations } = service?.spec?.task?.resources ?? {}
       const each = key === 'tasks' ? 1 : Math.max(limits?.[key] || ifUnlimited, reservations?.[key] ?? 0)

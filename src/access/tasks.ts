@@ -4,6 +4,7 @@ import type { ContainerSpec, Network, Task, TaskSpec, Volume } from '../../proto
 import { OWNER_LABEL, ownerOf } from '../base/stack-labels.ts'
 import { findAdminField } from '../service-spec/index.ts'
 import { findPrefix, judgeLabels, judgeName } from './names.ts'
+import { withinStack } from './stack-grants.ts'
 import { grantsOf, mayDeploy, mayUse, nameOf, refusal, stackOwning, type Deployer } from './users.ts'
 
 const CONTAINER = 'TaskTemplate.ContainerSpec'
@@ -27,7 +28,7 @@ export function judgeShell(
   if (spec === undefined || !mayDeploy(deployer.user, ownerOf(serviceAnnotations?.labels)))
     throw refusal(deployer.user, '', 'enter this task')
   judgeFields(deployer, { ...ServiceSpec.create(), task: spec })
-  judgeTaskSpec(deployer, spec, serviceAnnotations)
+  judgeTaskSpec(withinStack(deployer, ownerOf(serviceAnnotations?.labels)), spec, serviceAnnotations)
 }
 
 export function judgeFields({ user }: Deployer, spec: ServiceSpec): void {

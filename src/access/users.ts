@@ -12,7 +12,8 @@ import type {
   Volume,
 } from '../../proto/gen/objects.ts'
 import { UserSpec, type Cluster, type StoredUser } from '../../proto/gen/objects.ts'
-import { ALL_STACKS, GRANT_NAMES, GRANTS, ROLES, type GrantName, type UserRole } from '../api-types/users.ts'
+import { ALL_STACKS, GRANT_NAMES, GRANTS, ROLES, STACK_ACCOUNT } from '../api-types/users.ts'
+import type { GrantName, UserRole } from '../api-types/users.ts'
 import { invalidArgument, permissionDenied, type EssaimError } from '../base/errors.ts'
 import { ownerOf } from '../base/stack-labels.ts'
 
@@ -51,6 +52,7 @@ export interface Annotated {
 export const nameOf = ({ spec }: Annotated): string => spec?.annotations?.name ?? ''
 export const stackOwning = ({ spec }: Annotated): string => ownerOf(spec?.annotations?.labels)
 export const roleOf = (user: StoredUser): string => user.spec?.role ?? ''
+export const isStackAccount = (user: Annotated): boolean => nameOf(user).startsWith(STACK_ACCOUNT)
 
 /** An unknown role has no rights. */
 export function hasRole(user: StoredUser, needed: UserRole): boolean {
@@ -68,15 +70,19 @@ export function mayDeploy(user: StoredUser, stack: string): boolean {
 /** @param user undefined for the local socket */
 export function maySee(user: StoredUser | undefined, stack: string): boolean {
   if (user === undefined || hasRole(user, 'admin')) return true
-  const stacks = grantsOf(user, 'Stacks')
+  const stacks = listSeenStacks(user)
   return hasRole(user, 'viewer') && (stacks.includes(stack) || stacks.includes(ALL_STACKS))
 }
 
 /** Returns the stacks that the user may see, or undefined if that is all of them. */
 export function visibleStacks(user: StoredUser | undefined): readonly string[] | undefined {
   if (user === undefined || maySee(user, ALL_STACKS)) return undefined
-  return grantsOf(user, 'Stacks').filter((stack) => maySee(user, stack))
+  return listSeenStacks(user).filter((stack) => maySee(user, stack))
 }
+
+const listSeenStacks = (user: StoredUser): readonly string[] => [
+  ...new Set([...grantsOf(user, 'Stacks'), ...grantsOf(user, 'ViewedStacks')]),
+]
 
 /** Returns whether a deployer's services may use an object: one of its stacks owns it, or it is granted. */
 export function mayUse(user: StoredUser, grant: GrantName, object: Annotated): boolean {
@@ -104,20 +110,25 @@ type Remedy = readonly [grant: GrantName, value: string] | { readonly option: st
  * @param action continues "user ci may not"
  */
 export function refusal(user: StoredUser, field: string, action: string, remedy?: Remedy): EssaimError {
-  const allow = (option: string): string => `an admin can allow it with "essaim user update ${nameOf(user)} ${option}"`
+  const stack = isStackAccount(user) ? grantsOf(user, 'Stacks')[0] : undefined
+  const command = stack === undefined ? `user update ${nameOf(user)}` : `stack grant ${stack}`
+  const allow = (option: string): string => `an admin can allow it with "essaim ${command} ${option}"`
   const advice =
-    remedy === undefined
+    remedy === undefined || (stack !== undefined && 0 in remedy && remedy[0] === 'Stacks')
       ? 'only an admin may'
       : 'advice' in remedy
         ? remedy.advice
-        : allow('option' in remedy ? remedy.option : `--${GRANTS[remedy[0]].flag}-add ${remedy[1]}`)
-  const message = `user ${nameOf(user)} may not ${action}${field === '' ? '' : ` (${field})`}; ${advice}`
+        : allow('option' in remedy ? remedy.option : `--${GRANTS[remedy[0]].flag}${stack ? '' : '-add'} ${remedy[1]}`)
+  const who = stack === undefined ? `user ${nameOf(user)}` : `stack ${stack}`
+  const message = `${who} may not ${action}${field === '' ? '' : ` (${field})`}; ${advice}`
   return permissionDenied('not-granted', message, { facts: { field } })
 }
 
 const NAME = [/^[a-zA-Z\d][\w.-]*$/, 'names'] as const
+const STACKS = [/^(\*|[a-zA-Z\d][\w-]*)$/, 'names of stacks'] as const
 const GRANT_FORMS: Readonly<Record<GrantName, readonly [RegExp, string]>> = {
-  Stacks: [/^(\*|[a-zA-Z\d][\w-]*)$/, 'names of stacks'],
+  Stacks: STACKS,
+  ViewedStacks: STACKS,
   Domains: [/^(\*\.)?[a-z\d][a-z\d.-]*$/, 'host names in lower case, such as shop.example.org or *.example.org'],
   Ports: [/^[1-9]\d{0,4}(-[1-9]\d{0,4})?$/, 'ports or ranges, such as 8080 or 9000-9010'],
   Networks: NAME,
@@ -142,9 +153,14 @@ export function validateUserSpec(spec: UserSpec | undefined): asserts spec is Us
   const bad = (field: string, message: string): Error =>
     invalidArgument('bad-user', `${field} ${message}`, { facts: { field } })
   const name = nameOf({ spec })
-  if (spec === undefined || !/^[a-z][a-z\d-]{0,31}$/.test(name) || RESERVED_NAMES.includes(name))
+  const isAccount = isStackAccount({ spec })
+  if (spec === undefined || !(isAccount || /^[a-z][a-z\d-]{0,31}$/.test(name)) || RESERVED_NAMES.includes(name))
     throw bad('Name', `must be up to 32 of a-z, 0-9 and "-", start with a letter, and not be local or unknown`)
   if (!ROLES.includes(spec.role as UserRole)) throw bad('Role', `must be one of ${ROLES.join(', ')}`)
+  const stacks = [...(spec.grants['Stacks']?.values ?? []), ...(spec.grants['ViewedStacks']?.values ?? [])]
+  const isAlone = spec.grants['Stacks']?.values.length === 1 && name === STACK_ACCOUNT + stacks.join()
+  if (isAccount && (spec.role !== 'deployer' || !isAlone))
+    throw bad('Grants.Stacks', `of ${name} must name only that stack, with the role deployer`)
   for (const grant of GRANT_NAMES) {
     const [values, [form, allowed]] = [spec.grants[grant]?.values ?? [], GRANT_FORMS[grant]]
     if (values.length > MAX_GRANT_VALUES) throw bad(`Grants.${grant}`, `may have ${MAX_GRANT_VALUES} values`)

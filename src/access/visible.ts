@@ -11,14 +11,12 @@ import type {
 } from '../../proto/gen/objects.ts'
 import { EVENT_STACK, type EngineEvent } from '../api-types/events.ts'
 import { OWNER_LABEL, ownerOf } from '../base/stack-labels.ts'
-import { hasRole, mayDeploy, maySee, mayUse, stackOwning, type Annotated } from './users.ts'
+import { mayDeploy, maySee, mayUse, stackOwning, type Annotated } from './users.ts'
 
 /** Returns the object as the user may see it, or undefined if the user must not know of it. */
 export function toVisible<T extends object>(user: StoredUser, kind: string, object: T): T | undefined {
   return Object.hasOwn(VIEWS, kind) ? (VIEWS[kind]?.(user, object as never) as T | undefined) : undefined
 }
-
-const isDeployer = (user: StoredUser): boolean => hasRole(user, 'deployer')
 
 const VIEWS: Readonly<Record<string, (user: StoredUser, object: never) => object | undefined>> = {
   node: (_user, node: object) => node,
@@ -27,7 +25,7 @@ const VIEWS: Readonly<Record<string, (user: StoredUser, object: never) => object
   stackVariables: (user, variables: StackVariables) => (mayDeploy(user, variables.id) ? variables : undefined),
 
   network(user, network: Network): Network | undefined {
-    if (isDeployer(user)) return mayUse(user, 'Networks', network) ? network : undefined
+    if (mayUse(user, 'Networks', network)) return network
     if (!maySee(user, stackOwning(network)) || network.spec === undefined) return undefined
     const { annotations, driver } = network.spec
     const spec = { ...network.spec, annotations: bare(annotations), driver: driver && { ...driver, options: {} } }
@@ -36,20 +34,20 @@ const VIEWS: Readonly<Record<string, (user: StoredUser, object: never) => object
 
   volume(user, volume: Volume): Volume | undefined {
     if (!maySee(user, ownerOf(volume.labels))) return undefined
-    return isDeployer(user) ? volume : { ...volume, labels: harmlessLabels(volume.labels) }
+    return mayDeploy(user, ownerOf(volume.labels)) ? volume : { ...volume, labels: harmlessLabels(volume.labels) }
   },
 
   service(user, service: Service): Service | undefined {
     const { spec } = service
     if (!maySee(user, stackOwning(service)) || spec === undefined) return undefined
-    if (isDeployer(user)) return service
+    if (mayDeploy(user, stackOwning(service))) return service
     const shown = { ...spec, annotations: bare(spec.annotations), task: spec.task && bareTaskSpec(spec.task) }
     return { ...service, spec: shown, previousSpec: undefined }
   },
 
   task(user, task: Task): Task | undefined {
     if (!maySee(user, ownerOf(task.serviceAnnotations?.labels))) return undefined
-    if (isDeployer(user)) return task
+    if (mayDeploy(user, ownerOf(task.serviceAnnotations?.labels))) return task
     const { spec, annotations, serviceAnnotations } = task
     const names = { annotations: bare(annotations), serviceAnnotations: bare(serviceAnnotations) }
     return { ...task, ...names, spec: spec && bareTaskSpec(spec), logDriver: undefined }
@@ -95,7 +93,7 @@ export function toVisibleEvent(user: StoredUser, event: EngineEvent): EngineEven
   const { Type, Actor, Action } = event
   if (event.scope === 'swarm') {
     if (Type === 'node') return event
-    const isHidden = (Type === 'secret' || Type === 'config') && !isDeployer(user)
+    const isHidden = (Type === 'secret' || Type === 'config') && !mayDeploy(user, event[EVENT_STACK] ?? '')
     return !isHidden && maySee(user, event[EVENT_STACK] ?? '') ? event : undefined
   }
   const { Attributes: all } = Actor

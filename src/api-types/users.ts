@@ -7,9 +7,13 @@ export type UserRole = (typeof ROLES)[number]
 /** In the stacks of a viewer, this stands for all stacks and for objects without a stack. */
 export const ALL_STACKS = '*'
 
+/** With a stack's name after it, this is the name and the id under which `/users/{id}` has the grants of that stack. */
+export const STACK_ACCOUNT = 'stack:'
+
 /** What an admin can grant, with the flag of `essaim user` for it. */
 export const GRANTS = {
   Stacks: { flag: 'stack', help: 'Stack that the user may see or deploy' },
+  ViewedStacks: { flag: 'view', help: 'Further stack that a deployer may only see, as a viewer does' },
   Domains: { flag: 'domain', help: 'Host name for routes, or *.example.org for all unused names below it' },
   Ports: { flag: 'port', help: 'Port or range that may be published, such as 8080 or 9000-9010' },
   Networks: { flag: 'network', help: 'Network of others that services may join' },
@@ -23,6 +27,7 @@ export const GRANTS = {
 } as const
 export type GrantName = keyof typeof GRANTS
 export const GRANT_NAMES = Object.keys(GRANTS) as readonly GrantName[]
+export const STACK_GRANT_NAMES = GRANT_NAMES.filter((name) => name !== 'Stacks' && name !== 'ViewedStacks')
 
 /** Limits for all stacks of a deployer together. 0 means the default, which is no limit for memory and CPU. */
 export interface UserLimits {
@@ -47,6 +52,12 @@ export interface UserJson {
   readonly Version: { readonly Index: number }
   readonly Spec: Required<UserSpecJson>
   readonly Certificates: readonly { readonly Fingerprint: string; readonly Expires: string }[]
+}
+
+/** `GET /whoami`. */
+export interface OwnUser extends UserJson {
+  /** The accounts of the stacks that the user deploys. Earlier versions do not send them. */
+  readonly StackGrants?: readonly UserJson[]
 }
 
 export interface UserCertificateRequest {

@@ -40,6 +40,9 @@ export const OVERLAY_TABLE_LEVEL = 7
 /** Needed for `UserSpec.workers_only` and `UserSession.creator_ids`, which an earlier build drops. */
 export const USER_LIMITS_LEVEL = 7
 
+/** Needed for the accounts of stacks, which an earlier build would take for users, and whose limits it would ignore. */
+export const STACK_GRANTS_LEVEL = 7
+
 /** Needed for restore tests, and for the new fields of `Backup` and `BackupSettings`, which an earlier build drops. */
 export const RESTORE_TESTS_LEVEL = 7
 

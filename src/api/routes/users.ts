@@ -1,7 +1,7 @@
 /** The routes `/api`, `/users`, `/whoami` and `/audit`, which Docker does not have. */
 import { isIPv6 } from 'node:net'
 import { ApiSettings, UserSpec, type StoredUser } from '../../../proto/gen/objects.ts'
-import { nameOf } from '../../access/index.ts'
+import { findDeployer, isStackAccount, nameOf } from '../../access/index.ts'
 import {
   GRANT_NAMES,
   type ApiStatus,
@@ -9,7 +9,7 @@ import {
   type UserJson,
   type UserSpecJson,
 } from '../../api-types/users.ts'
-import type { UserCertificateReply, UserCertificateRequest, UserRemoval } from '../../api-types/users.ts'
+import type { OwnUser, UserCertificateReply, UserCertificateRequest, UserRemoval } from '../../api-types/users.ts'
 import { invalidArgument, notFound } from '../../base/errors.ts'
 import { requireLevel, USER_LIMITS_LEVEL } from '../../base/feature-level.ts'
 import { MAX_QUERY_RECORDS } from '../../history/contract.ts'
@@ -25,6 +25,8 @@ export interface UserRouteDeps {
   readonly historyStore: Pick<HistoryStore, 'query'>
   /** Resolves when this manager has applied the last change. Returns why it does not serve users, or ''. */
   settle(): Promise<string>
+  /** Returns the accounts of a user's stacks, from this manager's copy. */
+  listAccounts(user: StoredUser): readonly StoredUser[]
   /** Returns this node's advertised address. */
   address(): string
   now(): number
@@ -44,7 +46,7 @@ export function userRoutes(deps: UserRouteDeps): readonly ApiRoute[] {
     admin('GET', '/api', status),
     admin('POST', '/api/enable', enable),
     admin('POST', '/api/disable', disable),
-    admin('GET', '/users', async (ctx) => (await read(ctx, deps)).users.map(userToJson)),
+    admin('GET', '/users', list),
     admin('POST', '/users/create', put, 201),
     admin('GET', '/users/{id}', inspect),
     admin('POST', '/users/{id}/update', put),
@@ -55,7 +57,7 @@ export function userRoutes(deps: UserRouteDeps): readonly ApiRoute[] {
       method: 'GET',
       path: '/whoami',
       role: 'viewer',
-      handle: async (ctx) => ctx.json(200, userToJson(ctx.user ?? LOCAL)),
+      handle: async (ctx) => ctx.json(200, describeOwnUser(ctx.user ?? LOCAL, deps)),
     },
   ]
 }
@@ -91,9 +93,22 @@ async function disable(ctx: RouteContext, deps: UserRouteDeps): Promise<ApiStatu
   return await status(ctx, deps)
 }
 
+const describeOwnUser = (user: StoredUser, deps: UserRouteDeps): OwnUser => ({
+  ...userToJson(user),
+  StackGrants: deps.listAccounts(user).map(userToJson),
+})
+
+/** With `?stacks=1`, lists the accounts of the stacks that have grants instead. */
+async function list(ctx: RouteContext, deps: UserRouteDeps): Promise<readonly UserJson[]> {
+  const { users } = await read(ctx, deps)
+  return users.filter((user) => isStackAccount(user) === ctx.query.flag('stacks')).map(userToJson)
+}
+
 async function inspect(ctx: RouteContext, deps: UserRouteDeps): Promise<UserJson> {
   const reference = ctx.params['id'] ?? ''
-  const user = (await read(ctx, deps)).users.find((each) => nameOf(each) === reference || each.id === reference)
+  const { users } = await read(ctx, deps)
+  const get = () => users.find((each) => nameOf(each) === reference || each.id === reference)
+  const user = findDeployer({ get }, reference)
   if (user === undefined) throw notFound('user-not-found', `user ${reference} not found`)
   return userToJson(user)
 }

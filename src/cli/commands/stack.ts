@@ -15,6 +15,7 @@ import type { NamedObject, ServiceObject, TaskObject } from '../swarm-types.ts'
 import { parseFilters } from '../values.ts'
 import { LIST_OPTIONS, TASK_LIST_OPTIONS, tasksText } from './node.ts'
 import { SERVICE_COLUMNS, SERVICE_FIELDS } from './service.ts'
+import { stackGrant, stackRevoke } from '../user/grants.ts'
 
 const ofStack = (
   namespace: string,
@@ -194,7 +195,7 @@ const config: CommandSpec = {
 const stack: GroupSpec = {
   name: 'stack',
   help: 'Manage Swarm stacks',
-  commands: [config, ...RELEASE_COMMANDS, stackEnvCommands, stackLogsCommand, ls, ps, rm, services],
+  commands: [config, ...RELEASE_COMMANDS, stackEnvCommands, stackGrant, stackLogsCommand, ls, ps, stackRevoke, rm, services],
 }
 
 export default [stack]

@@ -3,42 +3,22 @@ import { generateKeyPairSync } from 'node:crypto'
 import { accessSync, constants } from 'node:fs'
 import { dirname } from 'node:path'
 import { Readable } from 'node:stream'
-import { ALL_STACKS, GRANT_NAMES, GRANTS, ROLES, type ApiStatus, type AuditEntry } from '../../api-types/users.ts'
-import type { UserCertificateReply, UserJson, UserLimits, UserRemoval } from '../../api-types/users.ts'
+import { ALL_STACKS, GRANT_NAMES, GRANTS, ROLES, STACK_GRANT_NAMES } from '../../api-types/users.ts'
+import type { ApiStatus, AuditEntry, OwnUser, UserCertificateReply, UserJson, UserRemoval } from '../../api-types/users.ts'
 import { failedPrecondition, invalidArgument, systemErrorCode } from '../../base/errors.ts'
-import { durationNs, instantMs, sizeBytes } from '../../base/units.ts'
+import { durationNs, instantMs } from '../../base/units.ts'
 import type { Cli, CommandSpec, GroupSpec, OptionSpec, OptionValues } from '../command.ts'
 import { packContext } from '../context/archive.ts'
 import { forEach } from '../each.ts'
 import { inspectObjects } from '../inspect.ts'
 import { writeOutput } from '../output-file.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
+import { formatGrants, LIMIT_OPTIONS, listOf, parseLimits, parseOption, updateGrants, userPath } from '../user/grants.ts'
 
 const FORMAT = {
   flags: '--format <string>',
   help: "Format output using a custom template ('table', 'table TEMPLATE', 'json', 'TEMPLATE')",
 }
-
-const badOption = (flag: string, value: unknown, allowed: string): Error =>
-  invalidArgument('bad-option', `invalid argument "${String(value)}" for "${flag}": use ${allowed}`)
-
-/** Returns undefined if the flag was not given. */
-function parseOption(
-  options: OptionValues,
-  flag: string,
-  allowed: string,
-  parse: (text: string) => number | undefined,
-) {
-  const text = options[camel(flag)]
-  if (text === undefined) return undefined
-  const value = parse(String(text))
-  if (value === undefined || !Number.isFinite(value) || value < 0) throw badOption(`--${flag}`, text, allowed)
-  return Math.round(value)
-}
-
-const camel = (flag: string): string => flag.replaceAll(/-(.)/g, (_all, letter: string) => letter.toUpperCase())
-const listOf = (options: OptionValues, flag: string) => options[camel(flag)] as readonly string[] | undefined
-const userPath = (name = ''): string => `/users/${encodeURIComponent(name)}`
 
 function printStatus(cli: Cli, { Enabled, Port, Names, Problem }: ApiStatus): number {
   if (!Enabled) cli.stdout.write('API for users: disabled\n')
@@ -84,23 +64,8 @@ const api: GroupSpec = {
 
 const SPEC_OPTIONS: readonly OptionSpec[] = [
   { flags: '--role <string>', choices: ROLES, help: `Role (${ROLES.join(', ')})` },
-  { flags: '--limit-cpu <decimal>', help: 'Sum of the CPU limits of all tasks (0: no limit)' },
-  { flags: '--limit-images <bytes>', help: 'Size of the images that the user may load (default 10G)' },
-  { flags: '--limit-memory <bytes>', help: 'Sum of the memory limits of all tasks (0: no limit)' },
-  { flags: '--limit-tasks <uint>', help: 'Number of tasks (default 100)' },
-  { flags: '--workers-only', bool: true, help: "Keep the user's tasks off the managers" },
+  ...LIMIT_OPTIONS,
 ]
-
-function parseLimits(options: OptionValues, old: Partial<UserLimits> = {}): object {
-  const size = (flag: string) => parseOption(options, flag, 'a size such as 4G', sizeBytes)
-  return {
-    MemoryBytes: size('limit-memory') ?? old.MemoryBytes,
-    ImageBytes: size('limit-images') ?? old.ImageBytes,
-    NanoCPUs: parseOption(options, 'limit-cpu', 'a number of cores', (text) => Number(text) * 1e9) ?? old.NanoCPUs,
-    Tasks: parseOption(options, 'limit-tasks', 'a number', Number) ?? old.Tasks,
-    WorkersOnly: options['workersOnly'] ?? old.WorkersOnly,
-  }
-}
 
 const CONTEXT_OPTIONS: readonly OptionSpec[] = [
   { flags: '--expires <duration>', help: 'Life of the certificate (default 365d)' },
@@ -186,18 +151,8 @@ const update: CommandSpec = {
       { flags: `--${flag}-rm <list>`, list: true, help: `Take back a grant of --${flag}` },
     ]),
   ],
-  async run(cli, [name], options) {
-    const { Spec, Version } = await cli.client().json<UserJson>('GET', userPath(name))
-    const changed = GRANT_NAMES.map((grant) => {
-      const [{ flag }, old = []] = [GRANTS[grant], Spec.Grants[grant]]
-      const [added = [], removed = []] = [listOf(options, `${flag}-add`), listOf(options, `${flag}-rm`)]
-      const unknown = removed.find((value) => !old.includes(value))
-      if (unknown !== undefined) throw badOption(`--${flag}-rm`, unknown, `one that the user has: ${old.join(', ')}`)
-      return [grant, [...new Set([...old.filter((value) => !removed.includes(value)), ...added])]] as const
-    })
-    const [Grants, Limits] = [Object.fromEntries(changed), parseLimits(options, Spec.Limits)]
-    const body = { Name: Spec.Name, Role: options['role'] ?? Spec.Role, Grants, Limits }
-    await cli.client().json('POST', `${userPath(name)}/update`, { body, query: { version: Version.Index } })
+  async run(cli, [name = ''], options) {
+    const { Spec } = await updateGrants(cli, name, options, { add: '-add', remove: '-rm' })
     cli.stdout.write(`${Spec.Name}\n`)
     return 0
   },
@@ -221,6 +176,7 @@ const USER_FIELDS: Fields<UserJson> = {
   Name: ['NAME', ({ Spec }) => Spec.Name],
   Role: ['ROLE', ({ Spec }) => Spec.Role],
   Stacks: ['STACKS', ({ Spec }) => (Spec.Role === 'admin' ? ALL_STACKS : (Spec.Grants.Stacks ?? []).join())],
+  Views: ['VIEWS', ({ Spec }) => (Spec.Grants.ViewedStacks ?? []).join()],
   Expires: ['EXPIRES', expiryOf],
 }
 
@@ -274,16 +230,15 @@ const whoami: CommandSpec = {
   name: 'whoami',
   help: 'Show your user, role and grants',
   async run(cli) {
-    const user = await cli.client().json<UserJson>('GET', '/whoami')
-    const { Name, Role, Grants, Limits } = user.Spec
+    const user = await cli.client().json<OwnUser>('GET', '/whoami')
     const lines = [
-      `User: ${Name}`,
-      `Role: ${Role}`,
-      ...GRANT_NAMES.flatMap((grant) => (Grants[grant] ? `${grant}: ${Grants[grant].join(', ')}` : [])),
-      ...Object.entries(Limits).flatMap(([name, limit]) =>
-        limit && limit !== true ? `Limit of ${name}: ${limit}` : [],
-      ),
-      ...(Limits.WorkersOnly ? ['Tasks run only on workers'] : []),
+      `User: ${user.Spec.Name}`,
+      `Role: ${user.Spec.Role}`,
+      ...formatGrants(user),
+      ...(user.StackGrants ?? []).flatMap((account) => [
+        `In the stack ${account.Spec.Grants.Stacks?.join() ?? ''}:`,
+        ...formatGrants(account, STACK_GRANT_NAMES).map((line) => `  ${line}`),
+      ]),
       ...(user.Certificates.length > 0 ? [`Expires: ${expiryOf(user)}`] : []),
     ]
     cli.stdout.write(`${lines.join('\n')}\n`)

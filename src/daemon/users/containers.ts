@@ -3,12 +3,13 @@
  * the user may see. The admins' route then gets the id of that task, and never the user's own words.
  */
 import { TaskState, type StoredUser, type Task } from '../../../proto/gen/objects.ts'
-import { harmlessLabels, hasRole, refusal } from '../../access/index.ts'
+import { harmlessLabels, mayDeploy, refusal, visibleStacks } from '../../access/index.ts'
 import type { ControlClient } from '../../api/control-client.ts'
 import { readBody } from '../../api/fields/index.ts'
 import type { ApiRoute, RouteContext } from '../../api/route.ts'
 import { containerSummaryFor } from '../../api/versions/containers.ts'
 import { notFound } from '../../base/errors.ts'
+import { ownerOf } from '../../base/stack-labels.ts'
 import type { ContainerEngine } from '../../engine/contract.ts'
 import { containerName } from '../../service-spec/templates.ts'
 
@@ -34,7 +35,7 @@ export class TaskContainers {
       const task = await find(ctx, ctx.params['id'] ?? '')
       ctx.params = { id: task.id }
       if (key === 'POST /containers/{id}/exec') await this.#createExec(ctx, user, route, task)
-      else if (key === 'GET /containers/{id}/json' && !hasRole(user, 'deployer')) ctx.json(200, describe(task))
+      else if (key === 'GET /containers/{id}/json' && !isOwn(user, task)) ctx.json(200, describe(task))
       else await route.handle(ctx)
     }
     const onExec = async (ctx: RouteContext): Promise<void> => {
@@ -66,7 +67,7 @@ export class TaskContainers {
   }
 
   async #list(ctx: RouteContext, user: StoredUser, control: ControlClient): Promise<void> {
-    const isDeployer = hasRole(user, 'deployer')
+    const isDeployer = visibleStacks(user)?.every((stack) => mayDeploy(user, stack)) === true
     const filters = ctx.query.filters()
     // Other filters would tell whether an image, a container or a hidden label exists. Names are patterns, which can be slow.
     const isHarmless = (key: string, values: readonly string[]): boolean =>
@@ -76,19 +77,21 @@ export class TaskContainers {
     const [refused] = [...filters].find(([key, values]) => !isHarmless(key, values)) ?? []
     if (refused !== undefined) throw refusal(user, 'filters', `use this filter: ${refused}`)
     const { tasks } = await control.listTasks({ filters: {} }, ctx.signal)
-    const visible = new Set(tasks.map((task) => task.status?.container?.containerId))
+    const visible = new Map(tasks.map((task) => [task.status?.container?.containerId, isOwn(user, task)]))
     const limit = ctx.query.integer('limit') ?? 0
     const all = await this.#engine.list({ all: ctx.query.flag('all') || limit > 0, size: false, filters })
     const shown = all
       .filter(({ Id }) => visible.has(Id))
       .slice(0, limit > 0 ? limit : undefined)
-      .map((each) => (isDeployer ? each : { ...each, Command: '', Mounts: [], Labels: harmlessLabels(each.Labels) }))
+      .map((each) => (visible.get(each.Id) ? each : { ...each, Command: '', Mounts: [], Labels: harmlessLabels(each.Labels) }))
     ctx.json(
       200,
       shown.map((container) => containerSummaryFor(ctx.version, container)),
     )
   }
 }
+
+const isOwn = (user: StoredUser, task: Task): boolean => mayDeploy(user, ownerOf(task.serviceAnnotations?.labels))
 
 /** Returns what `docker logs` needs to know. The real answer has the environment and the command. */
 function describe(task: Task): object {

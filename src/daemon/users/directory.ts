@@ -5,6 +5,7 @@
  * current only for a second after the leader has confirmed it.
  */
 import type { ApiSettings, StoredUser } from '../../../proto/gen/objects.ts'
+import { listStackAccounts, withGrantsOf } from '../../access/index.ts'
 import type { ControlClient } from '../../api/control-client.ts'
 import type { Clock } from '../../base/clock.ts'
 import { messageOf } from '../../base/errors.ts'
@@ -44,6 +45,7 @@ export class UserDirectory {
   readonly #needs: DirectoryNeeds
   readonly #watching: ReconcileLoop
   #logins: ReadonlyMap<string, Login> = new Map()
+  #users: ReadonlyMap<string, StoredUser> = new Map()
   #confirmedMs = -Infinity
   #hasFailed = false
   #running: Promise<void> = Promise.resolve()
@@ -71,6 +73,10 @@ export class UserDirectory {
 
   find({ kind, id }: UserCredential): Login | undefined {
     return this.#logins.get(`${kind} ${id}`)
+  }
+
+  listAccounts(user: StoredUser): readonly StoredUser[] {
+    return listStackAccounts({ get: (_kind, id) => this.#users.get(id) }, user)
   }
 
   /** Time since the leader has confirmed the copy. */
@@ -114,8 +120,11 @@ export class UserDirectory {
     }
   }
 
-  #replace(settings: ApiSettings | undefined, users: readonly StoredUser[]): void {
+  #replace(settings: ApiSettings | undefined, stored: readonly StoredUser[]): void {
     this.settings = settings
+    this.#users = new Map(stored.map((user) => [user.id, user]))
+    // essaimd checks these grants before it knows the stack. The leader checks the others.
+    const users = stored.map((user) => withGrantsOf(user, this.listAccounts(user), ['Registries', 'Images', 'HostFolders']))
     this.#logins = new Map(
       users.flatMap((user): (readonly [string, Login])[] => [
         ...(settings?.enabled === true ? user.certificates : []).map(

@@ -3,6 +3,7 @@
  *
  * While the API is not enabled, only `UserDirectory` runs, and it waits for a change of the cluster's object.
  */
+import type { StoredUser } from '../../../proto/gen/objects.ts'
 import { dashboardRoutes } from '../../api/routes/dashboard.ts'
 import { userRoutes } from '../../api/routes/users.ts'
 import type { RequestObserver } from '../../api/server.ts'
@@ -49,7 +50,8 @@ export function createUsers(basics: Basics, needs: UserNeeds): NodePart & { read
     )
   }
   const address = (): string => parts.swarm.identity()?.advertiseAddress ?? ''
-  const routeDeps = { control, historyStore, settle, address, now: () => clock.wallMs() }
+  const listAccounts = (user: StoredUser) => directory.listAccounts(user)
+  const routeDeps = { listAccounts, control, historyStore, settle, address, now: () => clock.wallMs() }
   return {
     routes: [...userRoutes(routeDeps), ...dashboardRoutes(routeDeps)],
     observe: (request) => audit.observe(request),

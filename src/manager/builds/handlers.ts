@@ -6,7 +6,7 @@ import type { Empty } from '../../../proto/gen/control.ts'
 import type { ImageTicket } from '../../../proto/gen/dispatcher.ts'
 import type { ImageBuild, ReleaseImages, ServiceSpec } from '../../../proto/gen/objects.ts'
 import type { BuildSpec, StoredUser } from '../../../proto/gen/objects.ts'
-import { imagesIn, mayDeploy } from '../../access/index.ts'
+import { findDeployer, inStack, imagesIn, mayDeploy } from '../../access/index.ts'
 import { notFound, permissionDenied } from '../../base/errors.ts'
 import type { CallContext, MessageSink } from '../rpc/contract.ts'
 import type { ReadView, Store, WriteView } from '../store/index.ts'
@@ -100,7 +100,7 @@ function assignBuild(
 ): calls.BuildStep {
   const { id, stack } = images
   const { spec, key, name } = build
-  const deployer = findDeployer(view, images)
+  const deployer = requireDeployer(view, images)
   const all = imagesOfStack(view, stack)
   const [earlier, others] = [true, false].map((isSame) =>
     all.flatMap(({ builds }) => builds.filter((each) => (each.name === name) === isSame)),
@@ -129,10 +129,11 @@ function assignBuild(
 }
 
 /** @throws permission-denied `not-granted` */
-function findDeployer(view: ReadView, { id, stack }: ReleaseImages): StoredUser | undefined {
+function requireDeployer(view: ReadView, { id, stack }: ReleaseImages): StoredUser | undefined {
   const { deployerId = '', user: name = '' } = view.get('release', id) ?? {}
-  const user = view.get('user', deployerId)
-  if (deployerId === '' || (user !== undefined && mayDeploy(user, stack))) return user
+  const user = findDeployer(view, deployerId)
+  if (deployerId === '') return undefined
+  if (user !== undefined && mayDeploy(user, stack)) return inStack(view, user, stack)
   throw permissionDenied('not-granted', `user ${name} may no longer deploy the stack ${stack}`)
 }
 

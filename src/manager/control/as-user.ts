@@ -3,10 +3,13 @@
  * asks `src/access` before each write. So a handler needs no checks of its own.
  */
 import type { FindContainerRequest, StackVariablesRequest, WebhookRequest } from '../../../proto/gen/control.ts'
-import type { ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec, StoredUser, Task } from '../../../proto/gen/objects.ts'
+import type { ConfigSpec, NetworkSpec, SecretSpec, Service, ServiceSpec } from '../../../proto/gen/objects.ts'
+import type { StoredUser, Task } from '../../../proto/gen/objects.ts'
 import { claimObject, claimService, hasRole, judgeChange, judgeShell, judgeSize } from '../../access/index.ts'
+import { findDeployer, isStackAccount, listStackAccounts, mayDeploy, withGrantsOf } from '../../access/index.ts'
 import { judgeVariables, refusal, toVisible, type Deployer } from '../../access/index.ts'
 import { EssaimError, invalidArgument, notFound, permissionDenied } from '../../base/errors.ts'
+import { ownerOf } from '../../base/stack-labels.ts'
 import type { CallContext, Caller, MountedService } from '../rpc/contract.ts'
 import type { ObjectKind, ReadView, Store, WriteView } from '../store/contract.ts'
 import { redactTask } from './redact.ts'
@@ -67,9 +70,9 @@ export function actAs(view: WriteView, userId: string, images: readonly string[]
 
 /** Reads the user in each transaction, so that no write follows its removal. */
 function toDeployer(view: ReadView, { userId, images }: UserCaller): Deployer {
-  const user = view.get('user', userId)
+  const user = findDeployer(view, userId)
   const { enabled = false, dashboardDomain = '' } = view.cluster()?.api ?? {}
-  if (user !== undefined && (enabled || dashboardDomain !== '')) return { user, facts: view, images }
+  if (user !== undefined && (enabled || dashboardDomain !== '' || isStackAccount(user))) return { user, facts: view, images }
   throw permissionDenied('user-removed', 'the user was removed, or the API was disabled')
 }
 
@@ -91,7 +94,8 @@ function scopedStore(store: Store, caller: UserCaller): Store {
   }
 }
 
-function visibleView(view: ReadView, user: StoredUser): ReadView {
+function visibleView(view: ReadView, stored: StoredUser): ReadView {
+  const user = withGrantsOf(stored, listStackAccounts(view, stored), ['Networks', 'Secrets', 'Configs'])
   const only = <T extends object>(kind: ObjectKind, objects: Iterable<T | undefined>): T[] =>
     [...objects].flatMap((object) => (object && toVisible(user, kind, object)) ?? [])
   return {
@@ -113,10 +117,12 @@ function visibleView(view: ReadView, user: StoredUser): ReadView {
 function judgedView(view: WriteView, deployer: Deployer): WriteView {
   if (!hasRole(deployer.user, 'deployer')) throw refusal(deployer.user, '', 'change anything')
   const visible = visibleView(view, deployer.user)
+  const isOthers = (service: Service | undefined): boolean =>
+    service !== undefined && !mayDeploy(deployer.user, ownerOf(service.spec?.annotations?.labels))
   return {
     ...visible,
-    // Versions are read only by the id of a service that the user has found.
-    get: (kind, id) => (kind === 'serviceVersions' ? view : visible).get(kind, id),
+    // Versions are read only by the id of a service that the user has found, which it may only be allowed to see.
+    get: (kind, id) => (kind === 'serviceVersions' && !isOthers(view.get('service', id)) ? view : visible).get(kind, id),
     list: (kind) => view.list(kind),
     tasks: (query) => view.tasks(query),
     servicesUsing: (kind, id) => view.servicesUsing(kind, id),

@@ -3,15 +3,18 @@ import { createPublicKey, X509Certificate } from 'node:crypto'
 import { isIP } from 'node:net'
 import type { AccessRequest, AccessState, ApiCertificate, ApiCertificateRequest } from '../../../proto/gen/control.ts'
 import type { Empty, PutUserRequest, RemoveRequest, UpdateApiRequest } from '../../../proto/gen/control.ts'
-import { ApiSettings, type StoredUser, type Task } from '../../../proto/gen/objects.ts'
-import { nameOf, validateUserSpec } from '../../access/index.ts'
+import { ApiSettings, StoredUser, type Task } from '../../../proto/gen/objects.ts'
+import { findDeployer, isStackAccount, nameOf, validateUserSpec } from '../../access/index.ts'
+import { STACK_ACCOUNT } from '../../api-types/users.ts'
 import { failedPrecondition, notImplemented } from '../../base/errors.ts'
+import { requireLevel, STACK_GRANTS_LEVEL } from '../../base/feature-level.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
 import { createRoot, signApiLeaf } from '../ca/authority.ts'
 import type { ReadView, WriteView } from '../store/contract.ts'
 import { requireSpecSeen } from '../store/spec-lock.ts'
 import type { ControlParts } from './parts.ts'
 import { badField, missing, nameTaken } from './refusals.ts'
+import { nextRevision, putStackAccount } from './stack-grants.ts'
 import { moveOffManagers } from './workers-only.ts'
 
 /** Docker's port for the API with TLS. */
@@ -36,6 +39,7 @@ export function userHandlers(parts: ControlParts) {
 
     async putUser({ reference, version, spec }: PutUserRequest): Promise<StoredUser> {
       validateUserSpec(spec)
+      if (isStackAccount({ spec })) return grantToStack(parts, { reference, version, spec })
       const [name, id] = [nameOf({ spec }), newClusterObjectId(random)]
       await store.update((view) => {
         changeSettings(view)
@@ -70,6 +74,20 @@ export function userHandlers(parts: ControlParts) {
   }
 }
 
+async function grantToStack(parts: ControlParts, { reference, version, spec }: PutUserRequest): Promise<StoredUser> {
+  const id = nameOf({ spec })
+  if (reference !== id) throw badField('Name', `names that start with "${STACK_ACCOUNT}" are for the grants of stacks`)
+  await parts.store.update((view) => {
+    requireLevel(view.cluster()?.featureLevel ?? 0, STACK_GRANTS_LEVEL, 'stacks can have grants')
+    const stored = view.get('user', id)
+    if (stored !== undefined || version !== 0) requireSpecSeen(stored?.meta, version)
+    putStackAccount(view, id.slice(STACK_ACCOUNT.length), spec)
+  })
+  const account = parts.store.view((view) => findDeployer(view, id)) ?? StoredUser.create()
+  await moveOffManagers(parts, account)
+  return account
+}
+
 /** Ends the links that a user has made for others, and their sessions: the user may have opened them itself. */
 function endLinksOf(view: WriteView, creatorId: string): void {
   for (const user of [...view.list('user')]) {
@@ -81,7 +99,7 @@ function endLinksOf(view: WriteView, creatorId: string): void {
 /** An id prefix is not accepted: a typo must not give another user's rights to somebody. */
 export function findUser(view: ReadView, reference: string): StoredUser {
   const user = view.byName('user', reference)[0] ?? view.get('user', reference)
-  if (user === undefined) throw missing('user', reference)
+  if (user === undefined || isStackAccount(user)) throw missing('user', reference)
   return user
 }
 
@@ -95,10 +113,9 @@ function requireSettings(view: ReadView): ApiSettings {
   return api
 }
 
-/** The new revision makes every manager read the users again. */
 export function changeSettings(view: WriteView, api = requireSettings(view)): void {
   const cluster = view.cluster()
-  if (cluster !== undefined) view.update('cluster', { ...cluster, api: { ...api, revision: api.revision + 1 } })
+  if (cluster !== undefined) view.update('cluster', { ...cluster, api: nextRevision(api) })
 }
 
 async function updateApi(parts: ControlParts, request: UpdateApiRequest): Promise<Empty> {

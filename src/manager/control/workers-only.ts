@@ -1,6 +1,6 @@
 /** Applies a user's setting `workersOnly` to the services that it has deployed before. */
 import { NodeRole, type Service, type StoredUser } from '../../../proto/gen/objects.ts'
-import { keepOffManagers, mayDeploy, nameOf } from '../../access/index.ts'
+import { isStackAccount, keepOffManagers, mayDeploy, nameOf } from '../../access/index.ts'
 import { ownerOf } from '../../base/stack-labels.ts'
 import { nextSpecVersion } from '../service-state.ts'
 import { writeService } from '../service-versions.ts'
@@ -25,7 +25,7 @@ export async function moveOffManagers({ store, clock }: ControlParts, user: Stor
 /** Unlike an update, this runs no job again. It also changes the previous spec, to which a failed update returns. */
 function constrain(view: WriteView, user: StoredUser, service: Service, atMs: number): void {
   const [writer] = view.byName('user', service.changedBy ?? '')
-  const isOfColleague = writer?.spec?.role === 'deployer' && writer.spec.workersOnly !== true
+  const isOfColleague = !isStackAccount(user) && writer?.spec?.role === 'deployer' && writer.spec.workersOnly !== true
   const [spec, previousSpec] = [service.spec, service.previousSpec].map((each) => each && keepOffManagers(user, each))
   if (isOfColleague || spec === service.spec) return
   const specVersion = nextSpecVersion(service, view.index)

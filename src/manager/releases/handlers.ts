@@ -2,7 +2,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { Release, ReleaseOrigin, ReleaseState, StepKind } from '../../../proto/gen/objects.ts'
 import type { ReleaseReply, ReleaseRequest, ReleaseSelector } from '../../../proto/gen/releases.ts'
-import { mayDeploy, maySee, refusal } from '../../access/index.ts'
+import { findDeployer, mayDeploy, maySee, refusal } from '../../access/index.ts'
 import type { Clock } from '../../base/clock.ts'
 import { conflict, failedPrecondition, invalidArgument, notFound, permissionDenied } from '../../base/errors.ts'
 import type { Random } from '../../base/random.ts'
@@ -77,7 +77,7 @@ export function releaseHandlers(parts: ReleaseHandlerParts) {
 
 function rightsOf(view: ReadView, { stack }: Pick<ReleaseSelector, 'stack'>, call: CallContext) {
   if (deployerOf(call) === '') return { user: undefined, sees: true, deploys: true }
-  const user = view.get('user', deployerOf(call))
+  const user = findDeployer(view, deployerOf(call))
   if (user === undefined) throw permissionDenied('user-removed', 'the user was removed')
   return { user, sees: maySee(user, stack), deploys: mayDeploy(user, stack) }
 }

@@ -1,6 +1,6 @@
 /** Writes the services of a release. The plan does this on a draft of the store, and the loop on the store itself. */
 import { Service, UpdateOrder, UpdateState, type ReleaseService, type ServiceSpec } from '../../../proto/gen/objects.ts'
-import { imagesIn, judgeResources, keepOffManagers, mayDeploy, refusal } from '../../access/index.ts'
+import { findDeployer, inStack, imagesIn, judgeResources, keepOffManagers, mayDeploy, refusal } from '../../access/index.ts'
 import { notImplemented } from '../../base/errors.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
 import type { Random } from '../../base/random.ts'
@@ -92,8 +92,8 @@ export function restoreService(writer: Writer, entry: ReleaseService, earlier: S
   const { view, nowMs } = writer
   const current = findService(view, writer.stack, entry.name)
   const change = { cause: `rolled back, because release ${writer.number} did not succeed`, atMs: nowMs }
-  const user = view.get('user', writer.deployerId)
-  const spec = user ? keepOffManagers(user, earlier) : earlier
+  const user = findDeployer(view, writer.deployerId)
+  const spec = user ? keepOffManagers(inStack(view, user, writer.stack), earlier) : earlier
   validateServiceSpec(spec)
   if (user) judgeResources({ user, facts: view, images: [] }, current, { ...(current ?? Service.create()), spec }, true)
   if (current === undefined) {

@@ -1,0 +1,118 @@
+/** The options for grants and limits, and the commands `stack grant` and `stack revoke`, which docker does not have. */
+import { GRANT_NAMES, GRANTS, STACK_ACCOUNT, STACK_GRANT_NAMES } from '../../api-types/users.ts'
+import type { UserJson, UserLimits } from '../../api-types/users.ts'
+import { invalidArgument } from '../../base/errors.ts'
+import { sizeBytes } from '../../base/units.ts'
+import type { Cli, CommandSpec, OptionSpec, OptionValues } from '../command.ts'
+
+const badOption = (flag: string, value: unknown, allowed: string): Error =>
+  invalidArgument('bad-option', `invalid argument "${String(value)}" for "${flag}": use ${allowed}`)
+
+/** Returns undefined if the flag was not given. */
+export function parseOption(
+  options: OptionValues,
+  flag: string,
+  allowed: string,
+  parse: (text: string) => number | undefined,
+) {
+  const text = options[camel(flag)]
+  if (text === undefined) return undefined
+  const value = parse(String(text))
+  if (value === undefined || !Number.isFinite(value) || value < 0) throw badOption(`--${flag}`, text, allowed)
+  return Math.round(value)
+}
+
+const camel = (flag: string): string => flag.replaceAll(/-(.)/g, (_all, letter: string) => letter.toUpperCase())
+export const listOf = (options: OptionValues, flag: string) => options[camel(flag)] as readonly string[] | undefined
+export const userPath = (name = ''): string => `/users/${encodeURIComponent(name)}`
+
+export const LIMIT_OPTIONS: readonly OptionSpec[] = [
+  { flags: '--limit-cpu <decimal>', help: 'Sum of the CPU limits of all tasks (0: no limit)' },
+  { flags: '--limit-images <bytes>', help: 'Size of the images that may be loaded or built (default 10G)' },
+  { flags: '--limit-memory <bytes>', help: 'Sum of the memory limits of all tasks (0: no limit)' },
+  { flags: '--limit-tasks <uint>', help: 'Number of tasks (default 100)' },
+  { flags: '--workers-only', bool: true, help: "Keep the tasks off the managers" },
+]
+
+export function parseLimits(options: OptionValues, old: Partial<UserLimits> = {}): object {
+  const size = (flag: string) => parseOption(options, flag, 'a size such as 4G', sizeBytes)
+  return {
+    MemoryBytes: size('limit-memory') ?? old.MemoryBytes,
+    ImageBytes: size('limit-images') ?? old.ImageBytes,
+    NanoCPUs: parseOption(options, 'limit-cpu', 'a number of cores', (text) => Number(text) * 1e9) ?? old.NanoCPUs,
+    Tasks: parseOption(options, 'limit-tasks', 'a number', Number) ?? old.Tasks,
+    WorkersOnly: options['workersOnly'] ?? old.WorkersOnly,
+  }
+}
+
+/**
+ * Changes the role, grants and limits of a user or of a stack's account.
+ *
+ * @param suffixes of the flags that add and remove a grant, as in `--port-add`
+ */
+export async function updateGrants(
+  cli: Cli,
+  name: string,
+  options: OptionValues,
+  suffixes: { readonly add?: string; readonly remove?: string },
+): Promise<UserJson> {
+  const { Spec, Version } = await cli.client().json<UserJson>('GET', userPath(name))
+  const changed = GRANT_NAMES.map((grant) => {
+    const [{ flag }, old = []] = [GRANTS[grant], Spec.Grants[grant]]
+    const [added = [], removed = []] = [suffixes.add, suffixes.remove].map((suffix) =>
+      suffix === undefined ? [] : listOf(options, flag + suffix),
+    )
+    const unknown = removed.find((value) => !old.includes(value))
+    if (unknown !== undefined)
+      throw badOption(`--${flag}${suffixes.remove ?? ''}`, unknown, `one that it has: ${old.join(', ') || 'none'}`)
+    return [grant, [...new Set([...old.filter((value) => !removed.includes(value)), ...added])]] as const
+  })
+  // A newer cluster may have kinds of grants that this client does not know.
+  const Grants = { ...Spec.Grants, ...Object.fromEntries(changed) }
+  const Limits = { ...Spec.Limits, ...parseLimits(options, Spec.Limits) }
+  const body = { Name: Spec.Name, Role: options['role'] ?? Spec.Role, Grants, Limits }
+  return cli.client().json('POST', `${userPath(name)}/update`, { body, query: { version: Version.Index } })
+}
+
+export function formatGrants({ Spec: { Grants, Limits } }: UserJson, kinds = GRANT_NAMES): readonly string[] {
+  return [
+    ...kinds.flatMap((grant) => (Grants[grant] ? `${grant}: ${Grants[grant].join(', ')}` : [])),
+    ...Object.entries(Limits).flatMap(([name, limit]) => (limit && limit !== true ? `Limit of ${name}: ${limit}` : [])),
+    ...(Limits.WorkersOnly ? ['Tasks run only on workers'] : []),
+  ]
+}
+
+const STACK_OPTIONS = STACK_GRANT_NAMES.map((name) => ({
+  flags: `--${GRANTS[name].flag} <list>`,
+  list: true,
+  help: GRANTS[name].help,
+}))
+
+function printStackGrants(cli: Cli, account: UserJson): number {
+  cli.stdout.write(`${formatGrants(account, STACK_GRANT_NAMES).join('\n') || 'The stack has no grants.'}\n`)
+  return 0
+}
+
+export const stackGrant: CommandSpec = {
+  name: 'grant',
+  arguments: '<stack>',
+  help: "Allow a stack's deployers to use domains, ports and more in it; without options, show its grants",
+  options: [...STACK_OPTIONS, ...LIMIT_OPTIONS],
+  async run(cli, [stack = ''], options) {
+    const isChange = Object.values(options).some((value) => value !== undefined)
+    const account = isChange
+      ? await updateGrants(cli, STACK_ACCOUNT + stack, options, { add: '' })
+      : await cli.client().json<UserJson>('GET', userPath(STACK_ACCOUNT + stack))
+    return printStackGrants(cli, account)
+  },
+}
+
+export const stackRevoke: CommandSpec = {
+  name: 'revoke',
+  arguments: '<stack>',
+  help: 'Take back grants of a stack; its services keep running',
+  needsFlags: true,
+  options: STACK_OPTIONS,
+  run: async (cli, [stack = ''], options) =>
+    printStackGrants(cli, await updateGrants(cli, STACK_ACCOUNT + stack, options, { remove: '' })),
+}
