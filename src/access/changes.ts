@@ -50,7 +50,8 @@ function judgeStackObject(deployer: Deployer, { kind, before, after }: StoreWrit
     if (kind === 'secret' || kind === 'config') judgePayloadSize(deployer, after as Config)
   }
   if (kind !== 'service') judgeLabelSize(deployer, after)
-  if (kind === 'service') judgeService(withinStack(deployer, stack), stack, before as Service | undefined, after as Service)
+  if (kind === 'service')
+    judgeService(withinStack(deployer, stack), stack, before as Service | undefined, after as Service)
   else judgeLabels(deployer, stack, 'Labels', (after as Annotated).spec?.annotations?.labels ?? {})
   if (kind === 'network') judgeNetwork(deployer, after as Network)
 }

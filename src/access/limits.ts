@@ -176,7 +176,9 @@ function judgeLimitsOf(
 ): void {
   const { user, facts } = deployer
   const nodes = [...facts.list('node')].length
-  const services = [...facts.list('service')].filter((each) => each.id !== after.id && mayDeploy(user, stackOwning(each)))
+  const services = [...facts.list('service')].filter(
+    (each) => each.id !== after.id && mayDeploy(user, stackOwning(each)),
+  )
   for (const { key, field, noun, option } of resources) {
     // A limit of a stack takes the place of a user's default, but not of a limit that an admin has given to the user.
     const counts = (service: Service): boolean =>

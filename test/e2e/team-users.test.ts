@@ -40,7 +40,10 @@ after(async () => {
 })
 
 test("a stack's grants serve all its deployers, and another deployer only views the stack", async () => {
-  assert.match(await users.run('local', 'essaim stack grant shop --port 8080 --image app'), /^Ports: 8080\nImages: app$/)
+  assert.match(
+    await users.run('local', 'essaim stack grant shop --port 8080 --image app'),
+    /^Ports: 8080\nImages: app$/,
+  )
   await users.run('local', 'essaim api enable')
   await users.add('ci', '--role deployer --stack shop --stack lab')
   await users.add('bob', '--role deployer --stack staging --view shop')
@@ -51,7 +54,10 @@ test("a stack's grants serve all its deployers, and another deployer only views 
   assert.match(await users.run('ci', 'essaim whoami'), /In the stack shop:\n {2}Ports: 8080/)
 
   await eventually('the task runs', async () => (await m1.docker('ps', '-q')) !== '')
-  const seen = await users.run('bob', 'docker service inspect shop_web; docker inspect shop_web.1; docker ps --no-trunc')
+  const seen = await users.run(
+    'bob',
+    'docker service inspect shop_web; docker inspect shop_web.1; docker ps --no-trunc',
+  )
   assert.match(seen, /shop_web/)
   assert.doesNotMatch(seen, /hunter2|sleep/)
   for (const change of ['service scale -d shop_web=0', 'service rm shop_web', 'exec shop_web.1 env'])

@@ -195,7 +195,18 @@ const config: CommandSpec = {
 const stack: GroupSpec = {
   name: 'stack',
   help: 'Manage Swarm stacks',
-  commands: [config, ...RELEASE_COMMANDS, stackEnvCommands, stackGrant, stackLogsCommand, ls, ps, stackRevoke, rm, services],
+  commands: [
+    config,
+    ...RELEASE_COMMANDS,
+    stackEnvCommands,
+    stackGrant,
+    stackLogsCommand,
+    ls,
+    ps,
+    stackRevoke,
+    rm,
+    services,
+  ],
 }
 
 export default [stack]

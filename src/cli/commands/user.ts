@@ -4,7 +4,14 @@ import { accessSync, constants } from 'node:fs'
 import { dirname } from 'node:path'
 import { Readable } from 'node:stream'
 import { ALL_STACKS, GRANT_NAMES, GRANTS, ROLES, STACK_GRANT_NAMES } from '../../api-types/users.ts'
-import type { ApiStatus, AuditEntry, OwnUser, UserCertificateReply, UserJson, UserRemoval } from '../../api-types/users.ts'
+import type {
+  ApiStatus,
+  AuditEntry,
+  OwnUser,
+  UserCertificateReply,
+  UserJson,
+  UserRemoval,
+} from '../../api-types/users.ts'
 import { failedPrecondition, invalidArgument, systemErrorCode } from '../../base/errors.ts'
 import { durationNs, instantMs } from '../../base/units.ts'
 import type { Cli, CommandSpec, GroupSpec, OptionSpec, OptionValues } from '../command.ts'
@@ -13,7 +20,15 @@ import { forEach } from '../each.ts'
 import { inspectObjects } from '../inspect.ts'
 import { writeOutput } from '../output-file.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
-import { formatGrants, LIMIT_OPTIONS, listOf, parseLimits, parseOption, updateGrants, userPath } from '../user/grants.ts'
+import {
+  formatGrants,
+  LIMIT_OPTIONS,
+  listOf,
+  parseLimits,
+  parseOption,
+  updateGrants,
+  userPath,
+} from '../user/grants.ts'
 
 const FORMAT = {
   flags: '--format <string>',

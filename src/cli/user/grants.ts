@@ -31,7 +31,7 @@ export const LIMIT_OPTIONS: readonly OptionSpec[] = [
   { flags: '--limit-images <bytes>', help: 'Size of the images that may be loaded or built (default 10G)' },
   { flags: '--limit-memory <bytes>', help: 'Sum of the memory limits of all tasks (0: no limit)' },
   { flags: '--limit-tasks <uint>', help: 'Number of tasks (default 100)' },
-  { flags: '--workers-only', bool: true, help: "Keep the tasks off the managers" },
+  { flags: '--workers-only', bool: true, help: 'Keep the tasks off the managers' },
 ]
 
 export function parseLimits(options: OptionValues, old: Partial<UserLimits> = {}): object {

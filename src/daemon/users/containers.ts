@@ -83,7 +83,9 @@ export class TaskContainers {
     const shown = all
       .filter(({ Id }) => visible.has(Id))
       .slice(0, limit > 0 ? limit : undefined)
-      .map((each) => (visible.get(each.Id) ? each : { ...each, Command: '', Mounts: [], Labels: harmlessLabels(each.Labels) }))
+      .map((each) =>
+        visible.get(each.Id) ? each : { ...each, Command: '', Mounts: [], Labels: harmlessLabels(each.Labels) },
+      )
     ctx.json(
       200,
       shown.map((container) => containerSummaryFor(ctx.version, container)),

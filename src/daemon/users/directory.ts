@@ -124,7 +124,9 @@ export class UserDirectory {
     this.settings = settings
     this.#users = new Map(stored.map((user) => [user.id, user]))
     // essaimd checks these grants before it knows the stack. The leader checks the others.
-    const users = stored.map((user) => withGrantsOf(user, this.listAccounts(user), ['Registries', 'Images', 'HostFolders']))
+    const users = stored.map((user) =>
+      withGrantsOf(user, this.listAccounts(user), ['Registries', 'Images', 'HostFolders']),
+    )
     this.#logins = new Map(
       users.flatMap((user): (readonly [string, Login])[] => [
         ...(settings?.enabled === true ? user.certificates : []).map(

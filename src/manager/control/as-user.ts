@@ -72,7 +72,8 @@ export function actAs(view: WriteView, userId: string, images: readonly string[]
 function toDeployer(view: ReadView, { userId, images }: UserCaller): Deployer {
   const user = findDeployer(view, userId)
   const { enabled = false, dashboardDomain = '' } = view.cluster()?.api ?? {}
-  if (user !== undefined && (enabled || dashboardDomain !== '' || isStackAccount(user))) return { user, facts: view, images }
+  if (user !== undefined && (enabled || dashboardDomain !== '' || isStackAccount(user)))
+    return { user, facts: view, images }
   throw permissionDenied('user-removed', 'the user was removed, or the API was disabled')
 }
 
@@ -122,7 +123,8 @@ function judgedView(view: WriteView, deployer: Deployer): WriteView {
   return {
     ...visible,
     // Versions are read only by the id of a service that the user has found, which it may only be allowed to see.
-    get: (kind, id) => (kind === 'serviceVersions' && !isOthers(view.get('service', id)) ? view : visible).get(kind, id),
+    get: (kind, id) =>
+      (kind === 'serviceVersions' && !isOthers(view.get('service', id)) ? view : visible).get(kind, id),
     list: (kind) => view.list(kind),
     tasks: (query) => view.tasks(query),
     servicesUsing: (kind, id) => view.servicesUsing(kind, id),

@@ -1,6 +1,14 @@
 /** Writes the services of a release. The plan does this on a draft of the store, and the loop on the store itself. */
 import { Service, UpdateOrder, UpdateState, type ReleaseService, type ServiceSpec } from '../../../proto/gen/objects.ts'
-import { findDeployer, inStack, imagesIn, judgeResources, keepOffManagers, mayDeploy, refusal } from '../../access/index.ts'
+import {
+  findDeployer,
+  inStack,
+  imagesIn,
+  judgeResources,
+  keepOffManagers,
+  mayDeploy,
+  refusal,
+} from '../../access/index.ts'
 import { notImplemented } from '../../base/errors.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
 import type { Random } from '../../base/random.ts'

@@ -192,7 +192,7 @@ test("a deployer that leaves out the options of an admin's volume gets the label
   const mounting = (VolumeOptions: object) =>
     spec({ Mounts: [{ Type: 'volume', Source: 'shop_root', Target: '/m', VolumeOptions }] })
   const ownerAfter = (before: ServiceSpec, volumes = [reported('shop_root')]): string | undefined => {
-    const deployer = { user, facts: { list: () => volumes } as unknown as WholeStore, images: [] }
+    const deployer = { user, facts: { list: () => volumes, get: () => undefined } as unknown as WholeStore, images: [] }
     const sent = { ...mounting({}), rebalance: true }
     const runtime = claimService(deployer, sent, { ...Service.create(), spec: before }, () => undefined).task?.runtime
     return runtime?.$case === 'container' ? runtime.value.mounts[0]?.volume?.labels['essaim.owner'] : 'no container'
@@ -244,7 +244,10 @@ test("the tasks that a running update can bring back by a rollback count towards
       spec: scaled(1),
       previousSpec: scaled(100),
     }
-    const facts = { list: (kind: string) => (kind === 'service' ? [other] : []) } as unknown as WholeStore
+    const facts = {
+      list: (kind: string) => (kind === 'service' ? [other] : []),
+      get: () => undefined,
+    } as unknown as WholeStore
     judgeResources({ user, facts, images: [] }, undefined, { ...Service.create(), spec: scaled(50) })
   }
   assert.throws(judge(UpdateState.UPDATING), /--limit-tasks 150/)

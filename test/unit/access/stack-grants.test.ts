@@ -66,7 +66,10 @@ test("a shell needs the grants of the task's own stack", () => {
 
 test('the account of a stack without grants deploys only that stack, and its refusals name "stack grant"', () => {
   const facts = storeOf([])
-  assert.match(create(facts, 'stack:shop', service('bank')), /^stack shop may not change the stack bank .*only an admin/)
+  assert.match(
+    create(facts, 'stack:shop', service('bank')),
+    /^stack shop may not change the stack bank .*only an admin/,
+  )
   const joined = storeOf([user('stack:shop', { Stacks: ['shop'], Networks: ['bridge'] })])
   assert.match(create(joined, 'stack:shop', service('shop', PORT)), /"essaim stack grant shop --port 8080"$/)
 })
