@@ -17,7 +17,7 @@ STEPS=(sim fuzz chaos chaos-replicated seeded traefik haproxy-3 escape-runc apps
 command_of() {
   case $1 in
     sim) echo "failed=0; for each in 'raft $(seeds 10)' 'cluster $(seeds 5)' 'roles $(seeds 100)' 'volumes $(seeds 10)'" \
-      "'replication $(seeds 200)'; do npm run -s sim -- --part \$each || failed=1; done; [ \$failed = 0 ]" ;;
+      "'releases $(seeds 3)' 'replication $(seeds 200)'; do npm run -s sim -- --part \$each || failed=1; done; [ \$failed = 0 ]" ;;
     fuzz) echo "test/kit/own-machine.sh fuzz-$seed npm run -s fuzz -- --all --seconds $((60 * minutes)) --seed $seed" ;;
     chaos) echo "npm run -s chaos -- --managers 3 --workers 2 --minutes $((2 * minutes)) --seed $seed" ;;
     chaos-replicated) echo "npm run -s chaos -- --managers 3 --workers 2 --minutes $minutes --seed $((seed + 1)) --driver replicated" ;;

@@ -100,9 +100,16 @@ export interface KeptImages {
   readonly building: readonly string[];
   /** By reference: some workers that may run the image, and so may take a copy too. */
   readonly workers: { [key: string]: KeptImages_Nodes };
+  /** The same with managers, but only for releases that the leader has carried out. They take images from registries. */
+  readonly runners: { [key: string]: KeptImages_Nodes };
 }
 
 export interface KeptImages_WorkersEntry {
+  readonly key: string;
+  readonly value: KeptImages_Nodes | undefined;
+}
+
+export interface KeptImages_RunnersEntry {
   readonly key: string;
   readonly value: KeptImages_Nodes | undefined;
 }
@@ -766,7 +773,16 @@ export const ImageResult = {
 };
 
 function createBaseKeptImages(): KeptImages {
-  return { references: [], ofServices: [], stacks: [], workKeys: [], keeperIds: [], building: [], workers: {} };
+  return {
+    references: [],
+    ofServices: [],
+    stacks: [],
+    workKeys: [],
+    keeperIds: [],
+    building: [],
+    workers: {},
+    runners: {},
+  };
 }
 
 export const KeptImages = {
@@ -791,6 +807,9 @@ export const KeptImages = {
     }
     Object.entries(message.workers).forEach(([key, value]) => {
       KeptImages_WorkersEntry.encode({ key: key as any, value }, writer.uint32(58).fork()).ldelim();
+    });
+    Object.entries(message.runners).forEach(([key, value]) => {
+      KeptImages_RunnersEntry.encode({ key: key as any, value }, writer.uint32(66).fork()).ldelim();
     });
     return writer;
   },
@@ -854,6 +873,16 @@ export const KeptImages = {
             message.workers[entry7.key] = entry7.value;
           }
           continue;
+        case 8:
+          if (tag !== 66) {
+            break;
+          }
+
+          const entry8 = KeptImages_RunnersEntry.decode(reader, reader.uint32());
+          if (entry8.value !== undefined) {
+            message.runners[entry8.key] = entry8.value;
+          }
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -875,6 +904,15 @@ export const KeptImages = {
     message.keeperIds = object.keeperIds?.map((e) => e) || [];
     message.building = object.building?.map((e) => e) || [];
     message.workers = Object.entries(object.workers ?? {}).reduce<{ [key: string]: KeptImages_Nodes }>(
+      (acc, [key, value]) => {
+        if (value !== undefined) {
+          acc[key] = KeptImages_Nodes.fromPartial(value);
+        }
+        return acc;
+      },
+      {},
+    );
+    message.runners = Object.entries(object.runners ?? {}).reduce<{ [key: string]: KeptImages_Nodes }>(
       (acc, [key, value]) => {
         if (value !== undefined) {
           acc[key] = KeptImages_Nodes.fromPartial(value);
@@ -937,6 +975,64 @@ export const KeptImages_WorkersEntry = {
   },
   fromPartial(object: DeepPartial<KeptImages_WorkersEntry>): KeptImages_WorkersEntry {
     const message = createBaseKeptImages_WorkersEntry() as any;
+    message.key = object.key ?? "";
+    message.value = (object.value !== undefined && object.value !== null)
+      ? KeptImages_Nodes.fromPartial(object.value)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseKeptImages_RunnersEntry(): KeptImages_RunnersEntry {
+  return { key: "", value: undefined };
+}
+
+export const KeptImages_RunnersEntry = {
+  encode(message: KeptImages_RunnersEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== undefined) {
+      KeptImages_Nodes.encode(message.value, writer.uint32(18).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): KeptImages_RunnersEntry {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseKeptImages_RunnersEntry() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.value = KeptImages_Nodes.decode(reader, reader.uint32());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<KeptImages_RunnersEntry>): KeptImages_RunnersEntry {
+    return KeptImages_RunnersEntry.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<KeptImages_RunnersEntry>): KeptImages_RunnersEntry {
+    const message = createBaseKeptImages_RunnersEntry() as any;
     message.key = object.key ?? "";
     message.value = (object.value !== undefined && object.value !== null)
       ? KeptImages_Nodes.fromPartial(object.value)

@@ -906,6 +906,8 @@ export interface ReleaseService {
   readonly awaitedPorts: boolean;
   /** The request does not have the service, and the release leaves it alone. */
   readonly isLeftover: boolean;
+  /** The same as `has_order`, for `rollback_config`. */
+  readonly hasRollbackOrder: boolean;
 }
 
 /** How the cluster makes an image from files of a project. See docs/design/builds.md. */
@@ -7498,6 +7500,7 @@ function createBaseReleaseService(): ReleaseService {
     wasDatabase: false,
     awaitedPorts: false,
     isLeftover: false,
+    hasRollbackOrder: false,
   };
 }
 
@@ -7532,6 +7535,9 @@ export const ReleaseService = {
     }
     if (message.isLeftover !== false) {
       writer.uint32(80).bool(message.isLeftover);
+    }
+    if (message.hasRollbackOrder !== false) {
+      writer.uint32(88).bool(message.hasRollbackOrder);
     }
     return writer;
   },
@@ -7613,6 +7619,13 @@ export const ReleaseService = {
 
           message.isLeftover = reader.bool();
           continue;
+        case 11:
+          if (tag !== 88) {
+            break;
+          }
+
+          message.hasRollbackOrder = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -7641,6 +7654,7 @@ export const ReleaseService = {
     message.wasDatabase = object.wasDatabase ?? false;
     message.awaitedPorts = object.awaitedPorts ?? false;
     message.isLeftover = object.isLeftover ?? false;
+    message.hasRollbackOrder = object.hasRollbackOrder ?? false;
     return message;
   },
 };

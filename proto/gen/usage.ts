@@ -28,7 +28,10 @@ export interface TaskAnswers {
   readonly taskId: string;
   /** A sample: of a busy route, the proxy logs only some requests each second. */
   readonly requests: number;
-  /** Those with a status of 500 or more, including connections that the task refused or closed. */
+  /**
+   * Those with a status of 500 or more, including connections that the task refused or closed.
+   * A connection that times out is not counted at all.
+   */
   readonly errors: number;
 }
 

@@ -12,7 +12,7 @@
  * `src/service-spec`), and labels that the cluster acts on. docs/design/access.md explains the rules.
  */
 export { isScaling, judgeChange, judgeVariables, keepOffManagers, type StoreWrite } from './changes.ts'
-export { claimObject, claimService } from './claims.ts'
+export { claimObject, claimService, withoutShortName } from './claims.ts'
 export { isSharedImage, judgeRegistry, loadedName, loadedPrefix } from './images.ts'
 export { listDomainGrants } from './routes.ts'
 export { judgeResources, judgeSize } from './limits.ts'

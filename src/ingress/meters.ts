@@ -2,6 +2,7 @@
 import type { ServiceTraffic, TaskAnswers } from '../../proto/gen/usage.ts'
 import type { RouteFigures } from '../api-types/http.ts'
 import type { HttpEndpoint } from './contract.ts'
+import { CONNECT_TIMEOUT_MS } from './haproxy/files.ts'
 import type { LoggedRequest, RouteLoad } from './haproxy/index.ts'
 
 const SLICE_MS = 10_000
@@ -91,7 +92,10 @@ export class TaskMeter {
     }
   }
 
-  record({ server, status }: Pick<LoggedRequest, 'server' | 'status'>, nowMs: number): void {
+  record(request: Pick<LoggedRequest, 'server' | 'status' | 'latencyMs' | 'durationMs'>, nowMs: number): void {
+    const { server, status, latencyMs, durationMs } = request
+    // A kernel accepts or refuses a connection at once. Silence comes from a dead node, and says nothing about the program.
+    if (status === 503 && latencyMs < 0 && durationMs >= CONNECT_TIMEOUT_MS) return
     const task = this.#tasks.get(server.slice(0, server.lastIndexOf(':')))
     if (task === undefined) return
     const slice = this.#window.current(nowMs)

@@ -107,14 +107,18 @@ const fileName = (path: string): string => path.slice(path.lastIndexOf('/') + 1)
 /** Cache: an unchanged service gives the same object, so its labels are not parsed or compared again. */
 const cache = new WeakMap<Service, HttpService>()
 
-/** Returns all services with routes and the imported configuration, as the proxies need them. */
-export const httpServices = (view: ReadView): readonly HttpService[] =>
-  view.cluster()?.http?.enabled === true ? declaredHttpServices(view) : []
+/**
+ * Returns all services with routes and the imported configuration, as the proxies need them.
+ *
+ * @param planned further services, which are not in the store
+ */
+export const httpServices = (view: ReadView, planned: readonly Service[] = []): readonly HttpService[] =>
+  view.cluster()?.http?.enabled === true ? declaredHttpServices(view, planned) : []
 
 /** Returns what the proxies would get if the HTTP ingress were enabled. */
-export function declaredHttpServices(view: ReadView): readonly HttpService[] {
+export function declaredHttpServices(view: ReadView, planned: readonly Service[] = []): readonly HttpService[] {
   const logins = findLoginServices(view)
-  const services = [...view.list('service')]
+  const services = [...view.list('service'), ...planned]
     .filter((service) => logins.has(service.id) || wantsRoutes(labelsOf(service)))
     .map((service) => cache.get(service) ?? toHttpService(service, view))
   const grantsOfStack = listDomainGrants(view.list('user'))

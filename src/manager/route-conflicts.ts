@@ -1,4 +1,5 @@
 /** Finds services of different stacks that compete for the same requests. Pure. */
+import type { Service } from '../../proto/gen/objects.ts'
 import { HostClaims, hostsOf, sourcesOfServices } from '../ingress/routes/index.ts'
 import type { Router, RouteSource, Term } from '../ingress/routes/index.ts'
 import type { Competitor, RouteConflict } from '../problems/index.ts'
@@ -26,9 +27,11 @@ interface ComparedClaim extends Claim {
 /**
  * Returns each pair of services once. Two routers compete if one of them gets all requests of an alternative of the
  * other, or a share of them. A more specific rule, such as for one path of the other's host, is no conflict.
+ *
+ * @param planned further services, which are not in the store
  */
-export function findRouteConflicts(view: ReadView): readonly RouteConflict[] {
-  const services = httpServices(view)
+export function findRouteConflicts(view: ReadView, planned: readonly Service[] = []): readonly RouteConflict[] {
+  const services = httpServices(view, planned)
   const allowed = services
     .filter(({ labels }) => /^(t|true|1)$/i.test(labels[SHARED_ROUTE_LABEL] ?? ''))
     .map(({ id }) => id)

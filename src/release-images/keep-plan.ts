@@ -24,26 +24,27 @@ const COPIES = 2
 /**
  * Chooses two nodes for an image. If no registry can have it, one of them is a manager, because a task fetches images only
  * from managers and from the nodes on its networks. Nodes that protect the image already come first, so the choice lasts.
- * An image from a registry gets no new copy: the registry has one, and a manager's disk may be too small for it.
+ * An image from a registry goes only to nodes that may run it, because the disks of others may be too small for it.
  *
  * @param nodes those that have answered
  * @param candidateIds the nodes that can take a copy, managers first
+ * @param runnerIds the same for an image from a registry
  */
 export function planKeepers(
   reference: string,
   nodes: readonly ImageInventory[],
   candidateIds: readonly string[],
+  runnerIds: readonly string[] = [],
 ): KeepPlan {
   const digest = reference.split('@')[1] ?? ''
-  const rank = ({ kept, isManager }: ImageInventory): number => 2 * Number(isManager) + Number(kept.has(digest))
+  const rank = ({ pulled, kept, isManager }: ImageInventory): number =>
+    4 * Number(!isOwn && pulled.has(digest)) + 2 * Number(isManager) + Number(kept.has(digest))
   const isOwn = /^[^/]+\.invalid\//.test(reference)
-  const pullers = isOwn ? [] : nodes.filter(({ pulled }) => pulled.has(digest))
-  const holders = (pullers.length > 0 ? pullers : nodes.filter(({ digests }) => digests.has(digest))).sort(
-    (a, b) => rank(b) - rank(a),
-  )
+  const holders = nodes.filter(({ digests }) => digests.has(digest)).sort((a, b) => rank(b) - rank(a))
+  const isPulled = !isOwn && holders[0]?.pulled.has(digest) === true
   const keeperIds = holders.slice(0, COPIES).map(({ nodeId }) => nodeId)
-  if (holders.length === 0 || pullers.length > 0) return { reference, keeperIds, newKeeperIds: [] }
-  const others = candidateIds.flatMap((id) => nodes.find((node) => node.nodeId === id && !holders.includes(node)) ?? [])
+  if (holders.length === 0) return { reference, keeperIds, newKeeperIds: [] }
+  const others = (isPulled ? runnerIds : candidateIds).flatMap((id) => nodes.find((node) => node.nodeId === id && !holders.includes(node)) ?? [])
   const lacksManager = isOwn && !holders[0]?.isManager && others[0]?.isManager === true
   const missing = Math.max(COPIES - keeperIds.length, Number(lacksManager))
   return { reference, keeperIds, newKeeperIds: others.slice(0, missing).map(({ nodeId }) => nodeId) }

@@ -1,8 +1,10 @@
 /** A project that was written for `docker compose up` is deployed from a machine without Docker, under load. */
 import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { loadImages } from '../apps/images.ts'
-import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
+import { eventually, ROOT, TestCluster, type TestHost } from '../kit/cluster.ts'
 import type { LoadResult } from '../kit/load-client.ts'
 import { Project } from '../kit/project.ts'
 import { startLoad } from '../kit/steady-load.ts'
@@ -20,7 +22,7 @@ let [m1, w1] = [] as unknown as [TestHost, TestHost]
 let current = 'v0'
 
 before(async () => {
-  cluster = await TestCluster.start({ name: 'e2rel', hosts: ['m1', 'w1'] })
+  cluster = await TestCluster.start({ name: 'e2rel', hosts: ['m1', 'w1'], flags: ['--alert-delay', '4'] })
   ;[m1, w1] = [cluster.host('m1'), cluster.host('w1')]
   users = new TestUsers(cluster, m1)
   await Promise.all([cluster.formSwarm(['m1']), loadImages([m1, w1], 'postgres', 'redis')])
@@ -86,7 +88,10 @@ test('good releases lose no request, and leave the database alone', async () => 
   assert.deepEqual(await runningTasks('db'), database)
 })
 
-test('a release that crashes goes back as a whole, shows the last lines, and loses no request', async () => {
+test('a release that crashes goes back as a whole, shows the last lines, loses no request, and sends an alert', async () => {
+  const logFile = join(w1.host.stateDir, 'alerts.log')
+  w1.host.spawn([process.execPath, join(ROOT, 'test/kit/alert-receiver.ts'), w1.address, '8025'], { logFile })
+  await users.run('local', `essaim alert add http://${w1.address}:8025/hook`)
   using _version = project.edit('app/version', () => 'crash')
   using _bug = project.edit('app/web.sh', (text) => `echo 'Error: cannot find module express' >&2; exit 3\n${text}`)
   const { failures } = await underLoad(async () => {
@@ -97,6 +102,7 @@ test('a release that crashes goes back as a whole, shows the last lines, and los
   assert.deepEqual(failures, {})
   await assertVersionEverywhere(current)
   assert.match((await users.try('dev', 'essaim status')).stdout, /release \d+ of .*shop.* failed/i)
+  await eventually('the alert', async () => /release \d+ of .*shop.* failed/i.test(readFileSync(logFile, 'utf8')))
 })
 
 test('a release that answers with status 500 goes back as a whole', async () => {

@@ -1,4 +1,5 @@
 /** A simulated cluster to which stacks are deployed. A task does what its variables say: see `ServiceSketch`. */
+import assert from 'node:assert/strict'
 import { ControlService } from '../../proto/gen/control.ts'
 import {
   BuildSpec,
@@ -8,7 +9,7 @@ import {
   NetworkSpec,
   NodeRole,
 } from '../../proto/gen/objects.ts'
-import { ReleaseService, RestartCondition, SecretSpec, ServiceSpec, TaskState } from '../../proto/gen/objects.ts'
+import { HttpSettings, ReleaseService, RestartCondition, SecretSpec, ServiceSpec, TaskState } from '../../proto/gen/objects.ts'
 import type { DeepPartial, Service, Task } from '../../proto/gen/objects.ts'
 import { ReleaseRequest, WantedStack, type ReleaseReply } from '../../proto/gen/releases.ts'
 import { isInProgress, type Release, type ReleasePlan } from '../../src/api-types/releases.ts'
@@ -40,11 +41,14 @@ export interface ServiceSketch {
   readonly config?: string
   /** Default: `default`. */
   readonly network?: string
+  /** The full name of a network of another stack, which it also joins. */
+  readonly guestOf?: string
   readonly labels?: Readonly<Record<string, string>>
   readonly needs?: Readonly<Record<string, keyof typeof DependencyCondition>>
   readonly preStart?: readonly ServiceSketch[]
   readonly constraint?: string
   readonly update?: DeepPartial<NonNullable<ServiceSpec['update']>>
+  readonly rollback?: DeepPartial<NonNullable<ServiceSpec['rollback']>>
 }
 
 export interface StackSketch {
@@ -94,7 +98,7 @@ function toSpec(stack: string, name: string, sketch: ServiceSketch): ServiceSpec
     annotations: { name: `${stack}_${name}`, labels: { [STACK_LABEL]: stack, ...route, ...sketch.labels } },
     task: {
       runtime: { $case: 'container', value: container },
-      networks: [{ target: `${stack}_${network}` }],
+      networks: [`${stack}_${network}`, sketch.guestOf ?? []].flat().map((target) => ({ target, aliases: [name] })),
       restart: {
         condition: replicas === 'job' && sketch.retries !== true ? RestartCondition.NONE : RestartCondition.ANY,
       },
@@ -103,6 +107,7 @@ function toSpec(stack: string, name: string, sketch: ServiceSketch): ServiceSpec
     mode: { mode: typeof replicas === 'number' ? { $case: 'replicated', value: { replicas } } : modes[replicas] },
     endpoint: { ports: port ? [{ targetPort: 80, publishedPort: port }] : [] },
     update: sketch.update && { parallelism: 1, ...sketch.update },
+    rollback: sketch.rollback && { parallelism: 1, ...sketch.rollback },
   })
 }
 
@@ -116,6 +121,7 @@ function toEntries(stack: string, name: string, sketch: ServiceSketch): readonly
       condition: DependencyCondition[condition],
     })),
     hasOrder: sketch.update?.order !== undefined,
+    hasRollbackOrder: sketch.rollback?.order !== undefined,
     hasFailureAction: sketch.update?.failureAction !== undefined,
   })
   const steps = (sketch.preStart ?? []).flatMap((step, at) =>
@@ -291,6 +297,11 @@ export class ReleaseScene {
   async write(change: (view: WriteView) => void): Promise<void> {
     const written = this.cluster.leader()?.manager?.store.update(change)
     if (written === undefined || !(await this.cluster.drive(written))) throw new Error('the change was not stored')
+  }
+
+  enableHttp(): Promise<void> {
+    const http = HttpSettings.create({ enabled: true, httpPort: 80, httpsPort: 443 })
+    return this.write((view) => view.update('cluster', { ...(view.cluster() ?? assert.fail()), http }))
   }
 
   async remove(...services: readonly string[]): Promise<void> {

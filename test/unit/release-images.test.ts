@@ -134,13 +134,15 @@ test('a built image ends up on two nodes, one of them a manager, and then stays 
   fc.assert(property)
 })
 
-test('an image from a registry is protected where it was pulled, and is not copied to a manager', () => {
+test('an image from a registry is protected where it was pulled, and is copied only to a node that may run it', () => {
   const [none, it] = [new Set<string>(), new Set(['D'])]
   const manager = { nodeId: 'm1', isManager: true, digests: none, pulled: none, kept: none }
   const worker = { ...manager, nodeId: 'w1', isManager: false, digests: it }
   const plan = (pulled: Set<string>) => planKeepers('web:1@D', [manager, { ...worker, pulled }], ['m1', 'w1'])
   assert.deepEqual(plan(it), { reference: 'web:1@D', keeperIds: ['w1'], newKeeperIds: [] })
   assert.deepEqual(plan(none).newKeeperIds, ['m1'])
+  const nodes = [manager, { ...worker, pulled: it }, { ...manager, nodeId: 'w2', isManager: false }]
+  assert.deepEqual(planKeepers('web:1@D', nodes, ['m1', 'w1', 'w2'], ['w1', 'w2']).newKeeperIds, ['w2'])
 })
 
 test('a worker that never finishes its fetch does not hold up a release', async () => {

@@ -86,13 +86,12 @@ function toServices(
   const toEntry = (json: unknown): ReleaseService =>
     naming(`service ${String(Spec['Name'])}`, () => {
       const spec = withLogin(serviceSpecFromJson(json, { version, registryAuth: '', generateName: () => '' }), logins)
-      const { Order, FailureAction } = (readFields('POST /services/create', json, version)['UpdateConfig'] ??
-        {}) as Record<string, unknown>
+      const fields = readFields('POST /services/create', json, version)
+      const has = (config: string, key: string): boolean => isObject(fields[config]) && Boolean(fields[config][key])
       const name = spec.annotations?.name ?? ''
-      return {
-        ...ReleaseService.create({ name, hasOrder: Boolean(Order), hasFailureAction: Boolean(FailureAction) }),
-        spec,
-      }
+      const [hasOrder, hasRollbackOrder] = [has('UpdateConfig', 'Order'), has('RollbackConfig', 'Order')]
+      const hasFailureAction = has('UpdateConfig', 'FailureAction')
+      return { ...ReleaseService.create({ name, hasOrder, hasRollbackOrder, hasFailureAction }), spec }
     })
   const dependsOn = DependsOn.map(({ Service, Condition, Required }) => ({
     service: Service,

@@ -1,6 +1,7 @@
 /** Reads the Compose project on this machine, and turns it into the request for a release. */
 import { text as readText } from 'node:stream/consumers'
 import type { ReleaseRequest, StackSpecs } from '../../api-types/releases.ts'
+import { failedPrecondition } from '../../base/errors.ts'
 import { runProgram } from '../../base/program.ts'
 import { formatSize } from '../../base/units.ts'
 import { loadComposeFiles, type ComposeFile } from '../../compose/load.ts'
@@ -27,7 +28,7 @@ const GIT_TIMEOUT_MS = 5_000
 const UPLOAD_REPORT_MS = 2_000
 
 /**
- * @param asks whether a user at a terminal is asked about the changes that need consent
+ * @param asks whether the changes that need consent must get an answer
  * @throws invalid-argument `compose-file`
  */
 export async function readProject(
@@ -68,7 +69,11 @@ export async function readProject(
   }
 }
 
-/** Prints the file's warnings and questions. Without a yes, the running services keep what a question is about. */
+/**
+ * Prints the file's warnings and questions. After a no, the running services keep what a question is about.
+ *
+ * @throws failed-precondition `unconfirmed` if nobody can answer
+ */
 async function withConsent(
   cli: Cli,
   convert: (answers: readonly string[]) => ProjectRelease,
@@ -82,6 +87,10 @@ async function withConsent(
     const isAsked = asks && cli.stdin.isTTY
     cli.stderr.write(toLines([isAsked ? Text : `${Text}: add --confirm ${ID}`]))
     if (isAsked && (await confirmed(cli, 'Make this change?'))) answers.push(ID)
+  }
+  if (asks && !cli.stdin.isTTY && first.questions.length > 0) {
+    const flags = [...new Set(first.questions.map(({ ID }) => `--confirm ${ID}`))].join(' ')
+    throw failedPrecondition('unconfirmed', `Nothing was changed. Add ${flags}, or remove these settings from the file`)
   }
   return answers.length === given.length ? first : convert(answers)
 }

@@ -39,6 +39,8 @@ ssl-default-bind-options ssl-min-ver TLSv1.2
 ssl-default-bind-ciphers ECDHE+AESGCM:ECDHE+CHACHA20
 lua-load ${SCRIPT_FILE}`
 
+export const CONNECT_TIMEOUT_MS = 3_000
+
 const DEFAULTS = `ring requests
 format raw
 size 1048576
@@ -53,7 +55,7 @@ option idle-close-on-response
 option abortonclose
 retries 1
 option redispatch 1
-timeout connect 3s
+timeout connect ${CONNECT_TIMEOUT_MS}ms
 timeout http-request 10s
 timeout http-keep-alive 60s
 timeout client 5m

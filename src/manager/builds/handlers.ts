@@ -5,14 +5,14 @@ import type * as calls from '../../../proto/gen/builds.ts'
 import type { Empty } from '../../../proto/gen/control.ts'
 import type { ImageTicket } from '../../../proto/gen/dispatcher.ts'
 import type { ImageBuild, ReleaseImages, ServiceSpec } from '../../../proto/gen/objects.ts'
-import type { BuildSpec, StoredUser } from '../../../proto/gen/objects.ts'
 import { findDeployer, inStack, imagesIn, mayDeploy } from '../../access/index.ts'
+import { ReleaseOrigin, type BuildSpec, type StoredUser } from '../../../proto/gen/objects.ts'
 import { notFound, permissionDenied } from '../../base/errors.ts'
 import type { CallContext, MessageSink } from '../rpc/contract.ts'
 import type { ReadView, Store, WriteView } from '../store/index.ts'
 import { planDelivery } from './delivery.ts'
 import { endImages, imagesOfStack } from './images.ts'
-import { architectureOf, chooseBuildNode, listKeepingManagers, listKeepingWorkers } from './nodes.ts'
+import { architectureOf, chooseBuildNode, listKeepingManagers, listKeepingWorkers, listRunners } from './nodes.ts'
 
 export interface BuildHandlerParts {
   readonly store: Store
@@ -163,10 +163,14 @@ function listKept(view: ReadView): calls.KeptImages {
       ?.builds.flatMap(({ image, bases }) => [image || [], Object.values(bases)].flat()) ?? []),
   ])
   // The newest release with an image decides.
-  const workers = releases
-    .toReversed()
-    .flatMap(({ id }) => view.get('releaseContent', id)?.services ?? [])
-    .flatMap(({ spec }) => pinned([spec]).map((image) => [image, { ids: listKeepingWorkers(view, spec) }] as const))
+  const nodesByImage = (some: typeof releases, list: typeof listRunners) =>
+    Object.fromEntries(
+      some
+        .toReversed()
+        .flatMap(({ id }) => view.get('releaseContent', id)?.services ?? [])
+        .flatMap(({ spec }) => pinned([spec]).map((image) => [image, { ids: list(view, spec) }] as const)),
+    )
+  const carriedOut = releases.filter(({ origin }) => origin !== ReleaseOrigin.SERVICES)
   const versions = [...view.list('serviceVersions')].flatMap(({ versions: each }) => each.map(({ spec }) => spec))
   const current = [...view.list('service')].flatMap(({ spec, previousSpec }) => [spec, previousSpec])
   return {
@@ -175,7 +179,8 @@ function listKept(view: ReadView): calls.KeptImages {
     stacks: [...new Set(releases.map(({ stack }) => stack))],
     workKeys: [...view.list('releaseImages')].map(toKey),
     keeperIds: listKeepingManagers(view),
-    workers: Object.fromEntries(workers),
+    workers: nodesByImage(releases, listKeepingWorkers),
+    runners: nodesByImage(carriedOut, listRunners),
     building: [...view.list('releaseImages')].flatMap(({ builds }) => builds.flatMap(({ spec }) => spec?.name ?? [])),
   }
 }

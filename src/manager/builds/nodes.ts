@@ -10,7 +10,7 @@ import type { ReadView } from '../store/index.ts'
 export const BUILDER_LABEL = 'essaim.builder'
 
 /** One may have the image already, and one may not answer. */
-const KEEPING_WORKERS = 3
+const KEEPING_NODES = 3
 
 export const architectureOf = (node: Node): string => imageArchitecture(node.description?.platform?.architecture ?? '')
 const isManager = (node: Node): boolean => node.role === NodeRole.MANAGER
@@ -56,8 +56,16 @@ export function listKeepingManagers(view: ReadView): readonly string[] {
 
 /** Returns some workers that can take a copy of a service's images. Constraints may keep its code and files from the others. */
 export function listKeepingWorkers(view: ReadView, spec: ServiceSpec | undefined): readonly string[] {
-  const mayKeep = (node: Node): boolean => !isManager(node) && isUsable(node) && belongsOn(spec?.task, node)
-  const nodes = Iterator.from(view.list('node')).filter(mayKeep).take(KEEPING_WORKERS)
+  return listKeepers(view, (node) => !isManager(node) && belongsOn(spec?.task, node))
+}
+
+/** Returns some nodes that could run the service now, and so need room for its images anyway. */
+export function listRunners(view: ReadView, spec: ServiceSpec | undefined): readonly string[] {
+  return listKeepers(view, (node) => takesTasks(node) && belongsOn(spec?.task, node))
+}
+
+function listKeepers(view: ReadView, fits: (node: Node) => boolean): readonly string[] {
+  const nodes = Iterator.from(view.list('node')).filter(isUsable).filter(fits).take(KEEPING_NODES)
   return nodes.map(({ id }) => id).toArray()
 }
 

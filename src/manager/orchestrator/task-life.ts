@@ -32,7 +32,11 @@ export function hasDoneItsWork(task: Task): boolean {
 
 /** Returns true if the task has ended in a way for which its spec is to blame, and not its machine. */
 export function hasCrashed(task: Task): boolean {
-  return endedByItself(task) && !hasDoneItsWork(task) && task.status?.error.endsWith(NODE_WENT_DOWN) !== true
+  return endedByItself(task) && !hasDoneItsWork(task) && !hasEndedWithNode(task)
+}
+
+export function hasEndedWithNode(task: Task): boolean {
+  return task.status?.error.endsWith(NODE_WENT_DOWN) === true
 }
 
 /** Returns true if the task is meant to run, now or later. Tasks of jobs have the desired state COMPLETE. */

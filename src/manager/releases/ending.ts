@@ -1,12 +1,12 @@
 /** Ends a release: goes back after a failure, and removes what is no longer needed. */
 import { FailureAction, ReleaseState, StepKind, StepState, TaskState } from '../../../proto/gen/objects.ts'
-import type { ReleaseStep, Service } from '../../../proto/gen/objects.ts'
+import type { ReleaseStep, Service, Task } from '../../../proto/gen/objects.ts'
 import { EssaimError } from '../../base/errors.ts'
 import { dropCopies } from '../backup/index.ts'
 import { endImages } from '../builds/index.ts'
 import { checkUnused } from '../control/networks.ts'
 import { shorten } from '../history/changes.ts'
-import { createdAtMs, stateOf } from '../orchestrator/task-life.ts'
+import { createdAtMs, isLost, isWanted, mayRun, stateOf } from '../orchestrator/task-life.ts'
 import { isPaused } from '../orchestrator/update-status.ts'
 import { removeService } from '../service-versions.ts'
 import { formatImage, isOtherServer } from './databases.ts'
@@ -20,6 +20,8 @@ import { restoreService, stopJob } from './writes.ts'
 
 /** After this time the release ends all the same. The orchestrator keeps working towards the restored specs. */
 const GO_BACK_LIMIT_MS = 10 * 60_000
+/** The wait for a task of the failed version to stop. Its grace period may be hours. */
+const STOP_LIMIT_MS = 30_000
 const MAX_ERROR_LENGTH = 1_000
 /** Further objects stay until the next release. A transaction has 200 changes. */
 const MAX_REMOVALS = 150
@@ -204,10 +206,18 @@ function follow(run: Run, step: ReleaseStep, isLate: boolean): void {
     service?.schedule !== undefined || findLiveTask(run.view, step.serviceId, false) === undefined
   const crashes = service && isPaused(service) ? 1 : CRASHES_AT_FIRST_START
   const failure = observation && findFailure(run, observation, { sinceMs: step.startedAtMs, crashes })
-  if (observation ? isSettled(observation) : hasStopped()) run.end(step)
-  else if (failure !== undefined) fail(run, step, failure.error)
+  if (observation ? isSettled(observation) : hasStopped()) {
+    // Until then, the failed version may still work on a queue, and `exec` may enter it.
+    if (isLate || ![...run.view.tasks({ serviceId: step.serviceId })].some((task) => isStopping(run, task))) run.end(step)
+  } else if (failure !== undefined) fail(run, step, failure.error)
   else if (isLate) fail(run, step, 'its tasks were not replaced in time')
 }
+
+const isStopping = ({ view, nowMs }: Run, task: Task): boolean =>
+  mayRun(task) &&
+  !isWanted(task) &&
+  !isLost(view.get('node', task.nodeId)) &&
+  nowMs - (task.meta?.updatedAtMs ?? 0) < STOP_LIMIT_MS
 
 function fail(run: Run, step: ReleaseStep, why: string): void {
   run.end(step, StepState.FAILED)

@@ -14,8 +14,9 @@ import type { ClusterUsage } from '../usage.ts'
 import { toContentJson, toReleaseJson } from './describe.ts'
 import { goBack, stopWaiting } from './ending.ts'
 import { planRelease, type PlannedRelease } from './plan.ts'
+import { watchRoutes } from './plan-routes.ts'
 import { watch } from './recording.ts'
-import { addRelease, contentOf, isInProgress, listReleases, releaseId } from './records.ts'
+import { addRelease, contentOf, isCarriedOut, isInProgress, listReleases, releaseId } from './records.ts'
 import { Run } from './run.ts'
 import { replicasOf } from './specs.ts'
 import { actorOf } from './writes.ts'
@@ -142,13 +143,19 @@ async function create(parts: ReleaseHandlerParts, request: ReleaseRequest, call:
   requireConsent(planned, request)
   if (store.view((view) => isRepetition(view, stack, planned))) return planned.number - 1
   for (const prepare of planned.preparations) await store.update((view) => prepare(actorOf(writerOf(view))))
-  return await store.update((view) => start(parts, view, planned, { ...request, deployerId: deployerOf(call) }))
+  return await store.update((view) => {
+    // Another stack may have started a release since the plan.
+    const checkRoutes = watchRoutes(writerOf(view))
+    const number = start(parts, view, planned, { ...request, deployerId: deployerOf(call) })
+    checkRoutes()
+    return number
+  })
 }
 
 /** A release that is only being watched does not hold up the next one. */
 function requireNoRelease(view: ReadView, stack: string): void {
   const [newest] = listReleases(view, stack)
-  if (newest === undefined || !isInProgress(newest) || newest.origin === ReleaseOrigin.SERVICES) return
+  if (newest === undefined || !isCarriedOut(newest)) return
   const what = `release ${newest.number} of ${stack}${newest.user && ` by ${newest.user}`}`
   const state = newest.state === ReleaseState.RUNNING ? 'is in progress' : 'is going back'
   throw conflict('release-in-progress', `${what} ${state}; wait for it, or run "essaim stack cancel ${stack}"`)

@@ -12,7 +12,8 @@ import type { ReleaseService, ReleaseStep, Service, ServiceSpec, Task, TaskSpec 
 import { findServiceDatabase } from '../../service-spec/databases.ts'
 import { hasRoutes } from '../http-services.ts'
 import { isSameTask } from '../orchestrator/same-spec.ts'
-import { createdAtMs, hasCrashed, isDead, isLost, nsToMs, stateOf } from '../orchestrator/task-life.ts'
+import { createdAtMs, hasCrashed, hasEndedWithNode, isDead, isLost } from '../orchestrator/task-life.ts'
+import { mayRun, nsToMs, stateOf } from '../orchestrator/task-life.ts'
 import { DEFAULT_MONITOR_MS } from '../orchestrator/update.ts'
 import { isPaused } from '../orchestrator/update-status.ts'
 import { isWorse, MIN_REQUESTS, sumAnswers } from './answers.ts'
@@ -141,7 +142,7 @@ function readyAtMs(run: Run, step: ReleaseStep, user: ReleaseStep): number {
 }
 
 function answersOf(run: Run, { name, startedAtMs }: ReleaseStep, { service, slots }: TaskCensus) {
-  // The proxies count an error for each request that they send to a node that has just died.
+  // A machine that shuts down refuses connections.
   const hasLostNode = (task: Task): boolean =>
     isLost(run.view.get('node', task.nodeId)) || (isDead(task) && !hasCrashed(task))
   const taskIds = new Set(slots.flat().flatMap((task) => (createdAtMs(task) >= startedAtMs ? task.id : [])))
@@ -171,11 +172,27 @@ const isJudgedByAnswers = (run: Run, { name }: ReleaseStep, service: Service): b
 function judgeAnswers(run: Run, step: ReleaseStep, observation: TaskCensus): Failure | undefined {
   if (!isJudgedByAnswers(run, step, observation.service)) return undefined
   const { old, fresh, taskIds } = answersOf(run, step, observation)
-  if (!isWorse(old, fresh)) return undefined
+  if (!isWorse(old, fresh) || hasLostDependency(run, step)) return undefined
   const before = old.requests === 0 ? '' : `; the old tasks did so for ${old.errors} of ${old.requests}`
   const error = `the new tasks of ${step.name} answered ${fresh.errors} of ${fresh.requests} requests with a server error${before}`
   const running = observation.slots.flat().find((task) => taskIds.has(task.id) && stateOf(task) === TaskState.RUNNING)
   return { error, taskId: running?.id ?? '' }
+}
+
+/** Returns true if a database or a service of `depends_on` has lost a node during the release. The note remembers that. */
+function hasLostDependency(run: Run, { name }: ReleaseStep): boolean {
+  const { dependsOn } = run.entryOf(name)
+  const isHit = (task: Task): boolean =>
+    (task.meta?.updatedAtMs ?? 0) >= (run.release.meta?.createdAtMs ?? 0) &&
+    (mayRun(task) ? isLost(run.view.get('node', task.nodeId)) : hasEndedWithNode(task))
+  const hasLost = run.content.services.some((other) => {
+    const isNeeded = other.name !== name && (other.wasDatabase || dependsOn.some(({ service }) => service === other.name))
+    const service = isNeeded ? run.serviceOf(other.name) : undefined
+    return service !== undefined && [...run.view.tasks({ serviceId: service.id })].some(isHit)
+  })
+  const note = `the server errors of ${name} were not judged, because a service that it needs has lost its node`
+  if (hasLost) run.note(note)
+  return run.release.notes.includes(note)
 }
 
 /** Returns true when all new tasks of the step have run for long enough. */

@@ -1,6 +1,6 @@
 /** The leader's loop that carries out, records and forgets releases. All of its state is in the store. */
 import type { LogsReply, LogsRequest } from '../../../proto/gen/control.ts'
-import { ReleaseOrigin, ReleaseState, type Release } from '../../../proto/gen/objects.ts'
+import { ReleaseState, type Release } from '../../../proto/gen/objects.ts'
 import type { Clock } from '../../base/clock.ts'
 import { hasCode, messageOf } from '../../base/errors.ts'
 import { RELEASES_LEVEL } from '../../base/feature-level.ts'
@@ -15,7 +15,7 @@ import type { ClusterUsage } from '../usage.ts'
 import { advance } from './advance.ts'
 import { abandon, goBack, revert } from './ending.ts'
 import { record } from './recording.ts'
-import { isInProgress, listReleases, removeRelease, stackOfSpec } from './records.ts'
+import { isCarriedOut, isInProgress, listReleases, removeRelease, stackOfSpec } from './records.ts'
 import { Run, type RunContext } from './run.ts'
 
 export interface ReleaseLoopComponents {
@@ -238,7 +238,5 @@ export class ReleaseLoop extends RoundLoop {
     }, signal)
   }
 }
-
-const isCarriedOut = (release: Release): boolean => isInProgress(release) && release.origin !== ReleaseOrigin.SERVICES
 
 const forgetAtMs = ({ meta }: Release): number => (meta?.updatedAtMs ?? 0) + FORGET_AFTER_MS

@@ -77,7 +77,9 @@ export function toWriteSteps(
   const migrations = all
     .filter((each) => hasStep(each.name) && runsOnce(each.spec) && isAwaited(each, all))
     .map(({ name }) => name)
+  const databases = all.filter(({ name, wasDatabase }) => wasDatabase && hasStep(name) && !isJob(name)).map(({ name }) => name)
   const early = sortByNeeds(migrations, (name) => needs.get(name) ?? [])
+  const withDatabases = sortByNeeds([...early, ...databases], (name) => needs.get(name) ?? [])
   return writes.map(({ name, exists, startsTasks }) => {
     const own = (needs.get(name) ?? []).flatMap((need) => {
       // As in Compose, a list of names waits for the containers to start. But it never makes the release fail.
@@ -87,6 +89,8 @@ export function toWriteSteps(
     })
     // A migration that fails must find the running services unchanged. It may need a new one without saying so.
     const waits = exists && !early.includes(name) ? migrations.map(after) : []
+    // The new tasks would be blamed for their errors while the database restarts.
+    if (exists && !withDatabases.includes(name)) waits.push(...databases.map(after))
     const kind = isJob(name) ? StepKind.JOB : StepKind.UPDATE
     return newStep(kind, name, { needs: [...own, ...waits], watched: startsTasks && !isJob(name) })
   })

@@ -1,9 +1,10 @@
 /** Plans the changes of a stack's services, by making them on the draft in the order of the release. */
 import { isDeepStrictEqual } from 'node:util'
 import { MountType, NodeAvailability, PublishMode, ReleaseService, StepKind } from '../../../proto/gen/objects.ts'
-import type { ImageBuild, ReleaseDependency, ReleaseStep, Service, ServiceSpec } from '../../../proto/gen/objects.ts'
+import type { ImageBuild, NetworkAttachmentConfig, ReleaseDependency } from '../../../proto/gen/objects.ts'
+import type { ReleaseStep, Service, ServiceSpec } from '../../../proto/gen/objects.ts'
 import type { WantedStack } from '../../../proto/gen/releases.ts'
-import { imagesIn, nameOf } from '../../access/index.ts'
+import { imagesIn, mayDeploy, nameOf, withoutShortName } from '../../access/index.ts'
 import type { ReleaseChange } from '../../api-types/releases.ts'
 import { isPlaceholder } from '../../base/built-images.ts'
 import { invalidArgument, naming } from '../../base/errors.ts'
@@ -19,7 +20,7 @@ import type { Draft } from './draft.ts'
 import { observe } from './observe.ts'
 import { after, isAwaited, listDeclaredNeeds, sortByNeeds, toWriteSteps, withRemovals } from './order.ts'
 import { withFiles, type ChosenFiles } from './plan-files.ts'
-import { findService, listServices, newStep, releaseId } from './records.ts'
+import { findService, listServices, newStep, releaseId, stackOfSpec } from './records.ts'
 import {
   isScheduled,
   listFieldChanges,
@@ -90,7 +91,7 @@ export function planServices(draft: Draft, wanted: WantedStack, files: ChosenFil
     steps: [
       ...[...new Set(unbuilt.map(({ service }) => service))].map((name) => newStep(StepKind.BUILD, name)),
       ...(watched.length + wanted.builds.length > 0 ? [newStep(StepKind.DISTRIBUTE)] : []),
-      ...withRemovals(toWriteSteps(written.map(toWrite), all, needs), first, (step, old) =>
+      ...withRemovals(toWriteSteps(written.map(toWrite), outcomes.map(({ entry }) => entry), needs), first, (step, old) =>
         all.some((each) => each.name === step.name && succeeds(each, old, existing)),
       ),
       ...(watched.some(({ entry }) => !runsOnce(entry.spec)) ? [newStep(StepKind.WATCH)] : []),
@@ -173,7 +174,11 @@ interface Facts {
 function tryOne(draft: Draft, sent: Wanted, { networks, images }: Facts): Outcome {
   const { view, stack } = draft.writer
   const current = findService(view, stack, sent.name)
-  const task = sent.spec.task && { ...sent.spec.task, forceUpdate: current?.spec?.task?.forceUpdate ?? 0 }
+  const task = sent.spec.task && {
+    ...sent.spec.task,
+    networks: sent.spec.task.networks.map((config) => keepWithoutShortName(draft, config, current)),
+    forceUpdate: current?.spec?.task?.forceUpdate ?? 0,
+  }
   if (draft.untouched.has(sent.name) && current?.spec)
     return { ...UNCHANGED, current, entry: { ...sent, spec: current.spec } }
   const { service, warnings } = deployService(draft.writer, { ...sent, spec: { ...sent.spec, task } }, images)
@@ -201,6 +206,20 @@ function tryOne(draft: Draft, sent: Wanted, { networks, images }: Facts): Outcom
   const isShown = Kind === 'job' || effects.startsTasks || (!isSame && Fields.length > 0)
   const change = isShown ? { ...about, Effect, Fields } : undefined
   return { entry, current, differs: !isSame || hasNewLogin || effects.startsTasks, ...effects, change }
+}
+
+/**
+ * A deployer's service has no short name on a network of another stack. An admin's release does not add it, because the
+ * deployer's next one would remove it, and both would replace the tasks.
+ */
+function keepWithoutShortName({ writer }: Draft, config: NetworkAttachmentConfig, current: Service | undefined) {
+  const { view, stack } = writer
+  const network = view.byName('network', config.target)[0]
+  const running = current?.spec?.task?.networks.find(({ target }) => target === network?.id)
+  if (current === undefined || running === undefined || stackOfSpec(network?.spec) === stack) return config
+  const lacksIt = withoutShortName(running, stack, nameOf(current)).aliases.length === running.aliases.length
+  const hasDeployer = [...view.list('user')].some((user) => mayDeploy(user, stack))
+  return lacksIt && hasDeployer ? withoutShortName(config, stack, nameOf(current)) : config
 }
 
 const UNCHANGED = { differs: false, replacesTasks: false, startsTasks: false, change: undefined }

@@ -6,21 +6,20 @@ import { hash } from 'node:crypto'
 import { ReleaseContent, StepKind, type ImageBuild, type NetworkSpec } from '../../../proto/gen/objects.ts'
 import type { ReleaseService, ReleaseStep } from '../../../proto/gen/objects.ts'
 import type { ReleaseRequest, WantedStack } from '../../../proto/gen/releases.ts'
-import { judgeSize, maySee, nameOf } from '../../access/index.ts'
+import { judgeSize, nameOf } from '../../access/index.ts'
 import type { ReleasePlan } from '../../api-types/releases.ts'
 import { failedPrecondition, invalidArgument, naming } from '../../base/errors.ts'
 import { RELEASES_LEVEL, requireLevel } from '../../base/feature-level.ts'
 import { STACK_LABEL } from '../../base/stack-labels.ts'
-import type { RouteConflict } from '../../problems/index.ts'
 import { mayDeployerRun } from '../builds/index.ts'
 import { routeWarnings } from '../control/http.ts'
-import { findRouteConflicts, SHARED_ROUTE_LABEL } from '../route-conflicts.ts'
 import type { ReadView } from '../store/index.ts'
 import { planCopyStep } from './copies.ts'
 import { describeLostData, formatImage, hasOlderTag, isOtherServer } from './databases.ts'
 import { Draft, type Preparation } from './draft.ts'
 import { planFiles, planUnusedFiles } from './plan-files.ts'
 import { planNetworks, planUnusedNetworks } from './plan-networks.ts'
+import { watchRoutes } from './plan-routes.ts'
 import { planServices, type ServicePlan } from './plan-services.ts'
 import { findService, listReleases, MAX_CONTENT_BYTES, sizeOf, stackOfSpec } from './records.ts'
 import { planRollback } from './rollback.ts'
@@ -65,9 +64,9 @@ export function planRelease(context: PlanContext, request: ReleaseRequest): Plan
 }
 
 function planStack(draft: Draft, wanted: WantedStack, rollbackTo: number): PlannedRelease {
-  const { view, number } = draft.writer
+  const { view, stack, number } = draft.writer
   validate(draft, wanted)
-  const conflicts = findRouteConflicts(view)
+  const checkRoutes = watchRoutes(draft.writer)
   planNetworks(draft, wanted)
   const files = planFiles(draft, wanted)
   const planned = planServices(draft, wanted, files)
@@ -80,7 +79,10 @@ function planStack(draft: Draft, wanted: WantedStack, rollbackTo: number): Plann
     askAboutDatabases(draft, services)
     askAboutLostData(draft, services)
   }
-  checkRoutes(draft, conflicts, steps)
+  const updated = steps.flatMap(({ kind, name }) =>
+    kind === StepKind.UPDATE ? (findService(view, stack, name)?.id ?? []) : [],
+  )
+  draft.warnings.push(...checkRoutes(), ...routeWarnings(view, ...updated))
   const { changes: Changes, questions: Questions, created, obsolete, preparations } = draft
   const content = {
     ...ReleaseContent.create(),
@@ -152,29 +154,6 @@ function askAboutLostData(draft: Draft, services: readonly ReleaseService[]): vo
     const Text = `the database ${name} ${loss}. The files stay there, but nothing copies them to another volume`
     draft.questions.push({ ID: `other-data:${name}`, Text })
   }
-}
-
-/** @param known conflicts that exist already. They are only reported, so that such a stack can still be deployed */
-function checkRoutes(draft: Draft, known: readonly RouteConflict[], steps: readonly ReleaseStep[]): void {
-  const { view, stack } = draft.writer
-  const keyOf = ({ services }: RouteConflict): string => services.map(({ name, rule }) => `${name} ${rule}`).join()
-  const knownKeys = new Set(known.map(keyOf))
-  for (const conflict of findRouteConflicts(view)) {
-    const own = conflict.services.find((each) => each.stack === stack)
-    const other = conflict.services.find((each) => each !== own)
-    if (own === undefined || other === undefined || own.hasLost) continue
-    const rival = maySee(actorOf(draft.writer).user, other.stack) ? `the service ${other.name}` : 'another stack'
-    const advice = `change its rule, or add the label ${SHARED_ROUTE_LABEL}=true if that is intended`
-    const text = `service ${own.name} and ${rival} compete for the requests of ${own.rule}; ${advice}`
-    // A deployer blocks an admin only with a host that an admin has granted by name.
-    const isOverruled = other.hasLost || (other.confined && own.host === '')
-    if (!isOverruled && !knownKeys.has(keyOf(conflict))) throw failedPrecondition('route-conflict', text)
-    draft.warnings.push(other.hasLost ? `service ${own.name} takes ${other.host} from ${rival}` : text)
-  }
-  const updated = steps.flatMap(({ kind, name }) =>
-    kind === StepKind.UPDATE ? (findService(view, stack, name)?.id ?? []) : [],
-  )
-  draft.warnings.push(...routeWarnings(view, ...updated))
 }
 
 /**

@@ -97,7 +97,8 @@ function toEntry(
   if (known !== undefined && !isChanged) return { ...known, spec, before }
   // A stored spec does not tell whether the user has written a default, so an update's settings are taken as they are.
   const hasFailureAction = (spec?.update?.failureAction ?? FailureAction.PAUSE) !== FailureAction.PAUSE
-  return { ...ReleaseService.create({ name, hasOrder: spec?.update !== undefined, hasFailureAction }), spec, before }
+  const [hasOrder, hasRollbackOrder] = [spec?.update !== undefined, spec?.rollback !== undefined]
+  return { ...ReleaseService.create({ name, hasOrder, hasRollbackOrder, hasFailureAction }), spec, before }
 }
 
 function toStep({ nowMs }: RunContext, name: string, before: ServiceSpec | undefined, service: Service | undefined) {

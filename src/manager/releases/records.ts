@@ -1,5 +1,5 @@
 /** Reads and writes the stored releases of a stack. */
-import { ReleaseContent, ReleaseState, ReleaseStep, StepKind, StepState } from '../../../proto/gen/objects.ts'
+import { ReleaseContent, ReleaseOrigin, ReleaseState, ReleaseStep, StepKind, StepState } from '../../../proto/gen/objects.ts'
 import type { Release, ReleaseService, Service, ServiceSpec } from '../../../proto/gen/objects.ts'
 import { STACK_LABEL } from '../../base/stack-labels.ts'
 import { isSameService } from '../orchestrator/same-spec.ts'
@@ -17,6 +17,10 @@ export const stackOfSpec = (spec: Pick<ServiceSpec, 'annotations'> | undefined):
 
 export const isInProgress = ({ state }: Release): boolean =>
   state === ReleaseState.RUNNING || state === ReleaseState.REVERTING
+
+/** Returns true while the leader changes services for the release. It only watches those of other clients. */
+export const isCarriedOut = (release: Release): boolean =>
+  isInProgress(release) && release.origin !== ReleaseOrigin.SERVICES
 
 export const hasEnded = ({ state }: ReleaseStep): boolean => state !== StepState.PENDING && state !== StepState.RUNNING
 

@@ -111,7 +111,7 @@ export function restoreService(writer: Writer, entry: ReleaseService, earlier: S
   }
   changeService(view, current, toUpdate(spec), change)
   const wasStartFirst = entry.hasOrder ? spec.update?.order === UpdateOrder.START_FIRST : mayStartFirst(spec)
-  const startsFirst = spec.rollback === undefined && wasStartFirst && mayStartFirst(current.spec ?? spec)
+  const startsFirst = !entry.hasRollbackOrder && wasStartFirst && mayStartFirst(current.spec ?? spec)
   return amend(view, current.id, ({ specVersion, jobStatus, imageUpdate }) => ({
     // The tag still leads to the image that has failed.
     imageUpdate: imageUpdate && { ...imageUpdate, triedImage: containerOf(current.spec)?.image ?? '' },

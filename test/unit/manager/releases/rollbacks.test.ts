@@ -2,11 +2,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControlService } from '../../../../proto/gen/control.ts'
-import { ApiSettings, HttpSettings, StoredUser } from '../../../../proto/gen/objects.ts'
+import { ApiSettings, StoredUser } from '../../../../proto/gen/objects.ts'
 import { ProblemsRequest, type ProblemList } from '../../../../proto/gen/status.ts'
-import { isWorse } from '../../../../src/manager/releases/answers.ts'
 import { containerOf } from '../../../../src/manager/service-state.ts'
-import { ReleaseScene, toRollback, type ServiceSketch, type StackSketch } from '../../../sim/release-scene.ts'
+import { ReleaseScene, toRequest, toRollback, type ServiceSketch, type StackSketch } from '../../../sim/release-scene.ts'
 
 function version(number: number, more: Readonly<Record<string, ServiceSketch>> = {}): StackSketch {
   const image = `app:${number}`
@@ -86,12 +85,7 @@ test('ten releases are kept with their configs, and among them the last complete
 
 test('a release may not share or take the route of another stack, unless a label says so', async () => {
   const scene = await ReleaseScene.start()
-  await scene.write((view) =>
-    view.update('cluster', {
-      ...(view.cluster() ?? assert.fail()),
-      http: HttpSettings.create({ enabled: true, httpPort: 80, httpsPort: 443 }),
-    }),
-  )
+  await scene.enableHttp()
   await scene.deploy({ services: { web: { host: 'shop.test' } } })
   const staging = (labels: Readonly<Record<string, string>>): StackSketch => ({
     name: 'staging',
@@ -124,10 +118,38 @@ test('a release may not share or take the route of another stack, unless a label
   )
 })
 
+test('a host is taken while a release has yet to give it to a service, or may give it back', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.enableHttp()
+  const site = (name: string, host: string): StackSketch => ({
+    name,
+    services: { web: { host, preStart: [{ runsMs: 20_000 }], update: { monitorNs: 60e9 } } },
+  })
+  const leader = scene.cluster.leader() ?? assert.fail()
+  const both = Promise.allSettled(
+    ['shop', 'staging'].map((name) =>
+      leader.askAs(scene.caller, ControlService.createRelease, toRequest(site(name, 'shop.test'))),
+    ),
+  )
+  await scene.run(1_000)
+  assert.deepEqual((await both).map(({ status }) => status), ['fulfilled', 'rejected'])
+  await assert.rejects(scene.plan(site('staging', 'shop.test')), { code: 'route-conflict' })
+  await scene.run(90_000)
+  const moving = await scene.begin({ services: { web: { image: 'app:2', host: 'new.test' } } })
+  await scene.run(3_000)
+  await assert.rejects(scene.plan(site('staging', 'shop.test')), { code: 'route-conflict' })
+  await scene.end(moving)
+  await scene.plan(site('staging', 'shop.test'))
+})
+
 async function withDeployer(): Promise<ReleaseScene> {
   const scene = await ReleaseScene.start()
   await scene.write((view) => {
-    const grants = { Stacks: { values: ['shop', 'blog'] }, Ports: { values: ['8080'] } }
+    const grants = {
+      Stacks: { values: ['shop', 'blog'] },
+      Ports: { values: ['8080'] },
+      Networks: { values: ['proxy_default'] },
+    }
     view.create(
       'user',
       StoredUser.fromPartial({ id: 'u1', spec: { annotations: { name: 'ci' }, role: 'deployer', grants, tasks: 6 } }),
@@ -188,21 +210,6 @@ test('a deployer cannot exceed its limits by a release that goes back', async ()
   assert.equal(scene.running().length, 5)
 })
 
-for (const [what, old, fresh, expected] of [
-  ['all answers are errors', [100, 0], [10, 10], true],
-  ['one page in ten is broken', [500, 0], [200, 20], true],
-  ['a new version without old traffic only fails', [0, 0], [12, 12], true],
-  ['there are too few requests', [100, 0], [9, 9], false],
-  ['there are a few errors at low traffic', [20, 0], [20, 4], false],
-  ['the old version failed as often', [100, 40], [100, 45], false],
-  ['the old version failed for its few requests too', [4, 4], [50, 50], false],
-  ['a small rise is significant', [100_000, 100], [100_000, 1_000], false],
-] as const)
-  test(`the new tasks are ${expected ? '' : 'not '}worse if ${what}`, () => {
-    const toAnswers = ([requests, errors]: readonly [number, number]) => ({ requests, errors })
-    assert.equal(isWorse(toAnswers(old), toAnswers(fresh)), expected)
-  })
-
 test('a deployer can roll back a stack in which an admin has a service that stays as it is', async () => {
   const scene = await withDeployer()
   const { caller } = scene
@@ -212,4 +219,16 @@ test('a deployer can roll back a stack in which an admin has a service that stay
   for (const number of [1, 2]) await scene.deploy(version(number))
   assert.equal((await scene.deploy(toRollback(0))).State, 'complete')
   assert.deepEqual(scene.listRunning(), ['shop_backup app:1', 'shop_web app:1'])
+})
+
+test("an admin and a deployer do not restart each other's service on a network of another stack", async () => {
+  const scene = await withDeployer()
+  const [deployer, admin] = [scene.caller, { kind: 'local' } as const]
+  scene.caller = admin
+  await scene.deploy({ name: 'proxy', services: { nginx: {} } })
+  for (const caller of [deployer, admin, admin, deployer]) {
+    scene.caller = caller
+    assert.equal((await scene.deploy({ services: { web: { guestOf: 'proxy_default' } } })).State, 'complete')
+  }
+  assert.equal(scene.starts.filter(({ service }) => service === 'shop_web').length, 1)
 })
