@@ -1,7 +1,7 @@
 /** The leader's loop that carries out, records and forgets releases. All of its state is in the store. */
 import type { LogsReply, LogsRequest } from '../../../proto/gen/control.ts'
 import { ReleaseState, type Release } from '../../../proto/gen/objects.ts'
-import type { Clock } from '../../base/clock.ts'
+import { sleep, type Clock } from '../../base/clock.ts'
 import { hasCode, messageOf } from '../../base/errors.ts'
 import { RELEASES_LEVEL } from '../../base/feature-level.ts'
 import { untilAborted } from '../../base/lifecycle.ts'
@@ -40,8 +40,9 @@ const FORGET_AFTER_MS = 24 * 3_600_000
 const CLOCK_JUMP_MS = 5_000
 const LOG_LINES = 20
 const LOG_LINE_LENGTH = 300
-/** A node that does not answer delays the end of a failed release by this time. */
-const LOG_TIMEOUT_MS = 3_000
+/** A node that does not answer delays the end of a failed release by this time. A busy one can need some seconds. */
+const LOG_TIMEOUT_MS = 15_000
+const LOG_RETRY_MS = 1_000
 
 export class ReleaseLoop extends RoundLoop {
   readonly #components: ReleaseLoopComponents
@@ -206,27 +207,33 @@ export class ReleaseLoop extends RoundLoop {
       .finally(() => this.#reading.delete(newest.id))
   }
 
-  async #keepLastLines({ id, failedTaskId }: Release, signal: AbortSignal): Promise<void> {
-    const { store, clock, logs } = this.#components
-    let text = ''
-    const write = async ({ lines }: LogsReply): Promise<void> => {
-      for (const { data } of lines)
-        text = `${text}${data
-          .toString()
-          .trimEnd()
-          .slice(0, LOG_LINE_LENGTH * 2)}\n`.slice(-LOG_LINES * LOG_LINE_LENGTH * 2)
+  /** Returns undefined if the node has not sent the log. */
+  async #readLog(taskId: string, signal: AbortSignal): Promise<string | undefined> {
+    const read = { text: '', isWhole: true }
+    const write = async ({ lines, missing }: LogsReply): Promise<void> => {
+      read.isWhole &&= missing.length === 0
+      const added = lines.map(({ data }) => `${data.toString().trimEnd().slice(0, LOG_LINE_LENGTH * 2)}\n`)
+      read.text = (read.text + added.join('')).slice(-LOG_LINES * LOG_LINE_LENGTH * 2)
     }
+    const options = { follow: false, stdout: true, stderr: true, tail: LOG_LINES, sinceMs: 0, untilMs: 0 }
+    const reading = this.#components.logs.logs({ serviceIds: [], taskIds: [taskId], options }, { write }, { signal })
+    await untilAborted(reading, signal).catch(() => undefined)
+    return read.isWhole || read.text !== '' ? read.text : undefined
+  }
+
+  async #keepLastLines({ id, failedTaskId }: Release, signal: AbortSignal): Promise<void> {
+    const { store, clock } = this.#components
     const limit = new AbortController()
     const timer = clock.after(LOG_TIMEOUT_MS, () => limit.abort())
-    const options = { follow: false, stdout: true, stderr: true, tail: LOG_LINES, sinceMs: 0, untilMs: 0 }
-    const reading = logs.logs(
-      { serviceIds: [], taskIds: [failedTaskId], options },
-      { write },
-      { signal: AbortSignal.any([signal, limit.signal]) },
-    )
-    await untilAborted(reading, limit.signal).catch(() => undefined)
+    const limited = AbortSignal.any([signal, limit.signal])
+    let text = await this.#readLog(failedTaskId, limited)
+    // After a change of the leader, the node needs a moment for its new session.
+    while (text === undefined && !limited.aborted) {
+      await sleep(clock, LOG_RETRY_MS, signal)
+      text = await this.#readLog(failedTaskId, limited)
+    }
     timer.clear()
-    const lastLines = text
+    const lastLines = (text ?? '')
       .trimEnd()
       .split('\n')
       .slice(-LOG_LINES)

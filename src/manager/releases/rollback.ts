@@ -37,6 +37,7 @@ export function planRollback(draft: Draft, request: RollbackTarget): Rollback {
   const entries = request.olderDatabases ? restored : keepDatabases(draft, target, keepDatabaseFiles(draft, restored))
   warnOfAbandonedData(draft, entries)
   askAboutIncomplete(draft, target)
+  if (request.number === 0) askAboutSecondStep(draft, target)
   const images = entries.flatMap(({ spec }) => imagesIn(spec.task))
   if (images.some(isPlaceholder)) throw refuse(target, 'its images were never built')
   for (const { name, spec } of entries) {
@@ -75,6 +76,16 @@ function askAboutIncomplete({ questions }: Draft, { number, state }: Release): v
   const what = `release ${number} ${state === ReleaseState.FAILED ? 'has failed' : 'has not completed'}`
   const Text = `${what}. A rollback to it does not undo it, but deploys it again, and runs none of its migrations`
   questions.push({ ID: 'incomplete-release', Text })
+}
+
+/** After a failure, people type `rollback` although the release has gone back by itself. */
+function askAboutSecondStep({ writer: { view, stack }, questions }: Draft, target: Release): void {
+  const [newest, ...earlier] = listReleases(view, stack)
+  const running = earlier.find(({ state }) => state === ReleaseState.COMPLETE)
+  const hasGoneBack = newest?.state === ReleaseState.FAILED || newest?.state === ReleaseState.CANCELLED
+  if (!hasGoneBack || running === undefined || running.number === target.number) return
+  const Text = `release ${newest.number} has not completed, and ${stack} already runs release ${running.number} again. This rollback goes further back, to release ${target.number}`
+  questions.push({ ID: 'further-back', Text })
 }
 
 function chooseTarget(draft: Draft, number: number): Release {

@@ -112,3 +112,15 @@ test("a jump of the leader's clock does not stop a migration", async () => {
   const { State, Error } = await scene.end(begun)
   assert.equal(State, 'complete', Error)
 })
+
+test('the last lines of a failed task arrive, although its node is silent for some seconds', async () => {
+  const scene = await withShop()
+  const begun = await scene.begin(shop('app:2', { worker: { exits: 1 } }))
+  const hasFailed = (): boolean => scene.view.get('release', 'shop/2')?.failedTaskId !== ''
+  await scene.cluster.clock.runUntil(hasFailed, 60_000)
+  const { worker } = startsOf(scene, 'app:2').find(({ service }) => service === 'shop_worker') ?? assert.fail()
+  worker.crash(false)
+  await scene.run(5_000)
+  await scene.cluster.drive(worker.start())
+  assert.deepEqual((await scene.end(begun)).LastLines, ['exits with 1'])
+})

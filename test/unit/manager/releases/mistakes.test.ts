@@ -193,3 +193,10 @@ test('a cluster that keeps no history of tasks still sees crashes, and that a ne
   assert.deepEqual([upgraded.LastLines, scene.imageOf('shop_db')], [['exits with 1'], 'postgres:17'])
   assert.equal([...scene.view.tasks({ serviceId: scene.service('shop_db')?.id ?? '' })].length, 1)
 })
+
+test('a rollback after a release that has gone back by itself asks before it goes further', async () => {
+  const scene = await ReleaseScene.start()
+  for (const web of [{}, { image: 'app:2' }, { image: 'app:3', exits: 1 }]) await scene.deploy({ services: { web } })
+  await assert.rejects(scene.begin(toRollback(0)), /already runs release 2 again.* to release 1.*further-back/)
+  assert.equal((await scene.deploy(toRollback(1))).State, 'complete')
+})
