@@ -71,7 +71,11 @@ export function claimService(
 }
 
 /** `stack deploy` gives `shop_db` the alias `db` on all networks. On a shared one, that name may be somebody else's. */
-export function withoutShortName(config: NetworkAttachmentConfig, stack: string, name: string): NetworkAttachmentConfig {
+export function withoutShortName(
+  config: NetworkAttachmentConfig,
+  stack: string,
+  name: string,
+): NetworkAttachmentConfig {
   return { ...config, aliases: config.aliases.filter((alias) => `${stack}_${alias}` !== name) }
 }
 

@@ -44,7 +44,9 @@ export function planKeepers(
   const isPulled = !isOwn && holders[0]?.pulled.has(digest) === true
   const keeperIds = holders.slice(0, COPIES).map(({ nodeId }) => nodeId)
   if (holders.length === 0) return { reference, keeperIds, newKeeperIds: [] }
-  const others = (isPulled ? runnerIds : candidateIds).flatMap((id) => nodes.find((node) => node.nodeId === id && !holders.includes(node)) ?? [])
+  const others = (isPulled ? runnerIds : candidateIds).flatMap(
+    (id) => nodes.find((node) => node.nodeId === id && !holders.includes(node)) ?? [],
+  )
   const lacksManager = isOwn && !holders[0]?.isManager && others[0]?.isManager === true
   const missing = Math.max(COPIES - keeperIds.length, Number(lacksManager))
   return { reference, keeperIds, newKeeperIds: others.slice(0, missing).map(({ nodeId }) => nodeId) }

@@ -32,7 +32,14 @@ export class Keeper {
     const references = new Map(kept.references.toReversed().map((reference) => [digestIn(reference), reference]))
     const plans = [...references.values()]
       .reverse()
-      .map((reference) => planKeepers(reference, nodes, [...kept.keeperIds, ...(kept.workers[reference]?.ids ?? [])], kept.runners[reference]?.ids))
+      .map((reference) =>
+        planKeepers(
+          reference,
+          nodes,
+          [...kept.keeperIds, ...(kept.workers[reference]?.ids ?? [])],
+          kept.runners[reference]?.ids,
+        ),
+      )
     const orders = nodes.map(async (node) => {
       const order = toOrder(node, plans, kept)
       const isConcerned = node.hasFiles || node.kept.size + order.digests.length + order.obsolete.length > 0

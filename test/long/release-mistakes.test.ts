@@ -56,7 +56,10 @@ test('files travel, a missing folder becomes a volume, and pre_start runs once w
   writeProject()
   await users.run('local', 'essaim stack env set shop KEY=987654321098765432; essaim stack deploy shop')
   assert.equal(await cluster.curl(page()), 'first')
-  assert.equal(await m1.docker('exec', 'shop_web', 'sh', '-c', 'cat /etc/motd; nc -z files 80'), 'hello')
+  assert.equal(
+    await m1.docker('exec', 'shop_web', 'sh', '-c', 'cat /etc/motd; wget -q -O /dev/null http://files/'),
+    'hello',
+  )
   assert.equal(await m1.docker('exec', 'shop_store', 'cat', '/data/starts'), '987654321098765432')
 })
 

@@ -9,7 +9,14 @@ import {
   NetworkSpec,
   NodeRole,
 } from '../../proto/gen/objects.ts'
-import { HttpSettings, ReleaseService, RestartCondition, SecretSpec, ServiceSpec, TaskState } from '../../proto/gen/objects.ts'
+import {
+  HttpSettings,
+  ReleaseService,
+  RestartCondition,
+  SecretSpec,
+  ServiceSpec,
+  TaskState,
+} from '../../proto/gen/objects.ts'
 import type { DeepPartial, Service, Task } from '../../proto/gen/objects.ts'
 import { ReleaseRequest, WantedStack, type ReleaseReply } from '../../proto/gen/releases.ts'
 import { isInProgress, type Release, type ReleasePlan } from '../../src/api-types/releases.ts'

@@ -208,7 +208,8 @@ function follow(run: Run, step: ReleaseStep, isLate: boolean): void {
   const failure = observation && findFailure(run, observation, { sinceMs: step.startedAtMs, crashes })
   if (observation ? isSettled(observation) : hasStopped()) {
     // Until then, the failed version may still work on a queue, and `exec` may enter it.
-    if (isLate || ![...run.view.tasks({ serviceId: step.serviceId })].some((task) => isStopping(run, task))) run.end(step)
+    if (isLate || ![...run.view.tasks({ serviceId: step.serviceId })].some((task) => isStopping(run, task)))
+      run.end(step)
   } else if (failure !== undefined) fail(run, step, failure.error)
   else if (isLate) fail(run, step, 'its tasks were not replaced in time')
 }

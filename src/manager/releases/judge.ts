@@ -186,7 +186,8 @@ function hasLostDependency(run: Run, { name }: ReleaseStep): boolean {
     (task.meta?.updatedAtMs ?? 0) >= (run.release.meta?.createdAtMs ?? 0) &&
     (mayRun(task) ? isLost(run.view.get('node', task.nodeId)) : hasEndedWithNode(task))
   const hasLost = run.content.services.some((other) => {
-    const isNeeded = other.name !== name && (other.wasDatabase || dependsOn.some(({ service }) => service === other.name))
+    const isNeeded =
+      other.name !== name && (other.wasDatabase || dependsOn.some(({ service }) => service === other.name))
     const service = isNeeded ? run.serviceOf(other.name) : undefined
     return service !== undefined && [...run.view.tasks({ serviceId: service.id })].some(isHit)
   })

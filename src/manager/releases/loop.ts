@@ -212,7 +212,13 @@ export class ReleaseLoop extends RoundLoop {
     const read = { text: '', isWhole: true }
     const write = async ({ lines, missing }: LogsReply): Promise<void> => {
       read.isWhole &&= missing.length === 0
-      const added = lines.map(({ data }) => `${data.toString().trimEnd().slice(0, LOG_LINE_LENGTH * 2)}\n`)
+      const added = lines.map(
+        ({ data }) =>
+          `${data
+            .toString()
+            .trimEnd()
+            .slice(0, LOG_LINE_LENGTH * 2)}\n`,
+      )
       read.text = (read.text + added.join('')).slice(-LOG_LINES * LOG_LINE_LENGTH * 2)
     }
     const options = { follow: false, stdout: true, stderr: true, tail: LOG_LINES, sinceMs: 0, untilMs: 0 }

@@ -77,7 +77,9 @@ export function toWriteSteps(
   const migrations = all
     .filter((each) => hasStep(each.name) && runsOnce(each.spec) && isAwaited(each, all))
     .map(({ name }) => name)
-  const databases = all.filter(({ name, wasDatabase }) => wasDatabase && hasStep(name) && !isJob(name)).map(({ name }) => name)
+  const databases = all
+    .filter(({ name, wasDatabase }) => wasDatabase && hasStep(name) && !isJob(name))
+    .map(({ name }) => name)
   const early = sortByNeeds(migrations, (name) => needs.get(name) ?? [])
   const withDatabases = sortByNeeds([...early, ...databases], (name) => needs.get(name) ?? [])
   return writes.map(({ name, exists, startsTasks }) => {

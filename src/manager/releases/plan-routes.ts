@@ -42,7 +42,9 @@ function listComingRoutes(view: ReadView): readonly Service[] {
     contentOf(view, release).services.flatMap(({ name, spec, before }) => {
       const current = findService(view, release.stack, name)?.spec?.annotations
       return [before, spec]
-        .filter((each) => wantsRoutes(each?.annotations?.labels ?? {}) && !isDeepStrictEqual(each?.annotations, current))
+        .filter(
+          (each) => wantsRoutes(each?.annotations?.labels ?? {}) && !isDeepStrictEqual(each?.annotations, current),
+        )
         .map((each, index) => ({ ...Service.create({ id: `${name} ${index}` }), spec: each }))
     }),
   )

@@ -91,8 +91,14 @@ export function planServices(draft: Draft, wanted: WantedStack, files: ChosenFil
     steps: [
       ...[...new Set(unbuilt.map(({ service }) => service))].map((name) => newStep(StepKind.BUILD, name)),
       ...(watched.length + wanted.builds.length > 0 ? [newStep(StepKind.DISTRIBUTE)] : []),
-      ...withRemovals(toWriteSteps(written.map(toWrite), outcomes.map(({ entry }) => entry), needs), first, (step, old) =>
-        all.some((each) => each.name === step.name && succeeds(each, old, existing)),
+      ...withRemovals(
+        toWriteSteps(
+          written.map(toWrite),
+          outcomes.map(({ entry }) => entry),
+          needs,
+        ),
+        first,
+        (step, old) => all.some((each) => each.name === step.name && succeeds(each, old, existing)),
       ),
       ...(watched.some(({ entry }) => !runsOnce(entry.spec)) ? [newStep(StepKind.WATCH)] : []),
       ...last.map((service) => newStep(StepKind.REMOVE, nameOf(service))),

@@ -1,5 +1,12 @@
 /** Reads and writes the stored releases of a stack. */
-import { ReleaseContent, ReleaseOrigin, ReleaseState, ReleaseStep, StepKind, StepState } from '../../../proto/gen/objects.ts'
+import {
+  ReleaseContent,
+  ReleaseOrigin,
+  ReleaseState,
+  ReleaseStep,
+  StepKind,
+  StepState,
+} from '../../../proto/gen/objects.ts'
 import type { Release, ReleaseService, Service, ServiceSpec } from '../../../proto/gen/objects.ts'
 import { STACK_LABEL } from '../../base/stack-labels.ts'
 import { isSameService } from '../orchestrator/same-spec.ts'

@@ -88,5 +88,8 @@ test('a database that restarts in the same release runs again before the applica
   const scene = await withSite()
   for (const worker of scene.cluster.workers) worker.stopMs = 8_000
   await scene.deploy(site({ image: 'app:2' }, { args: ['-c', 'max_connections=200'] }))
-  assert.deepEqual(scene.starts.slice(2).map(({ service }) => service), ['shop_db', 'shop_web'])
+  assert.deepEqual(
+    scene.starts.slice(2).map(({ service }) => service),
+    ['shop_db', 'shop_web'],
+  )
 })

@@ -5,7 +5,13 @@ import { ControlService } from '../../../../proto/gen/control.ts'
 import { ApiSettings, StoredUser } from '../../../../proto/gen/objects.ts'
 import { ProblemsRequest, type ProblemList } from '../../../../proto/gen/status.ts'
 import { containerOf } from '../../../../src/manager/service-state.ts'
-import { ReleaseScene, toRequest, toRollback, type ServiceSketch, type StackSketch } from '../../../sim/release-scene.ts'
+import {
+  ReleaseScene,
+  toRequest,
+  toRollback,
+  type ServiceSketch,
+  type StackSketch,
+} from '../../../sim/release-scene.ts'
 
 function version(number: number, more: Readonly<Record<string, ServiceSketch>> = {}): StackSketch {
   const image = `app:${number}`
@@ -132,7 +138,10 @@ test('a host is taken while a release has yet to give it to a service, or may gi
     ),
   )
   await scene.run(1_000)
-  assert.deepEqual((await both).map(({ status }) => status), ['fulfilled', 'rejected'])
+  assert.deepEqual(
+    (await both).map(({ status }) => status),
+    ['fulfilled', 'rejected'],
+  )
   await assert.rejects(scene.plan(site('staging', 'shop.test')), { code: 'route-conflict' })
   await scene.run(90_000)
   const moving = await scene.begin({ services: { web: { image: 'app:2', host: 'new.test' } } })
