@@ -57,6 +57,12 @@ export function loadComposeFiles(named: readonly string[], options: ComposeLoadO
   return { folder: { ...folder, workingDir }, tree: whole, environment, stackVariables, origins, warnings }
 }
 
+/** Returns a project that a program has put together. It has no files and no variables. */
+export function toComposeFile(whole: Tree): ComposeFile {
+  const folder = { workingDir: '/', home: '/', read: () => undefined }
+  return { folder, tree: whole, environment: {}, stackVariables: {}, origins: [], warnings: [] }
+}
+
 function listVariableWarnings(origins: readonly Origin[], options: ComposeLoadOptions): readonly string[] {
   const unset = new Map(origins.flatMap(({ document }) => [...document.unset]))
   const hidden = Object.entries(options.stackVariables ?? {}).filter(

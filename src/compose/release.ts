@@ -20,13 +20,14 @@ import { valueOf } from './interpolate.ts'
 import type { ComposeFile } from './load.ts'
 import { applyMeanings, SERVICE_MEANINGS, withRunningNumbers } from './meanings.ts'
 import { hostPath } from './mounts.ts'
-import type { StackFile } from './names.ts'
+import { IMAGE_LABEL, type StackFile } from './names.ts'
 import { NETWORK_MEANINGS, toClusterNetworks } from './networks.ts'
 import { locate } from './places.ts'
 import { toSteps } from './pre-start.ts'
 import { toServicePaths, type ServicePaths } from './project-paths.ts'
 import { routes } from './routes.ts'
-import { toRunningService, type RunningStack } from './running.ts'
+import { toRunningService, type RunningService, type RunningStack } from './running.ts'
+import { PATCH_KEY, withPatch } from './spec-patch.ts'
 import { isEnabled, toStack, type Stack } from './stack.ts'
 import { checkService } from './unsupported.ts'
 import { given, tree, type Tree } from './values.ts'
@@ -110,13 +111,15 @@ function createConversion(
   const { stack, running, confirmed = [], keepsMissingFiles = false } = input
   const services = Object.entries(tree(file.tree['services'])).map(([name, service]) => [name, tree(service)] as const)
   const current = running.specs.map((spec) => toRunningService(spec, running))
+  const keyOf = (name: string): string =>
+    services.find(([, service]) => tree(service[PATCH_KEY])['Name'] === name)?.[0] ?? name.slice(stack.length + 1)
   const sentence = (place: string, text: string): string => `${locate(file, place)}: ${place}: ${text}`
   return {
     stack,
     file,
     keepsMissingFiles,
     services: new Map(services.filter(([, service]) => isEnabled(service, file.environment))),
-    running: new Map(current.map((service) => [service.name.slice(stack.length + 1), service])),
+    running: new Map(current.map((service) => [keyOf(service.name), service])),
     earlier: running.earlierSpecs.map((spec) => toRunningService(spec, running)),
     volumes: running.volumes,
     refuse: (place, text) => void refusals.add(sentence(place, text)),
@@ -188,7 +191,7 @@ function convert(conversion: Conversion, running: RunningStack): Omit<ProjectRel
   checkCycles(conversion, stack)
   const uploads = prepared.flatMap(({ upload, shipped }) => [upload ?? [], shipped.map(([, each]) => each)].flat())
   const request = {
-    Services: prepared.toSorted((a, b) => (a.name < b.name ? -1 : 1)).map((each) => toService(namespace, stack, each)),
+    Services: prepared.toSorted((a, b) => (a.name < b.name ? -1 : 1)).map((each) => toService(conversion, stack, each)),
     Networks: stack.networks.map(({ name, external, request }) => ({
       Name: name,
       External: external,
@@ -237,11 +240,18 @@ function selectFiles({ file, services }: Conversion, kind: 'secrets' | 'configs'
   )
 }
 
-function toService(namespace: string, stack: Stack, { name, steps, build, shipped }: Prepared): ReleaseService {
+/** A file that names the very image that runs, as an export does, keeps the name under which that was deployed. */
+function withImageLabel(current: RunningService | undefined, spec: Tree, image: unknown): Tree {
+  if (current?.container['Image'] !== image || !String(image).includes('@')) return spec
+  return withPatch(spec, { Labels: { [IMAGE_LABEL]: current?.labels[IMAGE_LABEL] ?? null } })
+}
+
+function toService(conversion: Conversion, stack: Stack, prepared: Prepared): ReleaseService {
+  const [{ name, service, steps, build, shipped }, namespace] = [prepared, conversion.stack]
   const specOf = (key: string): Tree => stack.services.find(({ Name }) => Name === `${namespace}_${key}`) ?? {}
   const dependencies = stack.dependencies.get(`${namespace}_${name}`)
   return {
-    Spec: specOf(name),
+    Spec: withImageLabel(conversion.running.get(name), withPatch(specOf(name), service[PATCH_KEY]), service['image']),
     ...(dependencies && {
       DependsOn: dependencies.map((each) => ({
         Service: each.service,

@@ -8,7 +8,7 @@ type Label = readonly [key: string, value: string]
 const PORT_LABEL = /^traefik\.(.*\.)?(port|server\.url)$/i
 
 /** The cluster adds `essaim.http.confined` to the services of deployers. */
-const routingOf = (labels: unknown): readonly Label[] =>
+export const routingOf = (labels: unknown): readonly Label[] =>
   Object.entries(parseLabels(labels))
     .filter(([key]) => /^(traefik|essaim\.http)\./i.test(key) && key !== 'essaim.http.confined')
     .sort(([a], [b]) => (a < b ? -1 : 1))

@@ -152,7 +152,7 @@ const FOR_SWARM =
   /\.(Service\.(ID|Name|Labels)|Node\.(ID|Hostname|Platform)|Task\.(ID|Name|Slot))\b|\{\{(- )? ?(["`]|\/\*)/
 
 /** For Compose, `{{` is text, such as a template for the program. The cluster would take it for a template of its own. */
-const escapeTemplate = (value: string): string =>
+export const escapeTemplate = (value: string): string =>
   FOR_SWARM.test(value) ? value : value.replaceAll(/\{\{+/g, '{{"$&"}}')
 
 function health(place: string, value: unknown): Record<string, unknown> | undefined {

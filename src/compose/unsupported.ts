@@ -74,7 +74,7 @@ const IGNORED_IN_NETWORK = ['gw_priority', 'interface_name', 'priority']
 const IGNORED_IN_BUILD = ['cache_from', 'cache_to', 'isolation', 'provenance', 'sbom', 'tags', 'ulimits']
 
 /** Labels that the cluster reads from a service only. Under `labels`, a backup would silently not happen. */
-const SERVICE_LABEL = /^essaim\.(backup|scale|schedule|update|volume)(\.|$)/
+export const SERVICE_LABEL = /^essaim\.(backup|scale|schedule|update|volume)(\.|$)/
 
 function check(
   { refuse, warn }: Conversion,

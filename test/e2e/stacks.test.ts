@@ -270,6 +270,14 @@ test('a changed config or secret gets a new version, and its services are update
   )
 })
 
+test('the export of a stack changes nothing, and the docker command reads it', async () => {
+  await m1.docker('service', 'update', '--detach', '--label-add', 'price=5$', 'shop_web')
+  const exported = join(folder, 'exported.yaml')
+  writeFileSync(exported, await essaim('stack', 'export', 'shop'))
+  assert.match(await essaim('stack', 'diff', '--resolve-image', 'never', '-c', exported, 'shop'), /^Nothing would change/)
+  assert.match(await m1.docker('stack', 'config', '-c', exported), /price: 5\$/)
+})
+
 test('a service is created when its dependencies are ready, and has the Essaim-only options', async () => {
   await essaim(
     'stack',

@@ -5,6 +5,7 @@ import { messageOf, notFound } from '../../base/errors.ts'
 import type { CommandSpec, GroupSpec, Cli } from '../command.ts'
 import { stackLogsCommand } from '../service/log-search.ts'
 import { stackEnvCommands } from '../stack/env.ts'
+import { stackExportCommand } from '../stack/export.ts'
 import { currentFolder } from '../stack/folder.ts'
 import { loadComposeFiles } from '../../compose/load.ts'
 import { NAMESPACE_LABEL } from '../../compose/names.ts'
@@ -198,7 +199,7 @@ const stack: GroupSpec = {
   commands: [
     config,
     ...RELEASE_COMMANDS,
-    stackEnvCommands,
+    stackEnvCommands, stackExportCommand,
     stackGrant,
     stackLogsCommand,
     ls,
