@@ -43,7 +43,10 @@ export function formatStack(stack: string, specs: readonly object[], networks: r
   const entries = services.map(({ key, spec, service }) => {
     const file = toComposeFile({ ...top, services: { [key]: withoutDuplicates(service) } })
     const patch = findPatch(spec, toStack(file, { namespace: stack }).services[0], toComparable)
-    return [key, given({ ...service, profiles: runsOnce(spec) ? [JOB_PROFILE] : undefined, [PATCH_KEY]: patch })] as const
+    return [
+      key,
+      given({ ...service, profiles: runsOnce(spec) ? [JOB_PROFILE] : undefined, [PATCH_KEY]: patch }),
+    ] as const
   })
   const whole = { services: Object.fromEntries(entries), ...compact(top) }
   const escaped = interpolateTree(whole, (text) => text.replaceAll('$', () => '$$'))
@@ -161,7 +164,9 @@ function findPatch(wanted: unknown, found: unknown, toSpec: (value: unknown) => 
   if (!isRecord(wanted) || !isRecord(found)) return wanted ?? null
   const keys = [...new Set([...Object.keys(wanted), ...Object.keys(found)])]
   return given(
-    Object.fromEntries(keys.map((key) => [key, findPatch(wanted[key], found[key], (value) => toSpec({ [key]: value }))])),
+    Object.fromEntries(
+      keys.map((key) => [key, findPatch(wanted[key], found[key], (value) => toSpec({ [key]: value }))]),
+    ),
   )
 }
 

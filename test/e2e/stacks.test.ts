@@ -274,7 +274,10 @@ test('the export of a stack changes nothing, and the docker command reads it', a
   await m1.docker('service', 'update', '--detach', '--label-add', 'price=5$', 'shop_web')
   const exported = join(folder, 'exported.yaml')
   writeFileSync(exported, await essaim('stack', 'export', 'shop'))
-  assert.match(await essaim('stack', 'diff', '--resolve-image', 'never', '-c', exported, 'shop'), /^Nothing would change/)
+  assert.match(
+    await essaim('stack', 'diff', '--resolve-image', 'never', '-c', exported, 'shop'),
+    /^Nothing would change/,
+  )
   assert.match(await m1.docker('stack', 'config', '-c', exported), /price: 5\$/)
 })
 

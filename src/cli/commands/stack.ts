@@ -199,7 +199,8 @@ const stack: GroupSpec = {
   commands: [
     config,
     ...RELEASE_COMMANDS,
-    stackEnvCommands, stackExportCommand,
+    stackEnvCommands,
+    stackExportCommand,
     stackGrant,
     stackLogsCommand,
     ls,
