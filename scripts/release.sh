@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # `npm run release` builds the packages for amd64 and arm64, and adds them to a signed apt repository in a folder.
+# The folder also gets the client as an npm package.
 # docs/design/releasing.md describes the procedure.
 set -euo pipefail
 shopt -s nullglob
@@ -54,6 +55,7 @@ build_packages() {
   for architecture in "${ARCHITECTURES[@]}"; do
     $node deploy/package/main.ts --arch "$architecture" --compression $compression --out "$work/new/pool"
   done
+  $node deploy/package/client.ts --out "$work/new/client"
 }
 
 # Writes apt's lists and the checksums, and signs them. Runs in the repository's folder.
@@ -73,6 +75,7 @@ write_lists() {
   sign --clearsign --output dists/stable/InRelease "$work/Release"
   sha256sum pool/*.deb >SHA256SUMS
   sign --armor --detach-sign SHA256SUMS
+  sign --armor --detach-sign "client/essaim-$version.tgz"
   sign --armor --output essaim.asc --export
 }
 

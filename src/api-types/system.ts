@@ -154,3 +154,9 @@ export interface DiskUsage {
   readonly BuildCache: readonly BuildCacheRecord[]
   readonly BuilderSize?: number
 }
+
+/** In a manager's answer to `/_ping`: the id of its cluster, and the addresses of all managers, with commas between. */
+export const CLUSTER_HEADER = 'essaim-cluster'
+export const MANAGERS_HEADER = 'essaim-managers'
+/** Only on the port for users: the further names in the managers' certificates. */
+export const NAMES_HEADER = 'essaim-names'

@@ -8,7 +8,7 @@ import { systemErrorCode } from './errors.ts'
  */
 export function killGroup({ pid }: ChildProcess): void {
   try {
-    if (pid !== undefined) process.kill(-pid, 'SIGKILL')
+    if (pid !== undefined) process.kill(process.platform === 'win32' ? pid : -pid, 'SIGKILL')
   } catch (error) {
     if (systemErrorCode(error) !== 'ESRCH') throw error
   }

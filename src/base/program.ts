@@ -60,7 +60,9 @@ export async function runProgram(
   const { timeoutMs, signal, env, input, discardOutput = false } = options
   signal?.throwIfAborted()
   const output = discardOutput ? 'ignore' : 'pipe'
-  const child = spawn(program, args, { env, detached: true, stdio: [input ? 'pipe' : 'ignore', output, output] })
+  // On Windows, where only the client runs, this would open a window.
+  const detached = process.platform !== 'win32'
+  const child = spawn(program, args, { env, detached, stdio: [input ? 'pipe' : 'ignore', output, output] })
   const tooLong = new AbortController()
   const chunks: Buffer[] = []
   let [bytes, stderr] = [0, '']

@@ -1,17 +1,13 @@
 /** A client of the Engine API: JSON calls, streams, and upgraded connections. */
 import { once } from 'node:events'
-import type { ClientRequest, IncomingMessage, RequestOptions } from 'node:http'
+import type { ClientRequest, IncomingMessage } from 'node:http'
 import type { Socket } from 'node:net'
 import type { Duplex, Readable } from 'node:stream'
-import {
-  EssaimError,
-  failedPrecondition,
-  messageOf,
-  systemErrorCode,
-  unavailable,
-  type ErrorClass,
-} from '../base/errors.ts'
+import { text as readText } from 'node:stream/consumers'
+import { failedPrecondition, hasCode, unavailable } from '../base/errors.ts'
+import { readError, toConnectionError, warnOfOlderEngine } from './client-errors.ts'
 import type { EngineEndpoint } from './endpoint.ts'
+import { findEngine, type Contact, type OtherManagers } from './failover.ts'
 import { dial, open } from './transport.ts'
 
 /** The newest API version that this client supports. With an older engine, the client uses the engine's version. */
@@ -31,7 +27,10 @@ export interface ApiCallOptions {
 }
 
 export interface EngineClient {
+  /** The endpoint that the user has named. */
   readonly endpoint: EngineEndpoint
+  /** Returns that endpoint, or another manager if it does not work now. */
+  findEndpoint(): Promise<EngineEndpoint>
   /** Returns the minor number of the API version in use. It is negotiated with the first call. */
   version(): Promise<number>
   /**
@@ -49,64 +48,154 @@ export interface EngineClient {
   hijack(path: string, options?: ApiCallOptions): Promise<{ readonly socket: Duplex; readonly contentType: string }>
 }
 
-const CLASS_OF_STATUS: Readonly<Record<number, ErrorClass>> = {
-  400: 'invalid-argument',
-  401: 'unauthenticated',
-  403: 'permission-denied',
-  404: 'not-found',
-  409: 'conflict',
-  412: 'failed-precondition',
-  501: 'not-implemented',
-  503: 'unavailable',
+export interface ClientOptions {
+  /** Such as `1.44`. By default, it is negotiated. */
+  readonly apiVersion?: string | undefined
+  readonly others?: OtherManagers | undefined
+  /** Gets each warning once. */
+  readonly warn?: (text: string) => void
 }
 
-export function createEngineClient(endpoint: EngineEndpoint, apiVersion?: string): EngineClient {
-  let negotiated: Promise<number> | undefined
-  const version = (): Promise<number> =>
-    (negotiated ??= apiVersion === undefined ? negotiate(endpoint) : Promise.resolve(Number(apiVersion.split('.')[1])))
-  const send = async (
-    method: string,
-    path: string,
-    options: ApiCallOptions,
-    extra: RequestOptions = {},
-  ): Promise<ClientRequest> => {
-    const request = await open(endpoint, {
-      method,
-      path: `/v1.${await version()}${path}${formatQuery(options.query)}`,
-      headers: { Host: 'docker', 'User-Agent': 'essaim-client', ...options.headers, ...bodyHeaders(method, options) },
-      ...(options.signal === undefined ? {} : { signal: options.signal }),
-      ...extra,
-    })
-    if (options.stream !== undefined) sendStream(options.stream, request)
-    else request.end(options.body === undefined ? undefined : JSON.stringify(options.body))
-    return request
-  }
+export function createEngineClient(endpoint: EngineEndpoint, settings: ClientOptions = {}): EngineClient {
+  const calls = new Calls(endpoint, settings)
   const raw = async (method: string, path: string, options: ApiCallOptions = {}): Promise<IncomingMessage> => {
-    const request = await send(method, path, options)
-    const response = await awaitResponse(request, endpoint)
+    const response = await calls.make(method, path, options, awaitResponse)
     if ((response.statusCode ?? 500) >= 400) throw await readError(response)
     return response
   }
   return {
     endpoint,
-    version,
+    findEndpoint: () => calls.findEndpoint(),
+    version: async () => calls.versionOf(await calls.contact()),
     raw,
     dial: () => dial(endpoint),
     async json<T>(method: string, path: string, options?: ApiCallOptions) {
-      const text = await readText(await raw(method, path, options))
-      return (text.trim() === '' ? undefined : JSON.parse(text)) as T
+      const response = await raw(method, path, options)
+      const text = await readText(response).catch((error: unknown) => {
+        throw options?.signal?.aborted === true ? error : brokenOff(method, error)
+      })
+      return (text.trim() === '' ? undefined : parseAnswer(text, endpoint)) as T
     },
     async *messages<T>(method: string, path: string, options?: ApiCallOptions) {
-      for await (const line of readLines(await raw(method, path, options))) yield JSON.parse(line) as T
+      for await (const line of readLines(await raw(method, path, options))) yield parseAnswer(line, endpoint) as T
     },
-    async hijack(path, options = {}) {
-      const request = await send('POST', path, {
-        ...options,
-        headers: { ...options.headers, Connection: 'Upgrade', Upgrade: 'tcp' },
-      })
-      return await awaitUpgrade(request, endpoint)
+    hijack(path, options = {}) {
+      const headers = { ...options.headers, Connection: 'Upgrade', Upgrade: 'tcp' }
+      return calls.make('POST', path, { ...options, headers }, awaitUpgrade)
     },
   }
+}
+
+const isRead = (method: string): boolean => method === 'GET' || method === 'HEAD'
+
+function brokenOff(method: string, cause: unknown): Error {
+  const doubt = isRead(method) ? '' : '. The change may have been made: check that before you run the command again'
+  return unavailable('connection-lost', `the connection to the engine broke before its answer${doubt}`, { cause })
+}
+
+function parseAnswer(text: string, { url }: EngineEndpoint): unknown {
+  try {
+    return JSON.parse(text)
+  } catch (cause) {
+    throw failedPrecondition('no-api', `${url} does not speak the Engine API`, { cause })
+  }
+}
+
+/** Sends the calls of one command to one engine, and changes to another manager when that one fails. */
+class Calls {
+  readonly #own: EngineEndpoint
+  readonly #settings: ClientOptions
+  readonly #warnings = new Set<string | undefined>([undefined])
+  #contact: Promise<Contact> | undefined
+
+  constructor(own: EngineEndpoint, settings: ClientOptions) {
+    this.#own = own
+    this.#settings = settings
+  }
+
+  get #mayFailOver(): boolean {
+    const { others } = this.#settings
+    return others?.mayReplace === true && others.endpoints.length > 0
+  }
+
+  contact(): Promise<Contact> {
+    return (this.#contact ??= this.#find().catch((error: unknown) => {
+      this.#contact = undefined
+      throw error
+    }))
+  }
+
+  async #find(): Promise<Contact> {
+    const { apiVersion, others } = this.#settings
+    if (apiVersion !== undefined && !this.#mayFailOver) return { endpoint: this.#own, headers: {} }
+    const contact = await findEngine(this.#own, others)
+    others?.learn(contact.headers)
+    if (contact.endpoint !== this.#own) this.#warn(`${this.#own.url} is not available; using ${contact.endpoint.url}`)
+    return contact
+  }
+
+  async findEndpoint(): Promise<EngineEndpoint> {
+    return this.#mayFailOver ? (await this.#find()).endpoint : this.#own
+  }
+
+  versionOf({ headers }: Contact): number {
+    const { apiVersion } = this.#settings
+    if (apiVersion !== undefined) return Number(apiVersion.split('.')[1])
+    const offered = /^1\.(\d+)$/.exec(String(headers['api-version']))?.[1] ?? NEWEST_API_VERSION
+    return Math.min(Number(offered), NEWEST_API_VERSION)
+  }
+
+  #warn(text: string | undefined): void {
+    if (!this.#warnings.has(text)) this.#settings.warn?.(text ?? '')
+    this.#warnings.add(text)
+  }
+
+  /** Repeats a call once on another manager, if it only reads or if it has not reached the first one. */
+  async make<T>(
+    method: string,
+    path: string,
+    options: ApiCallOptions,
+    awaitAnswer: (request: ClientRequest) => Promise<T>,
+    mayRepeat = this.#mayFailOver && options.stream === undefined,
+  ): Promise<T> {
+    const contact = await this.contact()
+    const { endpoint } = contact
+    if (options.body !== undefined) this.#warn(warnOfOlderEngine(contact.headers))
+    const request = await open(endpoint, {
+      method,
+      path: `/v1.${this.versionOf(contact)}${path}${formatQuery(options.query)}`,
+      headers: { Host: 'docker', 'User-Agent': 'essaim-client', ...options.headers, ...bodyHeaders(method, options) },
+      ...(options.signal === undefined ? {} : { signal: options.signal }),
+    })
+    const wasConnected = watchConnection(request, endpoint)
+    if (options.stream !== undefined) sendStream(options.stream, request)
+    else request.end(options.body === undefined ? undefined : JSON.stringify(options.body))
+    try {
+      return await awaitAnswer(request)
+    } catch (cause) {
+      const error = toConnectionError(cause, endpoint)
+      if (!hasCode(error, 'no-engine') && !hasCode(error, 'ssh')) throw error
+      if (this.#mayFailOver) this.#contact = undefined
+      if (wasConnected() && !isRead(method)) throw brokenOff(method, cause)
+      if (!mayRepeat) throw error
+      return await this.make(method, path, options, awaitAnswer, false)
+    }
+  }
+}
+
+/** Returns a function that tells whether the engine may have received the request. ssh does not show that. */
+function watchConnection(request: ClientRequest, endpoint: EngineEndpoint): () => boolean {
+  if (endpoint.kind === 'ssh') return () => true
+  let isConnected = false
+  request.once('socket', (socket) => {
+    isConnected = !socket.connecting && !socket.destroyed
+    socket.once('connect', () => {
+      isConnected = true
+      // The probes find a machine that has died during the call.
+      socket.setKeepAlive(true, 5_000)
+    })
+  })
+  return () => isConnected
 }
 
 /**
@@ -149,48 +238,14 @@ function formatQuery(query: ApiCallOptions['query'] = {}): string {
   return text === '' ? '' : `?${text}`
 }
 
-async function negotiate(endpoint: EngineEndpoint): Promise<number> {
-  const request = await open(endpoint, { method: 'HEAD', path: '/_ping', headers: { Host: 'docker' } })
-  request.end()
-  const response = await awaitResponse(request, endpoint)
-  response.resume()
-  const offered = Number(/^1\.(\d+)$/.exec(String(response.headers['api-version'] ?? ''))?.[1] ?? NEWEST_API_VERSION)
-  return Math.min(offered, NEWEST_API_VERSION)
+async function awaitResponse(request: ClientRequest): Promise<IncomingMessage> {
+  const [response] = (await once(request, 'response')) as [IncomingMessage]
+  return response
 }
 
-async function awaitResponse(request: ClientRequest, endpoint: EngineEndpoint): Promise<IncomingMessage> {
-  try {
-    const [response] = (await once(request, 'response')) as [IncomingMessage]
-    return response
-  } catch (error) {
-    throw connectionError(error, endpoint)
-  }
-}
-
-function connectionError(error: unknown, endpoint: EngineEndpoint): Error {
-  const code = systemErrorCode(error)
-  if (code === 'EACCES')
-    return failedPrecondition(
-      'no-permission',
-      `permission denied while trying to connect to the engine at ${endpoint.url}`,
-    )
-  if (code === 'ABORT_ERR') return error as Error
-  if (error instanceof EssaimError) return error
-  if (/CERT|SSL|TLS|VERIFY/.test(code ?? ''))
-    return failedPrecondition('tls', `TLS with the engine at ${endpoint.url} fails: ${messageOf(error)}`, {
-      cause: error,
-    })
-  return unavailable('no-engine', `Cannot connect to the engine at ${endpoint.url}. Is essaimd running?`, {
-    cause: error,
-  })
-}
-
-async function awaitUpgrade(
-  request: ClientRequest,
-  endpoint: EngineEndpoint,
-): Promise<{ socket: Duplex; contentType: string }> {
+function awaitUpgrade(request: ClientRequest): Promise<{ socket: Duplex; contentType: string }> {
   return new Promise((resolve, reject) => {
-    request.once('error', (error) => reject(connectionError(error, endpoint)))
+    request.once('error', reject)
     request.once('upgrade', (response: IncomingMessage, socket: Duplex, head: Buffer) => {
       if (head.length > 0) socket.unshift(head)
       resolve({ socket, contentType: String(response.headers['content-type'] ?? '') })
@@ -199,12 +254,6 @@ async function awaitUpgrade(
       readError(response).then(reject, reject)
     })
   })
-}
-
-async function readText(response: IncomingMessage): Promise<string> {
-  const chunks: Buffer[] = []
-  for await (const chunk of response as AsyncIterable<Buffer>) chunks.push(chunk)
-  return Buffer.concat(chunks).toString('utf8')
 }
 
 async function* readLines(response: IncomingMessage): AsyncGenerator<string> {
@@ -216,21 +265,4 @@ async function* readLines(response: IncomingMessage): AsyncGenerator<string> {
     for (const line of lines) if (line.trim() !== '') yield line
   }
   if (rest.trim() !== '') yield rest
-}
-
-async function readError(response: IncomingMessage): Promise<EssaimError> {
-  const status = response.statusCode ?? 500
-  const text = await readText(response)
-  let message = text.trim()
-  try {
-    message = (JSON.parse(text) as { message?: string }).message ?? message
-  } catch {
-    // The body is not JSON, for example a proxy's error page. Use its text as the message.
-  }
-  return new EssaimError({
-    class: CLASS_OF_STATUS[status] ?? 'internal',
-    code: 'engine',
-    message: `Error response from daemon: ${message}`,
-    facts: { status },
-  })
 }

@@ -80,6 +80,8 @@ function defaultSocket(): string {
 export function parseHost(text: string, tls: TlsFiles | undefined): EngineEndpoint {
   const full = text.includes('://') ? text : `tcp://${text}`
   if (full.startsWith('unix://')) return { kind: 'unix', path: full.slice('unix://'.length), url: full }
+  // A named pipe of Windows, such as that of Docker Desktop.
+  if (full.startsWith('npipe://')) return { kind: 'unix', path: full.slice(8).replaceAll('/', '\\'), url: full }
   if (full.startsWith('ssh://')) return { kind: 'ssh', destination: sshDestination(full), url: full }
   const scheme = /^(\w+):\/\//.exec(full)?.[1] ?? ''
   if (!['tcp', 'http', 'https'].includes(scheme)) throw invalidArgument('host', `invalid bind address format: ${text}`)

@@ -21,13 +21,13 @@ import { dialForReuse } from './transport.ts'
 export class LocalBackend implements DashboardBackend {
   readonly folder: string
   readonly scheme = 'http'
-  readonly #endpoint: EngineEndpoint
+  readonly #findEndpoint: () => Promise<EngineEndpoint>
   readonly #codes = new Set<string>()
   readonly #tokens = new Set<string>()
 
-  constructor(folder: string, endpoint: EngineEndpoint) {
+  constructor(folder: string, findEndpoint: () => Promise<EngineEndpoint>) {
     this.folder = folder
-    this.#endpoint = endpoint
+    this.#findEndpoint = findEndpoint
   }
 
   createCode(): string {
@@ -57,8 +57,8 @@ export class LocalBackend implements DashboardBackend {
     return {}
   }
 
-  connect() {
-    return dialForReuse(this.#endpoint)
+  async connect() {
+    return dialForReuse(await this.#findEndpoint())
   }
 }
 
@@ -71,7 +71,7 @@ export async function serveLocalDashboard(cli: Cli, port: number): Promise<void>
       'not-manager',
       `the dashboard needs a manager, and ${client.endpoint.url} is none. Use the context of a manager, or run "essaim swarm init"`,
     )
-  const backend = new LocalBackend(join(import.meta.dirname, 'dashboard'), client.endpoint)
+  const backend = new LocalBackend(join(import.meta.dirname, 'dashboard'), () => client.findEndpoint())
   const server = createDashboardServer(backend)
   // `closeAllConnections` would leave the shells open.
   const sockets = new Set<Socket>()

@@ -5,7 +5,10 @@ import { EssaimError, hasCode, invalidArgument, messageOf } from '../base/errors
 import { createEngineClient, type EngineClient } from './client.ts'
 import type { CommandSpec, OptionSpec, OptionValues, Cli } from './command.ts'
 import { configFault, readConfigFile } from './config-file.ts'
+import { readOtherManagers } from './context/managers.ts'
+import { contextInUse, DEFAULT_CONTEXT } from './context/store.ts'
 import { defaultConfigDir, resolveEndpoint, type EngineEndpoint, type ConnectionFlags } from './endpoint.ts'
+import { worksOnAnyManager } from './failover.ts'
 import { toFlag, parseFlags, shown } from './flags/index.ts'
 import { FLAG_STATUS, formatHelp, locate, readCommandLine, usageHint, type Located } from './flags/locate.ts'
 import { GROUPS, loadGroups, sectionsOf, UNSUPPORTED } from './groups.ts'
@@ -47,12 +50,13 @@ const GLOBAL_OPTIONS: readonly OptionSpec[] = [
   { flags: '-v, --version', help: 'Print version information and quit' },
 ]
 
-function createCli(globals: GlobalOptions, signal: AbortSignal): Cli {
+/** @param words the command's names and arguments; none for completion */
+function createCli(globals: GlobalOptions, signal: AbortSignal, words: readonly string[] = []): Cli {
   const { env } = process
   const { host, context } = globals
   let client: EngineClient | undefined
   return {
-    client: () => (client ??= createEngineClient(engineEndpoint(globals, env), env['DOCKER_API_VERSION'])),
+    client: () => (client ??= connect(globals, words)),
     env,
     configDir: globals.config ?? defaultConfigDir(env),
     context: { ...(host !== undefined && { host }), ...(context !== undefined && { name: context }) },
@@ -69,6 +73,18 @@ function createCli(globals: GlobalOptions, signal: AbortSignal): Cli {
     now: () => Date.now(),
     signal,
   }
+}
+
+function connect(globals: GlobalOptions, words: readonly string[]): EngineClient {
+  const { env } = process
+  const [endpoint, configDir] = [engineEndpoint(globals, env), globals.config ?? defaultConfigDir(env)]
+  const name = contextInUse(configDir, env, { host: globals.host, name: globals.context })
+  const warn = (text: string): void => void process.stderr.write(`WARNING: ${text}\n`)
+  const others =
+    name === DEFAULT_CONTEXT
+      ? undefined
+      : { ...readOtherManagers(configDir, name, endpoint), mayReplace: worksOnAnyManager(words) }
+  return createEngineClient(endpoint, { apiVersion: env['DOCKER_API_VERSION'] || undefined, others, warn })
 }
 
 function engineEndpoint(globals: GlobalOptions, env: NodeJS.ProcessEnv): EngineEndpoint {
@@ -143,6 +159,9 @@ async function main(argv: readonly string[]): Promise<number> {
   return 0
 }
 
+/** Prints an error, and returns the exit status. */
+let report = (error: unknown): number => refuse(`${messageOf(error)}\n`, 1)
+
 interface Reading {
   readonly command: CommandSpec
   readonly options: OptionValues
@@ -154,11 +173,12 @@ async function perform({ command, options, args }: Reading, globals: OptionValue
   process.once('SIGINT', () => interrupt.abort(new Error('interrupted')))
   const fault = configFault((globals['config'] as string | undefined) ?? defaultConfigDir(process.env))
   if (fault !== undefined) process.stderr.write(`WARNING: ${fault}\n`)
+  report = (error) => failed(error, interrupt.signal, located, globals['debug'] === true)
   try {
-    const cli = createCli(globals, interrupt.signal)
+    const cli = createCli(globals, interrupt.signal, [...located.path.split(' ').slice(1), ...args])
     return (await command.run(cli, args, withConfiguredFormat(command, options, cli.configDir))) ?? 0
   } catch (error) {
-    return failed(error, interrupt.signal, located, globals['debug'] === true)
+    return report(error)
   }
 }
 
@@ -223,6 +243,9 @@ process.stdout.on('error', (error: NodeJS.ErrnoException) => {
   if (error.code === 'EPIPE') process.exit(0)
   throw error
 })
+
+// Such as the error of a stream that nobody reads any more. `--debug` prints its stack trace.
+process.on('uncaughtException', (error) => process.exit(report(error)))
 
 // The bundle is a CommonJS module, which does not allow `await` at the top level.
 void main(process.argv.slice(2)).then((status) => {

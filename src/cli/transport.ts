@@ -10,15 +10,19 @@ import type { EngineEndpoint, SshDestination, TlsFiles } from './endpoint.ts'
 
 /** Creates a request. Its headers are not sent yet. */
 export async function open(endpoint: EngineEndpoint, options: RequestOptions): Promise<ClientRequest> {
+  // Errors before the answer reach the caller's own listener. Later ones reach the response, or do not matter: ssh exits
+  // after the last byte, and a TLS port resets the connection after it has refused plain HTTP.
+  return (await createRequest(endpoint, options)).on('error', () => undefined)
+}
+
+async function createRequest(endpoint: EngineEndpoint, options: RequestOptions): Promise<ClientRequest> {
   switch (endpoint.kind) {
     case 'unix':
       return httpRequest({ ...options, socketPath: endpoint.path, agent: false })
     case 'ssh': {
       const tunnel = await dialThroughSsh(endpoint.destination)
       // Do not set `agent` here. With it, Node ignores `createConnection`.
-      const request = httpRequest({ ...options, createConnection: () => tunnel })
-      // ssh exits after the last byte of the response. This is not an error.
-      return request.on('error', () => undefined)
+      return httpRequest({ ...options, createConnection: () => tunnel })
     }
     case 'tcp': {
       const base = { ...options, host: endpoint.host, port: endpoint.port, agent: false as const }

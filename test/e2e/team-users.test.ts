@@ -67,3 +67,21 @@ test("a stack's grants serve all its deployers, and another deployer only views 
   assert.match(await refusalOf('ci', 'docker service update -d --env-add A=1 shop_web'), /may not publish/)
   assert.match(await users.run('local', 'essaim audit'), /stack:shop +ok +-port 8080/)
 })
+
+test('the port for users tells a client without a key what to do', async () => {
+  assert.match(await refusalOf('local', `essaim -H tcp://${m1.address}:2376 ps`), /^.*needs the key of a user.*\n$/)
+})
+
+test('a context learns the managers, and works while its own is down', async () => {
+  const others = ['m2', 'm3'].map((name) => `tcp://${cluster.host(name).address}:2376`)
+  const known = await users.run('ci', 'essaim whoami >/dev/null; docker context inspect ci')
+  for (const url of others) assert.ok(known.includes(url), known)
+  await m1.killDaemon('SIGKILL')
+  await eventually('another manager takes a change', async () => {
+    const { stderr } = await users.try('ci', 'echo 1234 | essaim secret create shop_pin -')
+    assert.match(stderr, /^WARNING: \S+ is not available; using \S+\n/)
+    return (await users.try('ci', 'essaim secret ls --format {{.Name}}')).stdout === 'shop_pin\n'
+  })
+  assert.match((await users.try('ci', 'essaim status')).stdout, /3 nodes|m1/)
+  assert.match(await refusalOf('ci', 'essaim ps'), /acts on one machine/)
+})

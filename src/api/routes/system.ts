@@ -25,8 +25,8 @@ export interface SystemDeps {
   watchTasks(signal: AbortSignal): AsyncIterable<EngineEvent> | undefined
   /** Returns the events before this call, oldest first. Some may be older than `sinceMs`. */
   history(sinceMs: number): AsyncIterable<EngineEvent>
-  /** Returns the value of the header `Swarm` for pings, such as `active/manager`. */
-  swarmState(): string
+  /** Returns the headers of a ping that describe the swarm, such as `Swarm: active/manager`. */
+  swarmHeaders(): Readonly<Record<string, string>>
   now(): number
 }
 
@@ -52,7 +52,7 @@ function ping(ctx: RouteContext, deps: SystemDeps, text: string): void {
     'Cache-Control': 'no-cache, no-store, must-revalidate',
     Pragma: 'no-cache',
     'Content-Length': String(text.length),
-    Swarm: deps.swarmState(),
+    ...deps.swarmHeaders(),
     'Builder-Version': '1',
   })
   stream.end(text)

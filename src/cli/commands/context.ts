@@ -321,7 +321,7 @@ const exportCommand: CommandSpec = {
   help: 'Export a context to a tar archive FILE or a tar stream on STDOUT.',
   async run(cli, [name = '', file = `${name}.dockercontext`]) {
     if (name !== DEFAULT_CONTEXT) checkContextName(name)
-    const archive = packContext(readMeta(cli, name), name === DEFAULT_CONTEXT ? {} : readTls(cli.configDir, name))
+    const archive = await packContext(readMeta(cli, name), name === DEFAULT_CONTEXT ? {} : readTls(cli.configDir, name))
     if (file === '-') {
       if (cli.stdout.isTTY)
         throw failedPrecondition('context', 'cowardly refusing to export to a terminal, specify a file path')

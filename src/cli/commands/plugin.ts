@@ -1,13 +1,14 @@
 /** The commands `essaim plugin …`. */
+import { spawn } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
+import { PassThrough, type Readable } from 'node:stream'
 import { canceled, failedPrecondition, invalidArgument } from '../../base/errors.ts'
 import { toPlainText } from '../../base/safe-text.ts'
 import type { Plugin, PluginPrivilege } from '../../api-types/plugins.ts'
 import type { Cli, CommandSpec, GroupSpec } from '../command.ts'
 import { confirmed } from '../confirm.ts'
 import { forEach } from '../each.ts'
-import { tarArchive } from '../image/build-context.ts'
 import { checkReference, taggedImage } from '../../syntax/image-reference.ts'
 import { inspectObjects } from '../inspect.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
@@ -118,6 +119,16 @@ const upgrade: CommandSpec = {
   },
 }
 
+/** Only the tar program keeps the extended attributes of a root file system. The stream fails if it does. */
+function runTar(args: readonly string[]): Readable {
+  const tar = spawn('tar', args, { stdio: ['ignore', 'pipe', 'inherit'] })
+  const archive = tar.stdout.pipe(new PassThrough(), { end: false })
+  const fail = (why: string): void => void archive.destroy(failedPrecondition('tar', `cannot pack the plugin: ${why}`))
+  tar.once('error', (error) => fail(error.message))
+  tar.once('close', (status) => (status === 0 ? archive.end() : fail('tar has failed')))
+  return archive.once('close', () => tar.kill())
+}
+
 const create: CommandSpec = {
   name: 'create',
   arguments: '<name> <path>',
@@ -129,10 +140,8 @@ const create: CommandSpec = {
     const entries = ['config.json', 'rootfs']
     const missing = entries.map((entry) => join(folder, entry)).find((file) => !existsSync(file))
     if (missing !== undefined) throw invalidArgument('plugin-folder', `open ${missing}: no such file or directory`)
-    const stream = tarArchive(
-      [options['compress'] === true ? '-czf' : '-cf', '-', '--numeric-owner', '--xattrs', '-C', folder, ...entries],
-      [],
-    )
+    const mode = options['compress'] === true ? '-czf' : '-cf'
+    const stream = runTar([mode, '-', '--numeric-owner', '--xattrs', '-C', folder, ...entries])
     await cli.client().json('POST', '/plugins/create', { query: { name }, stream, contentType: 'application/x-tar' })
     return done(cli, name)
   },

@@ -6,7 +6,7 @@ import type { CommandSpec, GroupSpec, Cli } from '../command.ts'
 import { stackLogsCommand } from '../service/log-search.ts'
 import { stackEnvCommands } from '../stack/env.ts'
 import { stackExportCommand } from '../stack/export.ts'
-import { currentFolder } from '../stack/folder.ts'
+import { currentFolder, toComposePath } from '../stack/folder.ts'
 import { loadComposeFiles } from '../../compose/load.ts'
 import { NAMESPACE_LABEL } from '../../compose/names.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
@@ -178,7 +178,7 @@ const config: CommandSpec = {
   async run(cli, _args, options) {
     const [{ stringify }, { longForm }] = await Promise.all([import('yaml'), import('../../compose/long-form.ts')])
     const files = (options['composeFile'] as string[] | undefined) ?? []
-    const loaded = loadComposeFiles(files, {
+    const loaded = loadComposeFiles(files.map((path) => toComposePath(path)), {
       folder: currentFolder(),
       environment: cli.env,
       stdin: await readStdin(cli, files),

@@ -1,6 +1,6 @@
 /** The commands `essaim system …`, and `info`, `version`, `events`. */
 import { once } from 'node:events'
-import { messageOf } from '../../base/errors.ts'
+import { failedPrecondition, messageOf } from '../../base/errors.ts'
 import type { DiskUsageReply } from '../../api-types/disk-usage.ts'
 import type { SystemInfo, VersionReply } from '../../api-types/system.ts'
 import type { Finding, Verdict } from '../../preflight/index.ts'
@@ -75,7 +75,7 @@ const version: CommandSpec = {
         DefaultAPIVersion: `1.${NEWEST_API_VERSION}`,
         GitCommit: '',
         GoVersion: process.versions.node,
-        Os: process.platform,
+        Os: process.platform === 'win32' ? 'windows' : process.platform,
         Arch: process.arch === 'x64' ? 'amd64' : process.arch,
         BuildTime: '',
         Context: contextName(cli),
@@ -170,6 +170,8 @@ const check: CommandSpec = {
   async run(cli, _args, options) {
     if (options['images'] === true)
       return await checkImages(cli, options['format'] === 'json', options['quiet'] === true)
+    if (process.platform !== 'linux')
+      throw failedPrecondition('not-linux', 'a node needs Linux: run "essaim system check" on the server')
     const { stdout } = cli
     const { examine, thisMachine } = await import('../../preflight/index.ts')
     const findings = await examine(thisMachine)

@@ -111,7 +111,7 @@ function planContext(cli: Cli, name: string, options: OptionValues): () => Promi
     const body = { PublicKey: publicKey, ValidSeconds, KeepOld: options['keepOld'] }
     const reply = await cli.client().json<UserCertificateReply>('POST', `${userPath(name)}/certificate`, { body })
     const Endpoints = { docker: { Host: `tcp://${reply.Address}`, SkipTLSVerify: false } }
-    const archive = packContext(
+    const archive = await packContext(
       { Name: name, Metadata: { Description: `Essaim, as user ${name}` }, Endpoints },
       {
         'ca.pem': Buffer.from(reply.CA),

@@ -1,17 +1,18 @@
 /**
- * The command `cp`, which copies files between a container and this machine, with the archive API and the local tar
- * program. Follows docker/cli, cli/command/container/cp.go.
+ * The command `cp`, which copies files between a container and this machine, with the archive API. The local tar program
+ * unpacks, with options that it has on every system. Follows docker/cli, cli/command/container/cp.go.
  */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { chmodSync, lstatSync, mkdirSync, mkdtempSync, realpathSync, renameSync, rmSync, statSync } from 'node:fs'
-import { basename, dirname, join, resolve } from 'node:path'
+import { basename, dirname, isAbsolute, join, posix, resolve, sep } from 'node:path'
 import type { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { EssaimError, failedPrecondition, invalidArgument, systemErrorCode } from '../../base/errors.ts'
 import type { EngineClient } from '../client.ts'
 import type { CommandSpec, ExitStatus, Cli } from '../command.ts'
 import { humanSize } from '../output/units.ts'
+import { listTree, packTar, type TarMember } from '../tar.ts'
 
 /** The bits of Go's os.FileMode for a directory and for a symbolic link. */
 const MODE_DIR = 0x8000_0000
@@ -60,10 +61,10 @@ export const cp: CommandSpec = {
   },
 }
 
-/** Splits `name:path`. A path that starts with `/` or `.` is on this machine, even if it contains colons. */
+/** Splits `name:path`. An absolute path, or one that starts with `.`, is on this machine, even if it contains colons. */
 export function splitCopyArgument(text: string): { readonly container: string; readonly path: string } {
   const at = text.indexOf(':')
-  if (text.startsWith('/') || text.startsWith('.') || at < 0) return { container: '', path: text }
+  if (isAbsolute(text) || text.startsWith('.') || at < 0) return { container: '', path: text.replaceAll(sep, '/') }
   return { container: text.slice(0, at), path: text.slice(at + 1) }
 }
 
@@ -120,7 +121,7 @@ async function copyOut(
   const source = how.followLink ? await followed(client, container, path) : path
   const response = await client.raw('GET', archivePath(container), {
     // The archive of `/` has no top folder, which `unpackFolder` needs. So ask for `/.`, whose archive has one.
-    query: { path: target !== '-' && join('/', source) === '/' ? '/.' : source },
+    query: { path: target !== '-' && posix.join('/', source) === '/' ? '/.' : source },
     signal: cli.signal,
   })
   if (target === '-') {
@@ -143,7 +144,7 @@ async function copyOut(
 async function followed(client: EngineClient, container: string, path: string): Promise<string> {
   const stat = await containerStat(client, container, path)
   if (stat === undefined || (stat.mode & MODE_SYMLINK) === 0) return path
-  return stat.linkTarget.startsWith('/') ? stat.linkTarget : join(dirname(path), stat.linkTarget)
+  return stat.linkTarget.startsWith('/') ? stat.linkTarget : posix.join(posix.dirname(path), stat.linkTarget)
 }
 
 const isFolder = ({ mode }: PathStat): boolean => (mode & MODE_DIR) !== 0
@@ -210,17 +211,9 @@ async function copyIn(
   const place =
     source === '-' ? streamPlace(container, resolved, stat) : localPlace(container, source, resolved, stat, how)
   const query = { path: place.folder, noOverwriteDirNonDir: true, copyUIDGID: how.archive }
-  if (place.tarArgs === undefined) {
-    await client.json('PUT', archivePath(container), { query, stream: cli.stdin })
-    return 0
-  }
-  const child = spawn('tar', place.tarArgs, { stdio: ['ignore', 'pipe', 'pipe'] })
-  let errorText = ''
-  child.stderr.setEncoding('utf8').on('data', (text: string) => (errorText += text))
-  const closed = once(child, 'close') as Promise<[number | null]>
-  await client.json('PUT', archivePath(container), { query, stream: child.stdout })
-  const [status] = await closed
-  if (status !== 0) throw failedPrecondition('tar', errorText.trim())
+  const stream = place.members ? packTar(place.members, { keepsOwners: true }) : cli.stdin
+  await client.json('PUT', archivePath(container), { query, stream })
+  if (place.members === undefined) return 0
   report(cli, how, place.size, `${container}:${path}`)
   return 0
 }
@@ -229,14 +222,14 @@ interface Place {
   /** The container's folder in which the archive is unpacked. */
   readonly folder: string
   /** Undefined when the archive comes from standard input. */
-  readonly tarArgs: readonly string[] | undefined
+  readonly members: Iterable<TarMember> | undefined
   readonly size: number
 }
 
 function streamPlace(container: string, path: string, stat: PathStat | undefined): Place {
   if (stat === undefined || !isFolder(stat))
     throw failedPrecondition('cp', `destination "${container}:${path}" must be a directory`)
-  return { folder: path, tarArgs: undefined, size: 0 }
+  return { folder: path, members: undefined, size: 0 }
 }
 
 function localPlace(
@@ -266,23 +259,8 @@ function localPlace(
   const into = stat !== undefined && isFolder(stat)
   // The name of the archive's top entry in the container.
   const name = into ? (contents ? '.' : basename(resolve(source))) : basename(path.replace(/\/+$/, ''))
-  const top = contents ? '.' : basename(absolute)
-  const rename =
-    name === top
-      ? []
-      : ['--transform', `s|^${top.replace(/[.[\]*^$|\\]/g, '\\$&')}|${name.replace(/[&|\\]/g, '\\$&')}|rSH`]
-  const tarArgs = [
-    '-c',
-    '-f',
-    '-',
-    '--numeric-owner',
-    ...rename,
-    '-C',
-    contents ? absolute : dirname(absolute),
-    '--',
-    top,
-  ]
-  return { folder: into ? path : dirname(path.replace(/\/+$/, '')), tarArgs, size: local.size }
+  const parent = into ? path : posix.dirname(path.replace(/\/+$/, ''))
+  return { folder: parent, members: listTree(absolute, name), size: local.size }
 }
 
 function report({ stderr }: Cli, { quiet }: CopyOptions, size: number, target: string): void {

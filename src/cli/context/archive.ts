@@ -1,38 +1,18 @@
-/**
- * Exports and imports a context as a tar file with meta.json and tls/docker/*.pem. Docker uses the same format. The
- * local tar program does the packing.
- */
-import { mkdirSync, mkdtempSync, readFileSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
-import { invalidArgument, systemErrorCode } from '../../base/errors.ts'
-import { runProgramSync } from '../../base/program.ts'
+/** Exports and imports a context as a tar file with meta.json and tls/docker/*.pem. Docker uses the same format. */
+import { buffer } from 'node:stream/consumers'
+import { Parser } from 'tar/parse'
+import { invalidArgument } from '../../base/errors.ts'
+import { packTar } from '../tar.ts'
 import type { ContextMeta, TlsMaterial } from './store.ts'
 
 /** Docker refuses larger archives. */
 const MAX_ARCHIVE_BYTES = 10 * 1024 * 1024
-const TAR_TIMEOUT_MS = 60_000
 
-function inFolder<T>(action: (folder: string) => T): T {
-  const folder = mkdtempSync(join(tmpdir(), 'essaim-context-'))
-  try {
-    return action(folder)
-  } finally {
-    rmSync(folder, { recursive: true, force: true })
-  }
-}
-
-export function packContext(meta: ContextMeta, tls: TlsMaterial): Buffer {
-  return inFolder((folder) => {
-    writeFileSync(join(folder, 'meta.json'), JSON.stringify(meta), { mode: 0o644 })
-    mkdirSync(join(folder, 'tls'), { mode: 0o700 })
-    const names = Object.keys(tls)
-    if (names.length > 0) mkdirSync(join(folder, 'tls/docker'), { mode: 0o700 })
-    for (const name of names) writeFileSync(join(folder, 'tls/docker', name), tls[name] ?? '', { mode: 0o600 })
-    const archive = join(folder, 'context.tar')
-    runProgramSync('tar', ['-c', '-f', archive, '-C', folder, 'meta.json', 'tls'], { timeoutMs: TAR_TIMEOUT_MS })
-    return readFileSync(archive)
-  })
+export function packContext(meta: ContextMeta, tls: TlsMaterial): Promise<Buffer> {
+  const keys = Object.entries(tls).map(([name, content]) => ({ name: `tls/docker/${name}`, content, mode: 0o600 }))
+  const folders = ['tls', ...(keys.length > 0 ? ['tls/docker'] : [])].map((name) => ({ name, mode: 0o700 }))
+  const content = Buffer.from(JSON.stringify(meta))
+  return buffer(packTar([{ name: 'meta.json', content, mode: 0o644 }, ...folders, ...keys]))
 }
 
 /**
@@ -42,27 +22,25 @@ export function packContext(meta: ContextMeta, tls: TlsMaterial): Buffer {
 export function unpackContext(archive: Buffer): { readonly meta: ContextMeta; readonly tls: TlsMaterial } {
   if (archive.length > MAX_ARCHIVE_BYTES)
     throw invalidArgument('context-archive', 'cannot import context: the archive is too large')
-  return inFolder((folder) => {
-    const args = ['-x', '-f', '-', '--no-same-owner', '-C', folder, '--wildcards', 'meta.json', 'tls*']
-    // The tls folder is optional. A missing meta.json is reported below.
-    runProgramSync('tar', args, { input: archive, timeoutMs: TAR_TIMEOUT_MS, anyExitCode: true })
-    return { meta: metaIn(folder), tls: tlsIn(join(folder, 'tls/docker')) }
+  const files = new Map<string, Buffer[]>()
+  const parser = new Parser({
+    filter: (_path, { size }) => size <= MAX_ARCHIVE_BYTES,
+    onReadEntry(entry) {
+      const chunks: Buffer[] = []
+      if (entry.type === 'File') files.set(entry.path, chunks)
+      entry.on('data', (chunk) => chunks.push(chunk))
+    },
   })
-}
-
-function metaIn(folder: string): ContextMeta {
+  // A missing meta.json is reported below.
+  parser.on('error', () => undefined).end(archive)
+  const keys = [...files].flatMap(([path, chunks]) => {
+    const name = /^tls\/docker\/(\w[\w.-]*)$/.exec(path)?.[1]
+    return name === undefined ? [] : [[name, Buffer.concat(chunks)] as const]
+  })
   try {
-    return JSON.parse(readFileSync(join(folder, 'meta.json'), 'utf8')) as ContextMeta
+    const meta = JSON.parse(Buffer.concat(files.get('meta.json') ?? []).toString()) as ContextMeta
+    return { meta, tls: Object.fromEntries(keys) }
   } catch (error) {
     throw invalidArgument('context-archive', 'invalid context: no metadata found', { cause: error })
-  }
-}
-
-function tlsIn(folder: string): TlsMaterial {
-  try {
-    return Object.fromEntries(readdirSync(folder).map((name) => [name, readFileSync(join(folder, name))]))
-  } catch (error) {
-    if (systemErrorCode(error) === 'ENOENT') return {}
-    throw error
   }
 }

@@ -3,14 +3,20 @@
  * `contexts/tls/<id>/docker/*.pem`. The id is the SHA-256 of the name. `config.json` names the current context.
  */
 import { createHash } from 'node:crypto'
-import { mkdirSync, readFileSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readFileSync, readdirSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { invalidArgument, notFound, systemErrorCode } from '../../base/errors.ts'
 import { readConfigFile, writeConfigFile } from '../config-file.ts'
 
 export interface ContextMeta {
   readonly Name: string
-  readonly Metadata: { readonly Description?: string } & Readonly<Record<string, unknown>>
+  readonly Metadata: {
+    readonly Description?: string
+    /** Further endpoints of the same cluster, which use the same keys. */
+    readonly Managers?: readonly string[]
+    /** What the client has learned through the endpoint `Host`. */
+    readonly Cluster?: { readonly Host: string; readonly ID: string; readonly Managers: readonly string[] }
+  } & Readonly<Record<string, unknown>>
   readonly Endpoints: { readonly docker?: { readonly Host?: string; readonly SkipTLSVerify: boolean } } & Readonly<
     Record<string, unknown>
   >
@@ -49,7 +55,7 @@ function readMetaFile(file: string): ContextMeta | undefined {
     return JSON.parse(readFileSync(file, 'utf8')) as ContextMeta
   } catch (error) {
     if (systemErrorCode(error) === 'ENOENT') return undefined
-    throw error
+    throw error instanceof SyntaxError ? invalidArgument('context', `parsing ${file}: ${error.message}`) : error
   }
 }
 
@@ -82,13 +88,24 @@ export function listContexts(configDir: string): readonly ContextMeta[] {
 export function writeContext(configDir: string, meta: ContextMeta, tls: TlsMaterial | undefined): void {
   const folder = metaFolder(configDir, meta.Name)
   mkdirSync(folder, { recursive: true, mode: 0o755 })
-  writeFileSync(join(folder, 'meta.json'), JSON.stringify(meta))
+  replaceFiles(folder, { 'meta.json': Buffer.from(JSON.stringify(meta)) }, 0o644)
   if (tls === undefined) return
   const keys = join(tlsFolder(configDir, meta.Name), 'docker')
-  rmSync(keys, { recursive: true, force: true })
+  for (const file of Object.keys(readTls(configDir, meta.Name))) if (!(file in tls)) rmSync(join(keys, file))
   if (Object.keys(tls).length === 0) return
   mkdirSync(keys, { recursive: true, mode: 0o700 })
-  for (const [file, content] of Object.entries(tls)) writeFileSync(join(keys, file), content, { mode: 0o600 })
+  replaceFiles(keys, tls, 0o600)
+}
+
+/** Other commands read the files meanwhile, and a full disk must not destroy a key. */
+function replaceFiles(folder: string, files: TlsMaterial, mode: number): void {
+  const temporary = (file: string): string => join(folder, `${file}.${process.pid}`)
+  try {
+    for (const [file, content] of Object.entries(files)) writeFileSync(temporary(file), content, { mode, flush: true })
+    for (const file of Object.keys(files)) renameSync(temporary(file), join(folder, file))
+  } finally {
+    for (const file of Object.keys(files)) rmSync(temporary(file), { force: true })
+  }
 }
 
 export function readTls(configDir: string, name: string): TlsMaterial {

@@ -1,25 +1,11 @@
-/**
- * Packs the build context with the local tar program while it is sent. Follows docker/cli,
- * cli/command/image/build/context.go.
- */
-import { spawn } from 'node:child_process'
-import {
-  existsSync,
-  lstatSync,
-  mkdtempSync,
-  readFileSync,
-  realpathSync,
-  rmSync,
-  statSync,
-  writeFileSync,
-} from 'node:fs'
-import { readdir } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
-import { basename, dirname, join, relative, resolve } from 'node:path'
-import { PassThrough, Readable } from 'node:stream'
+/** Packs the build context while it is sent. Follows docker/cli, cli/command/image/build/context.go. */
 import { randomBytes } from 'node:crypto'
-import { failedPrecondition, invalidArgument } from '../../base/errors.ts'
+import { existsSync, lstatSync, readdirSync, readFileSync, realpathSync, statSync } from 'node:fs'
+import { basename, dirname, isAbsolute, join, relative, resolve, sep } from 'node:path'
+import { Readable } from 'node:stream'
 import { IgnoreRules } from '../../api-types/dockerignore.ts'
+import { invalidArgument } from '../../base/errors.ts'
+import { packTar, type TarMember } from '../tar.ts'
 
 export interface PackedContext {
   readonly archive: Readable
@@ -42,8 +28,10 @@ export async function contextOfFolder(path: string, file: string | undefined, st
   const folder = realpathSync(path)
   if (file === '-') return withExtra(folder, await readText(stdin))
   const found = dockerfileIn(folder, file)
-  if (found.startsWith('..')) return withExtra(folder, readFileSync(join(folder, found)))
-  return { archive: packed(folder, found), dockerfile: found }
+  // On Windows, there is no relative path to another drive.
+  if (found.startsWith('..') || isAbsolute(found)) return withExtra(folder, readFileSync(resolve(folder, found)))
+  const dockerfile = found.replaceAll(sep, '/')
+  return { archive: packTar(listContext(folder, dockerfile)), dockerfile }
 }
 
 /** Returns the Dockerfile's path relative to the context. */
@@ -58,11 +46,7 @@ function dockerfileIn(folder: string, file: string | undefined): string {
 /** Adds a Dockerfile from outside the context, under a random name. */
 function withExtra(folder: string, text: Buffer): PackedContext {
   const name = `.dockerfile.${randomBytes(10).toString('hex')}`
-  const extraFolder = mkdtempSync(join(tmpdir(), 'essaim-build-'))
-  writeFileSync(join(extraFolder, name), text)
-  const archive = packed(folder, name, extraFolder)
-  archive.once('close', () => rmSync(extraFolder, { recursive: true, force: true }))
-  return { archive, dockerfile: name }
+  return { archive: packTar([...listContext(folder, name), { name, content: text, mode: 0o644 }]), dockerfile: name }
 }
 
 /** Returns the context from standard input, which is an archive or just a Dockerfile. */
@@ -79,10 +63,7 @@ export async function contextOfInput(stdin: Readable, file: string | undefined):
     return { archive: Readable.from(joined(head, rest), { objectMode: false }), dockerfile: file ?? 'Dockerfile' }
   const parts = [head]
   for await (const chunk of rest) parts.push(chunk)
-  const extraFolder = mkdtempSync(join(tmpdir(), 'essaim-build-'))
-  writeFileSync(join(extraFolder, 'Dockerfile'), Buffer.concat(parts))
-  const archive = packed(extraFolder, 'Dockerfile')
-  archive.once('close', () => rmSync(extraFolder, { recursive: true, force: true }))
+  const archive = packTar([{ name: 'Dockerfile', content: Buffer.concat(parts), mode: 0o644 }])
   return { archive, dockerfile: 'Dockerfile' }
 }
 
@@ -103,69 +84,25 @@ async function readText(stdin: Readable): Promise<Buffer> {
   return Buffer.concat(chunks)
 }
 
-/**
- * Packs a folder.
- *
- * @param extraFolder folder of the Dockerfile, if it is not in the context
- */
-function packed(folder: string, dockerfile: string, extraFolder?: string): Readable {
+function listContext(folder: string, dockerfile: string): Iterable<TarMember> {
   const ignored = join(folder, '.dockerignore')
   const rules = new IgnoreRules(existsSync(ignored) ? readFileSync(ignored, 'utf8') : '')
-  const own = [
-    '-c',
-    '-f',
-    '-',
-    '-b',
-    '1',
-    '--format=gnu',
-    '--no-recursion',
-    '--numeric-owner',
-    '--owner=:0',
-    '--group=:0',
-    '-C',
-    folder,
-    '--null',
-    '--verbatim-files-from',
-    '-T',
-    '-',
-  ]
-  const names = listNames(folder, rules, new Set(['.dockerignore', dockerfile]))
-  return tarArchive([...own, ...(extraFolder === undefined ? [] : ['-C', extraFolder, dockerfile])], names)
+  return listNames(folder, rules, new Set(['.dockerignore', dockerfile]))
 }
 
-/** Runs tar and returns its output. The stream fails if tar does. */
-export function tarArchive(args: readonly string[], input: AsyncIterable<string> | readonly string[]): Readable {
-  const tar = spawn('tar', args, { stdio: ['pipe', 'pipe', 'pipe'] })
-  const archive = new PassThrough()
-  let errorText = ''
-  tar.stderr.setEncoding('utf8').on('data', (text: string) => (errorText += text))
-  tar.stdin.on('error', () => undefined)
-  Readable.from(input)
-    .on('error', (error) => archive.destroy(error))
-    .pipe(tar.stdin)
-  tar.stdout.pipe(archive, { end: false })
-  tar.once('error', (error) => archive.destroy(error))
-  tar.once('close', (status) => {
-    if (status === 0) archive.end()
-    else archive.destroy(failedPrecondition('tar', `error checking context: ${errorText.trim()}`))
-  })
-  archive.once('close', () => tar.kill())
-  return archive
-}
-
-/** Yields the paths to pack, each followed by a zero byte. A folder comes before its content. */
-async function* listNames(
+/** Yields the files to pack. A folder comes before its content. */
+function* listNames(
   folder: string,
   rules: IgnoreRules,
   always: ReadonlySet<string>,
   below = '',
-): AsyncGenerator<string> {
-  for (const name of (await readdir(join(folder, below))).sort()) {
+): Generator<TarMember> {
+  for (const name of readdirSync(join(folder, below)).sort()) {
     const path = below === '' ? name : `${below}/${name}`
     const stats = lstatSync(join(folder, path), { throwIfNoEntry: false })
     if (stats === undefined || stats.isSocket()) continue
     const isKept = always.has(path) || !rules.excludes(path)
-    if (isKept) yield `${path}\0`
+    if (isKept) yield { name: path, path: join(folder, path) }
     const holdsDockerfile = [...always].some((each) => each.startsWith(`${path}/`))
     if (stats.isDirectory() && (isKept || holdsDockerfile || rules.mayKeepBelow(path)))
       yield* listNames(folder, rules, always, path)

@@ -1,11 +1,29 @@
 /** Gives `src/compose` the files of this machine. */
 import { closeSync, openSync, readdirSync, readFileSync, readSync, statSync } from 'node:fs'
+import { homedir } from 'node:os'
 import { invalidArgument, messageOf, systemErrorCode } from '../../base/errors.ts'
 import type { ComposeFolder, FolderEntry } from '../../compose/files.ts'
 
 /** Returns the process's current folder. */
 export function currentFolder(): ComposeFolder {
-  return { workingDir: process.cwd(), home: process.env['HOME'] ?? '~', read, inspect }
+  return {
+    workingDir: toComposePath(process.cwd()),
+    home: toComposePath(homedir()),
+    read: (path) => read(toLocalPath(path)),
+    inspect: (path) => inspect(toLocalPath(path)),
+  }
+}
+
+/** `src/compose` knows only the paths of Linux. So `C:\a` is `/C:/a` there, and `\\host\a` is `/UNC:/host/a`. */
+export function toComposePath(path: string, platform = process.platform): string {
+  if (platform !== 'win32') return path
+  return path.replaceAll('\\', '/').replace(/^\/\//, '/UNC:/').replace(/^[a-z]:/i, '/$&')
+}
+
+/** A Compose file may name a drive too, which `src/compose` appends to the project's folder. The last drive counts. */
+export function toLocalPath(path: string, platform = process.platform): string {
+  if (platform !== 'win32') return path
+  return path.replaceAll('\\', '/').replace(/^.*\/([a-z]:|UNC:)(\/|$)/i, '$1/').replace(/^UNC:/, '/')
 }
 
 function read(path: string): Uint8Array | undefined {

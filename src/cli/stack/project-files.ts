@@ -8,6 +8,7 @@ import { LocalTrees, type ScanOptions } from '../../file-trees/local.ts'
 import { sendTree } from '../../file-trees/transfer.ts'
 import type { EngineClient } from '../client.ts'
 import { registryAuthOf } from '../registry-auth.ts'
+import { toLocalPath } from './folder.ts'
 
 /** Every node that runs the service gets a copy of each version. Larger folders are usually data. */
 const MAX_SHIPPED_BYTES = 256 << 20
@@ -45,7 +46,7 @@ export class ProjectFiles {
    * @throws invalid-argument `no-such-path`, `tree-too-large`, `unreadable-file`
    */
   async add(wanted: ProjectPath): Promise<string> {
-    const { path, kind } = wanted
+    const [path, { kind }] = [toLocalPath(wanted.path), wanted]
     if (!existsSync(path)) throw invalidArgument('no-such-path', `${path} does not exist`)
     const real = realpathSync(path)
     const tree = await (kind === 'file'
@@ -77,6 +78,7 @@ export class ProjectFiles {
 function toContextOptions(folder: string, { ignore, without = [] }: ProjectPath): ScanOptions {
   const rules = new IgnoreRules(ignore)
   const secrets = without
+    .map((path) => toLocalPath(path))
     .filter((path) => existsSync(path))
     .map((path) => relative(folder, realpathSync(path)).replaceAll(sep, '/'))
   return {

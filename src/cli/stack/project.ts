@@ -13,7 +13,7 @@ import { confirmed } from '../confirm.ts'
 import { toLines } from '../output/releases.ts'
 import { registryAuthOf } from '../registry-auth.ts'
 import { readStackVariables } from './env.ts'
-import { currentFolder } from './folder.ts'
+import { currentFolder, toComposePath, toLocalPath } from './folder.ts'
 import { stackPath } from './options.ts'
 import { baseImageLogins, ProjectFiles } from './project-files.ts'
 
@@ -43,7 +43,7 @@ export async function readProject(
     readStackVariables(cli, stack),
     named.includes('-') ? readText(cli.stdin) : '',
   ])
-  const file = loadComposeFiles(named, { folder: currentFolder(), environment: cli.env, stdin, stackVariables })
+  const file = loadComposeFiles(named.map((path) => toComposePath(path)), { folder: currentFolder(), environment: cli.env, stdin, stackVariables })
   const commit = describeCommit(file)
   const convert = (answers: readonly string[]): ProjectRelease =>
     toRelease(file, { stack, running: toRunningStack(specs), confirmed: answers })
@@ -113,7 +113,7 @@ function withLogins({ configDir }: Cli, request: ReleaseRequest): ReleaseRequest
 /** A project without git, or a machine without it, gives a release without a commit. */
 async function describeCommit({ folder }: ComposeFile): Promise<Pick<ReleaseRequest, 'Commit'>> {
   // A downloaded folder may have a `.git/config` that names a program as its monitor.
-  const git = ['-C', folder.workingDir, '-c', 'core.fsmonitor=false', '--no-optional-locks']
+  const git = ['-C', toLocalPath(folder.workingDir), '-c', 'core.fsmonitor=false', '--no-optional-locks']
   const args = [...git, 'status', '--porcelain=v2', '--branch', '--', '.']
   const { stdout = '' } = (await runProgram('git', args, { timeoutMs: GIT_TIMEOUT_MS }).catch(() => undefined)) ?? {}
   const commit = /^# branch\.oid ([\da-f]+)$/m.exec(stdout)?.[1]

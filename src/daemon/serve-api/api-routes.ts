@@ -49,7 +49,7 @@ import type { HttpPeers, Peers } from '../../peer/index.ts'
 import { remoteEngine } from '../node/task-containers.ts'
 import type { ContainerConfig } from '../../api-types/containers.ts'
 import type { ImageConfig } from '../../api-types/images.ts'
-import { readBuildFacts, swarmHeader, swarmInfo, systemInfo, versionReply, type ProductVersion } from './info.ts'
+import { readBuildFacts, managerHeaders, swarmHeader, swarmInfo, systemInfo, versionReply, type ProductVersion } from './info.ts'
 import { createImageResolver, type OtherManagers, type ImageResolver } from './image-resolver.ts'
 import type { HostInfo } from './host-info.ts'
 import { findReleasedImage } from './released-images.ts'
@@ -237,7 +237,7 @@ export function systemDeps(parts: RouteParts): SystemDeps {
     subscribe: (listener) => bus.subscribe(listener),
     watchTasks: (signal) => (swarm.status().manager ? watchTasks({ clock, control }, signal) : undefined),
     history: (sinceMs) => bus.history(sinceMs),
-    swarmState: () => swarmHeader(swarm),
+    swarmHeaders: () => ({ Swarm: swarmHeader(swarm), ...managerHeaders(swarm) }),
     now: () => clock.wallMs(),
   }
 }

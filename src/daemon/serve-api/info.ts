@@ -7,6 +7,7 @@ import type { GenericResource } from '../../../proto/gen/objects.ts'
 import type { DeviceListing } from '../../runtime/cdi/index.ts'
 import { LOG_DRIVERS } from '../../runtime/log/index.ts'
 import type { GenericResourceInfo, SwarmInfo, SystemInfo, VersionReply } from '../../api-types/system.ts'
+import { CLUSTER_HEADER, MANAGERS_HEADER } from '../../api-types/system.ts'
 import { type Configuration } from '../config/configuration.ts'
 import { withoutCredentials } from '../../base/urls.ts'
 import type { NodePlugins } from '../plugins/node-plugins.ts'
@@ -327,4 +328,11 @@ export function engineId(dataRoot: string): string {
   const id = randomUUID()
   writeWithSpareSync(file, id)
   return id
+}
+
+/** Returns the headers from which a client's context learns the managers. */
+export function managerHeaders(swarm: SwarmNode): Readonly<Record<string, string>> {
+  const { manager, remoteManagers } = swarm.status()
+  const hosts = remoteManagers.map(({ address }) => address.replace(/^\[|\]?:\d+$/g, ''))
+  return manager ? { [CLUSTER_HEADER]: swarm.identity()?.clusterId ?? '', [MANAGERS_HEADER]: hosts.join() } : {}
 }

@@ -3,6 +3,7 @@ import type { IncomingMessage } from 'node:http'
 import { isDeepStrictEqual } from 'node:util'
 import type { StoredUser } from '../../../proto/gen/objects.ts'
 import { hasRole, nameOf, refusal, roleOf } from '../../access/index.ts'
+import { NAMES_HEADER } from '../../api-types/system.ts'
 import type { ApiRoute } from '../../api/route.ts'
 import type { ApiRequest } from '../../api/server.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
@@ -69,6 +70,7 @@ export class Gate {
       throw unavailable('users-unconfirmed', `${NO_LEADER}; it allows only reads. Use another manager`)
     if (!isCurrent) exchange.setHeader('Warning', `110 - "${NO_LEADER}"`)
     if (route === undefined) return undefined
+    if (route.path === '/_ping') exchange.setHeader(NAMES_HEADER, this.#needs.directory.settings?.names.join() ?? '')
     if (!hasRole(user, route.role)) {
       const advice = `that needs the role ${route.role}, and its role is ${roleOf(user)}`
       throw refusal(user, '', `call ${route.method} ${route.path}`, { advice })

@@ -102,7 +102,7 @@ export class ScopedRoutes {
 function scopedSystem(all: SystemDeps, user: StoredUser): SystemDeps {
   return {
     version: all.version,
-    swarmState: all.swarmState,
+    swarmHeaders: all.swarmHeaders,
     now: all.now,
     info: async () => scopedInfo(await all.info()),
     diskUsage: () => Promise.reject(refusal(user, '', 'see what uses the disk')),

@@ -47,7 +47,7 @@ const api = createApiServer({ routes, logger: silentLogger }, { version: 'test' 
 const engine = createServer(api.httpOptions)
 api.serve(engine)
 const path = join(folder, 'api.sock')
-const backend = new LocalBackend(join(folder, 'page'), { kind: 'unix', path, url: `unix://${path}` })
+const backend = new LocalBackend(join(folder, 'page'), async () => ({ kind: 'unix', path, url: `unix://${path}` }))
 const server = createDashboardServer(backend)
 await Promise.all([once(engine.listen(path), 'listening'), once(server.listen(0, '127.0.0.1'), 'listening')])
 const { port } = server.address() as AddressInfo
@@ -174,7 +174,7 @@ async function serveOverSsh(context: TestContext) {
     { mode: 0o755 },
   )
   process.env['PATH'] = `${folder}:${process.env['PATH']!}`
-  const remote = new LocalBackend(folder, { kind: 'ssh', destination: { host: 'manager' }, url: 'ssh://manager' })
+  const remote = new LocalBackend(folder, async () => ({ kind: 'ssh', destination: { host: 'manager' }, url: 'ssh://manager' }))
   const other = createDashboardServer(remote)
   context.after(() => other.close().closeAllConnections())
   await once(other.listen(0, '127.0.0.1'), 'listening')

@@ -1,0 +1,81 @@
+/** Says why a call to the engine has failed, and which side to upgrade if the versions differ. */
+import type { IncomingHttpHeaders, IncomingMessage } from 'node:http'
+import { text as readText } from 'node:stream/consumers'
+import { EssaimError, failedPrecondition, messageOf, systemErrorCode, unavailable } from '../base/errors.ts'
+import type { ErrorClass } from '../base/errors.ts'
+import type { EngineEndpoint } from './endpoint.ts'
+import { VERSION } from './version.ts'
+
+const CLASS_OF_STATUS: Readonly<Record<number, ErrorClass>> = {
+  400: 'invalid-argument',
+  401: 'unauthenticated',
+  403: 'permission-denied',
+  404: 'not-found',
+  409: 'conflict',
+  412: 'failed-precondition',
+  501: 'not-implemented',
+  503: 'unavailable',
+}
+
+export function toConnectionError(error: unknown, endpoint: EngineEndpoint): Error {
+  const [code = '', { url }] = [systemErrorCode(error), endpoint]
+  if (code === 'ABORT_ERR' || error instanceof EssaimError) return error as Error
+  const cause = { cause: error }
+  if (code === 'EACCES')
+    return failedPrecondition('no-permission', `permission denied while trying to connect to the engine at ${url}`)
+  if (/CERT|SSL|TLS|VERIFY|EPROTO/.test(code))
+    return failedPrecondition('tls', `TLS with the engine at ${url} fails: ${messageOf(error).trim()}`, cause)
+  if (code.startsWith('HPE_')) return failedPrecondition('no-api', `${url} does not speak the Engine API`, cause)
+  if (code === 'ENOTFOUND') return unavailable('no-engine', `Cannot connect to the engine at ${url}: no such host`, cause)
+  const advice =
+    endpoint.kind === 'unix' && process.platform !== 'linux'
+      ? 'Choose a cluster with "essaim context use NAME", or join one with "essaim login LINK".'
+      : 'Is essaimd running?'
+  return unavailable('no-engine', `Cannot connect to the engine at ${url}. ${advice}`, cause)
+}
+
+export async function readError(response: IncomingMessage): Promise<EssaimError> {
+  const status = response.statusCode ?? 500
+  let message = (await readText(response).catch(() => '')).trim()
+  try {
+    message = (JSON.parse(message) as { message?: string }).message ?? message
+  } catch {
+    // The body is not JSON, for example a proxy's error page. Use its text as the message.
+  }
+  return new EssaimError({
+    class: CLASS_OF_STATUS[status] ?? 'internal',
+    code: 'engine',
+    message: `Error response from daemon: ${message}${advise(message, response.headers)}`,
+    facts: { status },
+  })
+}
+
+const versionIn = ({ server }: IncomingHttpHeaders): string | undefined => /^Essaim\/(\S+)/.exec(String(server))?.[1]
+
+/** Returns a negative number if the engine is older than this client. Patch releases add no features. */
+const compareToClient = (version: string): number => {
+  const [engine = '', client = ''] = [version, VERSION].map((each) => each.split('.', 2).join('.'))
+  return engine.localeCompare(client, 'en', { numeric: true })
+}
+
+function advise(message: string, headers: IncomingHttpHeaders): string {
+  if (message.startsWith('Client sent an HTTP request to an HTTPS server'))
+    return ' This port needs the key of a user: run "essaim login LINK", and leave out --host.'
+  const version = versionIn(headers)
+  const isUnknown = message === 'page not found'
+  if (version === undefined)
+    return isUnknown && String(headers['server']).startsWith('Docker/')
+      ? '; this engine is Docker, and the command needs Essaim. Choose a cluster with "essaim context use NAME"'
+      : ''
+  if (!isUnknown && !/^client version \S+ is too old/.test(message)) return ''
+  return compareToClient(version) > 0
+    ? `; the cluster runs Essaim ${version}, and this client is ${VERSION}. Upgrade the client`
+    : `; the cluster's Essaim (${version}) is too old for this command of the client (${VERSION}). Upgrade the cluster`
+}
+
+/** An engine ignores the fields that it does not know. Returns a warning if it is older than this client. */
+export function warnOfOlderEngine(headers: IncomingHttpHeaders): string | undefined {
+  const version = versionIn(headers)
+  if (version === undefined || compareToClient(version) >= 0) return undefined
+  return `the cluster runs Essaim ${version}, and ignores the options that are new in this client (${VERSION}). Upgrade the cluster`
+}
