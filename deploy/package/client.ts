@@ -24,7 +24,10 @@ require('./essaim.cjs')
 `
 
 const { values } = parseArgs({ options: { out: { type: 'string', default: join(ROOT, 'out') } } })
-const { name, version, license } = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8')) as Record<string, string>
+const { name, version, license } = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8')) as Record<
+  string,
+  string
+>
 const manifest = {
   name,
   version,

@@ -26,7 +26,8 @@ export function toConnectionError(error: unknown, endpoint: EngineEndpoint): Err
   if (/CERT|SSL|TLS|VERIFY|EPROTO/.test(code))
     return failedPrecondition('tls', `TLS with the engine at ${url} fails: ${messageOf(error).trim()}`, cause)
   if (code.startsWith('HPE_')) return failedPrecondition('no-api', `${url} does not speak the Engine API`, cause)
-  if (code === 'ENOTFOUND') return unavailable('no-engine', `Cannot connect to the engine at ${url}: no such host`, cause)
+  if (code === 'ENOTFOUND')
+    return unavailable('no-engine', `Cannot connect to the engine at ${url}: no such host`, cause)
   const advice =
     endpoint.kind === 'unix' && process.platform !== 'linux'
       ? 'Choose a cluster with "essaim context use NAME", or join one with "essaim login LINK".'

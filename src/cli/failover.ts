@@ -82,7 +82,10 @@ async function race(own: EngineEndpoint, { endpoints, clusterId }: OtherManagers
     const later = endpoint.kind === 'ssh' ? [] : [delay(HEAD_START_MS, undefined, { ref: false })]
     await Promise.race([result, best.promise, ...later])
   }
-  const results: readonly (Contact | Error)[] = await Promise.race([best.promise.then((contact) => [contact]), Promise.all(attempts)])
+  const results: readonly (Contact | Error)[] = await Promise.race([
+    best.promise.then((contact) => [contact]),
+    Promise.all(attempts),
+  ])
   const found = results.find((each): each is Contact => !(each instanceof Error))
   if (found !== undefined) return found
   const [cause] = results

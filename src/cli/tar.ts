@@ -71,7 +71,8 @@ async function* packFile(
   const mode = process.platform === 'win32' ? 0o755 : stats.mode & 0o7777
   const mtime = new Date(Math.max(0, Math.floor(stats.mtimeMs / 1_000) * 1_000))
   const fields = { path: name, type, mode, mtime, ...(keepsOwners && { uid, gid }) }
-  if (type === 'SymbolicLink') return yield formatHeader({ ...fields, linkpath: readlinkSync(path).replaceAll(sep, '/') })
+  if (type === 'SymbolicLink')
+    return yield formatHeader({ ...fields, linkpath: readlinkSync(path).replaceAll(sep, '/') })
   if (type !== 'File') return yield formatHeader(fields)
   if (stats.nlink > 1) {
     const { dev, ino } = lstatSync(path, { bigint: true })

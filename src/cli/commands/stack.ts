@@ -178,12 +178,15 @@ const config: CommandSpec = {
   async run(cli, _args, options) {
     const [{ stringify }, { longForm }] = await Promise.all([import('yaml'), import('../../compose/long-form.ts')])
     const files = (options['composeFile'] as string[] | undefined) ?? []
-    const loaded = loadComposeFiles(files.map((path) => toComposePath(path)), {
-      folder: currentFolder(),
-      environment: cli.env,
-      stdin: await readStdin(cli, files),
-      skipInterpolation: options['skipInterpolation'] === true,
-    })
+    const loaded = loadComposeFiles(
+      files.map((path) => toComposePath(path)),
+      {
+        folder: currentFolder(),
+        environment: cli.env,
+        stdin: await readStdin(cli, files),
+        skipInterpolation: options['skipInterpolation'] === true,
+      },
+    )
     cli.stdout.write(
       stringify(options['skipInterpolation'] === true ? loaded.tree : longForm(loaded), {
         version: '1.1',

@@ -26,7 +26,10 @@ export function readOtherManagers(
     learn(headers) {
       const learned = { Host: own.url, ID: String(headers[CLUSTER_HEADER] ?? ''), Managers: listUrls(own, headers) }
       if (learned.Managers.length === 0 || isDeepStrictEqual(learned, Cluster)) return
-      const { Metadata: { Managers: given, ...rest }, ...meta } = readContext(configDir, name)
+      const {
+        Metadata: { Managers: given, ...rest },
+        ...meta
+      } = readContext(configDir, name)
       const Metadata = { ...rest, ...(isCurrent && given && { Managers: given }), Cluster: learned }
       try {
         writeContext(configDir, { ...meta, Metadata }, undefined)
@@ -54,5 +57,7 @@ function listUrls(own: EngineEndpoint, headers: IncomingHttpHeaders): readonly s
   }
   // Only the port for users is on every manager.
   if (own.kind !== 'tcp' || own.tls?.verify !== true || headers[NAMES_HEADER] === undefined) return []
-  return [...new Set([...hostsIn(NAMES_HEADER), ...hostsIn(MANAGERS_HEADER)])].map((host) => `tcp://${host}:${own.port}`)
+  return [...new Set([...hostsIn(NAMES_HEADER), ...hostsIn(MANAGERS_HEADER)])].map(
+    (host) => `tcp://${host}:${own.port}`,
+  )
 }

@@ -91,12 +91,7 @@ function listContext(folder: string, dockerfile: string): Iterable<TarMember> {
 }
 
 /** Yields the files to pack. A folder comes before its content. */
-function* listNames(
-  folder: string,
-  rules: IgnoreRules,
-  always: ReadonlySet<string>,
-  below = '',
-): Generator<TarMember> {
+function* listNames(folder: string, rules: IgnoreRules, always: ReadonlySet<string>, below = ''): Generator<TarMember> {
   for (const name of readdirSync(join(folder, below)).sort()) {
     const path = below === '' ? name : `${below}/${name}`
     const stats = lstatSync(join(folder, path), { throwIfNoEntry: false })

@@ -17,13 +17,19 @@ export function currentFolder(): ComposeFolder {
 /** `src/compose` knows only the paths of Linux. So `C:\a` is `/C:/a` there, and `\\host\a` is `/UNC:/host/a`. */
 export function toComposePath(path: string, platform = process.platform): string {
   if (platform !== 'win32') return path
-  return path.replaceAll('\\', '/').replace(/^\/\//, '/UNC:/').replace(/^[a-z]:/i, '/$&')
+  return path
+    .replaceAll('\\', '/')
+    .replace(/^\/\//, '/UNC:/')
+    .replace(/^[a-z]:/i, '/$&')
 }
 
 /** A Compose file may name a drive too, which `src/compose` appends to the project's folder. The last drive counts. */
 export function toLocalPath(path: string, platform = process.platform): string {
   if (platform !== 'win32') return path
-  return path.replaceAll('\\', '/').replace(/^.*\/([a-z]:|UNC:)(\/|$)/i, '$1/').replace(/^UNC:/, '/')
+  return path
+    .replaceAll('\\', '/')
+    .replace(/^.*\/([a-z]:|UNC:)(\/|$)/i, '$1/')
+    .replace(/^UNC:/, '/')
 }
 
 function read(path: string): Uint8Array | undefined {

@@ -43,7 +43,10 @@ export async function readProject(
     readStackVariables(cli, stack),
     named.includes('-') ? readText(cli.stdin) : '',
   ])
-  const file = loadComposeFiles(named.map((path) => toComposePath(path)), { folder: currentFolder(), environment: cli.env, stdin, stackVariables })
+  const file = loadComposeFiles(
+    named.map((path) => toComposePath(path)),
+    { folder: currentFolder(), environment: cli.env, stdin, stackVariables },
+  )
   const commit = describeCommit(file)
   const convert = (answers: readonly string[]): ProjectRelease =>
     toRelease(file, { stack, running: toRunningStack(specs), confirmed: answers })

@@ -49,7 +49,15 @@ import type { HttpPeers, Peers } from '../../peer/index.ts'
 import { remoteEngine } from '../node/task-containers.ts'
 import type { ContainerConfig } from '../../api-types/containers.ts'
 import type { ImageConfig } from '../../api-types/images.ts'
-import { readBuildFacts, managerHeaders, swarmHeader, swarmInfo, systemInfo, versionReply, type ProductVersion } from './info.ts'
+import {
+  readBuildFacts,
+  managerHeaders,
+  swarmHeader,
+  swarmInfo,
+  systemInfo,
+  versionReply,
+  type ProductVersion,
+} from './info.ts'
 import { createImageResolver, type OtherManagers, type ImageResolver } from './image-resolver.ts'
 import type { HostInfo } from './host-info.ts'
 import { findReleasedImage } from './released-images.ts'

@@ -77,7 +77,9 @@ test('the package has only the client and the page, and names the version of Nod
   assert.ok(!('scripts' in manifest) && !('dependencies' in manifest))
   const files = readdirSync(installed, { recursive: true, encoding: 'utf8' })
   assert.ok(files.includes(join('dashboard', 'index.html.gz')))
-  const required = readFileSync(join(installed, 'essaim-client.cjs'), 'utf8').match(/koffi|\.node["']/g)
+  const required = readFileSync(join(installed, 'essaim-client.cjs'), 'utf8').match(
+    /require\("(koffi|level)|\.node["']/g,
+  )
   assert.equal(required, null)
   assert.match((await essaim('--help')).output, /Swarm Commands/)
   write('old.cjs', 'Object.defineProperty(process.versions, "node", { value: "22.1.0" })')

@@ -174,7 +174,11 @@ async function serveOverSsh(context: TestContext) {
     { mode: 0o755 },
   )
   process.env['PATH'] = `${folder}:${process.env['PATH']!}`
-  const remote = new LocalBackend(folder, async () => ({ kind: 'ssh', destination: { host: 'manager' }, url: 'ssh://manager' }))
+  const remote = new LocalBackend(folder, async () => ({
+    kind: 'ssh',
+    destination: { host: 'manager' },
+    url: 'ssh://manager',
+  }))
   const other = createDashboardServer(remote)
   context.after(() => other.close().closeAllConnections())
   await once(other.listen(0, '127.0.0.1'), 'listening')
