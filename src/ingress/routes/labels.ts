@@ -22,6 +22,8 @@ export interface Router {
   readonly usesTls: boolean | undefined
   /** For a router that names only HTTP: what the entry points add if it must guard HTTPS too (plain-routers.ts). */
   readonly overHttps?: EntrySteps | undefined
+  /** Its priority was lowered, because it has no `tls` and would pass by a guard that has (plain-routers.ts). */
+  readonly yieldsToGuard?: boolean
   /** The hosts of its rule that belong to other stacks (host-claims.ts). */
   readonly lostHosts?: readonly string[]
   /** The names of each certificate that the router needs. */

@@ -322,6 +322,11 @@ export function warningsOf(source: RouteSource, routes: readonly Route[]): reado
   return [
     ...source.declarations.warnings.filter((warning) => !broken.some(({ problem }) => problem === warning)),
     ...broken.map(({ router, problem }) => `router ${router.name} serves no requests: ${problem}`),
+    ...own.flatMap(({ router: { name, yieldsToGuard } }) =>
+      yieldsToGuard
+        ? `router ${name.replace(/\.https$/, '')} has no tls, so over HTTPS a protected router with tls comes first; add tls=true to make it an exception`
+        : [],
+    ),
     ...own.flatMap(({ router }) => (router.lostHosts ? `router ${router.name} ${describeLoss(router)}` : [])),
   ]
 }

@@ -18,8 +18,7 @@ const servesHttps = ({ router }: Route): boolean => router.schemes.includes('htt
  * Returns the routes with two changes:
  *
  * - A guarded route for HTTP also gets HTTPS, if a router without `tls` would get its requests there.
- * - An open route loses HTTPS if Traefik is known to give its requests to a guarded router with `tls`. If the entry
- *   point is unknown, it does so only for the same rule: nobody writes a guard that can never get a request.
+ * - Over HTTPS, an open route without `tls` ranks below each guarded router with `tls` whose requests it would take.
  *
  * @param copies for each guarded route that has only HTTP, the same route for HTTPS
  */
@@ -42,21 +41,26 @@ export function guardHttps(routes: readonly Route[], copies: readonly Route[]): 
 function yieldToTlsGuards(routes: readonly Route[]): readonly Route[] {
   const guards = routes.filter((each) => each.router.usesTls && servesHttps(each) && isGuarded(each))
   if (guards.length === 0) return routes
-  // A deployer must not turn off HTTPS for another stack.
+  // A deployer must not take the requests of another stack in this way.
   const ownerOf = ({ source }: Route): string => (source.sharedMiddlewares === undefined ? '' : source.stack)
   const byOwner = Map.groupBy(guards, ownerOf)
-  const rules = new Set(guards.map((guard) => `${ownerOf(guard)} ${guard.router.rule}`))
   const indexes = new Map(byOwner.entries().map(([owner, group]) => [owner, new RoutesByHost(group)]))
-  return routes.map((route) => {
-    const { router, source } = route
+  return routes.flatMap((route) => {
+    const { id, router, source } = route
     if (router.usesTls === true || !servesHttps(route) || isGuarded(route)) return route
-    const isPassed = (guard: Route): boolean => guard.router.priority <= router.priority
-    const yieldsTo = (owner: string): boolean =>
-      router.usesTls === undefined
-        ? rules.has(`${owner} ${router.rule}`)
-        : indexes.get(owner)?.overlaps(route, isPassed) === true
-    if (!['', source.stack].some(yieldsTo)) return route
-    return { ...route, router: { ...router, schemes: router.schemes.filter((scheme) => scheme !== 'https') } }
+    const rivals = ['', source.stack].flatMap((owner) => indexes.get(owner)?.listOverlapping(route) ?? [])
+    // A router that names only the entry point for HTTPS shows that this has TLS, unless the import says otherwise.
+    const isExempt = router.usesTls === undefined && !router.schemes.includes('http')
+    const passed = rivals
+      .map((guard) => guard.router)
+      .filter(({ priority, rule }) => priority <= router.priority && (!isExempt || rule === router.rule))
+    if (passed.length === 0) return route
+    const plain = { ...route, router: { ...router, schemes: router.schemes.filter((scheme) => scheme !== 'https') } }
+    if (passed.some(({ rule }) => rule === router.rule)) return plain
+    const guard = passed.reduce((lowest, each) => (each.priority < lowest.priority ? each : lowest))
+    const lowered = { ...router, priority: guard.priority - 1, schemes: ['https'], yieldsToGuard: true } as const
+    if (!router.schemes.includes('http')) return { ...route, router: lowered }
+    return [plain, { ...route, id: `${id}.https`, router: { ...lowered, name: `${router.name}.https` } }]
   })
 }
 
@@ -80,20 +84,31 @@ class RoutesByHost {
   readonly #groups: ReadonlyMap<string, readonly { readonly route: Route; readonly term: Term }[]>
 
   constructor(routes: readonly Route[]) {
-    const entries = routes.flatMap((route) =>
+    const entries = routes.toSorted((a, b) => a.router.priority - b.router.priority).flatMap((route) =>
       route.router.terms.flatMap((term) => groupsOf(hostOf(term)).own.map((group) => ({ group, route, term }))),
     )
     this.#groups = Map.groupBy(entries, ({ group }) => group)
   }
 
   /** Returns whether a request may match both the route and one of the chosen routes. In doubt, it is true. */
-  overlaps({ router }: Route, isChosen: (route: Route) => boolean): boolean {
-    return router.terms.some((term) =>
-      groupsOf(hostOf(term)).rivals.some((group) => {
-        const others = this.#groups.get(group) ?? []
-        if (others.length > COMPARISON_LIMIT) return true
-        return others.some((other) => maySharePath(term, other.term) && isChosen(other.route))
-      }),
+  overlaps(route: Route, isChosen: (route: Route) => boolean): boolean {
+    return this.#rivalsOf(route).some(
+      ({ term, others }) =>
+        others.length > COMPARISON_LIMIT || others.some((other) => maySharePath(term, other.term) && isChosen(other.route)),
+    )
+  }
+
+  /** Returns the routes that may match a request of this one. Of too many, it returns the one with the lowest priority. */
+  listOverlapping(route: Route): readonly Route[] {
+    return this.#rivalsOf(route).flatMap(({ term, others }) => {
+      const found = others.length > COMPARISON_LIMIT ? others.slice(0, 1) : others.filter((other) => maySharePath(term, other.term))
+      return found.map((other) => other.route)
+    })
+  }
+
+  #rivalsOf({ router }: Route) {
+    return router.terms.flatMap((term) =>
+      groupsOf(hostOf(term)).rivals.map((group) => ({ term, others: this.#groups.get(group) ?? [] })),
     )
   }
 }

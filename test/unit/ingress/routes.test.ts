@@ -306,7 +306,7 @@ test('a route from a wildcard grant never matches a host that another stack name
   )
 })
 
-test('without an import, an open router without tls leaves HTTPS to a protected router with tls and the same rule', () => {
+test('without an import, an open router without tls leaves HTTPS to a protected router with tls', () => {
   const labels = {
     'http.routers.a.rule': 'Host(`a.test`)',
     'http.routers.a.middlewares': 'secure',
@@ -314,11 +314,13 @@ test('without an import, an open router without tls leaves HTTPS to a protected 
     'http.routers.b.tls': 'true',
     'http.routers.b.middlewares': 'lan',
     'http.routers.c.rule': 'Host(`a.test`) && Path(`/health`)',
+    'http.routers.d.rule': 'Host(`a.test`) && Path(`/public`)',
+    'http.routers.d.entrypoints': 'websecure',
     'http.middlewares.secure.redirectscheme.scheme': 'https',
     'http.middlewares.lan.ipallowlist.sourcerange': '10.0.0.0/8',
   }
   assert.deepEqual(
-    linkRoutes([source('web', labels)]).map(({ router }) => `${router.name} ${router.schemes.join()}`),
-    ['a http', 'b https', 'c http,https'],
+    linkRoutes([source('web', labels)]).map(({ router }) => `${router.name} ${router.schemes.join()} ${router.priority}`),
+    ['a http 14', 'b https 14', 'c http 33', 'c.https https 13', 'd https 33'],
   )
 })
