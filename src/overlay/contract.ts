@@ -347,8 +347,8 @@ export interface NetworkPlane {
    */
   tunnelKey(): string
   /**
-   * Returns the IPv4 subnets that this host uses or has routes to, in CIDR notation. Those of the cluster's overlays
-   * are left out. The allocator avoids the returned subnets.
+   * Returns the subnets in which this host has an address, and the IPv4 subnets that it has routes to, in CIDR notation.
+   * Those of the cluster's overlays are left out. The allocator avoids the returned subnets.
    */
   localSubnets(): Promise<readonly string[]>
 }

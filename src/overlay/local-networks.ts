@@ -6,6 +6,7 @@ import type { Clock } from '../base/clock.ts'
 import type { AddressBook } from './address-book.ts'
 import type { NetworkDefinition } from './contract.ts'
 import { cidrTextsOverlap, formatCidr, parseCidr } from './ipam/index.ts'
+import { Prefix } from './ipam/prefix.ts'
 import type { Kernel } from './linux/kernel.ts'
 import type { ObservedLink } from './model/links.ts'
 import type { Observation } from './model/steps.ts'
@@ -173,10 +174,13 @@ export class LocalNetworks {
  * cluster's state, because a bridge is deleted only some time after its network has left that state.
  */
 export function subnetsOutsideOverlays(observation: Observation, owner: string): readonly string[] {
-  return foreignSubnets(
-    observation,
-    ({ name, alias }) => isOverlayBridge(name) && alias.startsWith(`${ALIAS_PREFIX} ${owner} `),
-  )
+  const isOverlay = ({ name, alias }: ObservedLink): boolean =>
+    isOverlayBridge(name) && alias.startsWith(`${ALIAS_PREFIX} ${owner} `)
+  const others = new Set(observation.links.filter((link) => !isOverlay(link) && link.name !== 'lo').map(({ index }) => index))
+  const ipv6 = observation.addresses
+    .filter(({ index, address }) => others.has(index) && address.includes(':') && !address.startsWith('fe80:'))
+    .flatMap(({ address, prefixLength }) => Prefix.parse(`${address}/${prefixLength}`)?.text ?? [])
+  return [...foreignSubnets(observation, isOverlay), ...new Set(ipv6.sort())]
 }
 
 /** Returns the subnets on links of other programs, without the default route and the loopback. */

@@ -1,30 +1,22 @@
 /** Finds overlays that hide a network of the nodes from their containers. */
 import type { Network, Node } from '../../proto/gen/objects.ts'
 import { ownerOf } from '../base/stack-labels.ts'
-import { formatCidr, overlaps, parseCidr, type Cidr } from '../overlay/ipam/index.ts'
+import { cidrTextsOverlap } from '../overlay/ipam/index.ts'
 import type { StatusFacts } from './facts.ts'
 import { createFinding, formatCount, toNodeSubject, type ProblemFinding } from './finding.ts'
 
-interface NodeSubnets {
-  readonly node: Node
-  readonly subnets: readonly Cidr[]
-}
-
-const toCidrs = (texts: readonly string[]): readonly Cidr[] => texts.flatMap((text) => parseCidr(text) ?? [])
-
 /** The ingress network hides nothing, because tasks have no route to its subnet. */
 export function findOverlaps({ networks, nodes }: StatusFacts): readonly ProblemFinding[] {
-  const ofNodes = [...nodes.values()].map((node) => ({ node, subnets: toCidrs(node.description?.localSubnets ?? []) }))
   return networks
     .filter(({ vni, spec }) => vni !== 0 && spec?.ingress !== true)
-    .flatMap((network) => findOverlap(network, ofNodes) ?? [])
+    .flatMap((network) => findOverlap(network, [...nodes.values()]) ?? [])
 }
 
-function findOverlap({ id, spec, ipam }: Network, nodes: readonly NodeSubnets[]): ProblemFinding | undefined {
-  const [first, ...others] = toCidrs((ipam?.configs ?? []).map(({ subnet }) => subnet)).flatMap((own) =>
-    nodes.flatMap(({ node, subnets }) => {
-      const other = subnets.find((subnet) => overlaps(subnet, own))
-      return other === undefined ? [] : { node, own: formatCidr(own), other: formatCidr(other) }
+function findOverlap({ id, spec, ipam }: Network, nodes: readonly Node[]): ProblemFinding | undefined {
+  const [first, ...others] = (ipam?.configs ?? []).flatMap(({ subnet: own }) =>
+    nodes.flatMap((node) => {
+      const other = node.description?.localSubnets.find((subnet) => cidrTextsOverlap(subnet, own))
+      return other === undefined ? [] : { node, own, other }
     }),
   )
   if (first === undefined) return undefined

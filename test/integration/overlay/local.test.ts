@@ -420,17 +420,17 @@ describe('user-defined networks', () => {
   })
 
   it("user-defined networks avoid the host's addresses and routes", async () => {
-    host.sh('ip addr add 192.0.2.9/24 dev eth0; ip route add 203.0.113.0/24 via 198.18.0.10')
+    host.sh('ip addr add 192.0.2.9/24 dev eth0; ip route add 203.0.113.0/24 via 198.18.0.10; ip addr add 2001:db8:9::9/64 dev eth0')
     assert.deepEqual(
       (await host.plane.localSubnets()).filter(
         (subnet) => !subnet.startsWith('172.') && !subnet.startsWith('192.168.'),
       ),
-      ['192.0.2.0/24', '198.18.0.0/24', '203.0.113.0/24'],
+      ['192.0.2.0/24', '198.18.0.0/24', '203.0.113.0/24', '2001:db8:9::/64'],
     )
     await host.plane.createNetwork(networkRequest('own', { subnets: [{ subnet: '10.45.0.0/24' }] }))
     assert.ok(!(await host.plane.localSubnets()).includes('10.44.0.0/24'))
     await host.plane.removeNetwork('own')
-    host.sh('ip addr del 192.0.2.9/24 dev eth0; ip route del 203.0.113.0/24')
+    host.sh('ip addr del 192.0.2.9/24 dev eth0; ip addr del 2001:db8:9::9/64 dev eth0; ip route del 203.0.113.0/24')
   })
 
   it(

@@ -146,6 +146,13 @@ const TROUBLED: Readonly<Record<string, readonly [Scene, RegExp]>> = {
     { nodes: { m2: inCloud, w1: inCloud }, networks: [{ spec: { annotations: { name: 'back' } } }] },
     /^Network back \(10\.0\.3\.0\/24\) overlaps with the network 10\.0\.0\.0\/16 of node m2 and 1 other node, so/,
   ],
+  "an overlay that overlaps with a node's IPv6 network": [
+    {
+      nodes: { w1: { description: { localSubnets: ['fd00:3::/48'] } } },
+      networks: [{ ipam: { configs: [{ subnet: 'fd00:3::/64' }] } }],
+    },
+    /\(fd00:3::\/64\) overlaps with the network fd00:3::\/48 of node w1/,
+  ],
   'a task that is not restarted': [{ tasks: [failed] }, /runs 0 of 1 task: it exits with code 3/],
   'a replica that cannot be placed': [
     { services: [service('web', {}, 2)], tasks: [running, { ...unplaced, slot: 2 }] },
