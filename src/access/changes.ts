@@ -1,5 +1,5 @@
 /** Judges each object that a deployer's call writes. */
-import { NetworkSpec, Placement, type StoredUser } from '../../proto/gen/objects.ts'
+import { NetworkSpec, Placement, ReleaseState, type StoredUser } from '../../proto/gen/objects.ts'
 import type { Config, Network, Service, ServiceSpec, StackVariables, Volume } from '../../proto/gen/objects.ts'
 import { ownerOf } from '../base/stack-labels.ts'
 import { CONFINED_LABEL } from '../ingress/routes/index.ts'
@@ -112,6 +112,7 @@ function judgeService(deployer: Deployer, stack: string, before: Service | undef
   judgeDump(deployer, spec)
   judgeNamesOnNetworks(deployer, stack, spec.task, nameOf(after))
   judgePorts(deployer, before?.spec, spec)
+  judgeAwaitedPorts(deployer, stack, before?.spec, spec)
   judgeRoutes(deployer, stack, before, after)
   const versions = deployer.facts.get('serviceVersions', after.id)?.versions ?? []
   const earlier = [before?.spec, before?.previousSpec, ...versions.map((version) => version.spec)]
@@ -188,7 +189,11 @@ const sortKeys = (_key: string, value: unknown): unknown =>
 const CLUSTER_PORTS = [80, 443, 2376, 2377, 2378, 4789, 4790, 7946]
 
 /** A range leaves out the cluster's ports. With them, a deployer could keep a node from becoming a manager, for example. */
-function judgePorts({ user, facts }: Deployer, before: ServiceSpec | undefined, { endpoint }: ServiceSpec): void {
+export function judgePorts(
+  { user, facts }: Deployer,
+  before: ServiceSpec | undefined,
+  { endpoint }: ServiceSpec,
+): void {
   const grants = grantsOf(user, 'Ports')
   const ranges = grants.map((range) => range.split('-').map(Number))
   const { api, http, dataPathPort = 0 } = facts.cluster() ?? {}
@@ -200,5 +205,26 @@ function judgePorts({ user, facts }: Deployer, before: ServiceSpec | undefined, 
     if (reserved.includes(port) ? grants.includes(String(port)) : isInRange) continue
     if (port !== 0) throw refusal(user, 'EndpointSpec.Ports', `publish the port ${port}`, ['Ports', String(port)])
     throw refusal(user, 'EndpointSpec.Ports', 'publish a random port', { advice: 'name a port that it was granted' })
+  }
+}
+
+/** An admin's release may have taken a port from this user, and still be building. */
+function judgeAwaitedPorts(
+  { user, facts }: Deployer,
+  stack: string,
+  before: ServiceSpec | undefined,
+  after: ServiceSpec,
+): void {
+  const portsOf = (spec: ServiceSpec | undefined) =>
+    spec?.endpoint?.ports.map(({ publishedPort }) => publishedPort) ?? []
+  const added = new Set(portsOf(after)).difference(new Set(portsOf(before)))
+  for (const release of added.size === 0 ? [] : facts.list('release')) {
+    if (release.state !== ReleaseState.RUNNING || release.deployerId !== '' || release.stack === stack) continue
+    const { services = [] } = facts.get('releaseContent', release.id) ?? {}
+    const port = services.flatMap(({ spec }) => portsOf(spec)).find((each) => added.has(each))
+    if (port !== undefined)
+      throw refusal(user, 'EndpointSpec.Ports', `publish the port ${port}`, {
+        advice: 'another stack is about to use it',
+      })
   }
 }

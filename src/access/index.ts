@@ -11,6 +11,7 @@
  * Everything that is not allowed here is refused: kinds of objects, fields of a service (see `safeRow` in
  * `src/service-spec`), and labels that the cluster acts on. docs/design/access.md explains the rules.
  */
+export { findPlantedImage, hasDeployers, mayDeployerPublish, mayDeployerRun } from './admin-specs.ts'
 export { isScaling, judgeChange, judgeVariables, keepOffManagers, type StoreWrite } from './changes.ts'
 export { claimObject, claimService, withoutShortName } from './claims.ts'
 export { isSharedImage, judgeRegistry, loadedName, loadedPrefix } from './images.ts'
@@ -18,7 +19,7 @@ export { listDomainGrants } from './routes.ts'
 export { judgeResources, judgeSize } from './limits.ts'
 export { findPrefix } from './names.ts'
 export { findDeployer, inStack, listStackAccounts, stackAccountId, withGrantsOf } from './stack-grants.ts'
-export { imagesIn, judgeShell } from './tasks.ts'
+export { imagesIn, judgeShell, judgeVolumeSource } from './tasks.ts'
 export {
   grantsOf,
   hasRole,

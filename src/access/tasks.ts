@@ -1,5 +1,5 @@
 /** Judges what the tasks of a service can reach: the host, and objects of other stacks. */
-import { MountType, ServiceSpec, type Annotations, type Mount } from '../../proto/gen/objects.ts'
+import { Mount, MountType, ServiceSpec, type Annotations } from '../../proto/gen/objects.ts'
 import type { ContainerSpec, Network, Task, TaskSpec, Volume } from '../../proto/gen/objects.ts'
 import { OWNER_LABEL, ownerOf } from '../base/stack-labels.ts'
 import { findAdminField } from '../service-spec/index.ts'
@@ -124,6 +124,12 @@ const VOLUME_OPTIONS = new Map([
   ['local', []],
   ['replicated', ['copies', 'every', 'failover', 'wait', 'max-lag']],
 ])
+
+/** Allows a copy of a volume only if the user could mount the volume itself. */
+export function judgeVolumeSource(deployer: Deployer, { name, labels }: Volume): void {
+  const volume = { labels: { [OWNER_LABEL]: ownerOf(labels) } }
+  judgeVolumeMount(deployer, Mount.fromPartial({ type: MountType.VOLUME, source: name, volume }), '')
+}
 
 /** The node checks the owner again, because the cluster does not know all volumes (see `claims.ts`). */
 function judgeVolumeMount(deployer: Deployer, { source, volume }: Mount, serviceName: string): void {

@@ -5,6 +5,7 @@ import type {
   Network,
   Node,
   Release,
+  ReleaseContent,
   Secret,
   Service,
   ServiceVersions,
@@ -27,6 +28,7 @@ interface Kinds {
   readonly volume: Volume
   readonly user: StoredUser
   readonly release: Release
+  readonly releaseContent: ReleaseContent
   readonly stackVariables: StackVariables
 }
 

@@ -244,4 +244,7 @@ export interface ReleaseContent {
   readonly Inputs: Readonly<Record<string, Pick<ReleaseService, 'Build' | 'Shipped'>>>
 }
 
+/** With the steps of `pre_start`. The leader serves nobody else while it plans. */
+export const MAX_RELEASE_SERVICES = 300
+
 export const isInProgress = ({ State }: Pick<Release, 'State'>): boolean => State === 'running' || State === 'reverting'

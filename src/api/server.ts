@@ -179,7 +179,7 @@ function refuseMalformed(error: Error, socket: Duplex): void {
   )
 }
 
-function isLong({ long = false }: ApiRoute, query: Query): boolean {
+export function isLong({ long = false }: ApiRoute, query: Query): boolean {
   return typeof long === 'function' ? long(query) : long
 }
 

@@ -18,6 +18,8 @@ export interface Clock {
   wallMs(): number
   /** Milliseconds since an arbitrary start. The value never decreases. */
   monotonicMs(): number
+  /** The processor time that this thread has used, in milliseconds. A simulated clock has none. */
+  processorMs?(): number
   /** Calls `action` once, after at least `delayMs`. */
   after(delayMs: number, action: () => void): Timer
   /** Calls `action` every `periodMs`. Does not make up for late ticks. */
@@ -30,6 +32,10 @@ export function systemClock(options: { readonly keepAlive?: boolean } = {}): Clo
   return {
     wallMs: () => Date.now(),
     monotonicMs: () => performance.now(),
+    processorMs() {
+      const { user, system } = process.threadCpuUsage()
+      return (user + system) / 1_000
+    },
     after(delayMs, action) {
       const handle = setTimeout(action, delayMs)
       if (!keepAlive) handle.unref()

@@ -156,7 +156,9 @@ function isVolumeAlready(conversion: Conversion, mount: ProjectMount): boolean {
   const current = runningMount(conversion, mount.service, mount.target)
   if (current?.['Source']) return current['Source'] === name
   const isMounted = [...conversion.running.values()].some(({ mounts }) => mounts.some(({ Source }) => Source === name))
-  return isMounted || (conversion.volumes.includes(name) && isWritten(conversion, mount))
+  if (isWritten(conversion, mount)) return isMounted || conversion.volumes.includes(name)
+  // Files that are only read must not give way to a volume which somebody else has mounted under their name.
+  return isMounted && isEmpty(conversion.file.folder.inspect?.(mount.path))
 }
 
 /** Returns undefined if the user has agreed that the client's files replace the volume. */

@@ -189,7 +189,7 @@ class ComposedManager implements Manager {
       issueTicket,
     })
     this.#loops = new LeaderLoops({ clock, logger }, this.#leaderLoops())
-    const control = withUsers(store, (store) =>
+    const control = withUsers(store, clock, (store) =>
       mount(ControlService, {
         ...createControlHandlers({
           store,

@@ -176,7 +176,9 @@ export class LocalNetworks {
 export function subnetsOutsideOverlays(observation: Observation, owner: string): readonly string[] {
   const isOverlay = ({ name, alias }: ObservedLink): boolean =>
     isOverlayBridge(name) && alias.startsWith(`${ALIAS_PREFIX} ${owner} `)
-  const others = new Set(observation.links.filter((link) => !isOverlay(link) && link.name !== 'lo').map(({ index }) => index))
+  const others = new Set(
+    observation.links.filter((link) => !isOverlay(link) && link.name !== 'lo').map(({ index }) => index),
+  )
   const ipv6 = observation.addresses
     .filter(({ index, address }) => others.has(index) && address.includes(':') && !address.startsWith('fe80:'))
     .flatMap(({ address, prefixLength }) => Prefix.parse(`${address}/${prefixLength}`)?.text ?? [])

@@ -37,7 +37,8 @@ export class NodeBuilds {
   readonly #jobs = new Map<string, Job>()
   readonly #checkouts = new Checkouts()
   readonly #stacks = new KeyedQueue()
-  readonly #limit = pLimit(BUILDS_AT_ONCE)
+  /** Deployers and admins each have their own places, so that no deployer can keep an admin waiting. */
+  readonly #limits = { deployers: pLimit(BUILDS_AT_ONCE), admins: pLimit(BUILDS_AT_ONCE) }
 
   constructor(parts: ImageParts) {
     this.#parts = parts
@@ -100,10 +101,11 @@ export class NodeBuilds {
       signal.throwIfAborted()
       return runBuild(this.#parts, { order, checkouts: this.#checkouts, output, signal })
     }
-    if (this.#limit.activeCount >= BUILDS_AT_ONCE) output.write('Waiting for other builds on this node\n')
+    const limit = this.#limits[order.isOfDeployer ? 'deployers' : 'admins']
+    if (limit.activeCount >= BUILDS_AT_ONCE) output.write('Waiting for other builds on this node\n')
     try {
       // A cancelled build of the same stack may still be cleaning up.
-      return { built: await this.#stacks.run(order.stack, () => this.#limit(run)) }
+      return { built: await this.#stacks.run(order.stack, () => limit(run)) }
     } catch (error) {
       const isOfNode =
         error instanceof EssaimError ? FAULTS_OF_NODE.includes(error.code) : systemErrorCode(error) === 'ENOSPC'

@@ -2,6 +2,7 @@
 import { DependencyCondition, ReleaseService, type ServiceSpec } from '../../../proto/gen/objects.ts'
 import { WantedStack } from '../../../proto/gen/releases.ts'
 import type * as Json from '../../api-types/releases.ts'
+import { MAX_RELEASE_SERVICES } from '../../api-types/releases.ts'
 import { invalidArgument, naming } from '../../base/errors.ts'
 import { readFields } from '../fields/index.ts'
 import { configSpecFromJson, secretSpecFromJson } from './payloads.ts'
@@ -23,6 +24,8 @@ const CONDITIONS: Readonly<Record<Json.ReleaseDependency['Condition'], Dependenc
   service_completed_successfully: DependencyCondition.COMPLETED,
 }
 const MAX_COMMIT_LENGTH = 100
+/** The planner compares each with all builds. */
+const MAX_SHIPPED_MOUNTS = 1_000
 
 export const badRelease = (field: string, problem: string): Error =>
   invalidArgument('bad-release', `${field} ${problem}`, { facts: { field } })
@@ -40,7 +43,9 @@ export function wantedStackFromJson(stack: string, sent: SentRelease, version: n
   const { Networks = [], Secrets = [], Configs = [], Sources = [], Commit = '' } = sent
   if (Commit.length > MAX_COMMIT_LENGTH || /\p{C}/u.test(Commit))
     throw badRelease('Commit', `must be one line of at most ${MAX_COMMIT_LENGTH} characters`)
-  const { services, builds, inputs } = toBuilds(stack, (sent.Services ?? []).map(checkService))
+  const checked = (sent.Services ?? []).map(checkService)
+  requireFewServices(checked)
+  const { services, builds, inputs } = toBuilds(stack, checked)
   const namesOf = (objects: readonly { readonly Name?: string }[]): string[] => objects.map(({ Name = '' }) => Name)
   const isKept = ({ External, Data }: Sent<Json.ReleaseFile>): boolean => External !== true && Data === undefined
   const hasData = (file: Sent<Json.ReleaseFile>): boolean => file.External !== true && !isKept(file)
@@ -58,6 +63,16 @@ export function wantedStackFromJson(stack: string, sent: SentRelease, version: n
     keptConfigs: namesOf(Configs.filter(isKept)),
     sources: Sources.map(({ Name = '', Text = '' }) => ({ name: Name, text: Text })),
   }
+}
+
+/** Each step of `pre_start` repeats the paths of its service, so a small request could fill the memory. */
+function requireFewServices(services: readonly Json.ReleaseService[]): void {
+  const sumOf = (count: (service: Json.ReleaseService) => number): number =>
+    services.reduce((sum, each) => sum + count(each) * (1 + (each.PreStart?.length ?? 0)), 0)
+  if (sumOf(() => 1) > MAX_RELEASE_SERVICES)
+    throw badRelease('Services', `may have ${MAX_RELEASE_SERVICES} entries, with their steps of PreStart`)
+  if (sumOf(({ Shipped }) => (Array.isArray(Shipped) ? Shipped.length : 0)) > MAX_SHIPPED_MOUNTS)
+    throw badRelease('Services[].Shipped', `may have ${MAX_SHIPPED_MOUNTS} paths in all services together`)
 }
 
 function checkService({

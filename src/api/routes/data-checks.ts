@@ -1,5 +1,5 @@
 /** Asks the nodes whether a release would start without data that its author expects. */
-import { grantsOf, hasRole } from '../../access/index.ts'
+import { findPrefix, grantsOf, hasRole } from '../../access/index.ts'
 import type { DataCheck } from '../../api-types/releases.ts'
 import { failedPrecondition } from '../../base/errors.ts'
 import { toSafeText } from '../../base/safe-text.ts'
@@ -55,13 +55,16 @@ export async function runDataChecks(
   return doubt ? folders.map(({ Place, Name }) => `${Place}: ${doubt} whether it has files in ${Name}`) : []
 }
 
-/** A deployer learns nothing about a folder that it may not mount. Its services cannot have left data there either. */
+/** A deployer learns nothing about a folder or a volume that it may not mount. Its services cannot have left data there either. */
 function readChecks({ user }: Caller, sent: NonNullable<SentRelease['DataChecks']>): readonly DataCheck[] {
   if (sent.length > MAX_CHECKS) throw badRelease('DataChecks', `may have ${MAX_CHECKS} entries`)
-  const mayLookAt = (path: string): boolean =>
-    user === undefined || hasRole(user, 'admin') || grantsOf(user, 'HostFolders').includes(path)
+  const mayLookAt = (kind: DataCheck['Kind'], name: string): boolean =>
+    user === undefined ||
+    hasRole(user, 'admin') ||
+    grantsOf(user, kind === 'volume' ? 'Volumes' : 'HostFolders').includes(name) ||
+    findPrefix(grantsOf(user, 'Stacks'), name) !== undefined
   return sent.flatMap(({ Kind, Name = '', Place = '' }) => {
     if (Kind !== 'volume' && Kind !== 'no-files') throw badRelease('DataChecks[].Kind', 'must be volume or no-files')
-    return Kind === 'volume' || (Name.startsWith('/') && mayLookAt(Name)) ? { Kind, Name, Place } : []
+    return (Kind === 'volume' || Name.startsWith('/')) && mayLookAt(Kind, Name) ? { Kind, Name, Place } : []
   })
 }

@@ -130,13 +130,19 @@ async function readRequest(ctx: RouteContext, deps: ReleaseRouteDeps): Promise<R
   const wanted = wantedStackFromJson(stack, sent, ctx.version)
   for (const { name, spec } of wanted.services)
     naming(`service ${name}`, () => spec?.task && checkTaskSettings(spec.task))
-  if (WantedStack.encode(wanted).finish().length > MAX_REQUEST_BYTES)
+  if (sumLengths(wanted) > MAX_REQUEST_BYTES || WantedStack.encode(wanted).finish().length > MAX_REQUEST_BYTES)
     throw badRelease('Secrets and Configs', 'may have 3.5 MiB together with the specs; put large files into an image')
   const networks = await readNetworks(ctx, deps, sent)
   const { services, warnings } = await pinAll(ctx, deps, stack, { ...wanted, resolve: sent.ResolveImage ?? 'always' })
   const doubts = await runDataChecks(ctx, deps, sent.DataChecks)
   const value = { ...wanted, services, networks }
   return { ...options, target: { $case: 'wanted', value }, warnings: [...warnings, ...doubts] }
+}
+
+/** Adds up the texts and bytes in a message. Many services can share one long login or name, which encoding would copy. */
+function sumLengths(value: unknown): number {
+  if (typeof value === 'string' || value instanceof Uint8Array) return value.length
+  return Object.values(Object(value) as object).reduce<number>((sum, each) => sum + sumLengths(each), 0)
 }
 
 async function readNetworks(ctx: RouteContext, deps: ReleaseRouteDeps, { Networks = [] }: SentRelease) {
@@ -199,6 +205,6 @@ const isUnpinned = (image: string): boolean => image !== '' && !image.includes('
 /** Keeps the digest if the file still names the same image. */
 function withCurrentImage(spec: ServiceSpec, current: ServiceSpec | undefined): ServiceSpec {
   const [sent, running] = [spec, current].map(imageOf)
-  if (!running || sent !== current?.annotations?.labels[IMAGE_LABEL]) return spec
+  if (!running || isPlaceholder(sent ?? '') || sent !== current?.annotations?.labels[IMAGE_LABEL]) return spec
   return withImage(spec, { reference: running, platforms: current?.task?.placement?.platforms ?? [] })
 }

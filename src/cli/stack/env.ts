@@ -7,6 +7,7 @@ import { readText } from '../../compose/files.ts'
 import { valueOf } from '../../compose/interpolate.ts'
 import type { Cli, CommandSpec, GroupSpec } from '../command.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
+import { toOutputText } from '../output/terminal-text.ts'
 import { currentFolder } from './folder.ts'
 
 type Variables = StackVariablesBody['Variables']
@@ -88,7 +89,8 @@ const ls: CommandSpec = {
     const { Variables } = await cli.client().json<StackVariablesBody>('GET', pathOf(stack))
     const rows = Object.entries(Variables).sort(([a], [b]) => (a < b ? -1 : 1))
     const columns = options['values'] === true ? '{{.Name}}\t{{.Value}}' : '{{.Name}}'
-    cli.stdout.write(renderListing(rows, { fields: FIELDS, columns, format: options['format'] as string | undefined }))
+    const text = renderListing(rows, { fields: FIELDS, columns, format: options['format'] as string | undefined })
+    cli.stdout.write(toOutputText(cli.stdout, text))
     return 0
   },
 }

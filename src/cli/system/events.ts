@@ -2,6 +2,7 @@
 import type { EngineEvent } from '../../api-types/events.ts'
 import type { CommandSpec } from '../command.ts'
 import { compileTemplate, formatJson } from '../output/template.ts'
+import { toOutputText } from '../output/terminal-text.ts'
 import { parseFilters, parseInstant } from '../values.ts'
 
 /** Formats an event: `2025-01-02T03:04:05.000000000Z container start ID (image=…, name=…)`. */
@@ -54,7 +55,7 @@ export const events: CommandSpec = {
       filters: parseFilters(options['filter'] as string[] | undefined),
     }
     for await (const event of cli.client().messages<EngineEvent>('GET', '/events', { query, signal: cli.signal }))
-      cli.stdout.write(render(event))
+      cli.stdout.write(toOutputText(cli.stdout, render(event)))
     return 0
   },
 }

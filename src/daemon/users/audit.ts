@@ -33,7 +33,8 @@ const LOOKUP_TIMEOUT_MS = 1_000
 const SENSITIVE =
   /^GET \/(swarm(\/unlockkey)?|containers\/\{id\}\/(archive|export|attach\/ws)|images\/(.*\/)?get|stacks\/.*\/variables)$/
 /** These only belong to a request that has its own entry, or change nothing. */
-const UNINTERESTING = /^POST .*\/(resize|wait|plan)$|^POST \/(exec|stacks\/\{name\}\/files)\//
+const UNINTERESTING = /^POST .*\/(resize|wait|plan)$|^POST \/exec\//
+const UPLOAD = 'POST /stacks/{name}/files/{tree}'
 const REFUSALS =
   /^(not-granted|user-removed|(users|sessions)-unconfirmed|session-unknown|certificate-(required|unknown|expired))$/
 const ENABLING = ['/api/enable', '/dashboard/enable']
@@ -45,11 +46,14 @@ export class AuditLog {
   readonly #logins: RateLimit
   /** Port scanners must not keep the disks busy. */
   readonly #strangers: RateLimit
+  /** One deployment sends its files in many requests. So they are noted once a minute for each key, stack and result. */
+  readonly #uploads: RateLimit
   readonly #credentials = new WeakMap<ApiRequest['exchange'], string>()
 
   constructor(needs: AuditNeeds) {
     this.#needs = needs
     this.#logins = new RateLimit(needs, { perSecond: 1 / 3_600, burst: 1, maxKeys: 10_000 })
+    this.#uploads = new RateLimit(needs, { perSecond: 1 / 60, burst: 1, maxKeys: 10_000 })
     this.#strangers = new RateLimit(needs, { perSecond: 1 / 10, burst: 20, maxKeys: 10_000 })
   }
 
@@ -98,6 +102,7 @@ export class AuditLog {
         // The leader completes a change even if the client leaves before the answer.
         const failure = isAdmitted && exchange.signal.aborted ? 'unknown' : 'failed'
         const Result = isRefused ? 'refused' : outcome.error === undefined && outcome.status < 400 ? 'ok' : failure
+        if (key === UPLOAD && !this.#uploads.take(`${this.#credentials.get(exchange) ?? ''} ${name} ${Result}`)) return
         const changes = formatChanges(stored?.rights ?? [], listSentRights(key, exchange, stored))
         const done = [sent.detail, describeRequest(key, exchange), changes].filter((text) => text !== '').join('; ')
         const Detail = mayHaveEffect(Result) ? done : formatFailure(outcome, isRefused)
@@ -164,6 +169,7 @@ const clean = (text: string, length = MAX_TEXT_LENGTH): string =>
 
 /** `POST /services/{id}/update` is `service update`, and `DELETE /secrets/{id}` is `secret remove`. */
 function formatAction(key: string): string {
+  if (key === UPLOAD) return 'stack upload'
   const [method = '', path = ''] = key.split(' ')
   const [noun = 'request', ...words] = path.split('/').filter((word) => /^(?!json$)\w/.test(word))
   return [noun.replace(/s$/, ''), ...words, ...(VERBS[method] ? [VERBS[method]] : [])].join(' ')

@@ -125,7 +125,7 @@ export class UserDirectory {
     this.#users = new Map(stored.map((user) => [user.id, user]))
     // essaimd checks these grants before it knows the stack. The leader checks the others.
     const users = stored.map((user) =>
-      withGrantsOf(user, this.listAccounts(user), ['Registries', 'Images', 'HostFolders']),
+      withGrantsOf(user, this.listAccounts(user), ['Registries', 'Images', 'HostFolders', 'Volumes']),
     )
     this.#logins = new Map(
       users.flatMap((user): (readonly [string, Login])[] => [

@@ -5,7 +5,7 @@ import type { StoredUser } from '../../../proto/gen/objects.ts'
 import { hasRole, nameOf, refusal, roleOf } from '../../access/index.ts'
 import { NAMES_HEADER } from '../../api-types/system.ts'
 import type { ApiRoute } from '../../api/route.ts'
-import type { ApiRequest } from '../../api/server.ts'
+import { isLong, type ApiRequest } from '../../api/server.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
 import { resourceExhausted, unauthenticated, unavailable } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
@@ -14,6 +14,7 @@ import type { AuditLog } from './audit.ts'
 import type { UserCredential, UserDirectory } from './directory.ts'
 import type { UserNeeds } from './contract.ts'
 import { ScopedRoutes } from './scoped-routes.ts'
+import { RequestTurns } from './request-turns.ts'
 
 export interface GateNeeds extends UserNeeds {
   readonly clock: Clock
@@ -45,11 +46,13 @@ export class Gate {
   readonly #scoped: ScopedRoutes
   readonly #open = new Set<OpenRequest>()
   readonly #changes: RateLimit
+  readonly #turns: RequestTurns
   #timer: Timer | undefined
 
   constructor(needs: GateNeeds) {
     this.#needs = needs
     this.#changes = new RateLimit(needs, CHANGES)
+    this.#turns = new RequestTurns(needs.clock)
     this.#scoped = new ScopedRoutes(needs)
   }
 
@@ -79,6 +82,8 @@ export class Gate {
     if (hasRole(user, 'admin')) return route
     exchange.maxJsonBytes = MAX_JSON_BYTES
     if (route.method !== 'GET' && !this.#changes.take(user.id)) throw tooMany('too many changes; try again in a minute')
+    // An upload of files is long too, but essaimd itself unpacks it.
+    await this.#turns.take(user.id, exchange.signal, isLong(route, exchange.query) && !route.path.endsWith('/{tree}'))
     return this.#scoped.find(user, route)
   }
 

@@ -2,19 +2,23 @@
 import { generateKeyPairSync } from 'node:crypto'
 import { once } from 'node:events'
 import { createServer, type Server } from 'node:https'
+import type { Socket } from 'node:net'
 import { hostname, networkInterfaces } from 'node:os'
 import type { Duplex } from 'node:stream'
 import { TLSSocket } from 'node:tls'
 import ipaddr from 'ipaddr.js'
 import type { ApiSettings } from '../../../proto/gen/objects.ts'
-import type { ApiRequest, ApiServer } from '../../api/server.ts'
+import type { ApiServer } from '../../api/server.ts'
 import { failedPrecondition, messageOf } from '../../base/errors.ts'
+import { PendingConnections } from '../../base/pending-connections.ts'
 import { answerPlainHttp } from '../serve-api/listeners.ts'
 import { refuseOtherSites } from '../serve-api/web-pages.ts'
 import type { UserCredential } from './directory.ts'
 import type { Gate, GateNeeds } from './gate.ts'
 
 const MAX_CONNECTIONS = 1_024
+/** Of these, so many may be without a user. A stranger's unfinished requests would otherwise take them all. */
+const MAX_UNKNOWN = 256
 const HANDSHAKE_TIMEOUT_MS = 10_000
 
 export class UserListener {
@@ -22,6 +26,7 @@ export class UserListener {
   readonly #gate: Gate
   readonly #api: ApiServer
   readonly #sockets = new Set<Duplex>()
+  readonly #unknown = new PendingConnections<Socket>(MAX_UNKNOWN)
   readonly #fingerprints = new WeakMap<object, string>()
   #open: { readonly server: Server; readonly port: number } | undefined
   /** What the server's certificate was issued for. */
@@ -73,10 +78,14 @@ export class UserListener {
     )
     this.#api.serve(server, {
       admit: refuseOtherSites,
-      enter: (request) => this.#gate.enter(request, this.#readCredential(request)),
+      enter: (request) => this.#gate.enter(request, this.#readCredential(request.message.socket)),
     })
-    server.on('connection', (socket: Duplex) => {
+    server.on('connection', (socket: Socket) => {
+      this.#unknown.add(socket)
       this.#sockets.add(socket.once('close', () => this.#sockets.delete(socket)))
+    })
+    server.on('secureConnection', (socket) => {
+      if (this.#needs.directory.find(this.#readCredential(socket)) !== undefined) this.#unknown.known(socket)
     })
     await once(server.listen(port), 'listening').catch((error: unknown) => {
       throw failedPrecondition('listen', `cannot listen on port ${port}: ${messageOf(error)}`, { cause: error })
@@ -87,7 +96,7 @@ export class UserListener {
   }
 
   /** TLS has proven that the client has the key of the certificate. */
-  #readCredential({ message: { socket } }: ApiRequest): UserCredential {
+  #readCredential(socket: Socket): UserCredential {
     if (!(socket instanceof TLSSocket)) return { kind: 'certificate', id: '' }
     const id = this.#fingerprints.get(socket) ?? socket.getPeerX509Certificate()?.fingerprint256 ?? ''
     this.#fingerprints.set(socket, id)

@@ -61,7 +61,8 @@ function completeConfig(
   const command = request.Cmd?.length ? request.Cmd : ownEntrypoint === undefined ? (image.Cmd ?? null) : null
   const hostnameOfHost = hostConfig.NetworkMode === 'host' || hostConfig.UTSMode === 'host'
   const shared = hostConfig.NetworkMode.startsWith('container:')
-  const healthcheck = mergeHealth(request.Healthcheck, image.Healthcheck)
+  const isTask = 'com.docker.swarm.task.id' in (request.Labels ?? {})
+  const healthcheck = mergeHealth(request.Healthcheck, isTask ? calmed(image.Healthcheck) : image.Healthcheck)
   const stopSignal = request.StopSignal || image.StopSignal
   const stopTimeout = request.StopTimeout ?? image.StopTimeout
   const exposed = { ...image.ExposedPorts, ...request.ExposedPorts, ...exposedByBindings(hostConfig) }
@@ -116,6 +117,13 @@ function rooted(volumes: StringSet | null | undefined): StringSet {
   return Object.fromEntries(
     Object.entries(volumes ?? {}).map(([path, value]) => [path.startsWith('/') ? path : `/${path}`, value]),
   )
+}
+
+/** Each check starts a process, at the cost of essaimd. A deployer may not ask for more, so its image may not either. */
+function calmed(check: HealthConfig | null | undefined): HealthConfig | undefined {
+  const atLeast = (key: 'Interval' | 'StartInterval') =>
+    check?.[key] ? { [key]: Math.max(check[key], 500_000_000) } : {}
+  return check ? { ...check, ...atLeast('Interval'), ...atLeast('StartInterval') } : undefined
 }
 
 function mergeHealth(

@@ -84,9 +84,11 @@ class RoutesByHost {
   readonly #groups: ReadonlyMap<string, readonly { readonly route: Route; readonly term: Term }[]>
 
   constructor(routes: readonly Route[]) {
-    const entries = routes.toSorted((a, b) => a.router.priority - b.router.priority).flatMap((route) =>
-      route.router.terms.flatMap((term) => groupsOf(hostOf(term)).own.map((group) => ({ group, route, term }))),
-    )
+    const entries = routes
+      .toSorted((a, b) => a.router.priority - b.router.priority)
+      .flatMap((route) =>
+        route.router.terms.flatMap((term) => groupsOf(hostOf(term)).own.map((group) => ({ group, route, term }))),
+      )
     this.#groups = Map.groupBy(entries, ({ group }) => group)
   }
 
@@ -94,14 +96,16 @@ class RoutesByHost {
   overlaps(route: Route, isChosen: (route: Route) => boolean): boolean {
     return this.#rivalsOf(route).some(
       ({ term, others }) =>
-        others.length > COMPARISON_LIMIT || others.some((other) => maySharePath(term, other.term) && isChosen(other.route)),
+        others.length > COMPARISON_LIMIT ||
+        others.some((other) => maySharePath(term, other.term) && isChosen(other.route)),
     )
   }
 
   /** Returns the routes that may match a request of this one. Of too many, it returns the one with the lowest priority. */
   listOverlapping(route: Route): readonly Route[] {
     return this.#rivalsOf(route).flatMap(({ term, others }) => {
-      const found = others.length > COMPARISON_LIMIT ? others.slice(0, 1) : others.filter((other) => maySharePath(term, other.term))
+      const found =
+        others.length > COMPARISON_LIMIT ? others.slice(0, 1) : others.filter((other) => maySharePath(term, other.term))
       return found.map((other) => other.route)
     })
   }

@@ -1,8 +1,7 @@
 /** Decides which images a release must build, and which it takes from an earlier release with the same inputs. */
 import { hash } from 'node:crypto'
 import { ImageBuild, TaskState, type BuildSpec, type ServiceSpec } from '../../../proto/gen/objects.ts'
-import { claimService, imagesIn, judgeShell, mayDeploy } from '../../access/index.ts'
-import { hasCode } from '../../base/errors.ts'
+import { imagesIn, mayDeployerRun } from '../../access/index.ts'
 import { isWanted, newestFirst, stateOf } from '../orchestrator/task-life.ts'
 import { belongsOn } from '../placement/index.ts'
 import type { ReadView } from '../store/index.ts'
@@ -53,7 +52,7 @@ function findKnown(wish: Wish, spec: BuildSpec, users: readonly ServiceSpec[]): 
   const isSame = (build: ImageBuild): boolean =>
     isBuilt(build) &&
     (build.key === ofAdmin ||
-      (build.key === ofDeployer && (deployerId !== '' || users.every((each) => mayDeployerRun(wish, each)))))
+      (build.key === ofDeployer && (deployerId !== '' || users.every((each) => mayDeployerRun(view, stack, each)))))
   const newest = imagesOfStack(view, stack).find(({ builds }) => builds.some(isSame))
   const build = newest?.builds.find(isSame)
   // A release that has failed to deliver its images may have lost them.
@@ -61,23 +60,6 @@ function findKnown(wish: Wish, spec: BuildSpec, users: readonly ServiceSpec[]): 
     return undefined
   // The later builds of a release's user start from these base images. Another user must neither get nor choose them.
   return view.get('release', newest.id)?.deployerId === deployerId ? build : { ...build, bases: {} }
-}
-
-/** Returns whether the grants of one of the stack's deployers allow the service. */
-export function mayDeployerRun({ view, stack }: Pick<Wish, 'view' | 'stack'>, spec: ServiceSpec): boolean {
-  const findNetwork = (reference: string) => view.get('network', reference) ?? view.byName('network', reference)[0]
-  return [...view.list('user')].some((user) => {
-    if (!mayDeploy(user, stack)) return false
-    try {
-      const deployer = { user, facts: view, images: [] }
-      const { task, annotations } = claimService(deployer, spec, undefined, findNetwork)
-      judgeShell(deployer, { spec: task, serviceAnnotations: annotations })
-      return true
-    } catch (error) {
-      if (hasCode(error, 'not-granted')) return false
-      throw error
-    }
-  })
 }
 
 /** Returns false if the service's constraints have moved it to nodes of another architecture. Nodes that are down count. */

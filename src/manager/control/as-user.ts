@@ -8,8 +8,10 @@ import type { StoredUser, Task } from '../../../proto/gen/objects.ts'
 import { claimObject, claimService, hasRole, judgeChange, judgeShell, judgeSize } from '../../access/index.ts'
 import { findDeployer, isStackAccount, listStackAccounts, mayDeploy, withGrantsOf } from '../../access/index.ts'
 import { judgeVariables, refusal, toVisible, type Deployer } from '../../access/index.ts'
+import type { Clock } from '../../base/clock.ts'
 import { EssaimError, invalidArgument, notFound, permissionDenied } from '../../base/errors.ts'
 import { ownerOf } from '../../base/stack-labels.ts'
+import { ProcessorShare } from '../../base/processor-share.ts'
 import type { CallContext, Caller, MountedService } from '../rpc/contract.ts'
 import type { ObjectKind, ReadView, Store, WriteView } from '../store/contract.ts'
 import { redactTask } from './redact.ts'
@@ -18,22 +20,31 @@ import { tasksOfContainer } from './tasks.ts'
 
 type UserCaller = Extract<Caller, { kind: 'user' }>
 
-/** @param createService returns the service on a store. It is called again for each call of a user */
-export function withUsers(store: Store, createService: (store: Store) => MountedService): MountedService {
+/**
+ * The leader has one thread for all calls and loops. So a user that has had its share of it waits.
+ *
+ * @param createService returns the service on a store. It is called again for each call of a user
+ */
+export function withUsers(store: Store, clock: Clock, createService: (store: Store) => MountedService): MountedService {
   const { definition, handlers } = createService(store)
+  const share = new ProcessorShare(clock)
   const wrapped = Object.entries(handlers).map(([name, handler]) => {
-    const serve = (request: never, ...rest: never[]): unknown => {
-      const { caller } = (rest as unknown[]).at(-1) as CallContext
-      if (caller.kind !== 'user') return handler(request, ...rest)
+    const serve = (caller: UserCaller, request: never, rest: never[]): unknown => {
       if (name === 'findContainer') return store.view((view) => findContainer(toDeployer(view, caller), view, request))
       if (name === 'issueWebhook') store.view((view) => judgeWebhook(toDeployer(view, caller), view, request))
       // The user's view would only look as if the stack had no variables.
       if (name.endsWith('StackVariables'))
         store.view((view) => judgeVariables(toDeployer(view, caller), (request as StackVariablesRequest).stack))
       const claimed = store.view((view) => claim(toDeployer(view, caller), view, name, request))
-      return createService(scopedStore(store, caller)).handlers[name]?.(claimed as never, ...rest)
+      return createService(scopedStore(store, caller, share)).handlers[name]?.(claimed as never, ...rest)
     }
-    return [name, async (request: never, ...rest: never[]) => await serve(request, ...rest)] as const
+    const call = async (request: never, ...rest: never[]): Promise<unknown> => {
+      const { caller, signal } = (rest as unknown[]).at(-1) as CallContext
+      if (caller.kind !== 'user') return await handler(request, ...rest)
+      if (share.delayMs(caller.userId) > 0) await share.wait(caller.userId, signal)
+      return await share.measure(caller.userId, () => serve(caller, request, rest))
+    }
+    return [name, call] as const
   })
   return { definition, handlers: Object.fromEntries(wrapped) }
 }
@@ -77,14 +88,16 @@ function toDeployer(view: ReadView, { userId, images }: UserCaller): Deployer {
   throw permissionDenied('user-removed', 'the user was removed, or the API was disabled')
 }
 
-function scopedStore(store: Store, caller: UserCaller): Store {
+function scopedStore(store: Store, caller: UserCaller, share: ProcessorShare): Store {
   const refuse = (): never => {
     throw permissionDenied('method-unknown', 'this call is not available to users')
   }
+  const measured = <T>(work: () => T): T => share.measure(caller.userId, work)
   return {
     clock: store.clock,
-    view: (read) => store.view((view) => read(visibleView(view, toDeployer(view, caller).user))),
-    update: (write, signal) => store.update((view) => write(judgedView(view, toDeployer(view, caller))), signal),
+    view: (read) => store.view((view) => measured(() => read(visibleView(view, toDeployer(view, caller).user)))),
+    update: (write, signal) =>
+      store.update((view) => measured(() => write(judgedView(view, toDeployer(view, caller)))), signal),
     draft: refuse,
     watch: refuse,
     onCommit: refuse,

@@ -64,10 +64,12 @@ export function checkPorts(view: ReadView, ports: readonly PortConfig[], service
       const mode = wanted.get(`${port.protocol}/${port.publishedPort}`)
       if (mode === undefined || (mode === PublishMode.HOST && port.mode === PublishMode.HOST)) continue
       const how = port.mode === PublishMode.HOST ? 'a host-published' : 'an ingress'
-      const name = service.spec?.annotations?.name ?? ''
+      // The view of a deployer lists all services, but finds only its own.
+      const isVisible = view.get('service', service.id) !== undefined
+      const holder = isVisible ? `service '${service.spec?.annotations?.name ?? ''}' (${service.id})` : 'another stack'
       throw invalidArgument(
         'port-in-use',
-        `port '${port.publishedPort}' is already in use by service '${name}' (${service.id}) as ${how} port`,
+        `port '${port.publishedPort}' is already in use by ${holder} as ${how} port`,
         {
           facts: { field: 'EndpointSpec.Ports', port: port.publishedPort },
         },

@@ -22,9 +22,11 @@ import {
   type TaskSpec,
   type UpdateStatus,
 } from '../../../proto/gen/objects.ts'
+import { findPlantedImage, hasDeployers, isScaling, mayDeployerRun } from '../../access/index.ts'
 import { failedPrecondition, notImplemented } from '../../base/errors.ts'
 import { requireFieldLevels } from '../../service-spec/index.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
+import { ownerOf } from '../../base/stack-labels.ts'
 import { findIngress, needsIngress } from '../allocator/index.ts'
 import { checkAutomation, ignoredReplicas, withForcedRun, withOwnReplicas, withStatuses } from '../automation/index.ts'
 import { isSameService } from '../orchestrator/same-spec.ts'
@@ -78,6 +80,7 @@ export function serviceHandlers({ store, wholeStore = store, clock, random }: Co
       const { id, warnings } = await store.update((view) => {
         const service = find(view, 'service', request.reference)
         requireSpecSeen(service.meta, request.version)
+        if (!request.rollback && request.toVersion === undefined) requireNamedImage(view, service, request.spec)
         const change = { cause: formatCause(request), user: request.user, atMs: clock.wallMs() }
         return { id: service.id, warnings: changeService(view, service, request, change) }
       })
@@ -112,6 +115,19 @@ export function serviceHandlers({ store, wholeStore = store, clock, random }: Co
       })
     },
   }
+}
+
+/** Docker's client keeps the running image with `--resolve-image changed`, whoever has chosen it. */
+function requireNamedImage(view: ReadView, service: Service, spec: ServiceSpec | undefined): void {
+  const image = spec && findPlantedImage(service.spec, spec)
+  if (spec === undefined || image === undefined || isScaling(service.spec, spec)) return
+  const stack = ownerOf(service.spec?.annotations?.labels)
+  if (!hasDeployers(view, stack) || mayDeployerRun(view, stack, spec)) return
+  const advice = 'name the image that it should run, or deploy with --resolve-image always'
+  throw failedPrecondition(
+    'deployer-image',
+    `the service would have rights that no deployer has, but a deployer has chosen its image ${image}; ${advice}`,
+  )
 }
 
 type ValidSpec = ServiceSpec & { readonly task: TaskSpec }

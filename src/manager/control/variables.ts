@@ -14,6 +14,8 @@ const STACK_NAME = /^[a-zA-Z\d][\w.-]{0,62}$/
 const VARIABLE_NAME = /^(?!__proto__$)[A-Za-z_][\w.-]{0,254}$/
 /** For all names and values of a stack. More is refused. */
 const MAX_BYTES = 256 * 1024
+/** Each plan looks for their values in each service. */
+const MAX_VARIABLES = 1_000
 
 export function variableHandlers({ store }: ControlParts) {
   return {
@@ -33,6 +35,8 @@ export function variableHandlers({ store }: ControlParts) {
             'bad-variable',
             'the variables of a stack may have 256 KiB in all; put files into secrets',
           )
+        if (Object.keys(next.values).length > Math.max(MAX_VARIABLES, Object.keys(current?.values ?? {}).length))
+          throw invalidArgument('bad-variable', `a stack may have ${MAX_VARIABLES} variables`)
         if (Object.keys(next.values).length + next.changedByDeployers.length > 0)
           view[current ? 'update' : 'create']('stackVariables', next)
         else if (current) view.remove('stackVariables', current.id)
@@ -61,7 +65,8 @@ function apply(
   byDeployer: boolean,
 ): StackVariables {
   const { values, changedByDeployers } = current
-  const missing = remove.find((name) => !Object.hasOwn(values, name) && !changedByDeployers.includes(name))
+  const known = new Set([...Object.keys(values), ...changedByDeployers])
+  const missing = remove.find((name) => !known.has(name))
   if (missing !== undefined) throw notFound('no-such-variable', `stack ${stack} has no variable ${missing}`)
   const [removed, changed] = [new Set(remove), new Set([...Object.keys(set), ...remove])]
   return {

@@ -1,6 +1,6 @@
 /** The step of a release that fills its volumes from another stack. src/manager/backup/copies.ts has the rules. */
 import { StepKind, StepState, type ReleaseService, type ReleaseStep } from '../../../proto/gen/objects.ts'
-import { mayDeploy, refusal } from '../../access/index.ts'
+import { judgeVolumeSource, mayDeploy, refusal } from '../../access/index.ts'
 import { EssaimError, invalidArgument } from '../../base/errors.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
 import { findSharedWrites, followCopies, listUncopied, planCopies, startCopies } from '../backup/index.ts'
@@ -10,13 +10,16 @@ import { hasEnded, newStep } from './records.ts'
 import type { Run } from './run.ts'
 import { actorOf, type Writer } from './writes.ts'
 
-/** @throws permission-denied unless the user may deploy both stacks, and so could read the data anyway */
+/** @throws permission-denied unless the user may deploy both stacks and mount each volume, and so could read the data anyway */
 function findCopies(writer: Writer, from: string, services: readonly ReleaseService[]) {
   const { user } = actorOf(writer)
   if (user && !mayDeploy(user, from)) throw refusal(user, 'DataFrom', `read the data of ${from}`, ['Stacks', from])
   if (from === writer.stack) throw invalidArgument('bad-release', 'DataFrom must name another stack')
   const request = { from, to: writer.stack, specs: services.flatMap(({ spec }) => spec ?? []) }
-  return { request, plans: planCopies(writer.view, request) }
+  const plans = planCopies(writer.view, request)
+  const deployer = user && { user, facts: writer.view, images: [] }
+  if (deployer) for (const { source } of plans) judgeVolumeSource(deployer, source)
+  return { request, plans }
 }
 
 /** Returns the steps with one more, which ends before any service is written. */

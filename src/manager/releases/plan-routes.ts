@@ -31,7 +31,9 @@ export function watchRoutes(writer: Writer): () => readonly string[] {
       const text = `service ${own.name} and ${rival} compete for the requests of ${own.rule}; ${advice}`
       // A deployer blocks an admin only with a host that an admin has granted by name.
       const isOverruled = other.hasLost || (other.confined && own.host === '')
-      if (!isOverruled && !known.has(keyOf(conflict))) throw failedPrecondition('route-conflict', text)
+      const grant = `; or take the host from its deployers, with "essaim user update USER --domain-rm ${other.host}"`
+      const remedy = other.confined && writer.deployerId === '' ? grant : ''
+      if (!isOverruled && !known.has(keyOf(conflict))) throw failedPrecondition('route-conflict', text + remedy)
       return other.hasLost ? `service ${own.name} takes ${other.host} from ${rival}` : text
     })
 }

@@ -4,7 +4,7 @@ import { MountType, NodeAvailability, PublishMode, ReleaseService, StepKind } fr
 import type { ImageBuild, NetworkAttachmentConfig, ReleaseDependency } from '../../../proto/gen/objects.ts'
 import type { ReleaseStep, Service, ServiceSpec } from '../../../proto/gen/objects.ts'
 import type { WantedStack } from '../../../proto/gen/releases.ts'
-import { imagesIn, mayDeploy, nameOf, withoutShortName } from '../../access/index.ts'
+import { hasDeployers, imagesIn, nameOf, withoutShortName } from '../../access/index.ts'
 import type { ReleaseChange } from '../../api-types/releases.ts'
 import { isPlaceholder } from '../../base/built-images.ts'
 import { invalidArgument, naming } from '../../base/errors.ts'
@@ -224,8 +224,7 @@ function keepWithoutShortName({ writer }: Draft, config: NetworkAttachmentConfig
   const running = current?.spec?.task?.networks.find(({ target }) => target === network?.id)
   if (current === undefined || running === undefined || stackOfSpec(network?.spec) === stack) return config
   const lacksIt = withoutShortName(running, stack, nameOf(current)).aliases.length === running.aliases.length
-  const hasDeployer = [...view.list('user')].some((user) => mayDeploy(user, stack))
-  return lacksIt && hasDeployer ? withoutShortName(config, stack, nameOf(current)) : config
+  return lacksIt && hasDeployers(view, stack) ? withoutShortName(config, stack, nameOf(current)) : config
 }
 
 const UNCHANGED = { differs: false, replacesTasks: false, startsTasks: false, change: undefined }

@@ -7,26 +7,25 @@ import { ReleaseContent, StepKind, type ImageBuild, type NetworkSpec } from '../
 import type { ReleaseService, ReleaseStep } from '../../../proto/gen/objects.ts'
 import type { ReleaseRequest, WantedStack } from '../../../proto/gen/releases.ts'
 import { judgeSize, nameOf } from '../../access/index.ts'
-import type { ReleasePlan } from '../../api-types/releases.ts'
-import { failedPrecondition, invalidArgument, naming } from '../../base/errors.ts'
+import { MAX_RELEASE_SERVICES, type ReleasePlan } from '../../api-types/releases.ts'
+import { invalidArgument, naming } from '../../base/errors.ts'
 import { RELEASES_LEVEL, requireLevel } from '../../base/feature-level.ts'
 import { STACK_LABEL } from '../../base/stack-labels.ts'
-import { mayDeployerRun } from '../builds/index.ts'
 import { routeWarnings } from '../control/http.ts'
 import type { ReadView } from '../store/index.ts'
 import { planCopyStep } from './copies.ts'
 import { describeLostData, formatImage, hasOlderTag, isOtherServer } from './databases.ts'
+import { checkInfluence, planTakeovers } from './deployers.ts'
 import { Draft, type Preparation } from './draft.ts'
 import { planFiles, planUnusedFiles } from './plan-files.ts'
 import { planNetworks, planUnusedNetworks } from './plan-networks.ts'
 import { watchRoutes } from './plan-routes.ts'
-import { planServices, type ServicePlan } from './plan-services.ts'
+import { planServices } from './plan-services.ts'
 import { findService, listReleases, MAX_CONTENT_BYTES, sizeOf, stackOfSpec } from './records.ts'
 import { planRollback } from './rollback.ts'
 import { actorOf, type Writer } from './writes.ts'
 
 /** The leader serves nobody else while it plans. */
-const MAX_SERVICES = 300
 const MAX_FILES = 500
 const MAX_DEPENDENCIES = 2_000
 
@@ -64,8 +63,9 @@ export function planRelease(context: PlanContext, request: ReleaseRequest): Plan
 }
 
 function planStack(draft: Draft, wanted: WantedStack, rollbackTo: number): PlannedRelease {
-  const { view, stack, number } = draft.writer
+  const { view, stack, number, deployerId } = draft.writer
   validate(draft, wanted)
+  if (deployerId === '') planTakeovers(draft, wanted)
   const checkRoutes = watchRoutes(draft.writer)
   planNetworks(draft, wanted)
   const files = planFiles(draft, wanted)
@@ -75,10 +75,10 @@ function planStack(draft: Draft, wanted: WantedStack, rollbackTo: number): Plann
   if (!draft.isRollback) {
     planUnusedFiles(draft, files, wanted.prune)
     planUnusedNetworks(draft, wanted)
-    checkVariables(draft, planned)
     askAboutDatabases(draft, services)
     askAboutLostData(draft, services)
   }
+  if (deployerId === '') checkInfluence(draft, planned, wanted.services, rollbackTo)
   const updated = steps.flatMap(({ kind, name }) =>
     kind === StepKind.UPDATE ? (findService(view, stack, name)?.id ?? []) : [],
   )
@@ -109,7 +109,7 @@ function validate({ writer, isRollback }: Draft, wanted: WantedStack): void {
   // A rollback names a file once for each service that uses it.
   const named = isRollback ? [] : [externalNetworks, externalSecrets, externalConfigs, keptSecrets, keptConfigs].flat()
   const bad = (message: string): Error => invalidArgument('bad-release', message)
-  if (services.length > MAX_SERVICES) throw bad(`a release may have ${MAX_SERVICES} services`)
+  if (services.length > MAX_RELEASE_SERVICES) throw bad(`a release may have ${MAX_RELEASE_SERVICES} services`)
   if (networks.length + secrets.length + configs.length + named.length > MAX_FILES)
     throw bad(`a release may have ${MAX_FILES} networks, secrets and configs`)
   if (services.flatMap(({ dependsOn }) => dependsOn).length > MAX_DEPENDENCIES)
@@ -154,24 +154,4 @@ function askAboutLostData(draft: Draft, services: readonly ReleaseService[]): vo
     const Text = `the database ${name} ${loss}. The files stay there, but nothing copies them to another volume`
     draft.questions.push({ ID: `other-data:${name}`, Text })
   }
-}
-
-/**
- * A variable can choose an image, a command or a host path. So a deployer's values must not reach a service that has more
- * rights than the deployer. The leader does not know which variables the file uses, and assumes all.
- *
- * @throws failed-precondition `deployer-variables`
- */
-function checkVariables({ writer }: Draft, { services, steps }: ServicePlan): void {
-  const { view, stack, deployerId } = writer
-  const names = view.get('stackVariables', stack)?.changedByDeployers ?? []
-  if (deployerId !== '' || names.length === 0) return
-  const written = services.filter(({ name }) => steps.some((step) => step.name === name))
-  const strong = written.find(({ spec }) => spec !== undefined && !mayDeployerRun(writer, spec))
-  if (strong === undefined) return
-  throw failedPrecondition(
-    'deployer-variables',
-    `service ${strong.name} needs an admin's rights, but a deployer has changed these variables of the stack: ${names.slice(0, 20).join(', ')}. ` +
-      `Check them with "essaim stack env ls --values ${stack}", and confirm each with "essaim stack env set" or "rm"`,
-  )
 }

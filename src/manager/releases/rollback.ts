@@ -5,6 +5,7 @@ import { WantedStack, type RollbackTarget } from '../../../proto/gen/releases.ts
 import { imagesIn, nameOf } from '../../access/index.ts'
 import { isPlaceholder } from '../../base/built-images.ts'
 import { failedPrecondition, notFound } from '../../base/errors.ts'
+import { ownerOf } from '../../base/stack-labels.ts'
 import { loginFor } from '../control/services.ts'
 import { isSameService } from '../orchestrator/same-spec.ts'
 import { isPaused } from '../orchestrator/update-status.ts'
@@ -192,11 +193,11 @@ function keepDatabases(draft: Draft, target: Release, entries: readonly Entry[])
   })
 }
 
-/** Another config of the same name may have other data. */
-function requireConfigs({ writer: { view, stack } }: Draft, target: Release, spec: ServiceSpec): void {
+/** Another config of the same name may have other data, and one that belongs to a stack may be from a deployer. */
+function requireConfigs({ writer: { view } }: Draft, target: Release, spec: ServiceSpec): void {
   for (const { objectId, objectName } of referencesOf('config', spec)) {
     const [found] = view.byName('config', objectName)
-    if (found === undefined || (found.id !== objectId && stackOfSpec(found.spec) === stack))
+    if (found === undefined || (found.id !== objectId && ownerOf(found.spec?.annotations?.labels) !== ''))
       throw refuse(target, `its config ${objectName} was removed; deploy the files of that release instead`)
   }
 }

@@ -102,13 +102,31 @@ export function listFieldChanges(
   )
   // The image comes first, because it is what most readers look for.
   const sorted = fields.toSorted((a, b) => Number(b.field === 'image') - Number(a.field === 'image'))
-  return sorted.slice(0, MAX_FIELDS).map((field) => toFieldChange(field, secrets))
+  const mayHaveSecret = createSecretCheck(sorted.length === 0 ? [] : secrets)
+  return sorted.slice(0, MAX_FIELDS).map((field) => toFieldChange(field, mayHaveSecret))
 }
 
-function toFieldChange({ field, before, after }: SpecDifference, secrets: readonly string[]): ReleaseFieldChange {
+/** Looks only for the starts and the ends of the secrets. A deployer could make a search for each of them take minutes. */
+function createSecretCheck(secrets: readonly string[]): (text: string) => boolean {
   // A list, such as a command, is shown as JSON.
   const forms = secrets.flatMap((secret) => [secret, JSON.stringify(secret).slice(1, -1)])
-  const isSecret = !PUBLIC_FIELD.test(field) && forms.some((form) => `${before ?? ''}\n${after ?? ''}`.includes(form))
+  const starts = new Set(forms.map((form) => form.slice(0, MIN_SECRET_LENGTH)))
+  const ends = new Set(forms.map((form) => form.slice(-MIN_SECRET_LENGTH)))
+  return (text) => {
+    for (let at = 0, hasStarted = false; at < text.length && starts.size > 0; at += 1) {
+      const part = text.slice(at, at + MIN_SECRET_LENGTH)
+      hasStarted ||= starts.has(part)
+      if (hasStarted && ends.has(part)) return true
+    }
+    return false
+  }
+}
+
+function toFieldChange(
+  { field, before, after }: SpecDifference,
+  mayHaveSecret: (text: string) => boolean,
+): ReleaseFieldChange {
+  const isSecret = !PUBLIC_FIELD.test(field) && [before ?? '', after ?? ''].some(mayHaveSecret)
   return {
     Field: shorten(field),
     ...(before !== undefined && { Before: isSecret ? '(old value)' : shorten(before, MAX_VALUE_LENGTH) }),

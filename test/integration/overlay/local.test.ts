@@ -420,7 +420,9 @@ describe('user-defined networks', () => {
   })
 
   it("user-defined networks avoid the host's addresses and routes", async () => {
-    host.sh('ip addr add 192.0.2.9/24 dev eth0; ip route add 203.0.113.0/24 via 198.18.0.10; ip addr add 2001:db8:9::9/64 dev eth0')
+    host.sh(
+      'ip addr add 192.0.2.9/24 dev eth0; ip route add 203.0.113.0/24 via 198.18.0.10; ip addr add 2001:db8:9::9/64 dev eth0',
+    )
     assert.deepEqual(
       (await host.plane.localSubnets()).filter(
         (subnet) => !subnet.startsWith('172.') && !subnet.startsWith('192.168.'),

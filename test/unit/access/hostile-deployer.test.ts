@@ -3,13 +3,14 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControlService, PutUserRequest } from '../../../proto/gen/control.ts'
 import { ApiSettings, HttpSettings, Mount, MountType, SecretSpec, StoredUser } from '../../../proto/gen/objects.ts'
-import { StackVariables, type ServiceSpec } from '../../../proto/gen/objects.ts'
+import { StackVariables, Volume, type ServiceSpec } from '../../../proto/gen/objects.ts'
 import type { ReleaseRequest, WantedStack } from '../../../proto/gen/releases.ts'
 import { ProblemsRequest, type ProblemList } from '../../../proto/gen/status.ts'
+import { STACK_LABEL } from '../../../src/base/stack-labels.ts'
 import { httpServices } from '../../../src/manager/http-services.ts'
 import { withContainer } from '../../../src/manager/releases/specs.ts'
 import { batch } from '../../../src/manager/store/index.ts'
-import { ReleaseScene, toRequest, type StackSketch } from '../../sim/release-scene.ts'
+import { ReleaseScene, toRequest, toRollback, type StackSketch } from '../../sim/release-scene.ts'
 
 const RULE = 'traefik.http.routers.r.rule'
 const PRIORITY = 'traefik.http.routers.r.priority'
@@ -72,7 +73,10 @@ test("a deployer's low priority does not block an admin's route for all hosts, b
   )
   const other = (rule: string) => ({ name: 'bank', services: { web: { host: 'x', labels: { [RULE]: rule } } } })
   assert.match((await scene.plan(other('PathPrefix(`/`)'))).Warnings.join(), /compete/)
-  await assert.rejects(scene.plan(other('Host(`shop.test`)')), { code: 'route-conflict' })
+  await assert.rejects(scene.plan(other('Host(`shop.test`)')), {
+    code: 'route-conflict',
+    message: /--domain-rm shop.test/,
+  })
 })
 
 test("a granted range of ports leaves out the cluster's own", async () => {
@@ -103,12 +107,76 @@ test('an admin learns which stack has a name, and a removed stack keeps its name
   const scene = await start()
   const squatter = (name: string) => asDeployer(scene, () => scene.deploy({ services: { [name]: {} } }))
   await squatter('eu_web')
-  await assert.rejects(scene.plan({ name: 'shop_eu', services: { web: {} } }), {
+  const later = { name: 'shop_eu', services: { web: {} } }
+  assert.match((await scene.plan(later)).Questions[0]?.Text ?? '', /shop_eu_web of the stack shop has the name/)
+  const spec = {
+    ...(scene.service('shop_eu_web')?.spec ?? assert.fail()),
+    annotations: { name: 'shop_eu_web', labels: { [STACK_LABEL]: 'shop_eu' } },
+  }
+  await assert.rejects(scene.ask(ControlService.createService, { spec }), {
     hint: /belongs to the stack shop; .* "essaim service rm shop_eu_web"/,
   })
   await scene.deploy({ name: 'shop_us', services: { web: {} } })
   await scene.ask(ControlService.removeService, { reference: 'shop_us_web', force: false })
   await assert.rejects(squatter('us_web'), /another stack has names that start like this/)
+})
+
+test("a deployer cannot take a port back while an admin's release is on its way to it", async () => {
+  const scene = await start()
+  const shop = { services: { web: { port: 8080 } } }
+  await asDeployer(scene, () => scene.deploy(shop))
+  const services = {
+    migrate: { replicas: 'job', runsMs: 20_000 },
+    web: { port: 8080, needs: { migrate: 'COMPLETED' } },
+  } as const
+  const bank = toRequest({ name: 'bank', services })
+  await assert.rejects(scene.ask(ControlService.createRelease, bank), { code: 'not-confirmed' })
+  await scene.ask(ControlService.createRelease, { ...bank, confirmed: ['take-from:shop_web'] })
+  await assert.rejects(
+    asDeployer(scene, () => scene.plan(shop)),
+    /another stack is about to use it/,
+  )
+  await scene.run(60_000)
+  const portsOf = (name: string) => scene.service(name)?.endpoint?.ports.map(({ publishedPort }) => publishedPort) ?? []
+  assert.deepEqual([portsOf('bank_web'), portsOf('shop_web')], [[8080], []])
+  assert.deepEqual(scene.listRunning(), ['bank_web app:1', 'shop_web app:1'])
+  await assert.rejects(
+    asDeployer(scene, () => scene.plan(shop)),
+    /port '8080' is already in use by another stack as/,
+  )
+})
+
+test("an admin's rollback asks before a service with a host folder gets the secret of a deployer", async () => {
+  const scene = await start()
+  await scene.deploy({ services: { web: { folder: '/etc', secret: 'key' } }, secrets: { key: 'ann' } })
+  await asDeployer(scene, () => scene.deploy({ services: { web: { secret: 'key' } }, secrets: { key: 'mallory' } }))
+  const { Questions } = await scene.plan(toRollback(1))
+  assert.match(
+    Questions.map(({ Text }) => Text).join(),
+    /a deployer may have chosen the content of its secret shop_key_v2/,
+  )
+})
+
+test('a deployer gets no copy of a volume that it could not mount', async () => {
+  const scene = await start()
+  const written = scene.cluster.leader()?.manager?.store.update((view) => {
+    const user = view.get('user', 'u1') ?? assert.fail()
+    const grants = { Stacks: { values: ['shop', 'mall'] } }
+    view.update('user', { ...user, spec: user.spec && { ...user.spec, grants } })
+    const nodeId = scene.cluster.workers[0]?.nodeId ?? ''
+    const about = { name: 'mall_v0', nodeId, secretHash: 'x', driver: { name: 'local' } }
+    view.create('volume', Volume.fromPartial({ ...about, id: 'v', labels: { [STACK_LABEL]: 'mall' } }))
+    view.create('volume', Volume.fromPartial({ ...about, id: 'w', labels: { [STACK_LABEL]: 'bank' } }))
+  })
+  await scene.cluster.drive(written ?? assert.fail())
+  const request = changed({ services: { web: {} } }, ({ services }) => ({
+    dataFrom: 'mall',
+    services: services.map((each) => ({ ...each, spec: each.spec && withVolumes(each.spec, 1) })),
+  }))
+  await assert.rejects(
+    asDeployer(scene, () => scene.plan(request)),
+    /may not mount the volume mall_v0/,
+  )
 })
 
 test('a service whose tasks the scheduler could never assign is refused', async () => {

@@ -320,7 +320,9 @@ test('without an import, an open router without tls leaves HTTPS to a protected 
     'http.middlewares.lan.ipallowlist.sourcerange': '10.0.0.0/8',
   }
   assert.deepEqual(
-    linkRoutes([source('web', labels)]).map(({ router }) => `${router.name} ${router.schemes.join()} ${router.priority}`),
+    linkRoutes([source('web', labels)]).map(
+      ({ router }) => `${router.name} ${router.schemes.join()} ${router.priority}`,
+    ),
     ['a http 14', 'b https 14', 'c http 33', 'c.https https 13', 'd https 33'],
   )
 })

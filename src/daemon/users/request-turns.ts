@@ -1,0 +1,49 @@
+/** Keeps the requests of one viewer or deployer from taking the memory and the processor time of essaimd. */
+import pLimit, { type LimitFunction } from 'p-limit'
+import type { Clock } from '../../base/clock.ts'
+import { untilAborted } from '../../base/lifecycle.ts'
+import { ProcessorShare } from '../../base/processor-share.ts'
+
+/** A request or its answer can take some tens of megabytes. A browser sends six at once. */
+const REQUESTS_AT_ONCE = 8
+
+interface Queue {
+  readonly limit: LimitFunction
+  /** The requests that have their turn. */
+  running: number
+  /** Runs while there are any. essaimd cannot tell for whom it works, so the user pays for all of that time. */
+  charge: () => void
+}
+
+export class RequestTurns {
+  readonly #share: ProcessorShare
+  readonly #queues = new Map<string, Queue>()
+
+  constructor(clock: Clock) {
+    this.#share = new ProcessorShare(clock)
+  }
+
+  /**
+   * Resolves when the request may start. Its turn lasts until the client has the whole answer.
+   *
+   * @param ended aborts when the request has ended, or the client has left
+   * @param isStream such a request may stay open for days, so it takes no turn
+   */
+  async take(userId: string, ended: AbortSignal, isStream: boolean): Promise<void> {
+    if (isStream) return this.#share.wait(userId, ended)
+    const queue = this.#queues.get(userId) ?? { limit: pLimit(REQUESTS_AT_ONCE), running: 0, charge: () => undefined }
+    this.#queues.set(userId, queue)
+    const started = Promise.withResolvers<undefined>()
+    const hold = async (): Promise<void> => {
+      await this.#share.wait(userId, ended)
+      if (queue.running === 0) queue.charge = this.#share.meter(userId)
+      queue.running += 1
+      started.resolve(undefined)
+      await untilAborted(new Promise(() => undefined), ended).catch(() => undefined)
+      queue.running -= 1
+      queue.charge()
+    }
+    queue.limit(hold).catch(started.reject)
+    await started.promise
+  }
+}
