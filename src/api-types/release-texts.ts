@@ -12,7 +12,21 @@ const STEPS: Readonly<Record<ReleaseStep['Kind'], (name: string) => string>> = {
   revert: (name) => `Roll back ${name || 'the services'}`,
 }
 
-export const describeStep = ({ Kind, Name }: ReleaseStep): string => STEPS[Kind](Name)
+const isJob = (name: string, steps: readonly ReleaseStep[]): boolean =>
+  steps.some(({ Kind, Name }) => Kind === 'job' && Name === name)
+
+/** A job only gets its earlier settings back. "Roll back" would promise that a migration is undone. */
+export const describeStep = ({ Kind, Name }: ReleaseStep, all: readonly ReleaseStep[]): string =>
+  Kind === 'revert' && isJob(Name, all) ? `Reset the settings of ${Name}` : STEPS[Kind](Name)
+
+/** Returns the names of the services that a failed release has taken back. */
+export const listReverted = ({ Steps }: Release): readonly string[] =>
+  Steps.filter(({ Kind, Name, State }) => Kind === 'revert' && State === 'done' && Name && !isJob(Name, Steps)).map(
+    ({ Name }) => Name,
+  )
+
+/** The local socket has no user, and the audit log calls it `local`. Who has changed single services may be unknown. */
+export const formatUser = ({ User, Origin }: Release): string => User || (Origin === 'services' ? '' : 'local')
 
 /** More names would not fit into a row of a table. */
 const NAMED_CHANGES = 4

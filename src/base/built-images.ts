@@ -23,5 +23,9 @@ export function toPlaceholder(stack: string, name: string): string {
 
 export const isPlaceholder = (image: string): boolean => image.startsWith(BUILT_PREFIX) && !/[:@]/.test(image)
 
+/** Returns `build 1a2b3c4d5e6f` for a built image, and any other text as it is. */
+export const formatBuiltImage = (image: string): string =>
+  image.startsWith(BUILT_PREFIX) ? image.replace(/^[^:]*:(\w{12})(@.*)?$/, 'build $1') : image
+
 /** Returns the name and tag of a built image. @param digest of its manifest */
 export const toBuiltTag = (placeholder: string, digest: string): string => `${placeholder}:${digest.slice(7, 19)}`

@@ -17,6 +17,16 @@ const CLASS_OF_STATUS: Readonly<Record<number, ErrorClass>> = {
   503: 'unavailable',
 }
 
+const NO_ANSWER = 'Is the machine up, and does its firewall allow this port?'
+const NETWORK_ADVICE: Readonly<Record<string, string>> = {
+  ECONNREFUSED: 'Is essaimd running, and has an admin run "essaim api enable"?',
+  ECONNRESET: 'It has closed the connection. Is this the port of the API, and does the context have a valid key?',
+  EAI_AGAIN: 'The host name cannot be looked up. Is this machine online?',
+  ENETUNREACH: 'Is this machine online?',
+  EHOSTUNREACH: NO_ANSWER,
+  ETIMEDOUT: NO_ANSWER,
+}
+
 export function toConnectionError(error: unknown, endpoint: EngineEndpoint): Error {
   const [code = '', { url }] = [systemErrorCode(error), endpoint]
   if (code === 'ABORT_ERR' || error instanceof EssaimError) return error as Error
@@ -31,9 +41,12 @@ export function toConnectionError(error: unknown, endpoint: EngineEndpoint): Err
   const advice =
     endpoint.kind === 'unix' && process.platform !== 'linux'
       ? 'Choose a cluster with "essaim context use NAME", or join one with "essaim login LINK".'
-      : 'Is essaimd running?'
+      : (endpoint.kind === 'tcp' && NETWORK_ADVICE[code]) || 'Is essaimd running?'
   return unavailable('no-engine', `Cannot connect to the engine at ${url}. ${advice}`, cause)
 }
+
+/** The API has this for programs that expect dockerd's texts. It tells people nothing. */
+const RPC_PREFIX = /rpc error: code = \w+ desc = /g
 
 export async function readError(response: IncomingMessage): Promise<EssaimError> {
   const status = response.statusCode ?? 500
@@ -46,7 +59,7 @@ export async function readError(response: IncomingMessage): Promise<EssaimError>
   return new EssaimError({
     class: CLASS_OF_STATUS[status] ?? 'internal',
     code: 'engine',
-    message: `Error response from daemon: ${message}${advise(message, response.headers)}`,
+    message: `Error response from daemon: ${message.replaceAll(RPC_PREFIX, '')}${advise(message, response.headers)}`,
     facts: { status },
   })
 }

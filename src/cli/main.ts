@@ -13,6 +13,7 @@ import { toFlag, parseFlags, shown } from './flags/index.ts'
 import { FLAG_STATUS, formatHelp, locate, readCommandLine, usageHint, type Located } from './flags/locate.ts'
 import { GROUPS, loadGroups, sectionsOf, UNSUPPORTED } from './groups.ts'
 import { VERSION } from './version.ts'
+import { withWaitingLines } from './waiting.ts'
 
 interface GlobalOptions {
   readonly host?: string
@@ -56,7 +57,7 @@ function createCli(globals: GlobalOptions, signal: AbortSignal, words: readonly 
   const { host, context } = globals
   let client: EngineClient | undefined
   return {
-    client: () => (client ??= connect(globals, words)),
+    client: () => (client ??= withWaitingLines(connect(globals, words), process.stderr)),
     env,
     configDir: globals.config ?? defaultConfigDir(env),
     context: { ...(host !== undefined && { host }), ...(context !== undefined && { name: context }) },
@@ -226,7 +227,10 @@ function failed(error: unknown, signal: AbortSignal, located: Located, debug: bo
 
 /** Rewrites Node's `ENOENT: no such file or directory, open 'x'` as `open x: no such file or directory`. */
 function withoutErrno(message: string): string {
-  return message.replace(/(?:Error: )?\bE[A-Z]+: ([a-z /-]+), (\w+) '([^']*)'$/, '$2 $3: $1')
+  return message
+    .replace(/(?:Error: )?\bE[A-Z]+: ([a-z /-]+), (\w+) '([^']*)'$/, '$2 $3: $1')
+    .replace(/(?:Error: )?\bE[A-Z]+: ([a-z /-]+), (read|write)$/, '$2: $1')
+    .replace(/^(aborted|socket hang up|read ECONNRESET)$/, 'the connection to the engine was lost')
 }
 
 /** Replaces `"--memory" flag` by `"-m, --memory" flag`. */

@@ -3,6 +3,7 @@
  *
  * This is a small table instead of a JSON schema, so that an error fits in one line and names the place.
  */
+import { closest, distance } from 'fastest-levenshtein'
 import { invalidArgument } from '../base/errors.ts'
 import { formatPlace, type Path } from './interpolate.ts'
 
@@ -376,6 +377,12 @@ function problem(value: unknown, shape: ComposeShape, path: Path): Problem | und
   }
 }
 
+/** A service has a hundred keys, among which nobody finds the one that was meant. */
+function suggestKeys(key: string, allowed: readonly string[]): string {
+  const meant = closest(key, allowed)
+  return allowed.length > 20 && distance(key, meant) <= 2 ? `did you mean ${meant}?` : `allowed: ${allowed.join(', ')}`
+}
+
 function objectProblem(value: unknown, keys: Readonly<Record<string, ComposeShape>>, path: Path): Problem | undefined {
   if (!isRecord(value)) return { path, message: `${formatPlace(path)} must be a map` }
   for (const [key, each] of Object.entries(value)) {
@@ -385,7 +392,7 @@ function objectProblem(value: unknown, keys: Readonly<Record<string, ComposeShap
     if (shape === undefined)
       return {
         path: inside,
-        message: `${path.length === 0 ? '' : `${formatPlace(path)} `}Additional property ${key} is not allowed (allowed: ${Object.keys(keys).join(', ')})`,
+        message: `${path.length === 0 ? '' : `${formatPlace(path)} `}Additional property ${key} is not allowed (${suggestKeys(key, Object.keys(keys))})`,
       }
     if (each === null) continue
     const found = problem(each, shape, inside)

@@ -1,4 +1,5 @@
 /** Compares two specs of a service, as the Engine API shows them, and names the differences for people. */
+import { formatBuiltImage } from '../base/built-images.ts'
 import { OWNER_LABEL } from '../base/stack-labels.ts'
 import { formatDuration } from '../base/units.ts'
 import { IMAGE_LABEL, NAMESPACE_LABEL } from './names.ts'
@@ -74,7 +75,8 @@ function toChange(path: string, before: string | undefined, after: string | unde
   const field = key + path.slice(prefix.length)
   // The output of a deployment often ends in the log of a CI job.
   if (key === 'environment') return { field, before: before && '(old value)', after: after && '(new value)' }
-  const shorten = (text: string | undefined): string | undefined => text?.replace(/(@sha256:\w{12})\w+$/, '$1')
+  const shorten = (text: string | undefined): string | undefined =>
+    text && formatBuiltImage(text).replace(/(@sha256:\w{12})\w+$/, '$1')
   return { field, before: shorten(before), after: shorten(after) }
 }
 

@@ -22,7 +22,7 @@ function toFailedRelease({ id, stack, number, user, error, notes, meta }: Releas
     subject: { type: 'stack', id: '', name: stack, stack },
     message: `Release ${number} of ${stack}${user && ` by ${user}`} has failed`,
     detail: [error, ...notes].join('; '),
-    advice: `See "essaim stack history ${stack}", and deploy a version that works`,
+    advice: `See "essaim stack history ${stack} ${number}", and deploy a version that works`,
     sinceMs: meta?.createdAtMs ?? 0,
   })
 }

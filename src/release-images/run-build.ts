@@ -71,7 +71,7 @@ export async function runBuild(
     // Viewers and the targets of alerts get this message, and a command may contain a password.
     output.write(`${error.message}\n`)
     const { exitCode } = error.facts
-    const message = `The command of the last step in the build's log returned a non-zero code: ${String(exitCode)}`
+    const message = `the last command in the build's log exited with status ${String(exitCode)}`
     const cause = `the build may have exceeded its ${formatMebibytes(order.limits.memoryBytes)} of memory`
     throw failedPrecondition('command-failed', exitCode === KILLED ? `${message}; ${cause}` : message)
   }

@@ -102,6 +102,6 @@ test('a deployment that waits ends with 0 after a one-shot service, and with 1 a
   for (const { status, stderr } of migration) assert.equal(status, 0, stderr)
   for (const { status, stderr } of failed) {
     assert.equal(status, 1)
-    assert.match(stderr, /Release 1 of \w+ has failed: .*non-zero exit \(1\)/)
+    assert.match(stderr, /Release 1 of \w+ has failed: .*it exited with status 1/)
   }
 })

@@ -127,7 +127,7 @@ test('a migration that fails leaves the services alone, and its last lines are k
   const before = await runningTasks('shop_web')
   const failed = await release('ci', shop({ password: 'other', migrate: 'echo no such column; exit 3' }))
   assert.deepEqual([failed.State, failed.LastLines], ['failed', ['no such column']])
-  assert.match(failed.Error ?? '', /^the job shop_migrate has failed: .*exit \(3\)/)
+  assert.match(failed.Error ?? '', /^the job shop_migrate has failed: it exited with status 3/)
   assert.equal(await runningTasks('shop_web'), before)
   const { stdout } = await users.try('local', 'essaim status')
   assert.match(stdout, new RegExp(`release ${failed.Number} of shop by ci has failed`, 'i'))

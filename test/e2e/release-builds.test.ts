@@ -141,7 +141,7 @@ test('a changed shipped file reaches the service', async () => {
 test('a build that fails says why, and changes nothing', async () => {
   const before = await tasks()
   const { error, log } = await shop.fail(web(DOCKERFILE.replace('CMD', 'RUN echo no such $((1 + 1)); exit 3\nCMD')))
-  assert.match(error, /^cannot build the image of shop_web on m\d: The command .* returned a non-zero code: 3$/)
+  assert.match(error, /^cannot build the image of shop_web on m\d: the last command .* exited with status 3$/)
   assert.match(log, /no such 2\n/)
   assert.match(
     (await shop.fail(web(DOCKERFILE, { Target: 'wbe' }))).error,

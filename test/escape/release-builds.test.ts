@@ -231,7 +231,7 @@ test("a build cannot use more than the deployer's memory, processor and disk", a
   )
   const fill = 'for i in $(busybox seq 30); do busybox head -c 10000000 /dev/urandom >/$i; done; sleep 20'
   assert.match(await errorOf(`FROM demo:1\nRUN ${fill}`), /has written more than 64 MiB/)
-  assert.match(await errorOf('FROM demo:1\nRUN busybox fallocate -l 1G /big || exit 7'), /non-zero code: 7/)
+  assert.match(await errorOf('FROM demo:1\nRUN busybox fallocate -l 1G /big || exit 7'), /exited with status 7/)
   assert.doesNotMatch(await host.docker('ps', '-a', '--no-trunc'), /urandom|zero/)
 })
 

@@ -55,6 +55,8 @@ const UNSTABLE: readonly (readonly [RegExp, string])[] = [
   // Go's default message for an exit status, and a mistake in docker's output.
   [/^exit status 1\n/gm, ''],
   [/^SRun /gm, 'Run '],
+  // essaim leaves out this prefix of dockerd's errors.
+  [/rpc error: code = \w+ desc = /g, ''],
   // Go's template errors contain the name of a Go type.
   [/(can't evaluate field \w+) in type \S+$/gm, '$1'],
   // Notices about docker's builder, and the daemon's name.

@@ -64,7 +64,7 @@ export function formatCommand(words: readonly string[]): string {
 
 /** Starts a message of the API with a capital, and ends it with a full stop. Not for a text that starts with a name. */
 export const formatSentence = (text: string): string =>
-  `${text.charAt(0).toUpperCase()}${text.slice(1)}${/[.!?]$|^$/.test(text) ? '' : '.'}`
+  `${text.replace(/^[a-z](?!\S*_)/, (first) => first.toUpperCase())}${/[.!?]$|^$/.test(text) ? '' : '.'}`
 
 /** Compares names so that `web.2` comes before `web.10`. */
 export const compareNames = new Intl.Collator('en', { numeric: true }).compare

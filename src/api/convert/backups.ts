@@ -92,7 +92,11 @@ export function findSubject(
   const named = volumes.filter(({ Name, Node }) => reference === Name || reference === `${Name}@${Node}`)
   const matches = named.length > 0 ? named : volumes.filter(({ VolumeID }) => VolumeID.startsWith(reference))
   const [found, ...others] = matches.some(preferred) ? matches.filter(preferred) : matches
-  if (found === undefined) throw notFound('volume-not-found', `no volume and no backup has the name ${reference}`)
+  if (found === undefined)
+    throw notFound(
+      'volume-not-found',
+      `no volume and no backup has the name ${reference}; "essaim backup ls" lists the names`,
+    )
   if (others.length === 0) return found
   const choices = [found, ...others].map(({ VolumeID, Node, State }) => `${VolumeID} (on ${Node}, ${State})`)
   throw invalidArgument('volume-ambiguous', `the name ${reference} is ambiguous; use one of ${choices.join(', ')}`)

@@ -193,7 +193,8 @@ async function pinAll(
   const services = wanted.services.map((service, index) => ({ ...service, spec: pinned[index]?.spec }))
   const unknown = resolve === 'never' ? [] : services.map(({ spec }) => imageOf(spec)).filter(isUnpinned)
   const doubts = unknown.map(
-    (image) => `image ${image} is neither in a registry that answers nor on a manager; each node needs its own copy`,
+    (image) =>
+      `cannot find the image ${image} in its registry or on a manager; check its name, or load it on each node`,
   )
   return { services, warnings: [...pinned.flatMap((each) => each?.warnings ?? []), ...doubts] }
 }

@@ -128,6 +128,8 @@ function lastMessage(log: string): string {
   const line = log.split(/^(?=\d{4}\/)/m).at(-1) ?? ''
   return line
     .replace(/^[\d/]+ [\d:]+ (ERROR : )?/, '')
+    .replace(/^Failed to lsf with \d+ errors: last error was: (error in ListJSON: )?/, '')
+    .replace(/RequestError: send request failed\s+caused by: \w+ "[^"]*": /, '')
     .replace(/\s+/g, ' ')
     .trim()
 }

@@ -174,7 +174,11 @@ const ls: CommandSpec = {
     else {
       const named = Items.filter(({ Name, Node, Repository }) => [Name, `${Name}@${Node}`, Repository].includes(name))
       const found = named.length > 0 ? named : Items.filter(({ VolumeID }) => VolumeID.startsWith(name))
-      if (found.length === 0) throw notFound('volume-not-found', `no volume and no backup has the name ${name}`)
+      if (found.length === 0)
+        throw notFound(
+          'volume-not-found',
+          `no volume and no backup has the name ${name}; "essaim backup ls" lists the names`,
+        )
       const rows = found.flatMap((subject) => subject.Backups.map((entry) => ({ ...subject, ...entry })))
       cli.stdout.write(render(rows, ENTRY_FIELDS, options))
     }

@@ -17,6 +17,7 @@ import { parseFilters } from '../values.ts'
 import { LIST_OPTIONS, TASK_LIST_OPTIONS, tasksText } from './node.ts'
 import { SERVICE_COLUMNS, SERVICE_FIELDS } from './service.ts'
 import { stackGrant, stackRevoke } from '../user/grants.ts'
+import { announceWait } from '../waiting.ts'
 
 const ofStack = (
   namespace: string,
@@ -153,7 +154,7 @@ async function removeStack(cli: Cli, namespace: string, detach: boolean): Promis
       succeeded = false
     }
   }
-  if (!detach) await untilGone(cli, namespace)
+  if (!detach) await announceWait(cli.stderr, 'Waiting for the tasks to stop', untilGone(cli, namespace))
   if (!succeeded) cli.stderr.write(`Failed to remove some resources from stack: ${namespace}\n`)
   return succeeded
 }

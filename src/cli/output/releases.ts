@@ -1,5 +1,5 @@
 /** Formats plans and releases. Other users and containers have written their texts, so each line is made harmless. */
-import { describeStep, summarizeChanges } from '../../api-types/release-texts.ts'
+import { describeStep, formatUser, summarizeChanges } from '../../api-types/release-texts.ts'
 import type { Release, ReleaseChange, ReleaseFieldChange, ReleaseStep } from '../../api-types/releases.ts'
 import { formatLocalTime } from './history.ts'
 import type { Fields } from './listing.ts'
@@ -23,10 +23,10 @@ function formatField({ Field, Before, After }: ReleaseFieldChange): string {
   return `    ${Before === undefined ? '+' : '-'} ${Field}: ${Before ?? After ?? ''}`
 }
 
-export function formatStep(step: ReleaseStep): string {
+export function formatStep(step: ReleaseStep, all: readonly ReleaseStep[]): string {
   const { State, Progress } = step
   const details = State === 'running' ? (Progress ?? 'started') : [State, Progress].filter(Boolean).join(', ')
-  return `${describeStep(step)}: ${details}`
+  return `${describeStep(step, all)}: ${details}`
 }
 
 export const HISTORY_COLUMNS = '{{.Number}}\t{{.Created}}\t{{.User}}\t{{.Commit}}\t{{.Changes}}\t{{.Result}}'
@@ -34,7 +34,7 @@ export const HISTORY_COLUMNS = '{{.Number}}\t{{.Created}}\t{{.User}}\t{{.Commit}
 export const HISTORY_FIELDS: Fields<Release> = {
   Number: ['NUMBER', ({ Number }) => String(Number)],
   Created: ['CREATED', ({ CreatedAt }) => formatLocalTime(CreatedAt)],
-  User: ['USER', ({ User }) => User],
+  User: ['USER', formatUser],
   Commit: ['COMMIT', ({ Commit = '' }) => Commit.replace(/^([\da-f]{8})[\da-f]+/, '$1')],
   Changes: ['CHANGES', summarizeChanges],
   Result: ['RESULT', ({ State }) => State],
@@ -52,5 +52,7 @@ export function formatRelease(release: Release): string {
     ...(Error === undefined ? [] : [`Error:    ${Error}`]),
     ...Notes.map((note) => `Note:     ${note}`),
   ]
-  return [toLines(head), formatChanges(Changes), toLines(Steps.map(formatStep))].filter(Boolean).join('\n')
+  return [toLines(head), formatChanges(Changes), toLines(Steps.map((step) => formatStep(step, Steps)))]
+    .filter(Boolean)
+    .join('\n')
 }

@@ -9,6 +9,7 @@ import type { Cli, CommandSpec, GroupSpec } from '../command.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
 import { toOutputText } from '../output/terminal-text.ts'
 import { currentFolder } from './folder.ts'
+import { stackPath } from './options.ts'
 
 type Variables = StackVariablesBody['Variables']
 
@@ -27,6 +28,12 @@ export async function readStackVariables(cli: Cli, stack: string): Promise<Varia
 async function update(cli: Cli, stack: string, body: StackVariablesUpdate): Promise<number> {
   await cli.client().json('POST', pathOf(stack), { body })
   for (const name of [...Object.keys(body.Set ?? {}), ...(body.Remove ?? [])]) cli.stdout.write(`${name}\n`)
+  // The name may be misspelled. The change is made, so a failure of this question is no failure of the command.
+  const releases = await cli
+    .client()
+    .json<unknown[]>('GET', `${stackPath(stack)}/releases`)
+    .catch(() => undefined)
+  if (releases?.length === 0) cli.stderr.write(`There is no stack ${stack} yet.\n`)
   cli.stderr.write(`The change takes effect with the next "essaim stack deploy ${stack}".\n`)
   return 0
 }

@@ -39,7 +39,7 @@ function read(path: string): Uint8Array | undefined {
     // Python's virtual environments are often a folder named `.env`.
     const code = systemErrorCode(error)
     if (code === 'ENOENT' || (code === 'EISDIR' && path.endsWith('/.env'))) return undefined
-    throw invalidArgument('compose-file', `open ${path}: ${messageOf(error)}`)
+    throw invalidArgument('compose-file', `open ${path}: ${code === 'EISDIR' ? 'is a directory' : messageOf(error)}`)
   }
 }
 

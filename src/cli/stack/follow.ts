@@ -15,6 +15,9 @@ const LAST_LINES = 20
 /** A node that does not answer must not hold back the result. */
 const LOG_TIMEOUT_MS = 10_000
 
+/** Half of the lines of a build's log only name a layer. */
+const LAYER_ID = /^ ---> (Running in )?[\da-f]*$/
+
 export const releasePath = ({ Stack, Number }: Pick<Release, 'Stack' | 'Number'>): string =>
   `/stacks/${encodeURIComponent(Stack)}/releases/${Number}`
 
@@ -70,14 +73,18 @@ class Progress {
       this.#isLogComplete = builds.every(({ State }) => State !== 'pending' && State !== 'running')
     }
     for (const [index, step] of release.Steps.entries()) {
-      const line = formatStep(step)
+      const line = formatStep(step, release.Steps)
       if (step.State === 'pending' || step.State === 'skipped' || this.#shown[index] === line) continue
+      if (step.Kind === 'revert') this.#showCause(release)
       this.#shown[index] = line
       this.#cli.stdout.write(toLines([line]))
     }
-    if (release.State !== 'reverting' || this.#hasShownError) return
+    if (release.State === 'reverting') this.#showCause(release)
+  }
+
+  #showCause({ Error = 'the release was cancelled' }: Release): void {
+    if (!this.#hasShownError) this.#cli.stdout.write(toLines([`Going back: ${Error}`]))
     this.#hasShownError = true
-    this.#cli.stdout.write(toLines([`Going back: ${release.Error ?? 'the release was cancelled'}`]))
   }
 
   async #showLog(release: Release): Promise<void> {
@@ -85,7 +92,7 @@ class Progress {
     this.#logBytes += bytes.length
     const lines = (this.#unfinishedLine + this.#decoder.decode(bytes, { stream: true })).split('\n')
     this.#unfinishedLine = lines.pop() ?? ''
-    this.#cli.stdout.write(quote(lines))
+    this.#cli.stdout.write(quote(lines.filter((line) => !LAYER_ID.test(line))))
   }
 }
 

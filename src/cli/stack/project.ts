@@ -47,6 +47,7 @@ export async function readProject(
     named.map((path) => toComposePath(path)),
     { folder: currentFolder(), environment: cli.env, stdin, stackVariables },
   )
+  if (typeof options['dataFrom'] === 'string') await warnOfVariables(cli, options['dataFrom'], stack, stackVariables)
   const commit = describeCommit(file)
   const convert = (answers: readonly string[]): ProjectRelease =>
     toRelease(file, { stack, running: toRunningStack(specs), confirmed: answers })
@@ -70,6 +71,16 @@ export async function readProject(
     },
     upload: () => files.upload(cli.client(), stack, { signal: cli.signal, onProgress: reportUpload(cli, options) }),
   }
+}
+
+/** A copied database keeps its password, which is often a variable of the other stack. */
+async function warnOfVariables(cli: Cli, source: string, stack: string, own: object): Promise<void> {
+  // The plan reports a missing right.
+  const names = Object.keys(await readStackVariables(cli, source).catch(() => ({})))
+  const missing = names.filter((name) => !Object.hasOwn(own, name))
+  if (missing.length === 0) return
+  const advice = `a copied database keeps its password, so set that with "essaim stack env set ${stack} NAME=value"`
+  cli.stderr.write(toLines([`${stack} does not get these variables of ${source}: ${missing.join(', ')}; ${advice}`]))
 }
 
 /**

@@ -1,4 +1,5 @@
 /** The commands that plan, start and show releases: `essaim stack deploy|diff|history|rollback|cancel`. */
+import { listReverted } from '../../api-types/release-texts.ts'
 import { isInProgress, type Release, type ReleaseOptions, type ReleasePlan } from '../../api-types/releases.ts'
 import type { ReleaseRequest, RollbackRequest } from '../../api-types/releases.ts'
 import { failedPrecondition, invalidArgument, notFound } from '../../base/errors.ts'
@@ -145,7 +146,7 @@ function parseNumber(text: string): number {
 
 async function listReleases(cli: Cli, stack: string): Promise<readonly Release[]> {
   const all = await cli.client().json<Release[]>('GET', `${stackPath(stack)}/releases`)
-  if (all.length === 0) throw notFound('stack', `nothing found in stack: ${stack}`)
+  if (all.length === 0) throw notFound('stack', `stack ${stack} has no releases; "essaim stack ls" lists the stacks`)
   return all
 }
 
@@ -169,7 +170,7 @@ async function makePlan(cli: Cli, stack: string, body: Request): Promise<Release
 async function showPlan(cli: Cli, stack: string, request: Request): Promise<ReleasePlan> {
   const plan = await makePlan(cli, stack, request)
   cli.stdout.write(formatChanges(plan.Changes) || 'Nothing would change.\n')
-  cli.stderr.write(toLines(plan.Questions.map(({ ID, Text }) => `${Text} This needs --confirm ${ID}.`)))
+  cli.stderr.write(toLines(plan.Questions.map(({ ID, Text }) => `${Text}. This needs --confirm ${ID}.`)))
   return plan
 }
 
@@ -183,7 +184,7 @@ interface Submission {
 /** Starts a release and, unless told otherwise, waits for it. Returns the exit status. */
 async function release(cli: Cli, { stack, request, upload }: Submission, options: OptionValues): Promise<number> {
   const timeout = options['timeout'] as string | undefined
-  const limit = timeout === undefined ? {} : { TimeoutMs: Math.ceil(parseDuration('--timeout', timeout) / 1e6) }
+  const limit = timeout === undefined ? {} : { TimeoutMs: Math.ceil(parseDuration('timeout', timeout) / 1e6) }
   const plan = await makePlan(cli, stack, { ...request, ...limit })
   const answers = await answerQuestions(cli, plan, (options['confirm'] as string[] | undefined) ?? [])
   await upload?.()
@@ -193,7 +194,8 @@ async function release(cli: Cli, { stack, request, upload }: Submission, options
     return 0
   }
   const quiet = options['quiet'] === true
-  if (!quiet) cli.stdout.write(`Release ${started.Number} of ${stack}\n${formatChanges(started.Changes)}`)
+  const goal = started.RollbackTo === undefined ? '' : `: back to release ${started.RollbackTo}`
+  if (!quiet) cli.stdout.write(`Release ${started.Number} of ${stack}${goal}\n${formatChanges(started.Changes)}`)
   if (options['detach'] === true && isInProgress(started)) {
     cli.stderr.write(describeUnfinished(started))
     return 0
@@ -231,7 +233,9 @@ async function report(cli: Cli, ended: Release, quiet: boolean): Promise<number>
   const output = isComplete ? cli.stdout : cli.stderr
   // The progress has shown the log of the build.
   if (!isComplete && (quiet || !hasBuildFailed(ended))) output.write(await formatLastLines(cli, ended))
-  output.write(toLines([describeEnd(ended), ...ended.Notes]))
+  const reverted = listReverted(ended)
+  const back = reverted.length === 0 ? [] : [`these services have gone back by themselves: ${reverted.join(', ')}`]
+  output.write(toLines([describeEnd(ended), ...back, ...ended.Notes]))
   return isComplete ? 0 : 1
 }
 

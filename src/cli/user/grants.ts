@@ -4,6 +4,7 @@ import type { UserJson, UserLimits } from '../../api-types/users.ts'
 import { invalidArgument } from '../../base/errors.ts'
 import { sizeBytes } from '../../base/units.ts'
 import type { Cli, CommandSpec, OptionSpec, OptionValues } from '../command.ts'
+import { binarySize } from '../output/units.ts'
 
 const badOption = (flag: string, value: unknown, allowed: string): Error =>
   invalidArgument('bad-option', `invalid argument "${String(value)}" for "${flag}": use ${allowed}`)
@@ -77,7 +78,10 @@ export async function updateGrants(
 export function formatGrants({ Spec: { Grants, Limits } }: UserJson, kinds = GRANT_NAMES): readonly string[] {
   return [
     ...kinds.flatMap((grant) => (Grants[grant] ? `${grant}: ${Grants[grant].join(', ')}` : [])),
-    ...Object.entries(Limits).flatMap(([name, limit]) => (limit && limit !== true ? `Limit of ${name}: ${limit}` : [])),
+    ...(Limits.MemoryBytes ? [`Limit of memory: ${binarySize(Limits.MemoryBytes)}`] : []),
+    ...(Limits.NanoCPUs ? [`Limit of CPUs: ${Limits.NanoCPUs / 1e9}`] : []),
+    ...(Limits.Tasks ? [`Limit of tasks: ${Limits.Tasks}`] : []),
+    ...(Limits.ImageBytes ? [`Limit of images: ${binarySize(Limits.ImageBytes)}`] : []),
     ...(Limits.WorkersOnly ? ['Tasks run only on workers'] : []),
   ]
 }
@@ -96,7 +100,7 @@ function printStackGrants(cli: Cli, account: UserJson): number {
 export const stackGrant: CommandSpec = {
   name: 'grant',
   arguments: '<stack>',
-  help: "Allow a stack's deployers to use domains, ports and more in it; without options, show its grants",
+  help: "Allow a stack's deployers to use domains, ports and more in it; without options, show its grants (Essaim only)",
   options: [...STACK_OPTIONS, ...LIMIT_OPTIONS],
   async run(cli, [stack = ''], options) {
     const isChange = Object.values(options).some((value) => value !== undefined)
@@ -110,7 +114,7 @@ export const stackGrant: CommandSpec = {
 export const stackRevoke: CommandSpec = {
   name: 'revoke',
   arguments: '<stack>',
-  help: 'Take back grants of a stack; its services keep running',
+  help: 'Take back grants of a stack; its services keep running (Essaim only)',
   needsFlags: true,
   options: STACK_OPTIONS,
   run: async (cli, [stack = ''], options) =>

@@ -109,7 +109,9 @@ function cronTimes(name: string, expression: string, zone: string): Times {
     if (after(0) === NEVER_MS) throw new Error('no date matches')
     return { text: `${expression} (${zone})`, after }
   } catch (error) {
-    const problem = messageOf(error).replace(/^Cron\w*: |\.$/g, '')
+    const problem = messageOf(error)
+      .replace(/^Cron\w*: |\.$/g, '')
+      .replace(/^invalid configuration format .*/, 'it needs five parts, such as "0 3 * * *" for 03:00 each day')
     throw badLabel(name, `invalid schedule "${expression}": ${problem}; use "[second] minute hour day month weekday"`)
   }
 }

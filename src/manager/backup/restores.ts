@@ -107,7 +107,8 @@ function choose(
   const backup = backups.findLast(({ timeMs }) => atMs === 0 || timeMs <= atMs)
   if (original === undefined || backup === undefined) {
     const oldest = backups[0] ? ` that old; the oldest is from ${new Date(backups[0].timeMs).toISOString()}` : ''
-    throw notFound('no-backup', `volume ${original?.name ?? repository} has no backup${oldest}`)
+    const name = (original ?? view.get('volume', repository.replace(/^volume-/, '')))?.name ?? repository
+    throw notFound('no-backup', `volume ${name} has no backup${oldest}`)
   }
   const replaced = view.get('volume', original.id) ?? findSuccessor(view, original, node)
   if (backup.dump && !findDumper(usersOf(view, replaced ?? original))) {

@@ -1,5 +1,6 @@
 /** Describes why a task has ended, waits or has moved. Pure. */
 import { NodeAvailability, NodeState, TaskState, type Task } from '../../../proto/gen/objects.ts'
+import { formatTaskError } from '../../base/task-error.ts'
 import type { HistoryEvent } from '../../api-types/history.ts'
 import { ownerOf } from '../../base/stack-labels.ts'
 import type { Change, ReadView } from '../store/index.ts'
@@ -41,30 +42,7 @@ function describeEnd(task: Task): HistoryEvent {
       ? { Kind: 'exit', Level: 'info', Text: `${subject} has completed` }
       : { Kind: 'exit', Level: 'warning', Text: `${subject} exited by itself, with status 0` }
   const verb = state === TaskState.FAILED ? 'failed' : 'could not start'
-  return { Kind: 'failure', Level: 'error', Text: `${subject} ${verb}: ${formatError(error || message)}` }
-}
-
-/** A shell reports a signal as 128 plus its number. */
-const EXIT_CAUSES: Readonly<Record<string, string>> = {
-  126: 'the command cannot be executed',
-  127: 'command not found',
-  134: 'aborted',
-  137: 'killed',
-  139: 'segmentation fault',
-  143: 'terminated',
-}
-
-/** Rewords Swarm's texts, which scripts expect in `service ps`. */
-function formatError(error: string): string {
-  return error
-    .replace(/^task: non-zero exit \(\d+\): dockerexec: unhealthy container/, 'its health check failed')
-    .replace(/^killed: out of memory/, 'it ran out of memory')
-    .replace(/^task: non-zero exit \((\d+)\)/, (_all, status: string) => {
-      const cause = EXIT_CAUSES[status]
-      return `it exited with status ${status}${cause === undefined ? '' : ` (${cause})`}`
-    })
-    .replace(/^task: /, '')
-    .replace('dockerexec: unhealthy container', 'its health check failed')
+  return { Kind: 'failure', Level: 'error', Text: `${subject} ${verb}: ${formatTaskError(error || message)}` }
 }
 
 function describeMove(task: Task, view: ReadView): HistoryEvent | undefined {

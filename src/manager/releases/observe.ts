@@ -8,6 +8,7 @@ import {
   type Task,
 } from '../../../proto/gen/objects.ts'
 import { nameOf } from '../../access/index.ts'
+import { formatTaskError } from '../../base/task-error.ts'
 import { isHeldBack } from '../../service-spec/databases.ts'
 import { shorten } from '../history/changes.ts'
 import { isTaskDirty } from '../orchestrator/dirty.ts'
@@ -183,7 +184,7 @@ const awaitsNode = (view: ReadView, { spec }: Task): boolean =>
 
 export function describeCrash(service: Service, task: Task): Failure {
   const [name, state] = [nameOf(service), stateOf(task)]
-  const reason = shorten(task.status?.error ?? '', MAX_ERROR_LENGTH)
+  const reason = shorten(formatTaskError(task.status?.error ?? ''), MAX_ERROR_LENGTH)
   if (state === TaskState.REJECTED) return { error: `${name} cannot start: ${reason}`, taskId: task.id }
   const subject = service.jobStatus === undefined ? `a task of ${name}` : `the job ${name}`
   if (state === TaskState.FAILED) return { error: `${subject} has failed: ${reason}`, taskId: task.id }
@@ -218,7 +219,7 @@ export function formatProgress(view: ReadView, { service, ready, wanted, slots }
   const lost = tasks.find((task) => mayRun(task) && isLost(view.get('node', task.nodeId)))
   if (lost !== undefined) return `${counted}; ${formatLostNode(view, lost)}`
   const reason = tasks.find((task) => task.status?.error)?.status?.error
-  return reason === undefined ? counted : `${counted}; ${shorten(reason, MAX_ERROR_LENGTH)}`
+  return reason === undefined ? counted : `${counted}; ${shorten(formatTaskError(reason), MAX_ERROR_LENGTH)}`
 }
 
 export function formatLostNode(view: ReadView, { nodeId }: Task): string {

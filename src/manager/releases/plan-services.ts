@@ -204,8 +204,9 @@ function tryOne(draft: Draft, sent: Wanted, { networks, images }: Facts): Outcom
     return { entry, current, differs: true, replacesTasks: startsTasks, startsTasks, change: about }
   }
   const Fields = listFieldChanges(current.spec, entry.spec, networks, listSecretValues(view, stack)).map((field) =>
-    isPlaceholder(field.After ?? '') ? { ...field, After: '(to be built)' } : field,
+    isPlaceholder(field.After ?? '') ? { ...field, After: '(a new build)' } : field,
   )
+  if (entry.wasDatabase) draft.warnings.push(...listIgnoredPasswords(entry.name, Fields))
   const { Effect, ...effects } = describeEffect(view, current, service)
   const hasNewLogin = containerOf(current.spec)?.registryAuth !== containerOf(entry.spec)?.registryAuth
   const isSame = isSameService(current.spec, entry.spec)
@@ -226,6 +227,16 @@ function keepWithoutShortName({ writer }: Draft, config: NetworkAttachmentConfig
   const lacksIt = withoutShortName(running, stack, nameOf(current)).aliases.length === running.aliases.length
   return lacksIt && hasDeployers(view, stack) ? withoutShortName(config, stack, nameOf(current)) : config
 }
+
+/** The official images read these variables only when they create the database. */
+const FIRST_PASSWORD = /^environment\.((?:POSTGRES|MYSQL|MARIADB|MONGO_INITDB)_(?:ROOT_)?PASSWORD)$/
+
+const listIgnoredPasswords = (name: string, fields: readonly { readonly Field: string }[]): readonly string[] =>
+  fields
+    .flatMap(({ Field }) => FIRST_PASSWORD.exec(Field)?.[1] ?? [])
+    .map(
+      (variable) => `${name}: an existing database ignores a new ${variable}; change the password in the database too`,
+    )
 
 const UNCHANGED = { differs: false, replacesTasks: false, startsTasks: false, change: undefined }
 

@@ -11,7 +11,7 @@ import { findService, hasEnded, isWrite } from './records.ts'
 export function describeProgress(view: ReadView, release: Release, step: ReleaseStep): string {
   if (step.state === StepState.PENDING) return isWrite(step) ? describeWait(view, release, step) : ''
   if (step.state !== StepState.RUNNING) return ''
-  if (step.kind === StepKind.COPY) return `copying ${followCopies(view, step.volumeIds).open.join(', ')}`
+  if (step.kind === StepKind.COPY) return `copying ${followCopies(view, step.volumeIds).open.join(', ')}`.trim()
   if (step.kind === StepKind.BUILD)
     return (
       imagesState(view, release.id).builds.find(({ service, state }) => service === step.name && state === 'running')

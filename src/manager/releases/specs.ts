@@ -103,7 +103,11 @@ export function listFieldChanges(
   // The image comes first, because it is what most readers look for.
   const sorted = fields.toSorted((a, b) => Number(b.field === 'image') - Number(a.field === 'image'))
   const mayHaveSecret = createSecretCheck(sorted.length === 0 ? [] : secrets)
-  return sorted.slice(0, MAX_FIELDS).map((field) => toFieldChange(field, mayHaveSecret))
+  return sorted.slice(0, MAX_FIELDS).map((field) => {
+    const change = toFieldChange(field, mayHaveSecret)
+    // The difference is in a part that is not shown, such as a password.
+    return change.Before === change.After ? { ...change, Before: '(old value)', After: '(new value)' } : change
+  })
 }
 
 /** Looks only for the starts and the ends of the secrets. A deployer could make a search for each of them take minutes. */

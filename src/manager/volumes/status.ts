@@ -51,7 +51,12 @@ export function formatLags(
 
 function formatFailure(view: ReadView, { failures }: Volume): string {
   const last = failures.at(-1)
-  return last === undefined || last.cancelled ? '' : `failed on ${hostnameOf(view, last.nodeId)}: ${last.reason}`
+  if (last === undefined || last.cancelled) return ''
+  // The history keeps a failure whose cause is gone.
+  const lost = /^node (\S+) is down$/.exec(last.reason)?.[1]
+  const isStillDown = ({ id }: Node): boolean => hostnameOf(view, id) === lost && isDown(view, id)
+  if (lost !== undefined && ![...view.list('node')].some(isStillDown)) return ''
+  return `failed on ${hostnameOf(view, last.nodeId)}: ${last.reason}`
 }
 
 function formatOperation(view: ReadView, { operation, sizeBytes }: Volume): string {

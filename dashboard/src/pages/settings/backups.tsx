@@ -87,7 +87,7 @@ function Settings({ status: { Enabled, URL, Schedule, Keep, Tests, Items } }: { 
           Target: <code>{URL}</code>,
           Schedule: formatSchedule(Schedule),
           Keep: formatKeep(Keep),
-          'Restore tests': `${Tests === 'off' ? 'Off' : 'Every week'}${formatTests(Items)}`,
+          'Restore tests': `${Tests === 'off' ? 'off' : 'every week'}${formatTests(Items)}`,
           'Last backup': last ? <Ago at={last} /> : 'None yet',
           'Next backup': state?.Next && <Ago at={state.Next} />,
         }}

@@ -2,6 +2,7 @@
 import type { Problem } from '../../../../src/api-types/status.ts'
 import type { Service } from '../../../../src/api-types/swarm.ts'
 import type { SwarmVolume } from '../../../../src/api-types/volumes.ts'
+import { BUILT_PREFIX, formatBuiltImage } from '../../../../src/base/built-images.ts'
 import { href } from '../../app/router.ts'
 import {
   compareNames,
@@ -103,7 +104,7 @@ function toPart(service: Service, data: readonly Part[], problems: readonly Prob
   return {
     key: service.ID,
     title: serviceNameOf(service),
-    detail: formatImage(service.Spec.TaskTemplate?.ContainerSpec?.Image ?? ''),
+    detail: formatImage(formatBuiltImage(service.Spec.TaskTemplate?.ContainerSpec?.Image ?? '')),
     url: href('services', serviceNameOf(service)),
     state: { tone, text: tone === 'idle' ? text : `${text} · ${RunningTasks} of ${DesiredTasks}` },
     next: data.map(({ key }) => key),
@@ -121,8 +122,10 @@ function listData(service: Service, volumes: readonly SwarmVolume[]): readonly P
   const others = (Mounts ?? []).filter(({ Source }) => Source && !byName.has(Source) && !Source.includes('{{'))
   return [
     ...[...byName].map(([name, same]) => ({ ...toLeaf('Volume', name), ...describeVolumes(same) })),
-    ...others.map(({ Type, Source }) =>
-      toLeaf(Type === 'bind' ? 'On the host' : Type === 'image' ? 'Image' : 'Volume', Source),
+    ...others.map(({ Type, Source, Target }) =>
+      Source?.startsWith(BUILT_PREFIX)
+        ? toLeaf('Files of the project', Target)
+        : toLeaf(Type === 'bind' ? 'On the host' : Type === 'image' ? 'Image' : 'Volume', Source),
     ),
     ...(Secrets ?? []).map(({ SecretName }) => toLeaf('Secret', SecretName)),
     ...(Configs ?? []).map(({ ConfigName }) => toLeaf('Config', ConfigName)),

@@ -1,5 +1,5 @@
 /** The releases of a stack: what is happening now, what each one has changed, and the way back. */
-import { describeStep, summarizeChanges } from '../../../../src/api-types/release-texts.ts'
+import { describeStep, formatUser, summarizeChanges } from '../../../../src/api-types/release-texts.ts'
 import { isInProgress, type Release, type ReleaseStep } from '../../../../src/api-types/releases.ts'
 import { api } from '../../api.ts'
 import { href, useParam } from '../../app/router.ts'
@@ -45,7 +45,7 @@ function createColumns(all: readonly Release[]): readonly ui.Column<Release>[] {
     { title: 'Release', cell: (release) => <a href={linkTo(release)}>Release {release.Number}</a> },
     { title: 'Result', cell: ({ State }) => <ui.State tone={STATES[State].tone}>{STATES[State].text}</ui.State> },
     { title: 'When', wideOnly: true, cell: ({ CreatedAt }) => <ui.Ago at={CreatedAt} /> },
-    { title: 'User', wideOnly: true, cell: ({ User }) => User },
+    { title: 'User', wideOnly: true, cell: formatUser },
     {
       title: 'Commit',
       wideOnly: true,
@@ -99,7 +99,8 @@ export function ReleaseNotice({ stack }: { readonly stack: string }) {
   )
   return (
     <ui.Notice tone="busy" action={show}>
-      Release {running.Number} is {STATES[running.State].text.toLowerCase()}. {step && `${describeStep(step)}…`}
+      Release {running.Number} is {STATES[running.State].text.toLowerCase()}.{' '}
+      {step && `${describeStep(step, running.Steps)}…`}
     </ui.Notice>
   )
 }
@@ -122,10 +123,10 @@ function Details({ release, all }: { readonly release: Release; readonly all: re
   )
   return (
     <ui.Section title={`Release ${Number}`} summary={summary} actions={cancel}>
-      {Error && <ui.Notice tone="danger">{Error}</ui.Notice>}
+      {Error && <ui.Notice tone="danger">{ui.formatSentence(Error)}</ui.Notice>}
       {LastLines.length > 0 && <ui.LastLines label="The last lines of the failed task" lines={LastLines} />}
       {Notes.map((note) => (
-        <p key={note}>{note}</p>
+        <p key={note}>{ui.formatSentence(note)}</p>
       ))}
       <div class="release">
         <Steps steps={release.Steps} />
@@ -142,7 +143,7 @@ function Steps({ steps }: { readonly steps: readonly ReleaseStep[] }) {
     <ol class="release-steps" aria-label="Steps">
       {steps.map((step) => (
         <li>
-          <ui.State tone={STEP_TONES[step.State]}>{describeStep(step)}</ui.State>
+          <ui.State tone={STEP_TONES[step.State]}>{describeStep(step, steps)}</ui.State>
           <span class="muted small">{step.Progress ?? (step.State === 'skipped' && 'skipped')}</span>
         </li>
       ))}
@@ -163,7 +164,7 @@ function ChangeList({ release, others }: { readonly release: Release; readonly o
           value={other ? chosen : ''}
           onChange={(event) => choose(event.currentTarget.value)}
         >
-          <option value="">What this release has changed</option>
+          <option value="">The changes of this release</option>
           {others.map(({ Number }) => (
             <option value={String(Number)}>Differences from release {Number}</option>
           ))}

@@ -151,7 +151,7 @@ function BackupSummary({ subject }: { readonly subject: BackupSubject }) {
       )}{' '}
       {Next && (
         <>
-          The next one is due <Ago at={Next} />.
+          The next backup is due <Ago at={Next} />.
         </>
       )}{' '}
       {Verified && (

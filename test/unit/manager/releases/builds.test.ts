@@ -60,7 +60,7 @@ async function deploy(
 }
 
 async function wouldBuild(scene: ReleaseScene, request: ReleaseRequest): Promise<boolean> {
-  return JSON.stringify((await scene.plan(request)).Changes).includes('(to be built)')
+  return JSON.stringify((await scene.plan(request)).Changes).includes('(a new build)')
 }
 
 test("an admin takes a deployer's image only for a service that a deployer could run", async () => {

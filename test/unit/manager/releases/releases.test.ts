@@ -44,7 +44,7 @@ test('a crash of one service takes all services back, and removes what the relea
   }
   const release = await scene.deploy(stack)
   assert.deepEqual([release.State, release.LastLines], ['failed', ['exits with 7']])
-  assert.match(release.Error ?? '', /^a task of shop_worker has failed: .*\(7\)/)
+  assert.match(release.Error ?? '', /^a task of shop_worker has failed: it exited with status 7/)
   assert.deepEqual(release.Notes, ['the job shop_migrate has run; what it has done to the data stays'])
   assert.deepEqual(scene.listRunning(), OLD)
   assert.deepEqual(

@@ -211,6 +211,14 @@ test('a restore and a conversion can be cancelled, but a failover cannot', async
   await assert.rejects(cancel('takeover'), { code: 'volume-not-moving' })
 })
 
+test('the status of a volume says that a node is down only until it returns', async () => {
+  const failed = { ...own, failures: [{ ...failure('b', 0), reason: 'node b is down' }] }
+  const statusWith = async (b: ReturnType<typeof node>): Promise<string> =>
+    (await storeWith({ nodes: [node('a'), b] })).view((view) => formatStatus(view, failed))
+  assert.equal(await statusWith(node('b', DOWN)), 'failed on b: node b is down')
+  assert.equal(await statusWith(node('b')), '')
+})
+
 test('the status of a volume names a move that has failed, but not one that was cancelled', async () => {
   const store = await storeWith({})
   const statusAfter = (cancelled: boolean): string =>
