@@ -66,7 +66,9 @@ async function findBases(parts: ImageParts, build: RemoteBuild) {
     for (const name of names) {
       const registryAuth = spec.registryAuth[parseReference(name).domain] ?? ''
       const reference = await findBase(parts, build, name, registryAuth)
-      const nodeIds = holdersIn(await askWhoHas(parts, reference, keeperIds.slice(0, MAX_NODES_ASKED), signal))
+      // A manager with a full disk takes no copies, but it has the images that were loaded there.
+      const asked = [...parts.peers.managers(), ...keeperIds].slice(0, MAX_NODES_ASKED)
+      const nodeIds = holdersIn(await askWhoHas(parts, reference, asked, signal))
       sources.set(name, await toSource(parts, node.id, { reference, registryAuth, nodeIds }, signal))
     }
   } catch (error) {

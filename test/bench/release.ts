@@ -6,7 +6,7 @@
  * fastest settings: it replaces all tasks at once, publishes host ports, and reaches the registry over loopback. So
  * unlike Essaim, it loses requests. `scripts/install-test-packages.sh bench` installs it.
  *
- *     npm run bench -- release [--json] [--rounds 5]
+ *     npm run bench -- release [--json] [--rounds 5] [--files 2000]
  */
 import { randomBytes } from 'node:crypto'
 import { mkdirSync, writeFileSync } from 'node:fs'
@@ -18,12 +18,16 @@ import { alternate, rowsOf, timed } from './kit/rounds.ts'
 import { print } from './kit/rows.ts'
 
 const { values: options } = parseArgs({
-  options: { json: { type: 'boolean' }, rounds: { type: 'string', default: '5' } },
+  options: {
+    json: { type: 'boolean' },
+    rounds: { type: 'string', default: '5' },
+    files: { type: 'string', default: '2000' },
+  },
 })
 
 const REGISTRY = '127.0.0.1:5000'
-/** Dependencies, as in `node_modules`: 2,000 files of 100 kB, half of which compresses well. */
-const [FILES, FILE_BYTES] = [2_000, 100_000]
+/** Dependencies, as in `node_modules`: files of 100 kB, half of which compresses well. */
+const [FILES, FILE_BYTES] = [Number(options.files), 100_000]
 const SERVER = `command: [sh, -c, 'trap "exit 0" TERM; httpd -f -p 80 -h /app & wait']`
 
 function writeProject(folder: string, base: string): void {
@@ -85,6 +89,9 @@ async function release(manager: BenchEngine, answer: string): ReturnType<typeof 
   const isOurs = manager === pair.ours
   const deployed = isOurs ? deployWithEssaim() : deployWithDocker(manager)
   const [measured] = await Promise.all([timed(manager, () => untilAnswered(isOurs ? ours : peers, answer)), deployed])
+  process.stderr.write(
+    `${manager.kind}, ${answer}: ${measured.seconds.toFixed(1)} s, ${measured.cpuSeconds.toFixed(1)} s of CPU on the manager\n`,
+  )
   return measured
 }
 

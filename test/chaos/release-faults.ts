@@ -30,11 +30,15 @@ const WORKERS = ['w1', 'w2']
 const CUT_MS = 15_000
 const RELEASE_LIMIT_MS = 240_000
 
-/** The migration notes its task and node five times a second, in a file that all machines share. */
+/**
+ * The migration notes its run and its node five times a second, in a file that all machines share. The id of its task would
+ * not do: after a power cut in the first second, the node starts the same task again.
+ */
 const FILES = {
   Dockerfile: 'FROM base:1\nCOPY *.sh /\nCOPY version /www/index.html\nRUN sleep 5\n',
   'worker.sh': 'busybox grep -q crash /www/index.html && exit 3\ntrap exit TERM\nsleep 9999 & wait\n',
-  'migrate.sh': `for tick in $(busybox seq $(cat /shared/ticks)); do echo "$TASK $NODE" >>/shared/runs; sleep 0.2; done`,
+  'migrate.sh': `run=$(cat /proc/sys/kernel/random/uuid)
+for tick in $(busybox seq $(cat /shared/ticks)); do echo "$run $NODE" >>/shared/runs; sleep 0.2; done`,
 }
 
 /** The migration may be repeated, so that even a power cut of its node is no failure. */
@@ -51,7 +55,7 @@ services:
     depends_on: {}
     command: sh /migrate.sh
     restart: on-failure
-    environment: { TASK: '{{.Task.ID}}', NODE: '{{.Node.Hostname}}' }
+    environment: { NODE: '{{.Node.Hostname}}' }
     volumes: ['${shared}:/shared']
 `
 
@@ -118,7 +122,7 @@ class Scene {
     return { client, result: ending.then(([out, errors]) => ({ status: client.exitCode, output: out + errors })) }
   }
 
-  /** Returns the task and node of each run of the migration, in their order. Runs that overlap appear several times. */
+  /** Returns the id and node of each run of the migration, in their order. Runs that overlap appear several times. */
   listMigrationRuns(): readonly string[] {
     const lines = readFileSync(join(this.#shared, 'runs'), 'utf8').split('\n').filter(Boolean)
     return lines.filter((line, index) => line !== lines[index - 1])

@@ -6,7 +6,12 @@ import fc from 'fast-check'
 import { BuildSpec, Node, NodeAvailability, NodeRole, NodeState, ServiceSpec } from '../../proto/gen/objects.ts'
 import { toBuilds } from '../../src/api/convert/release-builds.ts'
 import { listSourceImages } from '../../src/build/index.ts'
-import { chooseBuildNode, listKeepingWorkers, type BuildPlace } from '../../src/manager/builds/nodes.ts'
+import {
+  chooseBuildNode,
+  listKeepingManagers,
+  listKeepingWorkers,
+  type BuildPlace,
+} from '../../src/manager/builds/nodes.ts'
 import type { ReadView } from '../../src/manager/store/index.ts'
 import { deliver } from '../../src/release-images/delivery.ts'
 import { findObsolete, planKeepers, type ImageInventory } from '../../src/release-images/keep-plan.ts'
@@ -26,7 +31,7 @@ function toNode(words: string): Node {
       availability: has('drained') ? NodeAvailability.DRAIN : NodeAvailability.ACTIVE,
       annotations: { labels: has('builder') ? { 'essaim.builder': 'true' } : {} },
     },
-    status: { state: has('down') ? NodeState.DOWN : NodeState.READY },
+    status: { state: has('down') ? NodeState.DOWN : has('unknown') ? NodeState.UNKNOWN : NodeState.READY },
     description: {
       hostname: id,
       peerAddress: `${id}:2378`,
@@ -93,6 +98,11 @@ for (const [name, nodes, place, expected] of CHOICES)
     if (typeof expected === 'string') assert.equal(choose(), expected)
     else assert.throws(choose, expected)
   })
+
+test('a new leader gives copies to the managers that it has not heard from yet', () => {
+  const all = ['m1 unknown', 'm2 down', 'm3 full', 'w1'].map(toNode)
+  assert.deepEqual(listKeepingManagers({ list: () => all } as unknown as ReadView), ['m1'])
+})
 
 test('a worker keeps a copy only of the images that it may run', () => {
   const all = ['m1', 'w1', 'w2 down', 'w3'].map(toNode)

@@ -3,6 +3,7 @@ import { NodeAvailability, NodeRole, NodeState, TaskState } from '../../../proto
 import type { BuildSpec, Node, ServiceSpec } from '../../../proto/gen/objects.ts'
 import { failedPrecondition, unavailable } from '../../base/errors.ts'
 import { RELEASES_LEVEL } from '../../base/feature-level.ts'
+import { isLost } from '../orchestrator/task-life.ts'
 import { belongsOn, imageArchitecture, memoryForTasks, takesTasks } from '../placement/index.ts'
 import type { ReadView } from '../store/index.ts'
 
@@ -17,8 +18,9 @@ const isManager = (node: Node): boolean => node.role === NodeRole.MANAGER
 const isLabelled = (node: Node): boolean => node.spec?.annotations?.labels[BUILDER_LABEL] === 'true'
 
 /** Returns whether a node answers, serves the calls for images, and has room. */
-export const isUsable = ({ status, description }: Node): boolean =>
-  status?.state === NodeState.READY &&
+export const isUsable = (node: Node): boolean => node.status?.state === NodeState.READY && takesImages(node)
+
+const takesImages = ({ description }: Node): boolean =>
   description !== undefined &&
   description.peerAddress !== '' &&
   description.featureLevel >= RELEASES_LEVEL &&
@@ -50,7 +52,8 @@ export function nodesForService(view: ReadView, spec: ServiceSpec | undefined): 
 
 /** Returns the managers that can take a copy of an image. They are the first choice, because every node can fetch from them. */
 export function listKeepingManagers(view: ReadView): readonly string[] {
-  const nodes = [...view.list('node')].filter((node) => isManager(node) && isUsable(node))
+  // A new leader has not heard from them yet. The caller skips those that do not answer.
+  const nodes = [...view.list('node')].filter((node) => isManager(node) && !isLost(node) && takesImages(node))
   return ranked(nodes, (node) => [takesTasks(node)]).map(({ id }) => id)
 }
 

@@ -37,8 +37,11 @@ export interface ReleaseVerdict extends Failure {
   readonly cancelled?: boolean
 }
 
-/** Returns a verdict if somebody else has changed or removed a service that the release is about. */
+/** Returns a verdict if somebody else has changed or removed a service or a new network that the release is about. */
 export function findInterference(run: Run): ReleaseVerdict | undefined {
+  // During the first build, `stack rm` finds nothing else.
+  if (run.content.created.some(({ kind, id }) => kind === 'network' && run.view.get('network', id) === undefined))
+    return { name: '', error: 'its network was removed during the release', taskId: '', cancelled: true }
   for (const entry of run.content.services) {
     const { name, preStartOf } = entry
     if (isMissing(run, entry))

@@ -1,7 +1,9 @@
 /** What people do before and during a release, on a simulated cluster. None of it may cost data or block the stack. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { ControlService } from '../../../../proto/gen/control.ts'
 import { Task, TaskState } from '../../../../proto/gen/objects.ts'
+import { toPlaceholder } from '../../../../src/base/built-images.ts'
 import { withContainer } from '../../../../src/manager/releases/specs.ts'
 import { containerOf } from '../../../../src/manager/service-state.ts'
 import { ReleaseScene, toRequest, toRollback, type StackSketch } from '../../../sim/release-scene.ts'
@@ -199,4 +201,12 @@ test('a rollback after a release that has gone back by itself asks before it goe
   for (const web of [{}, { image: 'app:2' }, { image: 'app:3', exits: 1 }]) await scene.deploy({ services: { web } })
   await assert.rejects(scene.begin(toRollback(0)), /already runs release 2 again.* to release 1.*further-back/)
   assert.equal((await scene.deploy(toRollback(1))).State, 'complete')
+})
+
+test('removing a stack that has no service yet cancels its first release', async () => {
+  const scene = await ReleaseScene.start()
+  const image = toPlaceholder('shop', 'web')
+  const begun = await scene.begin({ services: { web: { image } }, build: { name: image, context: 'files' } })
+  await scene.ask(ControlService.removeNetwork, { reference: 'shop_default', force: false })
+  assert.equal((await scene.end(begun)).State, 'cancelled')
 })
