@@ -55,7 +55,8 @@ const ALLOWED = {
   syntax: [],
   compose: ['api-types', 'syntax'],
   dashboard: ['api-types', 'api/status.ts', 'api/web-socket.ts'],
-  'file-trees': [],
+  'file-trees': ['api-types'],
+  git: ['api-types', 'build', 'compose', 'file-trees', 'ingress/routes', 'peer', 'runtime', 'syntax'],
   'release-images': ['access', 'api-types', 'build', 'file-trees', 'peer', 'runtime'],
   cli: ['api-types', 'compose', 'dashboard', 'file-trees', 'preflight', 'syntax'],
   preflight: [],
@@ -81,6 +82,7 @@ const MANAGER_ALLOWED = {
   constraint: [],
   backup: ['store', 'automation', 'placement', 'raft', 'volumes'],
   builds: ['store', 'orchestrator', 'placement', 'rpc'],
+  git: ['store', 'control', 'releases', 'rpc'],
   forecast: ['store', 'orchestrator', 'placement', 'scheduler', 'volumes'],
   releases: [
     'store',

@@ -24,6 +24,7 @@ const ENTRIES: Readonly<Record<string, string>> = {
   'heartbeat-thread': 'src/worker/agent/heartbeat-thread.ts',
   'history-thread': 'src/history/thread.ts',
   'log-job': 'src/history/logs/process.ts',
+  'git-job': 'src/git/project/process.ts',
   'file-job': 'src/runtime/file-jobs/process.ts',
 }
 

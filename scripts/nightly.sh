@@ -33,13 +33,15 @@ command_of() {
 for step in "$@"; do command_of "$step" >/dev/null || exit 1; done
 [ $UID -eq 0 ] || { echo 'the nightly tests need root' >&2; exit 1; }
 scripts/test.sh build || exit 1
-# Without an S3 server, the only test with a real one would be skipped.
-programs=${XDG_CACHE_HOME:-$HOME/.cache}/essaim/seaweedfs
-PATH=$PATH:$programs/bin
-if [[ " $* " == *' long '* ]] && ! command -v weed >/dev/null; then
-  micromamba create --quiet --yes --prefix "$programs" --channel conda-forge seaweedfs ||
-    { echo 'install SeaweedFS, or micromamba' >&2; exit 1; }
-fi
+# Without an S3 server and a forge, the only tests with real ones would be skipped.
+for each in weed:seaweedfs gitea:gitea; do
+  programs=${XDG_CACHE_HOME:-$HOME/.cache}/essaim/${each#*:}
+  PATH=$PATH:$programs/bin
+  if [[ " $* " == *' long '* ]] && ! command -v "${each%:*}" >/dev/null; then
+    micromamba create --quiet --yes --prefix "$programs" --channel conda-forge "${each#*:}" ||
+      { echo "install ${each#*:}, or micromamba" >&2; exit 1; }
+  fi
+done
 rm -rf $logs
 mkdir -p $logs
 echo "seed $seed"

@@ -43,6 +43,7 @@ import {
 } from "./builds.ts";
 import { ImageTicket, LogLine, LogOptions } from "./dispatcher.ts";
 import { Forecast, ForecastRequest } from "./forecast.ts";
+import { GitRequest, GitResult, GitSourceChange } from "./git.ts";
 import {
   AlertSettings,
   AlertTarget,
@@ -252,6 +253,7 @@ export interface WebhookRequest {
 }
 
 export interface Webhook {
+  /** Or `GitSource.webhook_id`. */
   readonly serviceId: string;
   readonly token: string;
 }
@@ -5882,6 +5884,52 @@ export const ControlService = {
     responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
     responseDeserialize: (value: Buffer) => Empty.decode(value),
   },
+  getStackGit: {
+    path: "/essaim.v1.Control/GetStackGit",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: GitRequest) => Buffer.from(GitRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => GitRequest.decode(value),
+    responseSerialize: (value: ReleaseReply) => Buffer.from(ReleaseReply.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => ReleaseReply.decode(value),
+  },
+  updateStackGit: {
+    path: "/essaim.v1.Control/UpdateStackGit",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: GitRequest) => Buffer.from(GitRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => GitRequest.decode(value),
+    responseSerialize: (value: ReleaseReply) => Buffer.from(ReleaseReply.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => ReleaseReply.decode(value),
+  },
+  removeStackGit: {
+    path: "/essaim.v1.Control/RemoveStackGit",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: GitRequest) => Buffer.from(GitRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => GitRequest.decode(value),
+    responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => Empty.decode(value),
+  },
+  /** Only for essaimd, because it has the credentials. Sends every source first. */
+  watchGitSources: {
+    path: "/essaim.v1.Control/WatchGitSources",
+    requestStream: false,
+    responseStream: true,
+    requestSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => Empty.decode(value),
+    responseSerialize: (value: GitSourceChange) => Buffer.from(GitSourceChange.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => GitSourceChange.decode(value),
+  },
+  recordGitResult: {
+    path: "/essaim.v1.Control/RecordGitResult",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: GitResult) => Buffer.from(GitResult.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => GitResult.decode(value),
+    responseSerialize: (value: GitSourceChange) => Buffer.from(GitSourceChange.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => GitSourceChange.decode(value),
+  },
   issueWebhook: {
     path: "/essaim.v1.Control/IssueWebhook",
     requestStream: false,
@@ -6479,6 +6527,12 @@ export interface ControlServer extends UntypedServiceImplementation {
   issueImageTicket: handleUnaryCall<ImageTicketRequest, ImageTicket>;
   getStackVariables: handleUnaryCall<StackVariablesRequest, StackVariables>;
   updateStackVariables: handleUnaryCall<StackVariablesRequest, Empty>;
+  getStackGit: handleUnaryCall<GitRequest, ReleaseReply>;
+  updateStackGit: handleUnaryCall<GitRequest, ReleaseReply>;
+  removeStackGit: handleUnaryCall<GitRequest, Empty>;
+  /** Only for essaimd, because it has the credentials. Sends every source first. */
+  watchGitSources: handleServerStreamingCall<Empty, GitSourceChange>;
+  recordGitResult: handleUnaryCall<GitResult, GitSourceChange>;
   issueWebhook: handleUnaryCall<WebhookRequest, Webhook>;
   /** Only for the essaimd of this manager's machine. */
   watchTagQueries: handleServerStreamingCall<Empty, TagQuery>;
@@ -6952,6 +7006,70 @@ export interface ControlClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  getStackGit(
+    request: GitRequest,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  getStackGit(
+    request: GitRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  getStackGit(
+    request: GitRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  updateStackGit(
+    request: GitRequest,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  updateStackGit(
+    request: GitRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  updateStackGit(
+    request: GitRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  removeStackGit(request: GitRequest, callback: (error: ServiceError | null, response: Empty) => void): ClientUnaryCall;
+  removeStackGit(
+    request: GitRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  removeStackGit(
+    request: GitRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  /** Only for essaimd, because it has the credentials. Sends every source first. */
+  watchGitSources(request: Empty, options?: Partial<CallOptions>): ClientReadableStream<GitSourceChange>;
+  watchGitSources(
+    request: Empty,
+    metadata?: Metadata,
+    options?: Partial<CallOptions>,
+  ): ClientReadableStream<GitSourceChange>;
+  recordGitResult(
+    request: GitResult,
+    callback: (error: ServiceError | null, response: GitSourceChange) => void,
+  ): ClientUnaryCall;
+  recordGitResult(
+    request: GitResult,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: GitSourceChange) => void,
+  ): ClientUnaryCall;
+  recordGitResult(
+    request: GitResult,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: GitSourceChange) => void,
   ): ClientUnaryCall;
   issueWebhook(
     request: WebhookRequest,

@@ -1008,6 +1008,92 @@ export interface StackVariables_ValuesEntry {
   readonly value: string;
 }
 
+/** A repository that a stack follows. No route returns its credentials, and no node gets them. */
+export interface GitSource {
+  /** The name of the stack. */
+  readonly id: string;
+  readonly meta:
+    | Meta
+    | undefined;
+  /** Counts the changes of the settings. */
+  readonly revision: number;
+  /** "" after the stack was disconnected, until its previews are gone. */
+  readonly url: string;
+  /** "" until the server has named its default branch. */
+  readonly branch: string;
+  /** Paths of Compose files in the repository. */
+  readonly files: readonly string[];
+  readonly adminRights: boolean;
+  /** The deployer who has chosen the addresses; "" for an admin. A deployer's must be public. */
+  readonly deployerId: string;
+  /** The repository's page, below whose host commit statuses are sent. "" to derive it from `url`. */
+  readonly webUrl: string;
+  readonly caPem: string;
+  readonly token: string;
+  /** In OpenSSH's formats. */
+  readonly privateKey: string;
+  readonly publicKey: string;
+  readonly hostKey: string;
+  /** Values of the header X-Registry-Auth, by domain. */
+  readonly registryAuth: { [key: string]: string };
+  readonly webhookId: string;
+  readonly webhookToken: string;
+  /** Counts the requests to look at the repository now. */
+  readonly looks: number;
+  readonly previews:
+    | PreviewSettings
+    | undefined;
+  /** Why the last look, or the last commit status, has failed. */
+  readonly error: string;
+  readonly statusError: string;
+  /** The stack's own branch, and those that match the pattern of the previews. */
+  readonly branches: readonly GitBranch[];
+}
+
+export interface GitSource_RegistryAuthEntry {
+  readonly key: string;
+  readonly value: string;
+}
+
+export interface PreviewSettings {
+  readonly pattern: string;
+  /** With its "*.". */
+  readonly domain: string;
+  readonly limit: number;
+  readonly sleepMs: number;
+  readonly expireMs: number;
+  readonly dataFrom: string;
+}
+
+export interface GitBranch {
+  readonly name: string;
+  /** "" while it has no preview: it waits for a place, or its preview has expired. */
+  readonly stack: string;
+  /** The first label of the preview's host. */
+  readonly label: string;
+  /** The preview is being removed. */
+  readonly removing: boolean;
+  /** The newest commit in the repository; "" if the branch is gone. */
+  readonly head: string;
+  /** The last commit that was handled. It is never handled again, unless a user asks for that. */
+  readonly commit: string;
+  readonly subject: string;
+  /** "running", "complete", "failed", "refused" or "unchanged"; "" before the first commit. */
+  readonly outcome: string;
+  readonly error: string;
+  readonly warnings: readonly string[];
+  /** By the leader's own clock. */
+  readonly handledAtMs: number;
+  /** The last release from this branch, and a hash of the files and variables from which it was made. */
+  readonly release: number;
+  readonly digest: string;
+  readonly url: string;
+  /** "<commit> <outcome>" of the last commit status. */
+  readonly reported: string;
+  /** The questions to which a user has said yes, for the next commit only. */
+  readonly confirmed: readonly string[];
+}
+
 export interface ContainerStatus {
   readonly containerId: string;
   readonly pid: number;
@@ -1918,13 +2004,22 @@ export interface UserSpec_Grant {
 
 export interface StoredUser {
   readonly id: string;
-  readonly meta: Meta | undefined;
+  readonly meta:
+    | Meta
+    | undefined;
+  /** Stored only for the account of a stack: the stack's name, by the names of its previews. */
+  readonly previews: { [key: string]: string };
   readonly spec:
     | UserSpec
     | undefined;
   /** Only these certificates identify the user. A signature of the CA is not enough. */
   readonly certificates: readonly StoredUser_Certificate[];
   readonly sessions: readonly UserSession[];
+}
+
+export interface StoredUser_PreviewsEntry {
+  readonly key: string;
+  readonly value: string;
 }
 
 export interface StoredUser_Certificate {
@@ -1971,6 +2066,7 @@ export interface StoreAction {
     | { readonly $case: "releaseContent"; readonly value: ReleaseContent }
     | { readonly $case: "stackVariables"; readonly value: StackVariables }
     | { readonly $case: "releaseImages"; readonly value: ReleaseImages }
+    | { readonly $case: "gitSource"; readonly value: GitSource }
     | undefined;
   /**
    * Bits for the omitted parts of a task (src/manager/store/sharing.ts). An update copies them from the stored task. A
@@ -8557,6 +8653,701 @@ export const StackVariables_ValuesEntry = {
     const message = createBaseStackVariables_ValuesEntry() as any;
     message.key = object.key ?? "";
     message.value = object.value ?? "";
+    return message;
+  },
+};
+
+function createBaseGitSource(): GitSource {
+  return {
+    id: "",
+    meta: undefined,
+    revision: 0,
+    url: "",
+    branch: "",
+    files: [],
+    adminRights: false,
+    deployerId: "",
+    webUrl: "",
+    caPem: "",
+    token: "",
+    privateKey: "",
+    publicKey: "",
+    hostKey: "",
+    registryAuth: {},
+    webhookId: "",
+    webhookToken: "",
+    looks: 0,
+    previews: undefined,
+    error: "",
+    statusError: "",
+    branches: [],
+  };
+}
+
+export const GitSource = {
+  encode(message: GitSource, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    if (message.meta !== undefined) {
+      Meta.encode(message.meta, writer.uint32(18).fork()).ldelim();
+    }
+    if (message.revision !== 0) {
+      writer.uint32(24).int64(message.revision);
+    }
+    if (message.url !== "") {
+      writer.uint32(34).string(message.url);
+    }
+    if (message.branch !== "") {
+      writer.uint32(42).string(message.branch);
+    }
+    for (const v of message.files) {
+      writer.uint32(50).string(v!);
+    }
+    if (message.adminRights !== false) {
+      writer.uint32(56).bool(message.adminRights);
+    }
+    if (message.deployerId !== "") {
+      writer.uint32(66).string(message.deployerId);
+    }
+    if (message.webUrl !== "") {
+      writer.uint32(74).string(message.webUrl);
+    }
+    if (message.caPem !== "") {
+      writer.uint32(82).string(message.caPem);
+    }
+    if (message.token !== "") {
+      writer.uint32(90).string(message.token);
+    }
+    if (message.privateKey !== "") {
+      writer.uint32(98).string(message.privateKey);
+    }
+    if (message.publicKey !== "") {
+      writer.uint32(106).string(message.publicKey);
+    }
+    if (message.hostKey !== "") {
+      writer.uint32(114).string(message.hostKey);
+    }
+    Object.entries(message.registryAuth).forEach(([key, value]) => {
+      GitSource_RegistryAuthEntry.encode({ key: key as any, value }, writer.uint32(122).fork()).ldelim();
+    });
+    if (message.webhookId !== "") {
+      writer.uint32(130).string(message.webhookId);
+    }
+    if (message.webhookToken !== "") {
+      writer.uint32(138).string(message.webhookToken);
+    }
+    if (message.looks !== 0) {
+      writer.uint32(144).int64(message.looks);
+    }
+    if (message.previews !== undefined) {
+      PreviewSettings.encode(message.previews, writer.uint32(162).fork()).ldelim();
+    }
+    if (message.error !== "") {
+      writer.uint32(170).string(message.error);
+    }
+    if (message.statusError !== "") {
+      writer.uint32(178).string(message.statusError);
+    }
+    for (const v of message.branches) {
+      GitBranch.encode(v!, writer.uint32(186).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): GitSource {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseGitSource() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.id = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.meta = Meta.decode(reader, reader.uint32());
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.revision = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.url = reader.string();
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.branch = reader.string();
+          continue;
+        case 6:
+          if (tag !== 50) {
+            break;
+          }
+
+          message.files.push(reader.string());
+          continue;
+        case 7:
+          if (tag !== 56) {
+            break;
+          }
+
+          message.adminRights = reader.bool();
+          continue;
+        case 8:
+          if (tag !== 66) {
+            break;
+          }
+
+          message.deployerId = reader.string();
+          continue;
+        case 9:
+          if (tag !== 74) {
+            break;
+          }
+
+          message.webUrl = reader.string();
+          continue;
+        case 10:
+          if (tag !== 82) {
+            break;
+          }
+
+          message.caPem = reader.string();
+          continue;
+        case 11:
+          if (tag !== 90) {
+            break;
+          }
+
+          message.token = reader.string();
+          continue;
+        case 12:
+          if (tag !== 98) {
+            break;
+          }
+
+          message.privateKey = reader.string();
+          continue;
+        case 13:
+          if (tag !== 106) {
+            break;
+          }
+
+          message.publicKey = reader.string();
+          continue;
+        case 14:
+          if (tag !== 114) {
+            break;
+          }
+
+          message.hostKey = reader.string();
+          continue;
+        case 15:
+          if (tag !== 122) {
+            break;
+          }
+
+          const entry15 = GitSource_RegistryAuthEntry.decode(reader, reader.uint32());
+          if (entry15.value !== undefined) {
+            message.registryAuth[entry15.key] = entry15.value;
+          }
+          continue;
+        case 16:
+          if (tag !== 130) {
+            break;
+          }
+
+          message.webhookId = reader.string();
+          continue;
+        case 17:
+          if (tag !== 138) {
+            break;
+          }
+
+          message.webhookToken = reader.string();
+          continue;
+        case 18:
+          if (tag !== 144) {
+            break;
+          }
+
+          message.looks = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 20:
+          if (tag !== 162) {
+            break;
+          }
+
+          message.previews = PreviewSettings.decode(reader, reader.uint32());
+          continue;
+        case 21:
+          if (tag !== 170) {
+            break;
+          }
+
+          message.error = reader.string();
+          continue;
+        case 22:
+          if (tag !== 178) {
+            break;
+          }
+
+          message.statusError = reader.string();
+          continue;
+        case 23:
+          if (tag !== 186) {
+            break;
+          }
+
+          message.branches.push(GitBranch.decode(reader, reader.uint32()));
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<GitSource>): GitSource {
+    return GitSource.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<GitSource>): GitSource {
+    const message = createBaseGitSource() as any;
+    message.id = object.id ?? "";
+    message.meta = (object.meta !== undefined && object.meta !== null) ? Meta.fromPartial(object.meta) : undefined;
+    message.revision = object.revision ?? 0;
+    message.url = object.url ?? "";
+    message.branch = object.branch ?? "";
+    message.files = object.files?.map((e) => e) || [];
+    message.adminRights = object.adminRights ?? false;
+    message.deployerId = object.deployerId ?? "";
+    message.webUrl = object.webUrl ?? "";
+    message.caPem = object.caPem ?? "";
+    message.token = object.token ?? "";
+    message.privateKey = object.privateKey ?? "";
+    message.publicKey = object.publicKey ?? "";
+    message.hostKey = object.hostKey ?? "";
+    message.registryAuth = Object.entries(object.registryAuth ?? {}).reduce<{ [key: string]: string }>(
+      (acc, [key, value]) => {
+        if (value !== undefined) {
+          acc[key] = globalThis.String(value);
+        }
+        return acc;
+      },
+      {},
+    );
+    message.webhookId = object.webhookId ?? "";
+    message.webhookToken = object.webhookToken ?? "";
+    message.looks = object.looks ?? 0;
+    message.previews = (object.previews !== undefined && object.previews !== null)
+      ? PreviewSettings.fromPartial(object.previews)
+      : undefined;
+    message.error = object.error ?? "";
+    message.statusError = object.statusError ?? "";
+    message.branches = object.branches?.map((e) => GitBranch.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseGitSource_RegistryAuthEntry(): GitSource_RegistryAuthEntry {
+  return { key: "", value: "" };
+}
+
+export const GitSource_RegistryAuthEntry = {
+  encode(message: GitSource_RegistryAuthEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== "") {
+      writer.uint32(18).string(message.value);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): GitSource_RegistryAuthEntry {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseGitSource_RegistryAuthEntry() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.value = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<GitSource_RegistryAuthEntry>): GitSource_RegistryAuthEntry {
+    return GitSource_RegistryAuthEntry.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<GitSource_RegistryAuthEntry>): GitSource_RegistryAuthEntry {
+    const message = createBaseGitSource_RegistryAuthEntry() as any;
+    message.key = object.key ?? "";
+    message.value = object.value ?? "";
+    return message;
+  },
+};
+
+function createBasePreviewSettings(): PreviewSettings {
+  return { pattern: "", domain: "", limit: 0, sleepMs: 0, expireMs: 0, dataFrom: "" };
+}
+
+export const PreviewSettings = {
+  encode(message: PreviewSettings, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.pattern !== "") {
+      writer.uint32(10).string(message.pattern);
+    }
+    if (message.domain !== "") {
+      writer.uint32(18).string(message.domain);
+    }
+    if (message.limit !== 0) {
+      writer.uint32(24).int64(message.limit);
+    }
+    if (message.sleepMs !== 0) {
+      writer.uint32(32).int64(message.sleepMs);
+    }
+    if (message.expireMs !== 0) {
+      writer.uint32(40).int64(message.expireMs);
+    }
+    if (message.dataFrom !== "") {
+      writer.uint32(50).string(message.dataFrom);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): PreviewSettings {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBasePreviewSettings() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.pattern = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.domain = reader.string();
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.limit = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.sleepMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 5:
+          if (tag !== 40) {
+            break;
+          }
+
+          message.expireMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 6:
+          if (tag !== 50) {
+            break;
+          }
+
+          message.dataFrom = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<PreviewSettings>): PreviewSettings {
+    return PreviewSettings.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<PreviewSettings>): PreviewSettings {
+    const message = createBasePreviewSettings() as any;
+    message.pattern = object.pattern ?? "";
+    message.domain = object.domain ?? "";
+    message.limit = object.limit ?? 0;
+    message.sleepMs = object.sleepMs ?? 0;
+    message.expireMs = object.expireMs ?? 0;
+    message.dataFrom = object.dataFrom ?? "";
+    return message;
+  },
+};
+
+function createBaseGitBranch(): GitBranch {
+  return {
+    name: "",
+    stack: "",
+    label: "",
+    removing: false,
+    head: "",
+    commit: "",
+    subject: "",
+    outcome: "",
+    error: "",
+    warnings: [],
+    handledAtMs: 0,
+    release: 0,
+    digest: "",
+    url: "",
+    reported: "",
+    confirmed: [],
+  };
+}
+
+export const GitBranch = {
+  encode(message: GitBranch, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.name !== "") {
+      writer.uint32(10).string(message.name);
+    }
+    if (message.stack !== "") {
+      writer.uint32(18).string(message.stack);
+    }
+    if (message.label !== "") {
+      writer.uint32(26).string(message.label);
+    }
+    if (message.removing !== false) {
+      writer.uint32(32).bool(message.removing);
+    }
+    if (message.head !== "") {
+      writer.uint32(42).string(message.head);
+    }
+    if (message.commit !== "") {
+      writer.uint32(50).string(message.commit);
+    }
+    if (message.subject !== "") {
+      writer.uint32(58).string(message.subject);
+    }
+    if (message.outcome !== "") {
+      writer.uint32(66).string(message.outcome);
+    }
+    if (message.error !== "") {
+      writer.uint32(74).string(message.error);
+    }
+    for (const v of message.warnings) {
+      writer.uint32(82).string(v!);
+    }
+    if (message.handledAtMs !== 0) {
+      writer.uint32(88).int64(message.handledAtMs);
+    }
+    if (message.release !== 0) {
+      writer.uint32(96).int64(message.release);
+    }
+    if (message.digest !== "") {
+      writer.uint32(106).string(message.digest);
+    }
+    if (message.url !== "") {
+      writer.uint32(114).string(message.url);
+    }
+    if (message.reported !== "") {
+      writer.uint32(122).string(message.reported);
+    }
+    for (const v of message.confirmed) {
+      writer.uint32(130).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): GitBranch {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseGitBranch() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.name = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.stack = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.label = reader.string();
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.removing = reader.bool();
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.head = reader.string();
+          continue;
+        case 6:
+          if (tag !== 50) {
+            break;
+          }
+
+          message.commit = reader.string();
+          continue;
+        case 7:
+          if (tag !== 58) {
+            break;
+          }
+
+          message.subject = reader.string();
+          continue;
+        case 8:
+          if (tag !== 66) {
+            break;
+          }
+
+          message.outcome = reader.string();
+          continue;
+        case 9:
+          if (tag !== 74) {
+            break;
+          }
+
+          message.error = reader.string();
+          continue;
+        case 10:
+          if (tag !== 82) {
+            break;
+          }
+
+          message.warnings.push(reader.string());
+          continue;
+        case 11:
+          if (tag !== 88) {
+            break;
+          }
+
+          message.handledAtMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 12:
+          if (tag !== 96) {
+            break;
+          }
+
+          message.release = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 13:
+          if (tag !== 106) {
+            break;
+          }
+
+          message.digest = reader.string();
+          continue;
+        case 14:
+          if (tag !== 114) {
+            break;
+          }
+
+          message.url = reader.string();
+          continue;
+        case 15:
+          if (tag !== 122) {
+            break;
+          }
+
+          message.reported = reader.string();
+          continue;
+        case 16:
+          if (tag !== 130) {
+            break;
+          }
+
+          message.confirmed.push(reader.string());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<GitBranch>): GitBranch {
+    return GitBranch.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<GitBranch>): GitBranch {
+    const message = createBaseGitBranch() as any;
+    message.name = object.name ?? "";
+    message.stack = object.stack ?? "";
+    message.label = object.label ?? "";
+    message.removing = object.removing ?? false;
+    message.head = object.head ?? "";
+    message.commit = object.commit ?? "";
+    message.subject = object.subject ?? "";
+    message.outcome = object.outcome ?? "";
+    message.error = object.error ?? "";
+    message.warnings = object.warnings?.map((e) => e) || [];
+    message.handledAtMs = object.handledAtMs ?? 0;
+    message.release = object.release ?? 0;
+    message.digest = object.digest ?? "";
+    message.url = object.url ?? "";
+    message.reported = object.reported ?? "";
+    message.confirmed = object.confirmed?.map((e) => e) || [];
     return message;
   },
 };
@@ -16110,7 +16901,7 @@ export const UserSpec_Grant = {
 };
 
 function createBaseStoredUser(): StoredUser {
-  return { id: "", meta: undefined, spec: undefined, certificates: [], sessions: [] };
+  return { id: "", meta: undefined, previews: {}, spec: undefined, certificates: [], sessions: [] };
 }
 
 export const StoredUser = {
@@ -16121,6 +16912,9 @@ export const StoredUser = {
     if (message.meta !== undefined) {
       Meta.encode(message.meta, writer.uint32(18).fork()).ldelim();
     }
+    Object.entries(message.previews).forEach(([key, value]) => {
+      StoredUser_PreviewsEntry.encode({ key: key as any, value }, writer.uint32(242).fork()).ldelim();
+    });
     if (message.spec !== undefined) {
       UserSpec.encode(message.spec, writer.uint32(26).fork()).ldelim();
     }
@@ -16153,6 +16947,16 @@ export const StoredUser = {
           }
 
           message.meta = Meta.decode(reader, reader.uint32());
+          continue;
+        case 30:
+          if (tag !== 242) {
+            break;
+          }
+
+          const entry30 = StoredUser_PreviewsEntry.decode(reader, reader.uint32());
+          if (entry30.value !== undefined) {
+            message.previews[entry30.key] = entry30.value;
+          }
           continue;
         case 3:
           if (tag !== 26) {
@@ -16191,9 +16995,71 @@ export const StoredUser = {
     const message = createBaseStoredUser() as any;
     message.id = object.id ?? "";
     message.meta = (object.meta !== undefined && object.meta !== null) ? Meta.fromPartial(object.meta) : undefined;
+    message.previews = Object.entries(object.previews ?? {}).reduce<{ [key: string]: string }>((acc, [key, value]) => {
+      if (value !== undefined) {
+        acc[key] = globalThis.String(value);
+      }
+      return acc;
+    }, {});
     message.spec = (object.spec !== undefined && object.spec !== null) ? UserSpec.fromPartial(object.spec) : undefined;
     message.certificates = object.certificates?.map((e) => StoredUser_Certificate.fromPartial(e)) || [];
     message.sessions = object.sessions?.map((e) => UserSession.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseStoredUser_PreviewsEntry(): StoredUser_PreviewsEntry {
+  return { key: "", value: "" };
+}
+
+export const StoredUser_PreviewsEntry = {
+  encode(message: StoredUser_PreviewsEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== "") {
+      writer.uint32(18).string(message.value);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): StoredUser_PreviewsEntry {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseStoredUser_PreviewsEntry() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.value = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<StoredUser_PreviewsEntry>): StoredUser_PreviewsEntry {
+    return StoredUser_PreviewsEntry.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<StoredUser_PreviewsEntry>): StoredUser_PreviewsEntry {
+    const message = createBaseStoredUser_PreviewsEntry() as any;
+    message.key = object.key ?? "";
+    message.value = object.value ?? "";
     return message;
   },
 };
@@ -16446,6 +17312,9 @@ export const StoreAction = {
       case "releaseImages":
         ReleaseImages.encode(message.target.value, writer.uint32(442).fork()).ldelim();
         break;
+      case "gitSource":
+        GitSource.encode(message.target.value, writer.uint32(450).fork()).ldelim();
+        break;
     }
     if (message.shared !== 0) {
       writer.uint32(72).uint32(message.shared);
@@ -16586,6 +17455,13 @@ export const StoreAction = {
 
           message.target = { $case: "releaseImages", value: ReleaseImages.decode(reader, reader.uint32()) };
           continue;
+        case 56:
+          if (tag !== 450) {
+            break;
+          }
+
+          message.target = { $case: "gitSource", value: GitSource.decode(reader, reader.uint32()) };
+          continue;
         case 9:
           if (tag !== 72) {
             break;
@@ -16670,6 +17546,9 @@ export const StoreAction = {
       object.target?.$case === "releaseImages" && object.target?.value !== undefined && object.target?.value !== null
     ) {
       message.target = { $case: "releaseImages", value: ReleaseImages.fromPartial(object.target.value) };
+    }
+    if (object.target?.$case === "gitSource" && object.target?.value !== undefined && object.target?.value !== null) {
+      message.target = { $case: "gitSource", value: GitSource.fromPartial(object.target.value) };
     }
     message.shared = object.shared ?? 0;
     return message;

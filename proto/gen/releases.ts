@@ -6,7 +6,15 @@
 
 /* eslint-disable */
 import _m0 from "protobufjs/minimal.js";
-import { BuildSpec, ConfigSpec, NetworkSpec, ReleaseContent_Source, ReleaseService, SecretSpec } from "./objects.ts";
+import {
+  BuildSpec,
+  ConfigSpec,
+  GitBranch,
+  NetworkSpec,
+  ReleaseContent_Source,
+  ReleaseService,
+  SecretSpec,
+} from "./objects.ts";
 
 export const protobufPackage = "essaim.v1";
 
@@ -26,6 +34,15 @@ export interface ReleaseRequest {
   readonly timeoutMs: number;
   /** From essaimd, which has looked up the images. */
   readonly warnings: readonly string[];
+  /** For a release from git. It is recorded in the transaction that stores the release, so no commit is deployed twice. */
+  readonly git?: GitCommit | undefined;
+}
+
+export interface GitCommit {
+  /** The stack that follows the repository. */
+  readonly stack: string;
+  readonly revision: number;
+  readonly branch: GitBranch | undefined;
 }
 
 export interface WantedStack {
@@ -71,7 +88,16 @@ export interface ReleaseReply {
 }
 
 function createBaseReleaseRequest(): ReleaseRequest {
-  return { stack: "", target: undefined, user: "", confirmed: [], planDigest: "", timeoutMs: 0, warnings: [] };
+  return {
+    stack: "",
+    target: undefined,
+    user: "",
+    confirmed: [],
+    planDigest: "",
+    timeoutMs: 0,
+    warnings: [],
+    git: undefined,
+  };
 }
 
 export const ReleaseRequest = {
@@ -101,6 +127,9 @@ export const ReleaseRequest = {
     }
     for (const v of message.warnings) {
       writer.uint32(66).string(v!);
+    }
+    if (message.git !== undefined) {
+      GitCommit.encode(message.git, writer.uint32(162).fork()).ldelim();
     }
     return writer;
   },
@@ -168,6 +197,13 @@ export const ReleaseRequest = {
 
           message.warnings.push(reader.string());
           continue;
+        case 20:
+          if (tag !== 162) {
+            break;
+          }
+
+          message.git = GitCommit.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -194,6 +230,76 @@ export const ReleaseRequest = {
     message.planDigest = object.planDigest ?? "";
     message.timeoutMs = object.timeoutMs ?? 0;
     message.warnings = object.warnings?.map((e) => e) || [];
+    message.git = (object.git !== undefined && object.git !== null) ? GitCommit.fromPartial(object.git) : undefined;
+    return message;
+  },
+};
+
+function createBaseGitCommit(): GitCommit {
+  return { stack: "", revision: 0, branch: undefined };
+}
+
+export const GitCommit = {
+  encode(message: GitCommit, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.stack !== "") {
+      writer.uint32(10).string(message.stack);
+    }
+    if (message.revision !== 0) {
+      writer.uint32(16).int64(message.revision);
+    }
+    if (message.branch !== undefined) {
+      GitBranch.encode(message.branch, writer.uint32(26).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): GitCommit {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseGitCommit() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.stack = reader.string();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.revision = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.branch = GitBranch.decode(reader, reader.uint32());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<GitCommit>): GitCommit {
+    return GitCommit.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<GitCommit>): GitCommit {
+    const message = createBaseGitCommit() as any;
+    message.stack = object.stack ?? "";
+    message.revision = object.revision ?? 0;
+    message.branch = (object.branch !== undefined && object.branch !== null)
+      ? GitBranch.fromPartial(object.branch)
+      : undefined;
     return message;
   },
 };

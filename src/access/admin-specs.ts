@@ -11,8 +11,9 @@ import { withinStack } from './stack-grants.ts'
 import { containerIn, judgeShell } from './tasks.ts'
 import { mayDeploy, nameOf, type Deployer, type WholeStore } from './users.ts'
 
+/** Whoever can push to the stack's repository counts as one. */
 export const hasDeployers = (facts: WholeStore, stack: string): boolean =>
-  [...facts.list('user')].some((user) => mayDeploy(user, stack))
+  facts.get('gitSource', stack)?.adminRights === false || [...facts.list('user')].some((user) => mayDeploy(user, stack))
 
 function passesForOne(
   facts: WholeStore,

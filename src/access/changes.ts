@@ -1,6 +1,7 @@
 /** Judges each object that a deployer's call writes. */
 import { NetworkSpec, Placement, ReleaseState, type StoredUser } from '../../proto/gen/objects.ts'
 import type { Config, Network, Service, ServiceSpec, StackVariables, Volume } from '../../proto/gen/objects.ts'
+import { stackOfVariables } from '../api-types/git.ts'
 import { ownerOf } from '../base/stack-labels.ts'
 import { CONFINED_LABEL } from '../ingress/routes/index.ts'
 import { judgeCount, judgeFileSize, judgeLabelSize, judgePayloadSize, judgeResources, judgeSize } from './limits.ts'
@@ -28,7 +29,8 @@ export function judgeChange(deployer: Deployer, write: StoreWrite): void {
 }
 
 /** Only those who may deploy a stack read or change its variables. @throws permission-denied `not-granted` */
-export function judgeVariables({ user }: Deployer, stack: string): void {
+export function judgeVariables({ user }: Deployer, id: string): void {
+  const stack = stackOfVariables(id)
   if (!mayDeploy(user, stack)) throw refusal(user, '', `use the variables of the stack ${stack}`, ['Stacks', stack])
 }
 

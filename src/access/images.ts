@@ -4,7 +4,7 @@
  */
 import type { StoredUser } from '../../proto/gen/objects.ts'
 import { canonical } from '../syntax/image-reference.ts'
-import { grantsOf, nameOf, refusal } from './users.ts'
+import { grantsOf, isStackAccount, nameOf, refusal } from './users.ts'
 
 /**
  * Registries that check who may read an image, and whose addresses a user cannot choose. A registry of the user's own
@@ -34,7 +34,9 @@ export function isSharedImage(user: StoredUser, name: string): boolean {
 }
 
 /** No registry can have this name (RFC 6761). A later user with the same name gets another prefix. */
-export const loadedPrefix = (user: StoredUser): string => `${nameOf(user)}-${user.id.slice(0, 6)}.invalid/`
+export const loadedPrefix = (user: StoredUser): string =>
+  // The account of a stack loads no images, and its name is no host name.
+  isStackAccount(user) ? 'stack.invalid/' : `${nameOf(user)}-${user.id.slice(0, 6)}.invalid/`
 
 /** Returns the name under which an image is stored that the user loads as `name`, which has no tag or digest. */
 export function loadedName(user: StoredUser, name: string): string {

@@ -17,8 +17,8 @@ export { claimObject, claimService, withoutShortName } from './claims.ts'
 export { isSharedImage, judgeRegistry, loadedName, loadedPrefix } from './images.ts'
 export { listDomainGrants } from './routes.ts'
 export { judgeResources, judgeSize } from './limits.ts'
-export { findPrefix } from './names.ts'
-export { findDeployer, inStack, listStackAccounts, stackAccountId, withGrantsOf } from './stack-grants.ts'
+export { findPrefix, listKnownStacks } from './names.ts'
+export { findDeployer, inStack, listStackAccounts, stackAccountId, withGrantsOf, withPreviews } from './stack-grants.ts'
 export { imagesIn, judgeShell, judgeVolumeSource } from './tasks.ts'
 export {
   grantsOf,

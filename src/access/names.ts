@@ -1,6 +1,6 @@
 /** The names and labels that a deployer may give to objects. */
 import { OWNER_LABEL, ownerOf, STACK_LABEL } from '../base/stack-labels.ts'
-import { grantsOf, refusal, stackOwning, type Deployer } from './users.ts'
+import { grantsOf, refusal, stackOwning, type Deployer, type WholeStore } from './users.ts'
 
 /** Returns the longest of the stacks that a name starts with, as in `shop_web`. */
 export function findPrefix(stacks: Iterable<string>, name: string): string | undefined {
@@ -26,20 +26,24 @@ export function judgeName(deployer: Deployer, stack: string, field: string, name
 /** One spec can have thousands of names. */
 const stacksByCall = new WeakMap<Deployer, readonly string[]>()
 
-/** Includes stacks without services. They are being prepared, or may be deployed again. */
 function listStacks(deployer: Deployer): readonly string[] {
-  const { facts } = deployer
-  const stacks = stacksByCall.get(deployer) ?? [
+  const stacks = stacksByCall.get(deployer) ?? listKnownStacks(deployer.facts)
+  stacksByCall.set(deployer, stacks)
+  return stacks
+}
+
+/** Includes stacks without services. They are being prepared, or may be deployed again. */
+export function listKnownStacks(facts: WholeStore): readonly string[] {
+  const objects = (['service', 'network', 'secret', 'config'] as const).flatMap((kind) => [...facts.list(kind)])
+  return [
     ...new Set([
-      ...[...facts.list('service'), ...facts.list('network')].map(stackOwning),
+      ...objects.map(stackOwning),
       ...[...facts.list('volume')].map(({ labels }) => ownerOf(labels)),
       ...[...facts.list('release')].map(({ stack }) => stack),
-      ...[...facts.list('stackVariables')].map(({ id }) => id),
+      ...[...facts.list('stackVariables'), ...facts.list('gitSource')].map(({ id }) => id),
       ...[...facts.list('user')].flatMap((each) => grantsOf(each, 'Stacks')),
     ]),
   ]
-  stacksByCall.set(deployer, stacks)
-  return stacks
 }
 
 /** The cluster acts on labels with these prefixes, or will do so one day. */

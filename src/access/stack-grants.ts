@@ -15,9 +15,18 @@ export const stackAccountId = (stack: string): string => STACK_ACCOUNT + stack
 /** Returns the user or account with this id. A stack without grants has an account too, which is not stored. */
 export function findDeployer(users: Users, id: string): StoredUser | undefined {
   const stored = users.get('user', id)
-  if (stored !== undefined || !id.startsWith(STACK_ACCOUNT)) return stored
+  if (!id.startsWith(STACK_ACCOUNT)) return stored && withPreviews(users, stored)
+  if (stored !== undefined) return stored
   const grants = { Stacks: { values: [id.slice(STACK_ACCOUNT.length)] } }
   return StoredUser.create({ id, spec: { annotations: { name: id }, role: 'deployer', grants } })
+}
+
+/** Returns the user with the previews of the stacks that it sees. It may view them, and only git changes them. */
+export function withPreviews(users: Users, user: StoredUser): StoredUser {
+  const previews = [...grantsOf(user, 'Stacks'), ...grantsOf(user, 'ViewedStacks')].flatMap((stack) =>
+    Object.entries(users.get('user', stackAccountId(stack))?.previews ?? {}),
+  )
+  return previews.length === 0 ? user : { ...user, previews: Object.fromEntries(previews) }
 }
 
 /** Returns the stored accounts of the stacks that a user may deploy. */

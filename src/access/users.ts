@@ -2,6 +2,7 @@
 import type {
   Annotations,
   Config,
+  GitSource,
   Network,
   Node,
   Release,
@@ -30,6 +31,7 @@ interface Kinds {
   readonly release: Release
   readonly releaseContent: ReleaseContent
   readonly stackVariables: StackVariables
+  readonly gitSource: GitSource
 }
 
 /** The whole store, not only what the user sees. */
@@ -83,7 +85,7 @@ export function visibleStacks(user: StoredUser | undefined): readonly string[] |
 }
 
 const listSeenStacks = (user: StoredUser): readonly string[] => [
-  ...new Set([...grantsOf(user, 'Stacks'), ...grantsOf(user, 'ViewedStacks')]),
+  ...new Set([...grantsOf(user, 'Stacks'), ...grantsOf(user, 'ViewedStacks'), ...Object.keys(user.previews)]),
 ]
 
 /** Returns whether a deployer's services may use an object: one of its stacks owns it, or it is granted. */

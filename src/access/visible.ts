@@ -10,6 +10,7 @@ import type {
   Volume,
 } from '../../proto/gen/objects.ts'
 import { EVENT_STACK, type EngineEvent } from '../api-types/events.ts'
+import { stackOfVariables } from '../api-types/git.ts'
 import { OWNER_LABEL, ownerOf } from '../base/stack-labels.ts'
 import { mayDeploy, maySee, mayUse, stackOwning, type Annotated } from './users.ts'
 
@@ -22,7 +23,8 @@ const VIEWS: Readonly<Record<string, (user: StoredUser, object: never) => object
   node: (_user, node: object) => node,
   secret: (user, secret: Annotated) => (mayUse(user, 'Secrets', secret) ? secret : undefined),
   config: (user, config: Annotated) => (mayUse(user, 'Configs', config) ? config : undefined),
-  stackVariables: (user, variables: StackVariables) => (mayDeploy(user, variables.id) ? variables : undefined),
+  stackVariables: (user, variables: StackVariables) =>
+    mayDeploy(user, stackOfVariables(variables.id)) ? variables : undefined,
 
   network(user, network: Network): Network | undefined {
     if (mayUse(user, 'Networks', network)) return network

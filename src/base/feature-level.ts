@@ -25,6 +25,9 @@ export const PORT_ADDRESS_LEVEL = 6
  */
 export const RELEASES_LEVEL = 7
 
+/** Needed for `GitSource` objects, which an earlier build cannot read. */
+export const GIT_LEVEL = 7
+
 /** Needed for `StackVariables` objects, which an earlier build cannot read. */
 export const STACK_VARIABLES_LEVEL = 7
 

@@ -1,6 +1,7 @@
 /** Sends one HTTP request to an authority or a webhook, with limits on time and size. */
 import http, { type IncomingHttpHeaders, type IncomingMessage } from 'node:http'
 import https from 'node:https'
+import type { LookupFunction } from 'node:net'
 import { createSecureContext, getCACertificates, type SecureContext } from 'node:tls'
 import { messageOf, systemErrorCode, unavailable } from './errors.ts'
 import { readAtMost } from './streams.ts'
@@ -17,6 +18,8 @@ export interface WebRequest {
   readonly text?: string
   /** Roots that are trusted in addition to the public ones. */
   readonly caPem: string
+  /** Resolves the host, and may refuse its addresses. */
+  readonly lookup?: LookupFunction
   readonly signal: AbortSignal
 }
 
@@ -39,6 +42,7 @@ export async function webRequest(url: URL, request: WebRequest): Promise<WebRepl
     const options = {
       method,
       agent,
+      lookup: request.lookup,
       headers: { 'user-agent': 'essaim', ...headers },
       signal: AbortSignal.any([signal, limit]),
     }

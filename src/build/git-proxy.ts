@@ -21,11 +21,11 @@ import { bareHost, DownloadPolicy, type LoopbackAccess } from '../runtime/regist
 
 /** git opens a few connections at once. Further ones are closed. */
 const MAX_CONNECTIONS = 64
-/** Marks a tunnel for `git://`, which never uses the machine's proxy. */
+/** Marks a tunnel for `git://` or SSH, which never uses the machine's proxy. */
 const DIRECT_HEADER = 'essaim-direct'
 
 /**
- * For `git://`, git calls a program with host and port, and talks to the server through its input and output. This
+ * For `git://`, git calls a program (and so does ssh) with host and port, and talks to the server through its input and output. This
  * script is that program, and connects through the proxy. A shell script could not close only one direction of a
  * connection. So it is written in Perl, which git's package already depends on.
  */

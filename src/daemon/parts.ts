@@ -135,6 +135,7 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
     snapshot: (names) => replicator.snapshot(names),
     makeRoom: (folder, bytes) => replicator.makeRoom(folder, bytes),
   })
+  const releaseImages = createReleaseImagesPart(basics, { control, peers, swarm, builder, images, plane, collection })
   const status: NodePart = createStatusPart(basics, {
     control,
     peers,
@@ -156,7 +157,7 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
     createHistoryPart(basics, { control, swarm, historyStore }),
     logs,
     backups,
-    createReleaseImagesPart(basics, { control, peers, swarm, builder, images, plane, collection }),
+    releaseImages,
     cluster.createNodeRoutes(basics, { machine, node, peers, images, engine, proxy }),
     replicationFeature(replicator, standby),
     createVolumeMoves(basics, { peers, volumes, disk }),
@@ -191,6 +192,7 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
     metrics,
     historyStore,
     clusterLogs: logs.cluster,
+    upload: releaseImages.upload,
   })
 
   const stages: Stages = [

@@ -30,9 +30,17 @@ const READ_BYTES = 1 << 20
 /** Files are read synchronously, which is several times faster for small ones. Ctrl-C must still work. */
 const ENTRIES_AT_ONCE = 500
 
+/** By digest: the list of a folder, or the place of a file. */
+export type LocalObjects = Map<string, Buffer | { readonly path: string; readonly size: number }>
+
 export class LocalTrees implements ObjectSource {
-  readonly #objects = new Map<string, Buffer | { readonly path: string; readonly size: number }>()
+  readonly #objects: LocalObjects
   readonly #buffer = Buffer.allocUnsafe(READ_BYTES)
+
+  /** @param objects gets what is read, so that another process can send it */
+  constructor(objects: LocalObjects = new Map()) {
+    this.#objects = objects
+  }
 
   /**
    * Reads a folder, and returns the digest of its tree. Links are not followed. Sockets, pipes and devices are left out.

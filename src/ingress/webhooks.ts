@@ -1,4 +1,4 @@
-/** Answers the webhooks for image updates, which HAProxy passes to essaimd. Only the leader can check their tokens. */
+/** Answers the webhooks of image updates and repositories, which HAProxy passes to essaimd. Only the leader can check their tokens. */
 import { createServer, type IncomingMessage, type Server } from 'node:http'
 import type { Webhook } from '../../proto/gen/control.ts'
 import type { Clock } from '../base/clock.ts'
@@ -21,7 +21,7 @@ const LEADER_TIMEOUT_MS = 30_000
 
 /** The texts say nothing about the cluster, because the caller may be a stranger. */
 const ANSWERS = {
-  202: 'the image will be checked',
+  202: 'accepted',
   404: 'no such webhook',
   405: 'use POST',
   429: 'too many calls; try again in a few seconds',

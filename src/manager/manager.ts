@@ -33,6 +33,7 @@ import {
   withUsers,
 } from './control/index.ts'
 import { linearizable } from './control/linearizable.ts'
+import { gitHandlers, GitLoop, listGitFacts, recordRelease } from './git/index.ts'
 import { HistoryRecorder } from './history/index.ts'
 import { LeaderLoops, createLeadership } from './leadership.ts'
 import { createLogBroker, logRelayService, type LogBroker, type LogBrokerComponents } from './logs/index.ts'
@@ -200,7 +201,8 @@ class ComposedManager implements Manager {
           logBroker: this.#logBroker,
           replication: this.#replication,
         }),
-        ...releaseHandlers({ store: this.store, clock, random, usage: this.dispatcher.usage }),
+        ...releaseHandlers({ store: this.store, clock, random, usage: this.dispatcher.usage, recordRelease }),
+        ...gitHandlers({ store: this.store, clock, random }),
         watchHappenings: this.#history.watch,
         ...this.#tagQueries.handlers,
         ...this.#ipamQueries.handlers,
@@ -208,7 +210,7 @@ class ComposedManager implements Manager {
         ...createReplicationHandlers({ store, random, loop: this.#replication, recoveredAtMs }),
         ...createClusterHandlers({ store, random, clock, credentials }),
         ...createNodeHandlers({ store, clock: store.clock, raft: this.raft }),
-        ...createStatusHandlers({ store, clock, random, raft: this.raft }),
+        ...createStatusHandlers({ store, clock, random, raft: this.raft, listGitFacts }),
       }),
     )
     this.control = linearizable(control, (signal) => this.raft.readIndex(signal))
@@ -331,6 +333,7 @@ class ComposedManager implements Manager {
       this.#replication,
       new Autoscaler({ store, clock, logger, usage: this.dispatcher.usage }),
       new ReleaseLoop({ store, clock, random, logger, usage: this.dispatcher.usage, logs: this.#logBroker }),
+      new GitLoop({ store, clock, logger }),
       new ScheduleLoop({ store, clock, logger }),
       new ImageUpdater({ store, clock, logger, registry: this.#tagQueries }),
     ]

@@ -82,6 +82,13 @@ const CONTROL_CALLS: Readonly<Record<string, Readonly<Record<string, MethodRule>
     GetStackVariables: forUsers(reading(CONTROL)),
     UpdateStackVariables: forUsers(CONTROL),
   },
+  git: {
+    GetStackGit: forUsers(reading(CONTROL)),
+    UpdateStackGit: forUsers(CONTROL),
+    RemoveStackGit: forUsers(CONTROL),
+    WatchGitSources: LOCAL,
+    RecordGitResult: LOCAL,
+  },
   automation: {
     IssueWebhook: forUsers(CONTROL),
     WatchTagQueries: LOCAL,

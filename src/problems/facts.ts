@@ -3,6 +3,7 @@ import type { BackupItem } from '../../proto/gen/backup.ts'
 import type {
   BackupSettings,
   CertificateState,
+  GitBranch,
   Network,
   Node,
   Release,
@@ -34,11 +35,25 @@ export interface StatusFacts extends ProblemsRequest {
   readonly backups: BackupFacts
   /** The newest release of each stack. */
   readonly releases: readonly Release[]
+  readonly repositories?: readonly GitFacts[]
   readonly routeConflicts: readonly RouteConflict[]
   /** Empty while the HTTP ingress is off. */
   readonly certificates: readonly CertificateState[]
   /** The stack of each name for which only deployers ask for a certificate. */
   readonly deployerDomains?: ReadonlyMap<string, string>
+}
+
+/** A stack that follows a repository. */
+export interface GitFacts {
+  readonly stack: string
+  readonly url: string
+  /** Why the repository cannot be read, or ''. */
+  readonly error: string
+  readonly branch: GitBranch | undefined
+  /** The services that were changed by hand. */
+  readonly drift: readonly string[]
+  /** The stacks of its previews. */
+  readonly previews: readonly string[]
 }
 
 export interface CheckedService {

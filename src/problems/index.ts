@@ -9,6 +9,7 @@ import type { Problem } from '../../proto/gen/status.ts'
 import { findBackupProblems } from './backups.ts'
 import type { StatusFacts } from './facts.ts'
 import { createFinding, type ProblemFinding } from './finding.ts'
+import { findGitProblem } from './git.ts'
 import { findCertificateProblems, findRouteProblems } from './http.ts'
 import { findOverlaps } from './networks.ts'
 import { findLostMajority, findNodeProblems } from './nodes.ts'
@@ -18,7 +19,7 @@ import { findVolumeProblems } from './volumes.ts'
 
 export { findBackupProblems } from './backups.ts'
 export type { BackupFacts, StatusFacts, CheckedService, ShadowedData, UncoveredData } from './facts.ts'
-export type { Competitor, RouteConflict } from './facts.ts'
+export type { Competitor, GitFacts, RouteConflict } from './facts.ts'
 export { formatMessage, formatProblem, toApiProblem } from './finding.ts'
 export { concernsHttp, sumRoutes, toRouteReports } from './http.ts'
 export { parseNodeReport } from './reports.ts'
@@ -28,17 +29,24 @@ export { findShortage } from './space.ts'
 export function findProblems(facts: StatusFacts): readonly Problem[] {
   // Without a leader, nothing updates the store, so its other facts may be wrong.
   if (!facts.hasMajority) return [findLostMajority(facts)]
-  return foldEffects([
+  const { repositories = [] } = facts
+  const findings = [
     ...findNodeProblems(facts),
     ...facts.services.flatMap((service) => findServiceProblem(facts, service) ?? []),
     ...findReleaseProblems(facts),
+    ...repositories.flatMap((repository) => findGitProblem(repository) ?? []),
     ...findOverlaps(facts),
     ...findVolumeProblems(facts),
     ...findBackupProblems(facts.backups),
     ...findRouteProblems(facts),
     ...findCertificateProblems(facts),
     ...Object.entries(facts.undelivered).map(toUndelivered),
-  ]).sort((a, b) => Number(b.critical) - Number(a.critical) || (a.id < b.id ? -1 : 1))
+  ]
+  // A broken preview is normal, and must wake nobody.
+  const previews = new Set(repositories.flatMap((repository) => repository.previews))
+  return foldEffects(findings.filter(({ subject }) => !previews.has(subject?.stack ?? ''))).sort(
+    (a, b) => Number(b.critical) - Number(a.critical) || (a.id < b.id ? -1 : 1),
+  )
 }
 
 function toUndelivered([name, error]: readonly [string, string]): ProblemFinding {

@@ -158,7 +158,7 @@ const FOR_VIEWERS = `
   GET /tasks | GET /tasks/{id} | GET /tasks/{id}/logs | GET /logs | GET /logs/services
   GET /containers/json | GET /containers/{id}/json | GET /containers/{id}/logs | GET /containers/{id}/stats
   GET /networks | GET /networks/{id} | GET /status
-  GET /stacks/{name}/releases | GET /stacks/{name}/releases/{number}
+  GET /stacks/{name}/releases | GET /stacks/{name}/releases/{number} | GET /stacks/{name}/git
   GET /metrics | GET /metrics/current | GET /metrics/series
   GET /volumes | GET /volumes/{name...} | GET /swarm/volumes | GET /swarm/volumes/{id}`
 const FOR_DEPLOYERS = `${FOR_VIEWERS}
@@ -166,7 +166,7 @@ const FOR_DEPLOYERS = `${FOR_VIEWERS}
   GET /secrets | GET /secrets/{id} | POST /secrets/create | POST /secrets/{id}/update | DELETE /secrets/{id}
   GET /stacks/{name} | POST /stacks/{name}/plan | POST /stacks/{name}/releases
   GET /stacks/{name}/releases/{number}/content | POST /stacks/{name}/releases/{number}/cancel
-  GET /stacks/{name}/variables | POST /stacks/{name}/variables
+  GET /stacks/{name}/variables | POST /stacks/{name}/variables | POST /stacks/{name}/git | DELETE /stacks/{name}/git
   GET /configs | GET /configs/{id} | POST /configs/create | POST /configs/{id}/update | DELETE /configs/{id}
   POST /stacks/{name}/files/{tree} | GET /stacks/{name}/releases/{number}/log
   POST /networks/create | DELETE /networks/{id} | DELETE /volumes/{name...} | DELETE /swarm/volumes/{id}

@@ -12,7 +12,7 @@ const WORDS = {
   services:
     'service orchestrat schedul placement constraint automation rolling deploy(?!er) forecast bad-specs memory pressure ' +
     'scale job manager/control worker executor updates-page',
-  stacks: 'stack compose release deploy(?!er) data-from',
+  stacks: 'stack git compose release deploy(?!er) data-from',
   nodes:
     'raft store membership ca/ certificates root-rotation peer rpc dispatcher composition swarm node failover failure ' +
     'manager(?!/) integration/manager/(?!acme) linearizable two-of-five reboot restart chaos hostile-clients disk leader',

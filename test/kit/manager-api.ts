@@ -27,6 +27,7 @@ import { silentLogger } from '../../src/base/logger.ts'
 import { createClusterHandlers, createNodeHandlers } from '../../src/manager/membership/index.ts'
 import { HistoryRecorder } from '../../src/manager/history/index.ts'
 import { createReplicationHandlers, ReplicationLoop } from '../../src/manager/replication/index.ts'
+import { gitHandlers } from '../../src/manager/git/index.ts'
 import { releaseHandlers } from '../../src/manager/releases/index.ts'
 import { createStatusHandlers } from '../../src/manager/control/index.ts'
 import { LeaderProxy, LocalServer, fromServiceError, mount, openLocalChannel } from '../../src/manager/rpc/index.ts'
@@ -71,6 +72,7 @@ export class ManagerApi implements AsyncDisposable {
       ...cluster.control,
       ...createStatusHandlers(parts),
       ...releaseHandlers({ ...parts, usage: { reports: () => new Map() } }),
+      ...gitHandlers(parts),
       ...createBuildHandlers({ store, nodeId: '', issueTicket: () => '' }),
       ...createClusterHandlers({ store, clock: systemClock(), random: systemRandom }),
       ...createNodeHandlers({ store, clock: systemClock(), raft }),

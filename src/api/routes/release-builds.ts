@@ -51,7 +51,8 @@ async function readLog(ctx: RouteContext, deps: ReleaseBuildDeps): Promise<void>
   const { name: stack = '', number } = ctx.params
   const releaseId = `${stack}/${Number(number)}`
   // For a deployer, the releases of other stacks do not exist.
-  if (!isDeployer(ctx, stack)) throw notFound('no-such-release', `no such release: ${releaseId}`)
+  if (!isDeployer(ctx, new Map(Object.entries(ctx.user?.previews ?? {})).get(stack) ?? stack))
+    throw notFound('no-such-release', `no such release: ${releaseId}`)
   const offset = ctx.query.integer('offset') ?? 0
   if (offset < 0) throw invalidArgument('bad-parameter', 'offset must not be negative')
   const { key } = await deps.control.getImageWork({ releaseId, key: '', failedNodeIds: [] }, ctx.signal)

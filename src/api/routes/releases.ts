@@ -27,6 +27,8 @@ export interface ReleaseRouteDeps extends Pick<ServiceRouteDeps, 'control' | 'pi
   readonly peers: DataCheckDeps['peers']
 }
 
+type ReleaseCaller = Pick<RouteContext, 'user' | 'version' | 'signal'>
+
 /** It is the start of names of services and networks. */
 const STACK_NAME = /^[a-zA-Z\d][\w-]{0,60}$/
 /** A call to the leader may have 4 MiB, and the digests and networks are still to come. */
@@ -56,7 +58,8 @@ export function releaseRoutes(deps: ReleaseRouteDeps): readonly ApiRoute[] {
       method: 'GET',
       path: '/stacks/{name}',
       role: 'deployer',
-      handle: async (ctx) => ctx.json(200, await readSpecs(ctx, deps).catch(explainOldLeader)),
+      handle: async (ctx) =>
+        ctx.json(200, await readSpecs(deps, readSelector(ctx), ctx.signal).catch(explainOldLeader)),
     },
     route('POST', 'plan', 'deployer', async (ctx) => control.planRelease(await readRequest(ctx, deps), ctx.signal)),
     route('POST', 'releases', 'deployer', async (ctx) =>
@@ -73,18 +76,21 @@ export function releaseRoutes(deps: ReleaseRouteDeps): readonly ApiRoute[] {
   ]
 }
 
-async function readSpecs(ctx: RouteContext, { control }: ReleaseRouteDeps): Promise<StackSpecs> {
-  const selector = readSelector(ctx)
+export async function readSpecs(
+  { control }: ReleaseRouteDeps,
+  selector: ReleaseSelector,
+  signal: AbortSignal,
+): Promise<StackSpecs> {
   const ofStack = { filters: { label: { values: [`${STACK_LABEL}=${selector.stack}`] } } }
   const [{ services }, { volumes }, networks, releases] = await Promise.all([
-    control.listServices(ofStack, ctx.signal),
-    control.listVolumes(ofStack, ctx.signal),
-    clusterNetworks(control).list(ctx.signal),
-    control.listReleases(selector, ctx.signal),
+    control.listServices(ofStack, signal),
+    control.listVolumes(ofStack, signal),
+    clusterNetworks(control).list(signal),
+    control.listReleases(selector, signal),
   ])
   const contents = await Promise.all(
     (JSON.parse(releases.json) as readonly Release[]).map(({ Number: number }) =>
-      control.getReleaseContent({ ...selector, number }, ctx.signal),
+      control.getReleaseContent({ ...selector, number }, signal),
     ),
   )
   return {
@@ -96,7 +102,7 @@ async function readSpecs(ctx: RouteContext, { control }: ReleaseRouteDeps): Prom
 }
 
 /** A leader of an earlier build does not know these calls. */
-function explainOldLeader(error: unknown): never {
+export function explainOldLeader(error: unknown): never {
   if (error instanceof EssaimError && error.class === 'not-implemented' && error.code === 'rpc-failed')
     requireLevel(RELEASES_LEVEL - 1, RELEASES_LEVEL, 'stacks can have releases')
   throw error
@@ -109,14 +115,28 @@ function readSelector({ params, user }: RouteContext): ReleaseSelector {
   return { stack, number: Number(number), user: user ? nameOf(user) : '' }
 }
 
-async function readRequest(ctx: RouteContext, deps: ReleaseRouteDeps): Promise<ReleaseRequest> {
-  const { stack, user } = readSelector(ctx)
+/** @throws invalid-argument `stack-name` */
+export function checkStackName(stack: string): void {
   if (!STACK_NAME.test(stack))
     throw invalidArgument('stack-name', `invalid stack name: "${stack}"; use up to 61 letters, digits, "-" and "_"`)
-  const sent = (await readBody(ctx, 'POST /stacks/{name}/releases')) as SentRelease
+}
+
+async function readRequest(ctx: RouteContext, deps: ReleaseRouteDeps): Promise<ReleaseRequest> {
+  const { stack } = readSelector(ctx)
+  checkStackName(stack)
+  return await toReleaseRequest(ctx, deps, stack, await readBody(ctx, 'POST /stacks/{name}/releases'))
+}
+
+/** Checks a request whose fields have their types, and pins its images with the caller's rights. */
+export async function toReleaseRequest(
+  ctx: ReleaseCaller,
+  deps: ReleaseRouteDeps,
+  stack: string,
+  sent: SentRelease,
+): Promise<ReleaseRequest> {
   const options = {
     stack,
-    user,
+    user: ctx.user ? nameOf(ctx.user) : '',
     confirmed: sent.Confirmed ?? [],
     planDigest: sent.PlanDigest ?? '',
     timeoutMs: sent.TimeoutMs ?? 0,
@@ -145,7 +165,7 @@ function sumLengths(value: unknown): number {
   return Object.values(Object(value) as object).reduce<number>((sum, each) => sum + sumLengths(each), 0)
 }
 
-async function readNetworks(ctx: RouteContext, deps: ReleaseRouteDeps, { Networks = [] }: SentRelease) {
+async function readNetworks(ctx: ReleaseCaller, deps: ReleaseRouteDeps, { Networks = [] }: SentRelease) {
   const specs: NetworkSpec[] = []
   for (const { Name = '', External, Request } of Networks) {
     if (External !== true)
@@ -168,7 +188,7 @@ const rethrowFor =
   }
 
 async function pinAll(
-  ctx: RouteContext,
+  ctx: ReleaseCaller,
   deps: ReleaseRouteDeps,
   stack: string,
   wanted: WantedStack & { readonly resolve: string },

@@ -67,6 +67,7 @@ type Answer = (ctx: RouteContext, deps: UserRouteDeps) => Promise<unknown>
 const LOCAL: StoredUser = {
   id: '',
   meta: undefined,
+  previews: {},
   spec: UserSpec.create({ annotations: { name: 'local' }, role: 'admin' }),
   certificates: [],
   sessions: [],

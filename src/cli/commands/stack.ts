@@ -7,6 +7,7 @@ import { stackLogsCommand } from '../service/log-search.ts'
 import { stackEnvCommands } from '../stack/env.ts'
 import { stackExportCommand } from '../stack/export.ts'
 import { currentFolder, toComposePath } from '../stack/folder.ts'
+import { disconnect, stackGit, stackUpdate } from '../stack/git.ts'
 import { loadComposeFiles } from '../../compose/load.ts'
 import { NAMESPACE_LABEL } from '../../compose/names.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
@@ -127,6 +128,8 @@ const rm: CommandSpec = {
 
 async function removeStack(cli: Cli, namespace: string, detach: boolean): Promise<boolean> {
   const client = cli.client()
+  // Otherwise the next push would bring the stack back.
+  if (await disconnect(cli, namespace)) cli.stdout.write(`Disconnecting the repository of ${namespace}\n`)
   const query = { filters: ofStack(namespace) }
   const [found, networks, secrets, configs] = await Promise.all([
     client.json<ServiceObject[]>('GET', '/services', { query }),
@@ -205,6 +208,7 @@ const stack: GroupSpec = {
     ...RELEASE_COMMANDS,
     stackEnvCommands,
     stackExportCommand,
+    stackGit,
     stackGrant,
     stackLogsCommand,
     ls,
@@ -212,6 +216,7 @@ const stack: GroupSpec = {
     stackRevoke,
     rm,
     services,
+    stackUpdate,
   ],
 }
 

@@ -1,11 +1,12 @@
 /** The commands `essaim stack env …`, for the variables that the cluster keeps with a stack. */
 import { buffer } from 'node:stream/consumers'
 import type { StackVariablesBody, StackVariablesUpdate } from '../../api-types/stack-variables.ts'
+import { PREVIEW_VARIABLES, stackOfVariables } from '../../api-types/git.ts'
 import { EssaimError, invalidArgument } from '../../base/errors.ts'
 import { parseEnvFile } from '../../compose/env-file.ts'
 import { readText } from '../../compose/files.ts'
 import { valueOf } from '../../compose/interpolate.ts'
-import type { Cli, CommandSpec, GroupSpec } from '../command.ts'
+import type { Cli, CommandSpec, GroupSpec, OptionValues } from '../command.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
 import { toOutputText } from '../output/terminal-text.ts'
 import { currentFolder } from './folder.ts'
@@ -31,10 +32,11 @@ async function update(cli: Cli, stack: string, body: StackVariablesUpdate): Prom
   // The name may be misspelled. The change is made, so a failure of this question is no failure of the command.
   const releases = await cli
     .client()
-    .json<unknown[]>('GET', `${stackPath(stack)}/releases`)
+    .json<unknown[]>('GET', `${stackPath(stackOfVariables(stack))}/releases`)
     .catch(() => undefined)
-  if (releases?.length === 0) cli.stderr.write(`There is no stack ${stack} yet.\n`)
-  cli.stderr.write(`The change takes effect with the next "essaim stack deploy ${stack}".\n`)
+  if (releases?.length === 0) cli.stderr.write(`There is no stack ${stackOfVariables(stack)} yet.\n`)
+  const next = stack === stackOfVariables(stack) ? `"essaim stack deploy ${stack}"` : 'commit of each preview'
+  cli.stderr.write(`The change takes effect with the next ${next}.\n`)
   return 0
 }
 
@@ -58,12 +60,17 @@ function parseAssignment(cli: Cli, text: string, index: number): readonly [strin
   throw invalidArgument('bad-variable', `variable ${index + 1} has no value; write NAME=value, or export NAME first`)
 }
 
+const PREVIEWS = { flags: '--previews', help: "Use the variables of the stack's previews, which get none of its own" }
+
+const chooseSet = (stack: string, options: OptionValues): string =>
+  options['previews'] === true ? stack + PREVIEW_VARIABLES : stack
+
 const set: CommandSpec = {
   name: 'set',
   arguments: '<stack> [variable...]',
   usage: 'STACK [NAME[=VALUE]...]',
   help: 'Set variables for the Compose files of a stack',
-  options: [{ flags: '--env-file <file>', list: true, help: 'Read variables from a file, or "-" for stdin' }],
+  options: [{ flags: '--env-file <file>', list: true, help: 'Read variables from a file, or "-" for stdin' }, PREVIEWS],
   async run(cli, [stack = '', ...assignments], options) {
     const variables = {
       ...(await readEnvFiles(cli, (options['envFile'] as string[] | undefined) ?? [])),
@@ -71,7 +78,7 @@ const set: CommandSpec = {
     }
     if (Object.keys(variables).length === 0)
       throw invalidArgument('bad-variable', 'no variables given; write "essaim stack env set STACK NAME=value"')
-    return await update(cli, stack, { Set: variables })
+    return await update(cli, chooseSet(stack, options), { Set: variables })
   },
 }
 
@@ -86,6 +93,7 @@ const ls: CommandSpec = {
   arguments: '<stack>',
   help: 'List the variables of a stack',
   options: [
+    PREVIEWS,
     { flags: '--values', help: 'Also show the values' },
     {
       flags: '--format <string>',
@@ -93,7 +101,7 @@ const ls: CommandSpec = {
     },
   ],
   async run(cli, [stack = ''], options) {
-    const { Variables } = await cli.client().json<StackVariablesBody>('GET', pathOf(stack))
+    const { Variables } = await cli.client().json<StackVariablesBody>('GET', pathOf(chooseSet(stack, options)))
     const rows = Object.entries(Variables).sort(([a], [b]) => (a < b ? -1 : 1))
     const columns = options['values'] === true ? '{{.Name}}\t{{.Value}}' : '{{.Name}}'
     const text = renderListing(rows, { fields: FIELDS, columns, format: options['format'] as string | undefined })
@@ -107,7 +115,8 @@ const rm: CommandSpec = {
   aliases: ['remove'],
   arguments: '<stack> <name...>',
   help: 'Remove variables of a stack',
-  run: (cli, [stack = '', ...names]) => update(cli, stack, { Remove: names }),
+  options: [PREVIEWS],
+  run: (cli, [stack = '', ...names], options) => update(cli, chooseSet(stack, options), { Remove: names }),
 }
 
 export const stackEnvCommands: GroupSpec = {

@@ -1,10 +1,11 @@
 /** Shows the progress of a release until it ends. The leader carries it out, so it does not depend on this command. */
 import { buffer } from 'node:stream/consumers'
 import { setTimeout as delay } from 'node:timers/promises'
+import { listReverted } from '../../api-types/release-texts.ts'
 import { isInProgress, type Release } from '../../api-types/releases.ts'
 import { EssaimError, messageOf } from '../../base/errors.ts'
-import type { Cli } from '../command.ts'
-import { formatStep, toLines } from '../output/releases.ts'
+import type { Cli, OptionValues } from '../command.ts'
+import { formatChanges, formatStep, toLines } from '../output/releases.ts'
 import { toTerminalLine } from '../output/terminal-text.ts'
 
 const POLL_MS = 200
@@ -117,3 +118,33 @@ export async function formatLastLines(cli: Cli, release: Release): Promise<strin
 
 export const hasBuildFailed = ({ Steps }: Release): boolean =>
   Steps.some(({ Kind, State }) => Kind === 'build' && State === 'failed')
+
+/** Shows a release that has started and, unless told otherwise, waits for it. Returns the exit status. */
+export async function showRelease(cli: Cli, started: Release, options: OptionValues): Promise<number> {
+  const quiet = options['quiet'] === true
+  const goal = started.RollbackTo === undefined ? '' : `: back to release ${started.RollbackTo}`
+  if (!quiet)
+    cli.stdout.write(`Release ${started.Number} of ${started.Stack}${goal}\n${formatChanges(started.Changes)}`)
+  if (options['detach'] === true && isInProgress(started)) {
+    cli.stderr.write(describeUnfinished(started))
+    return 0
+  }
+  return report(cli, await followRelease(cli, started, { quiet }), quiet)
+}
+
+async function report(cli: Cli, ended: Release, quiet: boolean): Promise<number> {
+  const isComplete = ended.State === 'complete'
+  const output = isComplete ? cli.stdout : cli.stderr
+  // The progress has shown the log of the build.
+  if (!isComplete && (quiet || !hasBuildFailed(ended))) output.write(await formatLastLines(cli, ended))
+  const reverted = listReverted(ended)
+  const back = reverted.length === 0 ? [] : [`these services have gone back by themselves: ${reverted.join(', ')}`]
+  output.write(toLines([describeEnd(ended), ...back, ...ended.Notes]))
+  return isComplete ? 0 : 1
+}
+
+export function describeEnd({ Stack, Number, State, Error }: Release): string {
+  const name = `Release ${Number} of ${Stack}`
+  if (State === 'complete') return `${name} is complete.`
+  return `${name} ${State === 'cancelled' ? 'has stopped' : 'has failed'}: ${Error ?? ''}`
+}

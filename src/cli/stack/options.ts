@@ -18,3 +18,14 @@ export function stackPath(stack: string): string {
   checkName(stack)
   return `/stacks/${encodeURIComponent(stack)}`
 }
+
+export const CONFIRM: OptionSpec = {
+  flags: '--confirm <id>',
+  list: true,
+  help: 'Agree to a change that needs your consent (Essaim only)',
+}
+
+export const WAIT_OPTIONS: readonly OptionSpec[] = [
+  { flags: '-d, --detach [bool]', bool: true, help: 'Exit immediately instead of waiting for the release to end' },
+  { flags: '-q, --quiet', help: 'Suppress progress output' },
+]

@@ -1,5 +1,4 @@
 /** The commands that plan, start and show releases: `essaim stack deploy|diff|history|rollback|cancel`. */
-import { listReverted } from '../../api-types/release-texts.ts'
 import { isInProgress, type Release, type ReleaseOptions, type ReleasePlan } from '../../api-types/releases.ts'
 import type { ReleaseRequest, RollbackRequest } from '../../api-types/releases.ts'
 import { failedPrecondition, invalidArgument, notFound } from '../../base/errors.ts'
@@ -8,16 +7,11 @@ import { confirmed } from '../confirm.ts'
 import { renderListing } from '../output/listing.ts'
 import { formatChanges, formatRelease, HISTORY_COLUMNS, HISTORY_FIELDS, toLines } from '../output/releases.ts'
 import { parseDuration } from '../values.ts'
-import { describeUnfinished, followRelease, formatLastLines, hasBuildFailed, isRefusal, releasePath } from './follow.ts'
-import { COMPOSE_FILE, stackPath } from './options.ts'
+import { describeEnd, followRelease, formatLastLines, isRefusal, releasePath, showRelease } from './follow.ts'
+import { deployFromGit, GIT_OPTIONS } from './git.ts'
+import { COMPOSE_FILE, CONFIRM, stackPath, WAIT_OPTIONS } from './options.ts'
 
 const RESOLVE_MODES: readonly string[] = ['always', 'changed', 'never']
-
-const CONFIRM: OptionSpec = {
-  flags: '--confirm <id>',
-  list: true,
-  help: 'Agree to a change that needs your consent (Essaim only)',
-}
 
 /** The options that decide what is deployed. */
 const PROJECT_OPTIONS: readonly OptionSpec[] = [
@@ -35,11 +29,6 @@ const PROJECT_OPTIONS: readonly OptionSpec[] = [
     help: 'Query the registry to resolve image digest and supported platforms ("always", "changed", "never")',
   },
   { flags: '--with-registry-auth', help: 'Send registry authentication details to Swarm agents' },
-]
-
-const WAIT_OPTIONS: readonly OptionSpec[] = [
-  { flags: '-d, --detach [bool]', bool: true, help: 'Exit immediately instead of waiting for the release to end' },
-  { flags: '-q, --quiet', help: 'Suppress progress output' },
 ]
 
 const START_OPTIONS: readonly OptionSpec[] = [
@@ -60,8 +49,10 @@ const deploy: CommandSpec = {
   aliases: ['up'],
   arguments: '<stack>',
   help: 'Deploy a new stack or update an existing stack',
-  options: [...PROJECT_OPTIONS, ...START_OPTIONS],
+  options: [...PROJECT_OPTIONS, ...GIT_OPTIONS, ...START_OPTIONS],
   async run(cli, [stack = ''], options) {
+    if (Object.entries(options).some(([name, value]) => name.startsWith('git') && value !== undefined))
+      return deployFromGit(cli, stack, options)
     const { request, upload } = await readProject(cli, stack, options, true)
     return release(cli, { stack, request, upload }, options)
   },
@@ -193,14 +184,7 @@ async function release(cli: Cli, { stack, request, upload }: Submission, options
     cli.stdout.write(`Nothing to change in ${stack}.\n`)
     return 0
   }
-  const quiet = options['quiet'] === true
-  const goal = started.RollbackTo === undefined ? '' : `: back to release ${started.RollbackTo}`
-  if (!quiet) cli.stdout.write(`Release ${started.Number} of ${stack}${goal}\n${formatChanges(started.Changes)}`)
-  if (options['detach'] === true && isInProgress(started)) {
-    cli.stderr.write(describeUnfinished(started))
-    return 0
-  }
-  return report(cli, await followRelease(cli, started, { quiet }), quiet)
+  return showRelease(cli, started, options)
 }
 
 async function submit(cli: Cli, stack: string, body: Request): Promise<Release> {
@@ -226,21 +210,4 @@ async function answerQuestions(
     return { Confirmed: Questions.map(({ ID }) => ID) }
   const flags = open.map(({ ID }) => `--confirm ${ID}`).join(' ')
   throw failedPrecondition('unconfirmed', `Nothing was changed. If this is what you want, add ${flags}`)
-}
-
-async function report(cli: Cli, ended: Release, quiet: boolean): Promise<number> {
-  const isComplete = ended.State === 'complete'
-  const output = isComplete ? cli.stdout : cli.stderr
-  // The progress has shown the log of the build.
-  if (!isComplete && (quiet || !hasBuildFailed(ended))) output.write(await formatLastLines(cli, ended))
-  const reverted = listReverted(ended)
-  const back = reverted.length === 0 ? [] : [`these services have gone back by themselves: ${reverted.join(', ')}`]
-  output.write(toLines([describeEnd(ended), ...back, ...ended.Notes]))
-  return isComplete ? 0 : 1
-}
-
-function describeEnd({ Stack, Number, State, Error }: Release): string {
-  const name = `Release ${Number} of ${Stack}`
-  if (State === 'complete') return `${name} is complete.`
-  return `${name} ${State === 'cancelled' ? 'has stopped' : 'has failed'}: ${Error ?? ''}`
 }

@@ -14,8 +14,9 @@ import { networkRoutes, type SharedNetworkDeps } from '../../api/routes/networks
 import { nodeRoutes } from '../../api/routes/nodes.ts'
 import { pluginRoutes } from '../../api/routes/plugins.ts'
 import { secretRoutes } from '../../api/routes/secrets.ts'
-import { releaseRoutes } from '../../api/routes/releases.ts'
+import { releaseRoutes, type ReleaseRouteDeps } from '../../api/routes/releases.ts'
 import { serviceRoutes, type ServiceRouteDeps } from '../../api/routes/services.ts'
+import { stackGitRoutes } from '../../api/routes/stack-git.ts'
 import { stackVariableRoutes } from '../../api/routes/stack-variables.ts'
 import { swarmRoutes } from '../../api/routes/swarm.ts'
 import { systemRoutes, type SystemDeps } from '../../api/routes/system.ts'
@@ -129,16 +130,22 @@ export function createRoutes(parts: RouteParts): readonly ApiRoute[] {
   ]
 }
 
-/** Returns the routes whose answers depend on this node's manager. */
-function clusterRoutes(parts: RouteParts, control: ControlClient, resolver: ImageResolver): readonly ApiRoute[] {
-  const { engine, plane, swarm, bus, clock, clusterLogs } = parts
+/** Returns what the routes of services and releases need, for an admin. */
+export function createAdminDeps(
+  parts: RouteParts,
+  control: ControlClient,
+  resolver = createImageResolver(parts.images, otherNodes(parts)),
+): ServiceRouteDeps & ReleaseRouteDeps {
+  const { plane, peers, clusterLogs } = parts
   const networks: SharedNetworkDeps = {
     plane,
     defaults: parts.configuration().networkDefaults,
     isGlobalPlugin: (driver) => parts.plugins.globalDrivers.isGlobal(driver),
     findIpamPlugin: (name) => parts.plugins.directory.find('ipamdriver', name),
   }
-  const services: ServiceRouteDeps = {
+  return {
+    networks,
+    peers,
     control,
     clusterLogs,
     pinImages: async (ctx, spec, current) =>
@@ -149,9 +156,15 @@ function clusterRoutes(parts: RouteParts, control: ControlClient, resolver: Imag
     localNetworkName: (reference) => localNetwork(plane, reference),
     generateName: () => madeUpName(systemRandom, 0),
   }
+}
+
+/** Returns the routes whose answers depend on this node's manager. */
+function clusterRoutes(parts: RouteParts, control: ControlClient, resolver: ImageResolver): readonly ApiRoute[] {
+  const { engine, plane, swarm, bus, clock, clusterLogs } = parts
+  const services = createAdminDeps(parts, control, resolver)
   return [
     ...networkRoutes({
-      ...networks,
+      ...services.networks,
       plane,
       engine,
       cluster: () => (swarm.status().manager ? clusterNetworks(control) : undefined),
@@ -166,10 +179,11 @@ function clusterRoutes(parts: RouteParts, control: ControlClient, resolver: Imag
     ...swarmRoutes({ swarm, control }),
     ...nodeRoutes({ control }),
     ...serviceRoutes(services),
-    ...releaseRoutes({ ...services, networks, peers: parts.peers }),
+    ...releaseRoutes(services),
     ...taskRoutes({ control, clusterLogs, localNodeId: () => swarm.identity()?.nodeId }),
     ...secretRoutes({ control }),
     ...stackVariableRoutes({ control }),
+    ...stackGitRoutes({ control }),
     ...configRoutes({ control }),
     ...swarmVolumeRoutes({ control, clock: parts.clock }),
     ...httpRoutes({ control, proxy: parts.proxy, ...otherNodes(parts) }),

@@ -2,6 +2,7 @@
 import type { ControlClient } from '../../api/control-client.ts'
 import type { ApiRoute } from '../../api/route.ts'
 import { API_LIMITS, createApiServer, type ApiServer } from '../../api/server.ts'
+import type { GitComponents } from '../../git/index.ts'
 import type { HistoryStore } from '../../history/index.ts'
 import type { MetricsServer } from '../metrics/server.ts'
 import { collectWarnings, type Basics, type NodePart } from '../node-part.ts'
@@ -9,6 +10,7 @@ import { taskContainers } from '../node/task-containers.ts'
 import { createUsers } from '../users/index.ts'
 import type { MachineFacts } from '../wiring/machine.ts'
 import { createRoutes, type RouteParts } from './api-routes.ts'
+import { createGitPart } from './git.ts'
 import { openListeners, type ApiListeners } from './listeners.ts'
 
 interface ApiNeeds extends Omit<
@@ -21,6 +23,7 @@ interface ApiNeeds extends Omit<
   readonly control: ControlClient
   readonly metrics: MetricsServer
   readonly historyStore: HistoryStore
+  readonly upload: GitComponents['upload']
 }
 
 export function createApi(basics: Basics, needs: ApiNeeds): NodePart {
@@ -34,6 +37,7 @@ export function createApi(basics: Basics, needs: ApiNeeds): NodePart {
     )
   const filtersItself = (route: ApiRoute): boolean => ofFeatures.includes(route)
   const users = createUsers(basics, { parts, control, historyStore, createServer, filtersItself })
+  const git = createGitPart(basics, { parts, control, upload: needs.upload })
   const ofFeatures = [...features, users].flatMap((part) => part.routes ?? [])
   const routes = [...ofFeatures, ...createRoutes(parts)]
   let listeners: ApiListeners | undefined
@@ -41,9 +45,10 @@ export function createApi(basics: Basics, needs: ApiNeeds): NodePart {
     async start() {
       listeners = await openListeners(configuration, createServer(), logger)
       await users.start?.()
+      await git.start?.()
     },
     async stop(options) {
-      await Promise.all([listeners?.close(), users.stop?.(options)])
+      await Promise.all([listeners?.close(), users.stop?.(options), git.stop?.(options)])
     },
   }
 }

@@ -5,7 +5,7 @@
  * current only for a second after the leader has confirmed it.
  */
 import type { ApiSettings, StoredUser } from '../../../proto/gen/objects.ts'
-import { listStackAccounts, withGrantsOf } from '../../access/index.ts'
+import { listStackAccounts, withGrantsOf, withPreviews } from '../../access/index.ts'
 import type { ControlClient } from '../../api/control-client.ts'
 import type { Clock } from '../../base/clock.ts'
 import { messageOf } from '../../base/errors.ts'
@@ -125,7 +125,12 @@ export class UserDirectory {
     this.#users = new Map(stored.map((user) => [user.id, user]))
     // essaimd checks these grants before it knows the stack. The leader checks the others.
     const users = stored.map((user) =>
-      withGrantsOf(user, this.listAccounts(user), ['Registries', 'Images', 'HostFolders', 'Volumes']),
+      withGrantsOf(withPreviews({ get: (_kind, id) => this.#users.get(id) }, user), this.listAccounts(user), [
+        'Registries',
+        'Images',
+        'HostFolders',
+        'Volumes',
+      ]),
     )
     this.#logins = new Map(
       users.flatMap((user): (readonly [string, Login])[] => [

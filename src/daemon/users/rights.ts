@@ -173,6 +173,8 @@ export function describeRequest(key: string, { received, params, query }: ApiReq
       // A refused name may be a misplaced value, but such a request has no details.
       return [...named('set', { names }, 'names'), ...named('removed', received, 'Remove')]
     }
+    if (key === 'POST /stacks/{name}/git')
+      return Object.entries(GIT_FIELDS).flatMap(([field, noun]) => named(noun, received, field))
     if (key.startsWith('POST /backups/'))
       return [
         ...named('volume', { names: query.all('volume') }, 'names'),
@@ -186,6 +188,13 @@ export function describeRequest(key: string, { received, params, query }: ApiReq
   return describe().join(', ')
 }
 
+/** An address with a password is refused, and a refused request has no details. */
+const GIT_FIELDS = {
+  URL: 'repository',
+  AdminRights: 'admin rights',
+  'Previews.Pattern': 'previews',
+  'Previews.DataFrom': 'data from',
+}
 const RESTORE_FIELDS = { Volumes: 'volume', As: 'as', Stack: 'for the stack' }
 
 /** For containers, execs and volumes. */

@@ -15,14 +15,15 @@ import { configRoutes } from '../../api/routes/configs.ts'
 import { networkRoutes } from '../../api/routes/networks.ts'
 import { nodeRoutes } from '../../api/routes/nodes.ts'
 import { secretRoutes } from '../../api/routes/secrets.ts'
-import { releaseRoutes } from '../../api/routes/releases.ts'
+import { releaseRoutes, type ReleaseRouteDeps } from '../../api/routes/releases.ts'
 import { serviceRoutes, type ServiceRouteDeps } from '../../api/routes/services.ts'
+import { stackGitRoutes } from '../../api/routes/stack-git.ts'
 import { stackVariableRoutes } from '../../api/routes/stack-variables.ts'
 import { swarmVolumeRoutes, swarmVolumesAsLocal } from '../../api/routes/swarm-volumes.ts'
 import { systemRoutes, type SystemDeps } from '../../api/routes/system.ts'
 import { taskRoutes } from '../../api/routes/tasks.ts'
 import { fromServiceError } from '../../manager/rpc/index.ts'
-import { systemDeps } from '../serve-api/api-routes.ts'
+import { systemDeps, type RouteParts } from '../serve-api/api-routes.ts'
 import { TaskContainers } from './containers.ts'
 import type { UserNeeds } from './contract.ts'
 import { UserImages } from './images.ts'
@@ -66,29 +67,18 @@ export class ScopedRoutes {
   }
 
   #create(user: StoredUser, route: ApiRoute): readonly ApiRoute[] {
-    const { swarm, clock, clusterLogs, peers } = this.#needs.parts
-    const images: string[] = []
-    const control = createControlClient({
-      channel: () => swarm.controlChannel(),
-      errorOf: fromServiceError,
-      clock,
-      user: { userId: user.id, images },
-    })
-    const services: ServiceRouteDeps = {
-      control,
-      clusterLogs,
-      pinImages: (ctx, spec, current) => this.#images.pin({ user, control, ctx, proven: images }, spec, current),
-      localNetworkName: () => undefined,
-      generateName: () => '',
-    }
+    const { swarm, clock, clusterLogs } = this.#needs.parts
+    const services = createUserDeps(this.#needs.parts, user, this.#images)
+    const { control } = services
     return [
       ...systemRoutes(scopedSystem(this.#system, user)),
       ...nodeRoutes({ control }),
       ...serviceRoutes(services),
-      ...releaseRoutes({ ...services, control: this.#withTurns(user, control), networks: {}, peers }),
+      ...releaseRoutes({ ...services, control: this.#withTurns(user, control) }),
       ...taskRoutes({ control, clusterLogs, localNodeId: () => swarm.identity()?.nodeId }),
       ...secretRoutes({ control }),
       ...stackVariableRoutes({ control }),
+      ...stackGitRoutes({ control }),
       ...configRoutes({ control }),
       ...scopedNetworkRoutes(user, control, this.#needs),
       ...swarmVolumeRoutes({ control, clock }),
@@ -96,6 +86,31 @@ export class ScopedRoutes {
       ...this.#images.routes(user, control),
       ...this.#containers.routes(user, control, route),
     ]
+  }
+}
+
+/** Returns what the routes of services and releases need, for one request of a user. */
+export function createUserDeps(
+  parts: RouteParts,
+  user: StoredUser,
+  userImages = new UserImages(parts),
+): ServiceRouteDeps & ReleaseRouteDeps {
+  const { swarm, clock, clusterLogs, peers } = parts
+  const images: string[] = []
+  const control = createControlClient({
+    channel: () => swarm.controlChannel(),
+    errorOf: fromServiceError,
+    clock,
+    user: { userId: user.id, images },
+  })
+  return {
+    networks: {},
+    peers,
+    control,
+    clusterLogs,
+    pinImages: (ctx, spec, current) => userImages.pin({ user, control, ctx, proven: images }, spec, current),
+    localNetworkName: () => undefined,
+    generateName: () => '',
   }
 }
 

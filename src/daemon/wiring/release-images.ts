@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { localNetworkRequest } from '../../api/convert/networks.ts'
-import { releaseBuildRoutes } from '../../api/routes/release-builds.ts'
+import { releaseBuildRoutes, type ReleaseBuildDeps } from '../../api/routes/release-builds.ts'
 import { messageOf } from '../../base/errors.ts'
 import { SerialQueue } from '../../base/lifecycle.ts'
 import { ReconcileLoop } from '../../base/reconcile-loop.ts'
@@ -25,6 +25,7 @@ interface ReleaseImageNeeds extends Pick<ImageComponents, 'control' | 'builder' 
   readonly collection: DiskCollection
 }
 
+type Upload = ReleaseBuildDeps['upload']
 type Load = () => Promise<ReleaseImageWork>
 
 const RECONNECT_MS = 1_000
@@ -32,7 +33,10 @@ const RECONNECT_MS = 1_000
 const KEEP_PERIOD_MS = 60_000
 const BUILD_NETWORK = 'essaim-builds'
 
-export function createReleaseImagesPart(basics: Basics, needs: ReleaseImageNeeds): NodePart {
+export function createReleaseImagesPart(
+  basics: Basics,
+  needs: ReleaseImageNeeds,
+): NodePart & { readonly upload: Upload } {
   const { clock, configuration } = basics
   const { control, peers, swarm, images, plane, collection } = needs
   const { dataRoot } = configuration
@@ -55,7 +59,9 @@ export function createReleaseImagesPart(basics: Basics, needs: ReleaseImageNeeds
     ))
   const leading = new Leading(components, swarm, load)
   serveCalls(peers, load)
+  const upload: Upload = async (stack, tree, pack) => (await load()).trees.upload({ stack, tree }, pack)
   return {
+    upload,
     workerFeature: () => ({
       async leave() {
         if (existsSync(join(dataRoot, 'build', 'files')) || readKept(dataRoot).length > 0)
@@ -73,7 +79,7 @@ export function createReleaseImagesPart(basics: Basics, needs: ReleaseImageNeeds
     },
     routes: releaseBuildRoutes({
       control,
-      upload: async (stack, tree, pack) => (await load()).trees.upload({ stack, tree }, pack),
+      upload,
       readLog: async (key, offset, signal) => (await load()).logs.read(key, offset, signal),
     }),
   }

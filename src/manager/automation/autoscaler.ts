@@ -8,12 +8,15 @@ import type { ClusterUsage } from '../usage.ts'
 import { parsePolicies } from './policy.ts'
 import { isUpdating, PolicyLoop, type Decide, type PolicyLoopComponents } from './policy-loop.ts'
 import { needOf, withNeed, type Load, type Peaks } from './scale-plan.ts'
+import { findSleepGroups } from './sleep-groups.ts'
 
 /**
  * A new leader has no reports at first, which looks like no load. So it starts to count the quiet period
  * (`ScalePolicy.quietMs`) only after this time.
  */
 const FIRST_REPORTS_MS = 5_000
+/** While a request waits for the other services of a stack. */
+const WAKING_PERIOD_MS = 50
 
 export class Autoscaler extends PolicyLoop {
   readonly #usage: ClusterUsage
@@ -47,10 +50,30 @@ export class Autoscaler extends PolicyLoop {
     // If a service publishes one of the proxy's ports itself, the requests to that port are not counted.
     const listeners = this.store.view(httpListeners)
     const seesRequests = Boolean(listeners?.httpPort && listeners.httpsPort)
-    return (service, view) => this.#decide(service, view, measurements, seesRequests && hasRoutes(service, view))
+    const isRequested = ({ id }: Service): boolean => {
+      const { requests, concurrency } = measurements.loadOf(id, [])
+      return requests + concurrency > 0
+    }
+    const groups = this.store.view((view) => findSleepGroups(view, ids, { isRequested, nowMs: this.clock.wallMs() }))
+    return (service, view) => {
+      const group = groups.get(service.id)
+      const isRouted = hasRoutes(service, view)
+      // The first request must find the database running.
+      if (group?.isStarting === true && isRouted && service.scaling?.replicas === 0) {
+        this.wakeWithin(WAKING_PERIOD_MS)
+        return service
+      }
+      const canWake = seesRequests && (group?.isRouted ?? isRouted)
+      return this.#decide(service, view, measurements, { canWake, isNeeded: group?.isNeeded === true })
+    }
   }
 
-  #decide(service: Service, view: ReadView, measurements: Measurements, canWake: boolean): Service {
+  #decide(
+    service: Service,
+    view: ReadView,
+    measurements: Measurements,
+    { canWake, isNeeded }: { readonly canWake: boolean; readonly isNeeded: boolean },
+  ): Service {
     const policy = parsePolicies(service.spec).scale
     if (policy === undefined || service.scaling === undefined) return service
     const { replicas, reason } = service.scaling
@@ -64,6 +87,7 @@ export class Autoscaler extends PolicyLoop {
     if (peaks[0]?.replicas !== replicas || isUpdating(service) || nowMs < this.#informedAtMs)
       peaks = [{ replicas, reason, atMs: nowMs }]
     let need = needOf(policy, replicas, measurements.loadOf(service.id, tasks))
+    if (need.replicas === 0 && isNeeded) need = { replicas: 1, reason: 'its stack is in use' }
     if (need.replicas === 0 && !canWake) need = { replicas: 1, reason: 'no HTTP route could start the service' }
     // Do not scale to zero while a task starts. If its pull took longer than the quiet period, it would never run.
     if (need.replicas === 0 && replicas > 0 && tasks.some(isStarting)) need = { ...need, replicas: 1 }

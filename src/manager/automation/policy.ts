@@ -67,14 +67,14 @@ function refuseMisspelled(name: string): void {
 }
 
 function routeWarnings(
-  { min, targets }: ScalePolicy,
+  { min, targets, withStack }: ScalePolicy,
   spec: ServiceSpec,
   cluster: Cluster | undefined,
 ): readonly string[] {
   if (min > 0 && targets.requests === undefined && targets.concurrency === undefined) return []
   const problem = 'the service cannot scale by its requests'
   if (cluster?.http?.enabled !== true) return [`${problem} until you run "essaim http enable"`]
-  return wantsRoutes(spec.annotations?.labels ?? {}) ? [] : [`${problem}, because it has no HTTP route`]
+  return withStack || wantsRoutes(spec.annotations?.labels ?? {}) ? [] : [`${problem}, because it has no HTTP route`]
 }
 
 function readPolicies(spec: ServiceSpec): Policies {

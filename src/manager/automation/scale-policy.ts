@@ -1,5 +1,6 @@
 /** Reads the labels `essaim.scale.*`. docs/guides/scaling.md describes them. */
 import type { ServiceSpec } from '../../../proto/gen/objects.ts'
+import { STACK_LABEL } from '../../base/stack-labels.ts'
 import { sizeBytes } from '../../base/units.ts'
 import { badLabel, PERIOD, periodMs, type LabelReader } from './labels.ts'
 
@@ -14,6 +15,8 @@ export interface ScalePolicy {
   readonly targets: Readonly<Record<Metric, number | undefined>>
   /** A task is removed when it has not been needed for this time. */
   readonly quietMs: number
+  /** The service sleeps and wakes together with the others of its stack that have this setting. */
+  readonly withStack?: true
 }
 
 const SCALE = 'essaim.scale'
@@ -28,7 +31,7 @@ export function readScalePolicy(labels: LabelReader, spec: ServiceSpec): ScalePo
   if (first === undefined) return undefined
   labels.allowOnly(
     SCALE,
-    ['min', 'max', ...METRICS, 'quiet'].map((name) => `.${name}`),
+    ['min', 'max', ...METRICS, 'quiet', 'with-stack'].map((name) => `.${name}`),
   )
   if (spec.mode?.mode?.$case !== 'replicated') throw badLabel(first, 'only replicated services can be autoscaled')
   const targets = readTargets(labels, spec)
@@ -39,7 +42,11 @@ export function readScalePolicy(labels: LabelReader, spec: ServiceSpec): ScalePo
   if (max === undefined) throw badLabel(`${SCALE}.max`, 'missing; set the largest number of replicas')
   if (max > least && !hasTarget)
     throw badLabel(`${SCALE}.max`, `needs a target; set ${SCALE}.requests, .concurrency, .cpu or .memory`)
-  return { min, max, targets, quietMs: labels.read(`${SCALE}.quiet`, PERIOD, periodMs) ?? DEFAULT_QUIET_MS }
+  const withStack = labels.flag(`${SCALE}.with-stack`)
+  if (withStack && (min > 0 || labels.text(STACK_LABEL) === undefined))
+    throw badLabel(`${SCALE}.with-stack`, `needs ${SCALE}.min=0, and a service of a stack`)
+  const quietMs = labels.read(`${SCALE}.quiet`, PERIOD, periodMs) ?? DEFAULT_QUIET_MS
+  return { min, max, targets, quietMs, ...(withStack && { withStack }) }
 }
 
 function readTargets(labels: LabelReader, spec: ServiceSpec): ScalePolicy['targets'] {

@@ -42,6 +42,7 @@ export { taskName } from './tasks.ts'
 
 type ClusterHandlers = 'getCluster' | 'updateCluster' | 'listNodes' | 'getNode' | 'updateNode' | 'removeNode'
 type ReleaseHandlers = `${'plan' | 'create' | 'get' | 'cancel'}Release` | 'listReleases' | 'getReleaseContent'
+type GitHandlers = `${'get' | 'update' | 'remove'}StackGit` | 'watchGitSources' | 'recordGitResult'
 
 /** The handlers of `ControlService` that this folder implements. */
 export type ControlHandlers = Omit<
@@ -49,6 +50,7 @@ export type ControlHandlers = Omit<
   | ClusterHandlers
   | keyof StatusHandlers
   | ReleaseHandlers
+  | GitHandlers
   | keyof BuildHandlers
   | 'updateVolume'
   | 'forceTakeover'

@@ -8,13 +8,18 @@ import type { WriteView } from '../store/contract.ts'
  *
  * @param spec has passed `validateUserSpec`; undefined takes everything back
  */
-export function putStackAccount(view: WriteView, stack: string, spec: UserSpec | undefined): void {
+export function putStackAccount(
+  view: WriteView,
+  stack: string,
+  spec: UserSpec | undefined,
+  previews = view.get('user', stackAccountId(stack))?.previews ?? {},
+): void {
   const id = stackAccountId(stack)
   const stored = view.get('user', id)
-  if (spec === undefined || isEmpty(spec)) {
+  if (spec === undefined || (isEmpty(spec) && Object.keys(previews).length === 0)) {
     if (stored !== undefined) view.remove('user', id)
-  } else if (stored === undefined) view.create('user', { ...StoredUser.create({ id }), spec })
-  else view.update('user', { ...stored, spec })
+  } else if (stored === undefined) view.create('user', { ...StoredUser.create({ id }), spec, previews })
+  else view.update('user', { ...stored, spec, previews })
   const cluster = view.cluster()
   if (cluster?.api !== undefined) view.update('cluster', { ...cluster, api: nextRevision(cluster.api) })
 }

@@ -14,7 +14,7 @@ import { alreadyExists, notFound, resourceExhausted } from '../../base/errors.ts
 import { newClusterObjectId } from '../../base/ids.ts'
 import type { Random } from '../../base/random.ts'
 import { ownerOf } from '../../base/stack-labels.ts'
-import { findProblems, type StatusFacts, type CheckedService } from '../../problems/index.ts'
+import { findProblems, type GitFacts, type StatusFacts, type CheckedService } from '../../problems/index.ts'
 import { certificateStates } from '../acme/index.ts'
 import { findDeployerDomains } from '../http-services.ts'
 import { eligibility } from '../orchestrator/eligibility.ts'
@@ -32,6 +32,7 @@ interface StatusComponents {
   readonly clock: Clock
   readonly random: Random
   readonly raft: Pick<RaftNode, 'status'>
+  readonly listGitFacts?: (view: ReadView) => readonly GitFacts[]
 }
 
 export type StatusHandlers = ReturnType<typeof createStatusHandlers>
@@ -93,7 +94,8 @@ function chooseName(targets: readonly AlertTarget[], { name, format }: AlertTarg
   return chosen
 }
 
-function collectFacts(view: ReadView, { store, clock, raft }: StatusComponents, request: ProblemsRequest): StatusFacts {
+function collectFacts(view: ReadView, components: StatusComponents, request: ProblemsRequest): StatusFacts {
+  const { store, clock, raft, listGitFacts } = components
   const { members, leader, raftId } = raft.status()
   const [nowMs, dateMs] = [store.clock.wallMs(), clock.wallMs()]
   // A follower knows only its own connections. It needs none to other followers while it has a leader.
@@ -118,6 +120,7 @@ function collectFacts(view: ReadView, { store, clock, raft }: StatusComponents, 
     strayData: listStrayData(view, request),
     backups: toBackupFacts(view, computeOverview(view, nowMs).items),
     releases: listNewestReleases(view),
+    repositories: listGitFacts?.(view) ?? [],
     routeConflicts: findRouteConflicts(view),
     certificates: hasIngress ? certificateStates(view, dateMs) : [],
     deployerDomains: findDeployerDomains(view),

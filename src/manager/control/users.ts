@@ -46,7 +46,7 @@ export function userHandlers(parts: ControlParts) {
         if (reference === '') {
           if (view.byName('user', name).length > 0) throw nameTaken('user', `user ${name} already exists`)
           if (view.count('user') >= MAX_USERS) throw badField('Name', `a swarm can have ${MAX_USERS} users`)
-          view.create('user', { id, meta: undefined, spec, certificates: [], sessions: [] })
+          view.create('user', { id, meta: undefined, spec, previews: {}, certificates: [], sessions: [] })
           return
         }
         const user = findUser(view, reference)

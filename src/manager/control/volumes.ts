@@ -101,7 +101,7 @@ export function toDetails(view: ReadView, volume: Volume): VolumeDetails {
   }
 }
 
-function removeVolume(view: WriteView, volume: Volume, force: boolean): void {
+export function removeVolume(view: WriteView, volume: Volume, force: boolean): void {
   const { id, name, hostname } = volume
   if (volume.operation) throw conflict('volume-busy', `volume ${name} is being moved or replaced`)
   const isReachable = (view.get('node', volume.nodeId)?.status?.state ?? NodeState.DOWN) !== NodeState.DOWN

@@ -1,4 +1,4 @@
-/** Webhooks for image updates. A token allows one thing: to have the tag of one service checked now. */
+/** Webhooks. A token allows one thing: to have the tag of one service, or the repository of one stack, checked now. */
 import { createHash, timingSafeEqual } from 'node:crypto'
 import type { Empty, Webhook, WebhookRequest } from '../../../proto/gen/control.ts'
 import { failedPrecondition, notFound, resourceExhausted } from '../../base/errors.ts'
@@ -7,7 +7,7 @@ import { RateLimit } from '../../base/rate-limit.ts'
 import type { ControlParts } from './parts.ts'
 import { find } from './references.ts'
 
-/** Per service. Each call is written to the Raft log and causes a request to the registry. */
+/** Per webhook. Each call is written to the Raft log, and causes a request to the registry or the repository. */
 const CALLS = { perSecond: 1, burst: 30, maxKeys: 10_000 }
 
 export function webhookHandlers({ store, random }: ControlParts) {
@@ -40,11 +40,14 @@ export function createWebhookHandlers({ store, clock }: Pick<ControlParts, 'stor
       await store.update((view) => {
         const service = view.get('service', serviceId)
         const status = service?.imageUpdate
-        if (!service || !status || token === '' || !timingSafeEqual(hash(token), hash(status.webhookToken)))
+        const [source] = view.byName('gitSource', `/${serviceId}`)
+        if (token === '' || !timingSafeEqual(hash(token), hash((source ?? status)?.webhookToken ?? '')))
           throw notFound('webhook-not-found', 'no such webhook')
         if (!calls.take(serviceId))
           throw resourceExhausted('webhook-rate', 'too many calls; try again in a few seconds')
-        view.update('service', { ...service, imageUpdate: { ...status, requests: status.requests + 1 } })
+        if (source) view.update('gitSource', { ...source, looks: source.looks + 1 })
+        else if (service && status)
+          view.update('service', { ...service, imageUpdate: { ...status, requests: status.requests + 1 } })
       })
       return {}
     },

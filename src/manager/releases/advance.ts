@@ -3,9 +3,10 @@
  * in the transaction that records it. So a new leader repeats nothing, and leaves nothing out.
  */
 import { DependencyCondition, FailureAction, StepKind, StepState, UpdateState } from '../../../proto/gen/objects.ts'
-import type { ReleaseDependency, ReleaseStep } from '../../../proto/gen/objects.ts'
+import type { ReleaseDependency, ReleaseStep, Service } from '../../../proto/gen/objects.ts'
 import { EssaimError } from '../../base/errors.ts'
 import { formatDuration } from '../../base/units.ts'
+import { parsePolicies } from '../automation/policy.ts'
 import { imagesState, withBuiltImages } from '../builds/index.ts'
 import { copy } from './copies.ts'
 import { finish, goBack } from './ending.ts'
@@ -14,7 +15,7 @@ import { judgeStart, judgeStep, noteFewRequests, type ReleaseVerdict } from './j
 import { findEarlierRun, findFailure, findLiveTask, isSettled, observe, type Failure } from './observe.ts'
 import { listWaiting } from './order.ts'
 import { describeProgress } from './progress.ts'
-import { hasEnded, isChange, isWrite } from './records.ts'
+import { hasEnded, isChange, isWrite, listServices } from './records.ts'
 import type { Run } from './run.ts'
 import { isScheduled } from './specs.ts'
 import { awaitNode, awaitPorts, deployService, dropService, stopJob } from './writes.ts'
@@ -123,6 +124,10 @@ function distribute(run: Run, step: ReleaseStep): Result {
 function mayStart(run: Run, { name, needs }: ReleaseStep): boolean | ReleaseVerdict {
   // The cluster may have been without a leader for long, or restored from a backup.
   if (run.nowMs >= run.release.deadlineMs) return false
+  // The autoscaler wakes such services for a release: a migration needs its database, and new tasks must be judged.
+  const sleeps = ({ spec, scaling }: Service): boolean =>
+    scaling?.replicas === 0 && parsePolicies(spec).scale?.withStack === true
+  if (listServices(run.view, run.release.stack).some(sleeps)) return false
   for (const need of needs) {
     const state = checkNeed(run, need)
     if (state === 'waiting') return false

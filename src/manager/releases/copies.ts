@@ -1,6 +1,6 @@
 /** The step of a release that fills its volumes from another stack. src/manager/backup/copies.ts has the rules. */
 import { StepKind, StepState, type ReleaseService, type ReleaseStep } from '../../../proto/gen/objects.ts'
-import { judgeVolumeSource, mayDeploy, refusal } from '../../access/index.ts'
+import { isStackAccount, judgeVolumeSource, mayDeploy, refusal } from '../../access/index.ts'
 import { EssaimError, invalidArgument } from '../../base/errors.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
 import { findSharedWrites, followCopies, listUncopied, planCopies, startCopies } from '../backup/index.ts'
@@ -12,7 +12,10 @@ import { actorOf, type Writer } from './writes.ts'
 
 /** @throws permission-denied unless the user may deploy both stacks and mount each volume, and so could read the data anyway */
 function findCopies(writer: Writer, from: string, services: readonly ReleaseService[]) {
-  const { user } = actorOf(writer)
+  const actor = actorOf(writer).user
+  // An admin has chosen this for the previews of a stack.
+  const isChosen = writer.view.byName('gitSource', writer.stack)[0]?.previews?.dataFrom === from
+  const user = actor && isChosen && isStackAccount(actor) ? undefined : actor
   if (user && !mayDeploy(user, from)) throw refusal(user, 'DataFrom', `read the data of ${from}`, ['Stacks', from])
   if (from === writer.stack) throw invalidArgument('bad-release', 'DataFrom must name another stack')
   const request = { from, to: writer.stack, specs: services.flatMap(({ spec }) => spec ?? []) }

@@ -1,7 +1,7 @@
 /** The calls that plan, start, show and cancel releases. */
 import { isDeepStrictEqual } from 'node:util'
 import { Release, ReleaseOrigin, ReleaseState, StepKind } from '../../../proto/gen/objects.ts'
-import type { ReleaseReply, ReleaseRequest, ReleaseSelector } from '../../../proto/gen/releases.ts'
+import type { GitCommit, ReleaseReply, ReleaseRequest, ReleaseSelector } from '../../../proto/gen/releases.ts'
 import { findDeployer, mayDeploy, maySee, refusal } from '../../access/index.ts'
 import type { Clock } from '../../base/clock.ts'
 import { conflict, failedPrecondition, invalidArgument, notFound, permissionDenied } from '../../base/errors.ts'
@@ -28,6 +28,8 @@ export interface ReleaseHandlerParts {
   readonly clock: Clock
   readonly random: Random
   readonly usage: Pick<ClusterUsage, 'reports'>
+  /** Notes that a commit has become a release, in the transaction that stores it. It may refuse the release. */
+  readonly recordRelease?: (view: WriteView, commit: GitCommit, release: Release, warnings: readonly string[]) => void
 }
 
 /** Enough for a slow build and a long migration. Failures are usually noticed within seconds. */
@@ -138,10 +140,11 @@ async function create(parts: ReleaseHandlerParts, request: ReleaseRequest, call:
   store.draft((view) => {
     actorOf(writerOf(view))
     requireNoRelease(view, stack)
+    if (request.git) parts.recordRelease?.(view, request.git, Release.create(), [])
   })
   const planned = plan(parts, request, call)
   requireConsent(planned, request)
-  if (store.view((view) => isRepetition(view, stack, planned))) return planned.number - 1
+  if (request.git === undefined && store.view((view) => isRepetition(view, stack, planned))) return planned.number - 1
   for (const prepare of planned.preparations) await store.update((view) => prepare(actorOf(writerOf(view))))
   return await store.update((view) => {
     // Another stack may have started a release since the plan.
@@ -206,6 +209,7 @@ function start(
     steps,
   }
   addRelease(view, release, content)
+  if (request.git) parts.recordRelease?.(view, request.git, release, planned.shown.Warnings)
   if (steps.some(({ kind }) => kind === StepKind.DISTRIBUTE)) startImages(view, release, builds)
   return number
 }

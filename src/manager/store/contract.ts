@@ -11,6 +11,7 @@ import type {
   BackupRepository,
   Cluster,
   Config,
+  GitSource,
   Network,
   Node,
   Release,
@@ -37,6 +38,7 @@ export interface ObjectKinds {
   readonly releaseImages: ReleaseImages
   readonly task: Task
   readonly stackVariables: StackVariables
+  readonly gitSource: GitSource
   readonly network: Network
   readonly secret: Secret
   readonly config: Config

@@ -81,6 +81,16 @@ export const KINDS: { readonly [K in ObjectKind]: Kind<K> } = {
     uniqueName: false,
   },
   stackVariables: { kind: 'stackVariables', noun: 'variables of stack', names: () => [], uniqueName: false },
+  // `byName` finds it by the name of a preview, and by the id of its webhook after a slash.
+  gitSource: {
+    kind: 'gitSource',
+    noun: 'repository of stack',
+    names: ({ id, webhookId, branches }) => [
+      `/${webhookId}`,
+      ...branches.flatMap(({ stack }) => (stack === id ? [] : named(stack))),
+    ],
+    uniqueName: false,
+  },
   task: { kind: 'task', noun: 'task', names: () => [], uniqueName: false },
 }
 

@@ -9,6 +9,7 @@ import { useServices, useStatus, useVolumes } from '../../data/cluster.ts'
 import type { Live } from '../../data/live.ts'
 import { useMay } from '../../data/user.ts'
 import {
+  ActionButton,
   compareNames,
   describeService,
   Empty,
@@ -27,6 +28,7 @@ import {
 } from '../../ui/index.ts'
 import { Crash } from '../services/crash.tsx'
 import { Diagram } from './diagram.tsx'
+import { ConnectDialog, Repository } from './git.tsx'
 import { createGraph } from './graph.ts'
 import { ReleaseNotice, Releases } from './releases.tsx'
 import './stacks.css'
@@ -96,10 +98,16 @@ function StackList() {
   const toRows = (all: readonly Service[]): readonly Row[] =>
     [...Map.groupBy(all, serviceStackOf)].filter(([name]) => name !== '').sort(([a], [b]) => compareNames(a, b))
   const deploy = useMay('deployer') && (
-    <a class="button primary" href={href('stacks', '', { tab: 'deploy' })}>
-      Deploy a stack
-    </a>
+    <>
+      <ActionButton action="connect" role="deployer">
+        Connect a repository
+      </ActionButton>
+      <a class="button primary" href={href('stacks', '', { tab: 'deploy' })}>
+        Deploy a stack
+      </a>
+    </>
   )
+  const [action] = useParam('action')
   const empty = (
     <Empty title="There are no stacks yet" command="essaim stack deploy shop">
       Paste or drop a Compose file, and see what it would create before you deploy it.
@@ -110,12 +118,14 @@ function StackList() {
       <Loaded live={services}>
         {(all) => <Table label="Stacks" columns={columns} rows={toRows(all)} rowKey={([name]) => name} empty={empty} />}
       </Loaded>
+      {action === 'connect' && <ConnectDialog stack="" />}
     </Page>
   )
 }
 
 function StackPage({ name, deploys }: PageProps & { readonly deploys: boolean }) {
-  const showsReleases = useParam('tab')[0] === 'releases'
+  const [tab] = useParam('tab')
+  const showsReleases = tab === 'releases'
   const live = useServices()
   const services = live.data?.filter((service) => serviceStackOf(service) === name) ?? []
   const problems = useStatus().data?.Problems ?? []
@@ -141,10 +151,11 @@ function StackPage({ name, deploys }: PageProps & { readonly deploys: boolean })
     <Page title={name} parents={PARENTS} summary={summary}>
       <Problems problems={problems.filter(({ Stack }) => Stack === name)} />
       {!showsReleases && <ReleaseNotice stack={name} />}
-      <Tabs tabs={{ '': 'Parts', releases: 'Releases', ...(useMay('deployer') && { deploy: 'Deploy' }) }} />
+      <Tabs tabs={{ '': 'Parts', releases: 'Releases', git: 'Git', ...(useMay('deployer') && { deploy: 'Deploy' }) }} />
       {showsReleases && <Releases stack={name} />}
       {deploys && <LazyDeploy name={name} />}
-      {!showsReleases && !deploys && <Loaded live={live}>{showParts}</Loaded>}
+      {tab === 'git' && <Repository stack={name} />}
+      {!showsReleases && tab !== 'git' && !deploys && <Loaded live={live}>{showParts}</Loaded>}
     </Page>
   )
 }

@@ -184,6 +184,7 @@ export class AssignmentBoard {
       case 'releaseImages':
       case 'user':
       case 'stackVariables':
+      case 'gitSource':
       case 'cluster':
       case 'secret':
       case 'config':

@@ -1,0 +1,235 @@
+/** The commands for stacks that follow a repository: `essaim stack deploy --git`, `stack update` and `stack git`. */
+import { text as readStream } from 'node:stream/consumers'
+import { setTimeout as delay } from 'node:timers/promises'
+import { shortCommit, type FollowedBranch, type StackGit, type StackGitUpdate } from '../../api-types/git.ts'
+import type { Release } from '../../api-types/releases.ts'
+import { EssaimError, failedPrecondition, invalidArgument } from '../../base/errors.ts'
+import { ageNs } from '../../base/units.ts'
+import { readText } from '../../compose/files.ts'
+import type { Cli, CommandSpec, OptionSpec, OptionValues } from '../command.ts'
+import { toLines } from '../output/releases.ts'
+import { renderTable } from '../output/table.ts'
+import { registryAuthOf } from '../registry-auth.ts'
+import { currentFolder } from './folder.ts'
+import { isRefusal, showRelease } from './follow.ts'
+import { COMPOSE_FILE, CONFIRM, stackPath, WAIT_OPTIONS } from './options.ts'
+
+export const GIT_OPTIONS: readonly OptionSpec[] = [
+  { flags: '--git <url>', help: 'Follow a branch of a repository, as URL#BRANCH, and deploy each push (Essaim only)' },
+  {
+    flags: '--git-admin [bool]',
+    bool: true,
+    help: "Give its releases an admin's rights: whoever can push becomes root",
+  },
+  { flags: '--git-ca <file>', help: "Trust this CA for the repository's server" },
+  { flags: '--git-host-key <key>', help: 'Pin this SSH host key (default: the first that the server shows)' },
+  { flags: '--git-registry <domain>', list: true, help: 'Let its releases use your login to this registry' },
+  { flags: '--git-token-file <file>', help: 'Read a token for the repository from a file, or "-" for stdin' },
+  { flags: '--git-web-url <url>', help: "The repository's page, if commit statuses must go to another host or port" },
+]
+
+const PREVIEW_OPTIONS: readonly OptionSpec[] = [
+  { flags: '--previews <pattern>', help: "Give each branch that matches a preview, such as 'preview/*' ('': none)" },
+  { flags: '--preview-data-from <stack>', help: "Start new previews with a copy of this stack's volumes" },
+  { flags: '--preview-domain <domain>', help: "The domain of the previews, such as '*.test.example.org'" },
+  { flags: '--preview-expire <duration>', help: 'Remove a preview after this time without use (default 7d)' },
+  { flags: '--preview-limit <uint>', help: 'Number of previews (default 10)' },
+  { flags: '--preview-sleep <duration>', help: 'Stop a preview after this time without a request (default 15m)' },
+]
+
+const POLL_MS = 200
+/** The leader may have other repositories to fetch first. */
+const PATIENCE_MS = 10 * 60_000
+
+const gitPath = (stack: string): string => `${stackPath(stack)}/git`
+
+/** Leaves out the fields without a value. */
+const given = <T extends object>(fields: { readonly [K in keyof T]: T[K] | undefined }): T =>
+  Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== undefined)) as T
+
+async function readUpdate(cli: Cli, options: OptionValues): Promise<StackGitUpdate> {
+  const text = (name: string) => options[name] as string | undefined
+  const list = (name: string) => options[name] as readonly string[] | undefined
+  const readFile = async (path: string | undefined): Promise<string | undefined> =>
+    path && (path === '-' ? await readStream(cli.stdin) : readText(currentFolder(), path)).trim()
+  const Previews = given<NonNullable<StackGitUpdate['Previews']>>({
+    Pattern: text('previews'),
+    Domain: text('previewDomain'),
+    DataFrom: text('previewDataFrom'),
+    Limit: parse('--preview-limit', text('previewLimit'), (each) => (/^\d{1,9}$/.test(each) ? Number(each) : NaN)),
+    SleepMs: parse('--preview-sleep', text('previewSleep'), toMs),
+    ExpireMs: parse('--preview-expire', text('previewExpire'), toMs),
+  })
+  const logins = list('gitRegistry')?.map((domain) => [domain, readLogin(cli, domain)] as const)
+  return given<StackGitUpdate>({
+    URL: text('git'),
+    Files: list('composeFile')?.filter((path) => path !== ''),
+    Token: await readFile(text('gitTokenFile')),
+    CA: await readFile(text('gitCa')),
+    HostKey: text('gitHostKey'),
+    WebURL: text('gitWebUrl'),
+    RegistryAuth: logins && Object.fromEntries(logins),
+    AdminRights: options['gitAdmin'] as boolean | undefined,
+    Previews: Object.keys(Previews).length > 0 ? Previews : undefined,
+    Confirmed: list('confirm'),
+    RotateWebhook: options['rotateWebhook'] === true || undefined,
+  })
+}
+
+const toMs = (text: string): number => Math.round((ageNs(text) ?? NaN) / 1e6)
+
+function parse(flag: string, text: string | undefined, toNumber: (text: string) => number): number | undefined {
+  const value = text === undefined ? undefined : toNumber(text)
+  if (!Number.isNaN(value)) return value
+  const example = toNumber === toMs ? 'a duration such as 30m or 7d' : 'a number'
+  throw invalidArgument('flag', `invalid argument "${text ?? ''}" for "${flag}": use ${example}`)
+}
+
+function readLogin({ configDir }: Cli, domain: string): string {
+  const login = registryAuthOf(configDir, domain === 'docker.io' ? 'image' : `${domain}/image`, 'refused')
+  if (Buffer.from(login, 'base64url').toString() !== '{}') return login
+  throw failedPrecondition('no-login', `you have no login to ${domain}; run "essaim login ${domain}" first`)
+}
+
+/** Serves `stack deploy --git`. */
+export async function deployFromGit(cli: Cli, stack: string, options: OptionValues): Promise<number> {
+  const other = ['data-from', 'timeout', 'with-registry-auth'].find(
+    (flag) => options[flag.replaceAll(/-(.)/g, (_, letter: string) => letter.toUpperCase())] !== undefined,
+  )
+  if (other !== undefined) throw invalidArgument('flag', `--${other} cannot be combined with --git`)
+  if (options['git'] === undefined)
+    throw invalidArgument(
+      'flag',
+      `the flags --git-… need --git; to change only them, use "essaim stack update ${stack}"`,
+    )
+  return await change(cli, stack, { ...(await readUpdate(cli, options)), Redeploy: true }, options)
+}
+
+/** Changes the settings, and waits for the release that this causes. */
+async function change(cli: Cli, stack: string, body: StackGitUpdate, options: OptionValues): Promise<number> {
+  let git = await cli.client().json<StackGit>('POST', gitPath(stack), { body })
+  const isDue = (): boolean => git.Error === undefined && findBranch(git, stack)?.Commit === undefined
+  const deploys = isDue() && options['detach'] !== true
+  for (const startMs = cli.now(); deploys && isDue();) {
+    if (cli.now() - startMs > PATIENCE_MS)
+      throw failedPrecondition('git-slow', `the commit is still waiting; "essaim stack git ${stack}" shows its state`)
+    await delay(POLL_MS, undefined, { signal: cli.signal })
+    git = await cli
+      .client()
+      .json<StackGit>('GET', gitPath(stack), { signal: cli.signal })
+      .catch((error: unknown) => (isRefusal(error) ? Promise.reject(error as Error) : git))
+  }
+  if (options['quiet'] !== true || git.Error !== undefined) cli.stdout.write(formatSettings(git))
+  return deploys ? await showOutcome(cli, git, stack, options) : 0
+}
+
+const findBranch = ({ Branches }: StackGit, stack: string) => Branches.find(({ Stack }) => Stack === stack)
+
+async function showOutcome(cli: Cli, git: StackGit, stack: string, options: OptionValues): Promise<number> {
+  const { Commit = '', Subject = '', State, Error, Release: number, URL, Warnings = [] } = findBranch(git, stack) ?? {}
+  if (git.Error !== undefined) {
+    const next = `The cluster keeps trying. To try now, run "essaim stack update --redeploy ${stack}".`
+    cli.stderr.write(toLines([`Cannot read ${git.URL}: ${git.Error}`, next]))
+    return 1
+  }
+  cli.stderr.write(toLines(Warnings))
+  if (State === 'refused') {
+    const next = `Push a fix, or try again with "essaim stack update --redeploy ${stack}".`
+    cli.stderr.write(toLines([`Commit ${shortCommit(Commit)} cannot be deployed:`, ...(Error ?? '').split('\n'), next]))
+    return 1
+  }
+  if (options['quiet'] !== true) cli.stdout.write(toLines([`Commit ${shortCommit(Commit)}: ${Subject}`]))
+  if (State === 'unchanged' || State === 'sleeping') return 0
+  const release = await cli.client().json<Release>('GET', `${stackPath(stack)}/releases/${number ?? 0}`)
+  const status = await showRelease(cli, release, options)
+  if (status === 0 && URL !== undefined) cli.stdout.write(toLines([URL]))
+  return status
+}
+
+function formatSettings(git: StackGit): string {
+  const { Previews: previews } = git
+  const lines = {
+    Repository: git.URL + (git.Branch && `#${git.Branch}`),
+    'Compose files': git.Files.join(', '),
+    Rights: git.AdminRights ? "an admin's" : `those of "essaim stack grant ${git.Stack}"`,
+    'Deploy key': git.DeployKey,
+    'Host key': git.HostKey,
+    Registries: git.Registries.join(', '),
+    Webhook:
+      git.WebhookPath && `${findBranch(git, git.Stack)?.URL ?? 'https://ANY-DOMAIN-OF-THE-CLUSTER'}${git.WebhookPath}`,
+    'Commit statuses': git.StatusError ?? (git.HasToken ? '' : 'none, because there is no token'),
+    Previews: previews && `${previews.Pattern} at ${previews.Domain}, at most ${previews.Limit}`,
+    'Previews copy': previews?.DataFrom,
+    'Changed by hand': git.Drift.join(', '),
+  }
+  return toLines(Object.entries(lines).flatMap(([name, value]) => (value ? `${name}:`.padEnd(17) + value : [])))
+}
+
+function formatBranches(branches: readonly FollowedBranch[]): string {
+  const rows = branches.map(({ Name, Stack, Commit = '', State, URL = '' }) => [
+    Name,
+    Stack,
+    shortCommit(Commit),
+    State,
+    URL,
+  ])
+  const notes = branches.flatMap(({ Name, Error, Warnings }) =>
+    [...(Error?.split('\n') ?? []), ...Warnings].map((line) => `${Name}: ${line}`),
+  )
+  return `\n${renderTable([['BRANCH', 'STACK', 'COMMIT', 'STATE', 'URL'], ...rows])}${notes.length > 0 ? '\n' : ''}${toLines(notes)}`
+}
+
+/** Makes a stack stop following its repository. Returns false if it follows none. */
+export async function disconnect(cli: Cli, stack: string): Promise<boolean> {
+  try {
+    await cli.client().json('DELETE', gitPath(stack))
+    return true
+  } catch (error) {
+    // Docker's engine does not know the route, and neither does a leader of an earlier version.
+    if (error instanceof EssaimError && ['not-found', 'not-implemented', 'invalid-argument'].includes(error.class))
+      return false
+    throw error
+  }
+}
+
+export const stackUpdate: CommandSpec = {
+  name: 'update',
+  arguments: '<stack>',
+  help: 'Change the repository or the previews of a stack (Essaim only)',
+  needsFlags: true,
+  options: [
+    { ...COMPOSE_FILE, help: 'Path of a Compose file in the repository' },
+    CONFIRM,
+    ...GIT_OPTIONS,
+    ...PREVIEW_OPTIONS,
+    { flags: '--disconnect', help: 'Stop following the repository, and remove the previews; the stack keeps running' },
+    { flags: '--redeploy', help: 'Deploy the newest commit of the stack or preview again' },
+    { flags: '--rotate-webhook', help: 'Give the webhook a new path; the old one stops working' },
+    ...WAIT_OPTIONS,
+  ],
+  async run(cli, [stack = ''], options) {
+    const body = { ...(await readUpdate(cli, options)), ...(options['redeploy'] === true && { Redeploy: true }) }
+    if (options['disconnect'] !== true) return await change(cli, stack, body, options)
+    if (Object.keys(body).length > 0) throw invalidArgument('flag', '--disconnect cannot be combined with other flags')
+    await cli.client().json('DELETE', gitPath(stack))
+    cli.stdout.write(`${stack} no longer follows a repository.\n`)
+    return 0
+  },
+}
+
+export const stackGit: CommandSpec = {
+  name: 'git',
+  arguments: '<stack>',
+  help: 'Show the repository, the commit and the previews of a stack (Essaim only)',
+  options: [{ flags: '--format <string>', choices: ['json'], help: "Format output ('json')" }],
+  async run(cli, [stack = ''], { format }) {
+    if (format !== undefined && format !== 'json') throw invalidArgument('flag', '--format must be json')
+    const git = await cli.client().json<StackGit>('GET', gitPath(stack))
+    if (format === 'json') cli.stdout.write(`${JSON.stringify(git)}\n`)
+    else {
+      const error = toLines(git.Error === undefined ? [] : [`Cannot be read:  ${git.Error}`])
+      cli.stdout.write(formatSettings(git) + error + formatBranches(git.Branches))
+    }
+    return 0
+  },
+}

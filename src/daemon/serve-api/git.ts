@@ -1,0 +1,109 @@
+/** Connects src/git to the daemon. Its code is loaded when this node leads a cluster in which a stack follows a repository. */
+import { join } from 'node:path'
+import { findDeployer, stackAccountId } from '../../access/index.ts'
+import { GIT_USER } from '../../api-types/git.ts'
+import type { ControlClient } from '../../api/control-client.ts'
+import { readFields } from '../../api/fields/index.ts'
+import { NEWEST_API_VERSION } from '../../api/router.ts'
+import { readSpecs, toReleaseRequest } from '../../api/routes/releases.ts'
+import { messageOf } from '../../base/errors.ts'
+import { ReconcileLoop } from '../../base/reconcile-loop.ts'
+import type { Followers, GitComponents, StackReleases } from '../../git/index.ts'
+import type { Basics, NodePart } from '../node-part.ts'
+import { programFile } from '../paths.ts'
+import { createAdminDeps, type RouteParts } from './api-routes.ts'
+
+interface GitNeeds extends Pick<GitComponents, 'control' | 'upload'> {
+  readonly parts: RouteParts
+}
+
+const RECONNECT_MS = 1_000
+/** A node that does not lead has nothing to do until that changes. */
+const IDLE_MS = 3_600_000
+
+export function createGitPart(basics: Basics, needs: GitNeeds): NodePart {
+  const { swarm } = needs.parts
+  let term: AbortController | undefined
+  const loop = new ReconcileLoop(basics, {
+    failed: 'cannot follow repositories',
+    get periodMs() {
+      return term ? RECONNECT_MS : IDLE_MS
+    },
+    async round(stopped) {
+      if (term === undefined) return
+      // The call fails whenever the manager stops, so this is no warning.
+      await follow(basics, needs, AbortSignal.any([stopped, term.signal])).catch((error: unknown) =>
+        basics.logger.debug({ reason: messageOf(error) }, 'the work on repositories is interrupted'),
+      )
+    },
+  })
+  const followLeadership = (): void => {
+    const { manager, managerState } = swarm.status()
+    const isLeader = manager && managerState?.leaderNodeId === swarm.identity()?.nodeId
+    if (isLeader === (term !== undefined)) return
+    term?.abort(new Error('this manager is no longer the leader'))
+    term = isLeader ? new AbortController() : undefined
+    loop.kick()
+  }
+  return {
+    start() {
+      swarm.onManagerState(followLeadership)
+      followLeadership()
+    },
+    stop: () => loop.stop(),
+  }
+}
+
+async function follow(basics: Basics, needs: GitNeeds, signal: AbortSignal): Promise<void> {
+  let followers: Followers | undefined
+  try {
+    for await (const change of needs.control.watchGitSources({}, signal)) {
+      followers ??= await load(basics, needs)
+      followers.follow(change)
+    }
+  } finally {
+    await followers?.stop()
+  }
+}
+
+async function load(
+  { clock, logger, configuration }: Basics,
+  { parts, control, upload }: GitNeeds,
+): Promise<Followers> {
+  const [{ Followers }, { roomOn }] = await Promise.all([
+    import('../../git/index.ts'),
+    import('../../release-images/limits.ts'),
+  ])
+  return await Followers.create({
+    ...{ clock, control, upload, logger: logger.child({ part: 'git' }) },
+    folder: join(configuration.dataRoot, 'git'),
+    program: programFile('git-job.js', '../git/project/process.ts'),
+    roomBytes: () => roomOn(configuration.dataRoot),
+    releasesOf: (stack, asAdmin, signal) => createReleases({ parts, control }, stack, asAdmin, signal),
+  })
+}
+
+/** A request from git takes the same way as one of a user, from the check of its fields on. */
+async function createReleases(
+  { parts, control }: { readonly parts: RouteParts; readonly control: ControlClient },
+  stack: string,
+  asAdmin: boolean,
+  signal: AbortSignal,
+): Promise<StackReleases> {
+  const { users } = await control.getAccess({ knownRevision: -1 }, signal)
+  const accounts = { get: (_kind: 'user', id: string) => users.find((each) => each.id === id) }
+  const user = asAdmin ? undefined : findDeployer(accounts, stackAccountId(stack))
+  const { createUserDeps } = await import('../users/scoped-routes.ts')
+  const deps = user ? createUserDeps(parts, user) : createAdminDeps(parts, control)
+  const caller = { user, signal, version: NEWEST_API_VERSION }
+  return {
+    readSpecs: () => readSpecs(deps, { stack, number: 0, user: GIT_USER }, signal),
+    async create(request, git) {
+      const sent = readFields('POST /stacks/{name}/releases', request, caller.version)
+      await deps.control.createRelease(
+        { ...(await toReleaseRequest(caller, deps, stack, sent)), user: GIT_USER, git },
+        signal,
+      )
+    },
+  }
+}

@@ -1,0 +1,158 @@
+/** Lists the branches of a repository, and checks commits out. Nothing is kept between two calls. */
+import { chownSync, mkdirSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import type { GitListing } from '../../proto/gen/git.ts'
+import type { GitSource } from '../../proto/gen/objects.ts'
+import { hasCode, invalidArgument, notFound, unavailable } from '../base/errors.ts'
+import { Glob } from '../base/glob.ts'
+import { NOBODY, TUNNEL, withGit, type Git } from '../build/git-sandbox.ts'
+import type { LoopbackAccess } from '../runtime/registry/index.ts'
+import { readTextInRoot } from '../runtime/tree/index.ts'
+import { isBranchName, parseGitAddress } from '../syntax/git-address.ts'
+import { WORK_TREE } from './project/contract.ts'
+
+export interface RepositoryCall {
+  readonly source: GitSource
+  /** An empty folder. The caller removes it. */
+  readonly folder: string
+  readonly signal: AbortSignal
+}
+
+export interface Checkout {
+  readonly commit: string
+  readonly subject: string
+  /** Their folders are empty. */
+  readonly submodules: readonly string[]
+}
+
+const LIST_TIMEOUT_MS = 30_000
+const FETCH_TIMEOUT_MS = 5 * 60_000
+/** For the download of a commit, and again for its files. */
+const MAX_COMMIT_BYTES = 2 ** 30
+const MAX_COMMIT_FILES = 100_000
+const TOO_LARGE = `a commit may have ${MAX_COMMIT_FILES} files, with 1 GiB in all`
+/** What a small file or a folder takes on the disk. */
+const BLOCK_BYTES = 4_096
+/** The store keeps fewer. It prefers those that it knows. */
+const MAX_HEADS = 5_000
+
+const KNOWN_HOSTS = 'known_hosts'
+const HOST_ALIAS = 'repository'
+const SSH = [
+  'ssh -F /dev/null -i /run/key -o IdentitiesOnly=yes -o BatchMode=yes -o LogLevel=ERROR',
+  `-o ProxyCommand='${TUNNEL} %h %p' -o CheckHostIP=no -o GlobalKnownHostsFile=/dev/null`,
+  `-o UserKnownHostsFile=/tmp/${KNOWN_HOSTS} -o HostKeyAlias=${HOST_ALIAS} -o UpdateHostKeys=no`,
+].join(' ')
+
+/** git asks it only for the host in its key, also after a redirect. */
+const CREDENTIAL_HELPER = `!f() { printf 'username=%s\\npassword=%s\\n' "$GIT_USER" "$GIT_TOKEN"; }; f`
+
+/** These attributes could make the files far larger than their objects. */
+const ATTRIBUTES = '* -ident -filter -working-tree-encoding\n'
+
+/** A deployer must not reach inner servers through the cluster. */
+export const accessOf = ({ deployerId }: GitSource): LoopbackAccess => (deployerId === '' ? 'if-named' : 'only-public')
+
+/** Forges ignore the user's name if the password is a token. */
+export function parseToken(text: string): { readonly user: string; readonly token: string } {
+  const [, user = 'x-access-token', token = ''] = /^(?:([^:]+):)?(.*)$/s.exec(text) ?? []
+  return { user, token }
+}
+
+function toEnvironment(source: GitSource): Readonly<Record<string, string>> {
+  const GIT_SSH_COMMAND = `${SSH} -o StrictHostKeyChecking=${source.hostKey === '' ? 'accept-new' : 'yes'}`
+  if (parseGitAddress(source.url).isSsh)
+    return { GIT_ALLOW_PROTOCOL: 'ssh', GIT_SSH_COMMAND, GIT_SSH_VARIANT: 'ssh', SSH_KEY: source.privateKey }
+  const { user, token } = parseToken(source.token)
+  return {
+    GIT_ALLOW_PROTOCOL: 'https',
+    ...(source.caPem && { CA_PEM: source.caPem, GIT_SSL_CAINFO: '/run/ca' }),
+    ...(token && { GIT_USER: user, GIT_TOKEN: token, GIT_CONFIG_COUNT: '1' }),
+    GIT_CONFIG_KEY_0: `credential.${new URL(source.url).origin}.helper`,
+    GIT_CONFIG_VALUE_0: CREDENTIAL_HELPER,
+  }
+}
+
+/** Only before git has run in the folder, because it could leave links there. */
+function writeForGit(path: string, text: string): void {
+  writeFileSync(path, text)
+  chownSync(path, NOBODY, NOBODY)
+}
+
+function withRepository<T>(
+  { source, folder, signal }: RepositoryCall,
+  options: { readonly timeoutMs: number; readonly env?: Readonly<Record<string, string>> },
+  work: (git: Git) => Promise<T>,
+): Promise<T> {
+  if (source.hostKey !== '') writeForGit(join(folder, KNOWN_HOSTS), `${HOST_ALIAS} ${source.hostKey}\n`)
+  const { host } = parseGitAddress(source.url)
+  const env = { ...toEnvironment(source), ...options.env }
+  const limits = { timeoutMs: options.timeoutMs, maxFileBytes: MAX_COMMIT_BYTES }
+  return withGit({ folder, host, loopback: accessOf(source), env, signal, ...limits }, work)
+}
+
+/** Returns the key that an SSH server has shown during a call, or ''. */
+export const readHostKey = (folder: string): string => readTextInRoot(folder, KNOWN_HOSTS, 4_096).split('\n')[0] ?? ''
+
+/** @throws not-found `no-such-branch`; see `withGit` */
+export function listBranches(call: RepositoryCall): Promise<GitListing> {
+  const { url, previews } = call.source
+  const pattern = previews && new Glob(previews.pattern, { slashes: true })
+  return withRepository(call, { timeoutMs: LIST_TIMEOUT_MS }, async (git) => {
+    const branch =
+      call.source.branch ||
+      (/^ref: refs\/heads\/(.+)\tHEAD$/m.exec(await git('ls-remote', '--symref', '--', url, 'HEAD'))?.[1] ?? '')
+    const lines = (await git('ls-remote', '--heads', '--', url)).matchAll(/^([a-f\d]{40})\trefs\/heads\/(.{1,200})$/gm)
+    const all = new Map([...lines].map(([, commit = '', name = '']) => [name, commit]))
+    const head = isBranchName(branch) ? all.get(branch) : undefined
+    if (head === undefined)
+      throw notFound('no-such-branch', branch ? `it has no branch ${branch}` : 'it has no default branch; add #BRANCH')
+    const others = [...all].slice(0, MAX_HEADS).filter(([name]) => isBranchName(name) && pattern?.matches(name))
+    return { branch, heads: Object.fromEntries([[branch, head], ...others]) }
+  })
+}
+
+/**
+ * Checks out the newest commit of a branch, without its history and its submodules.
+ *
+ * @throws invalid-argument `bad-commit`; unavailable `no-room`; see `withGit`
+ */
+export function checkOut(call: RepositoryCall, branch: string, roomBytes: () => number): Promise<Checkout> {
+  const { source, folder } = call
+  const requireRoom = (bytes: number): void => {
+    if (bytes > roomBytes()) throw unavailable('no-room', "the leader's disk has no room for the commit")
+  }
+  const env = { GIT_DIR: '/tmp/git', GIT_WORK_TREE: `/tmp/${WORK_TREE}` }
+  return withRepository(call, { timeoutMs: FETCH_TIMEOUT_MS, env }, async (git) => {
+    requireRoom(1)
+    for (const name of [WORK_TREE, 'git', 'git/info']) {
+      mkdirSync(join(folder, name))
+      chownSync(join(folder, name), NOBODY, NOBODY)
+    }
+    writeForGit(join(folder, 'git/info/attributes'), ATTRIBUTES)
+    await git('init', '--quiet')
+    // One pack, which the limit for files stops. Nothing else is fetched or started.
+    const plain = ['--keep', '--depth=1', '--no-tags', '--no-recurse-submodules', '--no-auto-gc']
+    await git('fetch', '--quiet', ...plain, '--', source.url, `refs/heads/${branch}`)
+    try {
+      const [commit = '', subject = ''] = (await git('log', '-1', '--format=%H%n%s', 'FETCH_HEAD', '--')).split('\n')
+      const { bytes, submodules } = survey(await git('ls-tree', '-r', '-t', '-l', '-z', commit))
+      requireRoom(bytes)
+      await git('read-tree', '--reset', '-u', commit)
+      return { commit, subject, submodules }
+    } catch (error) {
+      // These steps need no network, so they would fail again.
+      if (!hasCode(error, 'git-failed')) throw error
+      throw invalidArgument('bad-commit', error.message.includes('output is longer') ? TOO_LARGE : error.message)
+    }
+  })
+}
+
+/** A few objects can describe billions of files, so they are counted before they are written. */
+function survey(listing: string): { readonly bytes: number; readonly submodules: readonly string[] } {
+  const entries = listing.split('\0', MAX_COMMIT_FILES + 1)
+  const sizeOf = (entry: string): number => Math.max(BLOCK_BYTES, Number(/ (\d+)\t/.exec(entry)?.[1] ?? 0))
+  const bytes = entries.reduce((sum, entry) => sum + sizeOf(entry), 0)
+  if (entries.length > MAX_COMMIT_FILES || bytes > MAX_COMMIT_BYTES) throw invalidArgument('bad-commit', TOO_LARGE)
+  return { bytes, submodules: entries.flatMap((entry) => /^160000 [^\t]*\t(.*)/s.exec(entry)?.[1] ?? []) }
+}

@@ -1,0 +1,36 @@
+/** Creates SSH keys. The formats are those of OpenSSH's PROTOCOL.key and of RFC 8709. Node.js writes neither. */
+import { generateKeyPairSync, hash } from 'node:crypto'
+
+const TYPE = 'ssh-ed25519'
+
+function toNumber(value: number): Buffer {
+  const bytes = Buffer.alloc(4)
+  bytes.writeUInt32BE(value)
+  return bytes
+}
+
+const toStrings = (...values: readonly (string | Buffer)[]): Buffer =>
+  Buffer.concat(values.flatMap((value) => [toNumber(Buffer.byteLength(value)), Buffer.from(value)]))
+
+export function createDeployKey(comment: string): { readonly privateKey: string; readonly publicKey: string } {
+  const { d = '', x = '' } = generateKeyPairSync('ed25519').privateKey.export({ format: 'jwk' })
+  const [seed, point] = [Buffer.from(d, 'base64url'), Buffer.from(x, 'base64url')]
+  const publicKey = toStrings(TYPE, point)
+  // It starts with two equal numbers, by which a reader checks a password, and is padded to a multiple of 8 bytes.
+  const secret = Buffer.concat([Buffer.alloc(8), toStrings(TYPE, point, Buffer.concat([seed, point]), '')])
+  const padded = Buffer.concat([secret, Buffer.from([1, 2, 3, 4, 5, 6, 7].slice(0, (8 - (secret.length % 8)) % 8))])
+  const header = [Buffer.from('openssh-key-v1\0'), toStrings('none', 'none', ''), toNumber(1)]
+  const lines = Buffer.concat([...header, toStrings(publicKey, padded)])
+    .toString('base64')
+    .replaceAll(/.{1,70}/g, '$&\n')
+  return {
+    privateKey: `-----BEGIN OPENSSH PRIVATE KEY-----\n${lines}-----END OPENSSH PRIVATE KEY-----\n`,
+    publicKey: `${TYPE} ${publicKey.toString('base64')} ${comment}`,
+  }
+}
+
+/** Returns the type and the fingerprint of a public key, as `ssh-keygen -l` shows it. */
+export function formatFingerprint(key: string): string {
+  const [type = '', data = ''] = key.split(' ')
+  return `${type} SHA256:${hash('sha256', Buffer.from(data, 'base64'), 'base64').replace(/=+$/, '')}`
+}

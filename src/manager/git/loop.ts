@@ -1,0 +1,90 @@
+/** Notes how the releases from git have ended, keeps the rights of previews, and removes previews. */
+import { isDeepStrictEqual } from 'node:util'
+import { ReleaseState, type GitBranch, type GitSource } from '../../../proto/gen/objects.ts'
+import type { Clock } from '../../base/clock.ts'
+import type { Logger } from '../../base/logger.ts'
+import { isInProgress, listServices, releaseId } from '../releases/records.ts'
+import { RoundLoop, type Cleanup } from '../round-loop.ts'
+import type { ReadView, Store, WriteView } from '../store/index.ts'
+import { isPreview, writeSource } from './branches.ts'
+import { removeSome } from './previews.ts'
+
+interface GitLoopComponents {
+  readonly store: Store
+  /** The machine's clock, which the autoscaler uses too. */
+  readonly clock: Clock
+  readonly logger: Logger
+}
+
+/** A removal waits for tasks to stop, and for nodes to delete volumes. */
+const REMOVAL_PERIOD_MS = 1_000
+const EXPIRY_PERIOD_MS = 60_000
+
+export class GitLoop extends RoundLoop {
+  readonly #components: GitLoopComponents
+
+  constructor(components: GitLoopComponents) {
+    super(components, { name: 'git', retryMs: REMOVAL_PERIOD_MS })
+    this.#components = components
+  }
+
+  protected follow(): readonly Cleanup[] {
+    const unsubscribe = this.#components.store.onCommit(({ changes }) => {
+      if (changes.some(({ kind }) => kind === 'gitSource' || kind === 'release' || kind === 'user')) this.wake()
+    })
+    return [unsubscribe]
+  }
+
+  protected async round(signal: AbortSignal): Promise<void> {
+    const { store, clock } = this.#components
+    const sources = store.view((view) => [...view.list('gitSource')])
+    const busy = sources.filter((source) =>
+      source.branches.some((branch) => branch.outcome === 'running' || isPreview(source, branch)),
+    )
+    for (const { branches, previews } of busy) {
+      if (branches.some(({ removing }) => removing)) this.wakeWithin(REMOVAL_PERIOD_MS)
+      if (previews !== undefined) this.wakeWithin(Math.min(EXPIRY_PERIOD_MS, previews.expireMs))
+    }
+    const results = await Promise.allSettled(
+      busy.map(({ id }) => store.update((view) => step(view, id, clock.wallMs()), signal)),
+    )
+    for (const result of results) if (result.status === 'rejected') throw result.reason
+  }
+}
+
+function step(view: WriteView, id: string, nowMs: number): void {
+  const source = view.get('gitSource', id)
+  if (source === undefined) return
+  // One transaction has room for a part of one preview. `some` stops at the first one that has used it.
+  const removed = new Set<GitBranch>()
+  source.branches.some((branch) => {
+    const result = branch.removing ? removeSome(view, branch.stack) : 'waits'
+    if (result === 'gone') removed.add(branch)
+    return result === 'wrote'
+  })
+  const branches = source.branches.map((branch) => {
+    if (removed.has(branch))
+      return { ...branch, stack: '', url: '', release: 0, error: '', warnings: [], removing: false }
+    return hasExpired(view, source, branch, nowMs) ? { ...branch, removing: true } : withOutcome(view, branch)
+  })
+  writeSource(view, isDeepStrictEqual(branches, source.branches) ? source : { ...source, branches })
+}
+
+function withOutcome(view: ReadView, branch: GitBranch): GitBranch {
+  const release = view.get('release', releaseId(branch.stack, branch.release))
+  if (branch.outcome !== 'running' || (release !== undefined && isInProgress(release))) return branch
+  if (release?.state === ReleaseState.COMPLETE) return { ...branch, outcome: 'complete' }
+  // Without a digest, the next commit is tried even if it has the same files.
+  return { ...branch, outcome: 'failed', error: release?.error ?? '', digest: '' }
+}
+
+/** A preview is in use while requests keep it awake. One that no request can wake is not. */
+function hasExpired(view: ReadView, source: GitSource, branch: GitBranch, nowMs: number): boolean {
+  const { head, commit, outcome, handledAtMs, stack } = branch
+  const sinceMs = nowMs - (source.previews?.expireMs ?? Infinity)
+  if (!isPreview(source, branch) || head !== commit || outcome === 'running' || handledAtMs > sinceMs) return false
+  return listServices(view, stack).every(
+    ({ scaling, endpoint }) =>
+      scaling === undefined || endpoint?.routed !== true || (scaling.replicas === 0 && scaling.decidedAtMs <= sinceMs),
+  )
+}
