@@ -6,7 +6,8 @@ import { api } from './api.ts'
 import { App } from './app/app.tsx'
 import { LoggedOut } from './login/logged-out.tsx'
 import { ReplaceSession } from './login/replace-session.tsx'
-import { logIn, onSessionEnd, readToken } from './login/session.ts'
+import { hasPasskeys, logIn, onSessionEnd, readToken } from './login/session.ts'
+import { showToast } from './ui/index.ts'
 
 const root = document.getElementById('root') as HTMLElement
 
@@ -15,7 +16,12 @@ async function followLink(): Promise<string> {
   if (!location.hash.startsWith(LOGIN_FRAGMENT)) return ''
   const code = location.hash.slice(LOGIN_FRAGMENT.length)
   history.replaceState(null, '', '#/')
-  return (await mayReplaceSession()) ? logIn(code).then(() => '', messageOf) : ''
+  return (await mayReplaceSession()) ? logIn({ Code: code }).then(suggestPasskey, messageOf) : ''
+}
+
+function suggestPasskey(): string {
+  if (hasPasskeys) showToast('Add a passkey under Settings, and you need no link the next time.')
+  return ''
 }
 
 /** All links of `essaim dashboard` on loopback are for the same user. */

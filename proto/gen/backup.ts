@@ -143,6 +143,8 @@ export interface StartRestoreRequest {
   readonly node: string;
   /** The stack that owns the new volume. With "", its name decides. */
   readonly stack: string;
+  /** Absent for an admin. */
+  readonly deployerId?: string | undefined;
 }
 
 export interface StartedRestore {
@@ -1105,7 +1107,7 @@ export const SnapshotIds = {
 };
 
 function createBaseStartRestoreRequest(): StartRestoreRequest {
-  return { repositories: [], atMs: 0, asName: "", node: "", stack: "" };
+  return { repositories: [], atMs: 0, asName: "", node: "", stack: "", deployerId: undefined };
 }
 
 export const StartRestoreRequest = {
@@ -1124,6 +1126,9 @@ export const StartRestoreRequest = {
     }
     if (message.stack !== "") {
       writer.uint32(42).string(message.stack);
+    }
+    if (message.deployerId !== undefined) {
+      writer.uint32(50).string(message.deployerId);
     }
     return writer;
   },
@@ -1170,6 +1175,13 @@ export const StartRestoreRequest = {
 
           message.stack = reader.string();
           continue;
+        case 6:
+          if (tag !== 50) {
+            break;
+          }
+
+          message.deployerId = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -1189,6 +1201,7 @@ export const StartRestoreRequest = {
     message.asName = object.asName ?? "";
     message.node = object.node ?? "";
     message.stack = object.stack ?? "";
+    message.deployerId = object.deployerId ?? undefined;
     return message;
   },
 };

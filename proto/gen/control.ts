@@ -58,6 +58,7 @@ import {
   NetworkSpec,
   Node,
   NodeSpec,
+  Passkey,
   PortConfig,
   Secret,
   SecretSpec,
@@ -482,6 +483,8 @@ export interface AccessState {
   /** Without the key. */
   readonly settings: ApiSettings | undefined;
   readonly users: readonly StoredUser[];
+  /** Signs the challenges of passkeys, so that every manager can check those of the others. */
+  readonly challengeKey?: string | undefined;
 }
 
 /** Settings that are absent keep their value. */
@@ -502,7 +505,38 @@ export interface PutUserRequest {
   readonly spec: UserSpec | undefined;
 }
 
-/** For a user, or else for a manager's server with these names. */
+/** The user of a request, and what it has shown: the fingerprint of a key, or the hash of a token or of a link's code. */
+export interface UserCaller {
+  readonly userId: string;
+  readonly proof: string;
+}
+
+export interface RemoveAccessRequest {
+  readonly reference: string;
+  /** Also remove the keys and passkeys of other users that were made with it, and the caller's own key. */
+  readonly force: boolean;
+  /** Keep the keys and passkeys that were made with it. */
+  readonly keepMade?:
+    | boolean
+    | undefined;
+  /** Absent for the local socket. */
+  readonly caller?: UserCaller | undefined;
+}
+
+export interface RemovedAccess {
+  /** Such as "the key laptop of ana". */
+  readonly descriptions: readonly string[];
+}
+
+export interface AddPasskeyRequest {
+  readonly caller:
+    | UserCaller
+    | undefined;
+  /** Of its credential, only the name counts. */
+  readonly passkey: Passkey | undefined;
+}
+
+/** For the named user, or for a manager's server with these names, or else for the caller's own key or link. */
 export interface ApiCertificateRequest {
   readonly publicKeyPem: string;
   readonly user: string;
@@ -510,12 +544,19 @@ export interface ApiCertificateRequest {
   /** The user's earlier certificates stay valid. */
   readonly keepOld: boolean;
   readonly serverNames: readonly string[];
+  readonly caller?: UserCaller | undefined;
+  readonly name?:
+    | string
+    | undefined;
+  /** For how long the user may renew it. */
+  readonly renewableMs?: number | undefined;
 }
 
 export interface ApiCertificate {
   readonly certificatePem: string;
   readonly caPem: string;
   readonly notAfterMs: number;
+  readonly lastDateMs?: number | undefined;
 }
 
 export interface UpdateDashboardRequest {
@@ -529,8 +570,17 @@ export interface CreateLinkRequest {
   /** The user who asks, and its certificates as essaimd knew them. "" for the local socket. */
   readonly callerId: string;
   readonly callerFingerprints: readonly string[];
-  /** The hash of the caller's token, if it has a session. */
-  readonly callerTokenHash?: string | undefined;
+  /** Earlier builds send only the two fields above. */
+  readonly caller?:
+    | UserCaller
+    | undefined;
+  /** For `essaim login`. 0 stands for the defaults. */
+  readonly key?: CreateLinkRequest_KeyTerms | undefined;
+}
+
+export interface CreateLinkRequest_KeyTerms {
+  readonly validMs: number;
+  readonly renewableMs: number;
 }
 
 export interface StartSessionRequest {
@@ -538,6 +588,8 @@ export interface StartSessionRequest {
   readonly tokenHash: string;
   readonly address: string;
   readonly browser: string;
+  /** Instead of a link: a passkey whose signature essaimd has checked, with its new counter and challenge. */
+  readonly passkey?: Passkey | undefined;
 }
 
 /** Only for users. Finds the task of a container among those that the caller may see. */
@@ -4405,7 +4457,7 @@ export const AccessRequest = {
 };
 
 function createBaseAccessState(): AccessState {
-  return { settings: undefined, users: [] };
+  return { settings: undefined, users: [], challengeKey: undefined };
 }
 
 export const AccessState = {
@@ -4415,6 +4467,9 @@ export const AccessState = {
     }
     for (const v of message.users) {
       StoredUser.encode(v!, writer.uint32(18).fork()).ldelim();
+    }
+    if (message.challengeKey !== undefined) {
+      writer.uint32(26).string(message.challengeKey);
     }
     return writer;
   },
@@ -4440,6 +4495,13 @@ export const AccessState = {
 
           message.users.push(StoredUser.decode(reader, reader.uint32()));
           continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.challengeKey = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -4458,6 +4520,7 @@ export const AccessState = {
       ? ApiSettings.fromPartial(object.settings)
       : undefined;
     message.users = object.users?.map((e) => StoredUser.fromPartial(e)) || [];
+    message.challengeKey = object.challengeKey ?? undefined;
     return message;
   },
 };
@@ -4643,8 +4706,258 @@ export const PutUserRequest = {
   },
 };
 
+function createBaseUserCaller(): UserCaller {
+  return { userId: "", proof: "" };
+}
+
+export const UserCaller = {
+  encode(message: UserCaller, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.userId !== "") {
+      writer.uint32(10).string(message.userId);
+    }
+    if (message.proof !== "") {
+      writer.uint32(18).string(message.proof);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): UserCaller {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseUserCaller() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.userId = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.proof = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<UserCaller>): UserCaller {
+    return UserCaller.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<UserCaller>): UserCaller {
+    const message = createBaseUserCaller() as any;
+    message.userId = object.userId ?? "";
+    message.proof = object.proof ?? "";
+    return message;
+  },
+};
+
+function createBaseRemoveAccessRequest(): RemoveAccessRequest {
+  return { reference: "", force: false, keepMade: undefined, caller: undefined };
+}
+
+export const RemoveAccessRequest = {
+  encode(message: RemoveAccessRequest, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.reference !== "") {
+      writer.uint32(10).string(message.reference);
+    }
+    if (message.force !== false) {
+      writer.uint32(16).bool(message.force);
+    }
+    if (message.keepMade !== undefined) {
+      writer.uint32(24).bool(message.keepMade);
+    }
+    if (message.caller !== undefined) {
+      UserCaller.encode(message.caller, writer.uint32(34).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): RemoveAccessRequest {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseRemoveAccessRequest() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.reference = reader.string();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.force = reader.bool();
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.keepMade = reader.bool();
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.caller = UserCaller.decode(reader, reader.uint32());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<RemoveAccessRequest>): RemoveAccessRequest {
+    return RemoveAccessRequest.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<RemoveAccessRequest>): RemoveAccessRequest {
+    const message = createBaseRemoveAccessRequest() as any;
+    message.reference = object.reference ?? "";
+    message.force = object.force ?? false;
+    message.keepMade = object.keepMade ?? undefined;
+    message.caller = (object.caller !== undefined && object.caller !== null)
+      ? UserCaller.fromPartial(object.caller)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseRemovedAccess(): RemovedAccess {
+  return { descriptions: [] };
+}
+
+export const RemovedAccess = {
+  encode(message: RemovedAccess, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.descriptions) {
+      writer.uint32(10).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): RemovedAccess {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseRemovedAccess() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.descriptions.push(reader.string());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<RemovedAccess>): RemovedAccess {
+    return RemovedAccess.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<RemovedAccess>): RemovedAccess {
+    const message = createBaseRemovedAccess() as any;
+    message.descriptions = object.descriptions?.map((e) => e) || [];
+    return message;
+  },
+};
+
+function createBaseAddPasskeyRequest(): AddPasskeyRequest {
+  return { caller: undefined, passkey: undefined };
+}
+
+export const AddPasskeyRequest = {
+  encode(message: AddPasskeyRequest, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.caller !== undefined) {
+      UserCaller.encode(message.caller, writer.uint32(10).fork()).ldelim();
+    }
+    if (message.passkey !== undefined) {
+      Passkey.encode(message.passkey, writer.uint32(18).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): AddPasskeyRequest {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseAddPasskeyRequest() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.caller = UserCaller.decode(reader, reader.uint32());
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.passkey = Passkey.decode(reader, reader.uint32());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<AddPasskeyRequest>): AddPasskeyRequest {
+    return AddPasskeyRequest.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<AddPasskeyRequest>): AddPasskeyRequest {
+    const message = createBaseAddPasskeyRequest() as any;
+    message.caller = (object.caller !== undefined && object.caller !== null)
+      ? UserCaller.fromPartial(object.caller)
+      : undefined;
+    message.passkey = (object.passkey !== undefined && object.passkey !== null)
+      ? Passkey.fromPartial(object.passkey)
+      : undefined;
+    return message;
+  },
+};
+
 function createBaseApiCertificateRequest(): ApiCertificateRequest {
-  return { publicKeyPem: "", user: "", validMs: 0, keepOld: false, serverNames: [] };
+  return {
+    publicKeyPem: "",
+    user: "",
+    validMs: 0,
+    keepOld: false,
+    serverNames: [],
+    caller: undefined,
+    name: undefined,
+    renewableMs: undefined,
+  };
 }
 
 export const ApiCertificateRequest = {
@@ -4663,6 +4976,15 @@ export const ApiCertificateRequest = {
     }
     for (const v of message.serverNames) {
       writer.uint32(42).string(v!);
+    }
+    if (message.caller !== undefined) {
+      UserCaller.encode(message.caller, writer.uint32(50).fork()).ldelim();
+    }
+    if (message.name !== undefined) {
+      writer.uint32(58).string(message.name);
+    }
+    if (message.renewableMs !== undefined) {
+      writer.uint32(64).int64(message.renewableMs);
     }
     return writer;
   },
@@ -4709,6 +5031,27 @@ export const ApiCertificateRequest = {
 
           message.serverNames.push(reader.string());
           continue;
+        case 6:
+          if (tag !== 50) {
+            break;
+          }
+
+          message.caller = UserCaller.decode(reader, reader.uint32());
+          continue;
+        case 7:
+          if (tag !== 58) {
+            break;
+          }
+
+          message.name = reader.string();
+          continue;
+        case 8:
+          if (tag !== 64) {
+            break;
+          }
+
+          message.renewableMs = safeInteger(reader.int64() as unknown as number);
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -4728,12 +5071,17 @@ export const ApiCertificateRequest = {
     message.validMs = object.validMs ?? 0;
     message.keepOld = object.keepOld ?? false;
     message.serverNames = object.serverNames?.map((e) => e) || [];
+    message.caller = (object.caller !== undefined && object.caller !== null)
+      ? UserCaller.fromPartial(object.caller)
+      : undefined;
+    message.name = object.name ?? undefined;
+    message.renewableMs = object.renewableMs ?? undefined;
     return message;
   },
 };
 
 function createBaseApiCertificate(): ApiCertificate {
-  return { certificatePem: "", caPem: "", notAfterMs: 0 };
+  return { certificatePem: "", caPem: "", notAfterMs: 0, lastDateMs: undefined };
 }
 
 export const ApiCertificate = {
@@ -4746,6 +5094,9 @@ export const ApiCertificate = {
     }
     if (message.notAfterMs !== 0) {
       writer.uint32(24).int64(message.notAfterMs);
+    }
+    if (message.lastDateMs !== undefined) {
+      writer.uint32(32).int64(message.lastDateMs);
     }
     return writer;
   },
@@ -4778,6 +5129,13 @@ export const ApiCertificate = {
 
           message.notAfterMs = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.lastDateMs = safeInteger(reader.int64() as unknown as number);
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -4795,6 +5153,7 @@ export const ApiCertificate = {
     message.certificatePem = object.certificatePem ?? "";
     message.caPem = object.caPem ?? "";
     message.notAfterMs = object.notAfterMs ?? 0;
+    message.lastDateMs = object.lastDateMs ?? undefined;
     return message;
   },
 };
@@ -4845,7 +5204,7 @@ export const UpdateDashboardRequest = {
 };
 
 function createBaseCreateLinkRequest(): CreateLinkRequest {
-  return { user: "", codeHash: "", callerId: "", callerFingerprints: [], callerTokenHash: undefined };
+  return { user: "", codeHash: "", callerId: "", callerFingerprints: [], caller: undefined, key: undefined };
 }
 
 export const CreateLinkRequest = {
@@ -4862,8 +5221,11 @@ export const CreateLinkRequest = {
     for (const v of message.callerFingerprints) {
       writer.uint32(34).string(v!);
     }
-    if (message.callerTokenHash !== undefined) {
-      writer.uint32(42).string(message.callerTokenHash);
+    if (message.caller !== undefined) {
+      UserCaller.encode(message.caller, writer.uint32(50).fork()).ldelim();
+    }
+    if (message.key !== undefined) {
+      CreateLinkRequest_KeyTerms.encode(message.key, writer.uint32(58).fork()).ldelim();
     }
     return writer;
   },
@@ -4903,12 +5265,19 @@ export const CreateLinkRequest = {
 
           message.callerFingerprints.push(reader.string());
           continue;
-        case 5:
-          if (tag !== 42) {
+        case 6:
+          if (tag !== 50) {
             break;
           }
 
-          message.callerTokenHash = reader.string();
+          message.caller = UserCaller.decode(reader, reader.uint32());
+          continue;
+        case 7:
+          if (tag !== 58) {
+            break;
+          }
+
+          message.key = CreateLinkRequest_KeyTerms.decode(reader, reader.uint32());
           continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
@@ -4928,13 +5297,74 @@ export const CreateLinkRequest = {
     message.codeHash = object.codeHash ?? "";
     message.callerId = object.callerId ?? "";
     message.callerFingerprints = object.callerFingerprints?.map((e) => e) || [];
-    message.callerTokenHash = object.callerTokenHash ?? undefined;
+    message.caller = (object.caller !== undefined && object.caller !== null)
+      ? UserCaller.fromPartial(object.caller)
+      : undefined;
+    message.key = (object.key !== undefined && object.key !== null)
+      ? CreateLinkRequest_KeyTerms.fromPartial(object.key)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseCreateLinkRequest_KeyTerms(): CreateLinkRequest_KeyTerms {
+  return { validMs: 0, renewableMs: 0 };
+}
+
+export const CreateLinkRequest_KeyTerms = {
+  encode(message: CreateLinkRequest_KeyTerms, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.validMs !== 0) {
+      writer.uint32(8).int64(message.validMs);
+    }
+    if (message.renewableMs !== 0) {
+      writer.uint32(16).int64(message.renewableMs);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): CreateLinkRequest_KeyTerms {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseCreateLinkRequest_KeyTerms() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 8) {
+            break;
+          }
+
+          message.validMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.renewableMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<CreateLinkRequest_KeyTerms>): CreateLinkRequest_KeyTerms {
+    return CreateLinkRequest_KeyTerms.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<CreateLinkRequest_KeyTerms>): CreateLinkRequest_KeyTerms {
+    const message = createBaseCreateLinkRequest_KeyTerms() as any;
+    message.validMs = object.validMs ?? 0;
+    message.renewableMs = object.renewableMs ?? 0;
     return message;
   },
 };
 
 function createBaseStartSessionRequest(): StartSessionRequest {
-  return { codeHash: "", tokenHash: "", address: "", browser: "" };
+  return { codeHash: "", tokenHash: "", address: "", browser: "", passkey: undefined };
 }
 
 export const StartSessionRequest = {
@@ -4950,6 +5380,9 @@ export const StartSessionRequest = {
     }
     if (message.browser !== "") {
       writer.uint32(34).string(message.browser);
+    }
+    if (message.passkey !== undefined) {
+      Passkey.encode(message.passkey, writer.uint32(42).fork()).ldelim();
     }
     return writer;
   },
@@ -4989,6 +5422,13 @@ export const StartSessionRequest = {
 
           message.browser = reader.string();
           continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.passkey = Passkey.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -5007,6 +5447,9 @@ export const StartSessionRequest = {
     message.tokenHash = object.tokenHash ?? "";
     message.address = object.address ?? "";
     message.browser = object.browser ?? "";
+    message.passkey = (object.passkey !== undefined && object.passkey !== null)
+      ? Passkey.fromPartial(object.passkey)
+      : undefined;
     return message;
   },
 };
@@ -6403,8 +6846,35 @@ export const ControlService = {
     path: "/essaim.v1.Control/RemoveUser",
     requestStream: false,
     responseStream: false,
-    requestSerialize: (value: RemoveRequest) => Buffer.from(RemoveRequest.encode(value).finish()),
-    requestDeserialize: (value: Buffer) => RemoveRequest.decode(value),
+    requestSerialize: (value: RemoveAccessRequest) => Buffer.from(RemoveAccessRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => RemoveAccessRequest.decode(value),
+    responseSerialize: (value: RemovedAccess) => Buffer.from(RemovedAccess.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => RemovedAccess.decode(value),
+  },
+  removeCredential: {
+    path: "/essaim.v1.Control/RemoveCredential",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: RemoveAccessRequest) => Buffer.from(RemoveAccessRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => RemoveAccessRequest.decode(value),
+    responseSerialize: (value: RemovedAccess) => Buffer.from(RemovedAccess.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => RemovedAccess.decode(value),
+  },
+  useKey: {
+    path: "/essaim.v1.Control/UseKey",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: UserCaller) => Buffer.from(UserCaller.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => UserCaller.decode(value),
+    responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => Empty.decode(value),
+  },
+  addPasskey: {
+    path: "/essaim.v1.Control/AddPasskey",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: AddPasskeyRequest) => Buffer.from(AddPasskeyRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => AddPasskeyRequest.decode(value),
     responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
     responseDeserialize: (value: Buffer) => Empty.decode(value),
   },
@@ -6594,7 +7064,10 @@ export interface ControlServer extends UntypedServiceImplementation {
   getAccess: handleUnaryCall<AccessRequest, AccessState>;
   updateApi: handleUnaryCall<UpdateApiRequest, Empty>;
   putUser: handleUnaryCall<PutUserRequest, StoredUser>;
-  removeUser: handleUnaryCall<RemoveRequest, Empty>;
+  removeUser: handleUnaryCall<RemoveAccessRequest, RemovedAccess>;
+  removeCredential: handleUnaryCall<RemoveAccessRequest, RemovedAccess>;
+  useKey: handleUnaryCall<UserCaller, Empty>;
+  addPasskey: handleUnaryCall<AddPasskeyRequest, Empty>;
   issueApiCertificate: handleUnaryCall<ApiCertificateRequest, ApiCertificate>;
   updateDashboard: handleUnaryCall<UpdateDashboardRequest, Empty>;
   createLink: handleUnaryCall<CreateLinkRequest, UserSession>;
@@ -7800,14 +8273,59 @@ export interface ControlClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: StoredUser) => void,
   ): ClientUnaryCall;
-  removeUser(request: RemoveRequest, callback: (error: ServiceError | null, response: Empty) => void): ClientUnaryCall;
   removeUser(
-    request: RemoveRequest,
+    request: RemoveAccessRequest,
+    callback: (error: ServiceError | null, response: RemovedAccess) => void,
+  ): ClientUnaryCall;
+  removeUser(
+    request: RemoveAccessRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: RemovedAccess) => void,
+  ): ClientUnaryCall;
+  removeUser(
+    request: RemoveAccessRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: RemovedAccess) => void,
+  ): ClientUnaryCall;
+  removeCredential(
+    request: RemoveAccessRequest,
+    callback: (error: ServiceError | null, response: RemovedAccess) => void,
+  ): ClientUnaryCall;
+  removeCredential(
+    request: RemoveAccessRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: RemovedAccess) => void,
+  ): ClientUnaryCall;
+  removeCredential(
+    request: RemoveAccessRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: RemovedAccess) => void,
+  ): ClientUnaryCall;
+  useKey(request: UserCaller, callback: (error: ServiceError | null, response: Empty) => void): ClientUnaryCall;
+  useKey(
+    request: UserCaller,
     metadata: Metadata,
     callback: (error: ServiceError | null, response: Empty) => void,
   ): ClientUnaryCall;
-  removeUser(
-    request: RemoveRequest,
+  useKey(
+    request: UserCaller,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  addPasskey(
+    request: AddPasskeyRequest,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  addPasskey(
+    request: AddPasskeyRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  addPasskey(
+    request: AddPasskeyRequest,
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: Empty) => void,

@@ -1601,7 +1601,11 @@ export interface Backup {
   /** The part of `size_bytes` that used no space on the disk: the holes of sparse files. */
   readonly holeBytes: number;
   /** Set if a container had written data beside the volume, which the backup therefore lacks. */
-  readonly stray: Backup_Stray | undefined;
+  readonly stray:
+    | Backup_Stray
+    | undefined;
+  /** A deployer has asked for it. It does not take the place of the backups that the rule keeps. */
+  readonly extra?: boolean | undefined;
 }
 
 /** See `StrayData` in src/base/volume-notices.ts. */
@@ -2015,6 +2019,7 @@ export interface StoredUser {
   /** Only these certificates identify the user. A signature of the CA is not enough. */
   readonly certificates: readonly StoredUser_Certificate[];
   readonly sessions: readonly UserSession[];
+  readonly passkeys: readonly Passkey[];
 }
 
 export interface StoredUser_PreviewsEntry {
@@ -2026,6 +2031,41 @@ export interface StoredUser_Certificate {
   /** SHA-256, as OpenSSL shows it. */
   readonly fingerprint: string;
   readonly notAfterMs: number;
+  /** Absent in the keys of earlier builds. */
+  readonly credential?:
+    | Credential
+    | undefined;
+  /** A renewal. It replaces this certificate at its first use, so a client that fails to store it keeps the old one. */
+  readonly next?: StoredUser_Certificate | undefined;
+}
+
+/** What keys, passkeys, sessions and links have in common. */
+export interface Credential {
+  readonly id: string;
+  readonly name: string;
+  readonly createdAtMs: number;
+  /** 0 if it was never used. */
+  readonly usedAtMs: number;
+  /** The ids of all credentials that have led to this one, the nearest first, and of their users if they are others. */
+  readonly creatorIds: readonly string[];
+  /** Neither a renewal nor what a viewer or deployer makes with it lasts longer. */
+  readonly lastDateMs: number;
+  /** The life of a key that is renewed or made with it. */
+  readonly keyLifeMs: number;
+}
+
+/** A WebAuthn credential for the dashboard. */
+export interface Passkey {
+  readonly credential:
+    | Credential
+    | undefined;
+  /** The authenticator's id for it, in base64url. */
+  readonly handle: string;
+  /** In COSE format. */
+  readonly publicKey: Buffer;
+  readonly counter: number;
+  /** When the challenge of the last login was made. Only a later one is accepted. */
+  readonly challengeMs: number;
 }
 
 /** A login at the dashboard. It begins as a link. Opening the link starts it, and replaces its secret. */
@@ -2038,8 +2078,12 @@ export interface UserSession {
   readonly notAfterMs: number;
   readonly address: string;
   readonly browser: string;
-  /** The other users who have made the link, or the link of the session that has made it. It ends with their keys. */
-  readonly creatorIds: readonly string[];
+  /** Absent in the sessions of earlier builds. */
+  readonly credential?:
+    | Credential
+    | undefined;
+  /** The link is for `essaim login`, and becomes a key instead. */
+  readonly makesKey?: boolean | undefined;
 }
 
 /**
@@ -13271,6 +13315,7 @@ function createBaseBackup(): Backup {
     recordedAtMs: 0,
     holeBytes: 0,
     stray: undefined,
+    extra: undefined,
   };
 }
 
@@ -13299,6 +13344,9 @@ export const Backup = {
     }
     if (message.stray !== undefined) {
       Backup_Stray.encode(message.stray, writer.uint32(66).fork()).ldelim();
+    }
+    if (message.extra !== undefined) {
+      writer.uint32(72).bool(message.extra);
     }
     return writer;
   },
@@ -13366,6 +13414,13 @@ export const Backup = {
 
           message.stray = Backup_Stray.decode(reader, reader.uint32());
           continue;
+        case 9:
+          if (tag !== 72) {
+            break;
+          }
+
+          message.extra = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -13390,6 +13445,7 @@ export const Backup = {
     message.stray = (object.stray !== undefined && object.stray !== null)
       ? Backup_Stray.fromPartial(object.stray)
       : undefined;
+    message.extra = object.extra ?? undefined;
     return message;
   },
 };
@@ -16901,7 +16957,7 @@ export const UserSpec_Grant = {
 };
 
 function createBaseStoredUser(): StoredUser {
-  return { id: "", meta: undefined, previews: {}, spec: undefined, certificates: [], sessions: [] };
+  return { id: "", meta: undefined, previews: {}, spec: undefined, certificates: [], sessions: [], passkeys: [] };
 }
 
 export const StoredUser = {
@@ -16923,6 +16979,9 @@ export const StoredUser = {
     }
     for (const v of message.sessions) {
       UserSession.encode(v!, writer.uint32(42).fork()).ldelim();
+    }
+    for (const v of message.passkeys) {
+      Passkey.encode(v!, writer.uint32(50).fork()).ldelim();
     }
     return writer;
   },
@@ -16979,6 +17038,13 @@ export const StoredUser = {
 
           message.sessions.push(UserSession.decode(reader, reader.uint32()));
           continue;
+        case 6:
+          if (tag !== 50) {
+            break;
+          }
+
+          message.passkeys.push(Passkey.decode(reader, reader.uint32()));
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -17004,6 +17070,7 @@ export const StoredUser = {
     message.spec = (object.spec !== undefined && object.spec !== null) ? UserSpec.fromPartial(object.spec) : undefined;
     message.certificates = object.certificates?.map((e) => StoredUser_Certificate.fromPartial(e)) || [];
     message.sessions = object.sessions?.map((e) => UserSession.fromPartial(e)) || [];
+    message.passkeys = object.passkeys?.map((e) => Passkey.fromPartial(e)) || [];
     return message;
   },
 };
@@ -17065,7 +17132,7 @@ export const StoredUser_PreviewsEntry = {
 };
 
 function createBaseStoredUser_Certificate(): StoredUser_Certificate {
-  return { fingerprint: "", notAfterMs: 0 };
+  return { fingerprint: "", notAfterMs: 0, credential: undefined, next: undefined };
 }
 
 export const StoredUser_Certificate = {
@@ -17075,6 +17142,12 @@ export const StoredUser_Certificate = {
     }
     if (message.notAfterMs !== 0) {
       writer.uint32(16).int64(message.notAfterMs);
+    }
+    if (message.credential !== undefined) {
+      Credential.encode(message.credential, writer.uint32(26).fork()).ldelim();
+    }
+    if (message.next !== undefined) {
+      StoredUser_Certificate.encode(message.next, writer.uint32(34).fork()).ldelim();
     }
     return writer;
   },
@@ -17100,6 +17173,20 @@ export const StoredUser_Certificate = {
 
           message.notAfterMs = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.credential = Credential.decode(reader, reader.uint32());
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.next = StoredUser_Certificate.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -17116,6 +17203,214 @@ export const StoredUser_Certificate = {
     const message = createBaseStoredUser_Certificate() as any;
     message.fingerprint = object.fingerprint ?? "";
     message.notAfterMs = object.notAfterMs ?? 0;
+    message.credential = (object.credential !== undefined && object.credential !== null)
+      ? Credential.fromPartial(object.credential)
+      : undefined;
+    message.next = (object.next !== undefined && object.next !== null)
+      ? StoredUser_Certificate.fromPartial(object.next)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseCredential(): Credential {
+  return { id: "", name: "", createdAtMs: 0, usedAtMs: 0, creatorIds: [], lastDateMs: 0, keyLifeMs: 0 };
+}
+
+export const Credential = {
+  encode(message: Credential, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    if (message.name !== "") {
+      writer.uint32(18).string(message.name);
+    }
+    if (message.createdAtMs !== 0) {
+      writer.uint32(24).int64(message.createdAtMs);
+    }
+    if (message.usedAtMs !== 0) {
+      writer.uint32(32).int64(message.usedAtMs);
+    }
+    for (const v of message.creatorIds) {
+      writer.uint32(42).string(v!);
+    }
+    if (message.lastDateMs !== 0) {
+      writer.uint32(48).int64(message.lastDateMs);
+    }
+    if (message.keyLifeMs !== 0) {
+      writer.uint32(56).int64(message.keyLifeMs);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Credential {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseCredential() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.id = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.name = reader.string();
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.createdAtMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.usedAtMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.creatorIds.push(reader.string());
+          continue;
+        case 6:
+          if (tag !== 48) {
+            break;
+          }
+
+          message.lastDateMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 7:
+          if (tag !== 56) {
+            break;
+          }
+
+          message.keyLifeMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Credential>): Credential {
+    return Credential.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Credential>): Credential {
+    const message = createBaseCredential() as any;
+    message.id = object.id ?? "";
+    message.name = object.name ?? "";
+    message.createdAtMs = object.createdAtMs ?? 0;
+    message.usedAtMs = object.usedAtMs ?? 0;
+    message.creatorIds = object.creatorIds?.map((e) => e) || [];
+    message.lastDateMs = object.lastDateMs ?? 0;
+    message.keyLifeMs = object.keyLifeMs ?? 0;
+    return message;
+  },
+};
+
+function createBasePasskey(): Passkey {
+  return { credential: undefined, handle: "", publicKey: Buffer.alloc(0), counter: 0, challengeMs: 0 };
+}
+
+export const Passkey = {
+  encode(message: Passkey, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.credential !== undefined) {
+      Credential.encode(message.credential, writer.uint32(10).fork()).ldelim();
+    }
+    if (message.handle !== "") {
+      writer.uint32(18).string(message.handle);
+    }
+    if (message.publicKey.length !== 0) {
+      writer.uint32(26).bytes(message.publicKey);
+    }
+    if (message.counter !== 0) {
+      writer.uint32(32).int64(message.counter);
+    }
+    if (message.challengeMs !== 0) {
+      writer.uint32(40).int64(message.challengeMs);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Passkey {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBasePasskey() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.credential = Credential.decode(reader, reader.uint32());
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.handle = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.publicKey = reader.bytes() as Buffer;
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.counter = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 5:
+          if (tag !== 40) {
+            break;
+          }
+
+          message.challengeMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Passkey>): Passkey {
+    return Passkey.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Passkey>): Passkey {
+    const message = createBasePasskey() as any;
+    message.credential = (object.credential !== undefined && object.credential !== null)
+      ? Credential.fromPartial(object.credential)
+      : undefined;
+    message.handle = object.handle ?? "";
+    message.publicKey = object.publicKey ?? Buffer.alloc(0);
+    message.counter = object.counter ?? 0;
+    message.challengeMs = object.challengeMs ?? 0;
     return message;
   },
 };
@@ -17129,7 +17424,8 @@ function createBaseUserSession(): UserSession {
     notAfterMs: 0,
     address: "",
     browser: "",
-    creatorIds: [],
+    credential: undefined,
+    makesKey: undefined,
   };
 }
 
@@ -17156,8 +17452,11 @@ export const UserSession = {
     if (message.browser !== "") {
       writer.uint32(58).string(message.browser);
     }
-    for (const v of message.creatorIds) {
-      writer.uint32(66).string(v!);
+    if (message.credential !== undefined) {
+      Credential.encode(message.credential, writer.uint32(74).fork()).ldelim();
+    }
+    if (message.makesKey !== undefined) {
+      writer.uint32(80).bool(message.makesKey);
     }
     return writer;
   },
@@ -17218,12 +17517,19 @@ export const UserSession = {
 
           message.browser = reader.string();
           continue;
-        case 8:
-          if (tag !== 66) {
+        case 9:
+          if (tag !== 74) {
             break;
           }
 
-          message.creatorIds.push(reader.string());
+          message.credential = Credential.decode(reader, reader.uint32());
+          continue;
+        case 10:
+          if (tag !== 80) {
+            break;
+          }
+
+          message.makesKey = reader.bool();
           continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
@@ -17246,7 +17552,10 @@ export const UserSession = {
     message.notAfterMs = object.notAfterMs ?? 0;
     message.address = object.address ?? "";
     message.browser = object.browser ?? "";
-    message.creatorIds = object.creatorIds?.map((e) => e) || [];
+    message.credential = (object.credential !== undefined && object.credential !== null)
+      ? Credential.fromPartial(object.credential)
+      : undefined;
+    message.makesKey = object.makesKey ?? undefined;
     return message;
   },
 };

@@ -92,7 +92,8 @@ export const volumesOf = (service: Service | undefined): readonly string[] =>
   )
 
 /** A change that needs no new volume is always allowed. */
-export function judgeVolumeCount({ user, facts }: Deployer, before: Service | undefined, after: Service): void {
+export function judgeVolumeCount(deployer: Deployer, before: Service | undefined, after: Service): void {
+  const { user, facts } = deployer
   const nodes = [...facts.list('node')].length
   const countCopies = (service: Service | undefined, source: string): number => {
     const tasks = service ? countTasks(service, nodes) : 0
@@ -108,13 +109,18 @@ export function judgeVolumeCount({ user, facts }: Deployer, before: Service | un
     sources.map((each) => Math.max(0, countCopies(after, each) - (known.has(each) ? countCopies(before, each) : 0))),
   )
   if (added === 0) return
-  const stored = [...facts.list('volume')].filter(({ labels }) => mayDeploy(user, ownerOf(labels))).length
   // The scheduler may not have created them yet.
   const wanted = [...facts.list('service')]
     .filter((service) => mayDeploy(user, stackOwning(service)))
     .flatMap((service) => volumesOf(service).map((source) => countCopies(service, source)))
+  judgeVolumeLimit(deployer, field, added, sum(wanted))
+}
+
+/** @param wanted how many volumes the user's services need so far */
+export function judgeVolumeLimit({ user, facts }: Deployer, field: string, added: number, wanted = 0): void {
+  const stored = [...facts.list('volume')].filter(({ labels }) => mayDeploy(user, ownerOf(labels))).length
   const [total, limit] = [
-    Math.max(stored, sum(wanted)) + added,
+    Math.max(stored, wanted) + added,
     Math.max(limitsOf(user).tasks * VOLUMES_PER_TASK, MIN_VOLUMES),
   ]
   const option = `--limit-tasks ${Math.ceil(total / VOLUMES_PER_TASK)}`

@@ -7,9 +7,10 @@ export const ALLOW_STALE_HEADER = 'essaim-allow-stale'
 export const LOGIN_FRAGMENT = '#login='
 
 /** `POST /login`. The answer is a `LoginReply`. `POST /logout` ends the session. */
-export interface LoginRequest {
-  readonly Code: string
-}
+export type LoginRequest =
+  | { readonly Code: string }
+  /** The browser's `PublicKeyCredential` as JSON text, for the options that `POST /login/options` returns. */
+  | { readonly Passkey: string }
 
 export interface LoginReply {
   /**

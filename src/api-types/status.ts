@@ -26,10 +26,11 @@ export type ProblemKind =
   | 'no-backup'
   | 'volume'
   | 'copy-lags'
+  | 'key-expiry'
   | 'alert-undelivered'
 
 export interface ProblemSubject {
-  readonly Type: 'cluster' | 'node' | 'stack' | 'service' | 'network' | 'volume' | 'domain' | 'alert'
+  readonly Type: 'cluster' | 'node' | 'stack' | 'service' | 'network' | 'volume' | 'domain' | 'alert' | 'user'
   /** '' if the subject has no id. */
   readonly ID: string
   readonly Name: string

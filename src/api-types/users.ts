@@ -65,12 +65,17 @@ export interface UserCertificateRequest {
   readonly PublicKey?: string
   readonly ValidSeconds?: number
   readonly KeepOld?: boolean
+  readonly Name?: string
+  /** For how long the user may renew it. Default: two years, but not at all if `ValidSeconds` is given. */
+  readonly RenewableSeconds?: number
 }
 
 export interface UserCertificateReply {
   readonly Certificate: string
   readonly CA: string
   readonly Expires: string
+  /** The user can renew it until then. Earlier versions do not send it. */
+  readonly LastDate?: string
   /** `host:port` at which the client reaches the API. */
   readonly Address: string
 }
@@ -101,6 +106,8 @@ export interface AuditEntry {
 }
 
 export interface UserRemoval {
+  /** What the user has made for others, and has ended with it. */
+  readonly Removed: readonly string[]
   /** What the user may still know, and how to replace it. */
   readonly Warnings: readonly string[]
 }

@@ -53,6 +53,7 @@ export class Exchange implements RouteContext {
   readonly version: ApiVersion
   readonly signal: AbortSignal
   user: StoredUser | undefined
+  proof = ''
   maxJsonBytes = MAX_JSON_BODY_BYTES
   /** The JSON that `body` has returned. */
   received: unknown

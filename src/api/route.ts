@@ -32,6 +32,8 @@ export interface RouteContext {
   readonly version: ApiVersion
   /** Undefined on the sockets of `--host`, whose clients are admins. See `src/access`. */
   readonly user: StoredUser | undefined
+  /** What the user has shown: see `UserCaller`. */
+  readonly proof?: string
   /** Aborts when the client closes the connection. */
   readonly signal: AbortSignal
 

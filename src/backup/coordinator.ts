@@ -124,7 +124,7 @@ export class Coordinator {
     }))
   }
 
-  async execute({ command, repositories }: BackupCommand, signal: AbortSignal): Promise<JobErrors> {
+  async execute({ command, repositories, extra }: BackupCommand, signal: AbortSignal): Promise<JobErrors> {
     if (command === 'cancel') return await untilAborted(this.#cancel(repositories), signal)
     const { control } = this.#components
     const overview = await control.getBackups({}, signal)
@@ -139,8 +139,9 @@ export class Coordinator {
       command === 'save' || command === 'test'
         ? planGroups(command, overview, (item) => repositories.includes(idOf(item)))
         : repositories.map((id) => ({ kind: command === 'verify' ? 'verify' : 'prune', repositories: [id] }))
-    const errors = await Promise.all(plans.map((plan) => this.#run(plan, false, signal)))
-    if (command === 'save' || command === 'remove') errors.push(await this.#saveCluster(signal))
+    const errors = await Promise.all(plans.map((plan) => this.#run({ ...plan, extra }, false, signal)))
+    // After an extra backup, the state becomes due by itself.
+    if ((command === 'save' && extra !== true) || command === 'remove') errors.push(await this.#saveCluster(signal))
     this.#components.wake()
     return Object.assign({}, ...errors) as JobErrors
   }
@@ -201,7 +202,7 @@ export class Coordinator {
     if (job.isScheduled && !items.some((item) => isDue(plan.kind, item, overview))) return {}
     const targetUrl = overview.settings?.target?.url ?? ''
     const record = async (results: readonly BackupResult[]): Promise<void> => {
-      await control.recordBackups({ targetUrl, results }, interrupted)
+      await control.recordBackups({ targetUrl, results: plan.extra ? results.map(toExtra) : results }, interrupted)
     }
     try {
       const signal = AbortSignal.any([interrupted, cancel.signal])
@@ -248,3 +249,8 @@ export class Coordinator {
     return {}
   }
 }
+
+const toExtra = ({ repository, outcome }: BackupResult): BackupResult => ({
+  repository,
+  outcome: outcome?.$case === 'saved' ? { ...outcome, value: { ...outcome.value, extra: true } } : outcome,
+})

@@ -10,6 +10,8 @@ export interface JobPlan {
   readonly nodeId?: string | undefined
   /** A command of a service decides how long the job takes. */
   readonly hasDump?: boolean
+  /** See `Backup.extra`. */
+  readonly extra?: boolean | undefined
 }
 
 export interface Turn extends Disposable {

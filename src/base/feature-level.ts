@@ -40,11 +40,14 @@ export const DATABASES_LEVEL = 7
 /** From this level on, a node keeps overlays out of its main routing table, so they may overlap with its networks. */
 export const OVERLAY_TABLE_LEVEL = 7
 
-/** Needed for `UserSpec.workers_only` and `UserSession.creator_ids`, which an earlier build drops. */
+/** Needed for `UserSpec.workers_only`, which an earlier build drops. */
 export const USER_LIMITS_LEVEL = 7
 
 /** Needed for the accounts of stacks, which an earlier build would take for users, and whose limits it would ignore. */
 export const STACK_GRANTS_LEVEL = 7
+
+/** Needed for `Credential`, passkeys, links that make keys, and `Backup.extra`, which an earlier build drops. */
+export const OWN_KEYS_LEVEL = 7
 
 /** Needed for restore tests, and for the new fields of `Backup` and `BackupSettings`, which an earlier build drops. */
 export const RESTORE_TESTS_LEVEL = 7

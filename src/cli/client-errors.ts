@@ -1,6 +1,8 @@
 /** Says why a call to the engine has failed, and which side to upgrade if the versions differ. */
+import { X509Certificate } from 'node:crypto'
 import type { IncomingHttpHeaders, IncomingMessage } from 'node:http'
 import { text as readText } from 'node:stream/consumers'
+import { KEY_WARNING_MS } from '../api-types/keys.ts'
 import { EssaimError, failedPrecondition, messageOf, systemErrorCode, unavailable } from '../base/errors.ts'
 import type { ErrorClass } from '../base/errors.ts'
 import type { EngineEndpoint } from './endpoint.ts'
@@ -92,4 +94,19 @@ export function warnOfOlderEngine(headers: IncomingHttpHeaders): string | undefi
   const version = versionIn(headers)
   if (version === undefined || compareToClient(version) >= 0) return undefined
   return `the cluster runs Essaim ${version}, and ignores the options that are new in this client (${VERSION}). Upgrade the cluster`
+}
+
+/** Returns a warning if the endpoint has the key of a user, and that key expires soon. */
+export function warnOfExpiry(endpoint: EngineEndpoint, nowMs: number): string | undefined {
+  const pem = endpoint.kind === 'tcp' ? endpoint.tls?.cert : undefined
+  if (pem === undefined) return undefined
+  try {
+    const { issuer, validToDate } = new X509Certificate(pem)
+    const leftMs = validToDate.getTime() - nowMs
+    if (!issuer.includes('essaim-users') || leftMs <= 0 || leftMs > KEY_WARNING_MS) return undefined
+    return `your key expires on ${validToDate.toISOString().slice(0, 10)}; run "essaim key renew"`
+  } catch {
+    // The connection reports a damaged certificate.
+    return undefined
+  }
 }

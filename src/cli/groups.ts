@@ -44,6 +44,7 @@ const SWARM = [
   'dashboard',
   'history',
   'http',
+  'key',
   'node',
   'secret',
   'service',
@@ -117,7 +118,7 @@ export const GROUPS: ReadonlyMap<string, Loader> = new Map<string, Loader>([
   ...each(['container', ...CONTAINER], container),
   ...each(['image', 'images', 'import', 'load', 'pull', 'push', 'rmi', 'save', 'tag'], image),
   ...each(['system', 'events', 'info', 'version'], system),
-  ...each(['api', 'audit', 'user', 'whoami'], user),
+  ...each(['api', 'audit', 'key', 'user', 'whoami'], user),
   ...each(['alert', 'status'], status),
   ...each(['login', 'logout', 'search'], login),
 ])

@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import type { AddressInfo, Socket } from 'node:net'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
-import { LOGIN_FRAGMENT } from '../api-types/dashboard.ts'
+import { LOGIN_FRAGMENT, type LoginRequest } from '../api-types/dashboard.ts'
 import type { SystemInfo } from '../api-types/system.ts'
 import { failedPrecondition, messageOf, unauthenticated } from '../base/errors.ts'
 import {
@@ -41,8 +41,9 @@ export class LocalBackend implements DashboardBackend {
     return /^(127\.0\.0\.1|localhost|\[::1\])(:\d+)?$/.test(host)
   }
 
-  async logIn(code: string): Promise<string> {
-    if (!this.#codes.delete(hashSecret(code))) throw unauthenticated('link-used', 'this link was already used')
+  async logIn(login: LoginRequest): Promise<string> {
+    if (!('Code' in login) || !this.#codes.delete(hashSecret(login.Code)))
+      throw unauthenticated('link-used', 'this link was already used')
     const token = createToken()
     this.#tokens.add(hashSecret(token))
     return token

@@ -3,6 +3,7 @@
  */
 import { EssaimError, hasCode, invalidArgument, messageOf } from '../base/errors.ts'
 import { createEngineClient, type EngineClient } from './client.ts'
+import { warnOfExpiry } from './client-errors.ts'
 import type { CommandSpec, OptionSpec, OptionValues, Cli } from './command.ts'
 import { configFault, readConfigFile } from './config-file.ts'
 import { readOtherManagers } from './context/managers.ts'
@@ -81,6 +82,8 @@ function connect(globals: GlobalOptions, words: readonly string[]): EngineClient
   const [endpoint, configDir] = [engineEndpoint(globals, env), globals.config ?? defaultConfigDir(env)]
   const name = contextInUse(configDir, env, { host: globals.host, name: globals.context })
   const warn = (text: string): void => void process.stderr.write(`WARNING: ${text}\n`)
+  const expiry = words.join(' ') === 'key renew' || words.length === 0 ? undefined : warnOfExpiry(endpoint, Date.now())
+  if (expiry !== undefined) warn(expiry)
   const others =
     name === DEFAULT_CONTEXT
       ? undefined

@@ -21,8 +21,10 @@ export interface DashboardBackend {
   readonly scheme: 'http' | 'https'
   /** Returns whether the header `Host` names the dashboard. Other names may be an attacker's (DNS rebinding). */
   isOwnHost(host: string): boolean
-  /** Uses up a code, and returns the token of a new session. @throws unauthenticated */
-  logIn(code: string, request: IncomingMessage): Promise<string>
+  /** Returns the options for a login with a passkey. */
+  offerLogin?(): Promise<object>
+  /** Uses up a code or a challenge, and returns the token of a new session. @throws unauthenticated */
+  logIn(login: LoginRequest, request: IncomingMessage): Promise<string>
   logOut(token: string, request: IncomingMessage): Promise<void>
   /** Returns the headers that tell the API who calls. @throws unauthenticated, unless the API checks the token */
   identify(token: string, request: IncomingMessage): OutgoingHttpHeaders
@@ -62,7 +64,7 @@ const COOKIE = '__Host-essaim'
 const COOKIE_SECONDS = 400 * 86_400
 /** Longer than the pauses of an open page, so that no call meets a connection that is being closed. */
 const IDLE_CONNECTION_MS = 120_000
-const MAX_LOGIN_BYTES = 1_024
+const MAX_LOGIN_BYTES = 8_192
 const API_PATH = /^\/v1\.\d+\//
 const EXEC_PATH = /^\/v1\.\d+\/exec\/[\w.-]+\/start$/
 
@@ -91,6 +93,8 @@ export function createDashboardServer(backend: DashboardBackend): Server {
     checkSender(backend, request, isCall)
     if (!isCall) return serveFile(backend.folder, request, response)
     if (method === 'POST' && url === '/login') return logIn(backend, request, response)
+    if (method === 'POST' && url === '/login/options' && backend.offerLogin)
+      return void response.setHeader('Content-Type', 'application/json').end(JSON.stringify(await backend.offerLogin()))
     const token = joinToken(backend, request, readBearer(headers))
     if (API_PATH.test(url)) return proxy.forward(request, calls.add(response, token), backend.identify(token, request))
     if (method !== 'POST' || url !== '/logout') throw notFound('page-not-found', 'page not found')
@@ -130,9 +134,10 @@ function checkSender(backend: DashboardBackend, { method, headers }: IncomingMes
 
 async function logIn(backend: DashboardBackend, request: IncomingMessage, response: ServerResponse): Promise<void> {
   const isSmall = Number(request.headers['content-length']) <= MAX_LOGIN_BYTES
-  const body = (isSmall ? await json(request).catch(() => null) : null) as Partial<LoginRequest> | null
-  if (typeof body?.Code !== 'string') throw invalidArgument('bad-login', 'Code must be the code of a link')
-  const token = await backend.logIn(body.Code, request)
+  const { Code, Passkey } = Object(isSmall ? await json(request).catch(() => null) : null) as Record<string, unknown>
+  const login = typeof Code === 'string' ? { Code } : typeof Passkey === 'string' ? { Passkey } : undefined
+  if (login === undefined) throw invalidArgument('bad-login', 'Code must be the code of a link')
+  const token = await backend.logIn(login, request)
   const cut = backend.scheme === 'https' ? Math.ceil(token.length / 2) : token.length
   const attributes = `Path=/; Secure; HttpOnly; SameSite=Strict; Max-Age=${COOKIE_SECONDS}`
   if (cut < token.length) response.setHeader('Set-Cookie', `${COOKIE}=${token.slice(cut)}; ${attributes}`)

@@ -8,6 +8,8 @@ import { hostsOf, mayRedirect, type Middleware, type Route } from './routes/inde
 
 export interface TraceRequest extends Pick<Probe, 'method' | 'headers' | 'client'> {
   readonly url: URL
+  /** Returns whether the caller may see the routes of a stack, or with '' those of none. Default: all. */
+  readonly shows?: (stack: string) => boolean
 }
 
 export interface TracedProxy {
@@ -19,10 +21,17 @@ export interface TracedProxy {
 const CONNECT_TIMEOUT_MS = 2_000
 /** A trace tries at most this many tasks, and lists at most this many other routers. */
 const LISTED_LIMIT = 20
+const FOREIGN = 'a route of another stack takes this request; an admin can trace it'
+
+type Shown = (route: Route) => boolean
 
 const step = (Step: string, Result: TraceStep['Result'], Detail: string): TraceStep => ({ Step, Result, Detail })
 
-export async function trace(proxy: TracedProxy, { url, ...request }: TraceRequest): Promise<readonly TraceStep[]> {
+export async function trace(
+  proxy: TracedProxy,
+  { url, shows = () => true, ...request }: TraceRequest,
+): Promise<readonly TraceStep[]> {
+  const isShown: Shown = ({ source, targets }) => [source, ...targets].every(({ stack = '' }) => shows(stack))
   const scheme = url.protocol === 'https:' ? 'https' : 'http'
   const headers = { ...request.headers, host: url.host }
   const probe: Probe = { ...request, scheme, headers, path: url.pathname + url.search }
@@ -30,7 +39,8 @@ export async function trace(proxy: TracedProxy, { url, ...request }: TraceReques
   if (url.hostname === proxy.assignment.listeners.dashboardDomain)
     return [...entry, step('router', 'ok', 'this is the domain of the dashboard, which the managers serve')]
   const route = await proxy.haproxy.match(probe)
-  if (route === undefined) return [...entry, ...(await unroutedSteps(proxy, probe, url.hostname))]
+  if (route === undefined) return [...entry, ...(await unroutedSteps(proxy, probe, url.hostname, isShown))]
+  if (!isShown(route)) return [...entry, step('router', 'warning', FOREIGN)]
   const router = step(
     'router',
     'ok',
@@ -41,15 +51,21 @@ export async function trace(proxy: TracedProxy, { url, ...request }: TraceReques
   if (redirects && certificateStep(proxy, url.hostname).Result === 'ok')
     return [...entry, router, step('redirect', 'ok', 'redirects to HTTPS, because the host has a certificate')]
   if (route.problem !== '') return [...entry, router, step('labels', 'failed', `answers 503: ${route.problem}`)]
-  const middlewares = await Promise.all(route.middlewares.map((middleware) => middlewareSteps(proxy, middleware)))
+  const middlewares = await Promise.all(
+    route.middlewares.map((middleware) => middlewareSteps(proxy, middleware, isShown)),
+  )
   return [...entry, router, ...middlewares.flat(), ...(await taskSteps(proxy, route))]
 }
 
-async function middlewareSteps(proxy: TracedProxy, middleware: Middleware): Promise<readonly TraceStep[]> {
+async function middlewareSteps(
+  proxy: TracedProxy,
+  middleware: Middleware,
+  isShown: Shown,
+): Promise<readonly TraceStep[]> {
   const described = step('middleware', 'ok', describe(middleware))
   if (middleware.kind !== 'forwardAuth') return [described]
   const login = (await proxy.haproxy.routes()).find(({ route }) => route.id === middleware.route)
-  const tasks = login === undefined ? [] : await taskSteps(proxy, login.route)
+  const tasks = login === undefined || !isShown(login.route) ? [] : await taskSteps(proxy, login.route)
   return [described, ...tasks.map((task) => ({ ...task, Step: 'login' }))]
 }
 
@@ -70,10 +86,18 @@ function certificateStep({ assignment }: TracedProxy, host: string): TraceStep {
     : step('certificate', 'ok', `the proxy has a certificate for ${name}`)
 }
 
-async function unroutedSteps({ haproxy }: TracedProxy, probe: Probe, host: string): Promise<readonly TraceStep[]> {
+async function unroutedSteps(
+  { haproxy }: TracedProxy,
+  probe: Probe,
+  host: string,
+  isShown: Shown,
+): Promise<readonly TraceStep[]> {
   const secure = probe.scheme === 'http' ? await haproxy.match({ ...probe, scheme: 'https' }) : undefined
+  if (secure !== undefined && !isShown(secure)) return [step('router', 'warning', FOREIGN)]
   if (secure !== undefined) return [step('router', 'ok', `redirects to HTTPS, where ${secure.id} matches`)]
-  const near = (await haproxy.routes()).filter(({ route }) => hostsOf(route.router.terms).includes(host))
+  const near = (await haproxy.routes()).filter(
+    ({ route }) => isShown(route) && hostsOf(route.router.terms).includes(host),
+  )
   const hint = near.length === 0 ? `, and none names ${host}; "essaim http status" lists labels without effect` : ''
   return [
     step('router', 'failed', `answers 404: no router matches${hint}`),

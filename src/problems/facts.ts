@@ -41,6 +41,19 @@ export interface StatusFacts extends ProblemsRequest {
   readonly certificates: readonly CertificateState[]
   /** The stack of each name for which only deployers ask for a certificate. */
   readonly deployerDomains?: ReadonlyMap<string, string>
+  /** Those of users that can reach the cluster now. */
+  readonly keys?: readonly CheckedKey[]
+}
+
+/** A key or a passkey. */
+export interface CheckedKey {
+  readonly id: string
+  readonly kind: string
+  readonly name: string
+  readonly userId: string
+  readonly userName: string
+  readonly notAfterMs: number
+  readonly lastDateMs: number
 }
 
 /** A stack that follows a repository. */

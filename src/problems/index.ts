@@ -11,6 +11,7 @@ import type { StatusFacts } from './facts.ts'
 import { createFinding, type ProblemFinding } from './finding.ts'
 import { findGitProblem } from './git.ts'
 import { findCertificateProblems, findRouteProblems } from './http.ts'
+import { findKeyProblems } from './keys.ts'
 import { findOverlaps } from './networks.ts'
 import { findLostMajority, findNodeProblems } from './nodes.ts'
 import { findReleaseProblems } from './releases.ts'
@@ -40,6 +41,7 @@ export function findProblems(facts: StatusFacts): readonly Problem[] {
     ...findBackupProblems(facts.backups),
     ...findRouteProblems(facts),
     ...findCertificateProblems(facts),
+    ...findKeyProblems(facts),
     ...Object.entries(facts.undelivered).map(toUndelivered),
   ]
   // A broken preview is normal, and must wake nobody.

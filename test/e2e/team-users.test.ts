@@ -1,8 +1,13 @@
 /** A team without three admins: grants to stacks, keys that their users renew, and contexts that outlive a manager. */
 import assert from 'node:assert/strict'
+import { join } from 'node:path'
 import { after, before, test } from 'node:test'
-import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
+import { eventually, ROOT, TestCluster, type TestHost } from '../kit/cluster.ts'
+import { commandsOf } from '../kit/page.ts'
 import { TestUsers } from '../kit/users.ts'
+
+const GUIDE = commandsOf(join(ROOT, 'docs/guides/users.md'))
+const section = (heading: string): string => GUIDE.get(heading)?.join('\n') ?? assert.fail(heading)
 
 const stackFile = (port: number): string => `
 services:
@@ -66,6 +71,58 @@ test("a stack's grants serve all its deployers, and another deployer only views 
   await users.run('local', 'essaim stack revoke shop --port 8080')
   assert.match(await refusalOf('ci', 'docker service update -d --env-add A=1 shop_web'), /may not publish/)
   assert.match(await users.run('local', 'essaim audit'), /stack:shop +ok +-port 8080/)
+})
+
+/** Runs a script with the configuration folder of another machine. */
+const on = (machine: string, script: string): string =>
+  `unset DOCKER_HOST; export DOCKER_CONFIG=$PWD/${machine}; ${script}`
+
+test('a link makes a key once, on the machine that runs it, and only for the cluster that has made it', async () => {
+  const login = /^essaim login \S+$/m.exec(await users.run('local', section('Add a colleague')))?.[0] ?? ''
+  const forged = login.replace(/\.[\w-]{43}$/, `.${'A'.repeat(43)}`)
+  assert.match(await refusalOf('local', on('laptop', forged)), /is not the cluster that has made this link/)
+  const code = /\/([\w-]+)\.[\w-]+$/.exec(login)?.[1] ?? ''
+  const stranger = users.client({ ca: users.tls('ci').ca })
+  assert.equal((await stranger.call('GET /whoami', undefined, { Authorization: `Bearer ${code}` })).status, 401)
+  const output = await users.run('local', on('laptop', `${login} --name laptop; docker service ls; essaim key ls`))
+  assert.match(output, /^You are ana[^]*shop_web[^]*ana +key +laptop \*/)
+  assert.doesNotMatch(output, / ci /)
+  assert.match(await refusalOf('local', on('thief', login)), /already used/)
+  assert.ok(!(await users.run('local', 'essaim audit; essaim key ls; essaim user inspect ana')).includes(code))
+})
+
+test('a key warns before it expires, and a renewal replaces it until the last date', async () => {
+  const link = await users.run('local', 'essaim user link -q --expires 10d --last-date 15d bob')
+  await users.run('local', on('bob', `essaim login ${link}`) + '; cp -r bob copy')
+  const { stdout, stderr } = await users.try('local', on('bob', 'essaim status'))
+  assert.match(stderr, /^WARNING: your key expires on .*"essaim key renew"/)
+  assert.match(stdout, /of user bob expires on/)
+  assert.doesNotMatch((await users.try('ci', 'essaim status')).stdout, /bob/)
+  await users.run('local', on('bob', `${section('Renew your key')}; docker node ls`))
+  assert.match(await refusalOf('local', on('copy', 'essaim whoami')), /removed or replaced/)
+  assert.match(await refusalOf('local', on('bob', 'essaim user link --last-date 99d')), /may not choose how long/)
+  await users.run(
+    'local',
+    on('brief', `essaim login ${await users.run('local', 'essaim user link -q --last-date 1h bob')}`),
+  )
+  assert.match(await refusalOf('local', on('brief', 'essaim key renew')), /cannot last longer than/)
+})
+
+test('removing a key removes the keys that were made with it, but not by accident', async () => {
+  const link = await users.run('local', on('laptop', 'essaim user link -q'))
+  await users.run('local', on('desktop', `essaim login --name desktop ${link}`))
+  assert.match(await refusalOf('ci', 'essaim key rm laptop'), /not found/)
+  assert.match(await refusalOf('local', on('desktop', 'essaim key rm laptop')), /desktop of ana \(in use now\)/)
+  assert.equal(
+    await users.run('local', 'essaim key rm laptop'),
+    'Removed the key laptop of ana\nRemoved the key desktop of ana',
+  )
+  assert.match(await refusalOf('local', on('desktop', 'docker node ls')), /removed or replaced/)
+})
+
+test("the guide's commands grant to a stack", async () => {
+  const output = await users.run('local', section('Grant it to the stack instead'))
+  assert.match(output, /Domains: shop.example.org\nImages: app\nLimit of Tasks: 200$/)
 })
 
 test('the port for users tells a client without a key what to do', async () => {

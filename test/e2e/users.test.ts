@@ -152,6 +152,8 @@ service.remove()`,
 const FOR_VIEWERS = `
   GET /_ping | HEAD /_ping | GET /version | GET /info | GET /events | GET /whoami
   GET /dashboard | POST /dashboard/links | GET /dashboard/sessions | DELETE /dashboard/sessions/{id}
+  POST /users/links | GET /keys | POST /keys/create | POST /keys/renew | DELETE /keys/{id}
+  POST /keys/passkeys/options | POST /keys/passkeys/create
   GET /nodes | GET /nodes/{id}
   GET /services | GET /services/{id} | GET /services/{id}/logs
   GET /services/{id}/versions | GET /history
@@ -172,6 +174,7 @@ const FOR_DEPLOYERS = `${FOR_VIEWERS}
   POST /networks/create | DELETE /networks/{id} | DELETE /volumes/{name...} | DELETE /swarm/volumes/{id}
   POST /containers/{id}/exec | POST /exec/{id}/start | POST /exec/{id}/resize | GET /exec/{id}/json
   HEAD /containers/{id}/archive | GET /containers/{id}/archive | PUT /containers/{id}/archive
+  GET /backups | POST /backups/save | POST /backups/restore | GET /http/trace
   POST /auth | GET /distribution/{name...}/json
   GET /images/json | GET /images/{name...}/json | POST /images/load | DELETE /images/{name...}`
 const routesIn = (table: string): readonly string[] => table.trim().split(/\s*[|\n]\s*/)

@@ -260,11 +260,8 @@ test('a deployer cannot use the secrets, configs, networks or volumes of another
       (Name) => [{ Name, Labels: { [STACK]: 'shop' } }, /use the name/] as const,
     ),
   ])
-  assertRefused(
-    await mallory.call('POST /backups/restore', { Volume: 'bank_data', As: 'shop_copy' }),
-    /admin/,
-    'backup',
-  )
+  // test/long/deployer-backups.test.ts attacks the restores of deployers.
+  assertRefused(await mallory.call('POST /backups/restore-cluster', {}), /admin/, 'backup')
 })
 
 test("the prefix of a volume's name gives a deployer neither an admin's volume, nor the data of a later stack", async () => {

@@ -52,8 +52,8 @@ const ACTIONS = {
   ],
   volumes: [
     ['Move', { action: 'move' }, 'admin'],
-    ['Back up', { action: 'backup' }, 'admin'],
-    ['Restore', { action: 'restore' }, 'admin'],
+    ['Back up', { action: 'backup' }, 'deployer'],
+    ['Restore', { action: 'restore' }, 'deployer'],
   ],
 } as const
 
@@ -67,7 +67,7 @@ const GENERAL = (
     ['Set up backups', 'settings', href('settings', '', { tab: 'backups' }), 'admin'],
     ['See sessions and login links', 'settings', href('settings'), 'viewer'],
     ['Read the audit log', 'history', href('history', '', { tab: 'audit' }), 'admin'],
-    ['Trace a URL', 'routes', href('routes'), 'admin'],
+    ['Trace a URL', 'routes', href('routes'), 'deployer'],
   ] as const
 ).map(([title, icon, url, role]): Entry => ({ title, kind: 'Action', icon, url, role }))
 

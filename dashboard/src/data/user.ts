@@ -1,4 +1,6 @@
 /** Who has logged in. The page only hides what the user may not do: the cluster decides. */
+import { createContext } from 'preact'
+import { useContext } from 'preact/hooks'
 import { ROLES, type UserJson, type UserRole, type UserSpecJson } from '../../../src/api-types/users.ts'
 import { useLive } from './live.ts'
 
@@ -8,5 +10,13 @@ export const useUser = (): UserSpecJson | undefined => useLive<UserJson>('/whoam
 export const hasRole = (user: UserSpecJson | undefined, role: UserRole): boolean =>
   ROLES.indexOf((user?.Role ?? 'viewer') as UserRole) >= ROLES.indexOf(role)
 
-/** Returns true if the user has this role or a higher one. */
-export const useMay = (role: UserRole): boolean => hasRole(useUser(), role)
+/** The stack that the page is about. A deployer may be only a viewer there. */
+export const PageStack = createContext<string | undefined>(undefined)
+
+/** Returns true if the user has this role or a higher one, in the given stack or else in that of the page. */
+export function useMay(role: UserRole, stack?: string): boolean {
+  const [user, ofPage] = [useUser(), useContext(PageStack)]
+  const name = stack ?? ofPage
+  const onlyViews = user?.Role === 'deployer' && name !== undefined && user.Grants?.Stacks?.includes(name) !== true
+  return onlyViews ? role === 'viewer' : hasRole(user, role)
+}

@@ -7,16 +7,36 @@ const listeners = new Set<(reason: string) => void>()
 /** Returns '' if nobody has logged in. */
 export const readToken = (): string => localStorage.getItem(KEY) ?? ''
 
-/** Exchanges the code of a link for a session. Rejects with the reason. */
-export async function logIn(Code: string): Promise<void> {
-  const response = await fetch('/login', {
-    method: 'POST',
-    headers: { 'Content-Type': 'application/json' },
-    body: JSON.stringify({ Code } satisfies LoginRequest),
-  })
-  const { Token, message } = (await response.json().catch(() => ({}))) as Partial<LoginReply & { message: string }>
-  if (Token === undefined) throw new Error(message ?? 'the cluster does not answer')
-  localStorage.setItem(KEY, Token)
+async function post<Reply>(path: string, body: object): Promise<Reply> {
+  const headers = { 'Content-Type': 'application/json' }
+  const response = await fetch(path, { method: 'POST', headers, body: JSON.stringify(body) })
+  const reply = (await response.json().catch(() => undefined)) as (Reply & { message?: string }) | undefined
+  if (!response.ok || reply === undefined) throw new Error(reply?.message ?? 'the cluster does not answer')
+  return reply
+}
+
+/** Exchanges the code of a link, or the answer of a passkey, for a session. Rejects with the reason. */
+export async function logIn(request: LoginRequest): Promise<void> {
+  localStorage.setItem(KEY, (await post<LoginReply>('/login', request)).Token)
+}
+
+/** Only the team's dashboard has passkeys. They need Safari 18.4, Chrome 129 or Firefox 119. */
+export const hasPasskeys =
+  location.protocol === 'https:' &&
+  'PublicKeyCredential' in window &&
+  'parseRequestOptionsFromJSON' in PublicKeyCredential
+
+export async function logInWithPasskey(): Promise<void> {
+  const options = await post<PublicKeyCredentialRequestOptionsJSON>('/login/options', {})
+  const publicKey = PublicKeyCredential.parseRequestOptionsFromJSON(options)
+  await logIn({ Passkey: JSON.stringify(await navigator.credentials.get({ publicKey }).catch(explainPasskeyError)) })
+}
+
+/** Browsers give one vague error for most reasons, so that a page cannot probe for passkeys. */
+export function explainPasskeyError(error: Error): never {
+  if (error.name === 'InvalidStateError') throw new Error('this device already has a passkey for your user')
+  if (error.name !== 'NotAllowedError') throw error
+  throw new Error('the browser has used no passkey. It may have none for this site, or not trust its certificate')
 }
 
 /** Ends the session on the server if it answers, and in this browser in any case. */

@@ -62,7 +62,7 @@ export function DashboardSessions() {
         <ActionDialog
           title={`End the ${ending.Started ? 'session' : 'link'} of ${ending.User}`}
           command={['essaim', 'dashboard', 'logout', ending.ID]}
-          loses={`${ending.Current ? 'You' : ending.User} will need a new link. Open shells of this session end.`}
+          loses={`${ending.Current ? 'You' : ending.User} will need a passkey or a new link. Open shells of this session end.`}
           confirm="End"
           run={() => api.delete(`/dashboard/sessions/${ending.ID}`)}
         />

@@ -67,8 +67,8 @@ export function Dialog({ title, wide, onClose = clearAction, children }: DialogP
 }
 
 interface ActionDialogProps extends DialogProps {
-  /** The command line that does the same. */
-  readonly command: string | readonly string[]
+  /** The command line that does the same, if there is one. */
+  readonly command?: string | readonly string[]
   /** The text of the button: a verb. */
   readonly confirm: string
   /** What will be lost. It makes the button red. */
@@ -87,10 +87,12 @@ export function ActionDialog({ command, confirm, loses, disabled, run, children,
       <form class="column" onSubmit={submit}>
         {children}
         {loses && <Notice tone="warning">{loses}</Notice>}
-        <div class="field">
-          <span class="muted">The same in a terminal</span>
-          <Command command={command} />
-        </div>
+        {command && (
+          <div class="field">
+            <span class="muted">The same in a terminal</span>
+            <Command command={command} />
+          </div>
+        )}
         {error && (
           <div role="alert">
             <Notice tone="danger">{error}</Notice>

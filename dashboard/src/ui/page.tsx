@@ -1,6 +1,7 @@
 /** The structure of a page: its head, tabs and sections. */
 import { Fragment, type ComponentChildren } from 'preact'
 import { useEffect } from 'preact/hooks'
+import { PageStack } from '../data/user.ts'
 import { href, useRoute } from '../app/router.ts'
 
 interface HeadProps {
@@ -15,30 +16,34 @@ interface HeadProps {
 interface PageProps extends HeadProps {
   /** Links to the pages above this one. */
   readonly parents?: readonly (readonly [title: string, url: string])[]
+  /** The stack whose role decides which actions the page shows. */
+  readonly stack?: string | undefined
 }
 
-export function Page({ title, summary, actions, parents, children }: PageProps) {
+export function Page({ title, summary, actions, parents, stack, children }: PageProps) {
   useEffect(() => {
     document.title = `${title} · Essaim`
   }, [title])
   return (
-    <div class="page">
-      <header class="page-head">
-        <div>
-          {parents && (
-            <nav class="page-parents" aria-label="Breadcrumb">
-              {parents.map(([text, url]) => (
-                <a href={url}>{text}</a>
-              ))}
-            </nav>
-          )}
-          <h1>{title}</h1>
-          {summary && <div class="page-summary">{summary}</div>}
-        </div>
-        {actions && <div class="row">{actions}</div>}
-      </header>
-      {children}
-    </div>
+    <PageStack.Provider value={stack}>
+      <div class="page">
+        <header class="page-head">
+          <div>
+            {parents && (
+              <nav class="page-parents" aria-label="Breadcrumb">
+                {parents.map(([text, url]) => (
+                  <a href={url}>{text}</a>
+                ))}
+              </nav>
+            )}
+            <h1>{title}</h1>
+            {summary && <div class="page-summary">{summary}</div>}
+          </div>
+          {actions && <div class="row">{actions}</div>}
+        </header>
+        {children}
+      </div>
+    </PageStack.Provider>
   )
 }
 

@@ -23,6 +23,7 @@ function findHelp(
   if (Type === 'node') return ['Open the node', href('nodes', ID)]
   if (Type === 'volume') return ['Open the volume', href('volumes', ID)]
   if (Type === 'domain') return ['Open the routes', href('routes')]
+  if (Type === 'user') return ['Open the keys', href('settings')]
   if (Type === 'alert') return ['Open the alerts', href('settings', '', { tab: 'alerts' })]
   if (Kind === 'no-backup' || Kind === 'backup') return ['Open the backups', href('settings', '', { tab: 'backups' })]
   return undefined

@@ -34,6 +34,7 @@ import {
   USER_CERTIFICATE_FIELDS,
   USER_FIELDS,
 } from './users.ts'
+import { KEY_LINK_FIELDS, OWN_KEY_FIELDS, PASSKEY_FIELDS } from './users.ts'
 
 export interface RequestTable {
   readonly fields: readonly Field[]
@@ -46,6 +47,7 @@ const SERVICES = 'test/unit/api/convert/fields.test.ts: a specification that is 
 const SWARM = 'test/unit/api/request-fields.test.ts: a spec of the cluster'
 const INIT = 'test/unit/api/request-fields.test.ts: an init'
 const JOIN = 'test/unit/api/request-fields.test.ts: a join'
+const TEAM = 'test/e2e/team-users.test.ts'
 const USERS = 'test/e2e/users.test.ts'
 const PAYLOAD = 'test/unit/api/request-fields.test.ts: a secret and a config'
 
@@ -175,6 +177,10 @@ export const REQUESTS = {
   'POST /users/create': { fields: USER_FIELDS, test: USERS },
   'POST /users/{id}/update': { fields: USER_FIELDS, test: USERS },
   'POST /users/{id}/certificate': { fields: USER_CERTIFICATE_FIELDS, test: USERS },
+  'POST /users/links': { fields: KEY_LINK_FIELDS, test: TEAM },
+  'POST /keys/create': { fields: OWN_KEY_FIELDS, test: TEAM },
+  'POST /keys/renew': { fields: OWN_KEY_FIELDS, test: TEAM },
+  'POST /keys/passkeys/create': { fields: PASSKEY_FIELDS, test: 'test/e2e/dashboard-passkeys.test.ts' },
 } as const satisfies Readonly<Record<string, RequestTable>>
 
 export type RequestName = keyof typeof REQUESTS

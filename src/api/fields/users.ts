@@ -25,6 +25,24 @@ export const USER_CERTIFICATE_FIELDS: readonly Field[] = fieldsUnder('', [
   ['PublicKey', 'text', 'ECDSA P-256 key, as PEM'],
   ['ValidSeconds', 'integer', 'life of the certificate; default 365 days'],
   ['KeepOld', 'flag', "the user's earlier certificates stay valid"],
+  ['Name', 'text', 'name of the key; default "file"'],
+  ['RenewableSeconds', 'integer', 'how long the user may renew it; default two years, or 0 with `ValidSeconds`'],
+])
+
+export const KEY_LINK_FIELDS: readonly Field[] = fieldsUnder('', [
+  ['User', 'text', 'user for whom the link makes a key; default: the caller'],
+  ['ValidSeconds', 'integer', 'life of the key, and of each renewal; default 365 days'],
+  ['RenewableSeconds', 'integer', 'how long the user may renew it; default two years'],
+])
+
+export const OWN_KEY_FIELDS: readonly Field[] = fieldsUnder('', [
+  ['PublicKey', 'text', 'ECDSA P-256 key, as PEM'],
+  ['Name', 'text', 'name of a new key'],
+])
+
+export const PASSKEY_FIELDS: readonly Field[] = fieldsUnder('', [
+  ['Name', 'text', 'name of the passkey'],
+  ['Response', 'text', "the browser's `PublicKeyCredential`, as JSON"],
 ])
 
 export const DASHBOARD_ENABLE_FIELDS: readonly Field[] = fieldsUnder('', [

@@ -1,5 +1,6 @@
 /** The routes `/backups`, which Docker does not have. */
 import { UpdateBackupsRequest, type BackupOverview, type VolumeSource } from '../../../proto/gen/backup.ts'
+import { hasRole, mayDeploy } from '../../access/index.ts'
 import type {
   BackupOutcome,
   BackupSubject,
@@ -7,6 +8,9 @@ import type {
   VolumeRestoreRequest,
 } from '../../api-types/backups.ts'
 import { failedPrecondition, invalidArgument } from '../../base/errors.ts'
+import { OWN_KEYS_LEVEL, requireLevel } from '../../base/feature-level.ts'
+import { KeyedQueue } from '../../base/lifecycle.ts'
+import { ownerOf } from '../../base/stack-labels.ts'
 import { instantMs } from '../../base/units.ts'
 import type { BackupCommands } from '../../backup/contract.ts'
 import type { BackupCommand } from '../../peer/calls/backup.ts'
@@ -32,16 +36,22 @@ export function backupRoutes(deps: BackupRouteDeps): readonly ApiRoute[] {
   const post = (name: string, handle: (ctx: RouteContext) => Promise<void>): ApiRoute => ({
     method: 'POST',
     path: `/backups/${name}`,
-    role: 'admin',
+    role: name === 'save' || name === 'restore' ? 'deployer' : 'admin',
     long: true,
     handle,
   })
   const { control } = deps
+  // Only a few backups run at once. A deployer must not fill their queue.
+  const turns = new KeyedQueue()
+  const inTurn = (ctx: RouteContext, work: () => Promise<void>): Promise<void> => {
+    const deployer = deployerOf(ctx)
+    return deployer ? turns.run(deployer.id, work) : work()
+  }
   return [
     {
       method: 'GET',
       path: '/backups',
-      role: 'admin',
+      role: 'deployer',
       handle: (ctx) => list(ctx, deps),
     },
     post('enable', async (ctx) => {
@@ -53,7 +63,7 @@ export function backupRoutes(deps: BackupRouteDeps): readonly ApiRoute[] {
       ctx.empty(200)
     }),
     post('key', async (ctx) => ctx.json(200, { RecoveryKey: (await withTarget(ctx, deps)).settings?.recoveryKey })),
-    ...COMMANDS.map((command) => post(command, (ctx) => run(ctx, deps, command))),
+    ...COMMANDS.map((command) => post(command, (ctx) => inTurn(ctx, () => run(ctx, deps, command)))),
     post('restore', (ctx) => restore(ctx, deps)),
     post('restore-cluster', (ctx) => recover(ctx, deps)),
   ]
@@ -64,12 +74,36 @@ async function list(ctx: RouteContext, deps: BackupRouteDeps): Promise<void> {
   // A coordinator that does not answer runs no job that could succeed.
   const jobs =
     overview.settings?.target && (await deps.listJobs(deps.coordinatorOf(overview), ctx.signal).catch(() => []))
-  ctx.json(200, toBackupStatus(overview, jobs))
+  const status = toBackupStatus(onlyOwn(ctx, overview), jobs)
+  ctx.json(200, deployerOf(ctx) ? { ...status, URL: '', Warnings: [] } : status)
+}
+
+const deployerOf = ({ user }: RouteContext) => (user && !hasRole(user, 'admin') ? user : undefined)
+
+/** Errors may quote the target and its answers. */
+const ASK_ADMIN = 'an admin can see the reason with "essaim backup ls"'
+
+/** For a deployer, only the volumes of its stacks exist. */
+function onlyOwn(ctx: RouteContext, overview: BackupOverview): BackupOverview {
+  const user = deployerOf(ctx)
+  if (user === undefined) return overview
+  const items = overview.items.flatMap(({ repository, problem, ...item }) => {
+    if (repository?.volume === undefined || !mayDeploy(user, ownerOf(repository.volume.labels))) return []
+    const test = repository.test && { ...repository.test, error: repository.test.error && ASK_ADMIN }
+    const isHarmless = problem === '' || item.state === 'incomplete'
+    return { ...item, repository: { ...repository, test }, problem: isHarmless ? problem : ASK_ADMIN }
+  })
+  return { ...overview, items }
 }
 
 async function withTarget(ctx: RouteContext, { control }: BackupRouteDeps): Promise<BackupOverview> {
   const overview = await control.getBackups({}, ctx.signal)
-  if (overview.settings?.target) return overview
+  if (deployerOf(ctx)) {
+    // A leader with an earlier build would not check the deployer's rights.
+    const { featureLevel } = await control.getCluster({ reference: '' }, ctx.signal)
+    requireLevel(featureLevel, OWN_KEYS_LEVEL, 'deployers can make and restore backups')
+  }
+  if (overview.settings?.target) return onlyOwn(ctx, overview)
   throw failedPrecondition('backups-off', 'the cluster has no backups: run "essaim backup enable --to URL"')
 }
 
@@ -92,11 +126,13 @@ async function run(ctx: RouteContext, deps: BackupRouteDeps, command: Command): 
   const other = chosen.find((subject) => !applies(subject))
   if (other) throw failedPrecondition('no-backup', `volume ${other.Name} ${obstacleOf(other) ?? ''}`)
   const repositories = chosen.map(({ Repository }) => Repository)
-  const errors = await (await deps.commands()).run(deps.coordinatorOf(overview), { command, repositories }, ctx.signal)
+  const order = { command, repositories, ...(deployerOf(ctx) && { extra: true }) }
+  const errors = await (await deps.commands()).run(deps.coordinatorOf(overview), order, ctx.signal)
   const after = new Map(toBackupStatus(await withTarget(ctx, deps)).Items.map((each) => [each.Repository, each]))
   const outcomes = Items.flatMap((subject) => {
     const error = errors[subject.Repository]
-    return error === undefined ? [] : toOutcome(command, after.get(subject.Repository) ?? subject, error)
+    if (error === undefined) return []
+    return toOutcome(command, after.get(subject.Repository) ?? subject, deployerOf(ctx) ? error && ASK_ADMIN : error)
   })
   ctx.json(200, outcomes)
 }
@@ -141,7 +177,7 @@ async function restore(ctx: RouteContext, deps: BackupRouteDeps): Promise<void> 
   const { Items } = toBackupStatus(await withTarget(ctx, deps))
   const repositories = Volumes.map((name) => findSubject(Items, name, ({ Backups }) => Backups.length > 0).Repository)
   const request = { repositories, atMs: parseTime(At, deps.nowMs()), asName: As, node: Node, stack: Stack }
-  ctx.json(200, await (await deps.commands()).restore(request, ctx.signal))
+  ctx.json(200, await (await deps.commands()).restore({ ...request, deployerId: deployerOf(ctx)?.id }, ctx.signal))
 }
 
 async function recover(ctx: RouteContext, deps: BackupRouteDeps): Promise<void> {

@@ -1,13 +1,13 @@
 /** The routes `/dashboard`, which Docker does not have. */
 import type { StoredUser } from '../../../proto/gen/objects.ts'
-import { hasRole, nameOf, refusal } from '../../access/index.ts'
+import { hasRole, nameOf } from '../../access/index.ts'
 import { LOGIN_FRAGMENT } from '../../api-types/dashboard.ts'
 import type { DashboardLink, DashboardSession, DashboardStatus } from '../../api-types/dashboard.ts'
 import { invalidArgument, notFound } from '../../base/errors.ts'
 import { createCode, hashSecret, readBearer } from '../../base/bearer-tokens.ts'
 import { readBody } from '../fields/index.ts'
 import type { ApiRoute, RouteContext } from '../route.ts'
-import type { UserRouteDeps } from './users.ts'
+import { callerOf, readLinkUser, type UserRouteDeps } from './users.ts'
 
 type Deps = Pick<UserRouteDeps, 'control' | 'settle' | 'now'>
 
@@ -59,19 +59,12 @@ async function setDomain(ctx: RouteContext, deps: Deps, domain: string): Promise
 
 async function createLink(ctx: RouteContext, deps: Deps): Promise<DashboardLink> {
   const body: { readonly User?: string } = await readBody(ctx, 'POST /dashboard/links')
-  const [User, limited] = [body.User || (ctx.user && nameOf(ctx.user)), findLimited(ctx)]
-  if (User === undefined)
-    throw invalidArgument(
-      'bad-field',
-      'User is required: name one of "essaim user ls", or create one with "essaim user add"',
-    )
-  if (limited !== undefined && User !== nameOf(limited)) throw refusal(limited, 'User', 'create links for other users')
+  const User = readLinkUser(ctx, body.User)
   const code = createCode()
   const { id: callerId = '', certificates = [] } = ctx.user ?? {}
   const callerFingerprints = certificates.map(({ fingerprint }) => fingerprint)
-  const callerTokenHash = hashSecret(readBearer(ctx.headers))
   const link = await deps.control.createLink(
-    { user: User, codeHash: hashSecret(code), callerId, callerFingerprints, callerTokenHash },
+    { user: User, codeHash: hashSecret(code), callerId, callerFingerprints, caller: callerOf(ctx) },
     ctx.signal,
   )
   const { URL } = await readStatus(ctx, deps)
@@ -84,7 +77,7 @@ async function listSessions(ctx: RouteContext, { control, now }: Deps): Promise<
   return users
     .filter(({ id }) => limited === undefined || id === limited.id)
     .flatMap((user) => user.sessions.map((session) => ({ ...session, user })))
-    .filter(({ notAfterMs }) => notAfterMs > now())
+    .filter(({ notAfterMs, makesKey }) => notAfterMs > now() && makesKey !== true)
     .sort((a, b) => b.createdAtMs - a.createdAtMs)
     .map((session) => ({
       ID: session.id,

@@ -6,6 +6,7 @@ import { isIP } from 'node:net'
 import { AcmeSettings, type CertificateState } from '../../../proto/gen/objects.ts'
 import { UpdateHttpRequest, type HttpImports_Item } from '../../../proto/gen/control.ts'
 import { invalidArgument } from '../../base/errors.ts'
+import { hasRole, mayDeploy } from '../../access/index.ts'
 import type {
   AccessLogReply,
   DomainCertificate,
@@ -46,7 +47,7 @@ export function httpRoutes(deps: HttpRouteDeps): readonly ApiRoute[] {
     { method: 'POST', path: '/http/import', role: 'admin', handle: (ctx) => addImports(ctx, deps) },
     { method: 'GET', path: '/http/import', role: 'admin', handle: (ctx) => listImports(ctx, deps) },
     { method: 'DELETE', path: '/http/import', role: 'admin', handle: (ctx) => removeImports(ctx, deps) },
-    { method: 'GET', path: '/http/trace', role: 'admin', handle: (ctx) => trace(ctx, deps) },
+    { method: 'GET', path: '/http/trace', role: 'deployer', handle: (ctx) => trace(ctx, deps) },
     { method: 'GET', path: '/http/logs/{name}', role: 'admin', handle: (ctx) => logs(ctx, deps) },
   ]
 }
@@ -215,7 +216,9 @@ async function trace(ctx: RouteContext, { proxy }: HttpRouteDeps): Promise<void>
     if (name === undefined) throw badParameter('header', '"Name: value"')
     return [name.toLowerCase(), value.trim()]
   })
-  ctx.json(200, await proxy.trace({ url, method, client, headers: Object.fromEntries(headers) }))
+  const { user } = ctx
+  const shows = (stack: string): boolean => user === undefined || hasRole(user, 'admin') || mayDeploy(user, stack)
+  ctx.json(200, await proxy.trace({ url, method, client, headers: Object.fromEntries(headers), shows }))
 }
 
 function tailOf(ctx: RouteContext): number {

@@ -56,7 +56,8 @@ export function toVisibleProblem(user: StoredUser | undefined, problem: Problem)
   if (user === undefined || hasRole(user, 'admin')) return problem
   const { type = '', stack = '' } = problem.subject ?? {}
   const isOwn = ['stack', 'service', 'network', 'volume'].includes(type) && maySee(user, stack)
-  if (!isOwn && !SHARED_KINDS.includes(problem.kind)) return undefined
+  const isOwnKey = type === 'user' && problem.subject?.id === user.id
+  if (!isOwn && !isOwnKey && !SHARED_KINDS.includes(problem.kind)) return undefined
   return {
     ...problem,
     detail: '',

@@ -1,7 +1,16 @@
 /** The routes `/api`, `/users`, `/whoami` and `/audit`, which Docker does not have. */
 import { isIPv6 } from 'node:net'
+import type { ApiCertificateRequest, RemoveAccessRequest, UserCaller } from '../../../proto/gen/control.ts'
 import { ApiSettings, UserSpec, type StoredUser } from '../../../proto/gen/objects.ts'
-import { findDeployer, isStackAccount, nameOf } from '../../access/index.ts'
+import {
+  DEFAULT_KEY_LIFE_MS,
+  DEFAULT_RENEWABLE_MS,
+  findDeployer,
+  hasRole,
+  isStackAccount,
+  nameOf,
+  refusal,
+} from '../../access/index.ts'
 import {
   GRANT_NAMES,
   type ApiStatus,
@@ -32,7 +41,6 @@ export interface UserRouteDeps {
   now(): number
 }
 
-const DEFAULT_VALID_SECONDS = 365 * 24 * 3_600
 const DEFAULT_AUDIT_ENTRIES = 100
 
 export function userRoutes(deps: UserRouteDeps): readonly ApiRoute[] {
@@ -71,15 +79,16 @@ const LOCAL: StoredUser = {
   spec: UserSpec.create({ annotations: { name: 'local' }, role: 'admin' }),
   certificates: [],
   sessions: [],
+  passkeys: [],
 }
 
-async function read(ctx: RouteContext, { control }: UserRouteDeps) {
+export async function readAccess(ctx: RouteContext, { control }: UserRouteDeps) {
   const { settings = ApiSettings.create(), users } = await control.getAccess({ knownRevision: -1 }, ctx.signal)
   return { settings, users }
 }
 
 async function status(ctx: RouteContext, deps: UserRouteDeps): Promise<ApiStatus> {
-  const { enabled, port, names } = (await read(ctx, deps)).settings
+  const { enabled, port, names } = (await readAccess(ctx, deps)).settings
   return { Enabled: enabled, Port: port, Names: names, Problem: await deps.settle() }
 }
 
@@ -101,13 +110,13 @@ const describeOwnUser = (user: StoredUser, deps: UserRouteDeps): OwnUser => ({
 
 /** With `?stacks=1`, lists the accounts of the stacks that have grants instead. */
 async function list(ctx: RouteContext, deps: UserRouteDeps): Promise<readonly UserJson[]> {
-  const { users } = await read(ctx, deps)
+  const { users } = await readAccess(ctx, deps)
   return users.filter((user) => isStackAccount(user) === ctx.query.flag('stacks')).map(userToJson)
 }
 
 async function inspect(ctx: RouteContext, deps: UserRouteDeps): Promise<UserJson> {
   const reference = ctx.params['id'] ?? ''
-  const { users } = await read(ctx, deps)
+  const { users } = await readAccess(ctx, deps)
   const get = () => users.find((each) => nameOf(each) === reference || each.id === reference)
   const user = findDeployer({ get }, reference)
   if (user === undefined) throw notFound('user-not-found', `user ${reference} not found`)
@@ -143,28 +152,64 @@ async function requireWorkersOnly({ signal }: RouteContext, control: ControlClie
   requireLevel(featureLevel, USER_LIMITS_LEVEL, 'tasks can be kept off the managers')
 }
 
+export const callerOf = ({ user, proof = '' }: RouteContext): UserCaller | undefined =>
+  user && { userId: user.id, proof }
+
+/** Returns the user of a new link. A refusal does not tell whether that user exists. */
+export function readLinkUser({ user }: RouteContext, named: string | undefined): string {
+  const name = named || (user && nameOf(user))
+  if (name === undefined)
+    throw invalidArgument(
+      'bad-field',
+      'User is required: name one of "essaim user ls", or create one with "essaim user add"',
+    )
+  if (user === undefined || hasRole(user, 'admin') || name === nameOf(user)) return name
+  throw refusal(user, 'User', 'create links for other users')
+}
+
+export function formatAddress({ names, port }: ApiSettings, deps: UserRouteDeps): string {
+  const host = names[0] ?? deps.address()
+  return `${isIPv6(host) ? `[${host}]` : host}:${port}`
+}
+
 async function certify(ctx: RouteContext, deps: UserRouteDeps): Promise<UserCertificateReply> {
   const body: UserCertificateRequest = await readBody(ctx, 'POST /users/{id}/certificate')
-  const { settings } = await read(ctx, deps)
-  const request = {
+  const { ValidSeconds, RenewableSeconds = ValidSeconds === undefined ? DEFAULT_RENEWABLE_MS / 1_000 : 0 } = body
+  return sendCertificate(ctx, deps, {
     user: ctx.params['id'] ?? '',
     publicKeyPem: body.PublicKey ?? '',
-    validMs: (body.ValidSeconds ?? DEFAULT_VALID_SECONDS) * 1_000,
+    validMs: ValidSeconds === undefined ? DEFAULT_KEY_LIFE_MS : ValidSeconds * 1_000,
+    renewableMs: RenewableSeconds * 1_000,
     keepOld: body.KeepOld ?? false,
-    serverNames: [],
-  }
-  const { certificatePem, caPem, notAfterMs } = await deps.control.issueApiCertificate(request, ctx.signal)
-  await deps.settle()
-  const host = settings.names[0] ?? deps.address()
-  const Address = `${isIPv6(host) ? `[${host}]` : host}:${settings.port}`
-  return { Certificate: certificatePem, CA: caPem, Expires: new Date(notAfterMs).toISOString(), Address }
+    name: body.Name,
+  })
 }
+
+export async function sendCertificate(
+  ctx: RouteContext,
+  deps: UserRouteDeps,
+  request: Omit<ApiCertificateRequest, 'serverNames' | 'caller'>,
+): Promise<UserCertificateReply> {
+  const { settings } = await readAccess(ctx, deps)
+  const whole = { ...request, serverNames: [], caller: callerOf(ctx) }
+  const { certificatePem, caPem, notAfterMs, lastDateMs } = await deps.control.issueApiCertificate(whole, ctx.signal)
+  await deps.settle()
+  const [Expires, LastDate] = [new Date(notAfterMs).toISOString(), new Date(lastDateMs ?? notAfterMs).toISOString()]
+  return { Certificate: certificatePem, CA: caPem, Expires, LastDate, Address: formatAddress(settings, deps) }
+}
+
+export const readRemoval = (ctx: RouteContext): RemoveAccessRequest => ({
+  reference: ctx.params['id'] ?? '',
+  force: ctx.query.flag('force'),
+  keepMade: ctx.query.flag('keep-made'),
+  caller: callerOf(ctx),
+})
 
 async function remove(ctx: RouteContext, deps: UserRouteDeps): Promise<UserRemoval> {
   const { Name, Role } = (await inspect(ctx, deps)).Spec
-  await deps.control.removeUser({ reference: ctx.params['id'] ?? '', force: false }, ctx.signal)
+  const { descriptions } = await deps.control.removeUser(readRemoval(ctx), ctx.signal)
   await deps.settle()
-  return { Warnings: Role === 'admin' ? listKnownSecrets(Name) : [] }
+  return { Removed: descriptions, Warnings: Role === 'admin' ? listKnownSecrets(Name) : [] }
 }
 
 const listKnownSecrets = (name: string): readonly string[] => [
@@ -173,7 +218,7 @@ const listKnownSecrets = (name: string): readonly string[] => [
   '- the unlock key, if autolock is on: "docker swarm unlock-key --rotate"',
   '- the root certificate: "docker swarm ca --rotate"',
   '- secrets, the variables of stacks, registry logins, webhooks, the URLs of alerts, and the login and recovery key of backups',
-  `- the keys that ${name} made for other users: find them with "essaim audit --user ${name}", and run "essaim user renew USER"`,
+  `- the keys that ${name} made for other users and that are left: find them with "essaim audit --user ${name}", and run "essaim key rm"`,
 ]
 
 async function audit({ query }: RouteContext, { historyStore, now }: UserRouteDeps): Promise<readonly AuditEntry[]> {

@@ -2,8 +2,10 @@
 import { createInterface } from 'node:readline/promises'
 import { Writable } from 'node:stream'
 import { text as textOf } from 'node:stream/consumers'
+import { LOGIN_FRAGMENT } from '../../api-types/dashboard.ts'
+import { KEY_LINK_SCHEME } from '../../api-types/keys.ts'
 import { EssaimError, failedPrecondition, invalidArgument, messageOf } from '../../base/errors.ts'
-import type { CommandSpec, Cli } from '../command.ts'
+import type { CommandSpec, Cli, OptionValues } from '../command.ts'
 import { eraseCredentials, HUB, registryAuthOf, storeCredentials, storedCredentials } from '../registry-auth.ts'
 import { ellipsis } from '../output/container-rows.ts'
 import { renderListing } from '../output/listing.ts'
@@ -28,13 +30,21 @@ function serverName(text: string): string {
 const login: CommandSpec = {
   name: 'login',
   arguments: '[server]',
-  help: 'Authenticate to a registry\n\nThe default server is Docker Hub.',
+  help: 'Authenticate to a registry\n\nThe default server is Docker Hub. With a link of "essaim user link", make a key for that cluster.',
   options: [
+    { flags: '--context <string>', help: 'With a link: name of the new context (default "essaim")' },
+    { flags: '--name <string>', help: "With a link: name of the key (default: this machine's)" },
     { flags: '-p, --password <string>', help: 'Password or Personal Access Token (PAT)' },
     { flags: '--password-stdin', help: 'Take the Password or Personal Access Token (PAT) from stdin' },
     { flags: '-u, --username <string>', help: 'Username' },
   ],
   async run(cli, [server = ''], options) {
+    if (server.startsWith(KEY_LINK_SCHEME)) return await joinCluster(cli, server, options)
+    // Its code must not go to a registry, or appear in an error.
+    if (server.includes(LOGIN_FRAGMENT))
+      throw invalidArgument('login', 'open this link in a browser; "essaim user link" makes one for this command')
+    if (options['context'] !== undefined || options['name'] !== undefined)
+      throw invalidArgument('login', `--context and --name need a link that starts with ${KEY_LINK_SCHEME}`)
     const registry = serverName(server)
     const username = options['username'] as string | undefined
     const given = await readPassword(
@@ -51,6 +61,19 @@ const login: CommandSpec = {
     await logIn(cli, registry, await askForMissing(cli, known.username, username, given))
     return 0
   },
+}
+
+async function joinCluster(cli: Cli, link: string, options: OptionValues): Promise<number> {
+  const keys = await import('../context/login.ts')
+  const [context = cli.context.name, name] = [options['context'], options['name']] as (string | undefined)[]
+  const { user, reply, ...stored } = await keys.logIn(cli, link, { context, name })
+  cli.stdout.write(
+    `You are ${user}, with a new key in the context ${stored.context}. ${keys.describeLife(reply)}\n` +
+      'essaim and docker now use this context. "essaim context use NAME" chooses another.\n',
+  )
+  const variable = ['DOCKER_HOST', 'DOCKER_CONTEXT'].find((each) => cli.env[each])
+  if (variable !== undefined) cli.stderr.write(`WARNING: ${variable} is set, and overrides the context\n`)
+  return 0
 }
 
 /** Logs in with the stored credentials. Returns false when the registry no longer accepts them. */

@@ -1,5 +1,4 @@
-/** The commands `essaim api`, `user`, `whoami` and `audit`, which docker does not have. */
-import { generateKeyPairSync } from 'node:crypto'
+/** The commands `essaim api`, `user`, `key`, `whoami` and `audit`, which docker does not have. */
 import { accessSync, constants } from 'node:fs'
 import { dirname } from 'node:path'
 import { Readable } from 'node:stream'
@@ -13,9 +12,10 @@ import type {
   UserRemoval,
 } from '../../api-types/users.ts'
 import { failedPrecondition, invalidArgument, systemErrorCode } from '../../base/errors.ts'
-import { durationNs, instantMs } from '../../base/units.ts'
+import { instantMs } from '../../base/units.ts'
 import type { Cli, CommandSpec, GroupSpec, OptionSpec, OptionValues } from '../command.ts'
 import { packContext } from '../context/archive.ts'
+import { createKeyPair, describeLife, toContextMeta, toTlsMaterial } from '../context/login.ts'
 import { forEach } from '../each.ts'
 import { inspectObjects } from '../inspect.ts'
 import { writeOutput } from '../output-file.ts'
@@ -29,6 +29,7 @@ import {
   updateGrants,
   userPath,
 } from '../user/grants.ts'
+import { key, LIFE_OPTIONS, link, parseLife, printLink, REMOVAL_OPTIONS, toRemovalQuery } from '../user/keys.ts'
 
 const FORMAT = {
   flags: '--format <string>',
@@ -83,7 +84,7 @@ const SPEC_OPTIONS: readonly OptionSpec[] = [
 ]
 
 const CONTEXT_OPTIONS: readonly OptionSpec[] = [
-  { flags: '--expires <duration>', help: 'Life of the certificate (default 365d)' },
+  ...LIFE_OPTIONS,
   {
     flags: '-o, --output <file>',
     help: 'File for "docker context import" (default NAME.dockercontext; "-" for STDOUT)',
@@ -92,10 +93,7 @@ const CONTEXT_OPTIONS: readonly OptionSpec[] = [
 
 /** Checks the options, and returns a function that issues the certificate. The private key never leaves this machine. */
 function planContext(cli: Cli, name: string, options: OptionValues): () => Promise<void> {
-  const ValidSeconds = parseOption(options, 'expires', 'a duration such as 12h or 90d', (text) => {
-    const days = /^(\d+)d$/.exec(text)?.[1]
-    return days === undefined ? (durationNs(text) ?? NaN) / 1e9 : Number(days) * 86_400
-  })
+  const life = parseLife(cli, options)
   const file = String(options['output'] ?? `${name}.dockercontext`)
   try {
     if (file !== '-') accessSync(dirname(file), constants.W_OK)
@@ -103,27 +101,16 @@ function planContext(cli: Cli, name: string, options: OptionValues): () => Promi
     throw failedPrecondition('output', `cannot write ${file}: ${systemErrorCode(error) ?? 'error'}`)
   }
   return async () => {
-    const { publicKey, privateKey } = generateKeyPairSync('ec', {
-      namedCurve: 'P-256',
-      publicKeyEncoding: { type: 'spki', format: 'pem' },
-      privateKeyEncoding: { type: 'pkcs8', format: 'pem' },
-    })
-    const body = { PublicKey: publicKey, ValidSeconds, KeepOld: options['keepOld'] }
+    const { publicKey, privateKey } = createKeyPair()
+    const body = { PublicKey: publicKey, ...life, KeepOld: options['keepOld'] }
     const reply = await cli.client().json<UserCertificateReply>('POST', `${userPath(name)}/certificate`, { body })
-    const Endpoints = { docker: { Host: `tcp://${reply.Address}`, SkipTLSVerify: false } }
-    const archive = await packContext(
-      { Name: name, Metadata: { Description: `Essaim, as user ${name}` }, Endpoints },
-      {
-        'ca.pem': Buffer.from(reply.CA),
-        'cert.pem': Buffer.from(reply.Certificate),
-        'key.pem': Buffer.from(privateKey),
-      },
-    )
+    const archive = await packContext(toContextMeta(name, name, reply.Address), toTlsMaterial(reply, privateKey))
     if (file === '-') return void cli.stdout.write(archive)
     await writeOutput(Readable.from([archive]), file)
     cli.stdout.write(
-      `Wrote ${file}, the key of user ${name} for ${reply.Address} until ${reply.Expires.slice(0, 10)}. Keep it secret.\n` +
-        `On the user's machine, run: docker context import NAME ${file}\n`,
+      `Wrote ${file}, the key of user ${name} for ${reply.Address}. Keep it secret. ${describeLife(reply)}\n` +
+        `On the user's machine, run: docker context import NAME ${file}\n` +
+        `A person with the essaim command needs no file: "essaim user link ${name}" makes the key on that machine.\n`,
     )
   }
 }
@@ -132,8 +119,9 @@ const add: CommandSpec = {
   name: 'add',
   aliases: ['create'],
   arguments: '<name>',
-  help: 'Create a user, and write a docker context with its key',
+  help: 'Create a user, and write a docker context with its key or print a link',
   options: [
+    { flags: '--link', help: 'Print a link for "essaim login" instead of writing a file' },
     ...SPEC_OPTIONS,
     ...CONTEXT_OPTIONS,
     ...Object.values(GRANTS).map(({ flag, help }) => ({ flags: `--${flag} <list>`, list: true, help })),
@@ -143,7 +131,10 @@ const add: CommandSpec = {
     if (Role === undefined) throw invalidArgument('bad-option', `"--role" is required: use ${ROLES.join(', ')}`)
     const Grants = Object.fromEntries(GRANT_NAMES.map((name) => [name, listOf(options, GRANTS[name].flag)]))
     if (Role === 'viewer') Grants['Stacks'] ??= [ALL_STACKS]
-    const writeContext = planContext(cli, Name, options)
+    if (options['link'] === true && options['output'] !== undefined)
+      throw invalidArgument('bad-option', 'conflicting options: use either --link or --output')
+    const request = { User: Name, ...parseLife(cli, options) }
+    const writeContext = options['link'] === true ? () => printLink(cli, request) : planContext(cli, Name, options)
     await cli.client().json('POST', '/users/create', { body: { Name, Role, Grants, Limits: parseLimits(options) } })
     await writeContext().catch(async (error: unknown) => {
       // Nobody has this user's key.
@@ -176,7 +167,7 @@ const update: CommandSpec = {
 const renew: CommandSpec = {
   name: 'renew',
   arguments: '<name>',
-  help: 'Replace the key of a user, and write a new docker context',
+  help: 'Replace all keys, passkeys and sessions of a user, and write a new docker context',
   options: [...CONTEXT_OPTIONS, { flags: '--keep-old', help: 'Let the earlier keys work until they expire' }],
   run: (cli, [name = ''], options) => planContext(cli, name, options)().then(() => 0),
 }
@@ -186,12 +177,16 @@ const expiryOf = ({ Certificates }: UserJson): string =>
     .sort()
     .at(-1) ?? '-'
 
+function formatStacks({ Spec: { Role, Grants } }: UserJson): string {
+  const viewed = (Grants.ViewedStacks ?? []).map((stack) => `${stack}(view)`)
+  return Role === 'admin' ? ALL_STACKS : [...(Grants.Stacks ?? []), ...viewed].join()
+}
+
 const USER_FIELDS: Fields<UserJson> = {
   ID: ['ID', ({ ID }) => ID],
   Name: ['NAME', ({ Spec }) => Spec.Name],
   Role: ['ROLE', ({ Spec }) => Spec.Role],
-  Stacks: ['STACKS', ({ Spec }) => (Spec.Role === 'admin' ? ALL_STACKS : (Spec.Grants.Stacks ?? []).join())],
-  Views: ['VIEWS', ({ Spec }) => (Spec.Grants.ViewedStacks ?? []).join()],
+  Stacks: ['STACKS', formatStacks],
   Expires: ['EXPIRES', expiryOf],
 }
 
@@ -233,11 +228,15 @@ const remove: CommandSpec = {
   aliases: ['remove'],
   arguments: '<name...>',
   help: 'Remove users; their services keep running',
-  run: (cli, names) =>
+  options: REMOVAL_OPTIONS,
+  run: (cli, names, options) =>
     forEach(cli, names, async (name) => {
-      const { Warnings = [] } = await cli.client().json<Partial<UserRemoval>>('DELETE', userPath(name))
+      const query = toRemovalQuery(options)
+      const { Removed = [], Warnings = [] } = await cli
+        .client()
+        .json<Partial<UserRemoval>>('DELETE', userPath(name), { query })
       cli.stdout.write(`${name}\n`)
-      for (const line of Warnings) cli.stderr.write(`${line}\n`)
+      for (const line of [...Removed.map((each) => `Removed ${each}`), ...Warnings]) cli.stderr.write(`${line}\n`)
     }),
 }
 
@@ -290,6 +289,10 @@ const audit: CommandSpec = {
   },
 }
 
-const user: GroupSpec = { name: 'user', help: 'Manage users', commands: [add, inspect, list, renew, remove, update] }
+const user: GroupSpec = {
+  name: 'user',
+  help: 'Manage users',
+  commands: [add, inspect, link, list, renew, remove, update],
+}
 
-export default [api, user, whoami, audit]
+export default [api, key, user, whoami, audit]

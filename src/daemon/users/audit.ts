@@ -33,10 +33,10 @@ const LOOKUP_TIMEOUT_MS = 1_000
 const SENSITIVE =
   /^GET \/(swarm(\/unlockkey)?|containers\/\{id\}\/(archive|export|attach\/ws)|images\/(.*\/)?get|stacks\/.*\/variables)$/
 /** These only belong to a request that has its own entry, or change nothing. */
-const UNINTERESTING = /^POST .*\/(resize|wait|plan)$|^POST \/exec\//
+const UNINTERESTING = /^POST .*\/(resize|wait|plan|options)$|^POST \/exec\//
 const UPLOAD = 'POST /stacks/{name}/files/{tree}'
 const REFUSALS =
-  /^(not-granted|user-removed|(users|sessions)-unconfirmed|session-unknown|certificate-(required|unknown|expired))$/
+  /^(not-granted|user-removed|(users|sessions)-unconfirmed|session-unknown|link-used|certificate-(required|unknown|expired))$/
 const ENABLING = ['/api/enable', '/dashboard/enable']
 const VERBS: Readonly<Record<string, string>> = { GET: 'read', HEAD: 'read', PUT: 'write', DELETE: 'remove' }
 
@@ -190,7 +190,7 @@ function sentNames({ exchange }: ApiRequest, key: string): { readonly name: stri
   }
   // Only what the route reads counts. Otherwise a client could choose what the log says.
   const findDetail = (): string => {
-    if (key === 'POST /dashboard/links') return text('User')
+    if (/^POST \/(dashboard|users)\/links$/.test(key)) return text('User')
     if (key.endsWith('/exec')) return /^[\w./-]{2,}$/.exec(text('Cmd', '0'))?.[0] ?? ''
     if (key.endsWith('/certificate')) return readField(body, 'KeepOld') === true ? 'key added' : 'keys replaced'
     const rollback = key === 'POST /services/{id}/update' ? (exchange.query.text('rollback') ?? '') : ''

@@ -9,9 +9,10 @@ import { createServer, type IncomingMessage, type Server } from 'node:http'
 import { connect, isIP } from 'node:net'
 import { join } from 'node:path'
 import { nameOf } from '../../access/index.ts'
+import type { LoginRequest } from '../../api-types/dashboard.ts'
 import type { AuditEntry } from '../../api-types/users.ts'
 import type { ApiRequest } from '../../api/server.ts'
-import { messageOf, resourceExhausted, unavailable } from '../../base/errors.ts'
+import { messageOf, resourceExhausted, unauthenticated, unavailable } from '../../base/errors.ts'
 import { RateLimit } from '../../base/rate-limit.ts'
 import { createDashboardServer, createToken, hashSecret, readBearer } from '../../dashboard/index.ts'
 import type { DashboardBackend } from '../../dashboard/index.ts'
@@ -22,7 +23,7 @@ import type { Gate, GateNeeds } from './gate.ts'
 /** More than HAProxy passes on at once. */
 const MAX_CONNECTIONS = 1_024
 /** Anybody can send a code. One that this manager does not know may be very new, so a few go to the leader. */
-const UNKNOWN_CODES = { perSecond: 2, burst: 50, maxKeys: 1 }
+const UNKNOWN_CODES = { perSecond: 2, burst: 50, maxKeys: 10_000 }
 
 export class TeamDashboard implements DashboardBackend {
   readonly folder = join(PRODUCT_ROOT, 'dist/dashboard')
@@ -30,7 +31,7 @@ export class TeamDashboard implements DashboardBackend {
   readonly #needs: GateNeeds
   readonly #gate: Gate
   readonly #socketPath: string
-  readonly #unknownCodes: RateLimit
+  readonly #unknownLogins: RateLimit
   readonly #api: Server
   readonly #web = createDashboardServer(this)
 
@@ -38,7 +39,7 @@ export class TeamDashboard implements DashboardBackend {
     this.#needs = needs
     this.#gate = gate
     this.#socketPath = join(execRoot, 'sessions.sock')
-    this.#unknownCodes = new RateLimit(needs, UNKNOWN_CODES)
+    this.#unknownLogins = new RateLimit(needs, UNKNOWN_CODES)
     const api = needs.createServer(MAX_CONNECTIONS)
     this.#api = createServer(api.httpOptions)
     api.serve(this.#api, { admit: () => undefined, enter: (request) => this.#enter(request) })
@@ -62,25 +63,41 @@ export class TeamDashboard implements DashboardBackend {
     return host.replace(/:\d+$/, '') === this.#needs.directory.settings?.dashboardDomain
   }
 
-  async logIn(code: string, request: IncomingMessage): Promise<string> {
+  async logIn(login: LoginRequest, request: IncomingMessage): Promise<string> {
     const { control, directory } = this.#needs
-    const [codeHash, token, address] = [hashSecret(code), createToken(), readAddress(request)]
+    const [token, address] = [createToken(), readAddress(request)]
     const browser = formatBrowser(request.headers['user-agent'] ?? '')
+    const codeHash = 'Code' in login ? hashSecret(login.Code) : ''
     const link = directory.find({ kind: 'link', id: codeHash })
+    let Detail = browser
     try {
-      if (link === undefined && !this.#unknownCodes.take(''))
-        throw resourceExhausted('too-many-requests', 'too many wrong links; try again later', {
+      // Each address has its own limit for passkeys, so that a stranger cannot lock their users out.
+      if (link === undefined && !this.#unknownLogins.take('Code' in login ? '' : `passkey ${address}`))
+        throw resourceExhausted('too-many-requests', 'too many wrong logins; try again later', {
           facts: { status: 429 },
         })
-      await control.startSession({ codeHash, tokenHash: hashSecret(token), address, browser })
+      const passkey = 'Passkey' in login ? await (await this.#loadPasskeys()).verify(login.Passkey) : undefined
+      if (passkey) Detail += `, with the passkey ${passkey.credential?.name ?? ''}`
+      await control.startSession({ codeHash, tokenHash: hashSecret(token), address, browser, passkey })
     } catch (error) {
       this.#record(request, link, { Action: 'login', Result: 'refused', Detail: messageOf(error) })
       throw error
     }
     await directory.confirm()
     const session = directory.find({ kind: 'session', id: hashSecret(token) }) ?? link
-    this.#record(request, session, { Action: 'login', Result: 'ok', Detail: browser })
+    this.#record(request, session, { Action: 'login', Result: 'ok', Detail })
     return token
+  }
+
+  async offerLogin(): Promise<object> {
+    return (await this.#loadPasskeys()).challenge()
+  }
+
+  /** Strangers cannot make a cluster without passkeys load the library. */
+  async #loadPasskeys() {
+    if (this.#needs.directory.passkeys.length === 0)
+      throw unauthenticated('passkey-refused', 'nobody has added a passkey yet: log in with a link first')
+    return new (await import('./passkeys.ts')).Passkeys(this.#needs)
   }
 
   async logOut(token: string, request: IncomingMessage): Promise<void> {

@@ -4,8 +4,9 @@
  * A change of the store is announced by a watch. But a manager that is cut off hears nothing. So the copy counts as
  * current only for a second after the leader has confirmed it.
  */
-import type { ApiSettings, StoredUser } from '../../../proto/gen/objects.ts'
-import { listStackAccounts, withGrantsOf, withPreviews } from '../../access/index.ts'
+import { randomBytes } from 'node:crypto'
+import type { ApiSettings, Passkey, StoredUser } from '../../../proto/gen/objects.ts'
+import { listCredentials, listStackAccounts, withGrantsOf, withPreviews } from '../../access/index.ts'
 import type { ControlClient } from '../../api/control-client.ts'
 import type { Clock } from '../../base/clock.ts'
 import { messageOf } from '../../base/errors.ts'
@@ -22,7 +23,7 @@ export interface DirectoryNeeds {
 }
 
 export interface UserCredential {
-  readonly kind: 'certificate' | 'session' | 'link'
+  readonly kind: 'certificate' | 'session' | 'link' | 'key link'
   /** The fingerprint of a certificate, or the hash of a secret. '' if the client has shown none. */
   readonly id: string
 }
@@ -32,6 +33,8 @@ export interface Login {
   /** Names the credential as `user inspect` and `dashboard sessions` show it. A link has the name of its later session. */
   readonly name: string
   readonly notAfterMs: number
+  /** True for a renewed key that has not replaced the old one yet. */
+  readonly isNew?: boolean
 }
 
 const CURRENT_MS = 1_000
@@ -42,6 +45,8 @@ const RETRY_MS = 1_000
 export class UserDirectory {
   /** Undefined if the API was never enabled, or this node is no manager. */
   settings: ApiSettings | undefined
+  /** See `AccessState`. */
+  challengeKey: string | Buffer = randomBytes(32)
   readonly #needs: DirectoryNeeds
   readonly #watching: ReconcileLoop
   #logins: ReadonlyMap<string, Login> = new Map()
@@ -73,6 +78,10 @@ export class UserDirectory {
 
   find({ kind, id }: UserCredential): Login | undefined {
     return this.#logins.get(`${kind} ${id}`)
+  }
+
+  get passkeys(): readonly Passkey[] {
+    return [...this.#users.values()].flatMap(({ passkeys }) => passkeys)
   }
 
   listAccounts(user: StoredUser): readonly StoredUser[] {
@@ -110,7 +119,9 @@ export class UserDirectory {
     const { clock, logger, control } = this.#needs
     const [startedMs, knownRevision] = [clock.monotonicMs(), this.settings?.revision ?? 0]
     try {
-      const { settings, users } = await control.getAccess({ knownRevision }, AbortSignal.timeout(CONFIRM_TIMEOUT_MS))
+      const signal = AbortSignal.timeout(CONFIRM_TIMEOUT_MS)
+      const { settings, users, challengeKey = this.challengeKey } = await control.getAccess({ knownRevision }, signal)
+      this.challengeKey = challengeKey
       if (settings?.revision !== knownRevision) this.#replace(settings?.revision ? settings : undefined, users)
       this.#confirmedMs = startedMs
       this.#hasFailed = false
@@ -132,18 +143,7 @@ export class UserDirectory {
         'Volumes',
       ]),
     )
-    this.#logins = new Map(
-      users.flatMap((user): (readonly [string, Login])[] => [
-        ...(settings?.enabled === true ? user.certificates : []).map(
-          ({ fingerprint, notAfterMs }) =>
-            [`certificate ${fingerprint}`, { user, name: `key ${fingerprint.slice(0, 11)}`, notAfterMs }] as const,
-        ),
-        ...user.sessions.map(
-          ({ id, started, secretHash, notAfterMs }) =>
-            [`${started ? 'session' : 'link'} ${secretHash}`, { user, name: `session ${id}`, notAfterMs }] as const,
-        ),
-      ]),
-    )
+    this.#logins = new Map(users.flatMap((user) => listLogins(user, settings?.enabled === true)))
     this.#needs.onChange()
   }
 
@@ -161,6 +161,22 @@ export class UserDirectory {
       if (this.#hasFailed) return
     }
   }
+}
+
+function listLogins(user: StoredUser, hasApi: boolean): readonly (readonly [string, Login])[] {
+  const keys = (hasApi ? user.certificates : []).flatMap((key) => [key, ...(key.next ? [key.next] : [])])
+  return [
+    ...keys.map((key): readonly [string, Login] => {
+      const [{ fingerprint, notAfterMs }, isNew] = [key, !user.certificates.includes(key)]
+      return [`certificate ${fingerprint}`, { user, name: `key ${fingerprint.slice(0, 11)}`, notAfterMs, isNew }]
+    }),
+    ...listCredentials(user)
+      .filter(({ kind }) => kind !== 'key' && kind !== 'passkey')
+      .map(({ kind, proof, id, notAfterMs }): readonly [string, Login] => [
+        `${kind} ${proof}`,
+        { user, name: `${kind === 'key link' ? 'link' : 'session'} ${id}`, notAfterMs },
+      ]),
+  ]
 }
 
 const WATCH = { kinds: ['cluster'], afterStoreIndex: 0 }

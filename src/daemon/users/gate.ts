@@ -36,6 +36,8 @@ const MAX_REQUESTS_PER_USER = 200
 const MAX_JSON_BYTES = 2 << 20
 /** Each change goes to the Raft log, and pushes older entries of the user out of a full audit log. */
 const CHANGES = { perSecond: 5, burst: 1_000, maxKeys: 1_000 }
+/** The time of a key's last use goes to the Raft log, so it is noted every ten minutes at most. */
+const USES = { perSecond: 1 / 600, burst: 1, maxKeys: 10_000 }
 const CHECK_PERIOD_MS = 500
 /** Without a leader, shells and uploads end after this time. An election takes less. */
 const MAX_UNCONFIRMED_MS = 15_000
@@ -47,12 +49,14 @@ export class Gate {
   readonly #open = new Set<OpenRequest>()
   readonly #changes: RateLimit
   readonly #turns: RequestTurns
+  readonly #uses: RateLimit
   #timer: Timer | undefined
 
   constructor(needs: GateNeeds) {
     this.#needs = needs
     this.#changes = new RateLimit(needs, CHANGES)
     this.#turns = new RequestTurns(needs.clock)
+    this.#uses = new RateLimit(needs, USES)
     this.#scoped = new ScopedRoutes(needs)
   }
 
@@ -72,6 +76,7 @@ export class Gate {
     if (!isCurrent && !onlyReads)
       throw unavailable('users-unconfirmed', `${NO_LEADER}; it allows only reads. Use another manager`)
     if (!isCurrent) exchange.setHeader('Warning', `110 - "${NO_LEADER}"`)
+    if (isCurrent && credential.kind === 'certificate') await this.#noteUse(user, credential)
     if (route === undefined) return undefined
     if (route.path === '/_ping') exchange.setHeader(NAMES_HEADER, this.#needs.directory.settings?.names.join() ?? '')
     if (!hasRole(user, route.role)) {
@@ -87,6 +92,16 @@ export class Gate {
     return this.#scoped.find(user, route)
   }
 
+  /** The first use of a renewed key ends the old one before it is answered. */
+  async #noteUse({ id: userId }: StoredUser, credential: UserCredential): Promise<void> {
+    const { control, directory } = this.#needs
+    const caller = { userId, proof: credential.id }
+    if (directory.find(credential)?.isNew === true) {
+      await control.useKey(caller)
+      await directory.confirm()
+    } else if (this.#uses.take(credential.id)) control.useKey(caller).catch(() => undefined)
+  }
+
   /** Closes the connections of requests that began with other rights than their user has now. */
   endRevoked(): void {
     const { clock, directory } = this.#needs
@@ -95,7 +110,7 @@ export class Gate {
       const isValid = login !== undefined && login.notAfterMs > clock.wallMs() && isSameSpec(login.user, user)
       if (isValid && (onlyReads || directory.ageMs < MAX_UNCONFIRMED_MS)) continue
       // A user who renews its own certificate, or ends its own session, needs the answer.
-      if (message.complete && /^(\/v[\d.]+)?\/(users|dashboard)\//.test(message.url ?? '')) continue
+      if (message.complete && /^(\/v[\d.]+)?\/(users|keys|dashboard)\//.test(message.url ?? '')) continue
       message.socket.destroy()
     }
   }
@@ -103,18 +118,21 @@ export class Gate {
   #identify({ exchange }: ApiRequest, credential: UserCredential): StoredUser {
     const login = this.#needs.directory.find(credential)
     exchange.user = login?.user
+    exchange.proof = credential.id
     if (login !== undefined && login.notAfterMs > this.#needs.clock.wallMs()) return login.user
     if (credential.kind === 'session') {
       exchange.setHeader('WWW-Authenticate', 'Bearer')
       throw unauthenticated('session-unknown', 'your session has ended')
     }
     exchange.setHeader('Connection', 'close')
+    if (credential.kind === 'key link')
+      throw unauthenticated('link-used', 'this link was already used, or has expired; ask for a new one')
     if (credential.id === '')
       throw unauthenticated('certificate-required', 'this port needs the certificate of a user: see "essaim user add"')
     if (login === undefined)
       throw unauthenticated('certificate-unknown', 'the certificate belongs to no user: it was removed or replaced')
     const name = nameOf(login.user)
-    const advice = `an admin can replace it with "essaim user renew ${name}"`
+    const advice = `an admin can make a link for a new one with "essaim user link ${name}"`
     throw unauthenticated('certificate-expired', `the certificate of user ${name} has expired; ${advice}`)
   }
 

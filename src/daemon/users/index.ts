@@ -5,6 +5,7 @@
  */
 import type { StoredUser } from '../../../proto/gen/objects.ts'
 import { dashboardRoutes } from '../../api/routes/dashboard.ts'
+import { keyRoutes } from '../../api/routes/keys.ts'
 import { userRoutes } from '../../api/routes/users.ts'
 import type { RequestObserver } from '../../api/server.ts'
 import { messageOf } from '../../base/errors.ts'
@@ -50,10 +51,11 @@ export function createUsers(basics: Basics, needs: UserNeeds): NodePart & { read
     )
   }
   const address = (): string => parts.swarm.identity()?.advertiseAddress ?? ''
+  const passkeys = async () => new (await import('./passkeys.ts')).Passkeys({ clock, control, directory })
   const listAccounts = (user: StoredUser) => directory.listAccounts(user)
   const routeDeps = { listAccounts, control, historyStore, settle, address, now: () => clock.wallMs() }
   return {
-    routes: [...userRoutes(routeDeps), ...dashboardRoutes(routeDeps)],
+    routes: [...keyRoutes({ ...routeDeps, passkeys }), ...userRoutes(routeDeps), ...dashboardRoutes(routeDeps)],
     observe: (request) => audit.observe(request),
     warnings: () => (listening.failure === '' ? [] : [`Users cannot reach this manager: ${listening.failure}`]),
     start() {

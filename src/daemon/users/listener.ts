@@ -8,7 +8,9 @@ import type { Duplex } from 'node:stream'
 import { TLSSocket } from 'node:tls'
 import ipaddr from 'ipaddr.js'
 import type { ApiSettings } from '../../../proto/gen/objects.ts'
-import type { ApiServer } from '../../api/server.ts'
+import { LOGIN_PATH } from '../../api/routes/keys.ts'
+import type { ApiRequest, ApiServer } from '../../api/server.ts'
+import { hashSecret, readBearer } from '../../base/bearer-tokens.ts'
 import { failedPrecondition, messageOf } from '../../base/errors.ts'
 import { PendingConnections } from '../../base/pending-connections.ts'
 import { answerPlainHttp } from '../serve-api/listeners.ts'
@@ -78,7 +80,7 @@ export class UserListener {
     )
     this.#api.serve(server, {
       admit: refuseOtherSites,
-      enter: (request) => this.#gate.enter(request, this.#readCredential(request.message.socket)),
+      enter: (request) => this.#gate.enter(request, readLink(request) ?? this.#readCredential(request.message.socket)),
     })
     server.on('connection', (socket: Socket) => {
       this.#unknown.add(socket)
@@ -108,4 +110,9 @@ export class UserListener {
     this.#open = undefined
     for (const socket of this.#sockets) socket.destroy()
   }
+}
+
+/** The code of a link opens only the route that makes its key. */
+function readLink({ route, message }: ApiRequest): UserCredential | undefined {
+  return route?.path === LOGIN_PATH ? { kind: 'key link', id: hashSecret(readBearer(message.headers)) } : undefined
 }

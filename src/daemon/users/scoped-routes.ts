@@ -28,6 +28,9 @@ import { TaskContainers } from './containers.ts'
 import type { UserNeeds } from './contract.ts'
 import { UserImages } from './images.ts'
 
+/** Its handler checks `ctx.user`, as those of a `NodePart` do. */
+const TRACE_PATH = '/http/trace'
+
 export class ScopedRoutes {
   readonly #needs: UserNeeds
   readonly #system: SystemDeps
@@ -44,9 +47,10 @@ export class ScopedRoutes {
 
   /** Returns the user's version of a route, for one request. @throws permission-denied `not-granted` */
   find(user: StoredUser, route: ApiRoute): ApiRoute {
-    const found = this.#needs.filtersItself(route)
-      ? route
-      : this.#create(user, route).find(({ method, path }) => method === route.method && path === route.path)
+    const found =
+      this.#needs.filtersItself(route) || route.path === TRACE_PATH
+        ? route
+        : this.#create(user, route).find(({ method, path }) => method === route.method && path === route.path)
     if (found === undefined) throw refusal(user, '', `call ${route.method} ${route.path}`)
     return found
   }

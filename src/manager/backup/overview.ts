@@ -233,7 +233,9 @@ function plannedItem(
   if (!facts.isActive) return idleItem(repository, 'off')
   const { failure, backups, damage } = repository
   const lastMs = backups.at(-1)?.timeMs
-  const { dueMs, overdueMs } = planBackup(schedules, { lastMs, firstMs, failure })
+  // Extra backups do not put off those of the schedule.
+  const scheduledMs = backups.findLast(({ extra }) => extra !== true)?.timeMs
+  const { dueMs, overdueMs } = planBackup(schedules, { lastMs: scheduledMs, firstMs, failure })
   const item = { ...idleItem(repository, lastMs === undefined ? 'waiting' : 'ok'), dueMs }
   if (damage !== '') return item
   if (failure) return { ...item, state: 'failed', problem: failure.reason }

@@ -1,7 +1,8 @@
 /** Starts restores as operations on volumes, and plans the recovery of a restored cluster. Pure. */
 import type { DumpReader, RecoveryPlan, StartedRestore, StartRestoreRequest } from '../../../proto/gen/backup.ts'
 import { NodeState, type Backup, type Node, type Service, type Volume } from '../../../proto/gen/objects.ts'
-import { alreadyExists, failedPrecondition, invalidArgument, notFound } from '../../base/errors.ts'
+import { judgeRestore, judgeRestoredVolume, type Deployer } from '../../access/index.ts'
+import { alreadyExists, failedPrecondition, invalidArgument, notFound, permissionDenied } from '../../base/errors.ts'
 import { ownerOf } from '../../base/stack-labels.ts'
 import { belongsOn, takesTasks } from '../placement/index.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
@@ -34,6 +35,8 @@ export function startRestore(
   { node: named, newId, nowMs }: { readonly node: Node | undefined; newId(): string; readonly nowMs: number },
 ): StartedRestore {
   const repositories = [...new Set(request.repositories)]
+  const deployer = findRestorer(view, request)
+  if (deployer) for (const id of repositories) judgeRestoredVolume(deployer, storedRepository(view, id).volume)
   if (request.asName === '') for (const repository of repositories) endHopeless(view, repository, nowMs)
   const choices = repositories.map((repository) => choose(view, repository, request, named))
   if (request.asName !== '') checkNewName(view, request.asName, choices.length)
@@ -41,6 +44,7 @@ export function startRestore(
   const obstacle = isReady(node) ? obstacleOn(view, node, choices) : 'it is not ready'
   if (obstacle !== undefined)
     throw failedPrecondition('restore-node', `cannot restore to node ${hostnameOf(node)}: ${obstacle}`)
+  if (deployer) for (const choice of choices) judgeRestore(deployer, { ...choice, node, isNew: request.asName !== '' })
   const operationId = newId()
   const suffix = `.before-restore-${new Date(nowMs).toISOString().slice(0, 19).replace(/[-:]/g, '')}`
   const volumes = choices.map(({ repository, backup, original, replaced, name, labels }) => {
@@ -69,6 +73,13 @@ export function startRestore(
     return { volumeId: id, name, timeMs: backup.timeMs, keptAs: fenced ? '' : name + suffix, stack: ownerOf(labels) }
   })
   return { operationId, hostname: hostnameOf(node), volumes }
+}
+
+function findRestorer(view: ReadView, { deployerId }: StartRestoreRequest): Deployer | undefined {
+  if (deployerId === undefined) return undefined
+  const user = view.get('user', deployerId)
+  if (user === undefined) throw permissionDenied('user-removed', 'the user was removed')
+  return { user, facts: view, images: [] }
 }
 
 /**

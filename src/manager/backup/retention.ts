@@ -1,4 +1,5 @@
 /** Decides which backups are kept. Pure. The rules mean the same as restic's `--keep-*`, with days in UTC. */
+import type { Backup } from '../../../proto/gen/objects.ts'
 
 const HOUR_MS = 3_600_000
 const DAY_MS = 24 * HOUR_MS
@@ -18,6 +19,8 @@ export type RetentionRule = readonly { readonly period: keyof typeof PERIODS; re
 
 /** Limits the size of a repository's object in the store. */
 const MOST_BACKUPS = 500
+/** Those of deployers are kept beside the rule, or a stolen key could push out all others. None outlives them. */
+const MOST_EXTRAS = 3
 
 export const RETENTION = `counts such as "last=3,daily=7", for ${Object.keys(PERIODS).join(', ')}; ${MOST_BACKUPS} in total at most`
 
@@ -42,13 +45,20 @@ export function withHourly(rule: RetentionRule): RetentionRule {
  * Returns the backups to keep, in the given order: the oldest first. The newest is always kept. The current time plays
  * no part, so neither a wrong clock nor months without a backup delete anything.
  */
-export function selectKept<T extends { readonly timeMs: number }>(backups: readonly T[], rule: RetentionRule): T[] {
-  const newestFirst = backups.toReversed()
+export function selectKept<T extends Pick<Backup, 'timeMs' | 'extra'>>(
+  backups: readonly T[],
+  rule: RetentionRule,
+): T[] {
+  const newestFirst = backups.filter(({ extra }) => extra !== true).reverse()
   const kept = new Set(
     rule.flatMap(({ period, count }) => {
       const periods = Map.groupBy(newestFirst, ({ timeMs }, position) => PERIODS[period](timeMs, position))
-      return [...periods.values()].slice(0, count).map(([newest]) => newest)
+      return [...periods.values()].slice(0, count).flatMap((each) => each.slice(0, 1))
     }),
   )
-  return backups.filter((backup) => kept.has(backup))
+  const oldestMs = Math.min(...[...kept].map(({ timeMs }) => timeMs))
+  const extras = backups.filter(({ extra, timeMs }) => extra === true && (kept.size === 0 || timeMs >= oldestMs))
+  return backups.filter(
+    (backup) => kept.has(backup) || backup === backups.at(-1) || extras.slice(-MOST_EXTRAS).includes(backup),
+  )
 }

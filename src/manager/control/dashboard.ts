@@ -1,21 +1,25 @@
 /** Handlers for the dashboard's domain, links and sessions. essaimd has checked whose they are, and sends only hashes. */
 import type { CreateLinkRequest, Empty, RemoveRequest } from '../../../proto/gen/control.ts'
 import type { StartSessionRequest, UpdateDashboardRequest } from '../../../proto/gen/control.ts'
-import { UserSession, type StoredUser } from '../../../proto/gen/objects.ts'
-import { nameOf } from '../../access/index.ts'
+import { UserSession, type Credential, type Passkey, type StoredUser } from '../../../proto/gen/objects.ts'
+import { DEFAULT_KEY_LIFE_MS, DEFAULT_RENEWABLE_MS, listCredentials, nameOf, refusal } from '../../access/index.ts'
+import type { HeldCredential } from '../../access/index.ts'
 import { failedPrecondition, unauthenticated } from '../../base/errors.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
-import { USER_LIMITS_LEVEL } from '../../base/feature-level.ts'
+import { OWN_KEYS_LEVEL, requireLevel } from '../../base/feature-level.ts'
 import { hostsOf, sourcesOfServices } from '../../ingress/routes/index.ts'
 import { isDomain, isWildcard } from '../acme/index.ts'
 import { httpServices } from '../http-services.ts'
 import type { ReadView, WriteView } from '../store/contract.ts'
+import { findCaller, inherit, isAdmin, MAX_VALID_MS, storesCredentials } from './credentials.ts'
 import type { ControlParts } from './parts.ts'
 import { badField, missing } from './refusals.ts'
 import { changeSettings, createSettings, findUser, setDashboardDomain } from './users.ts'
 
 /** Long enough to send a link to a colleague. */
 const LINK_MS = 3_600_000
+/** The colleague may have to install the client first. */
+const KEY_LINK_MS = 24 * 3_600_000
 const SESSION_MS = 30 * 24 * 3_600_000
 /** For each user, and for links and sessions separately. One more ends the oldest. */
 const MAX_SESSIONS = 10
@@ -33,31 +37,27 @@ export function dashboardHandlers(parts: ControlParts) {
     },
 
     createLink(request: CreateLinkRequest): Promise<UserSession> {
-      const { user: reference, codeHash } = request
-      const link = UserSession.create({ id: newClusterObjectId(random), secretHash: codeHash })
+      const { user: reference, codeHash, key } = request
+      const id = newClusterObjectId(random)
       return store.update((view) => {
-        if (!view.cluster()?.api?.dashboardDomain)
-          throw failedPrecondition('dashboard-disabled', 'links need a domain: run "essaim dashboard enable" first')
+        requireEntrance(view, key !== undefined)
         requireCaller(view, request)
-        const user = findUser(view, reference)
-        const creatorIds = listCreators(view, request).filter((id) => id !== user.id)
-        return putSession(view, user, { ...link, creatorIds }, systemClock.wallMs())
+        const nowMs = systemClock.wallMs()
+        const [user, caller] = [findUser(view, reference), findCaller(view, request.caller, nowMs)]
+        const credential = { ...inherit(caller, user.id, nowMs), id, ...chooseTerms(user, caller, key, nowMs) }
+        const link = UserSession.create({ id, secretHash: codeHash, credential, makesKey: key && true })
+        return putSession(view, user, link, nowMs)
       })
     },
 
-    /** The transaction uses the link up, so two managers cannot both accept it. */
-    async startSession({ codeHash, tokenHash, address, browser }: StartSessionRequest): Promise<Empty> {
+    /** The transaction uses the link or the challenge up, so two managers cannot both accept it. */
+    async startSession({ codeHash, tokenHash, address, browser, passkey }: StartSessionRequest): Promise<Empty> {
+      const id = newClusterObjectId(random)
       await store.update((view) => {
         const nowMs = systemClock.wallMs()
-        const found = findSession(view, ({ started, secretHash }) => !started && secretHash === codeHash)
-        if (found === undefined || found.session.notAfterMs <= nowMs)
-          throw unauthenticated('link-used', 'this link was already used, or has expired')
-        putSession(
-          view,
-          found.user,
-          { ...found.session, started: true, secretHash: tokenHash, address, browser },
-          nowMs,
-        )
+        requireEntrance(view, false)
+        const { user, session } = passkey ? usePasskey(view, passkey, id, nowMs) : findLink(view, codeHash, nowMs)
+        putSession(view, user, { ...session, started: true, secretHash: tokenHash, address, browser }, nowMs)
       })
       return {}
     },
@@ -74,14 +74,63 @@ export function dashboardHandlers(parts: ControlParts) {
   }
 }
 
-/** An admin who opens its own link for another user must not get a lasting session by making a further link there. */
-function listCreators(view: ReadView, { callerId, callerTokenHash }: CreateLinkRequest): readonly string[] {
-  if (callerId === '' || (view.cluster()?.featureLevel ?? 0) < USER_LIMITS_LEVEL) return []
-  const session = view.get('user', callerId)?.sessions.find(({ secretHash }) => secretHash === callerTokenHash)
-  return [...new Set([callerId, ...(session?.creatorIds ?? [])])]
+function requireEntrance(view: ReadView, isForKey: boolean): void {
+  const { api, featureLevel = 0 } = view.cluster() ?? {}
+  if (!isForKey && !api?.dashboardDomain)
+    throw failedPrecondition('dashboard-disabled', 'links need a domain: run "essaim dashboard enable" first')
+  if (!isForKey) return
+  if (api?.enabled !== true)
+    throw failedPrecondition('api-disabled', 'keys need the API: run "essaim api enable" first')
+  requireLevel(featureLevel, OWN_KEYS_LEVEL, 'links can make keys')
 }
 
-/** A request with a stolen key may be on its way while an admin renews or removes the user. Its link would outlive that. */
+/** Only an admin's link sets a new last date. One for the dashboard gives no more time than the user's keys have. */
+function chooseTerms(
+  user: StoredUser,
+  caller: HeldCredential | undefined,
+  key: CreateLinkRequest['key'],
+  nowMs: number,
+): Pick<Credential, 'lastDateMs' | 'keyLifeMs'> {
+  const { validMs = 0, renewableMs = 0 } = key ?? {}
+  if (caller !== undefined && !isAdmin(caller)) {
+    if (caller.user.id !== user.id) throw refusal(caller.user, 'User', 'create links for other users')
+    if (validMs !== 0 || renewableMs !== 0) throw refusal(caller.user, 'ValidSeconds', 'choose how long a key lasts')
+    return { lastDateMs: caller.lastDateMs, keyLifeMs: caller.keyLifeMs }
+  }
+  if ([validMs, renewableMs].some((ms) => ms !== 0 && (ms < 1_000 || ms > MAX_VALID_MS)))
+    throw badField('ValidSeconds', 'a key lasts from 1 s to 10 years')
+  const keys = listCredentials(user).filter(({ kind }) => kind === 'key')
+  const [longest] = key ? [] : keys.sort((a, b) => b.lastDateMs - a.lastDateMs)
+  return {
+    lastDateMs: longest?.lastDateMs ?? nowMs + (renewableMs || Math.max(validMs, DEFAULT_RENEWABLE_MS)),
+    keyLifeMs: longest?.keyLifeMs ?? (validMs || DEFAULT_KEY_LIFE_MS),
+  }
+}
+
+function findLink(view: ReadView, codeHash: string, nowMs: number) {
+  const found = findSession(
+    view,
+    ({ started, makesKey, secretHash }) => !started && !makesKey && secretHash === codeHash,
+  )
+  if (found !== undefined && found.session.notAfterMs > nowMs) return found
+  throw unauthenticated('link-used', 'this link was already used, or has expired')
+}
+
+/** Returns the user with the passkey's new state, and the draft of a session. */
+function usePasskey(view: ReadView, { credential, counter, challengeMs }: Passkey, id: string, nowMs: number) {
+  for (const user of view.list('user')) {
+    const stored = user.passkeys.find((each) => each.credential?.id === credential?.id)
+    const held = stored && listCredentials(user).find((each) => each.id === credential?.id)
+    if (stored?.credential === undefined || held === undefined || challengeMs <= stored.challengeMs) continue
+    const used = { ...stored, counter, challengeMs, credential: { ...stored.credential, usedAtMs: nowMs } }
+    const passkeys = user.passkeys.map((each) => (each === stored ? used : each))
+    const session = UserSession.create({ id, credential: { ...inherit(held, user.id, nowMs), id } })
+    return { user: { ...user, passkeys }, session }
+  }
+  throw unauthenticated('passkey-refused', 'the passkey was removed, or this login was already used; try again')
+}
+
+/** Does for the essaimd of an earlier build what `findCaller` does. */
 function requireCaller(view: ReadView, { callerId, callerFingerprints: known }: CreateLinkRequest): void {
   if (callerId === '') return
   const now = view.get('user', callerId)?.certificates.map(({ fingerprint }) => fingerprint)
@@ -115,17 +164,17 @@ function findSession(view: ReadView, isWanted: (session: UserSession) => boolean
   return undefined
 }
 
-/** Adds or replaces a session, and drops expired ones. It ends no later than the user's last certificate. */
+/** Adds or replaces a session, and drops expired ones. */
 function putSession(view: WriteView, user: StoredUser, draft: UserSession, nowMs: number): UserSession {
-  const lastMs =
-    user.certificates.length === 0 ? Infinity : Math.max(...user.certificates.map((each) => each.notAfterMs))
-  if (lastMs <= nowMs)
-    throw failedPrecondition(
-      'user-expired',
-      `user ${nameOf(user)} has expired: run "essaim user renew ${nameOf(user)}"`,
-    )
-  const notAfterMs = Math.min(lastMs, nowMs + (draft.started ? SESSION_MS : LINK_MS))
-  const session = { ...draft, createdAtMs: nowMs, notAfterMs }
+  const lastKeyMs = Math.max(...user.certificates.map((each) => each.notAfterMs))
+  const lastMs = draft.credential?.lastDateMs ?? (user.certificates.length === 0 ? Infinity : lastKeyMs)
+  if (lastMs <= nowMs) {
+    const advice = `an admin can run "essaim user link ${nameOf(user)}"`
+    throw failedPrecondition('user-expired', `user ${nameOf(user)} has expired: ${advice}`)
+  }
+  const lifeMs = draft.started ? SESSION_MS : draft.makesKey ? KEY_LINK_MS : LINK_MS
+  const credential = storesCredentials(view) ? draft.credential : undefined
+  const session = { ...draft, credential, createdAtMs: nowMs, notAfterMs: Math.min(lastMs, nowMs + lifeMs) }
   const all = [...user.sessions.filter((each) => each.id !== session.id && each.notAfterMs > nowMs), session]
   const sessions = [true, false].flatMap((kind) => all.filter(({ started }) => started === kind).slice(-MAX_SESSIONS))
   view.update('user', { ...user, sessions })

@@ -29,6 +29,7 @@ import { taskHandlers } from './tasks.ts'
 import { variableHandlers } from './variables.ts'
 import { volumeHandlers } from './volumes.ts'
 import { dashboardHandlers } from './dashboard.ts'
+import { keyHandlers } from './keys.ts'
 import { userHandlers } from './users.ts'
 import { webhookHandlers } from './webhooks.ts'
 import { versionHandlers } from './versions.ts'
@@ -77,6 +78,7 @@ export function createControlHandlers(
     ...httpHandlers(parts),
     ...backupHandlers({ ...parts, findNode: (view, reference) => find(view, 'node', reference) }),
     ...userHandlers(parts),
+    ...keyHandlers(parts),
     ...dashboardHandlers(parts),
     ...streamHandlers(parts),
   }

@@ -26,6 +26,7 @@ import type { ReadView, Store, WriteView } from '../store/contract.ts'
 import { computeOverview, isReadOnly, toBackupFacts } from '../backup/index.ts'
 import { listSharingServers } from '../volumes/databases.ts'
 import { parseBackupPolicy } from '../backup/policy.ts'
+import { listAllCredentials } from './credentials.ts'
 
 interface StatusComponents {
   readonly store: Store
@@ -123,8 +124,16 @@ function collectFacts(view: ReadView, components: StatusComponents, request: Pro
     repositories: listGitFacts?.(view) ?? [],
     routeConflicts: findRouteConflicts(view),
     certificates: hasIngress ? certificateStates(view, dateMs) : [],
+    keys: listKeys(view),
     deployerDomains: findDeployerDomains(view),
   }
+}
+
+function listKeys(view: ReadView): NonNullable<StatusFacts['keys']> {
+  const { enabled = false, dashboardDomain = '' } = view.cluster()?.api ?? {}
+  return listAllCredentials(view)
+    .filter(({ kind }) => (kind === 'key' && enabled) || (kind === 'passkey' && dashboardDomain !== ''))
+    .map(({ user, ...key }) => ({ ...key, userId: user.id, userName: user.spec?.annotations?.name ?? '' }))
 }
 
 function listNewestReleases(view: ReadView): readonly Release[] {

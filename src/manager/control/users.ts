@@ -1,17 +1,18 @@
-/** Handlers for users, their certificates, and the settings of the API. Only admins call them. */
-import { createPublicKey, X509Certificate } from 'node:crypto'
+/** Handlers for users and the settings of the API. Only admins call them. */
+import { createHmac } from 'node:crypto'
 import { isIP } from 'node:net'
-import type { AccessRequest, AccessState, ApiCertificate, ApiCertificateRequest } from '../../../proto/gen/control.ts'
-import type { Empty, PutUserRequest, RemoveRequest, UpdateApiRequest } from '../../../proto/gen/control.ts'
+import type { AccessRequest, AccessState, RemovedAccess } from '../../../proto/gen/control.ts'
+import type { Empty, PutUserRequest, RemoveAccessRequest, UpdateApiRequest } from '../../../proto/gen/control.ts'
 import { ApiSettings, StoredUser, type Task } from '../../../proto/gen/objects.ts'
-import { findDeployer, isStackAccount, nameOf, validateUserSpec } from '../../access/index.ts'
+import { describeCredential, findDeployer, isStackAccount, nameOf, validateUserSpec } from '../../access/index.ts'
 import { STACK_ACCOUNT } from '../../api-types/users.ts'
 import { failedPrecondition, notImplemented } from '../../base/errors.ts'
 import { requireLevel, STACK_GRANTS_LEVEL } from '../../base/feature-level.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
-import { createRoot, signApiLeaf } from '../ca/authority.ts'
+import { createRoot } from '../ca/authority.ts'
 import type { ReadView, WriteView } from '../store/contract.ts'
 import { requireSpecSeen } from '../store/spec-lock.ts'
+import { endLinksOf, findCaller, listDependents, removeCredentials } from './credentials.ts'
 import type { ControlParts } from './parts.ts'
 import { badField, missing, nameTaken } from './refusals.ts'
 import { nextRevision, putStackAccount } from './stack-grants.ts'
@@ -21,21 +22,20 @@ import { moveOffManagers } from './workers-only.ts'
 const DEFAULT_PORT = 2376
 /** Every manager's essaimd reads all users after each change. */
 const MAX_USERS = 1_000
-const MAX_CERTIFICATES = 10
-const MAX_VALID_MS = 10 * 365 * 24 * 3_600_000
 
 export function userHandlers(parts: ControlParts) {
-  const { store, random } = parts
+  const { store, random, systemClock = store.clock } = parts
   return {
     async getAccess({ knownRevision }: AccessRequest): Promise<AccessState> {
       return store.view((view) => {
-        const settings = { ...(view.cluster()?.api ?? ApiSettings.create({ port: DEFAULT_PORT })), caKeyPem: '' }
-        return { settings, users: settings.revision === knownRevision ? [] : [...view.list('user')] }
+        const { caKeyPem, ...settings } = view.cluster()?.api ?? ApiSettings.create({ port: DEFAULT_PORT })
+        const users = settings.revision === knownRevision ? [] : [...view.list('user')]
+        const challengeKey = createHmac('sha256', caKeyPem).update('passkeys').digest('base64url')
+        return { settings: { ...settings, caKeyPem: '' }, users, challengeKey }
       })
     },
 
     updateApi: (request: UpdateApiRequest) => updateApi(parts, request),
-    issueApiCertificate: (request: ApiCertificateRequest) => issueCertificate(parts, request),
 
     async putUser({ reference, version, spec }: PutUserRequest): Promise<StoredUser> {
       validateUserSpec(spec)
@@ -46,7 +46,7 @@ export function userHandlers(parts: ControlParts) {
         if (reference === '') {
           if (view.byName('user', name).length > 0) throw nameTaken('user', `user ${name} already exists`)
           if (view.count('user') >= MAX_USERS) throw badField('Name', `a swarm can have ${MAX_USERS} users`)
-          view.create('user', { id, meta: undefined, spec, previews: {}, certificates: [], sessions: [] })
+          view.create('user', { id, meta: undefined, spec, previews: {}, certificates: [], sessions: [], passkeys: [] })
           return
         }
         const user = findUser(view, reference)
@@ -60,15 +60,16 @@ export function userHandlers(parts: ControlParts) {
       return stored
     },
 
-    async removeUser({ reference }: RemoveRequest): Promise<Empty> {
-      await store.update((view) => {
-        const { id } = findUser(view, reference)
-        endLinksOf(view, id)
+    removeUser: (request: RemoveAccessRequest): Promise<RemovedAccess> =>
+      store.update((view) => {
+        const { id } = findUser(view, request.reference)
+        const caller = findCaller(view, request.caller, systemClock.wallMs())
+        const made = listDependents(view, { id, userId: id }, request, caller).filter(({ user }) => user.id !== id)
+        removeCredentials(view, made)
         view.remove('user', id)
         changeSettings(view)
-      })
-      return {}
-    },
+        return { descriptions: made.map(describeCredential) }
+      }),
 
     findContainer: (): Promise<Task> => Promise.reject(notImplemented('only-for-users', 'see as-user.ts')),
   }
@@ -88,14 +89,6 @@ async function grantToStack(parts: ControlParts, { reference, version, spec }: P
   return account
 }
 
-/** Ends the links that a user has made for others, and their sessions: the user may have opened them itself. */
-function endLinksOf(view: WriteView, creatorId: string): void {
-  for (const user of [...view.list('user')]) {
-    const sessions = user.sessions.filter(({ creatorIds }) => !creatorIds.includes(creatorId))
-    if (sessions.length < user.sessions.length) view.update('user', { ...user, sessions })
-  }
-}
-
 /** An id prefix is not accepted: a typo must not give another user's rights to somebody. */
 export function findUser(view: ReadView, reference: string): StoredUser {
   const user = view.byName('user', reference)[0] ?? view.get('user', reference)
@@ -103,7 +96,7 @@ export function findUser(view: ReadView, reference: string): StoredUser {
   return user
 }
 
-function requireSettings(view: ReadView): ApiSettings {
+export function requireSettings(view: ReadView): ApiSettings {
   const api = view.cluster()?.api
   if (api === undefined)
     throw failedPrecondition(
@@ -145,48 +138,9 @@ export async function createSettings({ random, clock }: ControlParts): Promise<A
 /** A change ends all sessions, because the old domain, to which browsers send them, may get another owner. */
 export function setDashboardDomain(view: WriteView, dashboardDomain: string, api = requireSettings(view)): void {
   if (api.dashboardDomain === dashboardDomain) return
-  for (const user of [...view.list('user')])
-    if (user.sessions.length > 0) view.update('user', { ...user, sessions: [] })
+  for (const user of [...view.list('user')]) {
+    const sessions = user.sessions.filter(({ makesKey }) => makesKey)
+    if (sessions.length < user.sessions.length) view.update('user', { ...user, sessions })
+  }
   changeSettings(view, { ...api, dashboardDomain })
-}
-
-async function issueCertificate(parts: ControlParts, request: ApiCertificateRequest): Promise<ApiCertificate> {
-  const { store, random, systemClock = store.clock } = parts
-  const isServer = request.user === '' && request.serverNames.length > 0
-  const validMs = isServer ? MAX_VALID_MS : request.validMs
-  if (validMs < 1_000 || validMs > MAX_VALID_MS)
-    throw badField('ValidSeconds', 'a certificate lasts from 1 s to 10 years')
-  const { caPem, caKeyPem } = store.view(requireSettings)
-  const user = isServer ? undefined : store.view((view) => findUser(view, request.user))
-  const nowMs = systemClock.wallMs()
-  const leaf = {
-    publicKey: parsePublicKey(request.publicKeyPem),
-    commonName: user === undefined ? 'essaim-api' : nameOf(user),
-    serverNames: isServer ? request.serverNames : [],
-    notAfterMs: nowMs + validMs,
-  }
-  const certificatePem = await signApiLeaf(random, { certificatePem: caPem, keyPem: caKeyPem }, leaf)
-  const issued = { fingerprint: new X509Certificate(certificatePem).fingerprint256, notAfterMs: leaf.notAfterMs }
-  if (user !== undefined)
-    await store.update((view) => {
-      const current = findUser(view, user.id)
-      const kept = request.keepOld ? current.certificates.filter(({ notAfterMs }) => notAfterMs > nowMs) : []
-      if (kept.length >= MAX_CERTIFICATES) throw badField('KeepOld', `a user can have ${MAX_CERTIFICATES} certificates`)
-      // Whoever had the old key may have made links with it.
-      const sessions = request.keepOld ? current.sessions : []
-      view.update('user', { ...current, certificates: [...kept, issued], sessions })
-      if (!request.keepOld) endLinksOf(view, current.id)
-      changeSettings(view)
-    })
-  return { certificatePem, caPem, notAfterMs: leaf.notAfterMs }
-}
-
-function parsePublicKey(pem: string): Uint8Array {
-  try {
-    const key = createPublicKey(pem)
-    if (key.asymmetricKeyDetails?.namedCurve === 'prime256v1') return key.export({ type: 'spki', format: 'der' })
-  } catch {
-    // OpenSSL's message would not help.
-  }
-  throw badField('PublicKey', 'PublicKey must be an ECDSA P-256 key in PEM format')
 }

@@ -24,9 +24,10 @@ import { find } from './references.ts'
 
 const FILTER_KEYS = ['name', 'node', 'label', 'driver', 'dangling']
 
-export function volumeHandlers({ store, clock, random, replication }: ControlParts) {
+export function volumeHandlers({ store, wholeStore = store, clock, random, replication }: ControlParts) {
   const withSafety = (view: ReadView): ((details: VolumeDetails) => VolumeDetails) => {
-    const summaries = summarizeBackups(view, clock.wallMs())
+    // A user's view has no backups. It gets the summaries only of the volumes that it sees.
+    const summaries = wholeStore.view((whole) => summarizeBackups(whole, clock.wallMs()))
     return (details) => {
       const { volume, status } = details
       const lagsMs = (volume && replication?.readLagsMs(volume)) ?? {}

@@ -75,7 +75,11 @@ const JOB_STATE = z.object({
 })
 export type BackupJobState = MessageOf<typeof JOB_STATE>
 
-const COMMAND = z.object({ command: z.enum(['save', 'verify', 'remove', 'test', 'cancel']), repositories: TEXTS })
+const COMMAND = z.object({
+  command: z.enum(['save', 'verify', 'remove', 'test', 'cancel']),
+  repositories: TEXTS,
+  extra: z.optional(z.boolean()),
+})
 export type BackupCommand = MessageOf<typeof COMMAND>
 
 /** The error for each repository that the command has worked on; '' for success. */

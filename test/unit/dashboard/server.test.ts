@@ -182,7 +182,7 @@ async function serveOverSsh(context: TestContext) {
   const other = createDashboardServer(remote)
   context.after(() => other.close().closeAllConnections())
   await once(other.listen(0, '127.0.0.1'), 'listening')
-  const headers = { authorization: `Bearer ${await remote.logIn(remote.createCode())}` }
+  const headers = { authorization: `Bearer ${await remote.logIn({ Code: remote.createCode() })}` }
   const url = `http://127.0.0.1:${(other.address() as AddressInfo).port}/v1.55/nodes`
   return { url, headers }
 }

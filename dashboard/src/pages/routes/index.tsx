@@ -4,7 +4,7 @@ import type { MetricsHistory, Series } from '../../../../src/api-types/metrics.t
 import { href } from '../../app/router.ts'
 import { useServices } from '../../data/cluster.ts'
 import { useLive } from '../../data/live.ts'
-import { hasRole, useUser } from '../../data/user.ts'
+import { hasRole, useMay, useUser } from '../../data/user.ts'
 import { Advice, Ago, Empty, formatCount, formatPercent, formatSentence, Loaded, Notice, Page } from '../../ui/index.ts'
 import { compareNames, Section, serviceNameOf, State, Table, type Column, type Description } from '../../ui/index.ts'
 import { Trace } from './trace.tsx'
@@ -220,10 +220,8 @@ function OwnRoutes() {
   const live = useLive<MetricsHistory>('/metrics/series?by=route&since=5m&metrics=Requests,Errors,LatencyP50')
   const empty = <Empty title="No traffic on your routes">A route appears here when it gets requests.</Empty>
   return (
-    <Page
-      title="Routes"
-      summary="The traffic of your routes during the last five minutes. An admin can also trace a URL."
-    >
+    <Page title="Routes" summary="The traffic of your routes during the last five minutes.">
+      {useMay('deployer') && <Trace />}
       <Loaded live={live}>
         {(history) => (
           <Table label="Routes" columns={OWN_COLUMNS} rows={history.Series} rowKey={({ ID }) => ID} empty={empty} />

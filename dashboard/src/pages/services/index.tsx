@@ -95,7 +95,7 @@ function ServicePage({ service }: { readonly service: Service }) {
   )
   const parents = stack === '' ? PARENTS : [...PARENTS, [stack, href('stacks', stack)] as const]
   return (
-    <Page title={name} parents={parents} summary={summary} actions={<ServiceButtons service={service} />}>
+    <Page title={name} stack={stack} parents={parents} summary={summary} actions={<ServiceButtons service={service} />}>
       <Problems problems={problems} />
       <Tabs tabs={TABS} />
       {tab === '' && <Overview service={service} />}

@@ -6,9 +6,11 @@ import { useParam } from '../../app/router.ts'
 import { useLive } from '../../data/live.ts'
 import { useMay, useUser } from '../../data/user.ts'
 import { DashboardSessions } from '../../login/sessions.tsx'
-import { ActionButton, ActionDialog, Ago, Command, Empty, Facts, Field, Loaded } from '../../ui/index.ts'
+import { ActionButton, ActionDialog, Empty, Facts, Field, Loaded } from '../../ui/index.ts'
 import { compareNames, Section, Table, type Column } from '../../ui/index.ts'
 import { parseWords, toFlags, useForm } from './form.ts'
+import { Keys, useMadeWith } from './keys.tsx'
+import { StackGrants } from './stack-grants.tsx'
 
 const RIGHTS: Readonly<Record<UserRole, string>> = {
   viewer: 'Sees state and logs, but no environment values.',
@@ -20,18 +22,11 @@ function formatStacks({ Role, Grants }: UserJson['Spec']): string {
   return Role === 'admin' || Grants.Stacks?.includes(ALL_STACKS) ? 'All' : (Grants.Stacks?.join(', ') ?? '')
 }
 
-function KeyExpiry({ user }: { readonly user: UserJson }) {
-  const last = user.Certificates.map(({ Expires }) => Expires)
-    .sort()
-    .at(-1)
-  return last ? <Ago at={last} /> : <span class="muted">No key</span>
-}
-
 const COLUMNS: readonly Column<UserJson>[] = [
   { title: 'Name', cell: ({ Spec }) => Spec.Name, sortBy: ({ Spec }) => Spec.Name },
   { title: 'Role', cell: ({ Spec }) => Spec.Role, sortBy: ({ Spec }) => Spec.Role },
   { title: 'Stacks', cell: ({ Spec }) => formatStacks(Spec), wideOnly: true },
-  { title: 'Key expires', cell: (user) => <KeyExpiry user={user} />, wideOnly: true },
+  { title: 'May only view', cell: ({ Spec }) => Spec.Grants.ViewedStacks?.join(', '), wideOnly: true },
   {
     title: '',
     cell: ({ Spec }) => (
@@ -51,6 +46,8 @@ export function Users() {
   return (
     <>
       {useMay('admin') ? <AllUsers /> : <OwnUser />}
+      <StackGrants />
+      <Keys />
       <DashboardSessions />
     </>
   )
@@ -60,7 +57,14 @@ function OwnUser() {
   const { Name = '', Role = 'viewer', Grants = {}, Limits = {} } = useUser() ?? {}
   return (
     <Section title="Your user" summary={RIGHTS[Role as UserRole]}>
-      <Facts facts={{ Name, Role, Stacks: formatStacks({ Name, Role, Grants, Limits }) }} />
+      <Facts
+        facts={{
+          Name,
+          Role,
+          Stacks: formatStacks({ Name, Role, Grants, Limits }),
+          'May only view': Grants.ViewedStacks?.join(', '),
+        }}
+      />
     </Section>
   )
 }
@@ -100,7 +104,6 @@ function AllUsers() {
           )}
         </Loaded>
       )}
-      {users.data?.some(({ Certificates }) => Certificates.length === 0) && <KeyAdvice />}
       {action === 'add' && <EditUser user={undefined} />}
       {action === 'change' && chosen && <EditUser user={chosen} />}
       {action === 'remove' && chosen && <RemoveUser user={chosen} />}
@@ -108,14 +111,10 @@ function AllUsers() {
   )
 }
 
-function KeyAdvice() {
-  return (
-    <>
-      <p class="muted">To use the docker command, a user needs a key. This writes one to a file:</p>
-      <Command command="essaim user renew NAME" />
-    </>
-  )
-}
+const toChanges = (flag: string, before: readonly string[], after: readonly string[]): readonly string[] => [
+  ...toFlags(`${flag}-add`, ...after.filter((stack) => !before.includes(stack))),
+  ...toFlags(`${flag}-rm`, ...before.filter((stack) => !after.includes(stack))),
+]
 
 /** Adds a user, or changes its role and stacks. Its other grants and its limits stay. */
 function EditUser(props: { readonly user: UserJson | undefined }) {
@@ -123,21 +122,25 @@ function EditUser(props: { readonly user: UserJson | undefined }) {
   const [user] = useState(props.user)
   const { Name = '', Role = 'viewer', Grants = {}, Limits = {} } = user?.Spec ?? {}
   const before = Grants.Stacks ?? []
-  const [{ name, role, stacks }, bind] = useForm({ name: Name, role: Role, stacks: before.join(', ') })
+  const viewedBefore = Grants.ViewedStacks ?? []
+  const [{ name, role, stacks, viewed }, bind] = useForm({
+    name: Name,
+    role: Role,
+    stacks: before.join(', '),
+    viewed: viewedBefore.join(', '),
+  })
+  const ViewedStacks = role === 'deployer' ? parseWords(viewed) : []
   const named = role === 'admin' ? [] : parseWords(stacks)
   const Stacks = role === 'viewer' && named.length === 0 ? [ALL_STACKS] : named
   const body = {
     Name: name,
     Role: role,
-    Grants: { ...Grants, Stacks },
+    Grants: { ...Grants, Stacks, ViewedStacks },
     Limits: { ...Limits, ...(role !== 'deployer' && { WorkersOnly: false }) },
   }
   const flags = user
-    ? [
-        ...toFlags('--stack-add', ...Stacks.filter((stack) => !before.includes(stack))),
-        ...toFlags('--stack-rm', ...before.filter((stack) => !Stacks.includes(stack))),
-      ]
-    : toFlags('--stack', ...named)
+    ? [...toChanges('--stack', before, Stacks), ...toChanges('--view', viewedBefore, ViewedStacks)]
+    : [...toFlags('--stack', ...named), ...toFlags('--view', ...ViewedStacks)]
   const path = user ? `/users/${user.ID}/update` : '/users/create'
   return (
     <ActionDialog
@@ -166,21 +169,28 @@ function EditUser(props: { readonly user: UserJson | undefined }) {
           <input required={role === 'deployer'} {...bind('stacks')} />
         </Field>
       )}
+      {role === 'deployer' && (
+        <Field label="May only view" hint="Further stacks, without their environment values.">
+          <input {...bind('viewed')} />
+        </Field>
+      )}
     </ActionDialog>
   )
 }
 
-const ADMIN_KNOWS =
-  ' Its links for others end too. Afterwards, rotate the join tokens, the unlock key, secrets, and the keys that it made for others.'
+const ADMIN_KNOWS = ' Its links for others end too. Afterwards, rotate the join tokens, the unlock key and secrets.'
 
 function RemoveUser({ user: { ID, Spec } }: { readonly user: UserJson }) {
+  const { field, loses, flags, query } = useMadeWith(ID)
   return (
     <ActionDialog
       title={`Remove ${Spec.Name}`}
       confirm="Remove"
-      command={['essaim', 'user', 'rm', Spec.Name]}
-      loses={`Its keys and sessions stop working at once. Its stacks keep running.${Spec.Role === 'admin' ? ADMIN_KNOWS : ''}`}
-      run={() => api.delete(`/users/${ID}`)}
-    />
+      command={['essaim', 'user', 'rm', ...flags, Spec.Name]}
+      loses={`Its keys and sessions stop working at once. Its stacks keep running.${Spec.Role === 'admin' ? ADMIN_KNOWS : ''}${loses}`}
+      run={() => api.delete(`/users/${ID}`, { query })}
+    >
+      {field}
+    </ActionDialog>
   )
 }

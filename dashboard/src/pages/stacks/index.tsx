@@ -148,10 +148,10 @@ function StackPage({ name, deploys }: PageProps & { readonly deploys: boolean })
       </>
     )
   return (
-    <Page title={name} parents={PARENTS} summary={summary}>
+    <Page title={name} stack={name} parents={PARENTS} summary={summary}>
       <Problems problems={problems.filter(({ Stack }) => Stack === name)} />
       {!showsReleases && <ReleaseNotice stack={name} />}
-      <Tabs tabs={{ '': 'Parts', releases: 'Releases', git: 'Git', ...(useMay('deployer') && { deploy: 'Deploy' }) }} />
+      <Tabs tabs={{ '': 'Parts', releases: 'Releases', git: 'Git', ...(useMay('deployer', name) && { deploy: 'Deploy' }) }} />
       {showsReleases && <Releases stack={name} />}
       {deploys && <LazyDeploy name={name} />}
       {tab === 'git' && <Repository stack={name} />}

@@ -31,7 +31,7 @@ const DATA_PROBLEMS: readonly Problem['Kind'][] = ['backup', 'no-backup', 'volum
 /** `name` is the id of a volume, or its name. Several nodes may have a volume of one name: then they are listed. */
 export function VolumesPage({ name }: PageProps) {
   const live = useLive<readonly SwarmVolume[]>('/swarm/volumes', { everyMs: EVERY_MS })
-  const backups = useLive<BackupStatus>(useMay('admin') ? '/backups' : undefined).data
+  const backups = useLive<BackupStatus>(useMay('deployer') ? '/backups' : undefined).data
   const problems = useStatus().data?.Problems.filter(({ Kind }) => DATA_PROBLEMS.includes(Kind)) ?? []
   const matches = live.data?.filter(({ ID, Name }) => [ID, Name, ''].includes(name)) ?? []
   const removed = backups?.Items.filter(({ State: state, Backups }) => state === 'removed' && Backups.length > 0) ?? []

@@ -1,6 +1,7 @@
 /** The page of one volume. */
 import type { BackupEntry, BackupStatus, BackupSubject } from '../../../../src/api-types/backups.ts'
 import type { SwarmVolume } from '../../../../src/api-types/volumes.ts'
+import { ownerOf } from '../../../../src/base/stack-labels.ts'
 import { href, useParam } from '../../app/router.ts'
 import { useStatus } from '../../data/cluster.ts'
 import { useMay } from '../../data/user.ts'
@@ -34,13 +35,14 @@ export function Users({ volume: { Users: slots, InUse } }: { readonly volume: Sw
 
 interface VolumeProps {
   readonly volume: SwarmVolume
-  /** Only admins may read this. */
+  /** Viewers cannot read this. */
   readonly backups: BackupStatus | undefined
 }
 
 export function VolumePage({ volume, backups }: VolumeProps) {
   const problems = useStatus().data?.Problems.filter((problem) => concernsVolume(problem, volume)) ?? []
   const subject = backups?.Items.find(({ VolumeID }) => VolumeID === volume.ID)
+  const mayRestore = useMay('deployer', ownerOf(volume.Labels))
   const { tone, text } = describeVolume(volume, problems)
   const cancel = volume.Operation && (
     <ActionButton action="cancel" role="admin" class="small">
@@ -58,6 +60,7 @@ export function VolumePage({ volume, backups }: VolumeProps) {
   return (
     <Page
       title={volume.Name}
+      stack={ownerOf(volume.Labels)}
       parents={PARENTS}
       summary={formatRisk(volume)}
       actions={<Actions volume={volume} subject={subject} />}
@@ -70,20 +73,20 @@ export function VolumePage({ volume, backups }: VolumeProps) {
       )}
       <Facts facts={facts} />
       {volume.Replication && <Copies volume={volume} />}
-      {backups && <Backups subject={subject} isEnabled={backups.Enabled} />}
+      {backups && mayRestore && <Backups subject={subject} isEnabled={backups.Enabled} />}
     </Page>
   )
 }
 
 function Actions({ volume, subject }: { readonly volume: SwarmVolume; readonly subject: BackupSubject | undefined }) {
   const [action] = useParam('action')
-  if (!useMay('admin')) return null
+  if (!useMay('deployer')) return null
   return (
     <>
       <ActionButton action="move" role="admin">
         Move
       </ActionButton>
-      <ActionButton action="backup" role="admin">
+      <ActionButton action="backup" role="deployer">
         Back up now
       </ActionButton>
       {action === 'move' && <MoveDialog volume={volume} />}
@@ -122,7 +125,7 @@ const BACKUP_COLUMNS: readonly Column<BackupEntry>[] = [
     title: '',
     number: true,
     cell: ({ ID }) => (
-      <ActionButton action="restore" target={ID} role="admin" class="small">
+      <ActionButton action="restore" target={ID} role="deployer" class="small">
         Restore
       </ActionButton>
     ),
@@ -170,10 +173,11 @@ function Backups({ subject, isEnabled }: { readonly subject: BackupSubject | und
       Turn on backups
     </a>
   )
+  const isAdmin = useMay('admin')
   const empty = isEnabled ? (
     <Empty title="No backup yet">Wait for the schedule, or use “Back up now”.</Empty>
   ) : (
-    <Empty title="Backups are off" action={turnOn}>
+    <Empty title="Backups are off" action={isAdmin && turnOn}>
       Once they are on, all volumes and the cluster itself are saved every day.
     </Empty>
   )

@@ -1,0 +1,125 @@
+/** The section of the settings for what admins grant to stacks. */
+import { useState } from 'preact/hooks'
+import {
+  GRANTS,
+  STACK_ACCOUNT,
+  STACK_GRANT_NAMES,
+  type OwnUser,
+  type UserJson,
+} from '../../../../src/api-types/users.ts'
+import { api } from '../../api.ts'
+import { useParam } from '../../app/router.ts'
+import { useLive } from '../../data/live.ts'
+import { useMay } from '../../data/user.ts'
+import { ActionButton, ActionDialog, Empty, Field, formatBytes, Section, Table, type Column } from '../../ui/index.ts'
+import { parseWords, toFlags, useForm } from './form.ts'
+
+const stackOf = ({ ID }: UserJson): string => ID.slice(STACK_ACCOUNT.length)
+
+function formatGrants({ Spec: { Grants, Limits } }: UserJson): string {
+  const { Tasks, MemoryBytes, NanoCPUs, WorkersOnly } = Limits
+  const grants = STACK_GRANT_NAMES.flatMap(
+    (name) => Grants[name]?.map((value) => `${GRANTS[name].flag} ${value}`) ?? [],
+  )
+  const limits = [
+    Tasks && `${Tasks} tasks`,
+    MemoryBytes && formatBytes(MemoryBytes),
+    NanoCPUs && `${NanoCPUs / 1e9} CPUs`,
+  ]
+  return [...grants, ...limits, WorkersOnly && 'only workers'].filter(Boolean).join(', ')
+}
+
+const COLUMNS: readonly Column<UserJson>[] = [
+  { title: 'Stack', cell: stackOf, sortBy: stackOf },
+  { title: 'May use', cell: formatGrants },
+  {
+    title: '',
+    cell: (account) => (
+      <ActionButton action="grant" target={stackOf(account)} role="admin" class="small">
+        Edit
+      </ActionButton>
+    ),
+  },
+]
+
+export function StackGrants() {
+  const isAdmin = useMay('admin')
+  const all = useLive<readonly UserJson[]>(isAdmin ? '/users?stacks=1' : undefined).data
+  const own = useLive<OwnUser>('/whoami', { everyMs: 60_000 }).data?.StackGrants
+  const rows = (isAdmin ? all : own) ?? []
+  const [[action], [target]] = [useParam('action'), useParam('target')]
+  if (!isAdmin && rows.length === 0) return null
+  const add = (
+    <ActionButton action="grant" role="admin">
+      Grant to a stack
+    </ActionButton>
+  )
+  const empty = <Empty title="No stack has grants">Grant a domain once, and not to each deployer.</Empty>
+  return (
+    <Section title="Grants of stacks" summary="Whoever deploys a stack may use these in it." actions={add}>
+      <Table label="Grants of stacks" columns={COLUMNS} rows={rows} rowKey={({ ID }) => ID} empty={empty} />
+      {action === 'grant' && all && <EditGrants account={all.find((each) => stackOf(each) === target)} />}
+    </Section>
+  )
+}
+
+/** Changes domains and ports. It applies only the differences, so it undoes no colleague's change. */
+function EditGrants({ account }: { readonly account: UserJson | undefined }) {
+  const { Domains = [], Ports = [] } = account?.Spec.Grants ?? {}
+  const [before] = useState({ Domains, Ports })
+  const [form, bind] = useForm({
+    stack: account ? stackOf(account) : '',
+    Domains: Domains.join(', '),
+    Ports: Ports.join(', '),
+  })
+  const changes = (['Domains', 'Ports'] as const).map((name) => {
+    const [old, wanted] = [before[name], parseWords(form[name])]
+    return {
+      name,
+      added: wanted.filter((each) => !old.includes(each)),
+      removed: old.filter((each) => !wanted.includes(each)),
+    }
+  })
+  const save = async (): Promise<void> => {
+    const path = `/users/${encodeURIComponent(STACK_ACCOUNT + form.stack)}`
+    const { Spec, Version } = await api.get<UserJson>(path)
+    const lists = changes.map(
+      ({ name, added, removed }) =>
+        [
+          name,
+          [...new Set([...(Spec.Grants[name] ?? []), ...added])].filter((each) => !removed.includes(each)),
+        ] as const,
+    )
+    const body = { ...Spec, Grants: { ...Spec.Grants, ...Object.fromEntries(lists) } }
+    await api.post(`${path}/update`, { body, query: { version: Version.Index } })
+  }
+  const commands = (
+    [
+      ['grant', 'added'],
+      ['revoke', 'removed'],
+    ] as const
+  ).flatMap(([verb, list]) => {
+    const flags = changes.flatMap((change) =>
+      toFlags(`--${GRANTS[change.name].flag}`, ...change[list].map((each) => `'${each}'`)),
+    )
+    return flags.length > 0 ? `essaim stack ${verb} ${flags.join(' ')} ${form.stack || 'STACK'}` : []
+  })
+  return (
+    <ActionDialog
+      title="Grant to a stack"
+      confirm="Save"
+      command={commands.join(' && ') || 'essaim stack grant STACK'}
+      run={save}
+    >
+      <Field label="Stack">
+        <input required pattern="[\w\-]+" disabled={account !== undefined} {...bind('stack')} />
+      </Field>
+      <Field label="Domains" hint="Such as shop.example.org or *.example.org, with commas between.">
+        <input {...bind('Domains')} />
+      </Field>
+      <Field label="Ports" hint="Such as 8080 or 9000-9010. The command also grants networks, folders and limits.">
+        <input {...bind('Ports')} />
+      </Field>
+    </ActionDialog>
+  )
+}

@@ -1,0 +1,187 @@
+/** Handlers for the keys and passkeys of users. Users reach them through essaimd, which names their credential. */
+import { createPublicKey, X509Certificate } from 'node:crypto'
+import type { AddPasskeyRequest, ApiCertificate, ApiCertificateRequest, Empty } from '../../../proto/gen/control.ts'
+import type { RemoveAccessRequest, RemovedAccess, UserCaller } from '../../../proto/gen/control.ts'
+import type { Credential, StoredUser, StoredUser_Certificate as Certificate } from '../../../proto/gen/objects.ts'
+import { credentialOfKey, describeCredential, isLasting, nameOf, refusal, toKeyId } from '../../access/index.ts'
+import { withoutCredentials, type HeldCredential } from '../../access/index.ts'
+import { failedPrecondition, invalidArgument } from '../../base/errors.ts'
+import { OWN_KEYS_LEVEL, requireLevel } from '../../base/feature-level.ts'
+import { newClusterObjectId } from '../../base/ids.ts'
+import { signApiLeaf } from '../ca/authority.ts'
+import type { ReadView, WriteView } from '../store/contract.ts'
+import { checkName, endLinksOf, findCaller, inherit, isAdmin, listAllCredentials } from './credentials.ts'
+import { listDependents, MAX_VALID_MS, removeCredentials, storesCredentials } from './credentials.ts'
+import type { ControlParts } from './parts.ts'
+import { badField, missing } from './refusals.ts'
+import { changeSettings, findUser, requireSettings } from './users.ts'
+
+/** For each user, and for keys and passkeys separately. */
+const MAX_KEYS = 10
+
+export function keyHandlers(parts: ControlParts) {
+  const { store, random, systemClock = store.clock } = parts
+  return {
+    issueApiCertificate: (request: ApiCertificateRequest) => issueCertificate(parts, request),
+
+    /** Notes the time, and completes a renewal if the caller has shown the new key. */
+    async useKey({ userId, proof }: UserCaller): Promise<Empty> {
+      await store.update((view) => {
+        const user = view.get('user', userId)
+        const key = user?.certificates.find(({ fingerprint, next }) => [fingerprint, next?.fingerprint].includes(proof))
+        if (user === undefined || key === undefined || !storesCredentials(view)) return
+        const current = key.next?.fingerprint === proof ? key.next : key
+        const used = { ...current, credential: { ...credentialOfKey(key), usedAtMs: systemClock.wallMs() } }
+        view.update('user', { ...user, certificates: user.certificates.map((each) => (each === key ? used : each)) })
+        if (current !== key) changeSettings(view)
+      })
+      return {}
+    },
+
+    async addPasskey({ caller, passkey }: AddPasskeyRequest): Promise<Empty> {
+      const id = newClusterObjectId(random)
+      await store.update((view) => {
+        requireLevel(view.cluster()?.featureLevel ?? 0, OWN_KEYS_LEVEL, 'users can have passkeys')
+        const nowMs = systemClock.wallMs()
+        const session = findCaller(view, caller, nowMs)
+        if (session?.kind !== 'session' || passkey === undefined) throw badField('', 'a passkey needs a session')
+        const { user } = session
+        // A copied id must not hide the passkey of somebody else.
+        if ([...view.list('user')].some(({ passkeys }) => passkeys.some(({ handle }) => handle === passkey.handle)))
+          throw badField('Response', 'this passkey was already added')
+        const kept = user.passkeys.filter(({ credential }) => (credential?.lastDateMs ?? 0) > nowMs)
+        if (kept.length >= MAX_KEYS) throw tooMany(user, 'passkeys')
+        const credential = { ...inherit(session, user.id, nowMs), id, name: checkName(passkey.credential?.name ?? '') }
+        view.update('user', { ...user, passkeys: [...kept, { ...passkey, credential }] })
+        changeSettings(view)
+      })
+      return {}
+    },
+
+    removeCredential: (request: RemoveAccessRequest): Promise<RemovedAccess> =>
+      store.update((view) => {
+        const caller = findCaller(view, request.caller, systemClock.wallMs())
+        const found = findCredential(view, request.reference, caller)
+        const removed = [found, ...listDependents(view, { id: found.id, userId: found.user.id }, request, caller)]
+        removeCredentials(view, removed)
+        changeSettings(view)
+        return { descriptions: removed.map(describeCredential) }
+      }),
+  }
+}
+
+const tooMany = (user: StoredUser, kind: string): Error =>
+  failedPrecondition('too-many-keys', `user ${nameOf(user)} has ${MAX_KEYS} ${kind}; remove one with "essaim key rm"`)
+
+/** @param reference an id, or the name of a key or passkey. Only admins find those of other users */
+function findCredential(view: ReadView, reference: string, caller: HeldCredential | undefined): HeldCredential {
+  const all = listAllCredentials(view).filter(({ user }) => isAdmin(caller) || user.id === caller?.user.id)
+  // Users choose the names, so one must not stand in for an id.
+  const byId = all.filter(({ id }) => id === reference)
+  const [found, ...others] = byId.length > 0 ? byId : all.filter((each) => isLasting(each) && each.name === reference)
+  if (found === undefined || reference === '') throw missing('key', reference)
+  if (others.length === 0) return found
+  throw invalidArgument('key-ambiguous', `several keys have the name ${reference}; use an ID of "essaim key ls"`)
+}
+
+/** Whose key is certified, and how it is stored. */
+interface KeyPlan {
+  readonly user: StoredUser
+  readonly notAfterMs: number
+  readonly lastDateMs: number
+  store(view: WriteView, issued: Certificate): void
+}
+
+async function issueCertificate(parts: ControlParts, request: ApiCertificateRequest): Promise<ApiCertificate> {
+  const { store, random, systemClock = store.clock } = parts
+  const nowMs = systemClock.wallMs()
+  const { caPem, caKeyPem } = store.view(requireSettings)
+  const isServer = request.user === '' && request.serverNames.length > 0
+  const plan = isServer ? undefined : store.view((view) => planKey(view, request, nowMs))
+  const { notAfterMs = nowMs + MAX_VALID_MS, lastDateMs } = plan ?? {}
+  const leaf = {
+    publicKey: parsePublicKey(request.publicKeyPem),
+    commonName: plan === undefined ? 'essaim-api' : nameOf(plan.user),
+    serverNames: isServer ? request.serverNames : [],
+    notAfterMs,
+  }
+  const certificatePem = await signApiLeaf(random, { certificatePem: caPem, keyPem: caKeyPem }, leaf)
+  const issued = { fingerprint: new X509Certificate(certificatePem).fingerprint256, notAfterMs }
+  if (plan !== undefined)
+    await store.update((view) => {
+      // The link may have been used, or the caller removed, during the signing.
+      planKey(view, { ...request, user: request.user && plan.user.id }, nowMs).store(view, issued)
+      changeSettings(view)
+    })
+  return { certificatePem, caPem, notAfterMs, lastDateMs }
+}
+
+function planKey(view: ReadView, request: ApiCertificateRequest, nowMs: number): KeyPlan {
+  const caller = findCaller(view, request.caller, nowMs)
+  if (request.user !== '') return planIssue(view, request, caller, nowMs)
+  if (caller?.kind === 'key link') return planLogin(caller, checkName(request.name ?? ''), nowMs)
+  if (caller?.kind === 'key') return planRenewal(caller, nowMs)
+  throw failedPrecondition('no-key', 'this needs the key of a user, or a link of "essaim user link"')
+}
+
+/** For a file that an admin hands over. */
+function planIssue(
+  view: ReadView,
+  request: ApiCertificateRequest,
+  caller: HeldCredential | undefined,
+  nowMs: number,
+): KeyPlan {
+  const { validMs, renewableMs = 0, keepOld, name = 'file' } = request
+  if (caller !== undefined && !isAdmin(caller)) throw refusal(caller.user, '', 'make keys')
+  if (validMs < 1_000 || validMs > MAX_VALID_MS)
+    throw badField('ValidSeconds', 'a certificate lasts from 1 s to 10 years')
+  if (renewableMs < 0 || renewableMs > MAX_VALID_MS)
+    throw badField('RenewableSeconds', 'the last date is within 10 years')
+  const user = findUser(view, request.user)
+  const lastDateMs = nowMs + Math.max(validMs, storesCredentials(view) ? renewableMs : 0)
+  const terms = { ...inherit(caller, user.id, nowMs), name: checkName(name), lastDateMs, keyLifeMs: validMs }
+  const store: KeyPlan['store'] = (writable, issued) => {
+    // Whoever had an old key may have made the others with it.
+    addKey(writable, keepOld ? user : { ...user, certificates: [], passkeys: [], sessions: [] }, issued, terms)
+    if (!keepOld) endLinksOf(writable, user.id)
+  }
+  return { user, notAfterMs: nowMs + validMs, lastDateMs, store }
+}
+
+function planLogin(link: HeldCredential, name: string, nowMs: number): KeyPlan {
+  const { user, id, creatorIds, lastDateMs, keyLifeMs } = link
+  const terms = { id, name, createdAtMs: nowMs, usedAtMs: 0, creatorIds, lastDateMs, keyLifeMs }
+  const store: KeyPlan['store'] = (view, issued) => addKey(view, withoutCredentials(user, new Set([id])), issued, terms)
+  return { user, notAfterMs: Math.min(nowMs + keyLifeMs, lastDateMs), lastDateMs, store }
+}
+
+function planRenewal({ user, proof, notAfterMs, lastDateMs, keyLifeMs }: HeldCredential, nowMs: number): KeyPlan {
+  if (lastDateMs <= notAfterMs) {
+    const advice = `an admin can make a link for a new one with "essaim user link ${nameOf(user)}"`
+    const date = new Date(lastDateMs).toISOString().slice(0, 10)
+    throw failedPrecondition('last-date', `this key cannot last longer than ${date}; ${advice}`)
+  }
+  const store: KeyPlan['store'] = (view, next) => {
+    const certificates = user.certificates.map((key) => (key.fingerprint === proof ? { ...key, next } : key))
+    view.update('user', { ...user, certificates })
+  }
+  return { user, notAfterMs: Math.min(nowMs + keyLifeMs, lastDateMs), lastDateMs, store }
+}
+
+/** Drops the expired keys. */
+function addKey(view: WriteView, user: StoredUser, issued: Certificate, terms: Credential): void {
+  const kept = user.certificates.filter((key) => (key.next ?? key).notAfterMs > terms.createdAtMs)
+  if (kept.length >= MAX_KEYS) throw tooMany(user, 'keys')
+  const credential = storesCredentials(view) ? { ...terms, id: toKeyId(issued.fingerprint) } : undefined
+  view.update('user', { ...user, certificates: [...kept, { ...issued, credential }] })
+}
+
+function parsePublicKey(pem: string): Uint8Array {
+  try {
+    const key = createPublicKey(pem)
+    if (key.asymmetricKeyDetails?.namedCurve === 'prime256v1') return key.export({ type: 'spki', format: 'der' })
+  } catch {
+    // OpenSSL's message would not help.
+  }
+  throw badField('PublicKey', 'PublicKey must be an ECDSA P-256 key in PEM format')
+}
