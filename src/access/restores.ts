@@ -1,5 +1,5 @@
 /** Judges a deployer's restore of a backup. */
-import { NodeRole, type Backup, type Node, type Volume } from '../../proto/gen/objects.ts'
+import { NodeRole, type Node, type Volume } from '../../proto/gen/objects.ts'
 import { ownerOf } from '../base/stack-labels.ts'
 import { judgeVolumeLimit } from './limits.ts'
 import { judgeName } from './names.ts'
@@ -13,8 +13,6 @@ interface Restore {
   /** True if the user has chosen the name. */
   readonly isNew: boolean
   readonly replaced: Volume | undefined
-  readonly backup: Backup
-  readonly node: Node
 }
 
 /** @throws permission-denied `not-granted` unless the user may read and replace the volume's data */
@@ -24,7 +22,7 @@ export function judgeRestoredVolume({ user }: Deployer, volume: Pick<Volume, 'na
 }
 
 /** @throws permission-denied `not-granted` */
-export function judgeRestore(caller: Deployer, { name, labels, isNew, replaced, backup, node }: Restore): void {
+export function judgeRestore(caller: Deployer, { name, labels, isNew, replaced }: Restore): void {
   judgeRestoredVolume(caller, { name, labels })
   // Another stack may have taken the name of a removed volume.
   if (replaced !== undefined) judgeRestoredVolume(caller, replaced)
@@ -32,7 +30,11 @@ export function judgeRestore(caller: Deployer, { name, labels, isNew, replaced, 
   if (isNew) judgeName(deployer, ownerOf(labels), 'As', name)
   // The replaced data stays as a further volume.
   judgeVolumeLimit(deployer, 'Volumes', 1)
-  // The service's image reads a dump.
-  if (backup.dump && deployer.user.spec?.workersOnly === true && node.role === NodeRole.MANAGER)
-    throw refusal(deployer.user, 'Node', 'restore a dump on a manager', { advice: 'name a worker with --node' })
+}
+
+/** The service's image reads a dump. @throws permission-denied `not-granted` */
+export function judgeDumpNode(caller: Deployer, labels: Volume['labels'], node: Node): void {
+  const { user } = withinStack(caller, ownerOf(labels))
+  if (user.spec?.workersOnly === true && node.role === NodeRole.MANAGER)
+    throw refusal(user, 'Node', 'restore a dump on a manager', { advice: 'name a worker with --node' })
 }

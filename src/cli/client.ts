@@ -129,7 +129,7 @@ class Calls {
     const { apiVersion, others } = this.#settings
     if (apiVersion !== undefined && !this.#mayFailOver) return { endpoint: this.#own, headers: {} }
     const contact = await findEngine(this.#own, others)
-    others?.learn(contact.headers)
+    others?.learn(contact)
     if (contact.endpoint !== this.#own) this.#warn(`${this.#own.url} is not available; using ${contact.endpoint.url}`)
     return contact
   }

@@ -16,7 +16,7 @@ export interface OtherManagers {
   /** False for a command that acts on one machine, such as `rm` or `swarm leave`. */
   readonly mayReplace: boolean
   /** Gets the answer of the manager in use. */
-  learn(headers: IncomingHttpHeaders): void
+  learn(contact: Contact): void
 }
 
 /** An engine that has answered a ping. */

@@ -180,7 +180,7 @@ export const REQUESTS = {
   'POST /users/links': { fields: KEY_LINK_FIELDS, test: TEAM },
   'POST /keys/create': { fields: OWN_KEY_FIELDS, test: TEAM },
   'POST /keys/renew': { fields: OWN_KEY_FIELDS, test: TEAM },
-  'POST /keys/passkeys/create': { fields: PASSKEY_FIELDS, test: 'test/e2e/dashboard-passkeys.test.ts' },
+  'POST /keys/passkeys/create': { fields: PASSKEY_FIELDS, test: 'test/long/dashboard-passkeys.test.ts' },
 } as const satisfies Readonly<Record<string, RequestTable>>
 
 export type RequestName = keyof typeof REQUESTS

@@ -30,6 +30,7 @@ import {
   userPath,
 } from '../user/grants.ts'
 import { key, LIFE_OPTIONS, link, parseLife, printLink, REMOVAL_OPTIONS, toRemovalQuery } from '../user/keys.ts'
+import { warnOfMadeKeys } from '../user/keys.ts'
 
 const FORMAT = {
   flags: '--format <string>',
@@ -158,7 +159,9 @@ const update: CommandSpec = {
     ]),
   ],
   async run(cli, [name = ''], options) {
+    const warning = (options['role'] ?? 'admin') === 'admin' ? '' : await warnOfMadeKeys(cli, name)
     const { Spec } = await updateGrants(cli, name, options, { add: '-add', remove: '-rm' })
+    cli.stderr.write(warning)
     cli.stdout.write(`${Spec.Name}\n`)
     return 0
   },
@@ -167,9 +170,15 @@ const update: CommandSpec = {
 const renew: CommandSpec = {
   name: 'renew',
   arguments: '<name>',
-  help: 'Replace all keys, passkeys and sessions of a user, and write a new docker context',
+  help: 'Replace all keys, passkeys and sessions of a user, and write a new docker context\n\nTo renew your own key, use "essaim key renew".',
   options: [...CONTEXT_OPTIONS, { flags: '--keep-old', help: 'Let the earlier keys work until they expire' }],
-  run: (cli, [name = ''], options) => planContext(cli, name, options)().then(() => 0),
+  async run(cli, [name = ''], options) {
+    const writeContext = planContext(cli, name, options)
+    const warning = options['keepOld'] === true ? '' : await warnOfMadeKeys(cli, name)
+    await writeContext()
+    cli.stderr.write(warning)
+    return 0
+  },
 }
 
 const expiryOf = ({ Certificates }: UserJson): string =>

@@ -23,8 +23,12 @@ export function readOtherManagers(
   return {
     endpoints: [...urls].map((url) => parseHost(url, own.kind === 'tcp' ? own.tls : undefined)),
     clusterId: Cluster?.ID ?? '',
-    learn(headers) {
-      const learned = { Host: own.url, ID: String(headers[CLUSTER_HEADER] ?? ''), Managers: listUrls(own, headers) }
+    learn({ endpoint, headers }) {
+      const managers = listUrls(own, headers)
+      // Only managers have the port for users, so this address will not work again. Docker's client knows no other.
+      const hasLeft = own.kind === 'tcp' && Cluster?.Managers.includes(own.url) === true && !managers.includes(own.url)
+      const Host = hasLeft ? endpoint.url : own.url
+      const learned = { Host, ID: String(headers[CLUSTER_HEADER] ?? ''), Managers: managers }
       if (learned.Managers.length === 0 || isDeepStrictEqual(learned, Cluster)) return
       const {
         Metadata: { Managers: given, ...rest },
@@ -32,7 +36,8 @@ export function readOtherManagers(
       } = readContext(configDir, name)
       const Metadata = { ...rest, ...(isCurrent && given && { Managers: given }), Cluster: learned }
       try {
-        writeContext(configDir, { ...meta, Metadata }, undefined)
+        const Endpoints = { ...meta.Endpoints, docker: { SkipTLSVerify: false, ...meta.Endpoints.docker, Host } }
+        writeContext(configDir, { ...meta, Metadata, ...(hasLeft && { Endpoints }) }, undefined)
       } catch (error) {
         // The folder may be mounted read-only, as in a CI job.
         if (systemErrorCode(error) === undefined) throw error

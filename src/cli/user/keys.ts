@@ -1,12 +1,13 @@
 /** The commands `essaim key` and `user link`, which docker does not have. */
 import type { KeyLink, KeyLinkRequest, KeyRemoval, UserKey } from '../../api-types/keys.ts'
+import type { UserJson } from '../../api-types/users.ts'
 import { durationNs } from '../../base/units.ts'
 import type { Cli, CommandSpec, GroupSpec, OptionSpec, OptionValues } from '../command.ts'
 import { describeLife, renewKey } from '../context/login.ts'
 import { forEach } from '../each.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
 import { humanDuration } from '../output/units.ts'
-import { parseOption } from './grants.ts'
+import { parseOption, userPath } from './grants.ts'
 
 export const LIFE_OPTIONS: readonly OptionSpec[] = [
   { flags: '--expires <duration>', help: 'Life of the key, and of each renewal (default 365d)' },
@@ -59,6 +60,21 @@ export const REMOVAL_OPTIONS: readonly OptionSpec[] = [
 ]
 
 export const toRemovalQuery = (options: OptionValues) => ({ force: options['force'], 'keep-made': options['keepMade'] })
+
+/** Returns a warning about the keys and passkeys that a user has made for others, or ''. The user may have kept a copy. */
+export async function warnOfMadeKeys(cli: Cli, user: string): Promise<string> {
+  const { ID } = await cli.client().json<UserJson>('GET', userPath(user))
+  // An earlier version has no such list.
+  const keys = await cli
+    .client()
+    .json<UserKey[]>('GET', '/keys')
+    .catch(() => [])
+  const made = keys.filter(({ Kind, User, MadeWith }) => Kind !== 'link' && User !== user && MadeWith.includes(ID))
+  const list = made.map((each) => `${each.ID} of ${each.User}`).join(', ')
+  return (
+    list && `WARNING: the keys that ${user} has made for others still work: ${list}. "essaim key rm" removes them\n`
+  )
+}
 
 const keyFields = (nowMs: number): Fields<UserKey> => ({
   ID: ['ID', ({ ID }) => ID],

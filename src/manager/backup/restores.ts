@@ -1,7 +1,7 @@
 /** Starts restores as operations on volumes, and plans the recovery of a restored cluster. Pure. */
 import type { DumpReader, RecoveryPlan, StartedRestore, StartRestoreRequest } from '../../../proto/gen/backup.ts'
 import { NodeState, type Backup, type Node, type Service, type Volume } from '../../../proto/gen/objects.ts'
-import { judgeRestore, judgeRestoredVolume, type Deployer } from '../../access/index.ts'
+import { judgeDumpNode, judgeRestore, judgeRestoredVolume, type Deployer } from '../../access/index.ts'
 import { alreadyExists, failedPrecondition, invalidArgument, notFound, permissionDenied } from '../../base/errors.ts'
 import { ownerOf } from '../../base/stack-labels.ts'
 import { belongsOn, takesTasks } from '../placement/index.ts'
@@ -39,12 +39,13 @@ export function startRestore(
   if (deployer) for (const id of repositories) judgeRestoredVolume(deployer, storedRepository(view, id).volume)
   if (request.asName === '') for (const repository of repositories) endHopeless(view, repository, nowMs)
   const choices = repositories.map((repository) => choose(view, repository, request, named))
+  if (deployer) for (const choice of choices) judgeRestore(deployer, { ...choice, isNew: request.asName !== '' })
   if (request.asName !== '') checkNewName(view, request.asName, choices.length)
   const node = named ?? chooseNode(view, choices)
   const obstacle = isReady(node) ? obstacleOn(view, node, choices) : 'it is not ready'
   if (obstacle !== undefined)
     throw failedPrecondition('restore-node', `cannot restore to node ${hostnameOf(node)}: ${obstacle}`)
-  if (deployer) for (const choice of choices) judgeRestore(deployer, { ...choice, node, isNew: request.asName !== '' })
+  for (const { backup, labels } of choices) if (deployer && backup.dump) judgeDumpNode(deployer, labels, node)
   const operationId = newId()
   const suffix = `.before-restore-${new Date(nowMs).toISOString().slice(0, 19).replace(/[-:]/g, '')}`
   const volumes = choices.map(({ repository, backup, original, replaced, name, labels }) => {

@@ -92,7 +92,7 @@ function CreateKeyLink({ onCreated }: { readonly onCreated: (link: KeyLink) => v
     <ActionDialog
       title="Connect a terminal"
       command={['essaim', 'user', 'link', User || 'USER']}
-      confirm="Create a link"
+      confirm="Create"
       disabled={User === ''}
       run={() => api.post<KeyLink>('/users/links', { body: { User } }).then(onCreated)}
     >

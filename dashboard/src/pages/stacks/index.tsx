@@ -151,7 +151,9 @@ function StackPage({ name, deploys }: PageProps & { readonly deploys: boolean })
     <Page title={name} stack={name} parents={PARENTS} summary={summary}>
       <Problems problems={problems.filter(({ Stack }) => Stack === name)} />
       {!showsReleases && <ReleaseNotice stack={name} />}
-      <Tabs tabs={{ '': 'Parts', releases: 'Releases', git: 'Git', ...(useMay('deployer', name) && { deploy: 'Deploy' }) }} />
+      <Tabs
+        tabs={{ '': 'Parts', releases: 'Releases', git: 'Git', ...(useMay('deployer', name) && { deploy: 'Deploy' }) }}
+      />
       {showsReleases && <Releases stack={name} />}
       {deploys && <LazyDeploy name={name} />}
       {tab === 'git' && <Repository stack={name} />}

@@ -6,6 +6,7 @@ import fc from 'fast-check'
 import { ApiCertificateRequest, CreateLinkRequest, type UserCaller } from '../../../../proto/gen/control.ts'
 import { Passkey, UserSpec } from '../../../../proto/gen/objects.ts'
 import { listCredentials, type HeldCredential } from '../../../../src/access/index.ts'
+import { FEATURE_LEVEL } from '../../../../src/base/feature-level.ts'
 import { selectKept } from '../../../../src/manager/backup/retention.ts'
 import { call, startCluster } from './cluster.ts'
 
@@ -22,7 +23,11 @@ async function startScene(t: TestContext) {
   const { store, control } = cluster
   await control.updateApi({ enabled: true, names: undefined }, call)
   await store.update((view) =>
-    view.update('cluster', { ...view.cluster()!, api: { ...view.cluster()!.api!, dashboardDomain: 'a.org' } }),
+    view.update('cluster', {
+      ...view.cluster()!,
+      featureLevel: FEATURE_LEVEL,
+      api: { ...view.cluster()!.api!, dashboardDomain: 'a.org' },
+    }),
   )
   let secrets = 0
   const all = (): readonly HeldCredential[] => store.view((view) => [...view.list('user')].flatMap(listCredentials))

@@ -96,7 +96,7 @@ test('a session connects a terminal, and removing the first key ends all that ca
   await page.reload()
   await click('Log in with a passkey')
   await click('Connect a terminal')
-  await click('Create a link')
+  await click('Create')
   const link = /essaim:\/\/[^'\s]+/.exec(await page.getByRole('dialog').getByText('essaim://').innerText())?.[0]
   await click('Done')
   await essaim(`login --context mac --name mac ${link ?? ''}`)
