@@ -1963,6 +1963,8 @@ export interface AlertTarget {
   readonly recipients: readonly string[];
   readonly sender: string;
   readonly createdAtMs: number;
+  /** Roots that are trusted in addition to the public ones. */
+  readonly caPem: string;
 }
 
 /** What `essaim api enable` sets. See docs/design/access.md. */
@@ -16488,7 +16490,7 @@ export const AlertSettings = {
 };
 
 function createBaseAlertTarget(): AlertTarget {
-  return { id: "", name: "", format: "", url: "", recipients: [], sender: "", createdAtMs: 0 };
+  return { id: "", name: "", format: "", url: "", recipients: [], sender: "", createdAtMs: 0, caPem: "" };
 }
 
 export const AlertTarget = {
@@ -16513,6 +16515,9 @@ export const AlertTarget = {
     }
     if (message.createdAtMs !== 0) {
       writer.uint32(56).int64(message.createdAtMs);
+    }
+    if (message.caPem !== "") {
+      writer.uint32(66).string(message.caPem);
     }
     return writer;
   },
@@ -16573,6 +16578,13 @@ export const AlertTarget = {
 
           message.createdAtMs = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 8:
+          if (tag !== 66) {
+            break;
+          }
+
+          message.caPem = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -16594,6 +16606,7 @@ export const AlertTarget = {
     message.recipients = object.recipients?.map((e) => e) || [];
     message.sender = object.sender ?? "";
     message.createdAtMs = object.createdAtMs ?? 0;
+    message.caPem = object.caPem ?? "";
     return message;
   },
 };

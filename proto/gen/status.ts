@@ -36,6 +36,18 @@ export interface NodeReport {
   readonly routes: readonly RouteReport[];
   readonly places: readonly StoragePlace[];
   readonly strays: readonly StrayReport[];
+  readonly containers: readonly ContainerTrouble[];
+}
+
+export interface ContainerTrouble {
+  readonly name: string;
+  /** "" for a plain container. */
+  readonly taskId: string;
+  /** Only for a plain container: its restart policy starts it again and again. */
+  readonly looping: boolean;
+  readonly exitCode: number;
+  /** The kernel has recently killed one of its processes. */
+  readonly outOfMemory: boolean;
 }
 
 /** A file system to which containers write. */
@@ -249,6 +261,7 @@ function createBaseNodeReport(): NodeReport {
     routes: [],
     places: [],
     strays: [],
+    containers: [],
   };
 }
 
@@ -280,6 +293,9 @@ export const NodeReport = {
     }
     for (const v of message.strays) {
       StrayReport.encode(v!, writer.uint32(410).fork()).ldelim();
+    }
+    for (const v of message.containers) {
+      ContainerTrouble.encode(v!, writer.uint32(482).fork()).ldelim();
     }
     return writer;
   },
@@ -354,6 +370,13 @@ export const NodeReport = {
 
           message.strays.push(StrayReport.decode(reader, reader.uint32()));
           continue;
+        case 60:
+          if (tag !== 482) {
+            break;
+          }
+
+          message.containers.push(ContainerTrouble.decode(reader, reader.uint32()));
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -377,6 +400,96 @@ export const NodeReport = {
     message.routes = object.routes?.map((e) => RouteReport.fromPartial(e)) || [];
     message.places = object.places?.map((e) => StoragePlace.fromPartial(e)) || [];
     message.strays = object.strays?.map((e) => StrayReport.fromPartial(e)) || [];
+    message.containers = object.containers?.map((e) => ContainerTrouble.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseContainerTrouble(): ContainerTrouble {
+  return { name: "", taskId: "", looping: false, exitCode: 0, outOfMemory: false };
+}
+
+export const ContainerTrouble = {
+  encode(message: ContainerTrouble, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.name !== "") {
+      writer.uint32(10).string(message.name);
+    }
+    if (message.taskId !== "") {
+      writer.uint32(18).string(message.taskId);
+    }
+    if (message.looping !== false) {
+      writer.uint32(24).bool(message.looping);
+    }
+    if (message.exitCode !== 0) {
+      writer.uint32(33).double(message.exitCode);
+    }
+    if (message.outOfMemory !== false) {
+      writer.uint32(40).bool(message.outOfMemory);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ContainerTrouble {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseContainerTrouble() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.name = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.taskId = reader.string();
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.looping = reader.bool();
+          continue;
+        case 4:
+          if (tag !== 33) {
+            break;
+          }
+
+          message.exitCode = reader.double();
+          continue;
+        case 5:
+          if (tag !== 40) {
+            break;
+          }
+
+          message.outOfMemory = reader.bool();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ContainerTrouble>): ContainerTrouble {
+    return ContainerTrouble.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ContainerTrouble>): ContainerTrouble {
+    const message = createBaseContainerTrouble() as any;
+    message.name = object.name ?? "";
+    message.taskId = object.taskId ?? "";
+    message.looping = object.looping ?? false;
+    message.exitCode = object.exitCode ?? 0;
+    message.outOfMemory = object.outOfMemory ?? false;
     return message;
   },
 };

@@ -1,5 +1,6 @@
 /** Sends one message to one target. */
 import { Socket } from 'node:net'
+import { getCACertificates } from 'node:tls'
 import type { AlertTarget } from '../../proto/gen/objects.ts'
 import type { AlertMessage } from '../api-types/status.ts'
 import { messageOf } from '../base/errors.ts'
@@ -9,6 +10,8 @@ import { toSafeText } from '../base/safe-text.ts'
 import { toMail, toWebhookRequest } from './messages.ts'
 
 const TIMEOUT_MS = 15_000
+/** OpenSSL's words. */
+const UNKNOWN_AUTHORITY = /self.signed certificate|unable to (get local issuer|verify the first) certificate/
 
 /** Returns why the target has not accepted the message, or ''. Never rejects, and never quotes the URL's secret parts. */
 export async function deliver(target: AlertTarget, message: AlertMessage, stopping: AbortSignal): Promise<string> {
@@ -20,11 +23,13 @@ export async function deliver(target: AlertTarget, message: AlertMessage, stoppi
       await sendMail(url, target, message, signal)
       return ''
     }
-    const { status } = await webRequest(url, { ...toWebhookRequest(target.format, message), caPem: '', signal })
+    const { format, caPem } = target
+    const { status } = await webRequest(url, { ...toWebhookRequest(format, message), caPem, signal })
     return status >= 200 && status < 300 ? '' : `${url.origin} answers with status ${status}`
   } catch (error) {
     if (limit.aborted) return `${url.host} does not answer in time`
-    return toSafeText(messageOf(error)).slice(0, 300) || `cannot reach ${url.host}`
+    const reason = toSafeText(messageOf(error)).slice(0, 300) || `cannot reach ${url.host}`
+    return UNKNOWN_AUTHORITY.test(reason) ? `${reason}; add the target again with "--ca-cert FILE"` : reason
   }
 }
 
@@ -44,6 +49,7 @@ async function sendMail(url: URL, target: AlertTarget, message: AlertMessage, si
     // A password never crosses a network in plain text.
     requireTLS: hasLogin && !isLocal,
     ignoreTLS: isLocal && !secure,
+    ...(target.caPem !== '' && { tls: { ca: [...getCACertificates(), target.caPem] } }),
     dnsTimeout: TIMEOUT_MS,
     connectionTimeout: TIMEOUT_MS,
     ...(hasLogin && { auth: { user: decodeURIComponent(url.username), pass: decodeURIComponent(url.password) } }),

@@ -1,5 +1,5 @@
 /**
- * Sends a message when a problem begins, and when it ends. The daemon loads this code once the cluster has a target.
+ * Sends a message when problems begin, and when they end: one for each round. The daemon loads this code once the cluster has a target.
  *
  * The leader watches the problems and sends. A manager without a majority sends only the alert about that. Each alert
  * is written to the ledger before its first message, and each message is marked there after it has arrived. So a crash
@@ -12,7 +12,7 @@ import { newClusterObjectId } from '../base/ids.ts'
 import { toApiProblem } from '../problems/index.ts'
 import { deliver } from './deliver.ts'
 import { LedgerCopies, type CopyComponents } from './ledger-copies.ts'
-import { listDueMessages, observe, type Alert, type DueMessage, type Sightings } from './ledger.ts'
+import { listDueMessages, observe, selectRound, type Alert, type DueMessage, type Sightings } from './ledger.ts'
 import { createTestMessage, toMessage } from './messages.ts'
 
 export interface AlertComponents extends CopyComponents {
@@ -23,7 +23,7 @@ export interface AlertComponents extends CopyComponents {
   readProblems(signal: AbortSignal): Promise<ProblemList | undefined>
 }
 
-/** For each target. The others wait for the next round, which keeps below the rate limits of chat services. */
+/** For a target that refuses the combined message. The others wait, which keeps below the rate limits of chat services. */
 const MESSAGES_PER_ROUND = 10
 const HEARTBEAT_PERIOD_MS = 60_000
 
@@ -87,22 +87,29 @@ export class Alerts {
   }
 
   async #serve(target: AlertTarget, hasMajority: boolean, signal: AbortSignal): Promise<void> {
-    const { clusterId, nodeId } = this.#components
+    const { nodeId } = this.#components
     if (target.format === 'heartbeat') return hasMajority ? this.#beat(target, signal) : undefined
     const maySend = ({ problem }: Alert): boolean => hasMajority || problem.ID === `node/${nodeId}`
     const messages = listDueMessages(this.copies.ledger.alerts.filter(maySend), target)
+    const round = selectRound(messages)
+    if (round.length === 0 || (await this.#sendRound(target, round, signal)) || messages.length === 1) return
     const failed = (this.#failed.get(target.id) ?? []).filter((id) =>
       messages.some(({ alert }) => alert.problem.ID === id),
     )
     const rank = ({ alert }: DueMessage): number => failed.indexOf(alert.problem.ID)
     for (const due of messages.toSorted((a, b) => rank(a) - rank(b)).slice(0, MESSAGES_PER_ROUND)) {
       const { ID } = due.alert.problem
-      if ((await this.#send(target, toMessage(due, clusterId), signal)) !== '') {
-        this.#failed.set(target.id, [...failed.filter((id) => id !== ID), ID])
-        return
-      }
-      this.copies.add({ alerts: [{ ...due.alert, sent: [due.key] }] })
+      if (await this.#sendRound(target, [due], signal)) continue
+      this.#failed.set(target.id, [...failed.filter((id) => id !== ID), ID])
+      return
     }
+  }
+
+  /** Returns true if the message has arrived. */
+  async #sendRound(target: AlertTarget, round: readonly DueMessage[], signal: AbortSignal): Promise<boolean> {
+    if ((await this.#send(target, toMessage(round, this.#components.clusterId), signal)) !== '') return false
+    this.copies.add({ alerts: round.map(({ alert, key }) => ({ ...alert, sent: [key] })) })
+    return true
   }
 
   async #beat(target: AlertTarget, signal: AbortSignal): Promise<void> {

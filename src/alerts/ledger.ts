@@ -138,6 +138,13 @@ export function listDueMessages(alerts: readonly Alert[], target: AlertTarget): 
   })
 }
 
+/** Returns the due messages that are sent as one: the next of each problem. Beginnings go before ends. */
+export function selectRound(due: readonly DueMessage[]): readonly DueMessage[] {
+  const firsts = [...Map.groupBy(due, ({ alert }) => alert.problem.ID).values()].flatMap((all) => all.slice(0, 1))
+  const state = firsts.some((each) => each.state === 'firing') ? 'firing' : 'resolved'
+  return firsts.filter((each) => each.state === state)
+}
+
 /** Also forgets what is too old or too much. The alerts are ordered by their start. */
 export function mergeLedgers(left: Ledger, right: Ledger, nowMs: number): Ledger {
   const merged = [...Map.groupBy([...left.alerts, ...right.alerts], ({ id }) => id).values()].map((copies) =>

@@ -1,12 +1,47 @@
 /** Writes an alert in the form that each kind of target expects. Pure. Its text may quote a hostile container. */
-import type { AlertMessage } from '../api-types/status.ts'
+import type { AlertMessage, AlertNotice, Problem } from '../api-types/status.ts'
 import { formatRfc3339 } from '../base/units.ts'
 import type { DueMessage } from './ledger.ts'
 
 const DISCORD_MAX_LENGTH = 2_000
 const LISTED_SERVICES = 10
+const LISTED_PROBLEMS = 10
 
-export function toMessage({ alert, state }: DueMessage, clusterId: string): AlertMessage {
+/** A fault of a machine is the likely cause of what fails at the same time. */
+const rank = ({ alert: { problem } }: DueMessage): number =>
+  (problem.Severity === 'critical' ? 0 : 2) + (['node', 'cluster'].includes(problem.Subject.Type) ? 0 : 1)
+
+/** Returns one message about problems that have all begun, or all ended. */
+export function toMessage(round: readonly DueMessage[], clusterId: string): AlertMessage {
+  const sorted = round.toSorted((a, b) => rank(a) - rank(b))
+  const Alerts = sorted.map((due) => toNotice(due, clusterId))
+  const [first] = Alerts
+  if (first === undefined) throw new Error('a message needs an alert')
+  if (Alerts.length === 1) return { ...first, Alerts }
+  const problems = sorted.map(({ alert }) => alert.problem)
+  const listed = problems.slice(0, LISTED_PROBLEMS).map(({ Message }) => `- ${Message}`)
+  if (problems.length > LISTED_PROBLEMS) listed.push(`- and ${problems.length - LISTED_PROBLEMS} more.`)
+  const lines =
+    first.State === 'firing'
+      ? [...formatHeadline(problems), ...listed, '"essaim status" has advice for each.']
+      : [`Resolved: ${problems.length} problems.`, ...listed]
+  return { ...first, Text: lines.join('\n'), Alerts }
+}
+
+/** Names the fault of a machine, or else the reason that most problems share. */
+function formatHeadline(problems: readonly Problem[]): readonly string[] {
+  const toReason = ({ Message }: Problem): string => /: (.+?)(?: \(on \S+\))?\.$/.exec(Message)?.[1] ?? ''
+  const [[reason, sharing] = ['', []]] = [...Map.groupBy(problems, toReason)]
+    .filter(([text]) => text !== '')
+    .sort(([, a], [, b]) => b.length - a.length)
+  const title = `${problems[0]?.Severity === 'critical' ? 'Critical' : 'Warning'}: ${problems.length} problems`
+  const machine = problems.find(({ Subject }) => Subject.Type === 'node')
+  if (machine) return [`${title}, among them: ${machine.Message}`, machine.Advice]
+  if (sharing.length < 2) return [`${title}.`]
+  return [`${title}, ${sharing.length === problems.length ? 'all' : `${sharing.length} of them`} with one cause: ${reason}.`]
+}
+
+function toNotice({ alert, state }: DueMessage, clusterId: string): AlertNotice {
   const { id, problem, startedMs, endedMs } = alert
   const { Message, Advice, Services, Severity } = problem
   const more = Services.length > LISTED_SERVICES ? ` and ${Services.length - LISTED_SERVICES} more` : ''
@@ -29,7 +64,7 @@ export function toMessage({ alert, state }: DueMessage, clusterId: string): Aler
 
 export function createTestMessage(id: string, clusterId: string, nowMs: number): AlertMessage {
   const [Text, StartedAt] = ['Test: alerts of your Essaim cluster arrive here.', formatRfc3339(nowMs)]
-  return { ID: id, State: 'test', Cluster: clusterId, Text, StartedAt, EndedAt: null, Problem: null }
+  return { ID: id, State: 'test', Cluster: clusterId, Text, StartedAt, EndedAt: null, Problem: null, Alerts: [] }
 }
 
 export interface WebhookRequest {

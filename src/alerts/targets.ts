@@ -5,6 +5,8 @@ import { invalidArgument } from '../base/errors.ts'
 
 const MAX_URL_LENGTH = 2_000
 const MAX_RECIPIENTS = 20
+const MAX_CA_LENGTH = 32 * 1_024
+const CERTIFICATE = /-----BEGIN CERTIFICATE-----[\w+/=\s]+-----END CERTIFICATE-----/g
 const ADDRESS = /^[^\s\p{Cc}@<>,;"]{1,64}@[\w.-]{1,253}$/u
 
 const badField = (field: string, allowed: string): Error =>
@@ -17,6 +19,7 @@ export function parseTarget({
   Format = '',
   To = [],
   From = '',
+  CA = '',
 }: AlertCreateRequest): AlertTarget {
   const url = text.length > MAX_URL_LENGTH ? null : URL.parse(text)
   if (url === null || !/^(http|smtp)s?:$/.test(url.protocol) || url.hostname === '')
@@ -32,7 +35,11 @@ export function parseTarget({
   if (isMail && (To.length === 0 || To.length > MAX_RECIPIENTS || !To.every((address) => ADDRESS.test(address))))
     throw badField('To', `1 to ${MAX_RECIPIENTS} addresses such as you@example.org`)
   if (From !== '' && !ADDRESS.test(From)) throw badField('From', 'an address such as essaim@example.org')
-  return AlertTarget.create({ name: Name, format, url: url.href, recipients: To, sender: From || (To[0] ?? '') })
+  // A key in the same file is not stored.
+  const caPem = CA.length > MAX_CA_LENGTH ? '' : (CA.match(CERTIFICATE) ?? []).join('\n')
+  if (CA !== '' && caPem === '') throw badField('CA', 'certificates in PEM format, up to 32 kB')
+  if (CA !== '' && url.protocol === 'http:') throw badField('CA', 'it only with an https, smtp or smtps URL')
+  return AlertTarget.create({ name: Name, format, url: url.href, recipients: To, sender: From || (To[0] ?? ''), caPem })
 }
 
 function guessFormat({ protocol, hostname }: URL): AlertFormat {

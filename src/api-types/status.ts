@@ -10,6 +10,7 @@ export type ProblemKind =
   | 'disk-full'
   | 'replicas-missing'
   | 'crash-loop'
+  | 'out-of-memory'
   | 'update-paused'
   | 'job-failed'
   | 'release-failed'
@@ -85,6 +86,8 @@ export interface AlertCreateRequest {
   readonly To?: readonly string[] | undefined
   /** Only for e-mail. Default: the first recipient. */
   readonly From?: string | undefined
+  /** The PEM of an authority that is trusted for this target, in addition to the public ones. */
+  readonly CA?: string | undefined
 }
 
 /** An entry of `GET /alerts`. */
@@ -104,17 +107,23 @@ export interface AlertTestReply {
   readonly Error: string
 }
 
-/** What a webhook with the format `json` receives. It may arrive twice. It is also repeated when a warning becomes critical. */
-export interface AlertMessage {
+/** The beginning or the end of one problem. It may arrive twice. It is also repeated when a warning becomes critical. */
+export interface AlertNotice {
   /** The same for the beginning and the end. A problem that returns later gets a new one. */
   readonly ID: string
   readonly State: 'firing' | 'resolved' | 'test'
   /** The cluster's id. */
   readonly Cluster: string
-  /** The whole message for people. */
+  /** For people. */
   readonly Text: string
   readonly StartedAt: string
   readonly EndedAt: string | null
   /** Null in a test. */
   readonly Problem: Problem | null
+}
+
+/** What a webhook with the format `json` receives: the most important notice of a round, with a `Text` about all. */
+export interface AlertMessage extends AlertNotice {
+  /** All notices of the round, the most important first. They have the same `State`. Empty in a test. */
+  readonly Alerts: readonly AlertNotice[]
 }

@@ -83,7 +83,8 @@ export const internalError = maker('internal')
 
 /** Returns the message of any thrown value. */
 export function messageOf(thrown: unknown): string {
-  return thrown instanceof Error ? thrown.message : String(thrown)
+  // For an unknown certificate, Node advises one of its own flags, which users of Essaim cannot set.
+  return (thrown instanceof Error ? thrown.message : String(thrown)).replace(/; if the root CA .*--use-system-ca/, '')
 }
 
 /** Returns true for an `EssaimError` with this code. */

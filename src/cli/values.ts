@@ -40,15 +40,30 @@ export function parseFilters(filters: readonly string[] | undefined): Record<str
   return parsed
 }
 
+const TIME_OF_DAY = /^([01]?\d|2[0-3]):[0-5]\d(:[0-5]\d)?$/
+
+/** Returns when the local clock last showed this time, or when it first did after `since` (in seconds). */
+function findTimeOfDay(text: string, nowMs: number, since: string | undefined): number {
+  const [hours = 0, minutes = 0, seconds = 0] = text.split(':').map(Number)
+  const fromMs = since === undefined ? nowMs : Number(since) * 1_000
+  const date = new Date(fromMs)
+  const isLater = date.setHours(hours, minutes, seconds, 0) > fromMs
+  if (since === undefined) return isLater ? date.setDate(date.getDate() - 1) : date.getTime()
+  return isLater ? date.getTime() : date.setDate(date.getDate() + 1)
+}
+
 /**
- * Converts a time to the engine's format (seconds.nanoseconds). Accepts an age (`42m`, `3d`), an RFC 3339 time, a date, or
- * seconds since the epoch.
+ * Converts a time to the engine's format (seconds.nanoseconds). Accepts an age (`42m`, `3d`), an RFC 3339 time, a date, a
+ * time of day, or seconds since the epoch.
+ *
+ * @param since for the end of a period: its beginning, in the engine's format
  */
-export function parseInstant(text: string | undefined, nowMs: number): string | undefined {
+export function parseInstant(text: string | undefined, nowMs: number, since?: string): string | undefined {
   if (text === undefined || text === '' || text === '0') return undefined
   if (/^\d+(\.\d+)?$/.test(text)) return text
   const agoNs = ageNs(text)
   if (agoNs !== undefined) return String(Math.floor(nowMs / 1000 - agoNs / 1e9))
+  if (TIME_OF_DAY.test(text)) return String(findTimeOfDay(text, nowMs, since) / 1_000)
   const found =
     /^(\d{4}-\d{2}-\d{2})(?:T(\d{2})(?::?(\d{2}))?(?::?(\d{2}))?(?:\.(\d{1,9}))?)?(Z|[+-]\d{2}:\d{2})?$/.exec(text)
   if (found?.[1] === undefined)

@@ -7,6 +7,7 @@
  */
 import type { Problem } from '../../proto/gen/status.ts'
 import { findBackupProblems } from './backups.ts'
+import { findContainerProblems } from './containers.ts'
 import type { StatusFacts } from './facts.ts'
 import { createFinding, type ProblemFinding } from './finding.ts'
 import { findGitProblem } from './git.ts'
@@ -34,6 +35,7 @@ export function findProblems(facts: StatusFacts): readonly Problem[] {
   const findings = [
     ...findNodeProblems(facts),
     ...facts.services.flatMap((service) => findServiceProblem(facts, service) ?? []),
+    ...findContainerProblems(facts),
     ...findReleaseProblems(facts),
     ...repositories.flatMap((repository) => findGitProblem(repository) ?? []),
     ...findOverlaps(facts),

@@ -13,7 +13,7 @@ const toFields = (value: unknown): Readonly<Record<string, unknown>> => Object(v
 
 /** Accepts anything, and keeps what has the right type. */
 export function parseNodeReport(reply: unknown): NodeReport {
-  const { error, freeBytes, totalBytes, warnings, proxyProblem, routes, places, strays } = toFields(reply)
+  const { error, freeBytes, totalBytes, warnings, proxyProblem, routes, places, strays, containers } = toFields(reply)
   return NodeReport.create({
     error: toText(error),
     freeBytes: toNumber(freeBytes),
@@ -21,6 +21,15 @@ export function parseNodeReport(reply: unknown): NodeReport {
     warnings: toList(warnings).map(toText),
     proxyProblem: toText(proxyProblem),
     places: toList(places).map(toFields).map(toPlace),
+    containers: toList(containers)
+      .map(toFields)
+      .map(({ name, taskId, looping, exitCode, outOfMemory }) => ({
+        name: toText(name),
+        taskId: toText(taskId),
+        looping: looping === true,
+        exitCode: toNumber(exitCode),
+        outOfMemory: outOfMemory === true,
+      })),
     strays: toList(strays)
       .map(toFields)
       .map(({ taskId, path, mount, file }) => ({

@@ -176,6 +176,7 @@ function explain(facts: StatusFacts, task: Task): string {
   const node = formatHostname(facts, task.nodeId)
   if (isDown(facts.nodes.get(task.nodeId)) && !hasFailed(task)) return `its node ${node} is down`
   const reason = error
+    .replace(/^.*its node went down$/, 'its machine lost power or was restarted')
     .replace(/^task: non-zero exit \((\d+)\)/, 'it exits with code $1')
     .replace(/^killed: out of memory/, 'it runs out of memory')
     .replace('dockerexec: unhealthy container', 'its health check fails')

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
-import type { AlertMessage, ClusterStatus, Problem } from '../../src/api-types/status.ts'
+import type { AlertMessage, AlertNotice, ClusterStatus, Problem } from '../../src/api-types/status.ts'
 import type { Received } from '../kit/alert-receiver.ts'
 import { failure, shell } from '../kit/backup-cluster.ts'
 import { eventually, ROOT, TestCluster, type TestHost } from '../kit/cluster.ts'
@@ -49,8 +49,8 @@ const listReceived = (to: string): readonly Received[] =>
     .slice(0, -1)
     .map((line) => JSON.parse(line) as Received)
     .filter((message) => message.to === to)
-const listMessages = (): readonly AlertMessage[] =>
-  listReceived('POST /hook/sesame').map(({ body }) => JSON.parse(body) as AlertMessage)
+const listMessages = (): readonly AlertNotice[] =>
+  listReceived('POST /hook/sesame').flatMap(({ body }) => (JSON.parse(body) as AlertMessage).Alerts)
 
 /** A message may arrive twice, so only different ids count. */
 function listAlertIds(problemId: string, state: AlertMessage['State']): readonly string[] {

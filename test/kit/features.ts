@@ -11,7 +11,7 @@ const ROOT = join(import.meta.dirname, '../..')
 const WORDS = {
   services:
     'service orchestrat schedul placement constraint automation rolling deploy(?!er) forecast bad-specs memory pressure ' +
-    'scale job manager/control worker executor updates-page',
+    'scale job same-as-swarm public-reports manager/control worker executor updates-page',
   stacks: 'stack git compose release deploy(?!er) data-from',
   nodes:
     'raft store membership ca/ certificates root-rotation peer rpc dispatcher composition swarm node failover failure ' +

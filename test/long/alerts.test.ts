@@ -4,7 +4,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
-import type { AlertMessage, ProblemKind } from '../../src/api-types/status.ts'
+import type { AlertMessage, AlertNotice, ProblemKind } from '../../src/api-types/status.ts'
 import type { Received } from '../kit/alert-receiver.ts'
 import { eventually, ROOT, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { historySays, listProblems, statusSays } from '../kit/monitoring.ts'
@@ -41,14 +41,13 @@ before(async () => {
 })
 after(() => cluster[Symbol.asyncDispose]())
 
-const listAlerts = (): readonly AlertMessage[] =>
+const listAlerts = (): readonly AlertNotice[] =>
   readFileSync(receiverLog, 'utf8')
     .split('\n')
     .slice(0, -1)
-    .map((line) => JSON.parse((JSON.parse(line) as Received).body) as AlertMessage)
-    .filter(({ State }) => State !== 'test')
+    .flatMap((line) => (JSON.parse((JSON.parse(line) as Received).body) as AlertMessage).Alerts)
 
-const waitForMessage = (kind: ProblemKind, state: AlertMessage['State']): Promise<AlertMessage> =>
+const waitForMessage = (kind: ProblemKind, state: AlertMessage['State']): Promise<AlertNotice> =>
   eventually(`the ${state} message of ${kind}`, async () =>
     listAlerts().find(({ Problem, State }) => Problem?.Kind === kind && State === state),
   )

@@ -219,7 +219,7 @@ export function localNetworkToJson(network: NetworkDefinition): NetworkResource 
     EnableIPv6: network.ipv6,
     IPAM: {
       Driver: network.ipam?.driver ?? 'default',
-      Options: network.ipam?.options ?? (network.subnets.length === 0 ? null : {}),
+      Options: Object.keys(network.ipam?.options ?? {}).length > 0 ? { ...network.ipam?.options } : null,
       Config: network.subnets.map((subnet) => ({
         Subnet: subnet.subnet,
         ...(subnet.range ? { IPRange: subnet.range } : {}),

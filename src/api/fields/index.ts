@@ -135,6 +135,7 @@ const ALERT_CREATE_FIELDS: readonly Field[] = fieldsUnder('', [
   ['Format', 'text', 'json, slack, discord, ntfy, email or heartbeat; by default chosen by the URL'],
   ['To', 'texts', 'recipients of e-mails'],
   ['From', 'text', 'sender of e-mails; by default the first recipient'],
+  ['CA', 'text', 'PEM of a private authority of the server'],
 ])
 
 export const REQUESTS = {

@@ -1,4 +1,5 @@
 /** The commands `essaim status` and `essaim alert …`, which docker does not have. */
+import { readFileSync } from 'node:fs'
 import { text } from 'node:stream/consumers'
 import { ALERT_FORMATS, type AlertTarget, type AlertTestReply } from '../../api-types/status.ts'
 import type { ClusterStatus, Problem } from '../../api-types/status.ts'
@@ -56,18 +57,20 @@ const add: CommandSpec = {
   arguments: '<url>',
   help: 'Send alerts to a webhook or a mail server; "-" reads the URL from STDIN',
   options: [
+    { flags: '--ca-cert <file>', help: 'Private certificate authority of the server' },
     { flags: '--from <address>', help: 'Sender of e-mails (default: the first recipient)' },
     { flags: '--name <string>', help: 'Name of the target (default: its type)' },
     { flags: '--to <list>', list: true, help: 'Recipient of e-mails' },
     { flags: '--type <string>', choices: ALERT_FORMATS, help: `${ALERT_FORMATS.join(', ')} (default: by the URL)` },
   ],
-  async run(cli, [url = ''], { name, type, to, from }) {
+  async run(cli, [url = ''], { name, type, to, from, caCert }) {
     const body = {
       URL: url === '-' ? (await text(cli.stdin)).trim() : url,
       Name: name,
       Format: type,
       To: to,
       From: from,
+      CA: typeof caCert === 'string' ? readFileSync(caCert, 'utf8') : undefined,
     }
     const { Name } = await cli.client().json<AlertTarget>('POST', '/alerts/create', { body })
     cli.stdout.write(`${Name}\n`)

@@ -6,9 +6,9 @@ import type { CommandSpec, OptionValues } from '../command.ts'
 import { demultiplex } from '../streams.ts'
 import { parseInstant } from '../values.ts'
 
-function instantOf(flag: string, value: OptionValues[string], nowMs: number): string | undefined {
+function instantOf(flag: string, value: OptionValues[string], nowMs: number, since?: string): string | undefined {
   try {
-    return typeof value === 'string' ? parseInstant(value, nowMs) : undefined
+    return typeof value === 'string' ? parseInstant(value, nowMs, since) : undefined
   } catch (error) {
     throw invalidArgument('time', `invalid value for ${JSON.stringify(flag)}: ${messageOf(error)}`)
   }
@@ -36,12 +36,13 @@ export const logs: CommandSpec = {
   async run(cli, [reference = ''], options) {
     const client = cli.client()
     const container = await client.json<ContainerInspect>('GET', `/containers/${encodeURIComponent(reference)}/json`)
+    const since = instantOf('since', options['since'], cli.now())
     const response = await client.raw('GET', `/containers/${container.Id}/logs`, {
       query: {
         stdout: true,
         stderr: true,
-        since: instantOf('since', options['since'], cli.now()),
-        until: instantOf('until', options['until'], cli.now()),
+        since,
+        until: instantOf('until', options['until'], cli.now(), since),
         timestamps: options['timestamps'] === true,
         follow: options['follow'] === true,
         tail: String(options['tail']),

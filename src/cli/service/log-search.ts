@@ -16,7 +16,7 @@ export const LOG_OPTIONS: readonly OptionSpec[] = [
   { flags: '--raw', help: 'Do not neatly format logs' },
   {
     flags: '--since <string>',
-    help: 'Show logs since timestamp (e.g. "2013-01-02T13:23:37Z") or relative (e.g. "42m" for 42 minutes)',
+    help: 'Show logs since timestamp (e.g. "2013-01-02T13:23:37Z"), time of day (e.g. "14:30") or relative (e.g. "42m")',
   },
   { flags: '-n, --tail <string>', help: 'Number of lines to show from the end of the logs', default: 'all' },
   { flags: '-t, --timestamps', help: 'Show timestamps' },
@@ -25,10 +25,10 @@ export const LOG_OPTIONS: readonly OptionSpec[] = [
 
 export const stackLogsCommand: CommandSpec = {
   name: 'logs',
-  arguments: '<stack>',
-  help: 'Fetch or search the logs of all services of a stack (Essaim only)',
+  arguments: '[stack]',
+  help: 'Fetch or search the logs of a stack, or without a name of the whole cluster (Essaim only)',
   options: LOG_OPTIONS,
-  run: (cli, [stack = ''], options) => printSearch(cli, { stack }, options),
+  run: (cli, [stack], options) => printSearch(cli, stack === undefined ? {} : { stack }, options),
 }
 
 /** Returns 1 if the lines of a node are missing. */
@@ -37,10 +37,11 @@ export async function printSearch(
   subject: Readonly<Partial<Record<'service' | 'stack' | 'task', string>>>,
   options: OptionValues,
 ): Promise<ExitStatus> {
+  const since = parseInstant(options['since'] as string | undefined, cli.now())
   const query = {
     ...subject,
-    since: parseInstant(options['since'] as string | undefined, cli.now()),
-    until: parseInstant(options['until'] as string | undefined, cli.now()),
+    since,
+    until: parseInstant(options['until'] as string | undefined, cli.now(), since),
     grep: options['grep'] as string | undefined,
     ignoreCase: options['ignoreCase'] === true,
     tail: options['tail'] === 'all' ? undefined : String(options['tail']),

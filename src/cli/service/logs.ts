@@ -20,10 +20,14 @@ interface NameOptions {
 
 export const logsCommand: CommandSpec = {
   name: 'logs',
-  arguments: '<service|task>',
+  arguments: '[service|task]',
+  usage: 'SERVICE|TASK',
   help: 'Fetch the logs of a service or task',
   options: [{ flags: '--details', help: 'Show extra details provided to logs' }, ...LOG_OPTIONS],
-  async run(cli, [reference = ''], options) {
+  async run(cli, [reference], options) {
+    if (reference === undefined && options['grep'] !== undefined) return printSearch(cli, {}, options)
+    if (reference === undefined)
+      throw invalidArgument('no-service', 'name a service or a task, or search all services with --grep PATTERN')
     const target = await findTarget(cli.client(), reference)
     if (target === undefined) return printRemoved(cli, reference, options)
     const isSearch = options['grep'] !== undefined || options['until'] !== undefined
@@ -64,19 +68,23 @@ async function printLogs(cli: Cli, target: Target, options: OptionValues): Promi
     noTrunc: options['trunc'] === false,
     noTaskIds: options['taskIds'] === false,
   })
-  if (target.tty) {
-    for await (const chunk of response as AsyncIterable<Buffer>) write(cli.stdout, chunk)
-    return 0
-  }
-  for await (const { stream, data } of demultiplex(response))
-    write(
-      stream === 2 ? cli.stderr : cli.stdout,
-      raw ? data : await formatLine(data.toString(), names, timestamps, details),
-    )
+  for await (const { stream, data } of target.tty ? splitLines(response) : demultiplex(response))
+    write(stream === 2 ? cli.stderr : cli.stdout, raw ? data : await formatLine(data, names, timestamps, details))
   return 0
 }
 
-function write(output: NodeJS.WriteStream, data: Buffer | string): void {
+/** The output of tasks with a terminal has no frames. */
+async function* splitLines(chunks: AsyncIterable<Buffer>): AsyncGenerator<{ stream: 1; data: Buffer }> {
+  let rest: Buffer = Buffer.alloc(0)
+  for await (const chunk of chunks) {
+    rest = Buffer.concat([rest, chunk])
+    for (let end; (end = rest.indexOf('\n') + 1) > 0; rest = rest.subarray(end))
+      yield { stream: 1, data: rest.subarray(0, end) }
+  }
+  if (rest.length > 0) yield { stream: 1, data: rest }
+}
+
+function write(output: NodeJS.WriteStream, data: Buffer): void {
   output.write(output.isTTY ? toOutputText(output, data.toString()) : data)
 }
 
@@ -157,8 +165,9 @@ function createNames(client: EngineClient, options: NameOptions): Names {
 }
 
 /** Formats a log line. With details, it has the form `[timestamp ]key=value,key=value text`. */
-async function formatLine(line: string, names: Names, timestamps: boolean, showDetails: boolean): Promise<string> {
-  const words = line.split(' ')
+async function formatLine(line: Buffer, names: Names, timestamps: boolean, showDetails: boolean): Promise<Buffer> {
+  // The text may be any bytes, and this encoding keeps them.
+  const words = line.toString('latin1').split(' ')
   const time = timestamps ? `${words.shift() ?? ''} ` : ''
   const details = new Map(
     (words.shift() ?? '')
@@ -169,5 +178,5 @@ async function formatLine(line: string, names: Names, timestamps: boolean, showD
   for (const key of [NODE, SERVICE, TASK]) details.delete(key)
   const extra =
     showDetails && details.size > 0 ? `${[...details].map(([key, value]) => `${key}=${value}`).join(',')} ` : ''
-  return `${time}${name}    | ${extra}${words.join(' ')}`
+  return Buffer.concat([Buffer.from(`${time}${name}    | ${extra}`), Buffer.from(words.join(' '), 'latin1')])
 }

@@ -12,6 +12,8 @@ import type { SwarmNode } from '../node/swarm.ts'
 import { answerLoop } from '../queries/answer-loop.ts'
 
 const LAST_LINES = 10
+/** Older lines would pass for the cause of the failure. */
+const MAX_LINE_AGE_MS = 5 * 60_000
 const MAX_LINE_BYTES = 300
 /** Then the failure is stored with the lines that have arrived. A node whose tasks fail is often overloaded. */
 const LOG_TIMEOUT_MS = 15_000
@@ -26,7 +28,8 @@ interface HistoryNeeds {
 export function createHistoryPart({ clock, logger }: Basics, { control, swarm, historyStore }: HistoryNeeds): NodePart {
   const stopping = new AbortController()
   const readLastLines = async (taskId: string): Promise<readonly string[]> => {
-    const options = { follow: false, stdout: true, stderr: true, tail: LAST_LINES, sinceMs: 0, untilMs: 0 }
+    const sinceMs = clock.wallMs() - MAX_LINE_AGE_MS
+    const options = { follow: false, stdout: true, stderr: true, tail: LAST_LINES, sinceMs, untilMs: 0 }
     const signal = AbortSignal.any([stopping.signal, AbortSignal.timeout(LOG_TIMEOUT_MS)])
     let lines: readonly string[] = []
     try {

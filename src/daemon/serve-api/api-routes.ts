@@ -241,7 +241,7 @@ export function systemDeps(parts: RouteParts): SystemDeps {
         runtimes,
         plugins: parts.plugins,
         containers: () => engine.counts(),
-        images: () => images.list({ filters: NO_FILTERS }).length,
+        images: () => images.list({ filters: NO_FILTERS, all: true }).length,
         eventListeners: () => bus.listeners(),
         swarm: () => swarmInfo(swarm, agent.failure),
         notices: async () => [

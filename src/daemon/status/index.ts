@@ -11,6 +11,7 @@ import { toShareMs, type Peers } from '../../peer/index.ts'
 import { formatProblem } from '../../problems/index.ts'
 import type { Basics, NodePart } from '../node-part.ts'
 import type { SwarmNode } from '../node/swarm.ts'
+import { ContainerEnds } from './container-ends.ts'
 import { collectReports, createReport, type ReportSources } from './reports.ts'
 
 interface StatusNeeds extends ReportSources {
@@ -47,7 +48,9 @@ export function createStatusPart(basics: Basics, needs: StatusNeeds): NodePart {
       hadTargets = targets.length > 0
     },
   })
-  peers.onCall('node.report', () => createReport(needs))
+  const ends = new ContainerEnds(basics.clock, needs.engine)
+  needs.engine.events((event) => ends.note(event))
+  peers.onCall('node.report', () => createReport(needs, ends))
   peers.onCall('alerts.exchange', async (request, { caller, signal }) =>
     (await status.alerts()).copies.serve(request, caller.nodeId, signal),
   )

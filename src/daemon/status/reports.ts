@@ -5,27 +5,30 @@ import type { HttpProxy } from '../../ingress/index.ts'
 import type { NodeAnswer, Peers } from '../../peer/index.ts'
 import { parseNodeReport, sumRoutes, toRouteReports } from '../../problems/index.ts'
 import type { PlaceWatch } from '../disk/places.ts'
+import type { ContainerEnds } from './container-ends.ts'
 
 export interface ReportSources {
   readonly proxy: HttpProxy
   readonly places: Pick<PlaceWatch, 'measure'>
-  readonly engine: Pick<ContainerEngine, 'list' | 'findStrayData'>
+  readonly engine: Pick<ContainerEngine, 'list' | 'findStrayData' | 'inspect' | 'events'>
   /** Returns what is wrong with the parts of this node. */
   faults(): Promise<readonly string[]>
 }
 
-export async function createReport(sources: ReportSources) {
-  const [{ Problem, Routes }, places, warnings, strays] = await Promise.all([
+export async function createReport(sources: ReportSources, ends: ContainerEnds) {
+  const [{ Problem, Routes }, places, warnings, strays, containers] = await Promise.all([
     sources.proxy.report(),
     sources.places.measure(),
     sources.faults(),
     listStrays(sources.engine),
+    ends.listTroubles(),
   ])
   // Managers of an earlier version read only the data root's space.
   return parseNodeReport({
     ...places[0],
     places,
     strays,
+    containers,
     warnings,
     proxyProblem: Problem,
     routes: toRouteReports(Routes),

@@ -8,13 +8,16 @@
 import { fstatSync, readSync } from 'node:fs'
 import { promisify } from 'node:util'
 import { constants, gunzipSync, zstdCompressSync, zstdDecompress } from 'node:zlib'
+import { MAX_LINE_BYTES } from '../../runtime/log/messages.ts'
 import type { Encoding } from './layout.ts'
 import { joinParts } from './scan.ts'
 
 /** A search holds a few blocks of each task that it merges. */
 const BLOCK_BYTES = 512 * 1_024
 /** A block grows by up to this much to end with a whole line. A longer line may be divided. */
-const SLACK_BYTES = 64 * 1_024
+const SLACK_BYTES = MAX_LINE_BYTES + 64 * 1_024
+/** Most blocks end within this part of the slack, and the rest is then not read. */
+const USUAL_SLACK_BYTES = 8 * 1_024
 /** V8 takes new pages from the kernel for each string above 128 kB, which is five times slower. */
 const PIECE_BYTES = 48 * 1_024
 /** The engine's gzip files are read at once. Their default size is 20 MB. */
@@ -88,7 +91,7 @@ const parseTimeMs = (block: Buffer, start: number): number =>
 
 function listFrames(bytes: Bytes): readonly Block[] {
   const blocks: Block[] = []
-  const options = { chunkSize: BLOCK_BYTES + SLACK_BYTES, maxOutputLength: BLOCK_BYTES + SLACK_BYTES }
+  const options = { chunkSize: BLOCK_BYTES + USUAL_SLACK_BYTES, maxOutputLength: BLOCK_BYTES + SLACK_BYTES }
   for (let offset = 0; offset < bytes.size;) {
     const header = bytes.read(offset, HEADER_BYTES)
     const start = offset + HEADER_BYTES
@@ -107,17 +110,26 @@ const listOffsets = ({ size }: Bytes): readonly number[] =>
   Array.from({ length: Math.ceil(size / BLOCK_BYTES) }, (_, index) => index * BLOCK_BYTES)
 
 function readPlain(bytes: Bytes, offset: number): Buffer {
-  const data = bytes.read(offset, BLOCK_BYTES + SLACK_BYTES)
-  const block = data.subarray(offset === 0 ? 0 : findBoundary(data, 0), findBoundary(data, BLOCK_BYTES))
+  const start = offset === 0 ? 0 : findBoundary(bytes, offset)
+  const block = bytes.read(start, findBoundary(bytes, offset + BLOCK_BYTES) - start)
   return block.includes(' P ') ? Buffer.from(joinParts(block.toString('latin1')), 'latin1') : block
 }
 
 /** Returns the end of the first whole line after `from`. It depends only on the slack, so two neighbours agree on it. */
-function findBoundary(data: Buffer, from: number): number {
-  const slack = data.subarray(from, from + SLACK_BYTES)
-  const first = slack.indexOf(NEWLINE) + 1
-  for (let start = first, end; (end = slack.indexOf(NEWLINE, start) + 1) > 0; start = end)
-    if (/^\S+ \w+ F /.test(slack.toString('latin1', start, start + LINE_HEAD_BYTES))) return from + end
+function findBoundary(bytes: Bytes, from: number): number {
+  let first = 0
+  for (const length of [USUAL_SLACK_BYTES, SLACK_BYTES]) {
+    const slack = bytes.read(from, length)
+    first = slack.indexOf(NEWLINE) + 1
+    const unfinished = new Set<string>()
+    for (let start = first, end; (end = slack.indexOf(NEWLINE, start) + 1) > 0; start = end) {
+      const [, stream = '', tag] = slack.toString('latin1', start, start + LINE_HEAD_BYTES).split(' ')
+      if (tag === 'P') unfinished.add(stream)
+      else unfinished.delete(stream)
+      if (tag === 'F' && unfinished.size === 0) return from + end
+    }
+    if (slack.length < length) return from + slack.length
+  }
   return from + first
 }
 

@@ -14,7 +14,7 @@ const STDERR = 2
 /** A crash loop adds tasks for ever. At this number, their names are looked up again. */
 const MAX_KNOWN_TASKS = 10_000
 /** Keeps a list of texts below the limit of a process's input. */
-const TEXTS_AT_ONCE = 64
+const CHARACTERS_AT_ONCE = 512 * 1_024
 
 export interface FollowComponents {
   readonly jobs: LogJobs
@@ -89,8 +89,10 @@ function startGrep(jobs: LogJobs, filter: LineFilter, signal: AbortSignal) {
   signal.addEventListener('abort', () => job.output.destroy(), { once: true })
   return async (lines: readonly LogLineJson[]): Promise<readonly LogLineJson[]> => {
     const found: LogLineJson[] = []
-    for (let start = 0; start < lines.length; start += TEXTS_AT_ONCE) {
-      const some = lines.slice(start, start + TEXTS_AT_ONCE)
+    const longest = lines.reduce((most, { Text }) => Math.max(most, Text.length), 1)
+    const step = Math.ceil(CHARACTERS_AT_ONCE / longest)
+    for (let start = 0; start < lines.length; start += step) {
+      const some = lines.slice(start, start + step)
       job.send(some.map(({ Text }) => Text))
       const { matches, problem = 'the process that applies the pattern has ended' } = (await reports.next()).value ?? {}
       if (matches === undefined) throw unavailable('grep-failed', problem)

@@ -7,7 +7,7 @@ import { drained } from '../../base/streams.ts'
 import type { JobReport, LogJob } from './contract.ts'
 import { searchFiles } from './file-search.ts'
 import { readJsonLines } from './jobs.ts'
-import { createPattern } from './scan.ts'
+import { createMatcher } from './scan.ts'
 import { tidy } from './tidy.ts'
 import { withTimeLimit } from './time-limit.ts'
 
@@ -20,9 +20,9 @@ async function send(report: JobReport): Promise<void> {
 
 async function perform(job: LogJob, input: AsyncIterable<unknown>): Promise<void> {
   if (job.kind === 'match') {
-    const pattern = createPattern(job.filter)
+    const matches = createMatcher(job.filter)
     for await (const texts of input as AsyncIterable<readonly string[]>)
-      await send({ matches: withTimeLimit(() => texts.map((text) => pattern.test(text))) })
+      await send({ matches: withTimeLimit(() => texts.map(matches)) })
     return
   }
   // If essaimd has ended, this write fails and ends the process.

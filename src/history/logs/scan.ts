@@ -4,12 +4,21 @@ import type { LineFilter, StoredLine } from './contract.ts'
 export type LineOrigin = Pick<StoredLine, 'ServiceID' | 'TaskID' | 'Slot' | 'Attributes'>
 
 const HEADER = /(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d{1,9}))?(Z|[+-]\d\d:\d\d) (stdout|stderr) ([FP]) /y
+const ESCAPE = '\u001b'
+/** `grep` and `ls` also erase to the end of the line after each colour. */
+const COLOUR_CODE = new RegExp(`${ESCAPE}\\[[\\d;:]*[mK]`, 'g')
 /** With these, a pattern can depend on what is around a line's text, or run across many lines. */
 const NEEDS_SINGLE_LINES = /\^|\(\?<?[=!]|\\s\\S|\\S\\s/
 
 /** With the flag `m`, `$` also matches before the carriage return that a terminal adds. @throws SyntaxError */
-export function createPattern({ grep = '', ignoreCase }: LineFilter, flags = ''): RegExp {
+function createPattern({ grep = '', ignoreCase }: LineFilter, flags = ''): RegExp {
   return new RegExp(grep, `m${ignoreCase ? 'i' : ''}${flags}`)
+}
+
+/** Returns a test for the text of a line. A pattern matches what the user sees, which has no colour codes. */
+export function createMatcher(filter: LineFilter): (text: string) => boolean {
+  const pattern = createPattern(filter)
+  return (text) => pattern.test(text) || (text.includes(ESCAPE) && pattern.test(text.replaceAll(COLOUR_CODE, '')))
 }
 
 function parseHeader(block: string, start: number): RegExpExecArray | null {
@@ -19,7 +28,7 @@ function parseHeader(block: string, start: number): RegExpExecArray | null {
 
 export class BlockScanner {
   readonly #filter: LineFilter
-  readonly #pattern: RegExp | undefined
+  readonly #matches: ((text: string) => boolean) | undefined
   /** Finds lines that may match. One search in a whole block is many times faster than one in each line. */
   readonly #candidates: RegExp | undefined
   #second = { local: '', zone: '', utc: '' }
@@ -27,7 +36,7 @@ export class BlockScanner {
   constructor(filter: LineFilter) {
     this.#filter = filter
     if (!filter.grep) return
-    this.#pattern = createPattern(filter)
+    this.#matches = createMatcher(filter)
     const grep = filter.grep.replace(/^\^/, '')
     // The empty lookahead makes V8 compile a plain word too, which it then finds three times faster.
     if (!NEEDS_SINGLE_LINES.test(grep)) this.#candidates = createPattern({ ...filter, grep: `(?:${grep})(?=)` }, 'g')
@@ -36,12 +45,14 @@ export class BlockScanner {
   /** Returns the lines that pass the filter. Skips invalid lines, which a power failure can leave. */
   scan(block: string, origin: LineOrigin): StoredLine[] {
     const lines: StoredLine[] = []
-    for (let start = this.#nextCandidate(block, 0); start < block.length;) {
+    const hasColours = block.includes(ESCAPE)
+    const findNext = (from: number): number => (hasColours ? from : this.#nextCandidate(block, from))
+    for (let start = findNext(0); start < block.length;) {
       const end = block.indexOf('\n', start)
       if (end < 0) break
       const line = this.#parse(block, start, end, origin)
       if (line) lines.push(line)
-      start = this.#nextCandidate(block, end + 1)
+      start = findNext(end + 1)
     }
     return lines
   }
@@ -60,7 +71,7 @@ export class BlockScanner {
     const [whole, local = '', fraction = '', zone = ''] = header
     const Stream = header[4] as StoredLine['Stream']
     const Text = block.slice(start + whole.length, end)
-    if ((stream && stream !== Stream) || this.#pattern?.test(Text) === false) return undefined
+    if ((stream && stream !== Stream) || this.#matches?.(Text) === false) return undefined
     const Time = `${this.#toUtc(local, zone)}.${fraction.padEnd(9, '0')}Z`
     if (Time.startsWith('.') || (since && Time < since) || (until && Time >= until)) return undefined
     const { ServiceID, TaskID, Slot, Attributes } = origin

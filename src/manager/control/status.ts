@@ -11,6 +11,7 @@ import {
 import type { ProblemList, ProblemsRequest } from '../../../proto/gen/status.ts'
 import type { Clock } from '../../base/clock.ts'
 import { alreadyExists, notFound, resourceExhausted } from '../../base/errors.ts'
+import { ALERT_CA_LEVEL, requireLevel } from '../../base/feature-level.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
 import type { Random } from '../../base/random.ts'
 import { ownerOf } from '../../base/stack-labels.ts'
@@ -57,6 +58,8 @@ export function createStatusHandlers(components: StatusComponents) {
     addAlertTarget: (request: AlertTarget): Promise<AlertTarget> =>
       store.update((view) => {
         const targets = listTargets(view)
+        if (request.caPem !== '')
+          requireLevel(view.cluster()?.featureLevel ?? 0, ALERT_CA_LEVEL, 'a target can have an authority')
         const name = chooseName(targets, request)
         const target = { ...request, name, id: newClusterObjectId(random), createdAtMs: clock.wallMs() }
         writeTargets(view, [...targets, target])

@@ -21,7 +21,7 @@ export function describeNode({ type, object, previous }: Change<'node'>, view: R
   const about = { Kind: 'node', Node: name } as const
   if (type === 'remove') return toEvents([['info', `The node ${name} was removed`]], about)
   if (previous?.description === undefined) return toEvents([['info', `The node ${name} joined`]], about)
-  const sentences = [...describeNodeState(previous, object, view), ...describeNodeHealth(previous, object)]
+  const sentences = [...describeNodeState(previous, object, view), ...describeNodeHealth(previous, object, view)]
   return toEvents(
     sentences.map(([level, text]) => [level, `The node ${name} ${text}`]),
     about,
@@ -47,14 +47,21 @@ function* describeNodeState(before: Node, { id, status, spec, role }: Node, view
   if (role !== before.role) yield ['info', `became a ${role === NodeRole.MANAGER ? 'manager' : 'worker'}`]
 }
 
-function* describeNodeHealth({ description: before }: Node, { description: after }: Node): Generator<Sentence> {
+function* describeNodeHealth({ description: before }: Node, { description: after }: Node, view: ReadView): Generator<Sentence> {
   if (before === undefined || after === undefined) return
   if (after.diskNearlyFull !== before.diskNearlyFull)
     yield after.diskNearlyFull ? ['error', 'has a nearly full disk'] : ['info', 'has enough disk space again']
   const known = new Set(before.networkProblems)
   for (const problem of after.networkProblems.filter((each) => !known.has(each)).slice(0, MAX_NETWORK_PROBLEMS))
     yield ['warning', `reports: ${problem}`]
-  if (before.networkProblems.length > 0 && after.networkProblems.length === 0)
+  // A node stops probing one that is down or was removed, without having reached it.
+  const isAboutReadyNode = (problem: string): boolean => {
+    const name = / tasks on (\S+):/.exec(problem)?.[1]
+    const isIt = ({ description, status }: Node): boolean =>
+      description?.hostname === name && status?.state === NodeState.READY
+    return name === undefined || [...view.list('node')].some(isIt)
+  }
+  if (after.networkProblems.length === 0 && before.networkProblems.slice(0, MAX_NETWORK_PROBLEMS).some(isAboutReadyNode))
     yield ['info', 'reaches the other nodes again']
   if (after.engine && after.engine.version !== before.engine?.version)
     yield ['info', `now runs version ${after.engine.version}`]

@@ -2,6 +2,7 @@
 import { NodeAvailability, NodeState, TaskState, type Task } from '../../../proto/gen/objects.ts'
 import { formatTaskError } from '../../base/task-error.ts'
 import type { HistoryEvent } from '../../api-types/history.ts'
+import { NODE_WENT_DOWN } from '../../base/node-down.ts'
 import { ownerOf } from '../../base/stack-labels.ts'
 import type { Change, ReadView } from '../store/index.ts'
 
@@ -41,6 +42,9 @@ function describeEnd(task: Task): HistoryEvent {
     return isJob
       ? { Kind: 'exit', Level: 'info', Text: `${subject} has completed` }
       : { Kind: 'exit', Level: 'warning', Text: `${subject} exited by itself, with status 0` }
+  // Its status and its last lines say nothing about a power cut.
+  if (error.endsWith(NODE_WENT_DOWN))
+    return { Kind: 'node', Level: 'error', Text: `${subject} ended, because its machine lost power or was restarted` }
   const verb = state === TaskState.FAILED ? 'failed' : 'could not start'
   return { Kind: 'failure', Level: 'error', Text: `${subject} ${verb}: ${formatTaskError(error || message)}` }
 }

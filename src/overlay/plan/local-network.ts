@@ -50,10 +50,10 @@ function checkName(request: NetworkRequest, context: LocalContext): void {
       facts: { name: request.name },
     })
   }
-  if (!/^[a-zA-Z0-9][a-zA-Z0-9_.-]*$/.test(request.name)) {
-    throw invalidArgument('network-name-invalid', `invalid network name: ${request.name}`, {
-      facts: { name: request.name },
-    })
+  // dockerd accepts any name. These would control a terminal, or read as a mode of `--network`.
+  if (/\p{Cc}|^container:|^__proto__$/u.test(request.name)) {
+    const message = 'invalid network name: it cannot have control characters, or begin with "container:"'
+    throw invalidArgument('network-name-invalid', message, { facts: { name: request.name } })
   }
 }
 

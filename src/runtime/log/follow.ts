@@ -22,6 +22,9 @@ const MIN_OPEN_FILES = 2
 /** Maximum number of open files, because each needs a descriptor. A reader that falls further behind loses lines. */
 const MAX_OPEN_FILES = 64
 
+/** A file begins with the time of its first line, so these bytes change if it is truncated and written again. */
+const HEAD_BYTES = 29
+
 /** No file has this inode number. */
 const NO_INODE = 0
 
@@ -42,6 +45,8 @@ export class LogFollower {
   /** Inode of the newest opened file. Undefined until `beginAt` is called, and no file is opened before that. */
   #inode: number | undefined
   #offset = 0
+  /** The beginning of the file being read. */
+  #head = ''
   #opening: Promise<void> = Promise.resolve()
   #wake: (() => void) | undefined
   #changed = false
@@ -90,7 +95,16 @@ export class LogFollower {
     if (own) this.#files.push(own)
     this.#inode = own?.inode ?? NO_INODE
     this.#offset = offset
+    if (own) await this.#noticeTruncation(own)
     this.#openNewest()
+  }
+
+  /** Goes back to the start of a file that logrotate's `copytruncate` or an admin has emptied. */
+  async #noticeTruncation({ handle }: LogFile): Promise<void> {
+    const { buffer, bytesRead } = await handle.read(Buffer.allocUnsafe(HEAD_BYTES), 0, HEAD_BYTES, 0)
+    const head = buffer.toString('latin1', 0, bytesRead)
+    if (!head.startsWith(this.#head) || head === '') this.#offset = 0
+    this.#head = head
   }
 
   #openNewest(): void {
@@ -156,6 +170,7 @@ export class LogFollower {
       // When a newer file exists, this file is complete.
       const finished = this.#files.length > 1
       if (file) {
+        await this.#noticeTruncation(file)
         if (file !== begun) yield { lines: [], inode: file.inode, offset: this.#offset }
         begun = file
         for await (const { lines, end } of this.#reader.forward(file.handle, this.#offset)) {
@@ -166,6 +181,7 @@ export class LogFollower {
         if (finished) {
           this.#files.shift()
           this.#offset = 0
+          this.#head = ''
           await file.handle.close()
           continue
         }

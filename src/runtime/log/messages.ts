@@ -8,12 +8,19 @@ import type { LogMessage } from './targets/contract.ts'
 
 const NEWLINE = 0x0a
 const MAX_MESSAGE_BYTES = 16 * 1024
+/** A longer line of a task is divided. Each reader of a log may hold this much for each stream. */
+export const MAX_LINE_BYTES = 256 * 1024
 
 export class MessageAssembly {
   readonly #unfinished = new Map<
     OutputStream,
     { readonly timestampNs: bigint; readonly parts: Buffer[]; readonly bytes: number }
   >()
+  readonly #maxBytes: number
+
+  constructor(maxBytes = MAX_MESSAGE_BYTES) {
+    this.#maxBytes = maxBytes
+  }
 
   /** False while a partial line waits for its next part. */
   get empty(): boolean {
@@ -29,7 +36,7 @@ export class MessageAssembly {
     const parts = before?.parts ?? []
     // The part is copied, because the line is a view of the reader's memory.
     parts.push(whole ? text : Buffer.from(text))
-    if (!whole && bytes < MAX_MESSAGE_BYTES) {
+    if (!whole && bytes < this.#maxBytes) {
       this.#unfinished.set(stream, { timestampNs: before?.timestampNs ?? timestampNs, parts, bytes })
       return undefined
     }
@@ -55,17 +62,17 @@ export class MessageAssembly {
   }
 }
 
-/** Yields the lines of a log with their parts joined. They are copies, and stay valid. */
+/**
+ * Yields the lines of a log with their parts joined. They are copies, and stay valid. Each ends with a newline, because
+ * a line of another task may follow it.
+ */
 export async function* joinedLines(batches: AsyncIterable<readonly LogLine[]>): AsyncGenerator<LogLine> {
-  const assembly = new MessageAssembly()
-  for await (const batch of batches) {
-    yield* batch
-      .flatMap((part) => assembly.add(part) ?? [])
-      .map(({ stream, timestampNs, text, partial }) => ({
-        stream,
-        timestampNs,
-        line: Buffer.concat(partial ? [text] : [text, Buffer.of(NEWLINE)]),
-      }))
-  }
-  for (const { stream, timestampNs, text } of assembly.rest()) yield { stream, timestampNs, line: text }
+  const assembly = new MessageAssembly(MAX_LINE_BYTES)
+  const toLine = ({ stream, timestampNs, text }: LogMessage): LogLine => ({
+    stream,
+    timestampNs,
+    line: Buffer.concat([text, Buffer.of(NEWLINE)]),
+  })
+  for await (const batch of batches) yield* batch.flatMap((part) => assembly.add(part) ?? []).map(toLine)
+  yield* assembly.rest().map(toLine)
 }

@@ -12,7 +12,7 @@ import type { OutputStream } from '../container/attach-socket.ts'
 import { closeAll, openLogFiles, type LogFile } from './files.ts'
 import { LogFollower, type OnContainerEnd } from './follow.ts'
 import type { LogLine } from './format.ts'
-import { BLOCK_BYTES, LineReader, NEWLINE } from './lines.ts'
+import { BLOCK_BYTES, LineReader, NEWLINE, type LineBatch } from './lines.ts'
 
 export interface LogReadOptions {
   readonly stdout: boolean
@@ -111,7 +111,7 @@ interface History {
   readonly signal: AbortSignal
 }
 
-/** Start of the history: an offset in a plain file, or a number of matching lines to skip in a compressed one. */
+/** Start of the history: an offset in a file, and a number of whole matching lines to skip from there. */
 interface Beginning {
   readonly file: number
   readonly offset: number
@@ -124,24 +124,38 @@ async function* historyFrom(history: History, { tail, sinceNs }: LogReadOptions)
     file: first,
     offset,
     skipped,
-  } = tail === undefined ? await findTime(history, sinceNs) : await beginningOf(history, tail)
+  } = tail === undefined ? await findTime(history, sinceNs) : await findTail(history, tail)
   let toSkip = skipped
+  const isPastSkipped = (line: LogLine): boolean => {
+    if (toSkip === 0) return true
+    if (wanted(line) && isWhole(line)) toSkip -= 1
+    return false
+  }
   for (const [index, file] of files.entries()) {
     if (index < first) continue
-    if (!file.compressed) {
-      for await (const { lines } of reader.forward(file.handle, index === first ? offset : 0, limitOf(history, file)))
-        yield lines
-      continue
-    }
-    for await (const lines of compressedLines(file.handle, reader)) {
-      if (toSkip === 0) {
-        yield lines
-        continue
-      }
-      const kept = lines.filter((line) => wanted(line) && (toSkip === 0 || (toSkip -= 1) < 0))
-      yield kept
-    }
+    const batches = file.compressed
+      ? compressedLines(file.handle, reader)
+      : reader.forward(file.handle, index === first ? offset : 0, limitOf(history, file))
+    for await (const { lines } of batches) yield toSkip === 0 ? lines : lines.filter(isPastSkipped)
   }
+}
+
+const isWhole = ({ line }: LogLine): boolean => line.at(-1) === NEWLINE
+const START: Beginning = { file: 0, offset: 0, skipped: 0 }
+
+/** A long line has several parts, so the tail begins after the end of the line before it. */
+async function findTail(history: History, count: number): Promise<Beginning> {
+  if (count === 0) return { ...START, file: history.files.length }
+  // Output without a final newline is a line too.
+  let isLast = true
+  const endsLine = (line: LogLine): boolean => {
+    if (!history.wanted(line)) return false
+    const counts = isLast || isWhole(line)
+    isLast = false
+    return counts
+  }
+  const before = await beginningOf({ ...history, wanted: endsLine }, count + 1)
+  return before === undefined ? START : { ...before, skipped: before.skipped + 1 }
 }
 
 function limitOf({ files, whole }: History, file: LogFile): number {
@@ -150,16 +164,14 @@ function limitOf({ files, whole }: History, file: LogFile): number {
 
 /** Returns where the last line before `sinceNs` is. It searches backwards, because recent lines are wanted most. */
 async function findTime(history: History, sinceNs: bigint | undefined): Promise<Beginning> {
-  if (sinceNs === undefined) return { file: 0, offset: 0, skipped: 0 }
+  if (sinceNs === undefined) return START
   const found = await beginningOf({ ...history, wanted: ({ timestampNs }) => timestampNs < sinceNs }, 1)
-  return { ...found, skipped: 0 }
+  return { ...START, ...found, skipped: 0 }
 }
 
-/** Returns where the last `count` matching lines start. */
-async function beginningOf(history: History, count: number): Promise<Beginning> {
+/** Returns where the last `count` matching lines start, or undefined if there are fewer. */
+async function beginningOf(history: History, count: number): Promise<Beginning | undefined> {
   const { files, reader, wanted, whole, signal } = history
-  const nothing = { file: files.length, offset: 0, skipped: 0 }
-  if (count === 0) return nothing
   let missing = count
   for (let index = files.length - 1; index >= 0 && !signal.aborted; index -= 1) {
     const file = files[index]
@@ -181,26 +193,26 @@ async function beginningOf(history: History, count: number): Promise<Beginning> 
     if ('offset' in place) return { file: index, offset: place.offset, skipped: 0 }
     missing -= place.found
   }
-  return signal.aborted ? nothing : { file: 0, offset: 0, skipped: 0 }
+  return signal.aborted ? { ...START, file: files.length } : undefined
 }
 
 async function countLines(file: LogFile, reader: LineReader, wanted: Wanted, signal: AbortSignal): Promise<number> {
   let found = 0
-  for await (const lines of compressedLines(file.handle, reader)) {
+  for await (const { lines } of compressedLines(file.handle, reader)) {
     if (signal.aborted) break
     found += lines.filter(wanted).length
   }
   return found
 }
 
-async function* compressedLines(handle: FileHandle, reader: LineReader): AsyncGenerator<readonly LogLine[]> {
+async function* compressedLines(handle: FileHandle, reader: LineReader): AsyncGenerator<Pick<LineBatch, 'lines'>> {
   let rest = Buffer.alloc(0)
   // `pipeline` destroys both streams when the reader stops early, and passes their errors to the reader.
   const plain = pipeline(handle.createReadStream({ autoClose: false, start: 0 }), createGunzip(), () => undefined)
   for await (const block of plain as AsyncIterable<Buffer>) {
     const data = rest.length === 0 ? block : Buffer.concat([rest, block])
     const whole = data.lastIndexOf(NEWLINE) + 1
-    if (whole > 0) yield reader.parse(data.subarray(0, whole))
+    if (whole > 0) yield { lines: reader.parse(data.subarray(0, whole)) }
     // conmon never writes a line that is longer than a block.
     rest = data.length - whole > BLOCK_BYTES ? Buffer.alloc(0) : Buffer.from(data.subarray(whole))
   }

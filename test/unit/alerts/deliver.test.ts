@@ -4,7 +4,6 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
-import { getCACertificates, setDefaultCACertificates } from 'node:tls'
 import { Problem, ProblemList } from '../../../proto/gen/status.ts'
 import { deliver } from '../../../src/alerts/deliver.ts'
 import { Alerts } from '../../../src/alerts/index.ts'
@@ -62,15 +61,14 @@ test('a test mail names the recipients that the server refuses, and a real alert
 })
 
 for (const scheme of ['smtp', 'smtps'])
-  test(`a mail for an ${scheme} URL is sent over TLS, and only to a server with a trusted certificate`, async (t) => {
+  test(`a mail for an ${scheme} URL is sent over TLS, and only to a server with a trusted certificate`, async () => {
     using receiver = await AlertReceiver.start()
-    const [pem, trusted] = [selfSigned('IP:0.0.0.0'), getCACertificates()]
+    const pem = selfSigned('IP:0.0.0.0')
     receiver.tls = { pem, isImplicit: scheme === 'smtps' }
-    const mail = () => send({ URL: `${scheme}://me:pw@0.0.0.0:${receiver.mailPort}`, To: ['you@example.org'] })
-    assert.match(await mail(), /self.signed certificate/)
-    t.after(() => setDefaultCACertificates(trusted))
-    setDefaultCACertificates([pem.slice(pem.indexOf('-----BEGIN CERT'))])
-    assert.equal(await mail(), '')
+    const mail = (CA = '') => send({ URL: `${scheme}://me:pw@0.0.0.0:${receiver.mailPort}`, To: ['you@example.org'], CA })
+    assert.match(await mail(), /^self.signed certificate; add the target again with "--ca-cert FILE"$/)
+    assert.match(await mail(selfSigned('IP:0.0.0.0')), /self.signed certificate/)
+    assert.equal(await mail(pem), '')
     assert.equal(receiver.received.length, 1)
     assert.match(receiver.received[0]!.body, /AUTH PLAIN[^]*Message-ID: <id.test/)
   })
@@ -83,6 +81,7 @@ test('an invalid alert target is refused with the name of the field', () => {
     ['Format', { URL: 'http://a', Format: 'email' }],
     ['To', { URL: 'smtp://a' }],
     ['To', { URL: 'smtp://a', To: ['a@b\r\nBcc: c@d'] }],
+    ['CA', { URL: 'https://a', CA: 'ca.pem' }],
     ['From', { URL: 'http://a', From: 'a@b' }],
   ]
   for (const [field, request] of requests)
@@ -95,7 +94,7 @@ function createManager(t: TestContext, receiver: AlertReceiver, ids = ['p']) {
   t.after(() => rmSync(folder, { recursive: true }))
   const [clock, file] = [new ManualClock(), join(folder, 'ledger.json')]
   const target = parseTarget({ URL: `http://127.0.0.1:${receiver.httpPort}` })
-  const list = ProblemList.create({ hasMajority: true, problems: ids.map((id) => Problem.create({ id })) })
+  const list = ProblemList.create({ hasMajority: true, problems: ids.map((id) => Problem.create({ id, message: `Service ${id} is down: No such image (on ${id})` })) })
   const peers = { managers: () => [], call: () => Promise.reject(new Error('there is one manager')) }
   const components = { clock, file, peers, logger: silentLogger, nodeId: 'm1', clusterId: 'c', delayMs: 4_000 }
   async function restartAndRun(rounds: number): Promise<string> {
@@ -138,4 +137,12 @@ test('messages that a target always refuses do not hold back the other alerts', 
   const ids = ['spam1', 'spam2', 'spam3', 'a', 'b', 'c', 'd', 'e', 'f']
   assert.match(await createManager(t, receiver, ids).restartAndRun(12), /status 400/)
   assert.equal(receiver.received.length, 6)
+})
+
+test('problems that begin together are one message, which names their common cause first', async (t) => {
+  using receiver = await AlertReceiver.start()
+  await createManager(t, receiver, ['a', 'b', 'c', 'd', 'e', 'f', 'g', 'h']).restartAndRun(12)
+  const [{ Text, Alerts: all } = assert.fail(), ...others] = receiver.received.map(({ body }) => JSON.parse(body) as AlertMessage)
+  assert.deepEqual([all.length, others], [8, []])
+  assert.match(Text, /^Warning: 8 problems, all with one cause: No such image\.\n(- Service \w is down.*\n){8}"essaim status"/)
 })

@@ -91,7 +91,16 @@ const updating = service('web', { updateStatus: { state: UpdateState.UPDATING } 
 
 const inCloud = { description: { localSubnets: ['172.17.0.0/16', '10.0.0.0/16'] } }
 
+const reporting = (container: object, nodeId = 'w1') => ({ reports: [{ nodeId, containers: [container] }] })
+const KILLED = { taskId: 't0', outOfMemory: true }
+
 const HEALTHY: Readonly<Record<string, Scene>> = {
+  'a kill for lack of memory in an earlier version': {
+    services: [service('web', { specVersion: 2 })],
+    tasks: [failed, { ...running, specVersion: 2 }],
+    request: reporting(KILLED),
+  },
+  "a node's claim about the task of another": { request: reporting(KILLED, 'm1') },
   "an ingress network that overlaps with a node's network": {
     nodes: { w1: inCloud },
     networks: [{ spec: { ingress: true } }],
@@ -152,6 +161,18 @@ const TROUBLED: Readonly<Record<string, readonly [Scene, RegExp]>> = {
       networks: [{ ipam: { configs: [{ subnet: 'fd00:3::/64' }] } }],
     },
     /\(fd00:3::\/64\) overlaps with the network fd00:3::\/48 of node w1/,
+  ],
+  'a single kill for lack of memory': [
+    { tasks: [failed, running], request: reporting(KILLED) },
+    /^A process of service web was killed, because it ran out of memory \(on w1\)\.$/,
+  ],
+  'a crash loop that includes a kill for lack of memory': [
+    { tasks: [failed, failed, failed, running], request: reporting(KILLED) },
+    /crashes again and again/,
+  ],
+  'a plain container in a crash loop': [
+    { request: reporting({ name: 'app', looping: true, exitCode: 3 }) },
+    /^On node w1, 1 container outside services crashes again and again: app exits with code 3\.$/,
   ],
   'a task that is not restarted': [{ tasks: [failed] }, /runs 0 of 1 task: it exits with code 3/],
   'a replica that cannot be placed': [

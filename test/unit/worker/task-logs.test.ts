@@ -68,7 +68,7 @@ test('following a task before its container starts returns all output', async ()
   const controller = containerController(engineWith({ there: true, started: false }), () => TASK)
   const following = read(controller.logs(FOLLOW, never))
   await controller.start(never)
-  assert.deepEqual(await following, ['hello'])
+  assert.deepEqual(await following, ['hello\n'])
 })
 
 test('following ends when the start fails, the task is removed or the client disconnects', async () => {
@@ -92,7 +92,7 @@ test('a task that never had a container has an empty log; a removed container is
   const controller = containerController(engineWith(container), () => TASK)
   assert.deepEqual(await read(controller.logs({ ...FOLLOW, follow: false }, never)), [])
   Object.assign(container, { there: true, started: true })
-  assert.deepEqual(await read(controller.logs({ ...FOLLOW, follow: false }, never)), ['hello'])
+  assert.deepEqual(await read(controller.logs({ ...FOLLOW, follow: false }, never)), ['hello\n'])
   container.there = false
   await assert.rejects(read(controller.logs({ ...FOLLOW, follow: false }, never)), /No such container: c/)
 })

@@ -72,10 +72,10 @@ export function Alerts() {
 }
 
 function AddTarget() {
-  const [{ type, url, to, name }, bind] = useForm({ type: 'email', url: '', to: '', name: '' })
+  const [{ type, url, to, name, ca }, bind] = useForm({ type: 'email', url: '', to: '', name: '', ca: '' })
   const To = type === 'email' ? parseWords(to) : []
   const run = async (): Promise<string> => {
-    const body = { URL: url.trim(), Format: type, Name: name, To }
+    const body = { URL: url.trim(), Format: type, Name: name, To, CA: ca.trim() }
     return `Added ${(await api.post<AlertTarget>('/alerts/create', { body })).Name}. Test it now.`
   }
   // The URL is a password, so the command does not show it.
@@ -87,6 +87,7 @@ function AddTarget() {
     type,
     ...toFlags('--name', name),
     ...toFlags('--to', ...To),
+    ...toFlags('--ca-cert', ca.trim() && 'FILE'),
     'URL',
   ]
   return (
@@ -108,6 +109,9 @@ function AddTarget() {
       )}
       <Field label="Name (optional)">
         <input placeholder={type} {...bind('name')} />
+      </Field>
+      <Field label="Private certificate authority (optional)">
+        <textarea rows={2} placeholder="-----BEGIN CERTIFICATE-----" {...bind('ca')} />
       </Field>
     </ActionDialog>
   )

@@ -124,6 +124,7 @@ for (const [state, error, text] of [
   [TaskState.FAILED, 'killed: out of memory (limit 64 MiB)', 'failed: it ran out of memory (limit 64 MiB)'],
   [TaskState.FAILED, 'task: non-zero exit (139)', 'failed: it exited with status 139 (segmentation fault)'],
   [TaskState.FAILED, 'task: non-zero exit (137): dockerexec: unhealthy container', 'failed: its health check failed'],
+  [TaskState.FAILED, 'task: non-zero exit (255): its node went down', 'ended, because its machine lost power or was restarted'],
   [TaskState.REJECTED, 'No such image: \u001b[2J', 'could not start: No such image:  [2J'],
   [TaskState.PENDING, 'no suitable node', 'had to wait: no suitable node'],
   [TaskState.COMPLETE, '', 'exited by itself, with status 0'],
@@ -174,3 +175,19 @@ test('a node that reports thousands of network problems adds only ten to the his
   const reports = problems.slice(25_000, 25_010).map((problem) => `The node w1 reports: ${problem}`)
   assert.deepEqual(await told(), ['The node w1 joined', ...reports])
 })
+
+for (const [state, sentences] of [
+  [NodeState.READY, ['The node w1 reaches the other nodes again']],
+  [NodeState.DOWN, []],
+] as const)
+  test(`a node that stops complaining about another ${sentences.length > 0 ? 'has reached it' : 'has not reached it if it is down'}`, async (t) => {
+    const { store, told } = await setUp(t)
+    const toNode = (networkProblems: readonly string[]): Node =>
+      Node.fromPartial({ id: 'n', description: { hostname: 'w1', networkProblems } })
+    await store.update((view) => {
+      view.create('node', toNode(['w1 cannot reach the tasks on w2: silent']))
+      view.create('node', Node.fromPartial({ id: 'o', description: { hostname: 'w2' }, status: { state } }))
+    })
+    await store.update((view) => view.update('node', { ...toNode([]), meta: view.get('node', 'n')?.meta }))
+    assert.deepEqual((await told()).slice(2), sentences)
+  })

@@ -207,8 +207,10 @@ test('every tail equals the end of a full read, for any line length, stream and 
   writeFileSync(path, part(120, 200))
   const everything = await read(path, { stderr: false })
   assert.equal(everything.length, 133)
-  for (const tail of [1, 2, 50, 53, 54, 55, 93, 94, 95, 120, 132, 133, 134, Number.POSITIVE_INFINITY])
-    assert.deepEqual(await read(path, { stderr: false, tail }), everything.slice(-tail), `tail ${tail}`)
+  // The parts of a long line count as one.
+  const lines = everything.join('').split(/(?<=\n)/)
+  for (const tail of [...lines.keys().map((index) => index + 1), lines.length + 1, Number.POSITIVE_INFINITY])
+    assert.ok((await read(path, { stderr: false, tail })).join('') === lines.slice(-tail).join(''), `tail ${tail}`)
 })
 
 test("lines longer than conmon's limit are skipped", async () => {

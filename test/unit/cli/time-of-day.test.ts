@@ -1,0 +1,17 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { parseInstant } from '../../../src/cli/values.ts'
+
+const at = (day: number, hours: number, minutes = 0): number => new Date(2026, 5, day, hours, minutes).getTime()
+const inSeconds = (ms: number): string => String(ms / 1_000)
+
+test('a time of day is the last such time on the local clock', () => {
+  assert.equal(parseInstant('9:30', at(10, 15)), inSeconds(at(10, 9, 30)))
+  assert.equal(parseInstant('23:00:00', at(10, 15)), inSeconds(at(9, 23)))
+  assert.throws(() => parseInstant('24:00', at(10, 15)), { code: 'time' })
+})
+
+test('a time of day that ends a period is the first such time after its beginning', () => {
+  assert.equal(parseInstant('16:00', at(10, 15), inSeconds(at(10, 14))), inSeconds(at(10, 16)))
+  assert.equal(parseInstant('1:00', at(10, 15), inSeconds(at(7, 23))), inSeconds(at(8, 1)))
+})
