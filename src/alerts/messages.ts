@@ -38,7 +38,9 @@ function formatHeadline(problems: readonly Problem[]): readonly string[] {
   const machine = problems.find(({ Subject }) => Subject.Type === 'node')
   if (machine) return [`${title}, among them: ${machine.Message}`, machine.Advice]
   if (sharing.length < 2) return [`${title}.`]
-  return [`${title}, ${sharing.length === problems.length ? 'all' : `${sharing.length} of them`} with one cause: ${reason}.`]
+  return [
+    `${title}, ${sharing.length === problems.length ? 'all' : `${sharing.length} of them`} with one cause: ${reason}.`,
+  ]
 }
 
 function toNotice({ alert, state }: DueMessage, clusterId: string): AlertNotice {

@@ -48,6 +48,7 @@ export const STACK_GRANTS_LEVEL = 7
 
 /** Needed for `Credential`, passkeys, links that make keys, and `Backup.extra`, which an earlier build drops. */
 export const OWN_KEYS_LEVEL = 7
+
 /** Needed for `AlertTarget.ca_pem`, which an earlier build drops. */
 export const ALERT_CA_LEVEL = 7
 

@@ -251,6 +251,8 @@ export interface ContainerEngine {
   holdsAttachment(containerId: string, taskId: string): boolean
   /** Looks for files that the container has written to an anonymous volume above one of its mounts. */
   findStrayData(reference: string): Promise<StrayData | undefined>
+  /** Sends the event `oom` for each running container that has lost a process for lack of memory, once in each run. */
+  noticeMemoryKills(): void
   /** Number of health probes since the start. */
   probeCounts(): { readonly run: number; readonly failed: number }
   /** Returns the containers of ended tasks, in the order in which they ended. */

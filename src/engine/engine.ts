@@ -505,6 +505,10 @@ export class Engine implements ContainerEngine {
       .sort((left, right) => left.finishedMs - right.finishedMs)
   }
 
+  noticeMemoryKills(): void {
+    this.#lifecycle.noticeMemoryKills()
+  }
+
   taskLogs(): readonly TaskLog[] {
     return this.#context.directory.all().flatMap((container) => toTaskLog(this.#context, container) ?? [])
   }

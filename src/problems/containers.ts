@@ -52,7 +52,9 @@ function findTaskKills({ services }: StatusFacts, node: Node, taskIds: ReadonlyS
   return services.flatMap(({ service, slots }) => {
     const task = slots
       .flat()
-      .find(({ id, nodeId, specVersion }) => taskIds.has(id) && nodeId === node.id && specVersion === service.specVersion)
+      .find(
+        ({ id, nodeId, specVersion }) => taskIds.has(id) && nodeId === node.id && specVersion === service.specVersion,
+      )
     if (task === undefined) return []
     const subject = toServiceSubject(service)
     const isNodeFull = task.status?.error.includes('the node has no memory left') === true

@@ -10,7 +10,8 @@ export const isDown = (node: Node | undefined): boolean => node?.status?.state =
 export const formatHostname = ({ nodes }: StatusFacts, id: string): string => nodes.get(id)?.description?.hostname ?? id
 
 /** The ids of the problems that only the node's own report shows. */
-const listReported = (nodeId: string): string[] => ['disk', 'fault', 'proxy', 'containers', 'memory'].map((what) => `${what}/${nodeId}`)
+const listReported = (nodeId: string): string[] =>
+  ['disk', 'fault', 'proxy', 'containers', 'memory'].map((what) => `${what}/${nodeId}`)
 
 /**
  * Has the id that the leader gives to a lost manager. If a majority exists elsewhere, both sides then agree that the

@@ -22,7 +22,14 @@ const TAIL = 4
 /** Each character stands for one byte. */
 const TEXT = fc.oneof(
   fc.string(),
-  fc.constantFrom('', ' ', 'a\rb', 'ERROR: db', '\u001b[31mERROR\u001b[0m: db', '\u001b[01;31m\u001b[KERROR\u001b[m\u001b[K: db'),
+  fc.constantFrom(
+    '',
+    ' ',
+    'a\rb',
+    'ERROR: db',
+    '\u001b[31mERROR\u001b[0m: db',
+    '\u001b[01;31m\u001b[KERROR\u001b[m\u001b[K: db',
+  ),
   fc.constant('2026-01-01T00:00:00.000000000+00:00 stdout P forged'),
   fc.uint8Array({ size: 'medium' }).map((bytes) => Buffer.from(bytes).toString('latin1').replaceAll('\n', '')),
   fc

@@ -30,13 +30,17 @@ const INTENDED = (/^## Swarm mode\n[^]*?(?=^## )/m.exec(PAGE)?.[0] ?? '')
   .flatMap((row) => /^\|.*\|(.*)\|$/.exec(row)?.[1]?.match(/(?<=`)\w[^`]*(?=`)/g) ?? [])
 
 const assertIntended = (differences: readonly string[]): void =>
-  assert.deepEqual([...new Set(differences)].filter((each) => !INTENDED.some((start) => each.startsWith(start))).sort(), [])
+  assert.deepEqual(
+    [...new Set(differences)].filter((each) => !INTENDED.some((start) => each.startsWith(start))).sort(),
+    [],
+  )
 
 let cluster: TestCluster
 /** Of dockerd, and of essaimd. */
 let sockets: readonly [string, string]
 
-const onBoth = <T>(act: (socket: string) => Promise<T>): Promise<[T, T]> => Promise.all([act(sockets[0]), act(sockets[1])])
+const onBoth = <T>(act: (socket: string) => Promise<T>): Promise<[T, T]> =>
+  Promise.all([act(sockets[0]), act(sockets[1])])
 
 async function docker(socket: string, ...args: readonly string[]): Promise<string> {
   const { status, stdout, stderr } = await runCommand(DOCKER_20_10, ['-H', `unix://${socket}`, ...args])
@@ -58,7 +62,9 @@ before(async () => {
   const folder = join(peer.host.stateDir, 'docker')
   sockets = [`${folder}.sock`, m1.socket]
   const paths = ['--data-root', folder, '--exec-root', '/run/docker', '--host', `unix://${sockets[0]}`]
-  peer.host.spawn(['/usr/sbin/dockerd', ...paths, '--cgroup-parent', `${peer.host.cgroup}/docker`], { logFile: `${folder}.log` })
+  peer.host.spawn(['/usr/sbin/dockerd', ...paths, '--cgroup-parent', `${peer.host.cgroup}/docker`], {
+    logFile: `${folder}.log`,
+  })
   await eventually('dockerd', () => docker(sockets[0], 'version'))
   const image = await writeDemoRootfs()
   await onBoth(async (socket) => {
@@ -82,7 +88,8 @@ const formatChoices = (choices: readonly Choice[]): string =>
   choices.map(([path, value]) => `${path.split('.').at(-1)} ${format(value)}`).join(', ')
 
 /** Each daemon chooses these itself. */
-const CHOSEN = /^\w+\.(I[Dd]|Version|Created(At)?|UpdatedAt|Mountpoint|Endpoint)$|\.(Subnet|Gateway|vxlanid_list|Networks\.0\.Target)$/
+const CHOSEN =
+  /^\w+\.(I[Dd]|Version|Created(At)?|UpdatedAt|Mountpoint|Endpoint)$|\.(Subnet|Gateway|vxlanid_list|Networks\.0\.Target)$/
 
 function compare(path: string, theirs: unknown, ours: unknown): readonly string[] {
   if (isDeepStrictEqual(theirs, ours) || CHOSEN.test(path)) return []
@@ -106,7 +113,11 @@ const BASES: Readonly<Record<Kind, Json>> = {
 async function tryObject(socket: string, kind: Kind, body: Json): Promise<{ statuses: number[]; stored?: unknown }> {
   const route = kind === 'bridges' ? 'networks' : kind
   // Only essaimd would look for the image in a registry.
-  const create = () => call(socket, 'POST', `/${route}/create?resolveImage=0`, { ...body, ...(route === 'networks' && { CheckDuplicate: true }) })
+  const create = () =>
+    call(socket, 'POST', `/${route}/create?resolveImage=0`, {
+      ...body,
+      ...(route === 'networks' && { CheckDuplicate: true }),
+    })
   const created = await create()
   if (created.status >= 300) return { statuses: [created.status] }
   const path = `/${route}/${encodeURIComponent(String(created.body['ID'] ?? created.body['Id'] ?? created.body['Name']))}`
@@ -171,8 +182,16 @@ test(`a generated update replaces the same tasks, and their containers see the s
   for (const choice of fc.sample(fc.constantFrom(...listChoices(CHANGES)), { seed: SEED, numRuns: 6 * SCALE })) {
     await onBoth((socket) =>
       eventually('the update to be accepted', async () => {
-        const { Spec, Version } = (await call(socket, 'GET', '/services/app')).body as { Spec: Json; Version: { Index: number } }
-        const { body, status } = await call(socket, 'POST', `/services/app/update?resolveImage=0&version=${Version.Index}`, withChoice(Spec, choice))
+        const { Spec, Version } = (await call(socket, 'GET', '/services/app')).body as {
+          Spec: Json
+          Version: { Index: number }
+        }
+        const { body, status } = await call(
+          socket,
+          'POST',
+          `/services/app/update?resolveImage=0&version=${Version.Index}`,
+          withChoice(Spec, choice),
+        )
         assert.equal(status, 200, JSON.stringify(body))
         return true
       }),
@@ -197,10 +216,17 @@ test('info counts the images that the list shows, and a container keeps a variab
       input: 'FROM demo:1\nENV A=1\nENV B=2\nLABEL c=3\n',
       env: { DOCKER_BUILDKIT: '0' },
     })
-    const count = async (...flags: string[]) => new Set((await docker(socket, 'images', '-q', ...flags)).split('\n')).size
-    const { Id } = (await call(socket, 'POST', '/containers/create', { Image: 'two:1', Cmd: ['true'], Env: ['Foo'] })).body
+    const count = async (...flags: string[]) =>
+      new Set((await docker(socket, 'images', '-q', ...flags)).split('\n')).size
+    const { Id } = (await call(socket, 'POST', '/containers/create', { Image: 'two:1', Cmd: ['true'], Env: ['Foo'] }))
+      .body
     const Env = (await docker(socket, 'inspect', '-f', '{{join .Config.Env " "}}', String(Id))).split(' ').sort()
-    return { Env, listed: await count(), all: await count('-a'), counted: await docker(socket, 'info', '-f', '{{.Images}}') }
+    return {
+      Env,
+      listed: await count(),
+      all: await count('-a'),
+      counted: await docker(socket, 'info', '-f', '{{.Images}}'),
+    }
   })
   assertIntended(compare('images', theirs, ours))
 })

@@ -10,12 +10,13 @@ import type { ContainerEnds } from './container-ends.ts'
 export interface ReportSources {
   readonly proxy: HttpProxy
   readonly places: Pick<PlaceWatch, 'measure'>
-  readonly engine: Pick<ContainerEngine, 'list' | 'findStrayData' | 'inspect' | 'events'>
+  readonly engine: Pick<ContainerEngine, 'list' | 'findStrayData' | 'inspect' | 'events' | 'noticeMemoryKills'>
   /** Returns what is wrong with the parts of this node. */
   faults(): Promise<readonly string[]>
 }
 
 export async function createReport(sources: ReportSources, ends: ContainerEnds) {
+  sources.engine.noticeMemoryKills()
   const [{ Problem, Routes }, places, warnings, strays, containers] = await Promise.all([
     sources.proxy.report(),
     sources.places.measure(),

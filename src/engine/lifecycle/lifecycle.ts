@@ -401,6 +401,18 @@ export class Lifecycle {
     }
   }
 
+  /** See `ContainerEngine.noticeMemoryKills`. */
+  noticeMemoryKills(): void {
+    const { directory, cgroups, events, records } = this.#context
+    for (const container of directory.all()) {
+      if (!container.running || container.progress.oomKilled) continue
+      if ((outOfMemoryCause(cgroups, cgroupOf(this.#context, container)) ?? 'none') === 'none') continue
+      container.progress.oomKilled = true
+      records.note(container.record)
+      events.container(container, 'oom')
+    }
+  }
+
   #noteOutOfMemory(container: Container): void {
     const { progress } = container
     const cause = outOfMemoryCause(this.#context.cgroups, cgroupOf(this.#context, container))

@@ -47,7 +47,11 @@ function* describeNodeState(before: Node, { id, status, spec, role }: Node, view
   if (role !== before.role) yield ['info', `became a ${role === NodeRole.MANAGER ? 'manager' : 'worker'}`]
 }
 
-function* describeNodeHealth({ description: before }: Node, { description: after }: Node, view: ReadView): Generator<Sentence> {
+function* describeNodeHealth(
+  { description: before }: Node,
+  { description: after }: Node,
+  view: ReadView,
+): Generator<Sentence> {
   if (before === undefined || after === undefined) return
   if (after.diskNearlyFull !== before.diskNearlyFull)
     yield after.diskNearlyFull ? ['error', 'has a nearly full disk'] : ['info', 'has enough disk space again']
@@ -61,7 +65,10 @@ function* describeNodeHealth({ description: before }: Node, { description: after
       description?.hostname === name && status?.state === NodeState.READY
     return name === undefined || [...view.list('node')].some(isIt)
   }
-  if (after.networkProblems.length === 0 && before.networkProblems.slice(0, MAX_NETWORK_PROBLEMS).some(isAboutReadyNode))
+  if (
+    after.networkProblems.length === 0 &&
+    before.networkProblems.slice(0, MAX_NETWORK_PROBLEMS).some(isAboutReadyNode)
+  )
     yield ['info', 'reaches the other nodes again']
   if (after.engine && after.engine.version !== before.engine?.version)
     yield ['info', `now runs version ${after.engine.version}`]

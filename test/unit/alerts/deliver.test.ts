@@ -65,7 +65,8 @@ for (const scheme of ['smtp', 'smtps'])
     using receiver = await AlertReceiver.start()
     const pem = selfSigned('IP:0.0.0.0')
     receiver.tls = { pem, isImplicit: scheme === 'smtps' }
-    const mail = (CA = '') => send({ URL: `${scheme}://me:pw@0.0.0.0:${receiver.mailPort}`, To: ['you@example.org'], CA })
+    const mail = (CA = '') =>
+      send({ URL: `${scheme}://me:pw@0.0.0.0:${receiver.mailPort}`, To: ['you@example.org'], CA })
     assert.match(await mail(), /^self.signed certificate; add the target again with "--ca-cert FILE"$/)
     assert.match(await mail(selfSigned('IP:0.0.0.0')), /self.signed certificate/)
     assert.equal(await mail(pem), '')
@@ -94,7 +95,10 @@ function createManager(t: TestContext, receiver: AlertReceiver, ids = ['p']) {
   t.after(() => rmSync(folder, { recursive: true }))
   const [clock, file] = [new ManualClock(), join(folder, 'ledger.json')]
   const target = parseTarget({ URL: `http://127.0.0.1:${receiver.httpPort}` })
-  const list = ProblemList.create({ hasMajority: true, problems: ids.map((id) => Problem.create({ id, message: `Service ${id} is down: No such image (on ${id})` })) })
+  const list = ProblemList.create({
+    hasMajority: true,
+    problems: ids.map((id) => Problem.create({ id, message: `Service ${id} is down: No such image (on ${id})` })),
+  })
   const peers = { managers: () => [], call: () => Promise.reject(new Error('there is one manager')) }
   const components = { clock, file, peers, logger: silentLogger, nodeId: 'm1', clusterId: 'c', delayMs: 4_000 }
   async function restartAndRun(rounds: number): Promise<string> {
@@ -142,7 +146,12 @@ test('messages that a target always refuses do not hold back the other alerts', 
 test('problems that begin together are one message, which names their common cause first', async (t) => {
   using receiver = await AlertReceiver.start()
   await createManager(t, receiver, ['a', 'b', 'c', 'd', 'e', 'f', 'g', 'h']).restartAndRun(12)
-  const [{ Text, Alerts: all } = assert.fail(), ...others] = receiver.received.map(({ body }) => JSON.parse(body) as AlertMessage)
+  const [{ Text, Alerts: all } = assert.fail(), ...others] = receiver.received.map(
+    ({ body }) => JSON.parse(body) as AlertMessage,
+  )
   assert.deepEqual([all.length, others], [8, []])
-  assert.match(Text, /^Warning: 8 problems, all with one cause: No such image\.\n(- Service \w is down.*\n){8}"essaim status"/)
+  assert.match(
+    Text,
+    /^Warning: 8 problems, all with one cause: No such image\.\n(- Service \w is down.*\n){8}"essaim status"/,
+  )
 })

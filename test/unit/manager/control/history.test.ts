@@ -124,7 +124,11 @@ for (const [state, error, text] of [
   [TaskState.FAILED, 'killed: out of memory (limit 64 MiB)', 'failed: it ran out of memory (limit 64 MiB)'],
   [TaskState.FAILED, 'task: non-zero exit (139)', 'failed: it exited with status 139 (segmentation fault)'],
   [TaskState.FAILED, 'task: non-zero exit (137): dockerexec: unhealthy container', 'failed: its health check failed'],
-  [TaskState.FAILED, 'task: non-zero exit (255): its node went down', 'ended, because its machine lost power or was restarted'],
+  [
+    TaskState.FAILED,
+    'task: non-zero exit (255): its node went down',
+    'ended, because its machine lost power or was restarted',
+  ],
   [TaskState.REJECTED, 'No such image: \u001b[2J', 'could not start: No such image:  [2J'],
   [TaskState.PENDING, 'no suitable node', 'had to wait: no suitable node'],
   [TaskState.COMPLETE, '', 'exited by itself, with status 0'],
