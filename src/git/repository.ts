@@ -1,11 +1,12 @@
 /** Lists the branches of a repository, and checks commits out. Nothing is kept between two calls. */
-import { chownSync, mkdirSync, writeFileSync } from 'node:fs'
+import { chownSync, lstatSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { GitListing } from '../../proto/gen/git.ts'
 import type { GitSource } from '../../proto/gen/objects.ts'
 import { hasCode, invalidArgument, notFound, unavailable } from '../base/errors.ts'
 import { Glob } from '../base/glob.ts'
-import { NOBODY, TUNNEL, withGit, type Git } from '../build/git-sandbox.ts'
+import { NOBODY, TUNNEL, withGit, type Git, type GitSandbox } from '../build/git-sandbox.ts'
+import { resolveWithin } from '../runtime/layers/index.ts'
 import type { LoopbackAccess } from '../runtime/registry/index.ts'
 import { readTextInRoot } from '../runtime/tree/index.ts'
 import { isBranchName, parseGitAddress } from '../syntax/git-address.ts'
@@ -81,14 +82,13 @@ function writeForGit(path: string, text: string): void {
 
 function withRepository<T>(
   { source, folder, signal }: RepositoryCall,
-  options: { readonly timeoutMs: number; readonly env?: Readonly<Record<string, string>> },
+  options: Pick<GitSandbox, 'timeoutMs' | 'maxFileBytes'> & Partial<Pick<GitSandbox, 'env'>>,
   work: (git: Git) => Promise<T>,
 ): Promise<T> {
   if (source.hostKey !== '') writeForGit(join(folder, KNOWN_HOSTS), `${HOST_ALIAS} ${source.hostKey}\n`)
   const { host } = parseGitAddress(source.url)
   const env = { ...toEnvironment(source), ...options.env }
-  const limits = { timeoutMs: options.timeoutMs, maxFileBytes: MAX_COMMIT_BYTES }
-  return withGit({ folder, host, loopback: accessOf(source), env, signal, ...limits }, work)
+  return withGit({ ...options, folder, host, loopback: accessOf(source), env, signal }, work)
 }
 
 /** Returns the key that an SSH server has shown during a call, or ''. */
@@ -98,7 +98,7 @@ export const readHostKey = (folder: string): string => readTextInRoot(folder, KN
 export function listBranches(call: RepositoryCall): Promise<GitListing> {
   const { url, previews } = call.source
   const pattern = previews && new Glob(previews.pattern, { slashes: true })
-  return withRepository(call, { timeoutMs: LIST_TIMEOUT_MS }, async (git) => {
+  return withRepository(call, { timeoutMs: LIST_TIMEOUT_MS, maxFileBytes: BLOCK_BYTES }, async (git) => {
     const branch =
       call.source.branch ||
       (/^ref: refs\/heads\/(.+)\tHEAD$/m.exec(await git('ls-remote', '--symref', '--', url, 'HEAD'))?.[1] ?? '')
@@ -119,12 +119,10 @@ export function listBranches(call: RepositoryCall): Promise<GitListing> {
  */
 export function checkOut(call: RepositoryCall, branch: string, roomBytes: () => number): Promise<Checkout> {
   const { source, folder } = call
-  const requireRoom = (bytes: number): void => {
-    if (bytes > roomBytes()) throw unavailable('no-room', "the leader's disk has no room for the commit")
-  }
+  // Another checkout may use the same room.
+  const maxFileBytes = Math.max(BLOCK_BYTES, Math.min(MAX_COMMIT_BYTES, roomBytes() / 2))
   const env = { GIT_DIR: '/tmp/git', GIT_WORK_TREE: `/tmp/${WORK_TREE}` }
-  return withRepository(call, { timeoutMs: FETCH_TIMEOUT_MS, env }, async (git) => {
-    requireRoom(1)
+  return withRepository(call, { timeoutMs: FETCH_TIMEOUT_MS, maxFileBytes, env }, async (git) => {
     for (const name of [WORK_TREE, 'git', 'git/info']) {
       mkdirSync(join(folder, name))
       chownSync(join(folder, name), NOBODY, NOBODY)
@@ -133,11 +131,14 @@ export function checkOut(call: RepositoryCall, branch: string, roomBytes: () => 
     await git('init', '--quiet')
     // One pack, which the limit for files stops. Nothing else is fetched or started.
     const plain = ['--keep', '--depth=1', '--no-tags', '--no-recurse-submodules', '--no-auto-gc']
-    await git('fetch', '--quiet', ...plain, '--', source.url, `refs/heads/${branch}`)
+    await git('fetch', '--quiet', ...plain, '--', source.url, `refs/heads/${branch}`).catch((error: unknown) => {
+      if (findLargestPack(folder) + BLOCK_BYTES < maxFileBytes) throw error
+      throw maxFileBytes < MAX_COMMIT_BYTES ? noRoom() : invalidArgument('bad-commit', TOO_LARGE)
+    })
     try {
       const [commit = '', subject = ''] = (await git('log', '-1', '--format=%H%n%s', 'FETCH_HEAD', '--')).split('\n')
       const { bytes, submodules } = survey(await git('ls-tree', '-r', '-t', '-l', '-z', commit))
-      requireRoom(bytes)
+      if (bytes > roomBytes() / 2) throw noRoom()
       await git('read-tree', '--reset', '-u', commit)
       return { commit, subject, submodules }
     } catch (error) {
@@ -146,6 +147,15 @@ export function checkOut(call: RepositoryCall, branch: string, roomBytes: () => 
       throw invalidArgument('bad-commit', error.message.includes('output is longer') ? TOO_LARGE : error.message)
     }
   })
+}
+
+const noRoom = (): Error => unavailable('no-room', "the leader's disk has no room for the commit")
+
+/** git does not say that it has reached the limit for files. Returns bytes. */
+function findLargestPack(folder: string): number {
+  const packs = resolveWithin(folder, 'git/objects/pack')
+  if (packs === undefined || !lstatSync(packs).isDirectory()) return 0
+  return readdirSync(packs).reduce((largest, name) => Math.max(largest, lstatSync(join(packs, name)).size), 0)
 }
 
 /** A few objects can describe billions of files, so they are counted before they are written. */

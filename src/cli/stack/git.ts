@@ -10,6 +10,7 @@ import type { Cli, CommandSpec, OptionSpec, OptionValues } from '../command.ts'
 import { toLines } from '../output/releases.ts'
 import { renderTable } from '../output/table.ts'
 import { registryAuthOf } from '../registry-auth.ts'
+import { announceWait } from '../waiting.ts'
 import { currentFolder } from './folder.ts'
 import { isRefusal, showRelease } from './follow.ts'
 import { COMPOSE_FILE, CONFIRM, stackPath, WAIT_OPTIONS } from './options.ts'
@@ -108,22 +109,29 @@ export async function deployFromGit(cli: Cli, stack: string, options: OptionValu
 /** Changes the settings, and waits for the release that this causes. */
 async function change(cli: Cli, stack: string, body: StackGitUpdate, options: OptionValues): Promise<number> {
   let git = await cli.client().json<StackGit>('POST', gitPath(stack), { body })
-  const isDue = (): boolean => git.Error === undefined && findBranch(git, stack)?.Commit === undefined
-  const deploys = isDue() && options['detach'] !== true
-  for (const startMs = cli.now(); deploys && isDue();) {
-    if (cli.now() - startMs > PATIENCE_MS)
-      throw failedPrecondition('git-slow', `the commit is still waiting; "essaim stack git ${stack}" shows its state`)
-    await delay(POLL_MS, undefined, { signal: cli.signal })
-    git = await cli
-      .client()
-      .json<StackGit>('GET', gitPath(stack), { signal: cli.signal })
-      .catch((error: unknown) => (isRefusal(error) ? Promise.reject(error as Error) : git))
-  }
+  const deploys = isDue(git, stack) && options['detach'] !== true
+  if (deploys) git = await announceWait(cli.stderr, 'Reading the repository', awaitCommit(cli, stack))
   if (options['quiet'] !== true || git.Error !== undefined) cli.stdout.write(formatSettings(git))
   return deploys ? await showOutcome(cli, git, stack, options) : 0
 }
 
 const findBranch = ({ Branches }: StackGit, stack: string) => Branches.find(({ Stack }) => Stack === stack)
+
+const isDue = (git: StackGit, stack: string): boolean =>
+  git.Error === undefined && findBranch(git, stack)?.Commit === undefined
+
+async function awaitCommit(cli: Cli, stack: string): Promise<StackGit> {
+  for (const startMs = cli.now(); cli.now() - startMs < PATIENCE_MS;) {
+    await delay(POLL_MS, undefined, { signal: cli.signal })
+    try {
+      const git = await cli.client().json<StackGit>('GET', gitPath(stack), { signal: cli.signal })
+      if (!isDue(git, stack)) return git
+    } catch (error) {
+      if (isRefusal(error)) throw error
+    }
+  }
+  throw failedPrecondition('git-slow', `the commit is still waiting; "essaim stack git ${stack}" shows its state`)
+}
 
 async function showOutcome(cli: Cli, git: StackGit, stack: string, options: OptionValues): Promise<number> {
   const { Commit = '', Subject = '', State, Error, Release: number, URL, Warnings = [] } = findBranch(git, stack) ?? {}
@@ -182,6 +190,8 @@ function formatBranches(branches: readonly FollowedBranch[]): string {
 /** Makes a stack stop following its repository. Returns false if it follows none. */
 export async function disconnect(cli: Cli, stack: string): Promise<boolean> {
   try {
+    // A removal that finds nothing would be a failure in the audit log.
+    if ((await cli.client().json<StackGit>('GET', gitPath(stack))).Stack !== stack) return false
     await cli.client().json('DELETE', gitPath(stack))
     return true
   } catch (error) {
