@@ -25,7 +25,7 @@ async function startGitea(scene: GitScene): Promise<string> {
   const gitea = `env GITEA_I_AM_BEING_UNSAFE_RUNNING_AS_ROOT=true gitea --config ${config} --work-path ${folder}/gitea`
   await scene.run(`mkdir gitea; ${gitea} migrate
     ${gitea} admin user create --username ada --random-password --email ada@example.org --must-change-password=false
-    ${gitea} admin user generate-access-token --username ada --scopes write:repository,write:user --raw >token`)
+    ${gitea} admin user generate-access-token --username ada --scopes write:repository,write:user --raw | grep -xE '[a-f0-9]{40}' >token`)
   scene.serve(...gitea.split(' '), 'web').stdout?.resume()
   await eventually('Gitea', () => scene.run(`curl -sf --cacert ca.pem ${origin}/api/healthz`), 90_000)
   return origin

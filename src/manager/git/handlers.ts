@@ -117,9 +117,12 @@ function update(
     throw resourceExhausted('bad-repository', 'the settings of a repository may have 64 KiB')
   const differs = (...keys: readonly (keyof GitSource)[]): boolean =>
     keys.some((key) => !isDeepStrictEqual(current[key], next[key]))
-  const shapesPreviews = (['domain', 'sleepMs'] as const).some((key) => current.previews?.[key] !== next.previews?.[key])
+  const shapesPreviews = (['domain', 'sleepMs'] as const).some(
+    (key) => current.previews?.[key] !== next.previews?.[key],
+  )
   const isOutdated = (branch: GitBranch): boolean =>
-    branch.stack !== '' && (differs('url', 'files') || (isPreview(next, branch) ? shapesPreviews : differs('adminRights')))
+    branch.stack !== '' &&
+    (differs('url', 'files') || (isPreview(next, branch) ? shapesPreviews : differs('adminRights')))
   const branches = next.branches.map((branch) => {
     if (change.Redeploy === true && branch.stack === stack)
       return { ...branch, commit: '', digest: '', reported: '', confirmed: change.Confirmed ?? [] }

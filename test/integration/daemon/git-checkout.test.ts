@@ -20,16 +20,27 @@ test("a download stops when it would fill the leader's disk, and attributes do n
     rmSync(root, { recursive: true })
   })
   await once(server.stdout, 'data')
-  const git = (...args: readonly string[]) => execFileSync('git', ['-C', root, '-c', 'user.name=a', '-c', 'user.email=a@b', ...args])
+  const git = (...args: readonly string[]) =>
+    execFileSync('git', ['-C', root, '-c', 'user.name=a', '-c', 'user.email=a@b', ...args])
   git('init', '--quiet', '--initial-branch=main', 'public')
-  for (const [name, content] of Object.entries({ large: randomBytes(1 << 20), id: '$Id$', '.gitattributes': 'id ident' }))
+  for (const [name, content] of Object.entries({
+    large: randomBytes(1 << 20),
+    id: '$Id$',
+    '.gitattributes': 'id ident',
+  }))
     writeFileSync(join(root, 'public', name), content)
   git('-C', 'public', 'add', '.')
   git('-C', 'public', 'commit', '--quiet', '--message=large')
-  const source = GitSource.create({ url: 'https://127.0.0.1:8443/public', caPem: pem.slice(pem.indexOf('-----BEGIN CERT')) })
+  const source = GitSource.create({
+    url: 'https://127.0.0.1:8443/public',
+    caPem: pem.slice(pem.indexOf('-----BEGIN CERT')),
+  })
   const createCall = () => ({ source, folder: mkdtempSync(join(root, 'call-')), signal: t.signal })
 
-  await assert.rejects(checkOut(createCall(), 'main', () => 1 << 20), { code: 'no-room' })
+  await assert.rejects(
+    checkOut(createCall(), 'main', () => 1 << 20),
+    { code: 'no-room' },
+  )
   const call = createCall()
   assert.equal((await checkOut(call, 'main', () => 1 << 30)).subject, 'large')
   assert.equal(readFileSync(join(call.folder, 'tree/id'), 'utf8'), '$Id$')
