@@ -58,7 +58,8 @@ const ALLOWED = {
   'file-trees': ['api-types'],
   git: ['api-types', 'build', 'compose', 'file-trees', 'ingress/routes', 'peer', 'runtime', 'syntax'],
   'release-images': ['access', 'api-types', 'build', 'file-trees', 'peer', 'runtime'],
-  cli: ['api-types', 'compose', 'dashboard', 'file-trees', 'preflight', 'syntax'],
+  machines: ['api-types', 'peer'],
+  cli: ['machines/scripts.ts', 'api-types', 'compose', 'dashboard', 'file-trees', 'preflight', 'syntax'],
   preflight: [],
 }
 const FOLDERS = Object.keys(ALLOWED)
@@ -84,6 +85,7 @@ const MANAGER_ALLOWED = {
   builds: ['store', 'orchestrator', 'placement', 'rpc'],
   git: ['store', 'control', 'releases', 'rpc'],
   forecast: ['store', 'orchestrator', 'placement', 'scheduler', 'volumes'],
+  maintenance: ['store', 'forecast', 'orchestrator', 'raft'],
   releases: [
     'store',
     'acme',
@@ -147,6 +149,7 @@ const PURE = [
   'src/ingress/routes/**/*.ts',
   'src/manager/{constraint,placement}/*.ts',
   'src/manager/history/!(recorder).ts',
+  'src/manager/maintenance/!(index).ts',
   'src/manager/raft/core/**/*.ts',
   'src/manager/scheduler/!(loop).ts',
   'src/replication/protocol/*.ts',

@@ -11,18 +11,20 @@ ARCHITECTURES=(amd64 arm64)
 
 usage() {
   cat <<'USAGE'
-usage: ESSAIM_SIGNING_KEY=$(gpg --armor --export-secret-keys ID) npm run release -- [--out FOLDER] [--draft]
+usage: ESSAIM_SIGNING_KEY=$(gpg --armor --export-secret-keys ID) npm run release -- [--out FOLDER] [--url URL] [--draft]
 
   --out FOLDER  the repository (default: out/release); packages of earlier releases in it stay available
+  --url URL     where the folder will be served; the client then installs from there, unless the user names a package
   --draft       allow changed files, and a version without a tag or a section in CHANGELOG.md; compress less
 USAGE
 }
 fail() { printf 'release: %s\n' "$*" >&2; exit 1; }
 
-out='' draft=no
+out='' url='' draft=no
 while [ $# -gt 0 ]; do
   case "$1" in
     --out) [ $# -ge 2 ] || fail '--out takes a folder'; out=$(readlink -m "$2"); shift ;;
+    --url) [ $# -ge 2 ] || fail '--url takes an address'; url=$2; shift ;;
     --draft) draft=yes ;;
     -h | --help) usage; exit ;;
     *) usage >&2; fail "unknown option '$1'" ;;
@@ -55,7 +57,8 @@ build_packages() {
   for architecture in "${ARCHITECTURES[@]}"; do
     $node deploy/package/main.ts --arch "$architecture" --compression $compression --out "$work/new/pool"
   done
-  $node deploy/package/client.ts --out "$work/new/client"
+  sign --armor --output "$work/new/essaim.asc" --export
+  $node deploy/package/client.ts --out "$work/new/client" ${url:+--repository "$url" --key "$work/new/essaim.asc"}
 }
 
 # Writes apt's lists and the checksums, and signs them. Runs in the repository's folder.
@@ -76,7 +79,6 @@ write_lists() {
   sha256sum pool/*.deb >SHA256SUMS
   sign --armor --detach-sign SHA256SUMS
   sign --armor --detach-sign "client/essaim-$version.tgz"
-  sign --armor --output essaim.asc --export
 }
 
 # Takes over the packages of earlier releases. They are about to be signed again, so they must be the ones that were

@@ -1,15 +1,16 @@
 /**
  * Packs the `essaim` command and the dashboard's page from `dist/` as an npm package, for macOS, Windows and Linux.
  *
- *     node deploy/package/client.ts [--out FOLDER]
+ *     node deploy/package/client.ts [--out FOLDER] [--repository URL --key FILE]
  *
- * Prints the file.
+ * Prints the file. `swarm init --ssh` of this client installs from the repository, unless the user names a package.
  */
 import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
 import { create } from 'tar'
+import { checkRepository } from '../../src/api-types/maintenance.ts'
 
 const ROOT = join(import.meta.dirname, '../..')
 const OLDEST_NODE = 24
@@ -23,7 +24,7 @@ if (parseInt(process.versions.node, 10) < ${OLDEST_NODE}) {
 require('./essaim.cjs')
 `
 
-const { values } = parseArgs({ options: { out: { type: 'string', default: join(ROOT, 'out') } } })
+const { values } = parseArgs({ options: { out: { type: 'string', default: join(ROOT, 'out') }, repository: { type: 'string' }, key: { type: 'string', default: '' } } })
 const { name, version, license } = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8')) as Record<
   string,
   string
@@ -47,6 +48,11 @@ try {
   copy('docs/guides/laptop.md', 'README.md')
   writeFileSync(join(staged, 'package/main.cjs'), ENTRY, { mode: 0o755 })
   writeFileSync(join(staged, 'package/package.json'), `${JSON.stringify(manifest, undefined, 2)}\n`)
+  if (values.repository !== undefined) {
+    const [URL, Key] = [values.repository.replace(/\/+$/, ''), readFileSync(values.key, 'utf8')]
+    checkRepository(URL, Key)
+    writeFileSync(join(staged, 'package/repository.json'), JSON.stringify({ URL, Key }))
+  }
   mkdirSync(values.out, { recursive: true })
   // Without times and owners, two builds of one commit are identical.
   create({ file, cwd: staged, gzip: true, portable: true, mtime: new Date(0), sync: true }, ['package'])

@@ -45,6 +45,13 @@ import { ImageTicket, LogLine, LogOptions } from "./dispatcher.ts";
 import { Forecast, ForecastRequest } from "./forecast.ts";
 import { GitRequest, GitResult, GitSourceChange } from "./git.ts";
 import {
+  MachineOrders,
+  MachineReports,
+  MaintenanceChange,
+  RebootForecast,
+  RebootForecastRequest,
+} from "./maintenance.ts";
+import {
   AlertSettings,
   AlertTarget,
   ApiSettings,
@@ -54,6 +61,7 @@ import {
   Config,
   ConfigSpec,
   HttpSettings,
+  Maintenance,
   Network,
   NetworkSpec,
   Node,
@@ -6132,6 +6140,43 @@ export const ControlService = {
     responseSerialize: (value: Forecast) => Buffer.from(Forecast.encode(value).finish()),
     responseDeserialize: (value: Buffer) => Forecast.decode(value),
   },
+  startMaintenance: {
+    path: "/essaim.v1.Control/StartMaintenance",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: Maintenance) => Buffer.from(Maintenance.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => Maintenance.decode(value),
+    responseSerialize: (value: Maintenance) => Buffer.from(Maintenance.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => Maintenance.decode(value),
+  },
+  changeMaintenance: {
+    path: "/essaim.v1.Control/ChangeMaintenance",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: MaintenanceChange) => Buffer.from(MaintenanceChange.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => MaintenanceChange.decode(value),
+    responseSerialize: (value: Maintenance) => Buffer.from(Maintenance.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => Maintenance.decode(value),
+  },
+  /** Makes the next step, and returns what essaimd must tell the nodes. Their answers go into the next call. */
+  advanceMaintenance: {
+    path: "/essaim.v1.Control/AdvanceMaintenance",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: MachineReports) => Buffer.from(MachineReports.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => MachineReports.decode(value),
+    responseSerialize: (value: MachineOrders) => Buffer.from(MachineOrders.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => MachineOrders.decode(value),
+  },
+  forecastReboot: {
+    path: "/essaim.v1.Control/ForecastReboot",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: RebootForecastRequest) => Buffer.from(RebootForecastRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => RebootForecastRequest.decode(value),
+    responseSerialize: (value: RebootForecast) => Buffer.from(RebootForecast.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => RebootForecast.decode(value),
+  },
   createService: {
     path: "/essaim.v1.Control/CreateService",
     requestStream: false,
@@ -6970,6 +7015,11 @@ export interface ControlServer extends UntypedServiceImplementation {
   updateNode: handleUnaryCall<UpdateNodeRequest, Node>;
   removeNode: handleUnaryCall<RemoveRequest, Empty>;
   forecastNode: handleUnaryCall<ForecastRequest, Forecast>;
+  startMaintenance: handleUnaryCall<Maintenance, Maintenance>;
+  changeMaintenance: handleUnaryCall<MaintenanceChange, Maintenance>;
+  /** Makes the next step, and returns what essaimd must tell the nodes. Their answers go into the next call. */
+  advanceMaintenance: handleUnaryCall<MachineReports, MachineOrders>;
+  forecastReboot: handleUnaryCall<RebootForecastRequest, RebootForecast>;
   createService: handleUnaryCall<CreateServiceRequest, ServiceReply>;
   listServices: handleUnaryCall<ListRequest, ServiceList>;
   getService: handleUnaryCall<GetRequest, Service>;
@@ -7173,6 +7223,67 @@ export interface ControlClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: Forecast) => void,
+  ): ClientUnaryCall;
+  startMaintenance(
+    request: Maintenance,
+    callback: (error: ServiceError | null, response: Maintenance) => void,
+  ): ClientUnaryCall;
+  startMaintenance(
+    request: Maintenance,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Maintenance) => void,
+  ): ClientUnaryCall;
+  startMaintenance(
+    request: Maintenance,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Maintenance) => void,
+  ): ClientUnaryCall;
+  changeMaintenance(
+    request: MaintenanceChange,
+    callback: (error: ServiceError | null, response: Maintenance) => void,
+  ): ClientUnaryCall;
+  changeMaintenance(
+    request: MaintenanceChange,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Maintenance) => void,
+  ): ClientUnaryCall;
+  changeMaintenance(
+    request: MaintenanceChange,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Maintenance) => void,
+  ): ClientUnaryCall;
+  /** Makes the next step, and returns what essaimd must tell the nodes. Their answers go into the next call. */
+  advanceMaintenance(
+    request: MachineReports,
+    callback: (error: ServiceError | null, response: MachineOrders) => void,
+  ): ClientUnaryCall;
+  advanceMaintenance(
+    request: MachineReports,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: MachineOrders) => void,
+  ): ClientUnaryCall;
+  advanceMaintenance(
+    request: MachineReports,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: MachineOrders) => void,
+  ): ClientUnaryCall;
+  forecastReboot(
+    request: RebootForecastRequest,
+    callback: (error: ServiceError | null, response: RebootForecast) => void,
+  ): ClientUnaryCall;
+  forecastReboot(
+    request: RebootForecastRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: RebootForecast) => void,
+  ): ClientUnaryCall;
+  forecastReboot(
+    request: RebootForecastRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: RebootForecast) => void,
   ): ClientUnaryCall;
   createService(
     request: CreateServiceRequest,

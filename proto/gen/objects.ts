@@ -1301,6 +1301,8 @@ export interface Node {
   readonly ordinal: number;
   /** `VolumeReport.store_index` of the node's last report that data is gone. Earlier reports must not bring it back. */
   readonly volumesReportedAt: number;
+  /** Set while `essaim node reboot` has taken the node. It gets no new tasks then, whatever its availability says. */
+  readonly eviction?: Eviction | undefined;
 }
 
 export interface IpamConfig {
@@ -1781,6 +1783,12 @@ export interface ClusterSpec {
   /** "binpack", "spread" or "pack". */
   readonly schedulerStrategy: string;
   readonly nodeCertExpiryMs: number;
+  /** New overlays are encrypted, unless their options say otherwise. */
+  readonly encryptOverlays?:
+    | boolean
+    | undefined;
+  /** Where the cluster has last got its packages. */
+  readonly repository?: PackageRepository | undefined;
 }
 
 export interface ClusterSpec_RaftConfig {
@@ -1935,7 +1943,11 @@ export interface Cluster {
   readonly demotedNodes: { [key: string]: number };
   readonly backup: BackupSettings | undefined;
   readonly api?: ApiSettings | undefined;
-  readonly alerts?: AlertSettings | undefined;
+  readonly alerts?:
+    | AlertSettings
+    | undefined;
+  /** The current or last upgrade or reboot. */
+  readonly maintenance?: Maintenance | undefined;
 }
 
 export interface Cluster_BlacklistedCertificatesEntry {
@@ -1946,6 +1958,85 @@ export interface Cluster_BlacklistedCertificatesEntry {
 export interface Cluster_DemotedNodesEntry {
   readonly key: string;
   readonly value: number;
+}
+
+export interface PackageRepository {
+  readonly url: string;
+  /** The OpenPGP key that has signed it, in ASCII armor. */
+  readonly key: string;
+}
+
+/** An upgrade or a reboot, which takes one node after the other. See docs/design/machines.md. */
+export interface Maintenance {
+  /** Later ones sort after earlier ones. */
+  readonly id: string;
+  /** A `MaintenanceState` of src/api-types/maintenance.ts. */
+  readonly state: string;
+  /** Absent for a reboot. */
+  readonly upgrade?: Upgrade | undefined;
+  readonly members: readonly Maintenance_Member[];
+  readonly turn?:
+    | Maintenance_Turn
+    | undefined;
+  /** For one node. */
+  readonly timeoutMs: number;
+  /** When the last step was made. */
+  readonly changedAtMs: number;
+  /** What the next step waits for. */
+  readonly waiting: string;
+  readonly error: string;
+}
+
+export interface Maintenance_Member {
+  readonly nodeId: string;
+  readonly hostname: string;
+  /** A `MemberState` of src/api-types/maintenance.ts. */
+  readonly state: string;
+  /** Of the machine, at the start. */
+  readonly bootId: string;
+}
+
+/** The node that is being changed, and what worked before. */
+export interface Maintenance_Turn {
+  readonly nodeId: string;
+  readonly sinceMs: number;
+  /** The number of running tasks of each service that had one on the node. */
+  readonly running: { [key: string]: number };
+  /** The keys of the node's own faults. */
+  readonly faults: readonly string[];
+  readonly eviction?: Eviction | undefined;
+}
+
+export interface Maintenance_Turn_RunningEntry {
+  readonly key: string;
+  readonly value: number;
+}
+
+/** Has either files or a repository. */
+export interface Upgrade {
+  readonly files: readonly Upgrade_File[];
+  readonly repository?:
+    | PackageRepository
+    | undefined;
+  /** "" until a node has the package, unless the user has chosen it. */
+  readonly version: string;
+  /** It waits at the end until the user finishes or undoes it. */
+  readonly trial: boolean;
+}
+
+export interface Upgrade_File {
+  readonly architecture: string;
+  /** SHA-256 in hexadecimal. */
+  readonly digest: string;
+  /** The manager that has received it. */
+  readonly nodeId: string;
+}
+
+/** The tasks that must leave a node before its reboot. */
+export interface Eviction {
+  readonly taskIds: readonly string[];
+  /** Also the tasks of global services. They leave last. */
+  readonly global: boolean;
 }
 
 /** What `essaim alert add` sets. The alerts themselves are not in the store: see src/alerts. */
@@ -11007,6 +11098,7 @@ function createBaseNode(): Node {
     role: 0,
     ordinal: 0,
     volumesReportedAt: 0,
+    eviction: undefined,
   };
 }
 
@@ -11044,6 +11136,9 @@ export const Node = {
     }
     if (message.volumesReportedAt !== 0) {
       writer.uint32(88).int64(message.volumesReportedAt);
+    }
+    if (message.eviction !== undefined) {
+      Eviction.encode(message.eviction, writer.uint32(482).fork()).ldelim();
     }
     return writer;
   },
@@ -11132,6 +11227,13 @@ export const Node = {
 
           message.volumesReportedAt = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 60:
+          if (tag !== 482) {
+            break;
+          }
+
+          message.eviction = Eviction.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -11165,6 +11267,9 @@ export const Node = {
     message.role = object.role ?? 0;
     message.ordinal = object.ordinal ?? 0;
     message.volumesReportedAt = object.volumesReportedAt ?? 0;
+    message.eviction = (object.eviction !== undefined && object.eviction !== null)
+      ? Eviction.fromPartial(object.eviction)
+      : undefined;
     return message;
   },
 };
@@ -14833,6 +14938,8 @@ function createBaseClusterSpec(): ClusterSpec {
     defaultLogDriver: undefined,
     schedulerStrategy: "",
     nodeCertExpiryMs: 0,
+    encryptOverlays: undefined,
+    repository: undefined,
   };
 }
 
@@ -14876,6 +14983,12 @@ export const ClusterSpec = {
     }
     if (message.nodeCertExpiryMs !== 0) {
       writer.uint32(104).int64(message.nodeCertExpiryMs);
+    }
+    if (message.encryptOverlays !== undefined) {
+      writer.uint32(480).bool(message.encryptOverlays);
+    }
+    if (message.repository !== undefined) {
+      PackageRepository.encode(message.repository, writer.uint32(490).fork()).ldelim();
     }
     return writer;
   },
@@ -14978,6 +15091,20 @@ export const ClusterSpec = {
 
           message.nodeCertExpiryMs = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 60:
+          if (tag !== 480) {
+            break;
+          }
+
+          message.encryptOverlays = reader.bool();
+          continue;
+        case 61:
+          if (tag !== 490) {
+            break;
+          }
+
+          message.repository = PackageRepository.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -15011,6 +15138,10 @@ export const ClusterSpec = {
       : undefined;
     message.schedulerStrategy = object.schedulerStrategy ?? "";
     message.nodeCertExpiryMs = object.nodeCertExpiryMs ?? 0;
+    message.encryptOverlays = object.encryptOverlays ?? undefined;
+    message.repository = (object.repository !== undefined && object.repository !== null)
+      ? PackageRepository.fromPartial(object.repository)
+      : undefined;
     return message;
   },
 };
@@ -16092,6 +16223,7 @@ function createBaseCluster(): Cluster {
     backup: undefined,
     api: undefined,
     alerts: undefined,
+    maintenance: undefined,
   };
 }
 
@@ -16144,6 +16276,9 @@ export const Cluster = {
     }
     if (message.alerts !== undefined) {
       AlertSettings.encode(message.alerts, writer.uint32(402).fork()).ldelim();
+    }
+    if (message.maintenance !== undefined) {
+      Maintenance.encode(message.maintenance, writer.uint32(482).fork()).ldelim();
     }
     return writer;
   },
@@ -16273,6 +16408,13 @@ export const Cluster = {
 
           message.alerts = AlertSettings.decode(reader, reader.uint32());
           continue;
+        case 60:
+          if (tag !== 482) {
+            break;
+          }
+
+          message.maintenance = Maintenance.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -16327,6 +16469,9 @@ export const Cluster = {
     message.api = (object.api !== undefined && object.api !== null) ? ApiSettings.fromPartial(object.api) : undefined;
     message.alerts = (object.alerts !== undefined && object.alerts !== null)
       ? AlertSettings.fromPartial(object.alerts)
+      : undefined;
+    message.maintenance = (object.maintenance !== undefined && object.maintenance !== null)
+      ? Maintenance.fromPartial(object.maintenance)
       : undefined;
     return message;
   },
@@ -16440,6 +16585,645 @@ export const Cluster_DemotedNodesEntry = {
     const message = createBaseCluster_DemotedNodesEntry() as any;
     message.key = object.key ?? "";
     message.value = object.value ?? 0;
+    return message;
+  },
+};
+
+function createBasePackageRepository(): PackageRepository {
+  return { url: "", key: "" };
+}
+
+export const PackageRepository = {
+  encode(message: PackageRepository, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.url !== "") {
+      writer.uint32(10).string(message.url);
+    }
+    if (message.key !== "") {
+      writer.uint32(18).string(message.key);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): PackageRepository {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBasePackageRepository() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.url = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<PackageRepository>): PackageRepository {
+    return PackageRepository.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<PackageRepository>): PackageRepository {
+    const message = createBasePackageRepository() as any;
+    message.url = object.url ?? "";
+    message.key = object.key ?? "";
+    return message;
+  },
+};
+
+function createBaseMaintenance(): Maintenance {
+  return {
+    id: "",
+    state: "",
+    upgrade: undefined,
+    members: [],
+    turn: undefined,
+    timeoutMs: 0,
+    changedAtMs: 0,
+    waiting: "",
+    error: "",
+  };
+}
+
+export const Maintenance = {
+  encode(message: Maintenance, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    if (message.state !== "") {
+      writer.uint32(18).string(message.state);
+    }
+    if (message.upgrade !== undefined) {
+      Upgrade.encode(message.upgrade, writer.uint32(26).fork()).ldelim();
+    }
+    for (const v of message.members) {
+      Maintenance_Member.encode(v!, writer.uint32(34).fork()).ldelim();
+    }
+    if (message.turn !== undefined) {
+      Maintenance_Turn.encode(message.turn, writer.uint32(42).fork()).ldelim();
+    }
+    if (message.timeoutMs !== 0) {
+      writer.uint32(48).int64(message.timeoutMs);
+    }
+    if (message.changedAtMs !== 0) {
+      writer.uint32(56).int64(message.changedAtMs);
+    }
+    if (message.waiting !== "") {
+      writer.uint32(66).string(message.waiting);
+    }
+    if (message.error !== "") {
+      writer.uint32(74).string(message.error);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Maintenance {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseMaintenance() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.id = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.state = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.upgrade = Upgrade.decode(reader, reader.uint32());
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.members.push(Maintenance_Member.decode(reader, reader.uint32()));
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.turn = Maintenance_Turn.decode(reader, reader.uint32());
+          continue;
+        case 6:
+          if (tag !== 48) {
+            break;
+          }
+
+          message.timeoutMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 7:
+          if (tag !== 56) {
+            break;
+          }
+
+          message.changedAtMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 8:
+          if (tag !== 66) {
+            break;
+          }
+
+          message.waiting = reader.string();
+          continue;
+        case 9:
+          if (tag !== 74) {
+            break;
+          }
+
+          message.error = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Maintenance>): Maintenance {
+    return Maintenance.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Maintenance>): Maintenance {
+    const message = createBaseMaintenance() as any;
+    message.id = object.id ?? "";
+    message.state = object.state ?? "";
+    message.upgrade = (object.upgrade !== undefined && object.upgrade !== null)
+      ? Upgrade.fromPartial(object.upgrade)
+      : undefined;
+    message.members = object.members?.map((e) => Maintenance_Member.fromPartial(e)) || [];
+    message.turn = (object.turn !== undefined && object.turn !== null)
+      ? Maintenance_Turn.fromPartial(object.turn)
+      : undefined;
+    message.timeoutMs = object.timeoutMs ?? 0;
+    message.changedAtMs = object.changedAtMs ?? 0;
+    message.waiting = object.waiting ?? "";
+    message.error = object.error ?? "";
+    return message;
+  },
+};
+
+function createBaseMaintenance_Member(): Maintenance_Member {
+  return { nodeId: "", hostname: "", state: "", bootId: "" };
+}
+
+export const Maintenance_Member = {
+  encode(message: Maintenance_Member, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.nodeId !== "") {
+      writer.uint32(10).string(message.nodeId);
+    }
+    if (message.hostname !== "") {
+      writer.uint32(18).string(message.hostname);
+    }
+    if (message.state !== "") {
+      writer.uint32(26).string(message.state);
+    }
+    if (message.bootId !== "") {
+      writer.uint32(34).string(message.bootId);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Maintenance_Member {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseMaintenance_Member() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.nodeId = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.hostname = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.state = reader.string();
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.bootId = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Maintenance_Member>): Maintenance_Member {
+    return Maintenance_Member.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Maintenance_Member>): Maintenance_Member {
+    const message = createBaseMaintenance_Member() as any;
+    message.nodeId = object.nodeId ?? "";
+    message.hostname = object.hostname ?? "";
+    message.state = object.state ?? "";
+    message.bootId = object.bootId ?? "";
+    return message;
+  },
+};
+
+function createBaseMaintenance_Turn(): Maintenance_Turn {
+  return { nodeId: "", sinceMs: 0, running: {}, faults: [], eviction: undefined };
+}
+
+export const Maintenance_Turn = {
+  encode(message: Maintenance_Turn, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.nodeId !== "") {
+      writer.uint32(10).string(message.nodeId);
+    }
+    if (message.sinceMs !== 0) {
+      writer.uint32(16).int64(message.sinceMs);
+    }
+    Object.entries(message.running).forEach(([key, value]) => {
+      Maintenance_Turn_RunningEntry.encode({ key: key as any, value }, writer.uint32(26).fork()).ldelim();
+    });
+    for (const v of message.faults) {
+      writer.uint32(34).string(v!);
+    }
+    if (message.eviction !== undefined) {
+      Eviction.encode(message.eviction, writer.uint32(42).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Maintenance_Turn {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseMaintenance_Turn() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.nodeId = reader.string();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.sinceMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          const entry3 = Maintenance_Turn_RunningEntry.decode(reader, reader.uint32());
+          if (entry3.value !== undefined) {
+            message.running[entry3.key] = entry3.value;
+          }
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.faults.push(reader.string());
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.eviction = Eviction.decode(reader, reader.uint32());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Maintenance_Turn>): Maintenance_Turn {
+    return Maintenance_Turn.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Maintenance_Turn>): Maintenance_Turn {
+    const message = createBaseMaintenance_Turn() as any;
+    message.nodeId = object.nodeId ?? "";
+    message.sinceMs = object.sinceMs ?? 0;
+    message.running = Object.entries(object.running ?? {}).reduce<{ [key: string]: number }>((acc, [key, value]) => {
+      if (value !== undefined) {
+        acc[key] = globalThis.Number(value);
+      }
+      return acc;
+    }, {});
+    message.faults = object.faults?.map((e) => e) || [];
+    message.eviction = (object.eviction !== undefined && object.eviction !== null)
+      ? Eviction.fromPartial(object.eviction)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseMaintenance_Turn_RunningEntry(): Maintenance_Turn_RunningEntry {
+  return { key: "", value: 0 };
+}
+
+export const Maintenance_Turn_RunningEntry = {
+  encode(message: Maintenance_Turn_RunningEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== 0) {
+      writer.uint32(16).int64(message.value);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Maintenance_Turn_RunningEntry {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseMaintenance_Turn_RunningEntry() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.value = safeInteger(reader.int64() as unknown as number);
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Maintenance_Turn_RunningEntry>): Maintenance_Turn_RunningEntry {
+    return Maintenance_Turn_RunningEntry.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Maintenance_Turn_RunningEntry>): Maintenance_Turn_RunningEntry {
+    const message = createBaseMaintenance_Turn_RunningEntry() as any;
+    message.key = object.key ?? "";
+    message.value = object.value ?? 0;
+    return message;
+  },
+};
+
+function createBaseUpgrade(): Upgrade {
+  return { files: [], repository: undefined, version: "", trial: false };
+}
+
+export const Upgrade = {
+  encode(message: Upgrade, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.files) {
+      Upgrade_File.encode(v!, writer.uint32(10).fork()).ldelim();
+    }
+    if (message.repository !== undefined) {
+      PackageRepository.encode(message.repository, writer.uint32(18).fork()).ldelim();
+    }
+    if (message.version !== "") {
+      writer.uint32(26).string(message.version);
+    }
+    if (message.trial !== false) {
+      writer.uint32(32).bool(message.trial);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Upgrade {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseUpgrade() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.files.push(Upgrade_File.decode(reader, reader.uint32()));
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.repository = PackageRepository.decode(reader, reader.uint32());
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.version = reader.string();
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.trial = reader.bool();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Upgrade>): Upgrade {
+    return Upgrade.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Upgrade>): Upgrade {
+    const message = createBaseUpgrade() as any;
+    message.files = object.files?.map((e) => Upgrade_File.fromPartial(e)) || [];
+    message.repository = (object.repository !== undefined && object.repository !== null)
+      ? PackageRepository.fromPartial(object.repository)
+      : undefined;
+    message.version = object.version ?? "";
+    message.trial = object.trial ?? false;
+    return message;
+  },
+};
+
+function createBaseUpgrade_File(): Upgrade_File {
+  return { architecture: "", digest: "", nodeId: "" };
+}
+
+export const Upgrade_File = {
+  encode(message: Upgrade_File, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.architecture !== "") {
+      writer.uint32(10).string(message.architecture);
+    }
+    if (message.digest !== "") {
+      writer.uint32(18).string(message.digest);
+    }
+    if (message.nodeId !== "") {
+      writer.uint32(26).string(message.nodeId);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Upgrade_File {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseUpgrade_File() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.architecture = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.digest = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.nodeId = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Upgrade_File>): Upgrade_File {
+    return Upgrade_File.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Upgrade_File>): Upgrade_File {
+    const message = createBaseUpgrade_File() as any;
+    message.architecture = object.architecture ?? "";
+    message.digest = object.digest ?? "";
+    message.nodeId = object.nodeId ?? "";
+    return message;
+  },
+};
+
+function createBaseEviction(): Eviction {
+  return { taskIds: [], global: false };
+}
+
+export const Eviction = {
+  encode(message: Eviction, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.taskIds) {
+      writer.uint32(10).string(v!);
+    }
+    if (message.global !== false) {
+      writer.uint32(16).bool(message.global);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Eviction {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseEviction() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.taskIds.push(reader.string());
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.global = reader.bool();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Eviction>): Eviction {
+    return Eviction.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Eviction>): Eviction {
+    const message = createBaseEviction() as any;
+    message.taskIds = object.taskIds?.map((e) => e) || [];
+    message.global = object.global ?? false;
     return message;
   },
 };

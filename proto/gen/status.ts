@@ -97,6 +97,8 @@ export interface ProblemList {
   readonly nodes: number;
   /** The stack of each service, so that a user is told the number of its own. */
   readonly stacks: readonly string[];
+  /** A sentence about the upgrade or reboot that is under way. */
+  readonly maintenance?: string | undefined;
 }
 
 /** src/api-types/status.ts describes the fields that have no comment. */
@@ -840,7 +842,7 @@ export const RouteReport = {
 };
 
 function createBaseProblemList(): ProblemList {
-  return { problems: [], hasMajority: false, nodes: 0, stacks: [] };
+  return { problems: [], hasMajority: false, nodes: 0, stacks: [], maintenance: undefined };
 }
 
 export const ProblemList = {
@@ -856,6 +858,9 @@ export const ProblemList = {
     }
     for (const v of message.stacks) {
       writer.uint32(34).string(v!);
+    }
+    if (message.maintenance !== undefined) {
+      writer.uint32(482).string(message.maintenance);
     }
     return writer;
   },
@@ -895,6 +900,13 @@ export const ProblemList = {
 
           message.stacks.push(reader.string());
           continue;
+        case 60:
+          if (tag !== 482) {
+            break;
+          }
+
+          message.maintenance = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -913,6 +925,7 @@ export const ProblemList = {
     message.hasMajority = object.hasMajority ?? false;
     message.nodes = object.nodes ?? 0;
     message.stacks = object.stacks?.map((e) => e) || [];
+    message.maintenance = object.maintenance ?? undefined;
     return message;
   },
 };

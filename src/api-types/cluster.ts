@@ -40,7 +40,9 @@ export interface SwarmSpec {
   readonly Dispatcher?: Nullable<{ readonly HeartbeatPeriod?: number }>
   readonly CAConfig?: Nullable<CaConfig>
   readonly TaskDefaults?: Nullable<{ readonly LogDriver?: Nullable<Driver> }>
-  readonly EncryptionConfig?: Nullable<{ readonly AutoLockManagers?: boolean }>
+  readonly EncryptionConfig?: Nullable<{ readonly AutoLockManagers?: boolean; readonly EncryptOverlays?: boolean }>
+  /** Essaim only: where the cluster gets its packages. */
+  readonly Repository?: Nullable<{ readonly URL?: string; readonly Key?: string }>
 }
 
 export interface TlsInfo {

@@ -29,6 +29,7 @@ export type ProblemKind =
   | 'copy-lags'
   | 'key-expiry'
   | 'alert-undelivered'
+  | 'maintenance'
 
 export interface ProblemSubject {
   readonly Type: 'cluster' | 'node' | 'stack' | 'service' | 'network' | 'volume' | 'domain' | 'alert' | 'user'
@@ -68,6 +69,8 @@ export interface ClusterStatus {
   readonly HasMajority: boolean
   readonly Nodes: number
   readonly Services: number
+  /** A sentence about the upgrade or reboot that is under way. Only for admins. */
+  readonly Maintenance?: string
 }
 
 /** `heartbeat` gets no alerts. It is called every minute while the managers have a majority. */

@@ -8,3 +8,16 @@ export const DEFAULT_HISTORY_LIMIT = 5
 
 /** With `overlap=allow`, further runs of a scheduled job are skipped, so that a job that hangs cannot fill the cluster. */
 export const MAX_RUNS_AT_ONCE = 10
+
+export const DEFAULT_CONTROL_PORT = 2377
+const DEFAULT_RAFT_PORT = 7946
+
+/**
+ * Returns the Raft port for a control port. It keeps the distance between the default ports: 2377 gives 7946, and 2378
+ * gives 7947. So several managers can share a machine.
+ */
+export function raftPortFor(controlPort: number): number {
+  const port = DEFAULT_RAFT_PORT + (controlPort - DEFAULT_CONTROL_PORT)
+  if (port > 65_535) return port - 40_000
+  return port < 1_024 ? port + 40_000 : port
+}

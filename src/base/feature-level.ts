@@ -6,7 +6,7 @@ import { failedPrecondition } from './errors.ts'
  * build cannot read, or reads differently.
  *
  * The cluster object holds the level in force. Managers write nothing that needs a higher level. The leader raises the
- * level once every manager supports it. After that, an earlier build refuses the log.
+ * level once every manager supports it, and no `swarm upgrade` is open. After that, an earlier build refuses the log.
  */
 export const FEATURE_LEVEL = 7
 
@@ -55,6 +55,9 @@ export const ALERT_CA_LEVEL = 7
 /** Needed for restore tests, and for the new fields of `Backup` and `BackupSettings`, which an earlier build drops. */
 export const RESTORE_TESTS_LEVEL = 7
 
+/** Needed for `Cluster.maintenance`, `Node.eviction`, and the spec's `encrypt_overlays` and `repository`. */
+export const MAINTENANCE_LEVEL = 7
+
 /**
  * Checks that the cluster supports a feature. Code that sends a request to the leader may have to call this too: a
  * leader with an earlier build does not know the feature, and would drop it instead of refusing it.
@@ -66,7 +69,7 @@ export function requireLevel(inForce: number, needed: number, what: string): voi
   if (inForce >= needed) return
   throw failedPrecondition(
     'feature-level',
-    `${what} once every manager of the swarm runs this version of Essaim: some still run an earlier one`,
+    `${what} once every manager of the swarm runs this version of Essaim: some still run an earlier one, or an upgrade is not finished (see "essaim status")`,
     { facts: { inForce, needed } },
   )
 }

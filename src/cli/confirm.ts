@@ -1,5 +1,6 @@
-/** Asks for confirmation before objects are removed. */
-import { createInterface } from 'node:readline'
+/** Asks the user: for a confirmation, a name or a password. */
+import { createInterface, promises } from 'node:readline'
+import { Writable } from 'node:stream'
 import type { Cli } from './command.ts'
 
 /** Asks a question on standard output. Returns true only for `y`. The end of the input means no. */
@@ -13,5 +14,19 @@ export async function confirmed({ stdin, stdout }: Cli, question: string): Promi
     lines.close()
     // An open pipe would keep the process alive. A terminal does not, and may get another question.
     if (!stdin.isTTY) stdin.destroy()
+  }
+}
+
+/** Asks on a terminal. */
+export async function ask({ stdin, stdout }: Cli, question: string, hidden: boolean): Promise<string> {
+  stdout.write(question)
+  // readline echoes the input to its output stream. Discarding that output hides the password.
+  const nowhere = new Writable({ write: (_chunk, _encoding, done) => done() })
+  const reader = promises.createInterface({ input: stdin, output: hidden ? nowhere : stdout, terminal: true })
+  try {
+    return await reader.question('')
+  } finally {
+    reader.close()
+    if (hidden) stdout.write('\n')
   }
 }

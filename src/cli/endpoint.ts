@@ -4,6 +4,7 @@
 import { readFileSync } from 'node:fs'
 import { homedir } from 'node:os'
 import { join } from 'node:path'
+import type { Duplex } from 'node:stream'
 import { invalidArgument, systemErrorCode } from '../base/errors.ts'
 import { contextInUse, readContext, DEFAULT_CONTEXT, tlsFolder } from './context/store.ts'
 
@@ -32,6 +33,8 @@ export interface SshDestination {
   readonly port?: string
   /** Path of the remote engine's socket. Undefined for the default path. */
   readonly socket?: string
+  /** Opens the connection in another way, such as with sudo. */
+  tunnel?(): Duplex
 }
 
 export interface ConnectionFlags {

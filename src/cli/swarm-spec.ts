@@ -1,7 +1,8 @@
-/** Applies the flags of `init`, `update` and `ca` to the swarm's spec. */
+/** The flags with which commands create, join and change a swarm, and the requests that follow from them. */
 import { readFileSync } from 'node:fs'
-import { invalidArgument, messageOf, systemErrorCode } from '../base/errors.ts'
-import type { OptionValues } from './command.ts'
+import { failedPrecondition, invalidArgument, messageOf, systemErrorCode } from '../base/errors.ts'
+import type { EngineClient } from './client.ts'
+import type { OptionSpec, OptionValues } from './command.ts'
 import { parseDuration } from './values.ts'
 
 export interface TlsInfoObject {
@@ -15,7 +16,8 @@ export interface SwarmSpecObject {
   readonly Raft: Record<string, number>
   readonly Dispatcher: { readonly HeartbeatPeriod?: number }
   readonly CAConfig: Record<string, unknown>
-  readonly EncryptionConfig: { readonly AutoLockManagers?: boolean }
+  readonly EncryptionConfig: { readonly AutoLockManagers?: boolean; readonly EncryptOverlays?: boolean }
+  readonly Repository?: { readonly URL: string; readonly Key: string }
   readonly [key: string]: unknown
 }
 
@@ -24,8 +26,84 @@ export interface SwarmObject {
   readonly Version: { readonly Index: number }
   readonly Spec: SwarmSpecObject
   readonly JoinTokens: { readonly Worker: string; readonly Manager: string }
+  readonly DataPathPort: number
   readonly TLSInfo?: TlsInfoObject
   readonly RootRotationInProgress?: boolean
+}
+
+export const ADDRESS_OPTIONS: readonly OptionSpec[] = [
+  { flags: '--advertise-addr <address>', help: 'Advertised address (format: "<ip|interface>[:port]")' },
+  {
+    flags: '--data-path-addr <address>',
+    help: 'Address or interface to use for data path traffic (format: "<ip|interface>")',
+  },
+  {
+    flags: '--listen-addr <address>',
+    help: 'Listen address (format: "<ip|interface>[:port]")',
+    default: '0.0.0.0:2377',
+  },
+  {
+    flags: '--availability <state>',
+    help: 'Availability of the node ("active", "pause", "drain")',
+    choices: ['active', 'pause', 'drain'],
+    default: 'active',
+  },
+]
+
+export const PACKAGE_OPTIONS: readonly OptionSpec[] = [
+  { flags: '--key <file>', help: 'Key of the repository, instead of URL/essaim.asc (Essaim only)' },
+  { flags: '--package <file>', list: true, help: 'Debian package of Essaim, one for each architecture (Essaim only)' },
+  { flags: '--repository <url>', help: 'Signed apt repository with the packages of Essaim (Essaim only)' },
+]
+
+export const EMPTY_SPEC: SwarmSpecObject = { Orchestration: {}, Raft: {}, Dispatcher: {}, CAConfig: {}, EncryptionConfig: {} }
+
+export function checkAvailability({ availability }: OptionValues): void {
+  if (!['active', 'pause', 'drain'].includes(String(availability).toLowerCase()))
+    throw invalidArgument(
+      'flag',
+      `invalid availability ${JSON.stringify(availability)}, only active, pause and drain are supported`,
+    )
+}
+
+const addressFields = (options: OptionValues): object => ({
+  ListenAddr: options['listenAddr'],
+  AdvertiseAddr: options['advertiseAddr'] ?? '',
+  DataPathAddr: options['dataPathAddr'] ?? '',
+  ...(options['availability'] !== 'active' && { Availability: options['availability'] }),
+})
+
+/** Returns the node's id. */
+export async function initSwarm(client: EngineClient, options: OptionValues, Repository?: SwarmSpecObject['Repository']): Promise<string> {
+  const encrypt = options['encrypt'] === true
+  if (encrypt && options['forceNewCluster'] === true) throw invalidArgument('flag', '--encrypt works only for a new swarm')
+  const spec = { ...EMPTY_SPEC, ...(encrypt && { EncryptionConfig: { EncryptOverlays: true } }), ...(Repository && { Repository }) }
+  const body = {
+    ...addressFields(options),
+    DataPathPort: Number(options['dataPathPort'] ?? 0),
+    DefaultAddrPool: options['defaultAddrPool'] ?? null,
+    SubnetSize: Number(options['defaultAddrPoolMaskLength']),
+    ForceNewCluster: options['forceNewCluster'] === true,
+    AutoLockManagers: options['autolock'] === true,
+    Spec: specWithFlags(spec, options),
+  }
+  const nodeId = await client.json<string>('POST', '/swarm/init', { body })
+  // Docker and earlier versions ignore the field.
+  if (encrypt && (await client.json<SwarmObject>('GET', '/swarm')).Spec.EncryptionConfig.EncryptOverlays !== true)
+    throw failedPrecondition('not-encrypted', 'the swarm was created without encryption, because the engine does not know --encrypt')
+  return nodeId
+}
+
+export async function joinSwarm(client: EngineClient, RemoteAddrs: readonly string[], JoinToken: string, options: OptionValues): Promise<void> {
+  await client.json('POST', '/swarm/join', { body: { ...addressFields(options), RemoteAddrs, JoinToken } })
+}
+
+export async function unlockKeyHint(client: EngineClient): Promise<string> {
+  const { UnlockKey } = await client.json<{ UnlockKey: string }>('GET', '/swarm/unlockkey')
+  return (
+    'To unlock a swarm manager after it restarts, run the `essaim swarm unlock`\ncommand and provide the following key:\n\n' +
+    `    ${UnlockKey}\n\nPlease remember to store this key in a password manager, since without it you\nwill not be able to restart the manager.\n`
+  )
 }
 
 /** Returns the spec with the changes that the flags request. */

@@ -84,7 +84,7 @@ const SSH_CONNECT_SECONDS = 30
  */
 const REMOTE_COMMAND = `sh -c 'if command -v essaim >/dev/null; then exec essaim "$@"; else exec docker "$@"; fi' essaim`
 
-const quoted = (word: string): string => `'${word.replaceAll("'", `'\\''`)}'`
+export const quoted = (word: string): string => `'${word.replaceAll("'", `'\\''`)}'`
 
 export function sshArguments({ user, host, port, socket }: SshDestination): readonly string[] {
   const remote = [
@@ -106,6 +106,7 @@ export function sshArguments({ user, host, port, socket }: SshDestination): read
 }
 
 async function dialThroughSsh(destination: SshDestination): Promise<Duplex> {
+  if (destination.tunnel) return destination.tunnel()
   const { spawn } = await import('node:child_process')
   const child = spawn('ssh', sshArguments(destination), { stdio: ['pipe', 'pipe', 'inherit'] })
   const tunnel = Duplex.from({ readable: child.stdout, writable: child.stdin })

@@ -22,6 +22,7 @@ import * as cluster from './wiring/cluster.ts'
 import * as local from './wiring/engine.ts'
 import { createLogPart } from './wiring/logs.ts'
 import type { MachineFacts } from './wiring/machine.ts'
+import { createMachinesPart } from './wiring/machines.ts'
 import { createReleaseImagesPart } from './wiring/release-images.ts'
 import { createUsagePart } from './wiring/metrics.ts'
 import { createDataAnswers, createVolumeComponents, createVolumeMoves } from './wiring/volumes.ts'
@@ -163,6 +164,7 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
     createVolumeMoves(basics, { peers, volumes, disk }),
     createDataAnswers(basics, { peers, volumes }),
     status,
+    createMachinesPart(basics, { control, peers, swarm, proxy }),
     { workerFeature: taskLogs },
     { workerFeature: usageReports(proxy) },
     { workerFeature: httpRoutes(proxy) },

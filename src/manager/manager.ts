@@ -37,6 +37,7 @@ import { gitHandlers, GitLoop, listGitFacts, recordRelease } from './git/index.t
 import { HistoryRecorder } from './history/index.ts'
 import { LeaderLoops, createLeadership } from './leadership.ts'
 import { createLogBroker, logRelayService, type LogBroker, type LogBrokerComponents } from './logs/index.ts'
+import { createMaintenanceHandlers } from './maintenance/index.ts'
 import {
   createClusterHandlers,
   createMembershipHandlers,
@@ -210,6 +211,7 @@ class ComposedManager implements Manager {
         ...createReplicationHandlers({ store, random, loop: this.#replication, recoveredAtMs }),
         ...createClusterHandlers({ store, random, clock, credentials }),
         ...createNodeHandlers({ store, clock: store.clock, raft: this.raft }),
+        ...createMaintenanceHandlers({ store, random, raft: this.raft }),
         ...createStatusHandlers({ store, clock, random, raft: this.raft, listGitFacts }),
       }),
     )

@@ -53,6 +53,12 @@ const CONTROL_CALLS: Readonly<Record<string, Readonly<Record<string, MethodRule>
     RemoveNode: CONTROL,
     ForecastNode: reading(CONTROL),
   },
+  maintenance: {
+    StartMaintenance: CONTROL,
+    ChangeMaintenance: CONTROL,
+    AdvanceMaintenance: CONTROL,
+    ForecastReboot: reading(CONTROL),
+  },
   services: {
     CreateService: forUsers(CONTROL),
     ListServices: forUsers(reading(CONTROL)),

@@ -4,6 +4,7 @@ import type {
   BackupSettings,
   CertificateState,
   GitBranch,
+  Maintenance,
   Network,
   Node,
   Release,
@@ -36,6 +37,7 @@ export interface StatusFacts extends ProblemsRequest {
   /** The newest release of each stack. */
   readonly releases: readonly Release[]
   readonly repositories?: readonly GitFacts[]
+  readonly maintenance?: Maintenance | undefined
   readonly routeConflicts: readonly RouteConflict[]
   /** Empty while the HTTP ingress is off. */
   readonly certificates: readonly CertificateState[]

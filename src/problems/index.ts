@@ -13,6 +13,7 @@ import { createFinding, type ProblemFinding } from './finding.ts'
 import { findGitProblem } from './git.ts'
 import { findCertificateProblems, findRouteProblems } from './http.ts'
 import { findKeyProblems } from './keys.ts'
+import { findMaintenanceProblem } from './maintenance.ts'
 import { findOverlaps } from './networks.ts'
 import { findLostMajority, findNodeProblems } from './nodes.ts'
 import { findReleaseProblems } from './releases.ts'
@@ -24,6 +25,7 @@ export type { BackupFacts, StatusFacts, CheckedService, ShadowedData, UncoveredD
 export type { Competitor, GitFacts, RouteConflict } from './facts.ts'
 export { formatMessage, formatProblem, toApiProblem } from './finding.ts'
 export { concernsHttp, sumRoutes, toRouteReports } from './http.ts'
+export { describeMaintenance, describeOpen } from './maintenance.ts'
 export { parseNodeReport } from './reports.ts'
 export { findShortage } from './space.ts'
 
@@ -38,6 +40,7 @@ export function findProblems(facts: StatusFacts): readonly Problem[] {
     ...findContainerProblems(facts),
     ...findReleaseProblems(facts),
     ...repositories.flatMap((repository) => findGitProblem(repository) ?? []),
+    ...findMaintenanceProblem(facts),
     ...findOverlaps(facts),
     ...findVolumeProblems(facts),
     ...findBackupProblems(facts.backups),

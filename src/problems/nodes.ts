@@ -3,6 +3,7 @@ import { NodeAvailability, NodeState, type Node } from '../../proto/gen/objects.
 import type { NodeReport } from '../../proto/gen/status.ts'
 import type { StatusFacts } from './facts.ts'
 import { CLUSTER, createFinding, formatCount, toNodeSubject, type ProblemFinding } from './finding.ts'
+import { isRebooting } from './maintenance.ts'
 import { findSpaceProblems } from './space.ts'
 
 export const isDown = (node: Node | undefined): boolean => node?.status?.state === NodeState.DOWN
@@ -33,7 +34,7 @@ export function findLostMajority(facts: StatusFacts): ProblemFinding {
 export function findNodeProblems(facts: StatusFacts): readonly ProblemFinding[] {
   const reports = new Map(facts.reports.map((report) => [report.nodeId, report]))
   const ofNodes = [...facts.nodes.values()].flatMap((node) => [
-    ...findOutage(facts, node),
+    ...(isRebooting(facts, node) ? [] : findOutage(facts, node)),
     ...(isDown(node) ? [] : findFaults(node, reports.get(node.id))),
   ])
   return [...ofNodes, ...findSilence(facts), ...findNetworkProblem(facts), ...findWeakMajority(facts)]

@@ -25,6 +25,7 @@ import { TagQueries } from '../../src/manager/automation/index.ts'
 import { systemRandom } from '../../src/base/ids.ts'
 import { silentLogger } from '../../src/base/logger.ts'
 import { createClusterHandlers, createNodeHandlers } from '../../src/manager/membership/index.ts'
+import { createMaintenanceHandlers } from '../../src/manager/maintenance/index.ts'
 import { HistoryRecorder } from '../../src/manager/history/index.ts'
 import { createReplicationHandlers, ReplicationLoop } from '../../src/manager/replication/index.ts'
 import { gitHandlers } from '../../src/manager/git/index.ts'
@@ -71,6 +72,7 @@ export class ManagerApi implements AsyncDisposable {
       ...createReplicationHandlers({ ...parts, loop: new ReplicationLoop({ ...parts, issueTicket: () => '' }) }),
       ...cluster.control,
       ...createStatusHandlers(parts),
+      ...createMaintenanceHandlers(parts),
       ...releaseHandlers({ ...parts, usage: { reports: () => new Map() } }),
       ...gitHandlers(parts),
       ...createBuildHandlers({ store, nodeId: '', issueTicket: () => '' }),

@@ -11,7 +11,7 @@ const MAX_OUTSTANDING = 100
 
 /** Sends requests to the URLs in turn. `stop` returns the results. */
 export function startLoad(
-  cluster: TestCluster,
+  cluster: Pick<TestCluster, 'network'>,
   urls: readonly string[],
   perSecond = REQUESTS_PER_SECOND,
   maxOutstanding = MAX_OUTSTANDING,

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # system-root.sh SUITE CACHE: creates a Debian or Ubuntu root with the dependencies of the essaim package, and prints
-# its folder. Reuses an existing one. Needs root and that system's mirror.
+# its folder. It also has systemd and sshd. Reuses an existing one. Needs root and that system's mirror.
 set -euo pipefail
 suite=$1 cache=$2
 here=$(readlink -f "$0")
@@ -30,7 +30,8 @@ debootstrap "${options[@]}" "$suite" "$work/root" "$mirror" "$script" >"$cache/$
 # debootstrap installs the first of several alternatives, which is the wrong one for some packages.
 cp /etc/resolv.conf "$work/root/etc/resolv.conf"
 chroot "$work/root" sh -ec 'apt-get update -qq
-  DEBIAN_FRONTEND=noninteractive apt-get satisfy -y -qq --no-install-recommends "$0" haproxy ca-certificates curl busybox-static xz-utils procps
+  DEBIAN_FRONTEND=noninteractive apt-get satisfy -y -qq --no-install-recommends "$0" haproxy ca-certificates curl busybox-static xz-utils procps \
+    systemd systemd-sysv dbus openssh-server sudo
   apt-get clean' "$depends" >>"$cache/$suite.log" 2>&1 || { tail -n 20 "$cache/$suite.log" >&2; exit 1; }
 mv "$work/root" "$root"
 echo "$root"

@@ -201,6 +201,74 @@ test('an upgrade ends no container', async () => {
   assert.deepEqual(await Promise.all(ALL.map((machine) => machines.run(machine, pids))), before)
 })
 
+/** Asserts that the demo's replicas answer every request that enters at this address, one after the other. */
+async function underLoad(address: string, work: () => Promise<unknown>): Promise<void> {
+  const state = { isOver: false, answered: 0, failures: [] as string[] }
+  const asking = (async () => {
+    while (!state.isOver) {
+      const { status, stderr } = await runCommand('curl', ['-sSf', '--max-time', '60', `http://${address}:8080/`])
+      if (status === 0) state.answered += 1
+      else state.failures.push(stderr)
+    }
+  })()
+  await work().finally(() => (state.isOver = true))
+  await asking
+  assert.deepEqual(state.failures, [])
+  assert.ok(state.answered > 0)
+}
+
+/** Waits for the end in several steps, because it may take longer than one command is allowed to. */
+async function untilMaintenanceEnds(expected: RegExp): Promise<void> {
+  const read = 'curl --silent --unix-socket /run/essaim.sock http://essaim/swarm/maintenance'
+  const ended = /"State":"(done|stopped)","Nodes"/
+  for (const _ of ALL) await machines.until('manager1', `sleep 5; ${read}`, ended).catch(() => undefined)
+  assert.match(await machines.run('manager1', read), expected)
+}
+
+/** Writes /root/next.deb on the manager: its own package with this version, after a script has changed its files. */
+const changePackage = (version: string, script: string): Promise<string> =>
+  machines.run(
+    'manager1',
+    `set -e; cd /root; curl -sSf --unix-socket /run/essaim.sock -o own.deb http://essaim/swarm/packages/$(dpkg --print-architecture)
+    dpkg-deb --raw-extract own.deb tree; sed -i 's/^Version: .*/Version: ${version}/' tree/DEBIAN/control
+    (cd tree/usr/lib/essaim; sed -i 's/"version": "[^"]*"/"version": "${version}"/' package.json; ${script})
+    dpkg-deb -Znone --build tree next.deb; rm -r tree own.deb`,
+  )
+const listVersions = (): Promise<string[]> => Promise.all(ALL.map((machine) => machines.run(machine, 'dpkg-query --show essaim')))
+const UPGRADE = 'essaim swarm upgrade --detach --timeout 20m --package /root/next.deb'
+
+test('a package that does not start on the manager ends with the old version everywhere', async () => {
+  await machines.run('manager1', 'essaim service scale demo_web=2')
+  const before = await listVersions()
+  await changePackage('98.0.0', `sed -i '1a [ $(uname -n) != manager1 ] || exit 1' bin/essaimd`)
+  await machines.run('manager1', UPGRADE)
+  await untilMaintenanceEnds(/did not start.*All nodes have their old packages/)
+  assert.deepEqual(await listVersions(), before)
+})
+
+test('the cluster upgrades itself, and a service with two replicas loses no request', async () => {
+  await changePackage('99.0.0', 'true')
+  await underLoad('192.168.56.101', async () => {
+    await machines.run('manager1', UPGRADE)
+    await untilMaintenanceEnds(/The upgrade to 99.0.0 is complete/)
+  })
+  assert.deepEqual(await listVersions(), ALL.map(() => 'essaim\t99.0.0'))
+})
+
+test('the cluster reboots its machines, and a service with two replicas loses no request', async () => {
+  const listBoots = () => Promise.all(ALL.map((machine) => machines.run(machine, 'cat /proc/sys/kernel/random/boot_id')))
+  const before = await listBoots()
+  // A machine that is off answers nobody, so the requests enter at one that stays.
+  for (const [entrance, nodes] of [['11', 'worker1 worker2'], ['101', 'manager1']] as const)
+    await underLoad(`192.168.56.${entrance}`, async () => {
+      await machines.run('manager1', `essaim node reboot --detach --force --timeout 20m ${nodes}`)
+      await untilMaintenanceEnds(/The reboot is complete/)
+    })
+  assert.equal(new Set([...before, ...(await listBoots())]).size, 2 * ALL.length)
+  assert.match(await machines.run('manager1', 'essaim node ls'), READY)
+  await machines.run('manager1', 'essaim service update --replicas 3 --constraint-add node.hostname==worker1 demo_web')
+})
+
 test('without Docker, Essaim provides the docker command and socket', async () => {
   const packages = mkdtempSync(join(tmpdir(), 'essaim-packages-'))
   try {

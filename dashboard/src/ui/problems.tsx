@@ -1,5 +1,5 @@
 import { useState } from 'preact/hooks'
-import type { Problem } from '../../../src/api-types/status.ts'
+import type { ClusterStatus, Problem } from '../../../src/api-types/status.ts'
 import { href, useRoute } from '../app/router.ts'
 import { useMay } from '../data/user.ts'
 import { Words } from './command.tsx'
@@ -33,6 +33,18 @@ function findHelp(
 export function Advice({ text }: { readonly text: string }) {
   return (
     <>{text.split(/"((?:essaim|docker) [^"]*)"/).map((part, index) => (index % 2 ? <Words text={part} /> : part))}</>
+  )
+}
+
+/** Shows the upgrade or reboot that is under way. */
+export function Maintenance({ status }: { readonly status: ClusterStatus | undefined }) {
+  if (status?.Maintenance === undefined) return null
+  return (
+    <div class="problems" role="status">
+      <Notice tone="busy">
+        <Advice text={status.Maintenance} />
+      </Notice>
+    </div>
   )
 }
 

@@ -3,7 +3,8 @@ import { X509Certificate } from 'node:crypto'
 import { DEFAULT_HISTORY_LIMIT } from '../../base/cluster-defaults.ts'
 import { invalidArgument } from '../../base/errors.ts'
 import type { ClusterInfo, Swarm, SwarmSpec } from '../../api-types/cluster.ts'
-import { ClusterSpec, type Cluster, type Driver, type ExternalCa } from '../../../proto/gen/objects.ts'
+import { ClusterSpec, type Cluster, type Driver, type ExternalCa, type PackageRepository } from '../../../proto/gen/objects.ts'
+import { checkRepository } from '../../api-types/maintenance.ts'
 import { instant } from './nodes.ts'
 import { toTlsInfo } from './tls-info.ts'
 
@@ -52,7 +53,8 @@ function apiSpec(spec: ClusterSpec): SwarmSpec {
     TaskDefaults: spec.defaultLogDriver
       ? { LogDriver: { Name: spec.defaultLogDriver.name, Options: { ...spec.defaultLogDriver.options } } }
       : {},
-    EncryptionConfig: { AutoLockManagers: spec.autoLockManagers },
+    EncryptionConfig: { AutoLockManagers: spec.autoLockManagers, ...(spec.encryptOverlays && { EncryptOverlays: true }) },
+    ...(spec.repository && { Repository: { URL: spec.repository.url, Key: spec.repository.key } }),
   }
 }
 
@@ -93,7 +95,17 @@ export function mergeSpec(before: ClusterSpec | undefined, given: SwarmSpec): Cl
     caForceRotate: ca.ForceRotate ?? base.caForceRotate,
     defaultLogDriver: given.TaskDefaults?.LogDriver ? toDriver(given.TaskDefaults.LogDriver) : base.defaultLogDriver,
     autoLockManagers: given.EncryptionConfig?.AutoLockManagers ?? base.autoLockManagers,
+    encryptOverlays: (given.EncryptionConfig?.EncryptOverlays ?? base.encryptOverlays) || undefined,
+    repository: toRepository(given) ?? base.repository,
   }
+}
+
+/** @throws invalid-argument `bad-repository` */
+export function toRepository({ Repository }: Pick<SwarmSpec, 'Repository'>): PackageRepository | undefined {
+  if (!Repository) return undefined
+  const { URL: url = '', Key: key = '' } = Repository
+  checkRepository(url, key)
+  return { url, key }
 }
 
 /** The limit of Go's int64. */

@@ -22,10 +22,13 @@ import { NETWORK_CONNECT_FIELDS, NETWORK_CREATE_FIELDS, NETWORK_DISCONNECT_FIELD
 import { RELEASE_FIELDS } from './releases.ts'
 import {
   NODE_UPDATE_FIELDS,
+  PROBE_FIELDS,
+  REBOOT_FIELDS,
   SWARM_INIT_FIELDS,
   SWARM_JOIN_FIELDS,
   SWARM_SPEC_FIELDS,
   SWARM_UNLOCK_FIELDS,
+  UPGRADE_FIELDS,
 } from './swarm.ts'
 import {
   API_ENABLE_FIELDS,
@@ -48,6 +51,7 @@ const SWARM = 'test/unit/api/request-fields.test.ts: a spec of the cluster'
 const INIT = 'test/unit/api/request-fields.test.ts: an init'
 const JOIN = 'test/unit/api/request-fields.test.ts: a join'
 const TEAM = 'test/e2e/team-users.test.ts'
+const MACHINES = 'test/long/machines.test.ts'
 const USERS = 'test/e2e/users.test.ts'
 const PAYLOAD = 'test/unit/api/request-fields.test.ts: a secret and a config'
 
@@ -158,6 +162,9 @@ export const REQUESTS = {
   'POST /swarm/join': { fields: SWARM_JOIN_FIELDS, test: JOIN },
   'POST /swarm/update': { fields: SWARM_SPEC_FIELDS, test: SWARM },
   'POST /swarm/unlock': { fields: SWARM_UNLOCK_FIELDS, test: JOIN },
+  'POST /swarm/upgrade': { fields: UPGRADE_FIELDS, test: MACHINES },
+  'POST /swarm/reboot': { fields: REBOOT_FIELDS, test: MACHINES },
+  'POST /swarm/probe': { fields: PROBE_FIELDS, test: MACHINES },
   'POST /nodes/{id}/update': { fields: NODE_UPDATE_FIELDS, test: SWARM },
   'POST /services/create': { fields: SERVICE_FIELDS, test: SERVICES },
   'POST /services/{id}/update': { fields: SERVICE_FIELDS, test: SERVICES },

@@ -1,6 +1,13 @@
 /** The fields of `/swarm` and `/nodes` requests. */
 import { fieldsUnder, type Field } from '../../api-types/field.ts'
 
+const STORED = { test: 'test/unit/api/request-fields.test.ts: the key of a repository' }
+const REPOSITORY = [
+  ['Repository', 'object', 'a signed apt repository with packages of Essaim (Essaim)', STORED],
+  ['Repository.URL', 'text', 'its address', STORED],
+  ['Repository.Key', 'text', 'its OpenPGP key, in ASCII armor', STORED],
+] as const
+
 const SPEC = fieldsUnder('', [
   ['Name', 'text', 'name of the cluster'],
   ['Labels', 'labels', 'labels of the cluster'],
@@ -31,6 +38,8 @@ const SPEC = fieldsUnder('', [
   ['TaskDefaults.LogDriver.Options', 'labels', 'its options'],
   ['EncryptionConfig', 'object', 'encryption of the log on disk'],
   ['EncryptionConfig.AutoLockManagers', 'flag', 'managers need the unlock key after a restart'],
+  ['EncryptionConfig.EncryptOverlays', 'flag', 'new overlays are encrypted unless they say otherwise (Essaim)'],
+  ...REPOSITORY,
 ])
 
 export const SWARM_SPEC_FIELDS = SPEC
@@ -69,4 +78,28 @@ export const NODE_UPDATE_FIELDS: readonly Field[] = fieldsUnder('', [
   ['Labels', 'labels', 'labels of the node, for constraints'],
   ['Role', 'text', 'worker or manager'],
   ['Availability', 'text', 'active, pause or drain'],
+])
+
+export const UPGRADE_FIELDS: readonly Field[] = fieldsUnder('', [
+  ['Files', 'objects', 'answers of `POST /swarm/packages`; without them, the packages come from the repository'],
+  ['Files[].Architecture', 'text', 'amd64 or arm64'],
+  ['Files[].Digest', 'text', 'SHA-256 of the file'],
+  ['Files[].NodeID', 'text', 'the manager that has the file'],
+  ...REPOSITORY,
+  ['Version', 'text', 'version in the repository; by default the newest'],
+  ['Trial', 'flag', 'keeps the way back open until `POST /swarm/maintenance/finish`'],
+  ['Timeout', 'integer', 'time for one node, ns; 5 minutes by default'],
+])
+
+export const REBOOT_FIELDS: readonly Field[] = fieldsUnder('', [
+  ['Nodes', 'texts', 'names or ids'],
+  ['All', 'flag', 'all nodes, except drained ones that are off'],
+  ['IfNeeded', 'flag', 'only nodes that have the file /run/reboot-required'],
+  ['DryRun', 'flag', 'only returns the nodes and the interruptions'],
+  ['Timeout', 'integer', 'time for the tasks to leave a node, ns; 5 minutes by default'],
+])
+
+export const PROBE_FIELDS: readonly Field[] = fieldsUnder('', [
+  ['Address', 'text', 'IP address of a machine that is about to join'],
+  ['Ports', 'texts', 'such as 2377/tcp; a UDP port gets datagrams, which only the machine can confirm'],
 ])

@@ -43,12 +43,13 @@ export function statusRoutes(deps: StatusRouteDeps): readonly ApiRoute[] {
 }
 
 async function status(ctx: RouteContext, deps: StatusRouteDeps): Promise<void> {
-  const { problems, hasMajority, nodes, stacks } = await deps.problems(ctx.signal)
+  const { problems, hasMajority, nodes, stacks, maintenance } = await deps.problems(ctx.signal)
   ctx.json(200, {
     Problems: problems.flatMap((problem) => toVisibleProblem(ctx.user, problem) ?? []).map(toApiProblem),
     HasMajority: hasMajority,
     Nodes: nodes,
     Services: stacks.filter((stack) => maySee(ctx.user, stack)).length,
+    ...(maintenance && (ctx.user === undefined || hasRole(ctx.user, 'admin')) && { Maintenance: maintenance }),
   } satisfies ClusterStatus)
 }
 

@@ -1,11 +1,10 @@
 /** The commands `login`, `logout` and `search`. They follow docker/cli, cli/command/registry. */
-import { createInterface } from 'node:readline/promises'
-import { Writable } from 'node:stream'
 import { text as textOf } from 'node:stream/consumers'
 import { LOGIN_FRAGMENT } from '../../api-types/dashboard.ts'
 import { KEY_LINK_SCHEME } from '../../api-types/keys.ts'
 import { EssaimError, failedPrecondition, invalidArgument, messageOf } from '../../base/errors.ts'
 import type { CommandSpec, Cli, OptionValues } from '../command.ts'
+import { ask } from '../confirm.ts'
 import { eraseCredentials, HUB, registryAuthOf, storeCredentials, storedCredentials } from '../registry-auth.ts'
 import { ellipsis } from '../output/container-rows.ts'
 import { renderListing } from '../output/listing.ts'
@@ -155,19 +154,6 @@ async function askForMissing(
   const secret = password ?? (await ask(cli, 'Password: ', true))
   if (secret === '') throw invalidArgument('login', 'Error: Password Required')
   return { username: chosen, password: secret }
-}
-
-async function ask({ stdin, stdout }: Cli, question: string, hidden: boolean): Promise<string> {
-  stdout.write(question)
-  // readline echoes the input to its output stream. Discarding that output hides the password.
-  const nowhere = new Writable({ write: (_chunk, _encoding, done) => done() })
-  const reader = createInterface({ input: stdin, output: hidden ? nowhere : stdout, terminal: true })
-  try {
-    return await reader.question('')
-  } finally {
-    reader.close()
-    if (hidden) stdout.write('\n')
-  }
 }
 
 const logout: CommandSpec = {

@@ -5,6 +5,7 @@ import type { CommandSpec, GroupSpec, OptionSpec, Cli } from '../command.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
 import { renderNode } from '../output/node-pretty.ts'
 import { capitalised, renderTasks } from '../output/tasks.ts'
+import { ADDRESS_OPTIONS, checkAvailability, PACKAGE_OPTIONS } from '../swarm-spec.ts'
 import type { NodeObject, ServiceObject, TaskObject } from '../swarm-types.ts'
 import { inspectObjects } from '../inspect.ts'
 import { forEach } from '../each.ts'
@@ -343,10 +344,46 @@ export async function tasksText(
   })
 }
 
+const add: CommandSpec = {
+  name: 'add',
+  arguments: '<machine...>',
+  usage: 'USER@HOST [USER@HOST...]',
+  help: 'Install Essaim on machines, and let them join (Essaim only)',
+  options: [
+    ...ADDRESS_OPTIONS,
+    ...PACKAGE_OPTIONS,
+    { flags: '--manager', help: 'Add them as managers instead of workers' },
+    { flags: '--skip-port-check', help: 'Do not try the ports between the nodes first' },
+  ],
+  async run(cli, args, options) {
+    checkAvailability(options)
+    return (await import('../machines/setup.ts')).addNodes(cli, args, options)
+  },
+}
+
+const reboot: CommandSpec = {
+  name: 'reboot',
+  arguments: '[node...]',
+  help: 'Reboot nodes, one at a time (Essaim only)',
+  options: [
+    { flags: '-a, --all', help: 'Reboot all nodes' },
+    { flags: '--cancel', help: 'Reboot no further node' },
+    { flags: '-d, --detach', help: 'Exit at once instead of showing the progress' },
+    { flags: '--dry-run', help: 'Only show which services would be interrupted' },
+    { flags: '-f, --force', help: 'Do not ask before services are interrupted' },
+    { flags: '--if-needed', help: 'Only reboot nodes whose system asks for it' },
+    { flags: '--timeout <duration>', help: 'Time for the tasks to leave a node (default 5m)' },
+  ],
+  async run(cli, args, options) {
+    const nodes = await Promise.all(args.map((reference) => nodeReference(cli.client(), reference)))
+    return (await import('../machines/maintenance.ts')).reboot(cli, nodes, options)
+  },
+}
+
 const node: GroupSpec = {
   name: 'node',
   help: 'Manage Swarm nodes',
-  commands: [demote, drain, inspect, ls, promote, ps, rm, update],
+  commands: [add, demote, drain, inspect, ls, promote, ps, reboot, rm, update],
 }
 
 export default [node]

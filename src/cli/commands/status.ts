@@ -44,6 +44,7 @@ const status: CommandSpec = {
     const state = await cli.client().json<ClusterStatus>('GET', '/status')
     const format = options['format'] as string | undefined
     const listing = { fields: PROBLEM_FIELDS, columns: '{{.Severity}}\t{{.Kind}}\t{{.Name}}\t{{.Message}}', format }
+    if (state.Maintenance && !format) cli.stdout.write(`${state.Maintenance}\n\n`)
     cli.stdout.write(format ? renderListing(state.Problems, { ...listing, quiet: undefined }) : renderStatus(state))
     return state.Problems.length === 0 ? 0 : 1
   },

@@ -1,9 +1,11 @@
 /** The commands `essaim swarm …`. */
+import { text } from 'node:stream/consumers'
 import { failedPrecondition, invalidArgument } from '../../base/errors.ts'
 import { restore, snapshot } from '../swarm-backup.ts'
 import { ca } from '../swarm-ca.ts'
-import { specWithFlags, type SwarmObject, type SwarmSpecObject } from '../swarm-spec.ts'
-import type { CommandSpec, GroupSpec, OptionSpec, OptionValues, Cli } from '../command.ts'
+import { ADDRESS_OPTIONS, checkAvailability, initSwarm, joinSwarm, PACKAGE_OPTIONS } from '../swarm-spec.ts'
+import { specWithFlags, unlockKeyHint, type SwarmObject } from '../swarm-spec.ts'
+import type { CommandSpec, GroupSpec, OptionSpec, Cli } from '../command.ts'
 
 interface Info {
   readonly Swarm: {
@@ -35,27 +37,6 @@ const SPEC_OPTIONS: readonly OptionSpec[] = [
   { flags: '--max-snapshots <uint>', help: 'Number of additional Raft snapshots to retain' },
 ]
 
-const ADDRESS_OPTIONS: readonly OptionSpec[] = [
-  { flags: '--advertise-addr <address>', help: 'Advertised address (format: "<ip|interface>[:port]")' },
-  {
-    flags: '--data-path-addr <address>',
-    help: 'Address or interface to use for data path traffic (format: "<ip|interface>")',
-  },
-  {
-    flags: '--listen-addr <address>',
-    help: 'Listen address (format: "<ip|interface>[:port]")',
-    default: '0.0.0.0:2377',
-  },
-  {
-    flags: '--availability <state>',
-    help: 'Availability of the node ("active", "pause", "drain")',
-    choices: ['active', 'pause', 'drain'],
-    default: 'active',
-  },
-]
-
-const EMPTY_SPEC: SwarmSpecObject = { Orchestration: {}, Raft: {}, Dispatcher: {}, CAConfig: {}, EncryptionConfig: {} }
-
 async function joinHint(cli: Cli, role: 'worker' | 'manager'): Promise<string> {
   const client = cli.client()
   const [swarm, info] = await Promise.all([
@@ -65,22 +46,6 @@ async function joinHint(cli: Cli, role: 'worker' | 'manager'): Promise<string> {
   const address = info.Swarm.RemoteManagers?.find(({ NodeID }) => NodeID === info.Swarm.NodeID)?.Addr ?? ''
   const token = role === 'worker' ? swarm.JoinTokens.Worker : swarm.JoinTokens.Manager
   return `To add a ${role} to this swarm, run the following command:\n\n    essaim swarm join --token ${token} ${address}\n\n`
-}
-
-async function unlockKeyHint(cli: Cli): Promise<string> {
-  const { UnlockKey } = await cli.client().json<{ UnlockKey: string }>('GET', '/swarm/unlockkey')
-  return (
-    'To unlock a swarm manager after it restarts, run the `essaim swarm unlock`\ncommand and provide the following key:\n\n' +
-    `    ${UnlockKey}\n\nPlease remember to store this key in a password manager, since without it you\nwill not be able to restart the manager.\n`
-  )
-}
-
-function checkAvailability({ availability }: OptionValues): void {
-  if (!['active', 'pause', 'drain'].includes(String(availability).toLowerCase()))
-    throw invalidArgument(
-      'flag',
-      `invalid availability ${JSON.stringify(availability)}, only active, pause and drain are supported`,
-    )
 }
 
 const init: CommandSpec = {
@@ -96,30 +61,24 @@ const init: CommandSpec = {
     { flags: '--default-addr-pool <subnet>', list: true, help: 'Default address pool in CIDR format' },
     { flags: '--default-addr-pool-mask-length <int>', help: 'Default address pool subnet mask length', default: '24' },
     { flags: '--force-new-cluster', help: 'Force create a new cluster from current state' },
+    { flags: '--encrypt', help: 'Encrypt all overlay networks, including the ingress network (Essaim only)' },
+    { flags: '--ssh <user@host>', help: 'Install Essaim on this machine, create the swarm there, and a context here (Essaim only)' },
+    { flags: '--context-name <string>', help: 'With --ssh: name of the new context (Essaim only)' },
+    ...PACKAGE_OPTIONS,
   ],
   async run(cli, _args, options) {
     checkAvailability(options)
+    if (typeof options['ssh'] === 'string') return (await import('../machines/setup.ts')).initOverSsh(cli, options['ssh'], options)
+    if (['contextName', 'package', 'repository', 'key'].some((name) => options[name] !== undefined))
+      throw invalidArgument('flag', '--context-name, --package, --repository and --key need --ssh')
     const client = cli.client()
-    const nodeId = await client.json<string>('POST', '/swarm/init', {
-      body: {
-        ListenAddr: options['listenAddr'],
-        AdvertiseAddr: options['advertiseAddr'] ?? '',
-        DataPathAddr: options['dataPathAddr'] ?? '',
-        DataPathPort: Number(options['dataPathPort'] ?? 0),
-        DefaultAddrPool: options['defaultAddrPool'] ?? null,
-        SubnetSize: Number(options['defaultAddrPoolMaskLength']),
-        ForceNewCluster: options['forceNewCluster'] === true,
-        AutoLockManagers: options['autolock'] === true,
-        ...(options['availability'] !== 'active' && { Availability: options['availability'] }),
-        Spec: specWithFlags(EMPTY_SPEC, options),
-      },
-    })
+    const nodeId = await initSwarm(client, options)
     cli.stdout.write(`Swarm initialized: current node (${nodeId}) is now a manager.\n\n`)
     cli.stdout.write(await joinHint(cli, 'worker'))
     cli.stdout.write(
       "To add a manager to this swarm, run 'essaim swarm join-token manager' and follow the instructions.\n\n",
     )
-    if (options['autolock'] === true) cli.stdout.write(await unlockKeyHint(cli))
+    if (options['autolock'] === true) cli.stdout.write(await unlockKeyHint(client))
     return 0
   },
 }
@@ -129,20 +88,12 @@ const join: CommandSpec = {
   arguments: '<address>',
   usage: 'HOST:PORT',
   help: 'Join a swarm as a node and/or manager',
-  options: [...ADDRESS_OPTIONS, { flags: '--token <token>', help: 'Token for entry into the swarm' }],
+  options: [...ADDRESS_OPTIONS, { flags: '--token <token>', help: 'Token for entry into the swarm ("-" reads it from STDIN)' }],
   async run(cli, args, options) {
     checkAvailability(options)
     const client = cli.client()
-    await client.json('POST', '/swarm/join', {
-      body: {
-        ListenAddr: options['listenAddr'],
-        AdvertiseAddr: options['advertiseAddr'] ?? '',
-        DataPathAddr: options['dataPathAddr'] ?? '',
-        RemoteAddrs: [args[0]],
-        JoinToken: options['token'] ?? '',
-        ...(options['availability'] !== 'active' && { Availability: options['availability'] }),
-      },
-    })
+    const token = options['token'] === '-' ? (await text(cli.stdin)).trim() : String(options['token'] ?? '')
+    await joinSwarm(client, args, token, options)
     const info = await client.json<{ Swarm: { ControlAvailable: boolean } }>('GET', '/info')
     cli.stdout.write(`This node joined a swarm as a ${info.Swarm.ControlAvailable ? 'manager' : 'worker'}.\n`)
     return 0
@@ -206,7 +157,7 @@ const update: CommandSpec = {
       body: specWithFlags(swarm.Spec, options),
     })
     cli.stdout.write('Swarm updated.\n')
-    if (options['autolock'] === true && !locked) cli.stdout.write(await unlockKeyHint(cli))
+    if (options['autolock'] === true && !locked) cli.stdout.write(await unlockKeyHint(client))
     return 0
   },
 }
@@ -232,7 +183,7 @@ const unlockKey: CommandSpec = {
     }
     const { UnlockKey } = await client.json<{ UnlockKey: string }>('GET', '/swarm/unlockkey')
     if (UnlockKey === '') throw invalidArgument('autolock', 'no unlock key is set')
-    cli.stdout.write(options['quiet'] === true ? `${UnlockKey}\n` : await unlockKeyHint(cli))
+    cli.stdout.write(options['quiet'] === true ? `${UnlockKey}\n` : await unlockKeyHint(client))
     return 0
   },
 }
@@ -257,10 +208,25 @@ const unlock: CommandSpec = {
   },
 }
 
+const upgrade: CommandSpec = {
+  name: 'upgrade',
+  help: 'Upgrade Essaim on all nodes, one at a time (Essaim only)',
+  options: [
+    ...PACKAGE_OPTIONS,
+    { flags: '-d, --detach', help: 'Exit at once instead of showing the progress' },
+    { flags: '--finish', help: 'End a trial, and keep the new version' },
+    { flags: '--timeout <duration>', help: 'Time after which a node that is not healthy goes back (default 5m)' },
+    { flags: '--trial', help: 'Keep the way back open until --finish' },
+    { flags: '--undo', help: 'Return all nodes to their old packages, during an upgrade or a trial' },
+    { flags: '--version <string>', help: 'Version in the repository (default: the newest)' },
+  ],
+  run: async (cli, _args, options) => (await import('../machines/maintenance.ts')).upgrade(cli, options),
+}
+
 const swarm: GroupSpec = {
   name: 'swarm',
   help: 'Manage Swarm',
-  commands: [ca, init, join, joinToken, leave, restore, snapshot, unlock, unlockKey, update],
+  commands: [ca, init, join, joinToken, leave, restore, snapshot, unlock, unlockKey, update, upgrade],
 }
 
 export default [swarm]

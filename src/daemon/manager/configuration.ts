@@ -10,7 +10,6 @@ import { ClusterSpec, type NodeAvailability } from '../../../proto/gen/objects.t
 import { readWithSpare, removeWithSpare, writeWithSpare } from '../../base/checked-file.ts'
 import { writeDurably } from '../../base/durable-file.ts'
 import type { RaftTimings } from '../../manager/raft/contract.ts'
-import { DEFAULT_CONTROL_PORT } from '../node/addresses.ts'
 import { SwarmState } from '../node/record.ts'
 
 /** Asks for the first manager of a new cluster. */
@@ -86,17 +85,6 @@ export function decodeSpec(specBase64: string): ClusterSpec {
 }
 
 /** Swarm's gossip port, which Essaim does not need for gossip. Firewalls set up for Swarm already allow it. */
-const DEFAULT_RAFT_PORT = 7946
-
-/**
- * Returns the Raft port for a control port. It keeps the distance between the default ports: 2377 gives 7946, and 2378
- * gives 7947. So several managers can share a machine.
- */
-export function raftPortFor(controlPort: number): number {
-  const port = DEFAULT_RAFT_PORT + (controlPort - DEFAULT_CONTROL_PORT)
-  if (port > 65_535) return port - 40_000
-  return port < 1_024 ? port + 40_000 : port
-}
 
 /** What the manager process stores about its membership. */
 export interface MemberRecord {

@@ -44,7 +44,7 @@ export function findIngress(view: ReadView): Network | undefined {
 }
 
 /** Returns the networks of a new cluster. */
-export function predefinedNetworks(random: Random): readonly Network[] {
+export function predefinedNetworks(random: Random, isEncrypted = false): readonly Network[] {
   const nodeLocal = (name: string): Network =>
     Network.fromPartial({
       id: newClusterObjectId(random),
@@ -55,7 +55,7 @@ export function predefinedNetworks(random: Random): readonly Network[] {
     id: newClusterObjectId(random),
     spec: {
       annotations: { name: 'ingress', labels: { [INTERNAL_LABEL]: 'true' } },
-      driver: { name: 'overlay' },
+      driver: { name: 'overlay', options: isEncrypted ? { encrypted: 'true' } : {} },
       ingress: true,
     },
   })

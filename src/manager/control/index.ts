@@ -42,6 +42,7 @@ export { createStatusHandlers } from './status.ts'
 export { taskName } from './tasks.ts'
 
 type ClusterHandlers = 'getCluster' | 'updateCluster' | 'listNodes' | 'getNode' | 'updateNode' | 'removeNode'
+type MaintenanceHandlers = `${'start' | 'change' | 'advance'}Maintenance` | 'forecastReboot'
 type ReleaseHandlers = `${'plan' | 'create' | 'get' | 'cancel'}Release` | 'listReleases' | 'getReleaseContent'
 type GitHandlers = `${'get' | 'update' | 'remove'}StackGit` | 'watchGitSources' | 'recordGitResult'
 
@@ -52,6 +53,7 @@ export type ControlHandlers = Omit<
   | keyof StatusHandlers
   | ReleaseHandlers
   | GitHandlers
+  | MaintenanceHandlers
   | keyof BuildHandlers
   | 'updateVolume'
   | 'forceTakeover'

@@ -73,7 +73,15 @@ export function networkHandlers({ store, random }: ControlParts) {
 export function addNetwork(view: WriteView, id: string, spec: NetworkSpec | undefined): void {
   validateNetworkSpec(spec)
   checkNew(view, spec)
-  view.create('network', Network.fromPartial({ id, spec, nodeLocal: isNodeLocal(spec) }))
+  view.create('network', Network.fromPartial({ id, spec: withEncryption(view, spec), nodeLocal: isNodeLocal(spec) }))
+}
+
+/** Adds the option `encrypted` to an overlay that does not have it, if the cluster encrypts by default. */
+export function withEncryption(view: ReadView, spec: NetworkSpec): NetworkSpec {
+  const { name = '', options = {} } = spec.driver ?? {}
+  if (view.cluster()?.spec?.encryptOverlays !== true || !['', 'overlay'].includes(name)) return spec
+  // Compose files write both "" and "true".
+  return { ...spec, driver: { name, options: { ...options, encrypted: options['encrypted'] || 'true' } } }
 }
 
 function takeReport(view: WriteView, { id, options, error }: NetworkDriverReport): void {

@@ -15,7 +15,7 @@ import { ALERT_CA_LEVEL, requireLevel } from '../../base/feature-level.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
 import type { Random } from '../../base/random.ts'
 import { ownerOf } from '../../base/stack-labels.ts'
-import { findProblems, type GitFacts, type StatusFacts, type CheckedService } from '../../problems/index.ts'
+import { describeOpen, findProblems, type GitFacts, type StatusFacts, type CheckedService } from '../../problems/index.ts'
 import { certificateStates } from '../acme/index.ts'
 import { findDeployerDomains } from '../http-services.ts'
 import { eligibility } from '../orchestrator/eligibility.ts'
@@ -47,7 +47,7 @@ export function createStatusHandlers(components: StatusComponents) {
     const facts = store.view((view) => collectFacts(view, components, request))
     const { hasMajority, nodes, services } = facts
     const stacks = services.map(({ service }) => ownerOf(service.spec?.annotations?.labels))
-    return { problems: findProblems(facts), hasMajority, nodes: nodes.size, stacks }
+    return { problems: findProblems(facts), hasMajority, nodes: nodes.size, stacks, maintenance: describeOpen(facts.maintenance) }
   }
   return {
     getProblems,
@@ -125,6 +125,7 @@ function collectFacts(view: ReadView, components: StatusComponents, request: Pro
     backups: toBackupFacts(view, computeOverview(view, nowMs).items),
     releases: listNewestReleases(view),
     repositories: listGitFacts?.(view) ?? [],
+    maintenance: view.cluster()?.maintenance,
     routeConflicts: findRouteConflicts(view),
     certificates: hasIngress ? certificateStates(view, dateMs) : [],
     keys: listKeys(view),

@@ -13,6 +13,8 @@ import type { WriteView } from '../store/index.ts'
 import { forecastTasks } from './tasks.ts'
 import { forecastVolumes } from './volumes.ts'
 
+export { forecastTasks }
+
 /** @param draft is left in a state that must not be stored */
 export function forecastNode(
   draft: WriteView,

@@ -6,11 +6,11 @@ import { messageOf } from '../../base/errors.ts'
 import type { Clock } from '../../base/clock.ts'
 import { FEATURE_LEVEL } from '../../base/feature-level.ts'
 import type { Logger } from '../../base/logger.ts'
-import { NodeRole, Reachability, type Node } from '../../../proto/gen/objects.ts'
+import { NodeRole, Reachability, type Cluster, type Node } from '../../../proto/gen/objects.ts'
 import type { RaftNode } from '../raft/contract.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import type { Change, LeaderLoop, Store } from '../store/contract.ts'
-import { planFeatureLevel, planHandover, planRoles, type RoleStep } from './role-plan.ts'
+import { holdsLevel, planFeatureLevel, planHandover, planRoles, type RoleStep } from './role-plan.ts'
 import { writeRole } from './roles.ts'
 import { DATABASES_LEVEL } from '../../base/feature-level.ts'
 import { keepExistingSharing } from '../volumes/index.ts'
@@ -77,7 +77,7 @@ class RoleManager extends RoundLoop {
       'raise-feature-level': async ({ level }, signal) => {
         await store.update((view) => {
           const cluster = view.cluster()
-          if (cluster === undefined || cluster.featureLevel >= level) return
+          if (cluster === undefined || cluster.featureLevel >= level || holdsLevel(cluster)) return
           view.update('cluster', { ...cluster, featureLevel: level })
           if (cluster.featureLevel < DATABASES_LEVEL && level >= DATABASES_LEVEL) keepExistingSharing(view)
         }, signal)
@@ -100,7 +100,9 @@ class RoleManager extends RoundLoop {
     const status = raft.status()
     const steps = store.view((view) => [
       ...planRoles(view.list('node'), status.members, status.raftId),
-      ...planFeatureLevel(view.cluster()?.featureLevel ?? FEATURE_LEVEL, view.list('node'), status.members),
+      ...(holdsLevel(view.cluster())
+        ? []
+        : planFeatureLevel(view.cluster()?.featureLevel ?? FEATURE_LEVEL, view.list('node'), status.members)),
       ...this.#whenDue(planHandover((id) => view.get('node', id), status.members, status.raftId)),
     ])
     let failed = false
@@ -143,6 +145,7 @@ class RoleManager extends RoundLoop {
  * be thousands and each plan reads all nodes.
  */
 function concernsRoles({ kind, type, object, previous }: Change): boolean {
+  if (kind === 'cluster') return holdsLevel(previous as Cluster | undefined) && !holdsLevel(object as Cluster)
   if (kind !== 'node') return false
   const [after, before] = [object as Node, previous as Node | undefined]
   return (

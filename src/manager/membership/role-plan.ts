@@ -1,6 +1,7 @@
 /** Plans the steps that bring roles and Raft membership to the desired state. Pure. */
+import { isOpen } from '../../api-types/maintenance.ts'
 import { FEATURE_LEVEL } from '../../base/feature-level.ts'
-import { NodeRole, NodeState, type Node } from '../../../proto/gen/objects.ts'
+import { NodeRole, NodeState, type Cluster, type Node } from '../../../proto/gen/objects.ts'
 import type { MemberStatus } from '../raft/contract.ts'
 import { memberOfNode, removalKeepsQuorum } from './safeguards.ts'
 
@@ -97,4 +98,9 @@ export function planFeatureLevel(
   const levels = new Map([...nodes].map((node) => [node.id, node.description?.featureLevel ?? 0]))
   const level = Math.min(FEATURE_LEVEL, ...members.map(({ nodeId }) => levels.get(nodeId) ?? 0))
   return level > inForce ? [{ kind: 'raise-feature-level', level }] : []
+}
+
+/** Returns true while an upgrade can be undone. The managers must write nothing that the old build cannot read. */
+export function holdsLevel(cluster: Cluster | undefined): boolean {
+  return cluster?.maintenance?.upgrade !== undefined && isOpen(cluster.maintenance.state)
 }

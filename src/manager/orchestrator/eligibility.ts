@@ -18,7 +18,7 @@ export type Eligibility =
 /** Returns whether a global service may run on the node. */
 export function eligibility(service: Service, node: Node | undefined): Eligibility {
   if (node === undefined || isLost(node)) return 'lost'
-  if (isDrained(node) || !belongsOn(service.spec?.task, node)) return 'excludes'
+  if (isDrained(node) || node.eviction?.global || !belongsOn(service.spec?.task, node)) return 'excludes'
   return takesTasks(node) ? 'takes' : 'keeps'
 }
 
@@ -29,6 +29,7 @@ export function isRelevant(node: Node, previous: Node | undefined): boolean {
     node.role !== previous.role ||
     node.status?.state !== previous.status?.state ||
     node.status?.address !== previous.status?.address ||
+    !isDeepStrictEqual(node.eviction, previous.eviction) ||
     !isDeepStrictEqual(node.spec, previous.spec) ||
     !isDeepStrictEqual(node.description, previous.description)
   )

@@ -360,5 +360,5 @@ function changesItsTasks({ type, object, previous }: Change<'node'>): boolean {
 }
 
 function availabilityAndState(node: Node): string {
-  return `${String(node.spec?.availability)} ${String(node.status?.state)}`
+  return `${String(node.spec?.availability)} ${String(node.status?.state)} ${String(node.eviction?.taskIds)}`
 }

@@ -21,7 +21,7 @@ import type { VolumeStanding } from '../volumes/index.ts'
 import { countLostNodes, lostNodesDelayMs, OLD_TASK_WAIT_MS, restartDelayMs, shouldRestart } from './restart.ts'
 import type { SlotState } from './scale.ts'
 import { stopStep, type StoreStep } from './steps.ts'
-import { isDead, isDrained, isLost, isStuck, isWanted, mayRun, newestFirst, stateOf } from './task-life.ts'
+import { awaitsReboot, isDead, isDrained, isLost, isStuck, isWanted, mayRun, newestFirst, stateOf } from './task-life.ts'
 
 export interface SlotInput {
   /** All tasks of the slot. */
@@ -56,7 +56,7 @@ export interface SlotDecision {
 interface Classes {
   /** Not ended, on an available node or not placed yet. The task to keep comes first. */
   readonly fit: readonly Task[]
-  /** On a drained node, or on a node that its volumes are leaving. */
+  /** On a node that is drained or about to reboot, or that its volumes are leaving. */
   readonly leaving: readonly Task[]
   /** Ended by itself. */
   readonly failed: readonly Task[]
@@ -87,7 +87,7 @@ export function decideSlot(input: SlotInput): SlotDecision {
       : { ...decision, wakeAtMs: Math.min(...classes.held.map(({ startAfterMs }) => startAfterMs)) }
   }
   const followsData = !isDead(cause) && ['moving', 'evicted'].includes(input.standingOf(cause))
-  if (!followsData && !shouldRestart(cause, input.tasks, input.job))
+  if (!followsData && !awaitsReboot(cause, input.nodeOf(cause)) && !shouldRestart(cause, input.tasks, input.job))
     return decideUnrestarted(input, classes, cause, stops)
   // The delays slow down repeated failures. They do not apply if the task has an old spec.
   const isCurrent = !input.isDirty(cause)
@@ -136,7 +136,7 @@ function classOf(task: Task, { nodeOf, standingOf, nowMs }: SlotInput): keyof Cl
   if (standing === 'moving' || standing === 'stranded') return 'leaving'
   // Its replacement could run only on the same node. If the node was only cut off, the task needs no restart.
   if (isLost(node) && standing !== 'anchored') return 'lost'
-  return isDrained(node) ? 'leaving' : 'fit'
+  return isDrained(node) || awaitsReboot(task, node) ? 'leaving' : 'fit'
 }
 
 /** Returns the task that must be replaced, or undefined if a replacement already exists. */
@@ -230,7 +230,7 @@ function mayMakeRoom(old: Task, kept: Task, { startFirst, nodeOf, refusal }: Slo
   if (kept.nodeId !== '' && kept.nodeId !== old.nodeId) return false
   const node = nodeOf(old)
   // The old task has no node either, or the user wants its node to become empty.
-  if (node === undefined || isDrained(node)) return true
+  if (node === undefined || isDrained(node) || awaitsReboot(old, node)) return true
   if (kept.volumeNodeId !== '' && kept.volumeNodeId !== old.nodeId) return false
   const remaining = refusal(kept, node, old)?.kind
   if (startFirst) return remaining === undefined && refusal(kept, node) !== undefined

@@ -77,6 +77,11 @@ export function isDrained(node: Node | undefined): boolean {
   return node?.spec?.availability === NodeAvailability.DRAIN
 }
 
+/** Returns true if the task must leave its node before a reboot. Unlike in a drain, its volumes stay. */
+export function awaitsReboot(task: Task, node: Node | undefined): boolean {
+  return node?.eviction?.taskIds.includes(task.id) === true
+}
+
 export function createdAtMs(task: Task): number {
   return task.meta?.createdAtMs ?? 0
 }

@@ -16,7 +16,7 @@ import { toRequirement } from './requirement.ts'
 
 /** Returns true if the node is up and accepts new tasks. */
 export function takesTasks(node: Node): boolean {
-  return node.status?.state === NodeState.READY && node.spec?.availability === NodeAvailability.ACTIVE
+  return node.status?.state === NodeState.READY && node.spec?.availability === NodeAvailability.ACTIVE && !node.eviction
 }
 
 /** What filters need to know about a network. */

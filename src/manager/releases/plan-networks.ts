@@ -6,7 +6,7 @@ import { nameOf } from '../../access/index.ts'
 import { failedPrecondition, hasCode, notFound } from '../../base/errors.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
 import { OWNER_LABEL } from '../../base/stack-labels.ts'
-import { addNetwork } from '../control/networks.ts'
+import { addNetwork, withEncryption } from '../control/networks.ts'
 import { find } from '../control/references.ts'
 import type { Draft } from './draft.ts'
 import { stackOfSpec } from './records.ts'
@@ -22,7 +22,7 @@ export function planNetworks(draft: Draft, wanted: WantedStack): void {
     const Name = nameOf({ spec })
     const found = view.byName('network', Name).find((each) => stackOfSpec(each.spec) === stack)
     if (found !== undefined) {
-      checkSettings(draft, spec, found)
+      checkSettings(draft, withEncryption(view, spec), found)
       continue
     }
     const id = newClusterObjectId(random)

@@ -8,6 +8,7 @@ import { BACKUP_CALLS } from './backup.ts'
 import { BUILD_CALLS } from './builds.ts'
 import type { CallDeclaration, CallTable, MessageOf } from './declaration.ts'
 import { HISTORY_CALLS } from './history.ts'
+import { MACHINE_CALLS } from './machines.ts'
 import { METRICS_CALLS } from './metrics.ts'
 import { REPLICATION_CALLS } from './replication.ts'
 import { ROUTING_CALLS } from './routing.ts'
@@ -18,6 +19,7 @@ export const NODE_CALLS = {
   ...BACKUP_CALLS,
   ...BUILD_CALLS,
   ...HISTORY_CALLS,
+  ...MACHINE_CALLS,
   ...METRICS_CALLS,
   ...REPLICATION_CALLS,
   ...ROUTING_CALLS,

@@ -174,8 +174,9 @@ const SAMPLES: Partial<Record<Field['kind'], unknown>> = {
   labels: { key: 'value' },
 }
 
+/** The two fields of a repository are valid only together, so they have a case of their own. */
 const leaves = (fields: readonly Field[]): readonly Field[] =>
-  fields.filter(({ kind }) => kind !== 'object' && kind !== 'objects')
+  fields.filter(({ kind, path }) => kind !== 'object' && kind !== 'objects' && !path.includes('Repository.'))
 
 function bodyWith(field: Field): Record<string, unknown> {
   const body: Record<string, unknown> = {}
@@ -218,6 +219,15 @@ test('an init uses every field of its table', async () => {
     await post('/swarm/init', body)
     return seen['init']
   })
+})
+
+test('an init and an update store the address and the key of a repository', async () => {
+  const repository = { url: 'https://packages.example.org', key: '-----BEGIN PGP PUBLIC KEY BLOCK-----' }
+  const Spec = { Repository: { URL: repository.url, Key: repository.key } }
+  await post('/swarm/init', { Spec })
+  await post('/swarm/update?version=1', Spec)
+  for (const spec of [(seen['init'] as { spec: unknown }).spec, seen['update']])
+    assert.deepEqual((spec as ClusterSpec).repository, repository)
 })
 
 test('a join and an unlock use every field of their tables', async () => {

@@ -42,6 +42,7 @@ test('exactly the routes that stream, hijack or read archives are marked as long
     'GET /images/{name...}/get',
     'GET /logs',
     'GET /services/{id}/logs',
+    'GET /swarm/packages/{architecture}',
     'GET /tasks/{id}/logs',
     'POST /build',
     'POST /containers/{id}/attach',

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Cluster, Network, Node, NodeAvailability, NodeState, Service, StoredUser } from '../../../proto/gen/objects.ts'
 import { Task, TaskState, UpdateState, Volume, type DeepPartial } from '../../../proto/gen/objects.ts'
-import { BackupSettings, CertificateState } from '../../../proto/gen/objects.ts'
+import { BackupSettings, CertificateState, type Maintenance } from '../../../proto/gen/objects.ts'
 import { ProblemsRequest, type Problem } from '../../../proto/gen/status.ts'
 import { toVisibleProblem } from '../../../src/api/routes/status.ts'
 import { systemRandom } from '../../../src/base/ids.ts'
@@ -27,6 +27,7 @@ interface Scene {
   readonly tasks?: readonly TaskSketch[]
   readonly networks?: readonly DeepPartial<Network>[]
   readonly volumes?: readonly DeepPartial<Volume>[]
+  readonly maintenance?: DeepPartial<Maintenance>
   readonly request?: DeepPartial<ProblemsRequest>
   /** Time since the last task was created. */
   readonly laterMs?: number
@@ -54,7 +55,8 @@ async function findProblems(scene: Scene): Promise<readonly Problem[]> {
   const clock = new ManualClock()
   const store = memoryStore(clock)
   await store.update((view) => {
-    view.create('cluster', Cluster.fromPartial({ id: 'c', http: { enabled: true } }))
+    const maintenance = scene.maintenance && { changedAtMs: store.clock.wallMs(), timeoutMs: 60_000, ...scene.maintenance }
+    view.create('cluster', Cluster.fromPartial({ id: 'c', http: { enabled: true }, maintenance }))
     for (const id of ['m1', 'm2', 'm3', 'w1']) {
       const { description, ...changes } = scene.nodes?.[id] ?? {}
       const ready = { id, spec: {}, status: { state: NodeState.READY }, description: { hostname: id, ...description } }
@@ -101,6 +103,12 @@ const HEALTHY: Readonly<Record<string, Scene>> = {
     request: reporting(KILLED),
   },
   "a node's claim about the task of another": { request: reporting(KILLED, 'm1') },
+  'a manager that is down for its reboot': {
+    nodes: { m2: DOWN },
+    unreachable: ['m2'],
+    maintenance: { state: 'running', members: [{ nodeId: 'm2', state: 'rebooting' }] },
+  },
+  'an upgrade that is on trial for long': { maintenance: { state: 'trial', upgrade: {} }, laterMs: 700_000 },
   "an ingress network that overlaps with a node's network": {
     nodes: { w1: inCloud },
     networks: [{ spec: { ingress: true } }],
@@ -147,6 +155,14 @@ for (const [name, scene] of Object.entries(HEALTHY))
   test(`status reports no problem for ${name}`, async () => assert.deepEqual(await findProblems(scene), []))
 
 const TROUBLED: Readonly<Record<string, readonly [Scene, RegExp]>> = {
+  'an upgrade that has gone back': [
+    { maintenance: { state: 'stopped', upgrade: {}, error: 'on m2, the new essaimd did not start' } },
+    /^The upgrade has failed: on m2, the new essaimd did not start\.$/,
+  ],
+  'a reboot that waits for long': [
+    { maintenance: { state: 'running', waiting: 'm2 does not answer' }, laterMs: 700_000 },
+    /^The reboot of the nodes makes no progress: m2 does not answer\.$/,
+  ],
   'a crash loop, also while its task runs': [
     { tasks: [failed, failed, failed, running] },
     /^Service web crashes again and again: it exits with code 3 \(on w1\)\.$/,

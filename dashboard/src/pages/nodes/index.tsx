@@ -12,6 +12,7 @@ import {
   formatCount,
   formatList,
   Loaded,
+  Maintenance,
   nodeNameOf,
   Page,
   Problems,
@@ -48,6 +49,7 @@ function createColumns(usage: ReadonlyMap<string, NodeUsage>): readonly Column<N
     { title: 'Node', sortBy: nodeNameOf, cell: (node) => <a href={href('nodes', node.ID)}>{nodeNameOf(node)}</a> },
     { title: 'State', cell: (node) => <State tone={describeNode(node).tone}>{describeNode(node).text}</State> },
     { title: 'Role', wideOnly: true, cell: formatRole, sortBy: formatRole },
+    { title: 'Version', wideOnly: true, cell: ({ Description }) => Description?.Engine?.EngineVersion ?? '–' },
     { title: 'Tasks', number: true, wideOnly: true, cell: ({ ID }) => usage.get(ID)?.Tasks ?? '–', sortBy: countTasks },
     { title: 'CPU', wideOnly: true, cell: (node) => <CpuMeter node={node} usage={usage.get(node.ID)} /> },
     { title: 'Memory', cell: (node) => <MemoryMeter node={node} usage={usage.get(node.ID)} /> },
@@ -55,7 +57,7 @@ function createColumns(usage: ReadonlyMap<string, NodeUsage>): readonly Column<N
 }
 
 function NodeList() {
-  const nodes = useNodes()
+  const [nodes, status] = [useNodes(), useStatus().data]
   const columns = createColumns(new Map(useUsage().data?.Nodes.map((usage) => [usage.ID, usage])))
   const add = useMay('admin') && (
     <a class="button" href={href('settings', '', { tab: 'nodes' })}>
@@ -64,7 +66,8 @@ function NodeList() {
   )
   return (
     <Page title="Nodes" summary={nodes.data && summarize(nodes.data)} actions={add}>
-      <Problems problems={useStatus().data?.Problems.filter(({ Subject }) => Subject.Type === 'node') ?? []} />
+      <Maintenance status={status} />
+      <Problems problems={status?.Problems.filter(({ Subject }) => Subject.Type === 'node') ?? []} />
       <Loaded live={nodes}>
         {(all) => (
           <div class="node-list">

@@ -12,6 +12,7 @@ import {
   formatCount,
   formatList,
   Loaded,
+  Maintenance,
   Page,
   Problems,
   Section,
@@ -31,6 +32,7 @@ function useHeadline(): string {
   if (status === undefined || error !== undefined || isLost) return 'Overview'
   const { length } = status.Problems
   // The map learns of a dead node some seconds before the status does.
+  if (length === 0 && status.Maintenance) return 'The nodes are in maintenance'
   if (length === 0) return hasDeadNode ? 'A node is down' : 'Everything is all right'
   if (status.Problems.every(({ Severity }) => Severity === 'warning'))
     return `${formatCount(length, 'warning needs', 'warnings need')} your attention`
@@ -53,6 +55,7 @@ export function Overview() {
   return (
     <Page title={useHeadline()} summary={nodes.data && services && formatSummary(nodes.data, services, problems)}>
       {status.error && <Loaded live={status}>{() => null}</Loaded>}
+      <Maintenance status={status.data} />
       <Problems problems={problems} />
       <Section title="Nodes" actions={<Legend services={services ?? NONE} />}>
         <Loaded live={nodes}>

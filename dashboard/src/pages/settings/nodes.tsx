@@ -17,7 +17,9 @@ export function AddNode() {
       : 'That is enough for most clusters, so add workers.'
   return (
     <Section title="Add a node" summary={`The cluster has ${formatCount(managers.length, 'manager')}. ${advice}`}>
-      <p>Install Essaim on the new machine, and check that it has all that a node needs:</p>
+      <p>If you reach the new machine with SSH, one command on your computer installs Essaim and lets it join:</p>
+      <Command command={`essaim node add ${managers.length < 3 ? '--manager ' : ''}root@HOST`} />
+      <p>Otherwise install Essaim on the machine, and check that it has all that a node needs:</p>
       <Command command="essaim system check" />
       <p>Then let it join. Managers keep the cluster's state, and run tasks as workers do.</p>
       <div class="row">

@@ -55,7 +55,26 @@ interface Case {
   readonly wakeInMs?: number
 }
 
+const REBOOTING: Node = { ...node('n1'), eviction: { taskIds: ['a'], global: false } }
+
 const cases: readonly Case[] = [
+  {
+    name: 'a task that leaves for a reboot is replaced, also if it has used up its restarts',
+    tasks: [
+      task('a', RUNNING, { spec: { restart: { maxAttempts: 1 } }, ...newer }),
+      task('first', FAILED, { desiredState: SHUTDOWN }),
+    ],
+    nodes: [REBOOTING],
+    steps: ['new READY'],
+  },
+  {
+    name: 'a task whose data stays stops for a reboot, although its replacement has no place',
+    tasks: [task('a', RUNNING), refused('1 node not available for new tasks', { volumeNodeId: 'n1' })],
+    nodes: [REBOOTING],
+    standings: { a: 'anchored' },
+    startFirst: true,
+    steps: ['a → SHUTDOWN'],
+  },
   {
     name: 'a young task that loses its node, as its predecessor did, is replaced after a delay',
     tasks: [task('a', RUNNING, { lostNodes: 1 })],

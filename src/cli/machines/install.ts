@@ -1,0 +1,84 @@
+/** Checks a machine with the package's own checks, and then installs the package. */
+import type { Readable } from 'node:stream'
+import { failedPrecondition } from '../../base/errors.ts'
+import { toPlainText } from '../../base/safe-text.ts'
+import { DOWNLOAD, INSTALL, INSTALL_DEPENDENCIES, UNPACK } from '../../machines/scripts.ts'
+import type { Finding } from '../../preflight/index.ts'
+import type { Cli } from '../command.ts'
+import type { Repository } from './packages.ts'
+import type { SshMachine } from './ssh.ts'
+
+/** Only root can write to its parent. /tmp may forbid programs, or be in memory. */
+const FOLDER = '/var/cache/essaim-setup'
+const INSTALLED = '/usr/lib/essaim'
+const UNPACKED = `${FOLDER}/files${INSTALLED}`
+
+/** `from` names it for the user. */
+export type Delivery = { readonly from: string } & (
+  { readonly stream: Readable } | { readonly repository: Repository; readonly version: string }
+)
+
+export interface InstallOptions {
+  /** Undefined if the machine keeps the package that it has. */
+  readonly delivery: Delivery | undefined
+  readonly needsWireGuard: boolean
+  /** Runs before the installation. `node` is the path of Node.js on the machine. */
+  checkMore?(node: string): Promise<void>
+}
+
+export const report = (cli: Cli, machine: SshMachine, text: string): boolean => cli.stdout.write(`${machine.name}: ${text}\n`)
+
+/** @throws failed-precondition `machine-unfit` */
+export async function install(cli: Cli, machine: SshMachine, options: InstallOptions): Promise<void> {
+  const { delivery } = options
+  const inFolder = (script: string, ...args: readonly string[]) => machine.run(`cd ${FOLDER}\n${script}`, ...args)
+  const home = delivery ? UNPACKED : INSTALLED
+  try {
+    if (delivery) {
+      report(cli, machine, `getting the package from ${delivery.from}`)
+      const stream = 'stream' in delivery ? delivery.stream : undefined
+      await machine.finish(machine.start(`rm -rf ${FOLDER}; mkdir -m 755 ${FOLDER}; cat >${FOLDER}/new.deb`), stream)
+      if ('repository' in delivery) await inFolder(DOWNLOAD, delivery.repository.URL, delivery.repository.Key, delivery.version)
+      await inFolder(UNPACK)
+    }
+    report(cli, machine, 'checking the machine')
+    const findings = await check(machine, home, options, delivery !== undefined)
+    await options.checkMore?.(`${home}/node_modules/node/bin/node`)
+    if (delivery) {
+      // Some checks of the kernel need programs that a bare machine lacks.
+      if (findings.some(({ detail }) => detail.startsWith('cannot be checked without'))) {
+        await inFolder(INSTALL_DEPENDENCIES)
+        await check(machine, home, options, true, 'Only packages of its own system were installed')
+      }
+      report(cli, machine, 'installing')
+      await inFolder(INSTALL)
+    }
+    for (const finding of findings)
+      if (finding.verdict === 'limited' && !comesWithPackage(finding)) cli.stderr.write(`${machine.name}: WARNING: ${formatFinding(finding)}\n`)
+  } finally {
+    if (delivery) await machine.run(`rm -rf ${FOLDER}`).catch(() => undefined)
+  }
+  await machine.run('systemctl start essaimd')
+}
+
+const formatFinding = ({ name, detail, remedy }: Finding): string => toPlainText(`${name}: ${detail}: ${remedy}`)
+const comesWithPackage = ({ remedy }: Finding): boolean => remedy.startsWith('apt-get install')
+
+async function check(
+  machine: SshMachine,
+  home: string,
+  { needsWireGuard }: InstallOptions,
+  willInstall: boolean,
+  changes = 'Nothing was changed',
+): Promise<readonly Finding[]> {
+  // The status is 1 for an unfit machine, and also for a package that cannot run here.
+  const script = 'found=$("$1/bin/essaim" system check --format json) || [ -n "$found" ]; printf "\\nfindings %s\\n" "$found"'
+  const findings = JSON.parse((await machine.run(script, home)).split('\nfindings ')[1] ?? '[]') as readonly Finding[]
+  const faults = findings
+    .filter(({ name, verdict }) => verdict === 'unfit' || (needsWireGuard && name === 'WireGuard' && verdict !== 'fit'))
+    .filter((finding) => !willInstall || !comesWithPackage(finding))
+    .map((finding) => `\n  ${formatFinding(finding)}`)
+  if (faults.length > 0)
+    throw failedPrecondition('machine-unfit', `the machine cannot be a node. ${changes}.${faults.join('')}`)
+  return findings
+}

@@ -1,0 +1,197 @@
+/** `swarm init --ssh` and `node add`. Each step first looks at what is there, so a second run completes an interrupted one. */
+import { createReadStream } from 'node:fs'
+import { BlockList, isIPv4, isIPv6 } from 'node:net'
+import { setTimeout as delay } from 'node:timers/promises'
+import { isOpen, type MaintenanceStatus } from '../../api-types/maintenance.ts'
+import type { ClusterStatus } from '../../api-types/status.ts'
+import { DEFAULT_CONTROL_PORT } from '../../base/cluster-defaults.ts'
+import { conflict, deadlineExceeded, EssaimError, invalidArgument, withSubject } from '../../base/errors.ts'
+import type { EngineClient } from '../client.ts'
+import type { Cli, ExitStatus, OptionValues } from '../command.ts'
+import { forEach } from '../each.ts'
+import { EMPTY_SPEC, initSwarm, joinSwarm, specWithFlags, unlockKeyHint, type SwarmObject } from '../swarm-spec.ts'
+import type { NodeObject } from '../swarm-types.ts'
+import { addApiName, chooseContextName, createContext } from './admin-context.ts'
+import { install, report, type Delivery } from './install.ts'
+import { findFile, readOwnSource, readSource, type PackageSource } from './packages.ts'
+import { checkPorts } from './ports.ts'
+import { SshMachine } from './ssh.ts'
+
+interface Membership {
+  readonly NodeID: string
+  readonly NodeAddr: string
+  readonly LocalNodeState: string
+  readonly ControlAvailable: boolean
+}
+
+const READY_TIMEOUT_MS = 300_000
+const POLL_MS = 1_000
+/** The nodes' own probes find a blocked overlay port within this time. They run only beside published ports. */
+const OVERLAY_PROBES_MS = 12_000
+const PRIVATE = ['10.0.0.0/8', '172.16.0.0/12', '192.168.0.0/16', '100.64.0.0/10', '127.0.0.0/8', 'fc00::/7']
+
+async function withMachine(cli: Cli, name: string, work: (machine: SshMachine) => Promise<void>): Promise<void> {
+  try {
+    await using machine = await SshMachine.connect(cli, name)
+    await work(machine)
+  } catch (error) {
+    throw withSubject(name, error)
+  }
+}
+
+/** Returns undefined if the machine is in no swarm. */
+async function readMembership(machine: SshMachine): Promise<Membership | undefined> {
+  if (machine.facts.version === '') return undefined
+  await machine.run('systemctl start essaimd')
+  const { Swarm } = await machine.client().json<{ Swarm: Membership }>('GET', '/info')
+  return Swarm.LocalNodeState === 'inactive' ? undefined : Swarm
+}
+
+function toDelivery(source: PackageSource, { facts }: SshMachine, version = ''): Delivery {
+  const [{ repository }, file] = [source, findFile(source, facts.architecture)]
+  if (repository) return { from: repository.URL, repository, version }
+  if (file !== undefined) return { from: file, stream: createReadStream(file) }
+  throw invalidArgument(
+    'no-package',
+    `there is no package for ${facts.architecture}: give --package essaim_VERSION_${facts.architecture}.deb, or --repository URL. ` +
+      `"npm run package -- --arch ${facts.architecture}" builds one in a checkout of Essaim`,
+  )
+}
+
+const isGiven = ({ files, repository }: PackageSource): boolean => files.length > 0 || repository !== undefined
+
+export async function initOverSsh(cli: Cli, target: string, options: OptionValues): Promise<ExitStatus> {
+  if (options['forceNewCluster'] === true)
+    throw invalidArgument('flag', `run --force-new-cluster on the manager itself, or with "essaim -H ssh://${target}"`)
+  // A mistake in a flag must show before the installation.
+  specWithFlags(EMPTY_SPEC, options)
+  const given = await readSource(cli, options)
+  const source = isGiven(given) ? given : readOwnSource()
+  await withMachine(cli, target, async (machine) => {
+    const host = await machine.resolveHost()
+    const contextName = chooseContextName(cli, host, options['contextName'] as string | undefined)
+    const [client, member, encrypt] = [machine.client(), await readMembership(machine), options['encrypt'] === true]
+    if (member === undefined) {
+      const delivery = machine.facts.version === '' || isGiven(given) ? toDelivery(source, machine) : undefined
+      await install(cli, machine, { delivery, needsWireGuard: encrypt })
+      const { address } = machine.facts
+      const advertiseAddr = options['advertiseAddr'] ?? (isIPv4(address) && !address.startsWith('127.') ? address : '')
+      await initSwarm(client, { ...options, advertiseAddr }, source.repository)
+    } else if (!member.ControlAvailable)
+      throw conflict('in-swarm', `the machine is in a swarm already, and is no working manager: see "essaim info" there`)
+    const { Spec } = await client.json<SwarmObject>('GET', '/swarm')
+    if (encrypt && Spec.EncryptionConfig.EncryptOverlays !== true)
+      throw conflict('in-swarm', 'the machine has a swarm already, which was created without --encrypt')
+    report(cli, machine, member ? 'is a manager already, and keeps its settings' : 'is the first manager of a new swarm')
+    if (Spec.EncryptionConfig.AutoLockManagers) cli.stdout.write(await unlockKeyHint(client))
+    await createContext(cli, machine, host, contextName)
+    warnOfPlainOverlays(cli, Spec, await client.json<NodeObject[]>('GET', '/nodes'))
+    cli.stdout.write('\nTo add machines, run:\n\n    essaim node add [--manager] USER@HOST...\n')
+  })
+  return 0
+}
+
+export async function addNodes(cli: Cli, targets: readonly string[], options: OptionValues): Promise<ExitStatus> {
+  const client = cli.client()
+  const addresses = [options['advertiseAddr'], options['dataPathAddr']].map((value) => String(value ?? ''))
+  if (targets.length > 1 && addresses.some((address) => /^[\d.]+(:\d+)?$|:.*:/.test(address)))
+    throw invalidArgument('flag', 'an address fits only one machine: add one at a time, or name an interface such as eth1')
+  const swarm = await client.json<SwarmObject>('GET', '/swarm')
+  const source = await readSource(cli, options, swarm.Spec.Repository)
+  const maintenance = await client.json<MaintenanceStatus>('GET', '/swarm/maintenance').catch(orMissing)
+  if (maintenance?.Kind === 'upgrade' && isOpen(maintenance.State))
+    throw conflict('maintenance-open', `add nodes when the upgrade has ended. ${maintenance.Message}`)
+  let added = 0
+  const status = await forEach(cli, targets, (target) =>
+    withMachine(cli, target, async (machine) => {
+      await addNode(cli, machine, { swarm, source, options })
+      added += 1
+    }),
+  )
+  if (added === 0) return status
+  if ((await client.json<readonly unknown[]>('GET', '/services')).length > 0) {
+    cli.stdout.write('Checking the overlay between the nodes\n')
+    await delay(OVERLAY_PROBES_MS, undefined, { signal: cli.signal })
+  }
+  warnOfPlainOverlays(cli, swarm.Spec, await client.json<NodeObject[]>('GET', '/nodes'))
+  const { Problems } = await client.json<ClusterStatus>('GET', '/status')
+  const problems = Problems.filter(({ Kind }) => Kind === 'network' || Kind === 'majority-at-risk')
+  for (const { Message, Advice } of problems) cli.stderr.write(`WARNING: ${Message} ${Advice}\n`)
+  return problems.some(({ Kind }) => Kind === 'network') ? 1 : status
+}
+
+function orMissing(error: unknown): undefined {
+  if (error instanceof EssaimError && error.class === 'not-found') return undefined
+  throw error
+}
+
+interface Addition {
+  readonly swarm: SwarmObject
+  readonly source: PackageSource
+  readonly options: OptionValues
+}
+
+async function addNode(cli: Cli, machine: SshMachine, addition: Addition): Promise<void> {
+  const [client, isManager] = [cli.client(), addition.options['manager'] === true]
+  const { NodeID } = (await readMembership(machine)) ?? (await installAndJoin(cli, machine, addition))
+  const read = () => client.json<NodeObject>('GET', `/nodes/${encodeURIComponent(NodeID || '-')}`)
+  const node = await read().catch(orMissing)
+  if (node === undefined)
+    throw conflict('in-swarm', 'the machine is in another swarm, or was removed from this one: run "essaim swarm leave" there first')
+  if (isManager && node.Spec.Role !== 'manager')
+    await client.json('POST', `/nodes/${node.ID}/update`, { query: { version: node.Version.Index }, body: { ...node.Spec, Role: 'manager' } })
+  for (const untilMs = cli.now() + READY_TIMEOUT_MS; ; await delay(POLL_MS, undefined, { signal: cli.signal })) {
+    const { Spec, Status, ManagerStatus, Description } = await read()
+    if (Status.State === 'ready' && (Spec.Role !== 'manager' || ManagerStatus?.Reachability === 'reachable')) {
+      const host = await machine.resolveHost()
+      if (Spec.Role === 'manager' && host !== Status.Addr) await addApiName(client, host, false)
+      return void report(cli, machine, `is the ${Spec.Role} ${Description.Hostname}`)
+    }
+    if (cli.now() > untilMs) throw deadlineExceeded('not-ready', 'the machine has joined, but is not ready: see "essaim info" there')
+  }
+}
+
+async function installAndJoin(cli: Cli, machine: SshMachine, addition: Addition): Promise<Membership> {
+  const { swarm, options } = addition
+  const [client, isManager] = [cli.client(), options['manager'] === true]
+  const nodes = await client.json<NodeObject[]>('GET', '/nodes')
+  const managers = nodes.filter(({ Status, ManagerStatus }) => Status.State === 'ready' && ManagerStatus?.Reachability === 'reachable')
+  const needsWireGuard = swarm.Spec.EncryptionConfig.EncryptOverlays === true
+  const needs = {
+    managers,
+    controlPort: isManager ? Number(/:(\d+)$/.exec(String(options['listenAddr']))?.[1] ?? DEFAULT_CONTROL_PORT) : undefined,
+    udpPorts: [swarm.DataPathPort, ...(needsWireGuard ? [swarm.DataPathPort + 1] : [])],
+    advertised: String(options['advertiseAddr'] ?? ''),
+  }
+  if (nodes.some(({ Description }) => Description.Hostname === machine.facts.hostname))
+    cli.stderr.write(`${machine.name}: WARNING: another node has the name ${machine.facts.hostname}; remove that one, or rename a machine\n`)
+  await install(cli, machine, {
+    delivery: await chooseDelivery(client, machine, addition, managers[0]?.Description.Engine?.EngineVersion ?? ''),
+    needsWireGuard,
+    checkMore: async (node) => (options['skipPortCheck'] === true ? undefined : checkPorts(cli, machine, node, needs)),
+  })
+  report(cli, machine, 'joining')
+  const own = machine.client()
+  const addresses = managers.map(({ ManagerStatus }) => ManagerStatus?.Addr ?? '')
+  await joinSwarm(own, addresses, swarm.JoinTokens[isManager ? 'Manager' : 'Worker'], options)
+  return (await own.json<{ Swarm: Membership }>('GET', '/info')).Swarm
+}
+
+/** Without flags, the machine gets the very package of a manager, or else that version from the cluster's repository. */
+async function chooseDelivery(client: EngineClient, machine: SshMachine, { swarm, source }: Addition, version: string): Promise<Delivery> {
+  if (isGiven(source)) return toDelivery(source, machine, version)
+  const stream = await client.raw('GET', `/swarm/packages/${machine.facts.architecture}`).catch(orMissing)
+  return stream ? { from: 'a manager', stream } : toDelivery({ files: [], repository: swarm.Spec.Repository }, machine, version)
+}
+
+function warnOfPlainOverlays(cli: Cli, spec: SwarmObject['Spec'], nodes: readonly NodeObject[]): void {
+  const family = (address: string) => (isIPv6(address) ? 'ipv6' : 'ipv4')
+  const list = new BlockList()
+  for (const [base = '', length] of PRIVATE.map((cidr) => cidr.split('/'))) list.addSubnet(base, Number(length), family(base))
+  const [address] = nodes.flatMap(({ Status: { Addr } }) => (Addr && !list.check(Addr, family(Addr)) ? Addr : []))
+  if (address === undefined || spec.EncryptionConfig.EncryptOverlays === true) return
+  cli.stderr.write(
+    `WARNING: nodes use public addresses such as ${address}, and overlay networks are not encrypted: others on the way can read what containers on different nodes say.\n` +
+      'Create the swarm with --encrypt, or with --advertise-addr in a private network. For a swarm in use, see the guide "Protect a cluster".\n',
+  )
+}

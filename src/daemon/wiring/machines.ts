@@ -1,0 +1,85 @@
+/** Connects src/machines to the daemon. Its code is loaded when the node first takes part in an upgrade or a reboot. */
+import { maintenanceRoutes } from '../../api/routes/maintenance.ts'
+import type { ControlClient } from '../../api/control-client.ts'
+import { isOpen } from '../../api-types/maintenance.ts'
+import { unavailable } from '../../base/errors.ts'
+import { ReconcileLoop } from '../../base/reconcile-loop.ts'
+import type { HttpProxy } from '../../ingress/index.ts'
+import type { ThisMachine } from '../../machines/index.ts'
+import type { Peers, StreamContext } from '../../peer/index.ts'
+import type { Basics, NodePart } from '../node-part.ts'
+import type { SwarmNode } from '../node/swarm.ts'
+import { PRODUCT_ROOT } from '../paths.ts'
+
+interface MachineNeeds {
+  readonly control: ControlClient
+  readonly peers: Peers
+  readonly swarm: SwarmNode
+  readonly proxy: HttpProxy
+}
+
+/** The leader looks for work at this interval, in case the call that should wake it is lost. */
+const IDLE_PERIOD_MS = 30_000
+
+/** A pipeline adds so many listeners to those of the peer layer that Node would warn of a leak. */
+const accept = (context: StreamContext) => context.accept().setMaxListeners(20)
+
+export function createMachinesPart({ clock, logger }: Basics, { control, peers, swarm, proxy }: MachineNeeds): NodePart {
+  const stopping = new AbortController()
+  const code = () => import('../../machines/index.ts')
+  const own = {
+    peers,
+    hasPackage: PRODUCT_ROOT === '/usr/lib/essaim',
+    signal: stopping.signal,
+    proxyProblem: async () => (await proxy.report()).Problem,
+  }
+  let loaded: Promise<ThisMachine> | undefined
+  const machine = (): Promise<ThisMachine> => (loaded ??= code().then(({ ThisMachine }) => new ThisMachine(own)))
+  const nodeId = (): string => swarm.identity()?.nodeId ?? ''
+  const leaderId = (): string => swarm.status().managerState?.leaderNodeId ?? ''
+  /** Aborts when this node stops leading. */
+  let term: AbortController | undefined
+  const loop = new ReconcileLoop({ clock, logger }, { failed: 'cannot continue the upgrade or reboot', periodMs: IDLE_PERIOD_MS, round })
+  async function round(stopped: AbortSignal): Promise<void> {
+    if (term === undefined) return
+    const signal = AbortSignal.any([stopped, term.signal])
+    // The call fails whenever the manager has no majority, so this is no warning.
+    const state = (await control.getCluster({ reference: '' }, signal).catch(() => undefined))?.maintenance?.state
+    if (!isOpen(state) || state === 'trial') return
+    await (await code()).coordinate({ clock, control, peers }, signal).catch((error: unknown) => {
+      if (!signal.aborted) throw error
+    })
+  }
+  function follow(): void {
+    const isLeader = swarm.status().manager && leaderId() === nodeId()
+    if (isLeader === (term !== undefined)) return
+    term?.abort(new Error('this manager is no longer the leader'))
+    term = isLeader ? new AbortController() : undefined
+    loop.kick()
+  }
+  peers.onCall('machine.order', async (order) => (await machine()).obey(order))
+  peers.onCall('machine.wake', async () => {
+    loop.kick()
+    return {}
+  })
+  peers.onStream('machine.upload', async ({ architecture }, context) => (await machine()).sendUpload(architecture, accept(context)))
+  peers.onStream('machine.package', async (_, context) => (await machine()).sendInstalled(() => accept(context)))
+  return {
+    start() {
+      swarm.onManagerState(follow)
+      follow()
+    },
+    async stop() {
+      stopping.abort(unavailable('daemon-stopping', 'essaimd is stopping'))
+      await loop.stop()
+    },
+    routes: maintenanceRoutes({
+      control,
+      peers,
+      nodeId,
+      wake: () => void peers.call(leaderId(), 'machine.wake', {}).catch(() => undefined),
+      receive: async (source) => (await machine()).receive(source),
+      tryPort: async (...target) => (await code()).tryPort(...target),
+    }),
+  }
+}

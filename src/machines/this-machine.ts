@@ -1,0 +1,216 @@
+/** Carries out the leader's orders on this machine. Each one may be repeated, and may arrive late. */
+import { createHash } from 'node:crypto'
+import { createReadStream, createWriteStream, existsSync, mkdirSync, readdirSync, readFileSync } from 'node:fs'
+import { mkdtemp, rename, rm } from 'node:fs/promises'
+import { join } from 'node:path'
+import type { Readable, Writable } from 'node:stream'
+import { pipeline } from 'node:stream/promises'
+import { syncFolder, writeDurably } from '../base/durable-file.ts'
+import { failedPrecondition, invalidArgument, messageOf, systemErrorCode } from '../base/errors.ts'
+import { SerialQueue } from '../base/lifecycle.ts'
+import { runProgram } from '../base/program.ts'
+import { toPlainText } from '../base/safe-text.ts'
+import type { MachineOrder, OwnReport } from '../peer/calls/machines.ts'
+import type { Peers } from '../peer/index.ts'
+import { DOWNLOAD, formatUnit, PACK, PREPARE, SWITCH } from './scripts.ts'
+import { STORED, TRANSITIONS, type UpgradeState } from './states.ts'
+
+/** Has a folder for the current upgrade, and the packages that pass through this node. */
+const HOME = '/var/lib/essaim-packages'
+const UNIT = 'essaim-upgrade.service'
+const UNIT_FILE = `/etc/systemd/system/${UNIT}`
+const SCRIPT_TIMEOUT_MS = 15 * 60_000
+const SYSTEMD_TIMEOUT_MS = 60_000
+/** Several times the size of an uncompressed package. */
+const MAX_PACKAGE_BYTES = 1 << 30
+const ARCHITECTURE = process.arch === 'x64' ? 'amd64' : process.arch
+
+export interface MachineComponents {
+  readonly peers: Pick<Peers, 'stream'>
+  /** False if essaimd runs from a checkout. */
+  readonly hasPackage: boolean
+  /** Aborts when the daemon stops. */
+  readonly signal: AbortSignal
+  proxyProblem(): Promise<string>
+}
+
+export class ThisMachine {
+  readonly #components: MachineComponents
+  readonly #orders = new SerialQueue()
+  /** Work on large files, so that it cannot fill the disk or be removed under its hands. */
+  readonly #files = new SerialQueue()
+  #preparing: { readonly id: string; failure?: string } | undefined
+  /** The upgrade that this process has ordered. So it is the old daemon, which must not be taken for the new one. */
+  #replacedBy = ''
+  #rebootFailure = ''
+
+  constructor(components: MachineComponents) {
+    this.#components = components
+  }
+
+  obey(order: MachineOrder): Promise<OwnReport> {
+    return this.#orders.run(async () => {
+      if (hasSystemd() && order.order === 'reboot') await this.#reboot(order)
+      else if (hasSystemd() && this.#components.hasPackage) await this.#upgrade(order)
+      return this.#report(order.id)
+    })
+  }
+
+  /** Stores a package that a user sends. It replaces an earlier one of its architecture. */
+  receive(source: Readable): Promise<{ architecture: string; digest: string }> {
+    return this.#inScratch(async (folder) => {
+      const file = join(folder, 'new.deb')
+      const digest = await save(source, file)
+      const args = ['--show', '--showformat', '${Package} ${Architecture}', file]
+      const { stdout } = await runProgram('dpkg-deb', args, { timeoutMs: SYSTEMD_TIMEOUT_MS, anyExitCode: true })
+      const architecture = /^essaim (amd64|arm64)$/.exec(stdout)?.[1]
+      if (architecture === undefined)
+        throw invalidArgument('bad-package', 'the file is not a Debian package such as essaim_VERSION_amd64.deb')
+      await rename(file, uploadOf(architecture))
+      return { architecture, digest }
+    })
+  }
+
+  sendUpload(architecture: string, target: Writable): Promise<void> {
+    return pipeline(createReadStream(uploadOf(architecture)), target)
+  }
+
+  /** Packs the installed package, and then opens the stream. */
+  async sendInstalled(open: () => Writable): Promise<void> {
+    if (!this.#components.hasPackage)
+      throw failedPrecondition('no-package', 'the manager was not installed from a Debian package')
+    await this.#inScratch(async (folder) => {
+      await this.#run(folder, PACK, 'old.deb')
+      await pipeline(createReadStream(join(folder, 'old.deb')), open())
+    })
+  }
+
+  async #upgrade(request: MachineOrder): Promise<void> {
+    const { id, order, timeoutMs } = request
+    const [folder, state] = [join(HOME, id), this.#stateOf(id)]
+    const next = TRANSITIONS[order]?.[state]
+    if (order === 'prepare' && state === 'none') this.#startPreparing(request)
+    if (order === 'clean') void this.#files.run(() => clean(Number(id), true)).catch(() => undefined)
+    if (next === 'ordered') {
+      await writeDurably(join(folder, 'limit'), String(Math.ceil(timeoutMs / 1_000)))
+      this.#replacedBy = id
+    }
+    if (next !== undefined) {
+      await rename(join(folder, state), join(folder, next)).catch((error: unknown) => {
+        // The unit's script may have been first.
+        if (systemErrorCode(error) !== 'ENOENT') throw error
+      })
+      await syncFolder(folder)
+    }
+    // Also after a report, in case the daemon has died between the rename and this.
+    if (['ordered', 'undoing'].includes(this.#stateOf(id))) await systemctl('start', '--no-block', UNIT)
+  }
+
+  #startPreparing(order: MachineOrder): void {
+    const preparing: { readonly id: string; failure?: string } = (this.#preparing = { id: order.id })
+    this.#files.run(() => this.#prepare(order)).catch((error: unknown) => (preparing.failure = messageOf(error)))
+  }
+
+  async #prepare({ id, upgrade }: MachineOrder): Promise<void> {
+    const { peers, signal } = this.#components
+    if (listUpgrades().some((other) => other > Number(id))) throw failedPrecondition('late-order', 'a later upgrade has begun')
+    await clean(Number(id), false)
+    const folder = join(HOME, id)
+    mkdirSync(folder, { recursive: true, mode: 0o700 })
+    const { repository, files = [], version = '' } = upgrade ?? {}
+    const file = files.find(({ architecture }) => architecture === ARCHITECTURE)
+    if (repository) await this.#run(folder, DOWNLOAD, repository.url, repository.key, version)
+    else if (file === undefined) throw failedPrecondition('no-package', `there is no package for ${ARCHITECTURE}`)
+    else {
+      const limit = AbortSignal.any([signal, AbortSignal.timeout(SCRIPT_TIMEOUT_MS)])
+      const request = { architecture: ARCHITECTURE as 'amd64' }
+      const source = await peers.stream(file.nodeId, 'machine.upload', request, { signal: limit })
+      const digest = await save(source, join(folder, 'new.deb')).finally(() => source.destroy())
+      if (digest !== file.digest) throw failedPrecondition('bad-package', 'the package has arrived incomplete or changed')
+    }
+    const [found = '', same] = (await this.#run(folder, PREPARE)).trim().split(' ')
+    await writeDurably(join(folder, 'version'), found)
+    // Builds of a checkout have the same version, so a file is installed in any case.
+    if (repository && same) return writeDurably(join(folder, 'unneeded'), '')
+    await this.#run(folder, `${PACK}\nsync old.deb new.deb`, 'old.deb')
+    await writeDurably(join(folder, 'switch.sh'), SWITCH)
+    await writeDurably(UNIT_FILE, formatUnit(join(folder, 'switch.sh')), 0o644)
+    await systemctl('enable', UNIT)
+    await writeDurably(join(folder, 'prepared'), '')
+  }
+
+  async #reboot({ bootId }: MachineOrder): Promise<void> {
+    if (bootId !== readBootId()) return
+    await systemctl('reboot').catch((error: unknown) => (this.#rebootFailure = messageOf(error)))
+  }
+
+  #stateOf(id: string): UpgradeState {
+    const stored = STORED.find((state) => existsSync(join(HOME, id, state)))
+    if (stored) return stored === 'waiting' && this.#replacedBy === id ? 'installing' : stored
+    if (this.#preparing?.id !== id) return 'none'
+    return this.#preparing.failure === undefined ? 'preparing' : 'failed'
+  }
+
+  async #report(id: string): Promise<OwnReport> {
+    const read = (name: string): string => (existsSync(join(HOME, id, name)) ? readFileSync(join(HOME, id, name), 'utf8') : '')
+    const cut = (text: string): string => toPlainText(text).trim().slice(0, 400)
+    const state = this.#stateOf(id)
+    return {
+      state,
+      error: cut(state === 'failed' ? (this.#preparing?.failure ?? '').replace('sh failed: ', '') : read('reason') || this.#rebootFailure),
+      version: read('version'),
+      bootId: readBootId(),
+      uptimeMs: process.uptime() * 1_000,
+      proxyProblem: cut(await this.#components.proxyProblem()),
+      needsReboot: existsSync('/run/reboot-required'),
+      hasSystemd: hasSystemd(),
+      hasPackage: this.#components.hasPackage,
+    }
+  }
+
+  async #run(folder: string, script: string, ...args: readonly string[]): Promise<string> {
+    const options = { timeoutMs: SCRIPT_TIMEOUT_MS, signal: this.#components.signal }
+    return (await runProgram('sh', ['-ec', `cd "$0"\n${script}`, folder, ...args], options)).stdout
+  }
+
+  #inScratch<T>(work: (folder: string) => Promise<T>): Promise<T> {
+    return this.#files.run(async () => {
+      // A daemon that was killed may have left some.
+      const scratch = join(HOME, 'scratch')
+      await rm(scratch, { recursive: true, force: true })
+      mkdirSync(scratch, { recursive: true, mode: 0o700 })
+      const folder = await mkdtemp(`${scratch}/`)
+      return work(folder).finally(() => rm(scratch, { recursive: true, force: true }))
+    })
+  }
+}
+
+/** The nodes of the quick start and of tests share a machine. They have their own /run, so they never reboot it. */
+const hasSystemd = (): boolean => existsSync('/run/systemd/system')
+const readBootId = (): string => readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').trim()
+const uploadOf = (architecture: string): string => join(HOME, `${architecture}.deb`)
+const systemctl = (...args: readonly string[]) => runProgram('systemctl', args, { timeoutMs: SYSTEMD_TIMEOUT_MS })
+const listUpgrades = (): readonly number[] => (existsSync(HOME) ? readdirSync(HOME).map(Number).filter(Number.isInteger) : [])
+
+/** Removes the upgrades up to this id. With `isLast`, also what they share, unless a later one has begun. */
+async function clean(id: number, isLast: boolean): Promise<void> {
+  for (const other of listUpgrades()) if (other <= id) await rm(join(HOME, String(other)), { recursive: true })
+  if (!isLast || listUpgrades().length > 0) return
+  if (existsSync(UNIT_FILE)) await systemctl('disable', UNIT)
+  for (const file of [UNIT_FILE, uploadOf('amd64'), uploadOf('arm64')]) await rm(file, { force: true })
+}
+
+/** Returns the SHA-256 of what it has written. */
+async function save(source: Readable, file: string): Promise<string> {
+  const hash = createHash('sha256')
+  let bytes = 0
+  async function* count(chunks: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
+    for await (const chunk of chunks) {
+      if ((bytes += chunk.length) > MAX_PACKAGE_BYTES) throw invalidArgument('bad-package', 'the package has more than 1 GiB')
+      hash.update(chunk)
+      yield chunk
+    }
+  }
+  await pipeline(source, count, createWriteStream(file))
+  return hash.digest('hex')
+}

@@ -1,0 +1,56 @@
+/**
+ * Debian packages of this checkout, some of them changed, and a signed repository that serves them to test machines. Node.js
+ * is nine tenths of a package, so they only link to the machines' /opt/node.
+ */
+import { execFileSync } from 'node:child_process'
+import { join } from 'node:path'
+import { VERSION } from '../../src/cli/version.ts'
+import { ROOT } from './cluster.ts'
+import { buildNextRelease, NEXT_VERSION } from './next-release.ts'
+
+const ARCHITECTURE = process.arch === 'x64' ? 'amd64' : process.arch
+
+export class TestRelease {
+  readonly folder: string
+  /** The package of the checkout. */
+  readonly current: string
+
+  constructor(folder: string) {
+    this.folder = folder
+    this.current = join(folder, this.#run(`${process.execPath} ${ROOT}/deploy/package/main.ts --compression none --out . >&2; echo essaim_*.deb`))
+    this.change(VERSION, 'ln -sf /opt/node/bin/node node_modules/node/bin/node')
+  }
+
+  /** Returns a package with this version, whose files a script has changed. The script runs in /usr/lib/essaim. */
+  change(version: string, script: string): string {
+    const file = join(this.folder, `essaim_${version}_${ARCHITECTURE}.deb`)
+    this.#run(`dpkg-deb --raw-extract ${this.current} tree
+      sed -i 's/^Version: .*/Version: ${version}/' tree/DEBIAN/control
+      (cd tree/usr/lib/essaim; sed -i 's/"version": "[^"]*"/"version": "${version}"/' package.json; ${script})
+      dpkg-deb -Znone --build tree ${file}; rm -r tree`)
+    return file
+  }
+
+  /** Returns the package of the next release, which has a higher feature level. */
+  buildNext(): string {
+    const next = join(this.folder, 'next')
+    buildNextRelease(next)
+    return this.change(NEXT_VERSION, `rm -r dist ${next}/dist/compile-cache ${next}/dist/*.map; mv ${next}/dist .`)
+  }
+
+  /** Adds a package to the folder `repository`, whose key is its `essaim.asc`. */
+  publish(file: string): void {
+    const lists = `dists/stable/main/binary-${ARCHITECTURE}`
+    this.#run(`export GNUPGHOME=$PWD/keys; trap 'gpgconf --kill all' EXIT
+      [ -e keys ] || { mkdir -m 700 keys; gpg --batch --quiet --passphrase '' --quick-generate-key Test ed25519 sign; }
+      mkdir -p repository/pool repository/${lists}; cd repository; ln ${file} pool/; gpg --armor --export >essaim.asc
+      apt-ftparchive --no-md5 --no-sha1 --no-sha512 packages pool >${lists}/Packages
+      rm -f dists/stable/InRelease
+      apt-ftparchive -o APT::FTPArchive::Release::Suite=stable release dists/stable >../Release
+      gpg --batch --clearsign --output dists/stable/InRelease ../Release`)
+  }
+
+  #run(script: string): string {
+    return execFileSync('sh', ['-ec', script], { cwd: this.folder, encoding: 'utf8' }).trim()
+  }
+}
