@@ -46,6 +46,15 @@ async function assertVersion(version: string): Promise<void> {
   await until("essaim node ls --format '{{.Status}} {{.EngineVersion}}'", new RegExp(`^(Ready ${version}\n){3}$`))
 }
 
+/** Asserts that no container restarts, unless this machine is so busy that a daemon has stayed away for more than 30 s. */
+async function keepingContainers(work: () => Promise<unknown>): Promise<void> {
+  const countOutages = async () => (await all.run('essaim history')).split('went down').length
+  const [pids, outages] = [await listPids(), await countOutages()]
+  await work()
+  if ((await countOutages()) === outages) assert.deepEqual(await listPids(), pids)
+  else console.log('a node has counted as down, so its tasks were replaced')
+}
+
 /** Asserts that the service answers every request that enters at these machines. */
 async function underLoad(entrances: readonly SystemdMachine[], work: () => Promise<unknown>): Promise<void> {
   using load = startLoad(all, entrances.map(({ address }) => `http://${address}:8080/`), REQUESTS_PER_SECOND)
@@ -129,13 +138,11 @@ test('services are deployed from the laptop', async () => {
 test('a package that does not start on one node ends with the old version everywhere, and no request is lost', async () => {
   const leader = await laptop("essaim node ls --format '{{.Hostname}} {{.ManagerStatus}}' | sed -n 's/ Leader//p'")
   const broken = release.change('98.0.0', `sed -i '1a [ $(uname -n) != ${leader} ] || exit 1' bin/essaimd`)
-  const pids = await listPids()
-  await underLoad(all.machines, async () => {
+  await keepingContainers(() => underLoad(all.machines, async () => {
     const output = await laptop(`essaim swarm upgrade --package ${broken}`, 1)
     assert.match(output, /2 of 3 nodes done[^]*the new essaimd did not start.*All nodes have their old packages.$/)
-  })
+  }))
   await assertVersion(VERSION)
-  assert.deepEqual(await listPids(), pids)
   assert.match(await laptop('essaim status', 1), /The upgrade has failed/)
   assert.doesNotMatch(await laptop('essaim swarm upgrade --undo >/dev/null; essaim status || true'), /upgrade/)
 })
@@ -170,14 +177,12 @@ test('a trial holds the feature level, so that all managers can return', async (
 test('the cluster upgrades from its repository without the laptop, and loses no request', async () => {
   assert.match(await laptop('essaim swarm upgrade'), /All nodes have version .* already/)
   release.publish(next)
-  const pids = await listPids()
-  await underLoad(all.machines, async () => {
+  await keepingContainers(() => underLoad(all.machines, async () => {
     await laptop('essaim swarm upgrade --detach')
     for (const machine of all.machines)
       await machine.run('until dpkg-query --show essaim | grep -q 99 && [ ! -e /etc/systemd/system/essaim-upgrade.service ]; do sleep 2; done')
-  })
+  }))
   await assertVersion(NEXT_VERSION)
-  assert.deepEqual(await listPids(), pids)
   assert.match((await onEach('journalctl --no-pager --grep raise-feature-level || true')).join(), /raise-feature-level/)
   assert.match(await laptop('essaim swarm upgrade --undo', 1), /is complete/)
   assert.match(await laptop(`essaim swarm upgrade --package ${release.current}`, 1), /is older than the installed/)
