@@ -24,7 +24,13 @@ if (parseInt(process.versions.node, 10) < ${OLDEST_NODE}) {
 require('./essaim.cjs')
 `
 
-const { values } = parseArgs({ options: { out: { type: 'string', default: join(ROOT, 'out') }, repository: { type: 'string' }, key: { type: 'string', default: '' } } })
+const { values } = parseArgs({
+  options: {
+    out: { type: 'string', default: join(ROOT, 'out') },
+    repository: { type: 'string' },
+    key: { type: 'string', default: '' },
+  },
+})
 const { name, version, license } = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8')) as Record<
   string,
   string

@@ -68,7 +68,10 @@ export const MAX_KEY_LENGTH = 32_000
 /** @throws invalid-argument `bad-repository` */
 export function checkRepository(url: string, key: string | undefined): void {
   if (!REPOSITORY_URL.test(url))
-    throw invalidArgument('bad-repository', 'the URL of a repository is http(s)://HOST/PATH, without a login or a query')
+    throw invalidArgument(
+      'bad-repository',
+      'the URL of a repository is http(s)://HOST/PATH, without a login or a query',
+    )
   if (key === undefined) return
   if (!key.startsWith('-----BEGIN PGP PUBLIC KEY BLOCK-----') || key.includes('PRIVATE') || key.length > MAX_KEY_LENGTH)
     throw invalidArgument('bad-repository', 'the key of a repository is a public OpenPGP key, such as its essaim.asc')

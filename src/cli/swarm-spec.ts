@@ -56,7 +56,13 @@ export const PACKAGE_OPTIONS: readonly OptionSpec[] = [
   { flags: '--repository <url>', help: 'Signed apt repository with the packages of Essaim (Essaim only)' },
 ]
 
-export const EMPTY_SPEC: SwarmSpecObject = { Orchestration: {}, Raft: {}, Dispatcher: {}, CAConfig: {}, EncryptionConfig: {} }
+export const EMPTY_SPEC: SwarmSpecObject = {
+  Orchestration: {},
+  Raft: {},
+  Dispatcher: {},
+  CAConfig: {},
+  EncryptionConfig: {},
+}
 
 export function checkAvailability({ availability }: OptionValues): void {
   if (!['active', 'pause', 'drain'].includes(String(availability).toLowerCase()))
@@ -74,10 +80,19 @@ const addressFields = (options: OptionValues): object => ({
 })
 
 /** Returns the node's id. */
-export async function initSwarm(client: EngineClient, options: OptionValues, Repository?: SwarmSpecObject['Repository']): Promise<string> {
+export async function initSwarm(
+  client: EngineClient,
+  options: OptionValues,
+  Repository?: SwarmSpecObject['Repository'],
+): Promise<string> {
   const encrypt = options['encrypt'] === true
-  if (encrypt && options['forceNewCluster'] === true) throw invalidArgument('flag', '--encrypt works only for a new swarm')
-  const spec = { ...EMPTY_SPEC, ...(encrypt && { EncryptionConfig: { EncryptOverlays: true } }), ...(Repository && { Repository }) }
+  if (encrypt && options['forceNewCluster'] === true)
+    throw invalidArgument('flag', '--encrypt works only for a new swarm')
+  const spec = {
+    ...EMPTY_SPEC,
+    ...(encrypt && { EncryptionConfig: { EncryptOverlays: true } }),
+    ...(Repository && { Repository }),
+  }
   const body = {
     ...addressFields(options),
     DataPathPort: Number(options['dataPathPort'] ?? 0),
@@ -90,11 +105,19 @@ export async function initSwarm(client: EngineClient, options: OptionValues, Rep
   const nodeId = await client.json<string>('POST', '/swarm/init', { body })
   // Docker and earlier versions ignore the field.
   if (encrypt && (await client.json<SwarmObject>('GET', '/swarm')).Spec.EncryptionConfig.EncryptOverlays !== true)
-    throw failedPrecondition('not-encrypted', 'the swarm was created without encryption, because the engine does not know --encrypt')
+    throw failedPrecondition(
+      'not-encrypted',
+      'the swarm was created without encryption, because the engine does not know --encrypt',
+    )
   return nodeId
 }
 
-export async function joinSwarm(client: EngineClient, RemoteAddrs: readonly string[], JoinToken: string, options: OptionValues): Promise<void> {
+export async function joinSwarm(
+  client: EngineClient,
+  RemoteAddrs: readonly string[],
+  JoinToken: string,
+  options: OptionValues,
+): Promise<void> {
   await client.json('POST', '/swarm/join', { body: { ...addressFields(options), RemoteAddrs, JoinToken } })
 }
 

@@ -66,6 +66,9 @@ export async function tryPort(host: string, port: number, protocol: string): Pro
   }
   const socket = connect({ host, port }).on('error', () => undefined)
   return once(socket, 'connect', { signal: AbortSignal.timeout(PROBE_TIMEOUT_MS) })
-    .then(() => true, () => false)
+    .then(
+      () => true,
+      () => false,
+    )
     .finally(() => socket.destroy())
 }

@@ -113,7 +113,8 @@ export class ThisMachine {
 
   async #prepare({ id, upgrade }: MachineOrder): Promise<void> {
     const { peers, signal } = this.#components
-    if (listUpgrades().some((other) => other > Number(id))) throw failedPrecondition('late-order', 'a later upgrade has begun')
+    if (listUpgrades().some((other) => other > Number(id)))
+      throw failedPrecondition('late-order', 'a later upgrade has begun')
     await clean(Number(id), false)
     const folder = join(HOME, id)
     mkdirSync(folder, { recursive: true, mode: 0o700 })
@@ -126,7 +127,8 @@ export class ThisMachine {
       const request = { architecture: ARCHITECTURE as 'amd64' }
       const source = await peers.stream(file.nodeId, 'machine.upload', request, { signal: limit })
       const digest = await save(source, join(folder, 'new.deb')).finally(() => source.destroy())
-      if (digest !== file.digest) throw failedPrecondition('bad-package', 'the package has arrived incomplete or changed')
+      if (digest !== file.digest)
+        throw failedPrecondition('bad-package', 'the package has arrived incomplete or changed')
     }
     const [found = '', same] = (await this.#run(folder, PREPARE)).trim().split(' ')
     await writeDurably(join(folder, 'version'), found)
@@ -152,12 +154,17 @@ export class ThisMachine {
   }
 
   async #report(id: string): Promise<OwnReport> {
-    const read = (name: string): string => (existsSync(join(HOME, id, name)) ? readFileSync(join(HOME, id, name), 'utf8') : '')
+    const read = (name: string): string =>
+      existsSync(join(HOME, id, name)) ? readFileSync(join(HOME, id, name), 'utf8') : ''
     const cut = (text: string): string => toPlainText(text).trim().slice(0, 400)
     const state = this.#stateOf(id)
     return {
       state,
-      error: cut(state === 'failed' ? (this.#preparing?.failure ?? '').replace('sh failed: ', '') : read('reason') || this.#rebootFailure),
+      error: cut(
+        state === 'failed'
+          ? (this.#preparing?.failure ?? '').replace('sh failed: ', '')
+          : read('reason') || this.#rebootFailure,
+      ),
       version: read('version'),
       bootId: readBootId(),
       uptimeMs: process.uptime() * 1_000,
@@ -190,7 +197,8 @@ const hasSystemd = (): boolean => existsSync('/run/systemd/system')
 const readBootId = (): string => readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').trim()
 const uploadOf = (architecture: string): string => join(HOME, `${architecture}.deb`)
 const systemctl = (...args: readonly string[]) => runProgram('systemctl', args, { timeoutMs: SYSTEMD_TIMEOUT_MS })
-const listUpgrades = (): readonly number[] => (existsSync(HOME) ? readdirSync(HOME).map(Number).filter(Number.isInteger) : [])
+const listUpgrades = (): readonly number[] =>
+  existsSync(HOME) ? readdirSync(HOME).map(Number).filter(Number.isInteger) : []
 
 /** Removes the upgrades up to this id. With `isLast`, also what they share, unless a later one has begun. */
 async function clean(id: number, isLast: boolean): Promise<void> {
@@ -206,7 +214,8 @@ async function save(source: Readable, file: string): Promise<string> {
   let bytes = 0
   async function* count(chunks: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
     for await (const chunk of chunks) {
-      if ((bytes += chunk.length) > MAX_PACKAGE_BYTES) throw invalidArgument('bad-package', 'the package has more than 1 GiB')
+      if ((bytes += chunk.length) > MAX_PACKAGE_BYTES)
+        throw invalidArgument('bad-package', 'the package has more than 1 GiB')
       hash.update(chunk)
       yield chunk
     }

@@ -9,7 +9,9 @@ let cluster: TestCluster
 let m1: TestHost
 
 async function essaim(line: string, status = 0, input = ''): Promise<string> {
-  const result = await runCommand(join(PRODUCT, 'bin/essaim'), ['-H', `unix://${m1.socket}`, ...line.split(' ')], { input })
+  const result = await runCommand(join(PRODUCT, 'bin/essaim'), ['-H', `unix://${m1.socket}`, ...line.split(' ')], {
+    input,
+  })
   assert.equal(result.status, status, `${line}: ${result.stdout}${result.stderr}`)
   return (result.stdout + result.stderr).trim()
 }

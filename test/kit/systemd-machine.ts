@@ -135,8 +135,15 @@ export class SystemdMachines implements AsyncDisposable {
   #setUpSsh(): string {
     const { folder } = this
     execFileSync('ssh-keygen', ['-q', '-t', 'ed25519', '-N', '', '-f', join(folder, 'id')])
-    const settings = [`IdentityFile ${folder}/id`, `UserKnownHostsFile ${folder}/known`, 'KexAlgorithms curve25519-sha256']
-    this.write('ssh-config', [...settings, 'StrictHostKeyChecking accept-new', 'LogLevel ERROR', 'BatchMode yes'].join('\n'))
+    const settings = [
+      `IdentityFile ${folder}/id`,
+      `UserKnownHostsFile ${folder}/known`,
+      'KexAlgorithms curve25519-sha256',
+    ]
+    this.write(
+      'ssh-config',
+      [...settings, 'StrictHostKeyChecking accept-new', 'LogLevel ERROR', 'BatchMode yes'].join('\n'),
+    )
     this.write('bin/ssh', `#!/bin/sh\nexec /usr/bin/ssh -F ${folder}/ssh-config "$@"\n`, 0o755)
     return readFileSync(join(folder, 'id.pub'), 'utf8')
   }

@@ -17,7 +17,10 @@ export class TestRelease {
 
   constructor(folder: string) {
     this.folder = folder
-    this.current = join(folder, this.#run(`${process.execPath} ${ROOT}/deploy/package/main.ts --compression none --out . >&2; echo essaim_*.deb`))
+    this.current = join(
+      folder,
+      this.#run(`${process.execPath} ${ROOT}/deploy/package/main.ts --compression none --out . >&2; echo essaim_*.deb`),
+    )
     this.change(VERSION, 'ln -sf /opt/node/bin/node node_modules/node/bin/node')
   }
 

@@ -16,7 +16,9 @@ import { SystemdMachines, TIMEOUT_MS, type SystemdMachine } from '../kit/systemd
 import { TestRelease } from '../kit/test-release.ts'
 
 const REPOSITORY = 'http://192.0.2.1:8000'
-const [INIT = '', ADD = ''] = (commandsOf(join(ROOT, 'README.md')).get('Install it') ?? []).filter((line) => line.includes('root@'))
+const [INIT = '', ADD = ''] = (commandsOf(join(ROOT, 'README.md')).get('Install it') ?? []).filter((line) =>
+  line.includes('root@'),
+)
 const REQUESTS_PER_SECOND = 20
 
 let all: SystemdMachines
@@ -35,10 +37,15 @@ async function laptop(line: string, status = 0): Promise<string> {
 }
 
 const until = (line: string, expected: RegExp): Promise<boolean> =>
-  eventually(`${line}: ${String(expected)}`, async () => expected.test((await all.try(`sleep 2; ${line}`)).stdout), TIMEOUT_MS)
+  eventually(
+    `${line}: ${String(expected)}`,
+    async () => expected.test((await all.try(`sleep 2; ${line}`)).stdout),
+    TIMEOUT_MS,
+  )
 const onEach = (script: string): Promise<string[]> => Promise.all(all.machines.map((machine) => machine.run(script)))
 const listPids = (): Promise<string[]> => onEach('pgrep --full "^/node/bin/node|^/busybox sleep" | sort')
-const assertBare = (machine: SystemdMachine): Promise<string> => machine.run('! ls -d /usr/lib/essaim 2>/dev/null && ! ls -d /var/cache/essaim* 2>/dev/null')
+const assertBare = (machine: SystemdMachine): Promise<string> =>
+  machine.run('! ls -d /usr/lib/essaim 2>/dev/null && ! ls -d /var/cache/essaim* 2>/dev/null')
 
 async function assertVersion(version: string): Promise<void> {
   const installed = await onEach("dpkg-query --show --showformat '${db:Status-Status} ${Version}' essaim")
@@ -57,7 +64,11 @@ async function keepingContainers(work: () => Promise<unknown>): Promise<void> {
 
 /** Asserts that the service answers every request that enters at these machines. */
 async function underLoad(entrances: readonly SystemdMachine[], work: () => Promise<unknown>): Promise<void> {
-  using load = startLoad(all, entrances.map(({ address }) => `http://${address}:8080/`), REQUESTS_PER_SECOND)
+  using load = startLoad(
+    all,
+    entrances.map(({ address }) => `http://${address}:8080/`),
+    REQUESTS_PER_SECOND,
+  )
   await work()
   const { answered, failures, losses } = await load.stop()
   console.log(`${answered} requests were answered`)
@@ -70,7 +81,15 @@ before(async () => {
   ;[m1, m2, m3] = all.machines as [SystemdMachine, SystemdMachine, SystemdMachine]
   release = new TestRelease(all.folder)
   release.publish(release.current)
-  const [file, ...args] = all.network.enterOutside(['busybox', 'httpd', '-f', '-p', '8000', '-h', join(all.folder, 'repository')])
+  const [file, ...args] = all.network.enterOutside([
+    'busybox',
+    'httpd',
+    '-f',
+    '-p',
+    '8000',
+    '-h',
+    join(all.folder, 'repository'),
+  ])
   server = spawn(file, args, { stdio: 'ignore' })
   await laptop(`node ${ROOT}/deploy/package/client.ts --out . --repository ${REPOSITORY} --key repository/essaim.asc
     tar -xzf essaim-*.tgz; ln -s ../package/main.cjs bin/essaim`)
@@ -81,7 +100,9 @@ after(async () => {
 })
 
 test('a machine that cannot be a node is left as it was', async () => {
-  await m1.run("printf '#!/bin/sh\\necho no namespaces >&2; exit 1' >/usr/local/bin/unshare; chmod +x /usr/local/bin/unshare")
+  await m1.run(
+    "printf '#!/bin/sh\\necho no namespaces >&2; exit 1' >/usr/local/bin/unshare; chmod +x /usr/local/bin/unshare",
+  )
   assert.match(await laptop(INIT, 1), /cannot be a node. Nothing was changed[^]*namespaces: no namespaces/)
   await m1.run('rm /usr/local/bin/unshare')
   await assertBare(m1)
@@ -128,7 +149,8 @@ test('services are deployed from the laptop', async () => {
   const docker = (...args: string[]): Promise<string> => laptop(`essaim ${args.map((arg) => `'${arg}'`).join(' ')}`)
   await importServers([{ docker } as TestHost], 'web', 1)
   const mounts = NODE_MOUNTS.map((word) => word.replace(join(ROOT, 'node_modules'), '/opt'))
-  const create = (flags: string, ...rest: readonly string[]) => docker('service', 'create', '--quiet', ...flags.split(' '), ...rest)
+  const create = (flags: string, ...rest: readonly string[]) =>
+    docker('service', 'create', '--quiet', ...flags.split(' '), ...rest)
   await create('--name web --replicas 2 --publish 8080:80', ...mounts, ...SERVER_HEALTH, 'web:1')
   const keeper = 'trap "echo stopped >>/data/log; exit" TERM; echo started >>/data/log; /busybox sleep 1d & wait'
   await create('--name db --mount source=db,target=/data', 'web:1', '/busybox', 'sh', '-c', keeper)
@@ -138,26 +160,43 @@ test('services are deployed from the laptop', async () => {
 test('a package that does not start on one node ends with the old version everywhere, and no request is lost', async () => {
   const leader = await laptop("essaim node ls --format '{{.Hostname}} {{.ManagerStatus}}' | sed -n 's/ Leader//p'")
   const broken = release.change('98.0.0', `sed -i '1a [ $(uname -n) != ${leader} ] || exit 1' bin/essaimd`)
-  await keepingContainers(() => underLoad(all.machines, async () => {
-    const output = await laptop(`essaim swarm upgrade --package ${broken}`, 1)
-    assert.match(output, /2 of 3 nodes done[^]*the new essaimd did not start.*All nodes have their old packages.$/)
-  }))
+  await keepingContainers(() =>
+    underLoad(all.machines, async () => {
+      const output = await laptop(`essaim swarm upgrade --package ${broken}`, 1)
+      assert.match(output, /2 of 3 nodes done[^]*the new essaimd did not start.*All nodes have their old packages.$/)
+    }),
+  )
   await assertVersion(VERSION)
   assert.match(await laptop('essaim status', 1), /The upgrade has failed/)
   assert.doesNotMatch(await laptop('essaim swarm upgrade --undo >/dev/null; essaim status || true'), /upgrade/)
 })
 
 test('a node goes back by itself if its new daemon never joins, and also after a power cut', async () => {
-  const mute = release.change('98.0.1', "sed -i '1a systemd-notify --ready; exec sleep 1d' bin/essaimd; sed -i 's/^Type=notify/&\\nNotifyAccess=all/' ../systemd/system/essaimd.service")
-  assert.match(await laptop(`essaim swarm upgrade --timeout 40s --package ${mute}`, 1), /healthy.*All nodes have their old packages.$/)
+  const mute = release.change(
+    '98.0.1',
+    "sed -i '1a systemd-notify --ready; exec sleep 1d' bin/essaimd; sed -i 's/^Type=notify/&\\nNotifyAccess=all/' ../systemd/system/essaimd.service",
+  )
+  assert.match(
+    await laptop(`essaim swarm upgrade --timeout 40s --package ${mute}`, 1),
+    /healthy.*All nodes have their old packages.$/,
+  )
   await assertVersion(VERSION)
   await laptop(`essaim swarm upgrade --detach --package ${mute}`)
-  const victim = await eventually('a node to install', async () => {
-    const found = await onEach('sleep 0.2; ls /var/lib/essaim-packages/*/installing /var/lib/essaim-packages/*/waiting 2>/dev/null || true')
-    return all.machines[found.findIndex(Boolean)]
-  }, TIMEOUT_MS)
+  const victim = await eventually(
+    'a node to install',
+    async () => {
+      const found = await onEach(
+        'sleep 0.2; ls /var/lib/essaim-packages/*/installing /var/lib/essaim-packages/*/waiting 2>/dev/null || true',
+      )
+      return all.machines[found.findIndex(Boolean)]
+    },
+    TIMEOUT_MS,
+  )
   await victim.cutPower()
-  assert.match(await laptop('essaim swarm upgrade', 1), /the installation was interrupted.*All nodes have their old packages.$/)
+  assert.match(
+    await laptop('essaim swarm upgrade', 1),
+    /the installation was interrupted.*All nodes have their old packages.$/,
+  )
   await assertVersion(VERSION)
 })
 
@@ -177,11 +216,15 @@ test('a trial holds the feature level, so that all managers can return', async (
 test('the cluster upgrades from its repository without the laptop, and loses no request', async () => {
   assert.match(await laptop('essaim swarm upgrade'), /All nodes have version .* already/)
   release.publish(next)
-  await keepingContainers(() => underLoad(all.machines, async () => {
-    await laptop('essaim swarm upgrade --detach')
-    for (const machine of all.machines)
-      await machine.run('until dpkg-query --show essaim | grep -q 99 && [ ! -e /etc/systemd/system/essaim-upgrade.service ]; do sleep 2; done')
-  }))
+  await keepingContainers(() =>
+    underLoad(all.machines, async () => {
+      await laptop('essaim swarm upgrade --detach')
+      for (const machine of all.machines)
+        await machine.run(
+          'until dpkg-query --show essaim | grep -q 99 && [ ! -e /etc/systemd/system/essaim-upgrade.service ]; do sleep 2; done',
+        )
+    }),
+  )
   await assertVersion(NEXT_VERSION)
   assert.match((await onEach('journalctl --no-pager --grep raise-feature-level || true')).join(), /raise-feature-level/)
   assert.match(await laptop('essaim swarm upgrade --undo', 1), /is complete/)
@@ -204,7 +247,10 @@ test('the machines reboot one at a time, and a service with two replicas loses n
   // A machine that is off answers nobody, so the requests enter at one that stays.
   await underLoad([m1], () => laptop('essaim node reboot --all --if-needed --force'))
   await underLoad([m2, m3], () => laptop('essaim node reboot --force m1'))
-  assert.deepEqual(all.machines.map((machine, at) => machine.boots - boots[at]!), [1, 1, 1])
+  assert.deepEqual(
+    all.machines.map((machine, at) => machine.boots - boots[at]!),
+    [1, 1, 1],
+  )
   assert.equal(await laptop('essaim service ps --filter desired-state=running --format {{.Node}} db'), node)
   assert.equal(await readLog(), 'stopped\nstarted')
   assert.equal(await laptop('essaim service ls --format {{.Replicas}}'), '3/3\n1/1\n2/2')
@@ -215,5 +261,8 @@ test("a reboot leaves the user's drain as it is, and no other node drained", asy
   const drained = node === 'm3' ? 'm2' : 'm3'
   await laptop(`essaim node drain ${drained}; essaim node reboot ${drained}`)
   const states = await laptop("essaim node ls --format '{{.Hostname}} {{.Status}} {{.Availability}}'")
-  assert.equal(states, all.machines.map(({ name }) => `${name} Ready ${name === drained ? 'Drain' : 'Active'}`).join('\n'))
+  assert.equal(
+    states,
+    all.machines.map(({ name }) => `${name} Ready ${name === drained ? 'Drain' : 'Active'}`).join('\n'),
+  )
 })

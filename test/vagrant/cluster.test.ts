@@ -234,7 +234,8 @@ const changePackage = (version: string, script: string): Promise<string> =>
     (cd tree/usr/lib/essaim; sed -i 's/"version": "[^"]*"/"version": "${version}"/' package.json; ${script})
     dpkg-deb -Znone --build tree next.deb; rm -r tree own.deb`,
   )
-const listVersions = (): Promise<string[]> => Promise.all(ALL.map((machine) => machines.run(machine, 'dpkg-query --show essaim')))
+const listVersions = (): Promise<string[]> =>
+  Promise.all(ALL.map((machine) => machines.run(machine, 'dpkg-query --show essaim')))
 const UPGRADE = 'essaim swarm upgrade --detach --timeout 20m --package /root/next.deb'
 
 test('a package that does not start on the manager ends with the old version everywhere', async () => {
@@ -252,14 +253,21 @@ test('the cluster upgrades itself, and a service with two replicas loses no requ
     await machines.run('manager1', UPGRADE)
     await untilMaintenanceEnds(/The upgrade to 99.0.0 is complete/)
   })
-  assert.deepEqual(await listVersions(), ALL.map(() => 'essaim\t99.0.0'))
+  assert.deepEqual(
+    await listVersions(),
+    ALL.map(() => 'essaim\t99.0.0'),
+  )
 })
 
 test('the cluster reboots its machines, and a service with two replicas loses no request', async () => {
-  const listBoots = () => Promise.all(ALL.map((machine) => machines.run(machine, 'cat /proc/sys/kernel/random/boot_id')))
+  const listBoots = () =>
+    Promise.all(ALL.map((machine) => machines.run(machine, 'cat /proc/sys/kernel/random/boot_id')))
   const before = await listBoots()
   // A machine that is off answers nobody, so the requests enter at one that stays.
-  for (const [entrance, nodes] of [['11', 'worker1 worker2'], ['101', 'manager1']] as const)
+  for (const [entrance, nodes] of [
+    ['11', 'worker1 worker2'],
+    ['101', 'manager1'],
+  ] as const)
     await underLoad(`192.168.56.${entrance}`, async () => {
       await machines.run('manager1', `essaim node reboot --detach --force --timeout 20m ${nodes}`)
       await untilMaintenanceEnds(/The reboot is complete/)

@@ -3,7 +3,13 @@ import { X509Certificate } from 'node:crypto'
 import { DEFAULT_HISTORY_LIMIT } from '../../base/cluster-defaults.ts'
 import { invalidArgument } from '../../base/errors.ts'
 import type { ClusterInfo, Swarm, SwarmSpec } from '../../api-types/cluster.ts'
-import { ClusterSpec, type Cluster, type Driver, type ExternalCa, type PackageRepository } from '../../../proto/gen/objects.ts'
+import {
+  ClusterSpec,
+  type Cluster,
+  type Driver,
+  type ExternalCa,
+  type PackageRepository,
+} from '../../../proto/gen/objects.ts'
 import { checkRepository } from '../../api-types/maintenance.ts'
 import { instant } from './nodes.ts'
 import { toTlsInfo } from './tls-info.ts'
@@ -53,7 +59,10 @@ function apiSpec(spec: ClusterSpec): SwarmSpec {
     TaskDefaults: spec.defaultLogDriver
       ? { LogDriver: { Name: spec.defaultLogDriver.name, Options: { ...spec.defaultLogDriver.options } } }
       : {},
-    EncryptionConfig: { AutoLockManagers: spec.autoLockManagers, ...(spec.encryptOverlays && { EncryptOverlays: true }) },
+    EncryptionConfig: {
+      AutoLockManagers: spec.autoLockManagers,
+      ...(spec.encryptOverlays && { EncryptOverlays: true }),
+    },
     ...(spec.repository && { Repository: { URL: spec.repository.url, Key: spec.repository.key } }),
   }
 }

@@ -49,7 +49,11 @@ const MAX_PROBED_PORTS = 16
 const DEBIAN_ARCHITECTURES: Readonly<Record<string, string>> = { x86_64: 'amd64', aarch64: 'arm64' }
 
 export function maintenanceRoutes(deps: MaintenanceRouteDeps): readonly ApiRoute[] {
-  const admin = (method: ApiRoute['method'], path: string, answer: (ctx: RouteContext, deps: MaintenanceRouteDeps) => Promise<unknown>): ApiRoute => ({
+  const admin = (
+    method: ApiRoute['method'],
+    path: string,
+    answer: (ctx: RouteContext, deps: MaintenanceRouteDeps) => Promise<unknown>,
+  ): ApiRoute => ({
     method,
     path,
     role: 'admin',
@@ -68,13 +72,21 @@ export function maintenanceRoutes(deps: MaintenanceRouteDeps): readonly ApiRoute
     admin('POST', '/swarm/reboot', reboot),
     admin('POST', '/swarm/probe', probe),
     { ...admin('POST', '/swarm/packages', upload), long: true },
-    { method: 'GET', path: '/swarm/packages/{architecture}', role: 'admin', long: true, handle: (ctx) => download(ctx, deps) },
+    {
+      method: 'GET',
+      path: '/swarm/packages/{architecture}',
+      role: 'admin',
+      long: true,
+      handle: (ctx) => download(ctx, deps),
+    },
   ]
 }
 
 const nameOf = (node: Node): string => toPlainText(node.description?.hostname ?? node.id).slice(0, 64)
-const architectureOf = (node: Node): string => DEBIAN_ARCHITECTURES[node.description?.platform?.architecture ?? ''] ?? ''
-const readCluster = (ctx: RouteContext, { control }: MaintenanceRouteDeps) => control.getCluster({ reference: '' }, ctx.signal)
+const architectureOf = (node: Node): string =>
+  DEBIAN_ARCHITECTURES[node.description?.platform?.architecture ?? ''] ?? ''
+const readCluster = (ctx: RouteContext, { control }: MaintenanceRouteDeps) =>
+  control.getCluster({ reference: '' }, ctx.signal)
 
 async function listNodes(ctx: RouteContext, { control }: MaintenanceRouteDeps): Promise<readonly Node[]> {
   const { nodes } = await control.listNodes({ filters: {} }, ctx.signal)
@@ -86,7 +98,11 @@ function toStatus(record: Maintenance): MaintenanceStatus {
     ID: record.id,
     Kind: record.upgrade ? 'upgrade' : 'reboot',
     State: record.state as MaintenanceState,
-    Nodes: record.members.map((each) => ({ ID: each.nodeId, Hostname: each.hostname, State: each.state as MemberState })),
+    Nodes: record.members.map((each) => ({
+      ID: each.nodeId,
+      Hostname: each.hostname,
+      State: each.state as MemberState,
+    })),
     Message: describeMaintenance(record),
     Error: record.error,
   }
@@ -100,20 +116,28 @@ async function inspect(ctx: RouteContext, deps: MaintenanceRouteDeps): Promise<M
 
 function parseTimeout(ns = 0): number {
   const ms = Math.round(ns / 1e6) || DEFAULT_TIMEOUT_MS
-  if (ms < MIN_TIMEOUT_MS || ms > MAX_TIMEOUT_MS) throw invalidArgument('bad-timeout', 'Timeout must be from 30s to 24h')
+  if (ms < MIN_TIMEOUT_MS || ms > MAX_TIMEOUT_MS)
+    throw invalidArgument('bad-timeout', 'Timeout must be from 30s to 24h')
   return ms
 }
 
 /** Returns the nodes as members, with their reports. @throws failed-precondition `nodes-unfit`, which names them all */
-async function enlist(ctx: RouteContext, { peers }: MaintenanceRouteDeps, nodes: readonly Node[], needsPackage: boolean) {
+async function enlist(
+  ctx: RouteContext,
+  { peers }: MaintenanceRouteDeps,
+  nodes: readonly Node[],
+  needsPackage: boolean,
+) {
   const request = { id: '0', order: 'report', timeoutMs: 0, bootId: '' } as const
   const ask = async (nodeId: string, signal: AbortSignal) =>
     nodes.some(({ id }) => id === nodeId) ? peers.call(nodeId, 'machine.order', request, { signal }) : undefined
   const answers = new Map((await peers.askEach(ask, { signal: ctx.signal })).map((answer) => [answer.nodeId, answer]))
   const refusals = nodes.flatMap((node) => {
     const { reply, error } = answers.get(node.id) ?? {}
-    if (hasCode(error, 'call-unknown')) return `${nameOf(node)} runs a version that cannot do this: upgrade it with apt-get first`
-    if (reply === undefined) return `${nameOf(node)} does not answer (${toPlainText(messageOf(error))}): start or remove it`
+    if (hasCode(error, 'call-unknown'))
+      return `${nameOf(node)} runs a version that cannot do this: upgrade it with apt-get first`
+    if (reply === undefined)
+      return `${nameOf(node)} does not answer (${toPlainText(messageOf(error))}): start or remove it`
     if (!reply.hasSystemd) return `${nameOf(node)} does not run systemd`
     return needsPackage && !reply.hasPackage ? `${nameOf(node)} was not installed from the Debian package` : []
   })
@@ -124,7 +148,11 @@ async function enlist(ctx: RouteContext, { peers }: MaintenanceRouteDeps, nodes:
   })
 }
 
-async function start(ctx: RouteContext, deps: MaintenanceRouteDeps, wanted: Partial<Maintenance>): Promise<Maintenance> {
+async function start(
+  ctx: RouteContext,
+  deps: MaintenanceRouteDeps,
+  wanted: Partial<Maintenance>,
+): Promise<Maintenance> {
   const record = await deps.control.startMaintenance(Maintenance.fromPartial(wanted), ctx.signal)
   deps.wake()
   return record
@@ -132,18 +160,34 @@ async function start(ctx: RouteContext, deps: MaintenanceRouteDeps, wanted: Part
 
 async function upgrade(ctx: RouteContext, deps: MaintenanceRouteDeps): Promise<MaintenanceStatus> {
   const body: UpgradeRequest = await readBody(ctx, 'POST /swarm/upgrade')
-  const [timeoutMs, nodes, { Files = [], Version: version = '' }] = [parseTimeout(body.Timeout), await listNodes(ctx, deps), body]
-  if (version !== '' && !PACKAGE_VERSION.test(version)) throw invalidArgument('bad-version', 'Version must look like 1.2.0')
+  const [timeoutMs, nodes, { Files = [], Version: version = '' }] = [
+    parseTimeout(body.Timeout),
+    await listNodes(ctx, deps),
+    body,
+  ]
+  if (version !== '' && !PACKAGE_VERSION.test(version))
+    throw invalidArgument('bad-version', 'Version must look like 1.2.0')
   const files = Files.map((file) => toFile(file, nodes))
-  const repository = files.length > 0 ? undefined : (toRepository(body) ?? (await readCluster(ctx, deps)).spec?.repository)
-  const lacking = nodes.find((node) => !repository && !files.some(({ architecture }) => architecture === architectureOf(node)))
+  const repository =
+    files.length > 0 ? undefined : (toRepository(body) ?? (await readCluster(ctx, deps)).spec?.repository)
+  const lacking = nodes.find(
+    (node) => !repository && !files.some(({ architecture }) => architecture === architectureOf(node)),
+  )
   if (lacking)
-    throw invalidArgument('no-package', `${nameOf(lacking)} needs a package for ${architectureOf(lacking)}: give --package or --repository`)
+    throw invalidArgument(
+      'no-package',
+      `${nameOf(lacking)} needs a package for ${architectureOf(lacking)}: give --package or --repository`,
+    )
   const members = await enlist(ctx, deps, nodes, true)
-  return toStatus(await start(ctx, deps, { members, timeoutMs, upgrade: { files, repository, version, trial: body.Trial === true } }))
+  return toStatus(
+    await start(ctx, deps, { members, timeoutMs, upgrade: { files, repository, version, trial: body.Trial === true } }),
+  )
 }
 
-function toFile({ Architecture = '', Digest = '', NodeID = '' }: Partial<PackageFile>, nodes: readonly Node[]): Upgrade['files'][number] {
+function toFile(
+  { Architecture = '', Digest = '', NodeID = '' }: Partial<PackageFile>,
+  nodes: readonly Node[],
+): Upgrade['files'][number] {
   if (!/^[a-f\d]{64}$/.test(Digest) || !nodes.some(({ id }) => id === NodeID))
     throw invalidArgument('bad-package', 'Files must be answers of POST /swarm/packages')
   return { architecture: Architecture, digest: Digest, nodeId: NodeID }
@@ -151,13 +195,22 @@ function toFile({ Architecture = '', Digest = '', NodeID = '' }: Partial<Package
 
 async function reboot(ctx: RouteContext, deps: MaintenanceRouteDeps): Promise<RebootReply> {
   const { control } = deps
-  const { Nodes = [], All = false, IfNeeded, DryRun, Timeout }: RebootRequest = await readBody(ctx, 'POST /swarm/reboot')
+  const {
+    Nodes = [],
+    All = false,
+    IfNeeded,
+    DryRun,
+    Timeout,
+  }: RebootRequest = await readBody(ctx, 'POST /swarm/reboot')
   if (All === Nodes.length > 0) throw invalidArgument('bad-parameter', 'name the nodes to reboot, or give --all')
   const timeoutMs = parseTimeout(Timeout)
   await requireIdle(ctx, deps)
   const named = await Promise.all(Nodes.map((reference) => control.getNode({ reference }, ctx.signal)))
-  const isOff = ({ spec, status }: Node): boolean => spec?.availability === NodeAvailability.DRAIN && status?.state === NodeState.DOWN
-  const nodes = (await listNodes(ctx, deps)).filter((node) => (All ? !isOff(node) : named.some(({ id }) => id === node.id)))
+  const isOff = ({ spec, status }: Node): boolean =>
+    spec?.availability === NodeAvailability.DRAIN && status?.state === NodeState.DOWN
+  const nodes = (await listNodes(ctx, deps)).filter((node) =>
+    All ? !isOff(node) : named.some(({ id }) => id === node.id),
+  )
   const members = (await enlist(ctx, deps, nodes, false)).filter(({ needsReboot }) => needsReboot || !IfNeeded)
   const { interruptions } = await control.forecastReboot({ nodeIds: members.map(({ nodeId }) => nodeId) }, ctx.signal)
   return {
@@ -165,7 +218,9 @@ async function reboot(ctx: RouteContext, deps: MaintenanceRouteDeps): Promise<Re
     Nodes: members.map(({ nodeId, hostname }) => ({
       ID: nodeId,
       Hostname: hostname,
-      Interruptions: interruptions.flatMap((each) => (each.nodeId === nodeId ? { Service: each.serviceName, Effect: each.effect } : [])),
+      Interruptions: interruptions.flatMap((each) =>
+        each.nodeId === nodeId ? { Service: each.serviceName, Effect: each.effect } : [],
+      ),
     })),
   }
 }
@@ -189,12 +244,20 @@ async function download(ctx: RouteContext, deps: MaintenanceRouteDeps): Promise<
     (node) => node.manager && node.status?.state === NodeState.READY && architectureOf(node) === architecture,
   )
   if (manager === undefined) throw notFound('no-package', `no manager has the architecture ${architecture}`)
-  const source = await deps.peers.stream(manager.id, 'machine.package', {}, { signal: ctx.signal, timeoutMs: PACK_TIMEOUT_MS })
+  const source = await deps.peers.stream(
+    manager.id,
+    'machine.package',
+    {},
+    { signal: ctx.signal, timeoutMs: PACK_TIMEOUT_MS },
+  )
   await pipeline(source, ctx.stream(200, 'application/vnd.debian.binary-package')).finally(() => source.destroy())
 }
 
 async function probe(ctx: RouteContext, deps: MaintenanceRouteDeps): Promise<ProbeReply> {
-  const { Address = '', Ports = [] }: { Address?: string; Ports?: readonly string[] } = await readBody(ctx, 'POST /swarm/probe')
+  const { Address = '', Ports = [] }: { Address?: string; Ports?: readonly string[] } = await readBody(
+    ctx,
+    'POST /swarm/probe',
+  )
   const isPort = (text: string): boolean => /^[1-9]\d*\/(tcp|udp)$/.test(text) && parseInt(text, 10) < 65_536
   if (isIP(Address) === 0 || Ports.length > MAX_PROBED_PORTS || !Ports.every(isPort))
     throw invalidArgument('bad-parameter', `give an IP address, and up to ${MAX_PROBED_PORTS} ports such as 2377/tcp`)

@@ -62,13 +62,17 @@ const init: CommandSpec = {
     { flags: '--default-addr-pool-mask-length <int>', help: 'Default address pool subnet mask length', default: '24' },
     { flags: '--force-new-cluster', help: 'Force create a new cluster from current state' },
     { flags: '--encrypt', help: 'Encrypt all overlay networks, including the ingress network (Essaim only)' },
-    { flags: '--ssh <user@host>', help: 'Install Essaim on this machine, create the swarm there, and a context here (Essaim only)' },
+    {
+      flags: '--ssh <user@host>',
+      help: 'Install Essaim on this machine, create the swarm there, and a context here (Essaim only)',
+    },
     { flags: '--context-name <string>', help: 'With --ssh: name of the new context (Essaim only)' },
     ...PACKAGE_OPTIONS,
   ],
   async run(cli, _args, options) {
     checkAvailability(options)
-    if (typeof options['ssh'] === 'string') return (await import('../machines/setup.ts')).initOverSsh(cli, options['ssh'], options)
+    if (typeof options['ssh'] === 'string')
+      return (await import('../machines/setup.ts')).initOverSsh(cli, options['ssh'], options)
     if (['contextName', 'package', 'repository', 'key'].some((name) => options[name] !== undefined))
       throw invalidArgument('flag', '--context-name, --package, --repository and --key need --ssh')
     const client = cli.client()
@@ -88,7 +92,10 @@ const join: CommandSpec = {
   arguments: '<address>',
   usage: 'HOST:PORT',
   help: 'Join a swarm as a node and/or manager',
-  options: [...ADDRESS_OPTIONS, { flags: '--token <token>', help: 'Token for entry into the swarm ("-" reads it from STDIN)' }],
+  options: [
+    ...ADDRESS_OPTIONS,
+    { flags: '--token <token>', help: 'Token for entry into the swarm ("-" reads it from STDIN)' },
+  ],
   async run(cli, args, options) {
     checkAvailability(options)
     const client = cli.client()

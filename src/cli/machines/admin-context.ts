@@ -43,7 +43,8 @@ export async function createContext(cli: Cli, machine: SshMachine, host: string,
   cli.signal.throwIfAborted()
   const docker = { Host: failure === undefined ? Host : machine.url, SkipTLSVerify: false }
   const files = failure === undefined ? { 'ca.pem': tls.ca, 'cert.pem': tls.cert, 'key.pem': tls.key } : {}
-  if (failure !== undefined && machine.facts.root !== 'yes') await machine.run('usermod --append --groups essaim "$1"', machine.facts.user)
+  if (failure !== undefined && machine.facts.root !== 'yes')
+    await machine.run('usermod --append --groups essaim "$1"', machine.facts.user)
   writeContext(cli.configDir, { Name, Metadata: { Description: describe(host) }, Endpoints: { docker } }, files)
   changeConfig(cli.configDir, (config) => (config['currentContext'] = Name))
   cli.stdout.write(
@@ -62,8 +63,11 @@ async function certifyAdmin(client: EngineClient): Promise<{ user: string; ca: B
   const own = userInfo().username.toLowerCase()
   const users = await client.json<UserJson[]>('GET', '/users')
   const isFree = (name: string): boolean => users.every(({ Spec }) => Spec.Name !== name || Spec.Role === 'admin')
-  const user = [own, 'admin'].find((name) => /^[a-z][a-z\d-]{1,30}$/.test(name) && name !== 'local' && isFree(name)) ?? 'first-admin'
-  if (!users.some(({ Spec }) => Spec.Name === user)) await client.json('POST', '/users/create', { body: { Name: user, Role: 'admin' } })
+  const user =
+    [own, 'admin'].find((name) => /^[a-z][a-z\d-]{1,30}$/.test(name) && name !== 'local' && isFree(name)) ??
+    'first-admin'
+  if (!users.some(({ Spec }) => Spec.Name === user))
+    await client.json('POST', '/users/create', { body: { Name: user, Role: 'admin' } })
   const { publicKey, privateKey } = generateKeyPairSync('ec', {
     namedCurve: 'P-256',
     publicKeyEncoding: { type: 'spki', format: 'pem' },

@@ -26,7 +26,8 @@ export interface InstallOptions {
   checkMore?(node: string): Promise<void>
 }
 
-export const report = (cli: Cli, machine: SshMachine, text: string): boolean => cli.stdout.write(`${machine.name}: ${text}\n`)
+export const report = (cli: Cli, machine: SshMachine, text: string): boolean =>
+  cli.stdout.write(`${machine.name}: ${text}\n`)
 
 /** @throws failed-precondition `machine-unfit` */
 export async function install(cli: Cli, machine: SshMachine, options: InstallOptions): Promise<void> {
@@ -38,7 +39,8 @@ export async function install(cli: Cli, machine: SshMachine, options: InstallOpt
       report(cli, machine, `getting the package from ${delivery.from}`)
       const stream = 'stream' in delivery ? delivery.stream : undefined
       await machine.finish(machine.start(`rm -rf ${FOLDER}; mkdir -m 755 ${FOLDER}; cat >${FOLDER}/new.deb`), stream)
-      if ('repository' in delivery) await inFolder(DOWNLOAD, delivery.repository.URL, delivery.repository.Key, delivery.version)
+      if ('repository' in delivery)
+        await inFolder(DOWNLOAD, delivery.repository.URL, delivery.repository.Key, delivery.version)
       await inFolder(UNPACK)
     }
     report(cli, machine, 'checking the machine')
@@ -54,7 +56,8 @@ export async function install(cli: Cli, machine: SshMachine, options: InstallOpt
       await inFolder(INSTALL)
     }
     for (const finding of findings)
-      if (finding.verdict === 'limited' && !comesWithPackage(finding)) cli.stderr.write(`${machine.name}: WARNING: ${formatFinding(finding)}\n`)
+      if (finding.verdict === 'limited' && !comesWithPackage(finding))
+        cli.stderr.write(`${machine.name}: WARNING: ${formatFinding(finding)}\n`)
   } finally {
     if (delivery) await machine.run(`rm -rf ${FOLDER}`).catch(() => undefined)
   }
@@ -72,7 +75,8 @@ async function check(
   changes = 'Nothing was changed',
 ): Promise<readonly Finding[]> {
   // The status is 1 for an unfit machine, and also for a package that cannot run here.
-  const script = 'found=$("$1/bin/essaim" system check --format json) || [ -n "$found" ]; printf "\\nfindings %s\\n" "$found"'
+  const script =
+    'found=$("$1/bin/essaim" system check --format json) || [ -n "$found" ]; printf "\\nfindings %s\\n" "$found"'
   const findings = JSON.parse((await machine.run(script, home)).split('\nfindings ')[1] ?? '[]') as readonly Finding[]
   const faults = findings
     .filter(({ name, verdict }) => verdict === 'unfit' || (needsWireGuard && name === 'WireGuard' && verdict !== 'fit'))

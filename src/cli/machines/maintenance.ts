@@ -16,7 +16,9 @@ const POLL_TIMEOUT_MS = 30_000
 const SILENCE_NOTICE_MS = 20_000
 
 const inspect = (cli: Cli): Promise<MaintenanceStatus> =>
-  cli.client().json('GET', '/swarm/maintenance', { signal: AbortSignal.any([cli.signal, AbortSignal.timeout(POLL_TIMEOUT_MS)]) })
+  cli
+    .client()
+    .json('GET', '/swarm/maintenance', { signal: AbortSignal.any([cli.signal, AbortSignal.timeout(POLL_TIMEOUT_MS)]) })
 
 const timeoutOf = ({ timeout }: OptionValues): number | undefined =>
   typeof timeout === 'string' ? parseDuration('timeout', timeout) : undefined
@@ -24,8 +26,11 @@ const timeoutOf = ({ timeout }: OptionValues): number | undefined =>
 export async function upgrade(cli: Cli, options: OptionValues): Promise<ExitStatus> {
   const client = cli.client()
   const [action, another] = ['finish', 'undo'].filter((name) => options[name] === true)
-  const hasNews = ['package', 'repository', 'version', 'trial'].some((name) => options[name] !== undefined && options[name] !== false)
-  if (action !== undefined && (another !== undefined || hasNews)) throw invalidArgument('flag', `--${action} takes no other flag but --detach`)
+  const hasNews = ['package', 'repository', 'version', 'trial'].some(
+    (name) => options[name] !== undefined && options[name] !== false,
+  )
+  if (action !== undefined && (another !== undefined || hasNews))
+    throw invalidArgument('flag', `--${action} takes no other flag but --detach`)
   if (action !== undefined) {
     const status = await client.json<MaintenanceStatus>('POST', `/swarm/maintenance/${action}`)
     return follow(cli, options, status, action === 'undo' ? 'stopped' : 'done')
@@ -34,11 +39,16 @@ export async function upgrade(cli: Cli, options: OptionValues): Promise<ExitStat
     if (!(error instanceof EssaimError && error.class === 'not-found')) throw error
   })
   if (current && isOpen(current.State)) {
-    if (hasNews || current.Kind !== 'upgrade') throw conflict('maintenance-open', `wait until this has ended. ${current.Message}`)
+    if (hasNews || current.Kind !== 'upgrade')
+      throw conflict('maintenance-open', `wait until this has ended. ${current.Message}`)
     return follow(cli, options, current, 'done')
   }
   const Timeout = timeoutOf(options)
-  const { files, repository } = await readSource(cli, options, (await client.json<SwarmObject>('GET', '/swarm')).Spec.Repository)
+  const { files, repository } = await readSource(
+    cli,
+    options,
+    (await client.json<SwarmObject>('GET', '/swarm')).Spec.Repository,
+  )
   const Files: PackageFile[] = []
   for (const file of files) Files.push(await upload(cli, file, Files))
   const body = { Files, Repository: repository, Version: options['version'], Trial: options['trial'], Timeout }
@@ -48,10 +58,17 @@ export async function upgrade(cli: Cli, options: OptionValues): Promise<ExitStat
 
 async function upload(cli: Cli, file: string, others: readonly PackageFile[]): Promise<PackageFile> {
   cli.stdout.write(`Sending ${file}\n`)
-  const request = { stream: createReadStream(file), contentType: 'application/vnd.debian.binary-package', signal: cli.signal }
-  const sent = await cli.client().json<PackageFile>('POST', '/swarm/packages', request).catch((error: unknown) => {
-    throw withSubject(file, error)
-  })
+  const request = {
+    stream: createReadStream(file),
+    contentType: 'application/vnd.debian.binary-package',
+    signal: cli.signal,
+  }
+  const sent = await cli
+    .client()
+    .json<PackageFile>('POST', '/swarm/packages', request)
+    .catch((error: unknown) => {
+      throw withSubject(file, error)
+    })
   if (others.some(({ Architecture }) => Architecture === sent.Architecture))
     throw invalidArgument('flag', `two packages are for ${sent.Architecture}: give one for each architecture`)
   return sent
@@ -65,15 +82,21 @@ export async function reboot(cli: Cli, Nodes: readonly string[], options: Option
   const plan = await client.json<RebootReply>('POST', '/swarm/reboot', { body: { ...asked, Timeout, DryRun: true } })
   if (plan.Nodes.length === 0) cli.stdout.write('No node needs a reboot.\n')
   for (const { Hostname, Interruptions } of plan.Nodes) {
-    const effects = Interruptions.map(({ Service, Effect }) => `  ${toTerminalLine(Service ? `service ${Service} ${Effect}` : Effect)}\n`)
-    cli.stdout.write(`${toTerminalLine(Hostname)}:${effects.length === 0 ? ' no service is interrupted' : ''}\n${effects.join('')}`)
+    const effects = Interruptions.map(
+      ({ Service, Effect }) => `  ${toTerminalLine(Service ? `service ${Service} ${Effect}` : Effect)}\n`,
+    )
+    cli.stdout.write(
+      `${toTerminalLine(Hostname)}:${effects.length === 0 ? ' no service is interrupted' : ''}\n${effects.join('')}`,
+    )
   }
   if (plan.Nodes.length === 0 || options['dryRun'] === true) return 0
   const mustAsk = options['force'] !== true && plan.Nodes.some(({ Interruptions }) => Interruptions.length > 0)
   if (mustAsk && !(await confirmed(cli, 'Reboot in spite of this?')))
     throw canceled('not-confirmed', 'No node was rebooted. --force accepts the interruptions without a question.')
   // Only the nodes that the user has seen.
-  const { ID } = await client.json<RebootReply>('POST', '/swarm/reboot', { body: { Nodes: plan.Nodes.map((node) => node.ID), Timeout } })
+  const { ID } = await client.json<RebootReply>('POST', '/swarm/reboot', {
+    body: { Nodes: plan.Nodes.map((node) => node.ID), Timeout },
+  })
   return follow(cli, options, { ID, State: 'running', Message: 'The reboot begins.' }, 'done')
 }
 
@@ -97,7 +120,8 @@ async function follow(
     const next = await inspect(cli).catch((error: unknown) => {
       if (error instanceof EssaimError && ['permission-denied', 'unauthenticated'].includes(error.class)) throw error
     })
-    if (next && next.ID !== first.ID) throw conflict('maintenance-replaced', 'it has ended, and another one has begun: see "essaim status"')
+    if (next && next.ID !== first.ID)
+      throw conflict('maintenance-replaced', 'it has ended, and another one has begun: see "essaim status"')
     if (next) [status, answeredMs] = [next, cli.now()]
     show(cli.now() > answeredMs + SILENCE_NOTICE_MS ? 'Waiting for a manager to answer.' : status.Message)
   }

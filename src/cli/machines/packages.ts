@@ -21,7 +21,8 @@ export interface PackageSource {
 /** Reads `--package`, `--repository` and `--key`. The key of the `known` repository is never fetched again. */
 export async function readSource(cli: Cli, options: OptionValues, known?: Repository): Promise<PackageSource> {
   const { package: files = [], repository, key } = options as { package?: string[]; repository?: string; key?: string }
-  if (files.length > 0 && repository !== undefined) throw invalidArgument('flag', 'give either --package or --repository')
+  if (files.length > 0 && repository !== undefined)
+    throw invalidArgument('flag', 'give either --package or --repository')
   if (key !== undefined && repository === undefined) throw invalidArgument('flag', '--key needs --repository')
   for (const file of files)
     if (!statSync(file).isFile()) throw invalidArgument('flag', `--package takes a file, and ${file} is a folder`)
@@ -35,7 +36,10 @@ export async function readSource(cli: Cli, options: OptionValues, known?: Reposi
 
 async function fetchKey({ signal }: Cli, url: string): Promise<string> {
   if (!url.startsWith('https://'))
-    throw invalidArgument('flag', "anybody on the way could replace the key of an http:// repository: give its essaim.asc with --key")
+    throw invalidArgument(
+      'flag',
+      'anybody on the way could replace the key of an http:// repository: give its essaim.asc with --key',
+    )
   try {
     // A redirect could lead to plain HTTP.
     const response = await fetch(`${url}/essaim.asc`, { signal, redirect: 'error' })

@@ -50,14 +50,19 @@ export async function checkPorts(cli: Cli, machine: SshMachine, node: string, ne
     const [, host = '', port] = /^\[?(.*?)\]?:(\d+)$/.exec(ManagerStatus?.Addr ?? '') ?? []
     return tcpPorts(Number(port), controlPort !== undefined).map((port) => ({ name: Description.Hostname, host, port }))
   })
-  const ports = [...tcpPorts(controlPort, true).map((port) => `${port}/tcp`), ...needs.udpPorts.map((port) => `${port}/udp`)]
+  const ports = [
+    ...tcpPorts(controlPort, true).map((port) => `${port}/tcp`),
+    ...needs.udpPorts.map((port) => `${port}/udp`),
+  ]
   const child = machine.start('exec "$1" -e "$2" "$3"', node, PROBE, JSON.stringify({ ports, targets }))
   try {
     const { open = [], sources = [] } = await readDialled(child)
     const [own] = [needs.advertised, ...sources].filter((address) => isIP(address) !== 0)
     const name = `${machine.facts.hostname} (${own ?? machine.facts.address})`
     const body = { Address: own, Ports: open }
-    const { Hostname = '', Blocked = [] }: Partial<ProbeReply> = own ? await cli.client().json<ProbeReply>('POST', '/swarm/probe', { body }) : {}
+    const { Hostname = '', Blocked = [] }: Partial<ProbeReply> = own
+      ? await cli.client().json<ProbeReply>('POST', '/swarm/probe', { body })
+      : {}
     const silent = /^silent (.+)$/m.exec(await machine.finish(child))?.[1]?.split(',') ?? []
     const blocked = [
       ...targets.flatMap((to, at) => (sources[at] ? [] : `${to.port}/tcp from ${name} to ${to.name} (${to.host})`)),
@@ -84,6 +89,7 @@ async function readDialled(child: ReturnType<SshMachine['start']>): Promise<{ op
   child.stdout.setEncoding('utf8').on('data', read)
   const ended = once(child, 'exit').then(() => undefined)
   const found = await Promise.race([line.promise, ended])
-  if (found === undefined) throw failedPrecondition('ports-unknown', 'cannot try the ports; --skip-port-check leaves this out')
+  if (found === undefined)
+    throw failedPrecondition('ports-unknown', 'cannot try the ports; --skip-port-check leaves this out')
   return JSON.parse(found) as { open?: string[]; sources?: string[] }
 }

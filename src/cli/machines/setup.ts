@@ -78,11 +78,18 @@ export async function initOverSsh(cli: Cli, target: string, options: OptionValue
       const advertiseAddr = options['advertiseAddr'] ?? (isIPv4(address) && !address.startsWith('127.') ? address : '')
       await initSwarm(client, { ...options, advertiseAddr }, source.repository)
     } else if (!member.ControlAvailable)
-      throw conflict('in-swarm', `the machine is in a swarm already, and is no working manager: see "essaim info" there`)
+      throw conflict(
+        'in-swarm',
+        `the machine is in a swarm already, and is no working manager: see "essaim info" there`,
+      )
     const { Spec } = await client.json<SwarmObject>('GET', '/swarm')
     if (encrypt && Spec.EncryptionConfig.EncryptOverlays !== true)
       throw conflict('in-swarm', 'the machine has a swarm already, which was created without --encrypt')
-    report(cli, machine, member ? 'is a manager already, and keeps its settings' : 'is the first manager of a new swarm')
+    report(
+      cli,
+      machine,
+      member ? 'is a manager already, and keeps its settings' : 'is the first manager of a new swarm',
+    )
     if (Spec.EncryptionConfig.AutoLockManagers) cli.stdout.write(await unlockKeyHint(client))
     await createContext(cli, machine, host, contextName)
     warnOfPlainOverlays(cli, Spec, await client.json<NodeObject[]>('GET', '/nodes'))
@@ -95,7 +102,10 @@ export async function addNodes(cli: Cli, targets: readonly string[], options: Op
   const client = cli.client()
   const addresses = [options['advertiseAddr'], options['dataPathAddr']].map((value) => String(value ?? ''))
   if (targets.length > 1 && addresses.some((address) => /^[\d.]+(:\d+)?$|:.*:/.test(address)))
-    throw invalidArgument('flag', 'an address fits only one machine: add one at a time, or name an interface such as eth1')
+    throw invalidArgument(
+      'flag',
+      'an address fits only one machine: add one at a time, or name an interface such as eth1',
+    )
   const swarm = await client.json<SwarmObject>('GET', '/swarm')
   const source = await readSource(cli, options, swarm.Spec.Repository)
   const maintenance = await client.json<MaintenanceStatus>('GET', '/swarm/maintenance').catch(orMissing)
@@ -137,9 +147,15 @@ async function addNode(cli: Cli, machine: SshMachine, addition: Addition): Promi
   const read = () => client.json<NodeObject>('GET', `/nodes/${encodeURIComponent(NodeID || '-')}`)
   const node = await read().catch(orMissing)
   if (node === undefined)
-    throw conflict('in-swarm', 'the machine is in another swarm, or was removed from this one: run "essaim swarm leave" there first')
+    throw conflict(
+      'in-swarm',
+      'the machine is in another swarm, or was removed from this one: run "essaim swarm leave" there first',
+    )
   if (isManager && node.Spec.Role !== 'manager')
-    await client.json('POST', `/nodes/${node.ID}/update`, { query: { version: node.Version.Index }, body: { ...node.Spec, Role: 'manager' } })
+    await client.json('POST', `/nodes/${node.ID}/update`, {
+      query: { version: node.Version.Index },
+      body: { ...node.Spec, Role: 'manager' },
+    })
   for (const untilMs = cli.now() + READY_TIMEOUT_MS; ; await delay(POLL_MS, undefined, { signal: cli.signal })) {
     const { Spec, Status, ManagerStatus, Description } = await read()
     if (Status.State === 'ready' && (Spec.Role !== 'manager' || ManagerStatus?.Reachability === 'reachable')) {
@@ -147,7 +163,8 @@ async function addNode(cli: Cli, machine: SshMachine, addition: Addition): Promi
       if (Spec.Role === 'manager' && host !== Status.Addr) await addApiName(client, host, false)
       return void report(cli, machine, `is the ${Spec.Role} ${Description.Hostname}`)
     }
-    if (cli.now() > untilMs) throw deadlineExceeded('not-ready', 'the machine has joined, but is not ready: see "essaim info" there')
+    if (cli.now() > untilMs)
+      throw deadlineExceeded('not-ready', 'the machine has joined, but is not ready: see "essaim info" there')
   }
 }
 
@@ -155,16 +172,22 @@ async function installAndJoin(cli: Cli, machine: SshMachine, addition: Addition)
   const { swarm, options } = addition
   const [client, isManager] = [cli.client(), options['manager'] === true]
   const nodes = await client.json<NodeObject[]>('GET', '/nodes')
-  const managers = nodes.filter(({ Status, ManagerStatus }) => Status.State === 'ready' && ManagerStatus?.Reachability === 'reachable')
+  const managers = nodes.filter(
+    ({ Status, ManagerStatus }) => Status.State === 'ready' && ManagerStatus?.Reachability === 'reachable',
+  )
   const needsWireGuard = swarm.Spec.EncryptionConfig.EncryptOverlays === true
   const needs = {
     managers,
-    controlPort: isManager ? Number(/:(\d+)$/.exec(String(options['listenAddr']))?.[1] ?? DEFAULT_CONTROL_PORT) : undefined,
+    controlPort: isManager
+      ? Number(/:(\d+)$/.exec(String(options['listenAddr']))?.[1] ?? DEFAULT_CONTROL_PORT)
+      : undefined,
     udpPorts: [swarm.DataPathPort, ...(needsWireGuard ? [swarm.DataPathPort + 1] : [])],
     advertised: String(options['advertiseAddr'] ?? ''),
   }
   if (nodes.some(({ Description }) => Description.Hostname === machine.facts.hostname))
-    cli.stderr.write(`${machine.name}: WARNING: another node has the name ${machine.facts.hostname}; remove that one, or rename a machine\n`)
+    cli.stderr.write(
+      `${machine.name}: WARNING: another node has the name ${machine.facts.hostname}; remove that one, or rename a machine\n`,
+    )
   await install(cli, machine, {
     delivery: await chooseDelivery(client, machine, addition, managers[0]?.Description.Engine?.EngineVersion ?? ''),
     needsWireGuard,
@@ -178,16 +201,24 @@ async function installAndJoin(cli: Cli, machine: SshMachine, addition: Addition)
 }
 
 /** Without flags, the machine gets the very package of a manager, or else that version from the cluster's repository. */
-async function chooseDelivery(client: EngineClient, machine: SshMachine, { swarm, source }: Addition, version: string): Promise<Delivery> {
+async function chooseDelivery(
+  client: EngineClient,
+  machine: SshMachine,
+  { swarm, source }: Addition,
+  version: string,
+): Promise<Delivery> {
   if (isGiven(source)) return toDelivery(source, machine, version)
   const stream = await client.raw('GET', `/swarm/packages/${machine.facts.architecture}`).catch(orMissing)
-  return stream ? { from: 'a manager', stream } : toDelivery({ files: [], repository: swarm.Spec.Repository }, machine, version)
+  return stream
+    ? { from: 'a manager', stream }
+    : toDelivery({ files: [], repository: swarm.Spec.Repository }, machine, version)
 }
 
 function warnOfPlainOverlays(cli: Cli, spec: SwarmObject['Spec'], nodes: readonly NodeObject[]): void {
   const family = (address: string) => (isIPv6(address) ? 'ipv6' : 'ipv4')
   const list = new BlockList()
-  for (const [base = '', length] of PRIVATE.map((cidr) => cidr.split('/'))) list.addSubnet(base, Number(length), family(base))
+  for (const [base = '', length] of PRIVATE.map((cidr) => cidr.split('/')))
+    list.addSubnet(base, Number(length), family(base))
   const [address] = nodes.flatMap(({ Status: { Addr } }) => (Addr && !list.check(Addr, family(Addr)) ? Addr : []))
   if (address === undefined || spec.EncryptionConfig.EncryptOverlays === true) return
   cli.stderr.write(

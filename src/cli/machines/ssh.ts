@@ -68,7 +68,10 @@ export class SshMachine implements AsyncDisposable {
 
   async #examine(cli: Cli): Promise<void> {
     const lines = (await this.finish(this.#spawn(['sh', '-c', DESCRIBE]))).matchAll(/^essaim (\w+) (.*)$/gm)
-    this.facts = { ...this.facts, ...Object.fromEntries([...lines].map(([, key = '', value = '']) => [key, value] as const)) }
+    this.facts = {
+      ...this.facts,
+      ...Object.fromEntries([...lines].map(([, key = '', value = '']) => [key, value] as const)),
+    }
     const { user, root, systemd, architecture } = this.facts
     const unfit = (why: string): Error => failedPrecondition('machine-unfit', `${why}. Nothing was changed`)
     if (!systemd || !['amd64', 'arm64'].includes(architecture))
@@ -137,7 +140,10 @@ export class SshMachine implements AsyncDisposable {
   get #options(): readonly string[] {
     // The ssh of Windows cannot share a connection.
     const shared = ['ControlMaster=auto', `ControlPath="${join(this.#folder, 's')}"`, 'ControlPersist=300']
-    return ['ServerAliveInterval=15', ...(process.platform === 'win32' ? [] : shared)].flatMap((option) => ['-o', option])
+    return ['ServerAliveInterval=15', ...(process.platform === 'win32' ? [] : shared)].flatMap((option) => [
+      '-o',
+      option,
+    ])
   }
 
   #spawn(command: readonly string[]): ChildProcessWithoutNullStreams {

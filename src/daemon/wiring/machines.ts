@@ -24,7 +24,10 @@ const IDLE_PERIOD_MS = 30_000
 /** A pipeline adds so many listeners to those of the peer layer that Node would warn of a leak. */
 const accept = (context: StreamContext) => context.accept().setMaxListeners(20)
 
-export function createMachinesPart({ clock, logger }: Basics, { control, peers, swarm, proxy }: MachineNeeds): NodePart {
+export function createMachinesPart(
+  { clock, logger }: Basics,
+  { control, peers, swarm, proxy }: MachineNeeds,
+): NodePart {
   const stopping = new AbortController()
   const code = () => import('../../machines/index.ts')
   const own = {
@@ -39,7 +42,10 @@ export function createMachinesPart({ clock, logger }: Basics, { control, peers, 
   const leaderId = (): string => swarm.status().managerState?.leaderNodeId ?? ''
   /** Aborts when this node stops leading. */
   let term: AbortController | undefined
-  const loop = new ReconcileLoop({ clock, logger }, { failed: 'cannot continue the upgrade or reboot', periodMs: IDLE_PERIOD_MS, round })
+  const loop = new ReconcileLoop(
+    { clock, logger },
+    { failed: 'cannot continue the upgrade or reboot', periodMs: IDLE_PERIOD_MS, round },
+  )
   async function round(stopped: AbortSignal): Promise<void> {
     if (term === undefined) return
     const signal = AbortSignal.any([stopped, term.signal])
@@ -62,7 +68,9 @@ export function createMachinesPart({ clock, logger }: Basics, { control, peers, 
     loop.kick()
     return {}
   })
-  peers.onStream('machine.upload', async ({ architecture }, context) => (await machine()).sendUpload(architecture, accept(context)))
+  peers.onStream('machine.upload', async ({ architecture }, context) =>
+    (await machine()).sendUpload(architecture, accept(context)),
+  )
   peers.onStream('machine.package', async (_, context) => (await machine()).sendInstalled(() => accept(context)))
   return {
     start() {

@@ -107,7 +107,8 @@ class AllocatorLoop extends RoundLoop {
     if (!missing) return
     await this.#store.update((view) => {
       if (view.count('network') > 0) return
-      for (const network of predefinedNetworks(this.#random, view.cluster()?.spec?.encryptOverlays)) view.create('network', network)
+      for (const network of predefinedNetworks(this.#random, view.cluster()?.spec?.encryptOverlays))
+        view.create('network', network)
     }, signal)
   }
 

@@ -15,7 +15,13 @@ import { ALERT_CA_LEVEL, requireLevel } from '../../base/feature-level.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
 import type { Random } from '../../base/random.ts'
 import { ownerOf } from '../../base/stack-labels.ts'
-import { describeOpen, findProblems, type GitFacts, type StatusFacts, type CheckedService } from '../../problems/index.ts'
+import {
+  describeOpen,
+  findProblems,
+  type GitFacts,
+  type StatusFacts,
+  type CheckedService,
+} from '../../problems/index.ts'
 import { certificateStates } from '../acme/index.ts'
 import { findDeployerDomains } from '../http-services.ts'
 import { eligibility } from '../orchestrator/eligibility.ts'
@@ -47,7 +53,13 @@ export function createStatusHandlers(components: StatusComponents) {
     const facts = store.view((view) => collectFacts(view, components, request))
     const { hasMajority, nodes, services } = facts
     const stacks = services.map(({ service }) => ownerOf(service.spec?.annotations?.labels))
-    return { problems: findProblems(facts), hasMajority, nodes: nodes.size, stacks, maintenance: describeOpen(facts.maintenance) }
+    return {
+      problems: findProblems(facts),
+      hasMajority,
+      nodes: nodes.size,
+      stacks,
+      maintenance: describeOpen(facts.maintenance),
+    }
   }
   return {
     getProblems,

@@ -65,7 +65,8 @@ function listFaults(view: ReadView, { nodeId, proxyProblem }: MachineReport): Re
   const [hostname, networkProblems] = [node ? hostnameOf(node) : '', node?.description?.networkProblems ?? []]
   const faults = new Map<string, string>()
   if (networkProblems.length > 0) faults.set('network', `${hostname} does not reach all nodes over the overlay`)
-  if (proxyProblem !== '' && view.cluster()?.http?.enabled) faults.set('proxy', `the HTTP proxy on ${hostname} does not work`)
+  if (proxyProblem !== '' && view.cluster()?.http?.enabled)
+    faults.set('proxy', `the HTTP proxy on ${hostname} does not work`)
   return faults
 }
 
@@ -81,7 +82,8 @@ function findLackingService(view: ReadView, { nodeId, running, sinceMs }: Turn):
         : mode?.$case === 'global' &&
           eligibility(service, view.get('node', nodeId)) === 'takes' &&
           !tasks.some((task) => task.nodeId === nodeId)
-    if (isLacking && before > 0 && isRestarted(service)) return `service ${nameOf(service)} lacks a task that it had before`
+    if (isLacking && before > 0 && isRestarted(service))
+      return `service ${nameOf(service)} lacks a task that it had before`
   }
   return ''
 }
@@ -140,7 +142,9 @@ export function forecastReboot(
   const describe = (service: Service): string => {
     const own = fates.filter(({ serviceName }) => serviceName === nameOf(service))
     const moves = own.find(({ hostname }) => hostname !== '')
-    const volumes = (groups.get(service) ?? []).flatMap(({ volumeIds }) => volumeIds.map((id) => draft.get('volume', id)))
+    const volumes = (groups.get(service) ?? []).flatMap(({ volumeIds }) =>
+      volumeIds.map((id) => draft.get('volume', id)),
+    )
     if (effectiveMode(service)?.$case.endsWith('Job')) return ''
     if (!isRestarted(service)) return 'ends, and its restart policy allows no new task'
     if (moves) return own.length > 1 || isStartFirst(service) ? '' : `is down while it restarts on ${moves.hostname}`

@@ -40,16 +40,22 @@ export function createMaintenanceHandlers({ store, random, raft }: MaintenanceCo
         const before = cluster?.maintenance
         if (!cluster || !before || !isOpen(before.state)) return { id: '', orders: {} }
         const own = reports.filter(({ id }) => id === before.id)
-        const { record, orders } = planMaintenance(before, readFacts(view, raft.status().members, own, store.clock.wallMs()))
+        const { record, orders } = planMaintenance(
+          before,
+          readFacts(view, raft.status().members, own, store.clock.wallMs()),
+        )
         write(view, cluster, record)
         return { id: record.id, orders }
       }),
 
     async forecastReboot({ nodeIds }: RebootForecastRequest): Promise<RebootForecast> {
       const voters = raft.status().members.filter(({ voter }) => voter)
-      const effect = 'the managers have no majority: containers on other nodes keep running, but nothing can be changed or replaced'
+      const effect =
+        'the managers have no majority: containers on other nodes keep running, but nothing can be changed or replaced'
       const interruptions = nodeIds.flatMap((nodeId) => [
-        ...(voters.length < 3 && voters.some((voter) => voter.nodeId === nodeId) ? [{ nodeId, serviceName: '', effect }] : []),
+        ...(voters.length < 3 && voters.some((voter) => voter.nodeId === nodeId)
+          ? [{ nodeId, serviceName: '', effect }]
+          : []),
         ...store.draft((draft) => {
           const node = draft.get('node', nodeId)
           return node ? forecastReboot(draft, node, { nowMs: store.clock.wallMs(), random }) : []
@@ -63,7 +69,10 @@ export function createMaintenanceHandlers({ store, random, raft }: MaintenanceCo
 function start({ maintenance, featureLevel, spec }: Cluster, wanted: Maintenance, nowMs: number): Maintenance {
   requireLevel(featureLevel, MAINTENANCE_LEVEL, 'the cluster can upgrade and reboot its nodes')
   if (maintenance && isOpen(maintenance.state))
-    throw conflict('maintenance-open', `only one upgrade or reboot can run at a time. ${describeMaintenance(maintenance)}`)
+    throw conflict(
+      'maintenance-open',
+      `only one upgrade or reboot can run at a time. ${describeMaintenance(maintenance)}`,
+    )
   if (wanted.upgrade && spec?.autoLockManagers)
     throw failedPrecondition(
       'swarm-autolocked',

@@ -83,7 +83,8 @@ function beginNext(record: Maintenance, facts: MaintenanceFacts): MaintenanceSte
   const watched = members.filter((member) => member === next || member.state === 'done')
   const absence = watched.map(({ nodeId }) => findAbsence(facts, nodeId)).find(Boolean)
   if (absence) return wait(record, absence)
-  if (next === undefined) return upgrade?.trial ? advance({ ...record, state: 'trial' }, facts) : end(record, facts, 'done')
+  if (next === undefined)
+    return upgrade?.trial ? advance({ ...record, state: 'trial' }, facts) : end(record, facts, 'done')
   const obstacle = findObstacle(record, facts, next)
   if (obstacle) return wait(record, obstacle)
   const report = facts.reports.get(next.nodeId)
@@ -130,7 +131,9 @@ function undo(record: Maintenance, facts: MaintenanceFacts, current: Member | un
   const isLate = facts.nowMs > record.changedAtMs + record.timeoutMs
   if (isLate && next && !findAbsence(facts, next.nodeId)) return take(next)
   if (report.state === 'none') {
-    const error = [record.error, `${current.hostname} has lost its old package, and keeps its version`].filter(Boolean).join('; ')
+    const error = [record.error, `${current.hostname} has lost its old package, and keeps its version`]
+      .filter(Boolean)
+      .join('; ')
     return advance(leave({ ...record, error }, current, 'skipped'), facts)
   }
   const obstacle = report.state === 'undoing' ? '' : findObstacle(record, facts, current)
@@ -146,13 +149,16 @@ function reboot(record: Maintenance, facts: MaintenanceFacts, member: Member, tu
     const { eviction, waiting } = facts.evict(turn)
     const next = { ...record, turn: { ...turn, eviction } }
     if (!waiting && !obstacle) return advance(mark(next, member, 'rebooting'), facts)
-    return isLate ? fail(record, facts, `${hostname} cannot reboot: ${waiting || obstacle}`) : wait(next, waiting || obstacle)
+    return isLate
+      ? fail(record, facts, `${hostname} cannot reboot: ${waiting || obstacle}`)
+      : wait(next, waiting || obstacle)
   }
   const report = facts.reports.get(nodeId)
   if (report === undefined) return { record, orders: { [nodeId]: 'report' } }
   if (report.state === 'silent') return wait(record, `${hostname} does not answer`, member, 'report')
   if (report.bootId === member.bootId) {
-    if (isLate) return fail(record, facts, `${hostname} does not reboot: ${obstacle || report.error || 'it still runs'}`)
+    if (isLate)
+      return fail(record, facts, `${hostname} does not reboot: ${obstacle || report.error || 'it still runs'}`)
     return wait(record, obstacle, member, obstacle ? 'report' : 'reboot')
   }
   const absence = findAbsence(facts, nodeId)
@@ -198,7 +204,11 @@ function leave(record: Maintenance, member: Member, state: MemberState): Mainten
   return mark({ ...record, turn: record.turn?.nodeId === member.nodeId ? undefined : record.turn }, member, state)
 }
 
-function advance(record: Maintenance, { nowMs }: MaintenanceFacts, orders: MaintenanceStep['orders'] = {}): MaintenanceStep {
+function advance(
+  record: Maintenance,
+  { nowMs }: MaintenanceFacts,
+  orders: MaintenanceStep['orders'] = {},
+): MaintenanceStep {
   return { record: { ...record, changedAtMs: nowMs, waiting: '' }, orders }
 }
 

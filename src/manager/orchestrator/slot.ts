@@ -21,7 +21,17 @@ import type { VolumeStanding } from '../volumes/index.ts'
 import { countLostNodes, lostNodesDelayMs, OLD_TASK_WAIT_MS, restartDelayMs, shouldRestart } from './restart.ts'
 import type { SlotState } from './scale.ts'
 import { stopStep, type StoreStep } from './steps.ts'
-import { awaitsReboot, isDead, isDrained, isLost, isStuck, isWanted, mayRun, newestFirst, stateOf } from './task-life.ts'
+import {
+  awaitsReboot,
+  isDead,
+  isDrained,
+  isLost,
+  isStuck,
+  isWanted,
+  mayRun,
+  newestFirst,
+  stateOf,
+} from './task-life.ts'
 
 export interface SlotInput {
   /** All tasks of the slot. */

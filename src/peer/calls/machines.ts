@@ -19,7 +19,10 @@ const ORDER = z.object({
     z.object({
       files: listOf(z.object({ architecture: z.string(), digest: DIGEST, nodeId: ID })),
       repository: z.optional(
-        z.object({ url: z.string().check(z.regex(REPOSITORY_URL)), key: z.string().check(z.maxLength(MAX_KEY_LENGTH)) }),
+        z.object({
+          url: z.string().check(z.regex(REPOSITORY_URL)),
+          key: z.string().check(z.maxLength(MAX_KEY_LENGTH)),
+        }),
       ),
       version: VERSION,
     }),

@@ -18,7 +18,10 @@ import type { RaftNode } from '../../../src/manager/raft/contract.ts'
 import { ManualClock, memoryStore } from './control/cluster.ts'
 import { node, service, storeWith, task, volume, type World } from './volumes/world.ts'
 
-const RUNS = Number(process.env['ESSAIM_TEST_RUNS'] ?? 150)
+const RUNS = {
+  numRuns: Number(process.env['ESSAIM_TEST_RUNS'] ?? 150),
+  seed: Number(process.env['ESSAIM_TEST_SEED'] ?? 1),
+}
 const [TICK_MS, TIMEOUT_MS, MAX_TICKS] = [5_000, 60_000, 600]
 
 class Machine {
@@ -65,7 +68,8 @@ class Machine {
     if (this.awayFor > 0) this.awayFor -= 1
     else if (this.state === 'preparing') this.state = 'prepared'
     else if (this.state === 'ordered') [this.state, this.#triedMs] = ['installing', 0]
-    else if (this.state === 'installing') [this.state, this.version, this.awayFor, this.uptimeMs] = ['waiting', 'new', 1, 0]
+    else if (this.state === 'installing')
+      [this.state, this.version, this.awayFor, this.uptimeMs] = ['waiting', 'new', 1, 0]
     else if (this.state === 'waiting' && this.#triedMs > TIMEOUT_MS) this.state = 'undoing'
     else if (this.state === 'undoing') [this.state, this.version, this.awayFor] = ['undone', 'old', 1]
   }
@@ -83,13 +87,21 @@ class Simulation {
     random: systemRandom,
     raft: {
       status: () => ({
-        members: this.managers.map((each) => ({ nodeId: each.id, voter: true, reachable: each.isUp, leader: each === this.leader })),
+        members: this.managers.map((each) => ({
+          nodeId: each.id,
+          voter: true,
+          reachable: each.isUp,
+          leader: each === this.leader,
+        })),
       }),
     } as unknown as RaftNode,
   })
 
   constructor(managers: number, workers: number, broken?: number) {
-    this.machines = Array.from({ length: managers + workers }, (_, at) => new Machine(`n${at}`, at < managers, at === broken))
+    this.machines = Array.from(
+      { length: managers + workers },
+      (_, at) => new Machine(`n${at}`, at < managers, at === broken),
+    )
   }
 
   get managers(): readonly Machine[] {
@@ -124,7 +136,8 @@ class Simulation {
     }
     if (!this.hasMajority) return
     await this.#noteStates()
-    if (['undo', 'finish', 'cancel'].includes(fault)) await this.handlers.changeMaintenance({ action: fault }).catch(() => undefined)
+    if (['undo', 'finish', 'cancel'].includes(fault))
+      await this.handlers.changeMaintenance({ action: fault }).catch(() => undefined)
     const { id, orders } = await this.handlers.advanceMaintenance({ reports: this.reports })
     this.reports = Object.entries(orders).map(([nodeId, order]) => {
       const machine = this.machines.find((each) => each.id === nodeId)!
@@ -134,7 +147,9 @@ class Simulation {
       if (!machine.isUp || fault === 'order is late' || fault === 'order is lost') return silent
       deliver()
       const { state, boots, uptimeMs } = machine
-      return fault === 'answer is lost' ? silent : { ...silent, state, uptimeMs, version: 'new', bootId: String(boots), error: 'why' }
+      return fault === 'answer is lost'
+        ? silent
+        : { ...silent, state, uptimeMs, version: 'new', bootId: String(boots), error: 'why' }
     })
   }
 
@@ -193,20 +208,26 @@ test('after any faults, an upgrade ends with one version on all nodes, and holds
     assert.ok(!holdsLevel(sim.cluster) && sim.machines.every(({ isUp }) => isUp))
     ends.add(state)
   })
-  await fc.assert(property, { numRuns: RUNS })
+  await fc.assert(property, RUNS)
   assert.deepEqual(ends, new Set(['done', 'stopped']))
 })
 
 test('whenever the leader dies, an upgrade and its undoing restart one node at a time', async () => {
-  const property = fc.asyncProperty(SIZES, fc.nat(14), faultsWith('undo'), async ([managers, workers], broken, faults) => {
-    const sim = new Simulation(managers, workers, broken)
-    await sim.start({ trial: false })
-    await sim.run(faults, () => {
-      assert.ok(managers < 3 || sim.hasMajority, 'the majority is lost')
-      if (sim.cluster.maintenance?.state === 'running') assert.ok(sim.machines.filter(({ isUp }) => !isUp).length <= 1)
-    })
-  })
-  await fc.assert(property, { numRuns: RUNS })
+  const property = fc.asyncProperty(
+    SIZES,
+    fc.nat(14),
+    faultsWith('undo'),
+    async ([managers, workers], broken, faults) => {
+      const sim = new Simulation(managers, workers, broken)
+      await sim.start({ trial: false })
+      await sim.run(faults, () => {
+        assert.ok(managers < 3 || sim.hasMajority, 'the majority is lost')
+        if (sim.cluster.maintenance?.state === 'running')
+          assert.ok(sim.machines.filter(({ isUp }) => !isUp).length <= 1)
+      })
+    },
+  )
+  await fc.assert(property, RUNS)
 })
 
 test('an upgrade takes the workers, then the managers, and the leader last', async () => {
@@ -230,11 +251,14 @@ test('whenever the leader dies, each node reboots once and alone, and none stays
     assert.ok(state === 'done' || faults.some(([fault]) => fault === 'cancel'))
     assert.deepEqual(listEvicted(), [])
   })
-  await fc.assert(property, { numRuns: RUNS })
+  await fc.assert(property, RUNS)
 })
 
 test('a manager does not reboot while another one is down, and no node reboots while the last one is away', async () => {
-  for (const [workers, waiting] of [[0, 'the managers have no majority without n1'], [1, 'n3 does not answer']] as const) {
+  for (const [workers, waiting] of [
+    [0, 'the managers have no majority without n1'],
+    [1, 'n3 does not answer'],
+  ] as const) {
     const sim = new Simulation(3, workers)
     await sim.start()
     if (workers === 0) sim.machines[2]!.awayFor = Infinity
@@ -243,7 +267,10 @@ test('a manager does not reboot while another one is down, and no node reboots w
       for (const machine of sim.machines) if (machine.reboots > 0) machine.awayFor = Infinity
     }
     assert.equal(sim.cluster.maintenance?.waiting, waiting)
-    assert.deepEqual(sim.managers.map(({ reboots }) => reboots), [0, 0, 0])
+    assert.deepEqual(
+      sim.managers.map(({ reboots }) => reboots),
+      [0, 0, 0],
+    )
   }
 })
 
@@ -251,7 +278,8 @@ const web = service('web', { sources: [], replicas: 2 })
 const db = service('db')
 const factsOf = async (world: World) => {
   const store = await storeWith(world)
-  return <T>(ask: (facts: ReturnType<typeof readFacts>) => T): T => store.view((view) => ask(readFacts(view, [], [], 0)))
+  return <T>(ask: (facts: ReturnType<typeof readFacts>) => T): T =>
+    store.view((view) => ask(readFacts(view, [], [], 0)))
 }
 
 test('the replicas of a service leave a node one after the other', async () => {
@@ -262,14 +290,21 @@ test('the replicas of a service leave a node one after the other', async () => {
   const [one, two] = [task(web, 1, { nodeId: 'a' }), task(web, 2, { nodeId: 'a' })]
   assert.equal(await evict([one, two], []), one.id)
   assert.equal(await evict([one, two], [one.id]), one.id)
-  assert.equal(await evict([task(web, 1, { nodeId: 'b', status: { state: TaskState.STARTING } }), two], [one.id]), one.id)
+  assert.equal(
+    await evict([task(web, 1, { nodeId: 'b', status: { state: TaskState.STARTING } }), two], [one.id]),
+    one.id,
+  )
   assert.equal(await evict([task(web, 1, { nodeId: 'b' }), two], [one.id]), `${one.id},${two.id}`)
 })
 
 test('a reboot waits while a copy of a volume on the node is behind', async () => {
   for (const current of [true, false]) {
-    const volumes = [volume('data@a', {}, { driver: { name: 'replicated' }, replication: { copies: [{ nodeId: 'b', current }] } })]
-    const obstacles = (await factsOf({ volumes }))((facts) => ['a', 'b', 'c'].map((id) => facts.findVolumeObstacle(id) !== ''))
+    const volumes = [
+      volume('data@a', {}, { driver: { name: 'replicated' }, replication: { copies: [{ nodeId: 'b', current }] } }),
+    ]
+    const obstacles = (await factsOf({ volumes }))((facts) =>
+      ['a', 'b', 'c'].map((id) => facts.findVolumeObstacle(id) !== ''),
+    )
     assert.deepEqual(obstacles, [!current, !current, false])
   }
 })
@@ -285,10 +320,15 @@ test('the forecast of a reboot names the services that have no other replica, an
     ],
     volumes: [volume('data@a', { db: [1] })],
   })
-  const found = store.draft((draft) => forecastReboot(draft, draft.get('node', 'a')!, { nowMs: 1e6, random: systemRandom }))
-  assert.deepEqual(found.map(({ serviceName, effect }) => `${serviceName} ${effect.replace(/ on [bc]$/, '')}`), [
-    'alone is down while it restarts',
-    'db is down until the node is back: its data is there',
-    'pinned is down until the node is back: no other node can run it',
-  ])
+  const found = store.draft((draft) =>
+    forecastReboot(draft, draft.get('node', 'a')!, { nowMs: 1e6, random: systemRandom }),
+  )
+  assert.deepEqual(
+    found.map(({ serviceName, effect }) => `${serviceName} ${effect.replace(/ on [bc]$/, '')}`),
+    [
+      'alone is down while it restarts',
+      'db is down until the node is back: its data is there',
+      'pinned is down until the node is back: no other node can run it',
+    ],
+  )
 })

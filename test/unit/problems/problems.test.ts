@@ -55,7 +55,11 @@ async function findProblems(scene: Scene): Promise<readonly Problem[]> {
   const clock = new ManualClock()
   const store = memoryStore(clock)
   await store.update((view) => {
-    const maintenance = scene.maintenance && { changedAtMs: store.clock.wallMs(), timeoutMs: 60_000, ...scene.maintenance }
+    const maintenance = scene.maintenance && {
+      changedAtMs: store.clock.wallMs(),
+      timeoutMs: 60_000,
+      ...scene.maintenance,
+    }
     view.create('cluster', Cluster.fromPartial({ id: 'c', http: { enabled: true }, maintenance }))
     for (const id of ['m1', 'm2', 'm3', 'w1']) {
       const { description, ...changes } = scene.nodes?.[id] ?? {}
