@@ -73,14 +73,17 @@ export class SimClock implements Clock {
 
   /** Runs the next event, if it is due by `untilMs`. */
   step(untilMs: number): boolean {
-    const next = this.#heap[0]
-    if (next === undefined || next.atMs > untilMs) return false
-    this.#pop()
-    this.#nowMs = Math.max(this.#nowMs, next.atMs)
-    const { action } = next
-    next.action = undefined
-    action?.()
-    return true
+    for (let next = this.#heap[0]; next !== undefined && next.atMs <= untilMs; next = this.#heap[0]) {
+      this.#pop()
+      this.#nowMs = Math.max(this.#nowMs, next.atMs)
+      const { action } = next
+      // A cleared timer has no consequences to wait for.
+      if (action === undefined) continue
+      next.action = undefined
+      action()
+      return true
+    }
+    return false
   }
 
   /** Calls the function after every event, when all its immediate consequences have run. */

@@ -61,6 +61,7 @@ const replicationPlant = REPLICATION_PLANTS[values.plant ?? '']
 const oldBug = OLD_BUGS[values.plant ?? ''] ?? volumePlant ?? replicationPlant
 if (oldBug) importEdited(oldBug)
 const { CLUSTER_PLANTS, plantNamed } = await import('./plants.ts')
+const { encryptRecords } = await import('./plain-records.ts')
 const PARTS: Readonly<Record<string, (seed: number, minutes: number, plant?: Plant) => Promise<RunResult>>> = {
   raft: (await import('./raft-run.ts')).runRaftSeed,
   cluster: (await import('./cluster-run.ts')).runClusterSeed,
@@ -92,6 +93,7 @@ async function run(seed: number, part: string): Promise<void> {
   const runPart = PARTS[part]
   if (runPart === undefined) throw new Error(`no part is called ${part}: ${Object.keys(PARTS).join(', ')}`)
   begins(seed)
+  encryptRecords(seed % 4 === 0)
   const { violations, covered, simulatedMs } = await runPart(seed, minutes, plant)
   totals['simulatedMinutes'] = (totals['simulatedMinutes'] ?? 0) + simulatedMs / 60_000
   let faults = 0

@@ -2,7 +2,6 @@
 import { seededRandom, type Random } from '../../src/base/random.ts'
 import { SafetyCheckers } from './checkers.ts'
 import { SimCluster } from './cluster.ts'
-import { encryptRecords } from './plain-records.ts'
 import type { Plant } from './plants.ts'
 import { RaftClients } from './raft-clients.ts'
 import { recoverFromOne } from './raft-endings.ts'
@@ -27,7 +26,6 @@ const HEALING_LIMIT_MS = 60_000
 
 /** @param plant a bug that the run should find */
 export async function runRaftSeed(seed: number, minutes: number, plant?: Plant): Promise<RunResult> {
-  encryptRecords(seed % 4 === 0)
   const run = new RaftRun(seed, plant)
   try {
     await run.go(minutes * 60_000)
