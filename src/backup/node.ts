@@ -58,7 +58,7 @@ export async function saveVolumes(
   return { sizes, holes, strays, capturedAfterMs }
 }
 
-/** Returns data that a running container writes to an anonymous volume around this one. */
+/** Returns data that a running container writes beside this volume, instead of into it. */
 async function findStray({ disk, engine }: BackupNodeComponents, name: string): Promise<StrayData | null> {
   for (const id of disk.find(name)?.referrers ?? []) {
     // The container may be removed meanwhile.

@@ -249,7 +249,7 @@ export interface ContainerEngine {
   imageUsers(imageId: string): readonly ImageUser[]
   /** Returns whether a container holds the attachment with this `taskId`, or is waiting for any attachment. */
   holdsAttachment(containerId: string, taskId: string): boolean
-  /** Looks for files that the container has written to an anonymous volume above one of its mounts. */
+  /** Looks for files that the container has written to an anonymous volume above one of its mounts, and for a database that misses its mount. */
   findStrayData(reference: string): Promise<StrayData | undefined>
   /** Sends the event `oom` for each running container that has lost a process for lack of memory, once in each run. */
   noticeMemoryKills(): void

@@ -474,7 +474,7 @@ export class Engine implements ContainerEngine {
   }
 
   async findStrayData(reference: string): ReturnType<typeof findStrayData> {
-    return findStrayData(this.#get(reference))
+    return findStrayData(this.#get(reference), this.#context.options.clock)
   }
 
   imageUsers(imageId: string): readonly ImageUser[] {

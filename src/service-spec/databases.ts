@@ -17,6 +17,8 @@ export interface Database {
   readonly image: RegExp
   /** Matches a command that starts the server. The program has no folder. A word after it shows a sentence, not a command. */
   readonly server: RegExp
+  /** The names of the server's processes, and of programs that are installed only with it. */
+  readonly programs: readonly string[]
   /** Captures the data folder in such a command. */
   readonly folderOption: RegExp
   /** The variables that name the data folder. */
@@ -42,6 +44,7 @@ export const DATABASES: readonly Database[] = [
     image: /(^|\/)(postgres|postgresql|postgis|pgvector|pgvecto-rs|pgautoupgrade|paradedb|timescaledb(-ha)?)$/,
     server:
       /^((postgres|postmaster)(?! [a-z=:])|patroni|(pg_ctl(cluster)?( .*)?|(service )?postgresql) (re)?start)( |$)/,
+    programs: ['postgres', 'postmaster', 'pg_ctlcluster'],
     folderOption: / (?:-D ?|--pgdata[= ]|(?:-c ?|--)data[_-]directory=)(\/\S*)/,
     folderVariables: ['PGDATA', 'POSTGRESQL_DATA_DIR'],
     folders: ['/var/lib/postgresql/data', '/bitnami/postgresql/data'],
@@ -54,6 +57,7 @@ export const DATABASES: readonly Database[] = [
     title: 'MySQL or MariaDB',
     image: /(^|\/)(mysql(-server)?|mariadb|percona(-server)?)$/,
     server: /^((mysqld|mariadbd)([_-]safe)?(?! [a-z=:])|(service )?(mysql|mariadb) (re)?start)( |$)/,
+    programs: ['mysqld', 'mariadbd', 'mysqld_safe'],
     folderOption: / --datadir[= ](\/\S*)/,
     folderVariables: [],
     folders: ['/var/lib/mysql', '/bitnami/mysql/data', '/bitnami/mariadb/data'],
@@ -64,6 +68,7 @@ export const DATABASES: readonly Database[] = [
     title: 'MongoDB',
     image: /(^|\/)(mongo|mongodb(-community-server)?)$/,
     server: /^mongod(?! [a-z=:])( |$)/,
+    programs: ['mongod'],
     folderOption: / --dbpath[= ](\/\S*)/,
     folderVariables: [],
     folders: ['/data/db', '/bitnami/mongodb/data'],
@@ -74,6 +79,7 @@ export const DATABASES: readonly Database[] = [
     title: 'Redis or Valkey',
     image: /(^|\/)(redis(-stack(-server)?)?|valkey|keydb)$/,
     server: /^(redis|valkey|keydb)-server(?!.* --sentinel)( |$)/,
+    programs: ['redis-server', 'valkey-server', 'keydb-server'],
     folderOption: / --dir (\/\S*)/,
     folderVariables: [],
     folders: ['/data', '/bitnami/redis/data'],
@@ -87,6 +93,7 @@ export const DATABASES: readonly Database[] = [
     title: 'etcd',
     image: /(^|\/)etcd$/,
     server: /^etcd(?! (gateway|grpc-proxy))( |$)/,
+    programs: ['etcd'],
     folderOption: / --data-dir[= ](\/\S*)/,
     folderVariables: ['ETCD_DATA_DIR'],
     folders: ['/bitnami/etcd/data'],
@@ -97,6 +104,7 @@ export const DATABASES: readonly Database[] = [
     title: 'ClickHouse',
     image: /(^|\/)clickhouse(-server)?$/,
     server: /^clickhouse[ -]server( |$)/,
+    programs: ['clickhouse-server'],
     folderOption: / --path=(\/\S*)/,
     folderVariables: [],
     folders: ['/var/lib/clickhouse'],
@@ -107,6 +115,7 @@ export const DATABASES: readonly Database[] = [
     title: 'SQL Server',
     image: /(^|\/)mssql\/server$/,
     server: /^sqlservr( |$)/,
+    programs: ['sqlservr'],
     folderOption: / -d ?(\/\S*)\/master\.mdf/,
     folderVariables: ['MSSQL_DATA_DIR'],
     folders: ['/var/opt/mssql/data'],
@@ -123,6 +132,7 @@ export interface ContainerCommand {
   readonly args: readonly string[]
   /** `NAME=value`. */
   readonly env: readonly string[]
+  readonly hostname?: string
   /** The working folder. */
   readonly dir?: string
   /** The image's entrypoint, followed by its command. */
@@ -155,28 +165,41 @@ const MAX_PASSED_LENGTH = 200
 /** Returns undefined for other programs, also for a database's client or backup tool in the server's image. */
 export function findDatabaseServer(launch: ContainerCommand): DatabaseServer | undefined {
   const given = [...launch.command, ...launch.args].join(' ')
-  const isDefault = ONLY_OPTIONS.test(given)
+  // A user's own script may be called entrypoint too. Unless it hands over to another one, its text decides.
+  const [program = ''] = launch.command
+  const script = /entrypoint/.test(program) && program !== launch.imageCommand?.[0] && launch.readScript?.(program)
+  const isOwnScript = typeof script === 'string' && !/^[^#\n]{0,200}(entrypoint|\$\{?@)/im.test(script)
+  const isDefault = ONLY_OPTIONS.test(given) && !isOwnScript
   const commands = listCommands(isDefault ? `${launch.imageCommand?.join(' ') ?? ''}\n${given}` : given, launch)
-  const repository = launch.image.replace(/@.*/, '').replace(/:[^/]*$/, '')
   const database =
     DATABASES.find(({ server }) => commands.some((command) => server.test(command))) ??
-    DATABASES.find(({ image }) => isDefault && image.test(repository))
-  if (database === undefined) return undefined
+    DATABASES.find(({ image }) => isDefault && image.test(repositoryOf(launch.image)))
+  return database && toServer(database, launch, [given, ...commands.filter((each) => database.server.test(each))])
+}
+
+export const repositoryOf = (image: string): string => image.replace(/@.*/, '').replace(/:[^/]*$/, '')
+
+/** Finds the folders of a server. @param commands may have the option that names one */
+export function toServer(database: Database, launch: ContainerCommand, commands: readonly string[] = []): DatabaseServer {
+  const variable = (name: string): string | undefined =>
+    launch.env.findLast((entry) => entry.startsWith(`${name}=`))?.slice(name.length + 1) ??
+    (name === 'HOSTNAME' ? launch.hostname : undefined)
+  const expand = (text: string): string =>
+    text.replaceAll(/\$\{?(\w+)\}?/g, (whole, name: string) => variable(name)?.slice(0, MAX_PASSED_LENGTH) ?? whole)
   const named = [
-    ...[given, ...commands.filter((command) => database.server.test(command))].map(
-      (command) => database.folderOption.exec(` ${command}`)?.[1],
-    ),
-    ...database.folderVariables.map((name) => launch.env.findLast((entry) => entry.startsWith(`${name}=/`))),
-  ].find((folder) => folder !== undefined)
-  if (named !== undefined) return { database, folders: [named.slice(named.indexOf('/'))] }
+    ...commands.map((command) => database.folderOption.exec(` ${command}`)?.[1]),
+    ...database.folderVariables.map(variable),
+  ].find((folder) => folder?.startsWith('/'))
+  if (named !== undefined) return { database, folders: [expand(named.slice(0, MAX_COMMAND_LENGTH))] }
   const isElsewhere =
-    database.usesWorkingFolder && !database.image.test(repository) && launch.dir !== database.folders[0]
+    database.usesWorkingFolder && !database.image.test(repositoryOf(launch.image)) && launch.dir !== database.folders[0]
   return { database, folders: database.folders.slice(isElsewhere ? 1 : 0) }
 }
 
 /** Recognises a server by the spec alone: by the name of the image, and by the command. */
 export function findServiceDatabase(spec: TaskSpec | undefined): DatabaseServer | undefined {
-  return spec?.runtime?.$case === 'container' ? findDatabaseServer(spec.runtime.value) : undefined
+  if (spec?.runtime?.$case !== 'container') return undefined
+  return findDatabaseServer({ ...spec.runtime.value, hostname: spec.runtime.value.hostname || '{{.Task.ID}}' })
 }
 
 const CLUSTER_SOFTWARE = /\b(patroni|spilo|repmgr|galera|xtradb-cluster|wsrep[_-]cluster[_-]address)\b/
@@ -240,26 +263,33 @@ export function listCommands(text: string, launch: Pick<ContainerCommand, 'readS
 export interface DatabaseUse {
   /** Absent if the command does not show what it starts. */
   readonly kind?: string
+  /** The image has such a server, and the command is a supervisor, which may never start it. */
+  readonly isGuess?: boolean
+  /** Equal for containers that do the same. */
   readonly command: string
   /** The data folders, each with its path on the host and its name for messages. */
   readonly folders: readonly { readonly path: string; readonly name: string }[]
   /** If the server's folder is not known: all paths on the host below which it may be. */
   readonly mounts: readonly string[]
+  /** If no named volume or host folder is known to have the data: the server's folders in the container. */
+  readonly unkept?: readonly string[]
   /** A label allows other servers on these files. */
   readonly shared: boolean
 }
 
 /** Returns the kind of database that the container keeps. An application may start Redis as a cache, and keep nothing. */
-export function findKeptDatabase({ kind, folders }: DatabaseUse): string | undefined {
-  return folders.length === 0 && DATABASES.find((each) => each.kind === kind)?.mayHaveNoFiles ? undefined : kind
+export function findKeptDatabase({ kind, isGuess, folders }: DatabaseUse): string | undefined {
+  const mayKeepNothing = isGuess === true || DATABASES.find((each) => each.kind === kind)?.mayHaveNoFiles
+  return folders.length === 0 && mayKeepNothing ? undefined : kind
 }
 
 /** Returns the name of the place in which a starting container would meet a running one as its second server. */
 export function findContested(own: DatabaseUse, running: DatabaseUse): string | undefined {
   if (own.shared || running.shared) return undefined
   // An opaque command may belong to a sidecar. Only its twin is known to do the same with the files.
-  if ((own.kind === undefined || running.kind === undefined) && own.command !== running.command) return undefined
-  const roots = running.kind === own.kind ? running.mounts : []
+  const isOpaque = own.kind === undefined || running.kind === undefined
+  if (isOpaque && own.command !== running.command) return undefined
+  const roots = isOpaque || running.kind === own.kind ? running.mounts : []
   const isUsed = (path: string): boolean =>
     running.folders.some((folder) => folder.path === path) || roots.some((root) => `${path}/`.startsWith(`${root}/`))
   return own.folders.find(({ path }) => isUsed(path))?.name

@@ -56,7 +56,7 @@ scenario(
     await derive(m1, 'pg:18', 'VOLUME /var/lib/pg')
     await create('beside', 'src=beside,dst=/var/lib/pg/data', '--constraint', 'node.hostname==m1', 'pg:18')
     await shell('beside', 'echo 1 >/var/lib/pg/data/inside; echo 1 >/var/lib/pg/.history; echo 18 >/var/lib/pg/version')
-    await statusSays(m1, /beside loses data .*: it writes \/var\/lib\/pg\/version to an anonymous volume/)
+    await statusSays(m1, /beside loses data .*: it writes \/var\/lib\/pg\/version to \/var\/lib\/pg, outside/)
     const { stdout } = await tryEssaim(m1, 'status')
     assert.match(stdout.replaceAll(/\s+/g, ' '), /mount the volume at \/var\/lib\/pg instead of \/var\/lib\/pg\/data/)
     await m1.docker('service', 'rm', 'beside')

@@ -40,7 +40,7 @@ async function listStrays(engine: ReportSources['engine']): Promise<readonly Str
   const strays: StrayReport[] = []
   for (const { Id, Labels, Mounts } of await engine.list({ all: false, size: false, filters: new Map() })) {
     const taskId = Labels['com.docker.swarm.task.id']
-    if (taskId === undefined || Mounts.length < 2) continue
+    if (taskId === undefined || Mounts.length === 0) continue
     // The container may be removed meanwhile.
     const stray = await engine.findStrayData(Id).catch(() => undefined)
     if (stray) strays.push({ taskId, ...stray })

@@ -1,18 +1,42 @@
 /**
  * Finds data that a container writes beside its mount. An image declares /var/lib/db as a volume, the user mounts
  * /var/lib/db/data, and the program writes to /var/lib/db/18. That is an anonymous volume, which the next task does not get.
+ * A database is also found if the mount is somewhere else, as after a typing error.
  */
 import { closeSync, openSync } from 'node:fs'
 import { posix } from 'node:path'
+import type { Clock } from '../../base/clock.ts'
 import type { StrayData } from '../../base/volume-notices.ts'
-import { isWithin } from '../../runtime/file-jobs/index.ts'
+import { hasRemoteMount, isWithin, mayHang, runFileJob } from '../../runtime/file-jobs/index.ts'
 import { entriesBelow, OPEN_FOLDER, toText } from '../../runtime/tree/index.ts'
+import { DATABASES } from '../../service-spec/databases.ts'
 import type { Container } from '../container.ts'
 
 /** Further entries of an anonymous volume are not looked at. */
 const MAX_ENTRIES = 5_000
 
-export async function findStrayData({ mounts, facts }: Container): Promise<StrayData | undefined> {
+export async function findStrayData(container: Container, clock: Clock): Promise<StrayData | undefined> {
+  return (await findWrittenAround(container)) ?? (await findUnkeptDatabase(container, clock))
+}
+
+/** Without a mount that is empty or above the database, nothing shows that the user has wanted to keep it. */
+async function findUnkeptDatabase({ mounts, sources, progress }: Container, clock: Clock): Promise<StrayData | undefined> {
+  const [pid, files] = [progress.process?.pid, DATABASES.find(({ kind }) => kind === progress.database?.kind)?.files]
+  if (pid === undefined || files === undefined) return undefined
+  for (const path of progress.database?.unkept ?? []) {
+    const request = { root: `/proc/${pid}/root`, subpath: `.${path}`, files }
+    if (!(await runFileJob('findFoldersWith', request, { mayHang: hasRemoteMount(pid), clock })).includes('.')) continue
+    for (const { kind, rw, anonymous, destination, source } of mounts) {
+      if (!rw || anonymous === true || (kind !== 'volume' && kind !== 'bind')) continue
+      const root = sources.get(destination) ?? source
+      if (isWithin(path, destination) || !(await runFileJob('hasFiles', root, { mayHang: mayHang(root), clock })))
+        return { path, mount: destination, file: 'its database' }
+    }
+  }
+  return undefined
+}
+
+async function findWrittenAround({ mounts, facts }: Container): Promise<StrayData | undefined> {
   const createdMs = Number(BigInt(facts.createdNs) / 1_000_000n)
   for (const { anonymous, driver, source, destination: path } of mounts) {
     const inner = mounts.find(

@@ -3,35 +3,27 @@
  * created it. The servers' own lock files do not help: they contain a process id, which means nothing in another container.
  */
 import { join, relative, resolve } from 'node:path'
-import { conflict, EssaimError } from '../../base/errors.ts'
+import { conflict } from '../../base/errors.ts'
 import { isWithin, mayHang, runFileJob } from '../../runtime/file-jobs/index.ts'
-import type { ImageService, ResolvedImage } from '../../runtime/image/contract.ts'
-import { readTextInRoot } from '../../runtime/tree/index.ts'
+import type { PlannedMount } from '../../runtime/spec/index.ts'
 import {
   DATABASES,
   findContested,
-  findDatabaseServer,
   type DatabaseUse,
   formatDatabaseInUse,
-  listCommands,
   SHARED_LABEL,
-  type ContainerCommand,
 } from '../../service-spec/databases.ts'
 import type { Container } from '../container.ts'
 import type { EngineContext } from '../context.ts'
 import type { MountRecord } from '../record.ts'
-
-const MAX_SCRIPT_BYTES = 32 * 1024
-/** An image chooses its scripts, so the work for them is limited. */
-const MAX_LOOKUPS = 400
-const MAX_SCRIPTS = 16
-/** Programs that do not show what they start. */
-const OPAQUE = /^(supervisord|s6-svscan|runsvdir|(my_)?init|\S+\.sh)( |$)/
+import { findRunningDatabase, findSuspect, formatCommand, type Suspect } from './database-servers.ts'
 
 export class DatabaseGuard {
   readonly #context: EngineContext
   /** Containers that have passed the check, and do not count as running yet. */
   readonly #starting = new Set<Container>()
+  /** Servers that only the processes of a container have shown. Each counts while such a process exists. */
+  readonly #observed = new WeakMap<Container, DatabaseUse>()
 
   constructor(context: EngineContext) {
     this.#context = context
@@ -42,10 +34,11 @@ export class DatabaseGuard {
    *
    * @throws conflict `database-in-use`
    */
-  async admit(container: Container): Promise<Disposable> {
-    if (await this.#examine(container))
+  async admit(container: Container, mounts: readonly PlannedMount[]): Promise<Disposable> {
+    if (mayKeepData(container)) await this.#examine(container, mounts)
+    if (container.progress.database)
       for (const other of this.#context.directory.all())
-        if (other.running && other.progress.database === undefined) await this.#examine(other)
+        if (other.running && mayKeepData(other)) await this.#observe(other)
     // Nothing is awaited from here on, so that two starts cannot both pass.
     this.refuseSecondServer(container)
     this.#starting.add(container)
@@ -57,19 +50,33 @@ export class DatabaseGuard {
     const own = container.progress.database
     if (!own || container.facts.task?.sharesDatabase === true) return
     for (const other of this.#context.directory.all()) {
-      const theirs = other.running || this.#starting.has(other) ? other.progress.database : undefined
-      const place = theirs && other !== container ? findContested(own, theirs) : undefined
+      if (other === container || !(other.running || this.#starting.has(other))) continue
+      const contest = (theirs: DatabaseUse | null | undefined) => (theirs ? findContested(own, theirs) : undefined)
+      const observed = contest(this.#observed.get(other))
+      const place = observed && findRunningDatabase(this.#context, other) ? observed : contest(other.progress.database)
       if (place) throw conflict('database-in-use', formatDatabaseInUse(toParty(container), toParty(other), place))
     }
   }
 
-  /** Records how the container uses databases. Returns true if it may run a server. */
-  async #examine(container: Container): Promise<boolean> {
-    if (writableMounts(container).length === 0 || container.facts.temporary === true) return false
-    container.progress.database = await findUse(this.#context, container)
-    return container.progress.database !== null
+  async #examine(container: Container, mounts: readonly PlannedMount[]): Promise<void> {
+    const suspect = await findSuspect(this.#context, container, mounts)
+    container.progress.database = suspect ? await findUse(this.#context, container, suspect) : null
+  }
+
+  /** Looks for a server that the command of a running container does not show. */
+  async #observe(container: Container): Promise<void> {
+    // An earlier version has started it.
+    if (container.progress.database === undefined) await this.#examine(container, [])
+    const known = container.progress.database
+    const database = known?.kind && !known.isGuess ? undefined : findRunningDatabase(this.#context, container)
+    if (database === undefined) return
+    const suspect = { server: { database, folders: [] }, command: known?.command ?? formatCommand(container) }
+    this.#observed.set(container, await findUse(this.#context, container, suspect))
   }
 }
+
+const mayKeepData = (container: Container): boolean =>
+  writableMounts(container).length > 0 && container.facts.temporary !== true
 
 function toParty({ facts: { name, task, config } }: Container): Parameters<typeof formatDatabaseInUse>[0] {
   const label = (key: string): string => config.Labels[`com.docker.swarm.${key}`] ?? ''
@@ -79,11 +86,7 @@ function toParty({ facts: { name, task, config } }: Container): Parameters<typeo
 const writableMounts = ({ mounts }: Container): readonly MountRecord[] =>
   mounts.filter(({ kind, rw }) => rw && (kind === 'volume' || kind === 'bind'))
 
-async function findUse(context: EngineContext, container: Container): Promise<DatabaseUse | null> {
-  const launch = await toCommand(context, container)
-  const server = findDatabaseServer(launch)
-  const command = [container.facts.path, ...container.facts.args].join(' ')
-  if (server === undefined && !listCommands(command, launch).some((each) => OPAQUE.test(each))) return null
+async function findUse(context: EngineContext, container: Container, { server, ...suspect }: Suspect): Promise<DatabaseUse> {
   const declared = (server?.folders ?? []).flatMap((folder) => findMount(container, resolve(folder)) ?? [])
   // Without a mount for the usual folder, a configuration file or a script decides. Then only the files can tell.
   const candidates = declared.some(({ mount }) => mount.anonymous !== true) ? [] : writableMounts(container)
@@ -97,58 +100,19 @@ async function findUse(context: EngineContext, container: Container): Promise<Da
   const labels = places.map(({ mount }) => mount.name && context.options.volumes.inspect(mount.name).Labels)
   return {
     ...(server && { kind: server.database.kind }),
-    command,
+    ...suspect,
+    ...(server && places.every(({ mount }) => mount.anonymous) && { unkept: listUnkept(container, server.folders) }),
     folders: await Promise.all(places.map(toFolder)),
     mounts: await Promise.all(candidates.map((mount) => identify(context, mount))),
     shared: [container.facts.config.Labels, ...labels].some((each) => !!each && each[SHARED_LABEL] === 'true'),
   }
 }
 
-async function toCommand({ options }: EngineContext, container: Container): Promise<ContainerCommand> {
-  const { config, imageId } = container.facts
-  const image = findImageConfig(options.images, imageId)
-  const { merged } = await options.snapshots.prepareRootfs(container.id, imageId)
-  const [entrypoint, args, env] = [config.Entrypoint ?? [], config.Cmd ?? [], config.Env]
-  const command = entrypoint.join() === (image.Entrypoint ?? []).join() ? [] : entrypoint
-  return {
-    image: config.Image,
-    command,
-    args: command.length === 0 && args.join() === (image.Cmd ?? []).join() ? [] : args,
-    env,
-    dir: config.WorkingDir,
-    imageCommand: [...(image.Entrypoint ?? []), ...(image.Cmd ?? [])],
-    readScript: createScriptReader(container, merged),
-  }
-}
-
-/** A container outlives an image that is removed by force. Its whole command then counts as its own. */
-function findImageConfig(images: ImageService, imageId: string): Pick<ResolvedImage['config'], 'Entrypoint' | 'Cmd'> {
-  try {
-    return images.resolve(imageId).config
-  } catch (error) {
-    if (error instanceof EssaimError && error.class === 'not-found') return {}
-    throw error
-  }
-}
-
-/** Finds shell scripts in the root file system and among the configs, as the container would. */
-function createScriptReader({ facts: { config }, memoryFiles }: Container, rootfs: string) {
-  const variable = config.Env.findLast((entry) => entry.startsWith('PATH=')) ?? ''
-  const searched = variable.slice('PATH='.length).split(':')
-  const left = { lookups: MAX_LOOKUPS, scripts: MAX_SCRIPTS }
-  return (program: string): string | undefined => {
-    for (const folder of program.includes('/') ? [''] : [...searched, '']) {
-      if ((left.lookups -= 1) < 0 || left.scripts === 0) break
-      const path = resolve('/', config.WorkingDir, folder, program)
-      const given = memoryFiles.find(({ target }) => target === path)?.data.subarray(0, MAX_SCRIPT_BYTES)
-      const text = given ? Buffer.from(given).toString() : readTextInRoot(rootfs, path, MAX_SCRIPT_BYTES)
-      if (text === '' || text.includes('\0') || /^#!(?!.*sh\b)/.test(text)) continue
-      left.scripts -= 1
-      return text
-    }
-    return undefined
-  }
-}
+/** A tmpfs or a read-only mount shows that the user wants to keep nothing there. */
+const listUnkept = ({ mounts }: Container, folders: readonly string[]): readonly string[] =>
+  folders
+    .map((folder) => resolve(folder))
+    .filter((path) => !mounts.some(({ kind, rw, destination }) => (kind === 'tmpfs' || !rw) && isWithin(path, destination)))
 
 /** A folder of a mount. */
 interface Place {

@@ -165,7 +165,7 @@ export class Lifecycle {
       })),
       ...memoryMounts(join(bundle, 'memory'), container.memoryFiles, remapping),
     ]
-    using _admitted = await this.#databases.admit(container)
+    using _admitted = await this.#databases.admit(container, mounts)
     const sandbox = await network
     await options.beforeStart?.(container.id)
     const prepared = this.#prepared(container, rootfs.merged, sandbox, mounts)

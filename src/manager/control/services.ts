@@ -50,7 +50,7 @@ import { withNeededSharing } from '../volumes/databases.ts'
 import { permitEmptyStart } from '../volumes/leaving.ts'
 import { checkMountDrivers } from '../volumes/mount-drivers.ts'
 import { checkVolumeLabels } from '../volumes/status.ts'
-import { volumeWarnings } from '../volumes/warnings.ts'
+import { volumeWarnings, warnOfLostData } from '../volumes/warnings.ts'
 import { formatCause, restoreVersion } from './versions.ts'
 
 const FILTER_KEYS = ['id', 'name', 'label', 'mode', 'runtime']
@@ -82,7 +82,7 @@ export function serviceHandlers({ store, wholeStore = store, clock, random }: Co
         requireSpecSeen(service.meta, request.version)
         if (!request.rollback && request.toVersion === undefined) requireNamedImage(view, service, request.spec)
         const change = { cause: formatCause(request), user: request.user, atMs: clock.wallMs() }
-        return { id: service.id, warnings: changeService(view, service, request, change) }
+        return { id: service.id, warnings: [...changeService(view, service, request, change), ...warnOfLostData(view, service)] }
       })
       return store.view((view) => ({
         service: reread(view, id),

@@ -30,6 +30,7 @@ import type { RaftNode } from '../raft/contract.ts'
 import { findRouteConflicts } from '../route-conflicts.ts'
 import { effectiveMode } from '../service-state.ts'
 import type { ReadView, Store, WriteView } from '../store/contract.ts'
+import { findShadowed } from '../backup/coverage.ts'
 import { computeOverview, isReadOnly, toBackupFacts } from '../backup/index.ts'
 import { listSharingServers } from '../volumes/databases.ts'
 import { parseBackupPolicy } from '../backup/policy.ts'
@@ -163,6 +164,8 @@ function listStrayData(view: ReadView, { reports }: ProblemsRequest): StatusFact
     strays.flatMap(({ taskId, ...stray }) => {
       const task = view.get('task', taskId)
       const service = task?.nodeId === nodeId ? view.get('service', task.serviceId) : undefined
+      // That problem has its own report.
+      if (service && findShadowed(view, service)?.path === stray.path) return []
       return service?.spec && !parseBackupPolicy(service.spec).excludesPath(stray.path) ? { ...stray, service } : []
     }),
   )

@@ -1,9 +1,8 @@
 /** Keeps a database on its files, and an older server away from files that a newer one has opened. Pure. */
-import type { ServiceSpec } from '../../../proto/gen/objects.ts'
+import type { ReleaseService, ServiceSpec } from '../../../proto/gen/objects.ts'
 import { findServiceDatabase } from '../../service-spec/databases.ts'
 import { containerOf } from '../service-state.ts'
-import { listDataFolders } from '../volumes/databases.ts'
-import { listAbandonedData, sharesData } from './specs.ts'
+import { sharesData } from './specs.ts'
 
 export const imageOf = (spec: ServiceSpec | undefined): string => containerOf(spec)?.image ?? ''
 
@@ -27,12 +26,13 @@ export function isOtherServer(
   return left?.annotations?.name === right?.annotations?.name ? isDatabase || servers > 0 : servers === 2
 }
 
-/** Returns a sentence if `next` takes a database away from the volume or folder that has its data. */
-export function describeLostData(database: ServiceSpec | undefined, next: ServiceSpec): string | undefined {
-  const known = listDataFolders(database?.task).map(({ mount }) => mount.source)
-  // If the spec does not show where the server keeps its data, that may be in any of its mounts.
-  const lost = listAbandonedData(database, next).filter((source) => known.length === 0 || known.includes(source))
-  return lost.length === 0 ? undefined : `would start without its data in ${lost.join(', ')}`
+/** Returns the database that a new service seems to replace: one of the same kind that is no longer in the file. */
+export function findPredecessor(services: readonly ReleaseService[], spec: ServiceSpec | undefined): ServiceSpec | undefined {
+  const databaseOf = (each: ServiceSpec | undefined) => findServiceDatabase(each?.task)?.database
+  const dropped = services
+    .map((entry) => (entry.isLeftover ? entry.spec : entry.spec ? undefined : entry.before))
+    .filter((old) => databaseOf(old) !== undefined && databaseOf(old) === databaseOf(spec))
+  return dropped.find((old) => sharesData(old, spec)) ?? dropped[0]
 }
 
 /** Returns true if the tags show that `spec` has an older version. `16` and `16.4` cannot be compared. */

@@ -13,8 +13,9 @@ import { RELEASES_LEVEL, requireLevel } from '../../base/feature-level.ts'
 import { STACK_LABEL } from '../../base/stack-labels.ts'
 import { routeWarnings } from '../control/http.ts'
 import type { ReadView } from '../store/index.ts'
+import { describeLostData } from '../volumes/index.ts'
 import { planCopyStep } from './copies.ts'
-import { describeLostData, formatImage, hasOlderTag, isOtherServer } from './databases.ts'
+import { findPredecessor, formatImage, hasOlderTag, isOtherServer } from './databases.ts'
 import { checkInfluence, planTakeovers } from './deployers.ts'
 import { Draft, type Preparation } from './draft.ts'
 import { planFiles, planUnusedFiles } from './plan-files.ts'
@@ -149,7 +150,9 @@ function askAboutDatabases(draft: Draft, services: readonly ReleaseService[]): v
 /** After a renamed volume, the migrations would fill an empty database, and the release would look good. */
 function askAboutLostData(draft: Draft, services: readonly ReleaseService[]): void {
   for (const { name, spec, before, wasDatabase } of services) {
-    const loss = wasDatabase && spec ? describeLostData(before, spec) : undefined
+    const isNew = draft.changes.some(({ Action, Kind, Name }) => `${Action} ${Kind} ${Name}` === `create service ${name}`)
+    const database = wasDatabase ? before : isNew ? findPredecessor(services, spec) : undefined
+    const loss = spec && describeLostData(database, spec)
     if (loss === undefined) continue
     const Text = `the database ${name} ${loss}. The files stay there, but nothing copies them to another volume`
     draft.questions.push({ ID: `other-data:${name}`, Text })

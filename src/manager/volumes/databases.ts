@@ -8,9 +8,11 @@ import {
   TaskState,
   type Mount,
   type Service,
+  type ServiceSpec,
   type Task,
   type TaskSpec,
 } from '../../../proto/gen/objects.ts'
+import { DATABASES_LEVEL } from '../../base/feature-level.ts'
 import { findServiceDatabase, formatDatabaseInUse, SHARED_LABEL } from '../../service-spec/databases.ts'
 import { effectiveMode } from '../service-state.ts'
 import { MAX_TRANSACTION_CHANGES, type ReadView, type WriteView } from '../store/index.ts'
@@ -52,6 +54,19 @@ export function runsDatabase(view: ReadView, { id, spec }: Service): boolean {
   if (findServiceDatabase(spec?.task) !== undefined) return true
   const tasks = [...view.tasks({ serviceId: id })].filter(({ desiredState }) => desiredState <= TaskState.COMPLETE)
   return tasks.some(({ status }) => status?.container?.database !== undefined)
+}
+
+/** Returns a sentence if `next` takes a database away from the volume or folder that has its data. */
+export function describeLostData(database: ServiceSpec | undefined, next: ServiceSpec | undefined): string | undefined {
+  const known = listDataFolders(database?.task)
+  // If the spec does not show where the server keeps its data, that may be in any of its mounts.
+  const sources = (known.length > 0 ? known.map(({ mount }) => mount) : writableMounts(database?.task)).map(({ source }) => source)
+  const lost = sources.filter((source) => !writableMounts(next?.task).some((mount) => mount.source === source))
+  if (lost.length > 0) return `would start without its data in ${lost.join(', ')}`
+  const toPath = ({ mount, below }: DataFolder): string => `${mount.source}/${below}`
+  const isKept = listDataFolders(next?.task).some((folder) => known.map(toPath).includes(toPath(folder)))
+  if (known[0] === undefined || findServiceDatabase(next?.task) === undefined || isKept) return undefined
+  return `would start without its data in ${known[0].mount.source}, because the mount or the server's folder has another path`
 }
 
 /** Returns true if the user has allowed several servers on the files of this service or task. */
@@ -144,8 +159,13 @@ export function listSharingServers(view: ReadView): readonly (readonly Task[])[]
   const isUnlabelled = (task: Task): boolean =>
     !hasSharedLabel({ spec: task.spec, serviceAnnotations: view.get('service', task.serviceId)?.spec?.annotations }) &&
     task.volumeIds.every((id) => view.get('volume', id)?.labels[SHARED_LABEL] !== 'true')
-  const isServer = ({ spec, status, sharesDatabase }: Task): boolean =>
-    listDataFolders(spec).length > 0 || (sharesDatabase === true && status?.container?.database !== undefined)
+  // A node that enforces the rule has read the scripts, and would not have started a second server.
+  const isChecked = ({ nodeId, sharesDatabase }: Task): boolean =>
+    sharesDatabase === false && (view.get('node', nodeId)?.description?.featureLevel ?? 0) >= DATABASES_LEVEL
+  const isServer = (task: Task): boolean =>
+    task.status?.container?.database === undefined
+      ? listDataFolders(task.spec).length > 0 && !isChecked(task)
+      : listDataFolders(task.spec).length > 0 || task.sharesDatabase === true
   return listSharingTasks([...view.list('task')].filter(isServer)).filter((tasks) => tasks.every(isUnlabelled))
 }
 

@@ -8,6 +8,7 @@
  * `standingOf`. Neither imports the loop, which plans moves and drives operations.
  */
 export { bindingOf, claimVolumes, UNBOUND, type Binding } from './binding.ts'
+export { describeLostData } from './databases.ts'
 export { hasRemoteDatabase, hasSharedLabel, keepExistingSharing, needsStopFirst, runsDatabase } from './databases.ts'
 export { findVolume } from './find.ts'
 export { keepsData, trackedMounts, writableMounts } from './mounts.ts'

@@ -1,8 +1,9 @@
 /** Finds the warnings about volumes that clients print when they create or update a service. Pure. */
-import { UpdateOrder, type Mount, type Service } from '../../../proto/gen/objects.ts'
-import { SHARED_LABEL } from '../../service-spec/databases.ts'
+import { MountType, UpdateOrder, type Mount, type Service } from '../../../proto/gen/objects.ts'
+import { findServiceDatabase, SHARED_LABEL } from '../../service-spec/databases.ts'
+import { containerOf } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
-import { hasSeveralTasks, isRemote, listDataFolders, mayShareDatabase, runsDatabase } from './databases.ts'
+import { describeLostData, hasSeveralTasks, isRemote, listDataFolders, mayShareDatabase, runsDatabase } from './databases.ts'
 import { traitsOf } from './drivers.ts'
 import { driverOfMount, listImageVolumes, servicesUsing, trackedMounts } from './mounts.ts'
 
@@ -22,9 +23,27 @@ export function volumeWarnings(view: ReadView, service: Service): readonly strin
   const guarded = listGuarded(view, service)
   return [
     ...(hasSeveralTasks(service) ? warnOfReplicas(view, service, guarded) : []),
+    ...warnOfNoVolume(service),
     ...warnOfStartFirst(service, guarded),
     ...warnOfSecondWriters(view, service, guarded),
   ].map((text) => `${nameOf(service)}: ${text}`)
+}
+
+/** For clients that cannot ask, as a release does. Call this after the update. @param old the service before it */
+export function warnOfLostData(view: ReadView, old: Service): readonly string[] {
+  const loss = runsDatabase(view, old) && describeLostData(old.spec, view.get('service', old.id)?.spec)
+  const name = nameOf(old)
+  return loss
+    ? [`${name}: the database ${loss.replace('would start', 'starts')}; the files stay there, and "docker service rollback ${name}" goes back to them`]
+    : []
+}
+
+/** Compose hands the image's anonymous volume on to the next container, so such a file seems to work. */
+function warnOfNoVolume({ spec }: Service): readonly string[] {
+  const { database, folders = [] } = findServiceDatabase(spec?.task) ?? {}
+  const mayKeep = containerOf(spec)?.mounts.some(({ type, source, readOnly }) => !readOnly && (source !== '' || type === MountType.TMPFS))
+  if (database === undefined || database.mayHaveNoFiles || mayKeep) return []
+  return [`${database.title} has no named volume, so each new task starts with an empty database; mount one at ${folders[0] ?? "the server's folder"}`]
 }
 
 function warnOfReplicas(view: ReadView, service: Service, guarded: readonly Mount[]): readonly string[] {

@@ -5,6 +5,7 @@ import { OPEN_FOLDER, openFolderAt, readEntries, statInRoot, toBytes, toText } f
 
 /** Further entries of a folder are not looked at. A folder of uploads may have millions. */
 const MAX_ENTRIES = 32
+const MAX_DEPTH = 2
 
 interface MarkedFoldersRequest {
   readonly root: string
@@ -12,21 +13,32 @@ interface MarkedFoldersRequest {
   readonly files: readonly string[]
 }
 
-/** Returns `['.']` if the folder has one of the files, and otherwise those of its subfolders that have one. */
+/** Returns `['.']` if the folder has one of the files, and otherwise such subfolders, as deep as Debian's `15/main`. */
 export async function findFoldersWith({ root, subpath, files }: MarkedFoldersRequest): Promise<readonly string[]> {
   using opened = new DisposableStack()
   try {
     const rootFd = opened.adopt(openSync(root, OPEN_FOLDER), closeSync)
     const isMarked = (name: string): boolean => files.some((file) => statInRoot(rootFd, join(subpath, name, file)))
-    if (isMarked('.')) return ['.']
-    const folder = openFolderAt(rootFd, toBytes(subpath))
-    if (folder === undefined) return []
-    const names: string[] = []
-    for await (const name of readEntries(opened.adopt(folder, closeSync)))
-      if (names.push(toText(name)) >= MAX_ENTRIES) break
-    return names.filter(isMarked)
+    const search = async (path: string, depth: number): Promise<readonly string[]> => {
+      if (isMarked(path)) return [path]
+      const found: string[] = []
+      if (depth < MAX_DEPTH)
+        for (const name of await listNames(rootFd, join(subpath, path)))
+          found.push(...(await search(join(path, name), depth + 1)))
+      return found
+    }
+    return await search('.', 0)
   } catch {
     // A mount may be a file or a socket, or a share that root cannot read.
     return []
   }
+}
+
+async function listNames(rootFd: number, path: string): Promise<readonly string[]> {
+  using opened = new DisposableStack()
+  const folder = openFolderAt(rootFd, toBytes(path))
+  if (folder === undefined) return []
+  const names: string[] = []
+  for await (const name of readEntries(opened.adopt(folder, closeSync))) if (names.push(toText(name)) >= MAX_ENTRIES) break
+  return names
 }

@@ -15,6 +15,8 @@ const SCRIPTS: Readonly<Record<string, string>> = {
   '/wrap.sh': '#!/bin/sh\n# postgres is started below\nexec "$@"\n',
   '/backup.sh': '#!/bin/sh\ncase $1 in\npostgres) pg_dump -h "$@" ;;\nesac\n',
   '/roles.sh': '#!/bin/sh\ncase $ROLE in\n  db | all) exec mysqld ;;\nesac\n',
+  '/entrypoint.sh': '#!/bin/sh\nwhile :; do pg_dumpall -h db; done\n',
+  '/db-entrypoint.sh': '#!/bin/sh\nexec docker-entrypoint.sh postgres\n',
   '/loop.sh': '#!/bin/sh\n/loop.sh\n',
 }
 const OFFICIAL = ['docker-entrypoint.sh', 'postgres']
@@ -38,6 +40,10 @@ const SERVERS: readonly (readonly [string, Partial<ContainerCommand>, string, st
   ['an init script', { command: ['sh', '-c', '/etc/init.d/postgresql start; node app'] }, 'postgres', DEFAULT],
   ['the command service', { command: ['sh', '-c', 'service mysql start && node app'] }, 'mysql', '/var/lib/mysql'],
   ['its working folder', { imageCommand: ['redis-server'], dir: '/data' }, 'redis', '/data'],
+  ['an entrypoint of the user', { image: 'postgres', command: ['/db-entrypoint.sh'] }, 'postgres', DEFAULT],
+  ['an entrypoint that cannot be read', { image: 'postgres', command: ['/my-entrypoint'] }, 'postgres', DEFAULT],
+  ['a variable', { args: ['sh', '-c', 'mongod --dbpath /db/${SLOT}'], env: ['SLOT=2'] }, 'mongodb', '/db/2'],
+  ['its hostname', { args: ['sh', '-c', 'redis-server --dir /kv/$HOSTNAME'], hostname: 'a' }, 'redis', '/kv/a'],
   ['a configuration file', { image: 'valkey/valkey', args: ['/etc/valkey.conf'] }, 'redis', '/data'],
 ]
 
@@ -51,6 +57,7 @@ const OTHERS: readonly (readonly [string, Partial<ContainerCommand>])[] = [
   ['a dump', { image: 'postgres', imageCommand: OFFICIAL, args: ['pg_dump', '-U', 'postgres', 'postgres'] }],
   ['a loop of dumps', { image: 'postgres', command: ['sh', '-c', 'while :; do gosu postgres pg_dumpall; done'] }],
   ['a backup script', { image: 'postgres', command: ['/backup.sh', 'postgres'] }],
+  ['a backup script called entrypoint', { image: 'postgres', imageCommand: OFFICIAL, command: ['/entrypoint.sh'] }],
   ['a script that calls itself', { command: ['/loop.sh'] }],
   ['a message about the server', { args: ['sh', '-c', 'echo "waiting (postgres is not ready)"; sleep 9'] }],
   ['a reload', { image: 'postgres', args: ['pg_ctl', 'reload'] }],

@@ -183,6 +183,16 @@ test('a release that would start a database on another volume needs consent', as
   assert.equal((await scene.deploy({ ...toRequest(renamed), confirmed: ['other-data:shop_db'] })).State, 'complete')
 })
 
+for (const prune of [true, false])
+  test(`renaming a database together with its volume needs consent, ${prune ? 'with' : 'without'} --prune`, async () => {
+    const scene = await ReleaseScene.start()
+    await scene.deploy({ services: { db: { image: 'postgres:16', folder: '/srv/db' } } })
+    const renamed = { prune, services: { postgres: { image: 'postgres:16', folder: '/srv/postgres' } } }
+    await assert.rejects(scene.begin(renamed), { code: 'not-confirmed', message: /without its data in \/srv\/db/ })
+    await scene.deploy({ ...toRequest(renamed), confirmed: ['other-data:shop_postgres'] })
+    assert.equal((await scene.deploy(renamed)).State, 'complete')
+  })
+
 test('a cluster that keeps no history of tasks still sees crashes, and that a new database has started', async () => {
   const scene = await withShop()
   await scene.write((view) => {

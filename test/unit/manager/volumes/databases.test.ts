@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Mount, MountType, NodeState, Service, TaskState, type Task } from '../../../../proto/gen/objects.ts'
 import {
+  describeLostData,
   keepExistingSharing,
   listSharingServers,
   withNeededSharing,
@@ -211,4 +212,16 @@ for (const [what, services] of Object.entries(SEPARATE))
     const tasks = services.map((each) => task(each, 1, { nodeId: 'a', volumeIds }))
     const volumes = [volume('labelled@a', {}, { labels: { 'essaim.volume.shared': 'true' } })]
     assert.deepEqual((await storeWith({ services, tasks, volumes })).view(listSharingServers), [])
+  })
+
+for (const [what, change, isLost] of [
+  ['another volume', { source: 'other' }, true],
+  ['a subfolder in PGDATA', { env: ['PGDATA=/var/lib/postgresql/data/pgdata'] }, true],
+  ['a folder outside its mount', { args: ['-D', '/pg'] }, true],
+  ['its usual folder in PGDATA', { env: ['PGDATA=/var/lib/postgresql/data/'] }, false],
+  ['an image that only nodes recognise', { image: 'shop/store' }, false],
+] as const satisfies readonly (readonly [string, object, boolean])[])
+  test(`a database that gets ${what} ${isLost ? 'loses' : 'keeps'} its data`, () => {
+    const next = server('db', {}, change as Parameters<typeof server>[2])
+    assert.equal(describeLostData(server('db').spec, next.spec) !== undefined, isLost)
   })
