@@ -73,6 +73,15 @@ scenario('start-first stops the old server first, also if only its node recognis
   assert.deepEqual(await stack.check(database), [])
 })
 
+scenario('a database that is renamed and sent to another node at once waits, and then takes its volume along', async () => {
+  const old = `shop_${stack.file.name}`
+  await stack.apply({ changes: ['name', 'node'], client: 'docker', mode: 'deploy' })
+  await taskSays(m1, `shop_${stack.file.name}`, new RegExp(`docker service rm ${old}`))
+  await m1.docker('service', 'rm', old)
+  await stack.check(database)
+  assert.equal((await stack.listServers())[0]?.host.name, stack.file.node)
+})
+
 scenario(`${EDITS} random edits with both clients lose no row, and every task that waits says why`, async () => {
   for (const edit of fc.sample(stackEdit, { numRuns: EDITS, seed: SEED })) {
     console.log(JSON.stringify(edit))

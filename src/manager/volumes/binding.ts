@@ -21,6 +21,7 @@ import {
   type VolumeUser,
 } from './mounts.ts'
 import { destinationOf, isHeld, newVolume } from './operations.ts'
+import { findInheritance } from './renames.ts'
 
 export interface Binding {
   /** The only node that the task may run on; '' for any. */
@@ -162,9 +163,16 @@ function findUnclaimed(view: ReadView, task: Placed, service: Service): Binding 
   if (holdings.length === 0) return undefined
   const earlier = nodesBySlot(view.tasks({ serviceId: service.id, slot: task.slot })).get(task.slot)
   const found = holdings.find(({ node }) => node.id === earlier) ?? pickUnused(view, holdings, task, service)
-  if (found === undefined) return undefined
+  if (found === undefined) return task.slot === 1 ? bindToInherited(view, task, service, holdings) : undefined
   if (found.volume) return bindTo(view, task, found.volume, [found.volume])
   return { nodeId: found.node.id, explain: explainer(view, task, { name: found.name, unmovable: '' }, found.node.id) }
+}
+
+/** The node refuses the task. The slot then claims the volume, which moves. */
+function bindToInherited(view: ReadView, task: Placed, service: Service, holdings: readonly Holding[]) {
+  const excluded = holdings.flatMap(({ node, volume }) => (volume && !belongsOn(task.spec, node) ? volume : []))
+  const { volume, waitsFor } = findInheritance(view, service, excluded) ?? {}
+  return waitsFor === undefined ? volume && bindTo(view, task, volume, [volume]) : { nodeId: '', waitsFor }
 }
 
 function holdingOn(view: ReadView, task: Placed, node: Node): Holding | undefined {

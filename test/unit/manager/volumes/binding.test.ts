@@ -7,6 +7,7 @@ import { volumeWarnings } from '../../../../src/manager/volumes/warnings.ts'
 
 const db = service('db')
 const TWO = service('db', { sources: ['data', 'log'] })
+const RENAMED = service('shop_pg', { constraints: ['node.id!=a'], labels: { 'com.docker.stack.namespace': 'shop' } })
 const DESCRIBED = { description: { volumes: ['data'] } }
 
 /** The node of the first service's slot 1, or why it waits. */
@@ -106,6 +107,22 @@ const CASES: Readonly<Record<string, readonly [World, string | RegExp]>> = {
   ],
   'a new slot ignores volumes on nodes that break its constraints': [
     { services: [service('db', { constraints: ['node.id!=a'] })], volumes: [volume('data@a')] },
+    '',
+  ],
+  'a service that was renamed and sent to another node claims its old volume, so that it moves': [
+    { services: [RENAMED], volumes: [volume('data@a', { shop_db: [1] })] },
+    'a',
+  ],
+  'a service that is sent to another node leaves the volume of another stack': [
+    { services: [RENAMED], volumes: [volume('data@a', { blog_db: [1] })] },
+    '',
+  ],
+  'services of a stack that are deployed together may use one volume name on different nodes': [
+    {
+      services: [RENAMED, service('shop_db')],
+      tasks: [task(service('shop_db'), 1, { nodeId: 'a', status: { container: { database: 'postgres' } } })],
+      volumes: [volume('data@a', { shop_db: [1] })],
+    },
     '',
   ],
   'a new slot finds a volume that is named after it': [
