@@ -320,6 +320,14 @@ export function formatDatabaseInUse(own: Party, other: Party, place: string, cur
   )
 }
 
+/** As `formatDatabaseInUse`, for a further replica on whichever node. */
+export function formatSecondReplica(service: string, volume: string): string {
+  return (
+    `${IN_USE} ${service}.1: a second server would answer from an empty database, or damage the one in volume ${volume}; ` +
+    `run one replica with "docker service scale ${service}=1" (the label ${SHARED_LABEL}=true allows more)`
+  )
+}
+
 function findCure(own: Party, { name, service }: Party): string {
   if (service === undefined) return `stop that container with "docker stop ${name}"`
   if (own.name === name) return 'this task starts when the old one has stopped'

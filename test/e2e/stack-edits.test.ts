@@ -37,7 +37,7 @@ before(async () => {
 after(() => cluster[Symbol.asyncDispose]())
 
 scenario('a second replica of a database waits, and service ps and status name the cure', async () => {
-  await m1.docker('service', 'scale', '--detach', 'shop_db=2')
+  await m1.docker('service', 'update', '--detach', '--replicas=2', '--constraint-rm=node.hostname==m1', 'shop_db')
   await taskSays(
     m1,
     'shop_db',

@@ -1,9 +1,10 @@
 /** Decides on which node a task finds the data of its slot, and records the volumes that a slot uses. Pure. */
 import { NodeState, TaskState, type Node, type Service, type Task, type Volume } from '../../../proto/gen/objects.ts'
+import { formatSecondReplica, SHARED_LABEL } from '../../service-spec/databases.ts'
 import { belongsOn, takesTasks } from '../placement/index.ts'
 import { effectiveMode } from '../service-state.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
-import { findRemoteServer } from './databases.ts'
+import { findLoneVolume, findRemoteServer } from './databases.ts'
 import { traitsOf } from './drivers.ts'
 import { mayLeaveData } from './leaving.ts'
 import {
@@ -37,9 +38,19 @@ export const UNBOUND: Binding = { nodeId: '' }
 type Placed = VolumeUser & Pick<Task, 'nodeId' | 'sharesDatabase'>
 
 export function bindingOf(view: ReadView, task: Placed): Binding {
+  const waitsForFirst = findFirstReplica(view, task)
+  if (waitsForFirst !== undefined) return { nodeId: '', waitsFor: waitsForFirst }
   const binding = bindToData(view, task)
   const waitsFor = binding.waitsFor ?? findRemoteServer(view, task)
   return waitsFor === undefined ? binding : { nodeId: binding.nodeId, waitsFor }
+}
+
+/** Returns why a further replica of a database gets no node. A slot that has data already keeps it. */
+function findFirstReplica(view: ReadView, task: Placed): string | undefined {
+  const service = task.slot > 1 && task.sharesDatabase === false ? view.get('service', task.serviceId) : undefined
+  const volume = service && findLoneVolume(view, service)
+  if (volume === undefined || claimedBy(view, task).length > 0) return undefined
+  return view.byName('volume', volume).some(({ labels }) => labels[SHARED_LABEL] === 'true') ? undefined : formatSecondReplica(serviceNameOf(task), volume)
 }
 
 function bindToData(view: ReadView, task: Placed): Binding {

@@ -13,11 +13,11 @@ import {
   type TaskSpec,
 } from '../../../proto/gen/objects.ts'
 import { DATABASES_LEVEL } from '../../base/feature-level.ts'
-import { findServiceDatabase, formatDatabaseInUse, SHARED_LABEL } from '../../service-spec/databases.ts'
-import { effectiveMode } from '../service-state.ts'
+import { findServiceDatabase, formatDatabaseInUse, needsPeers, SHARED_LABEL } from '../../service-spec/databases.ts'
+import { containerOf, effectiveMode } from '../service-state.ts'
 import { MAX_TRANSACTION_CHANGES, type ReadView, type WriteView } from '../store/index.ts'
 import { traitsOf } from './drivers.ts'
-import { driverOfMount, expandFor, serviceNameOf, writableMounts, type VolumeUser } from './mounts.ts'
+import { driverOfMount, expandFor, serviceNameOf, trackedMounts, writableMounts, type VolumeUser } from './mounts.ts'
 
 export interface DataFolder {
   readonly mount: Mount
@@ -78,6 +78,27 @@ export function hasSharedLabel({ spec, serviceAnnotations }: Pick<Task, 'spec' |
 
 export function mayShareDatabase({ spec, keepsSharing }: Service): boolean {
   return keepsSharing === true || hasSharedLabel({ spec: spec?.task, serviceAnnotations: spec?.annotations })
+}
+
+/** The members of a database's own cluster must tell themselves apart, or find each other. */
+const MEMBER = /\.(Task|Node)\.|\btasks\.|replSet|replication/i
+
+/**
+ * Returns the volume of a database that can have only one replica. On another node, a second one would create an empty
+ * database, and get every other connection. Redis may be a cache, for which that does no harm.
+ */
+export function findLoneVolume(view: ReadView, service: Service): string | undefined {
+  const { spec } = service
+  const known = listDataFolders(spec?.task).map(({ mount }) => mount)
+  const mounts = trackedMounts(spec?.task).filter((mount) => !mount.readOnly && (known.length === 0 || known.includes(mount)))
+  if (mounts.length === 0 || mayShareDatabase(service)) return undefined
+  const first = [...view.tasks({ serviceId: service.id, slot: 1 })]
+  const kind = findServiceDatabase(spec?.task)?.database.kind ?? first.map(({ status }) => status?.container?.database).find(Boolean)
+  if (kind === undefined || kind === 'redis' || needsPeers(kind, spec?.task)) return undefined
+  const { command = [], args = [], env = [], hostname = '' } = containerOf(spec) ?? {}
+  const texts = [...command, ...args, ...env, hostname, ...mounts.flatMap(({ source, volume }) => [source, volume?.subpath ?? ''])]
+  const folders = listDataFolders(spec?.task).map(({ below }) => below)
+  return [...texts, ...folders].some((text) => MEMBER.test(text)) ? undefined : mounts[0]?.source
 }
 
 /** Returns true if a new task must not start before the old one of its slot has ended, whatever the update order says. */

@@ -3,7 +3,7 @@ import { MountType, UpdateOrder, type Mount, type Service } from '../../../proto
 import { findServiceDatabase, SHARED_LABEL } from '../../service-spec/databases.ts'
 import { containerOf } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
-import { describeLostData, hasSeveralTasks, isRemote, listDataFolders, mayShareDatabase, runsDatabase } from './databases.ts'
+import { describeLostData, findLoneVolume, hasSeveralTasks, isRemote, listDataFolders, mayShareDatabase, runsDatabase } from './databases.ts'
 import { traitsOf } from './drivers.ts'
 import { driverOfMount, listImageVolumes, servicesUsing, trackedMounts } from './mounts.ts'
 
@@ -59,6 +59,9 @@ function warnOfReplicas(view: ReadView, service: Service, guarded: readonly Moun
       `only one replica runs, because a second server would damage the database in volume ${listSources(contested)}; ` +
         'the other replicas wait, so use one',
     ]
+  const lone = service.spec?.mode?.mode?.$case === 'replicated' ? findLoneVolume(view, service) : undefined
+  if (lone !== undefined)
+    return [`only one replica runs, because a second server would not have the database in volume ${lone}; new replicas wait, so use one`]
   const written = listWritten(service).filter(isCommon)
   const [single, separate] = [written.filter(isSingle), written.filter((mount) => !isSingle(mount))]
   const isLabelled = service.spec?.annotations?.labels[SHARED_LABEL] === 'true'

@@ -225,3 +225,18 @@ for (const [what, change, isLost] of [
     const next = server('db', {}, change as Parameters<typeof server>[2])
     assert.equal(describeLostData(server('db').spec, next.spec) !== undefined, isLost)
   })
+
+for (const [what, container, waits] of [
+  ['PostgreSQL', {}, true],
+  ['PostgreSQL with a volume for each slot', { source: 'data-{{.Task.Slot}}' }, false],
+  ['PostgreSQL whose members know their slot', { env: ['MEMBER={{.Task.Slot}}'] }, false],
+  ['Patroni', { args: ['patroni'] }, false],
+  ['Redis', { image: 'redis', args: ['redis-server', '--dir', '/var/lib/postgresql/data'] }, false],
+  ['a web server', { image: 'nginx' }, false],
+] as const satisfies readonly (readonly [string, object, boolean])[])
+  test(`a second replica of ${what} ${waits ? 'waits instead of getting' : 'gets'} an empty volume on another node`, async () => {
+    const db = server('db', {}, { replicas: 2, ...(container as Parameters<typeof server>[2]) })
+    const store = await storeWith({ services: [db], volumes: [volume('data@a', { db: [1] })] })
+    const { waitsFor = '' } = store.view((view) => bindingOf(view, waiting(db)))
+    assert.match(waitsFor, waits ? /^database in use by db\.1: .*"docker service scale db=1"/ : /^$/)
+  })
