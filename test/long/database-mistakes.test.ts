@@ -1,6 +1,6 @@
 /** Databases whose command hides their server, and edits that would leave a database's data behind. With PostgreSQL. */
 import assert from 'node:assert/strict'
-import { mkdirSync, writeFileSync } from 'node:fs'
+import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before } from 'node:test'
 import { loadImages } from '../apps/images.ts'
@@ -13,10 +13,11 @@ import { runningTask, taskSays } from '../kit/volumes.ts'
 const DATA = '/var/lib/postgresql/data'
 const ENV = '--env POSTGRES_PASSWORD=secret --env POSTGRES_INITDB_ARGS=--no-sync'
 const PSQL = 'psql -h 127.0.0.1 -U postgres -qAtc'
-/** Perl stands for every program whose text says nothing to Essaim. */
-const HIDING = '#!/usr/bin/perl\n$ENV{PGDATA} = "/srv/15/main"; exec "docker-entrypoint.sh", "postgres"\n'
+const START = 'export PGDATA=/srv/15/main\nexec docker-entrypoint.sh postgres\n'
+/** Essaim does not read the scripts of other interpreters. The image has none, so this one is a link to the shell. */
+const HIDING = `#!/s/perl\n${START}`
 const SCRIPTS = {
-  'start.sh': '#!/bin/sh\nexport PGDATA=/srv/15/main\nexec docker-entrypoint.sh postgres\n',
+  'start.sh': `#!/bin/sh\n${START}`,
   supervisord: HIDING,
   'start.pl': HIDING,
   'entrypoint.sh': '#!/bin/bash\ninit() { trap exit INT; }\ninit\nsleep 9999 & wait\n',
@@ -32,6 +33,7 @@ before(async () => {
   await Promise.all([cluster.formSwarm(['m1']), loadImages([m1], 'postgres')])
   folder = join(m1.host.stateDir, 'scripts')
   mkdirSync(folder)
+  symlinkSync('/bin/bash', join(folder, 'perl'))
   for (const [name, text] of Object.entries(SCRIPTS)) writeFileSync(join(folder, name), text, { mode: 0o755 })
 })
 after(() => cluster[Symbol.asyncDispose]())

@@ -93,9 +93,11 @@ export function findLoneVolume(view: ReadView, service: Service): string | undef
   const mounts = trackedMounts(spec?.task).filter((mount) => !mount.readOnly && (known.length === 0 || known.includes(mount)))
   if (mounts.length === 0 || mayShareDatabase(service)) return undefined
   const first = [...view.tasks({ serviceId: service.id, slot: 1 })]
-  const kind = findServiceDatabase(spec?.task)?.database.kind ?? first.map(({ status }) => status?.container?.database).find(Boolean)
-  if (kind === undefined || kind === 'redis' || needsPeers(kind, spec?.task)) return undefined
   const { command = [], args = [], env = [], hostname = '' } = containerOf(spec) ?? {}
+  // Only the node can tell whether an entrypoint of the user starts the server or a backup.
+  const server = command.length === 0 ? findServiceDatabase(spec?.task) : undefined
+  const kind = server?.database.kind ?? first.map(({ status }) => status?.container?.database).find(Boolean)
+  if (kind === undefined || kind === 'redis' || needsPeers(kind, spec?.task)) return undefined
   const texts = [...command, ...args, ...env, hostname, ...mounts.flatMap(({ source, volume }) => [source, volume?.subpath ?? ''])]
   const folders = listDataFolders(spec?.task).map(({ below }) => below)
   return [...texts, ...folders].some((text) => MEMBER.test(text)) ? undefined : mounts[0]?.source
