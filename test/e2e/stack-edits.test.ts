@@ -16,6 +16,7 @@ let cluster: TestCluster
 let m1: TestHost
 let stack: EditedStack
 let database: Database
+let createdAtMs: number
 const scenario = createScenario(() => cluster)
 
 before(async () => {
@@ -31,6 +32,7 @@ before(async () => {
     assert.ok(server, 'no server runs')
     return server
   })
+  createdAtMs = Date.now()
   await database.startWriter()
 })
 
@@ -75,6 +77,8 @@ scenario('start-first stops the old server first, also if only its node recognis
 
 scenario('a database that is renamed and sent to another node at once waits, and then takes its volume along', async () => {
   const old = `shop_${stack.file.name}`
+  // Services that are created within 30 s of the volume count as members of one database cluster.
+  await eventually('the volume to be old enough', () => Promise.resolve(Date.now() > createdAtMs + 31_000))
   await stack.apply({ changes: ['name', 'node'], client: 'docker', mode: 'deploy' })
   await taskSays(m1, `shop_${stack.file.name}`, new RegExp(`docker service rm ${old}`))
   await m1.docker('service', 'rm', old)
