@@ -79,7 +79,8 @@ scenario('a database that is renamed and sent to another node at once waits, and
   const old = `shop_${stack.file.name}`
   // Services that are created within 30 s of the volume count as members of one database cluster.
   await eventually('the volume to be old enough', () => Promise.resolve(Date.now() > createdAtMs + 31_000))
-  await stack.apply({ changes: ['name', 'node'], client: 'docker', mode: 'deploy' })
+  stack.file = { ...stack.file, name: 'unused' }
+  await stack.apply({ changes: ['node'], client: 'docker', mode: 'deploy' })
   await taskSays(m1, `shop_${stack.file.name}`, new RegExp(`docker service rm ${old}`))
   await m1.docker('service', 'rm', old)
   await stack.check(database)
@@ -90,7 +91,10 @@ scenario(`${EDITS} random edits with both clients lose no row, and every task th
   for (const edit of fc.sample(stackEdit, { numRuns: EDITS, seed: SEED })) {
     console.log(JSON.stringify(edit))
     await stack.apply(edit)
-    await stack.check(database)
+    await stack.check(database).catch(async (error: unknown) => {
+      console.error(await m1.docker('stack', 'ps', '--no-trunc', 'shop'))
+      throw error
+    })
   }
 })
 

@@ -15,7 +15,8 @@ export const STACK = 'shop'
 export const DATABASE = 'ledger'
 
 const CHOICES = {
-  name: ['db', 'postgres'],
+  /** Edits choose between the first two. */
+  name: ['db', 'postgres', 'unused'],
   replicas: [1, 2],
   /** The managers do not recognise the second one. */
   image: ['postgres:15', 'shop/store:1'],
@@ -97,6 +98,8 @@ export class EditedStack {
       if (cure !== undefined) await essaim(this.#manager, ...cure.split(' '))
       throw new Error(stderr)
     })
+    // A sidecar that has only left the file would keep the volume on the old node. The database would stop, and say so.
+    if (changes.includes('node') && !this.file.sidecar) await this.#manager.tryDocker('service', 'rm', `${STACK}_backup`)
   }
 
   /** Returns the running containers that have a server process. */
