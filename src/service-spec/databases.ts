@@ -180,7 +180,11 @@ export function findDatabaseServer(launch: ContainerCommand): DatabaseServer | u
 export const repositoryOf = (image: string): string => image.replace(/@.*/, '').replace(/:[^/]*$/, '')
 
 /** Finds the folders of a server. @param commands may have the option that names one */
-export function toServer(database: Database, launch: ContainerCommand, commands: readonly string[] = []): DatabaseServer {
+export function toServer(
+  database: Database,
+  launch: ContainerCommand,
+  commands: readonly string[] = [],
+): DatabaseServer {
   const variable = (name: string): string | undefined =>
     launch.env.findLast((entry) => entry.startsWith(`${name}=`))?.slice(name.length + 1) ??
     (name === 'HOSTNAME' ? launch.hostname : undefined)

@@ -75,26 +75,31 @@ scenario('start-first stops the old server first, also if only its node recognis
   assert.deepEqual(await stack.check(database), [])
 })
 
-scenario('a database that is renamed and sent to another node at once waits, and then takes its volume along', async () => {
-  const old = `shop_${stack.file.name}`
-  // Services that are created within 30 s of the volume count as members of one database cluster.
-  await eventually('the volume to be old enough', () => Promise.resolve(Date.now() > createdAtMs + 31_000))
-  stack.file = { ...stack.file, name: 'unused' }
-  await stack.apply({ changes: ['node'], client: 'docker', mode: 'deploy' })
-  await taskSays(m1, `shop_${stack.file.name}`, new RegExp(`docker service rm ${old}`))
-  await m1.docker('service', 'rm', old)
-  await stack.check(database)
-  assert.equal((await stack.listServers())[0]?.host.name, stack.file.node)
-})
+scenario(
+  'a database that is renamed and sent to another node at once waits, and then takes its volume along',
+  async () => {
+    const old = `shop_${stack.file.name}`
+    // Services that are created within 30 s of the volume count as members of one database cluster.
+    await eventually('the volume to be old enough', () => Promise.resolve(Date.now() > createdAtMs + 31_000))
+    stack.file = { ...stack.file, name: 'unused' }
+    await stack.apply({ changes: ['node'], client: 'docker', mode: 'deploy' })
+    await taskSays(m1, `shop_${stack.file.name}`, new RegExp(`docker service rm ${old}`))
+    await m1.docker('service', 'rm', old)
+    await stack.check(database)
+    assert.equal((await stack.listServers())[0]?.host.name, stack.file.node)
+  },
+)
 
 scenario(`${EDITS} random edits with both clients lose no row, and every task that waits says why`, async () => {
   for (const edit of fc.sample(stackEdit, { numRuns: EDITS, seed: SEED })) {
     console.log(JSON.stringify(edit))
-    await stack.apply(edit)
-    await stack.check(database).catch(async (error: unknown) => {
-      console.error(await m1.docker('stack', 'ps', '--no-trunc', 'shop'))
+    try {
+      await stack.apply(edit)
+      await stack.check(database)
+    } catch (error) {
+      console.error((await tryEssaim(m1, 'history', '--tail', '40')).stdout)
       throw error
-    })
+    }
   }
 })
 

@@ -99,7 +99,8 @@ export class EditedStack {
       throw new Error(stderr)
     })
     // A sidecar that has only left the file would keep the volume on the old node. The database would stop, and say so.
-    if (changes.includes('node') && !this.file.sidecar) await this.#manager.tryDocker('service', 'rm', `${STACK}_backup`)
+    if (changes.includes('node') && !this.file.sidecar)
+      await this.#manager.tryDocker('service', 'rm', `${STACK}_backup`)
   }
 
   /** Returns the running containers that have a server process. */

@@ -41,7 +41,10 @@ after(() => cluster[Symbol.asyncDispose]())
 const create = (name: string, flags: string): Promise<string> =>
   shell(m1, `docker service create --detach --no-resolve-image --name ${name} ${ENV} ${flags}`)
 const createWith = (name: string, entrypoint: string): Promise<string> =>
-  create(name, `--mount src=rows,dst=/srv --mount type=bind,src=${folder},dst=/s,ro --entrypoint '${entrypoint}' postgres:15`)
+  create(
+    name,
+    `--mount src=rows,dst=/srv --mount type=bind,src=${folder},dst=/s,ro --entrypoint '${entrypoint}' postgres:15`,
+  )
 const query = (service: string, sql: string): Promise<string> => inTask(m1, service, `${PSQL} '${sql}'`)
 const runServer = (): Promise<string> =>
   failure(m1, 'docker run --rm --volume rows:/pg --env PGDATA=/pg/15/main postgres:15')
@@ -53,7 +56,11 @@ scenario('a renamed service with a new command waits, whichever script or superv
   await taskSays(m1, 'twin', /^database in use by first\.1/)
   await m1.docker('service', 'rm', 'twin')
   let old = 'first'
-  for (const [name, entrypoint] of Object.entries({ second: 'sh /s/start.sh', third: '/s/supervisord -n', last: '/s/start.sh' })) {
+  for (const [name, entrypoint] of Object.entries({
+    second: 'sh /s/start.sh',
+    third: '/s/supervisord -n',
+    last: '/s/start.sh',
+  })) {
     await createWith(name, entrypoint)
     await taskSays(m1, name, new RegExp(`^database in use by ${old}\\.1: .* volume rows`))
     await m1.docker('service', 'rm', old)
@@ -66,14 +73,18 @@ scenario('sidecars in the image of the database run beside it, also with a scrip
   const mounts = `--mount src=rows,dst=${DATA} --mount type=bind,src=${folder}/entrypoint.sh,dst=/entrypoint.sh`
   await create('sidecar', `--replicas 2 ${mounts} --entrypoint /entrypoint.sh postgres:15`)
   for (const slot of [1, 2]) await runningTask(cluster, m1, 'sidecar', slot)
-  assert.deepEqual((await listProblems(m1)).filter(({ Kind }) => Kind === 'volume'), [])
+  assert.deepEqual(
+    (await listProblems(m1)).filter(({ Kind }) => Kind === 'volume'),
+    [],
+  )
   await m1.docker('service', 'rm', 'sidecar', 'last')
   await eventually('the containers to end', async () => (await m1.docker('ps', '--quiet')) === '')
 })
 
 scenario('a server that was started with docker exec keeps others away until it has stopped', async () => {
   await shell(m1, 'docker run --detach --name box --volume rows:/srv postgres:15 sleep 9999')
-  const control = (verb: string) => shell(m1, `docker exec -u postgres box pg_ctl -D /srv/15/main -l /dev/null -t 300 ${verb}`)
+  const control = (verb: string) =>
+    shell(m1, `docker exec -u postgres box pg_ctl -D /srv/15/main -l /dev/null -t 300 ${verb}`)
   await control('start')
   assert.match(await runServer(), /database in use by box/)
   await createWith('patient', '/s/start.sh')
@@ -114,7 +125,10 @@ scenario('essaim asks before an edit starts a database without its data, and doc
   const env = { PGDATA: `${DATA}/pgdata` }
   for (const edit of [{ env }, { volume: 'pg' }, { name: 'pg', volume: 'pg' }])
     assert.match(await failure(m1, deploy('essaim', edit)), /would start without its data in shop_data/)
-  assert.match(await shell(m1, deploy('docker', { volume: 'pg' })), /shop_db: the database starts without its data in shop_data/)
+  assert.match(
+    await shell(m1, deploy('docker', { volume: 'pg' })),
+    /shop_db: the database starts without its data in shop_data/,
+  )
   await query('shop_db', 'select 1 / (to_regclass($$kept$$) is null)::int')
   await m1.docker('service', 'rollback', '--detach', 'shop_db')
   assert.equal(await query('shop_db', 'table kept'), '8')

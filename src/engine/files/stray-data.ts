@@ -20,7 +20,10 @@ export async function findStrayData(container: Container, clock: Clock): Promise
 }
 
 /** Without a mount that is empty or above the database, nothing shows that the user has wanted to keep it. */
-async function findUnkeptDatabase({ mounts, sources, progress }: Container, clock: Clock): Promise<StrayData | undefined> {
+async function findUnkeptDatabase(
+  { mounts, sources, progress }: Container,
+  clock: Clock,
+): Promise<StrayData | undefined> {
   const [pid, files] = [progress.process?.pid, DATABASES.find(({ kind }) => kind === progress.database?.kind)?.files]
   if (pid === undefined || files === undefined) return undefined
   for (const path of progress.database?.unkept ?? []) {

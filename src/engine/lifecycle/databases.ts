@@ -86,7 +86,11 @@ function toParty({ facts: { name, task, config } }: Container): Parameters<typeo
 const writableMounts = ({ mounts }: Container): readonly MountRecord[] =>
   mounts.filter(({ kind, rw }) => rw && (kind === 'volume' || kind === 'bind'))
 
-async function findUse(context: EngineContext, container: Container, { server, ...suspect }: Suspect): Promise<DatabaseUse> {
+async function findUse(
+  context: EngineContext,
+  container: Container,
+  { server, ...suspect }: Suspect,
+): Promise<DatabaseUse> {
   const declared = (server?.folders ?? []).flatMap((folder) => findMount(container, resolve(folder)) ?? [])
   // Without a mount for the usual folder, a configuration file or a script decides. Then only the files can tell.
   const candidates = declared.some(({ mount }) => mount.anonymous !== true) ? [] : writableMounts(container)
@@ -112,7 +116,9 @@ async function findUse(context: EngineContext, container: Container, { server, .
 const listUnkept = ({ mounts }: Container, folders: readonly string[]): readonly string[] =>
   folders
     .map((folder) => resolve(folder))
-    .filter((path) => !mounts.some(({ kind, rw, destination }) => (kind === 'tmpfs' || !rw) && isWithin(path, destination)))
+    .filter(
+      (path) => !mounts.some(({ kind, rw, destination }) => (kind === 'tmpfs' || !rw) && isWithin(path, destination)),
+    )
 
 /** A folder of a mount. */
 interface Place {

@@ -82,7 +82,10 @@ export function serviceHandlers({ store, wholeStore = store, clock, random }: Co
         requireSpecSeen(service.meta, request.version)
         if (!request.rollback && request.toVersion === undefined) requireNamedImage(view, service, request.spec)
         const change = { cause: formatCause(request), user: request.user, atMs: clock.wallMs() }
-        return { id: service.id, warnings: [...changeService(view, service, request, change), ...warnOfLostData(view, service)] }
+        return {
+          id: service.id,
+          warnings: [...changeService(view, service, request, change), ...warnOfLostData(view, service)],
+        }
       })
       return store.view((view) => ({
         service: reread(view, id),

@@ -27,7 +27,10 @@ export function isOtherServer(
 }
 
 /** Returns the database that a new service seems to replace: one of the same kind that is no longer in the file. */
-export function findPredecessor(services: readonly ReleaseService[], spec: ServiceSpec | undefined): ServiceSpec | undefined {
+export function findPredecessor(
+  services: readonly ReleaseService[],
+  spec: ServiceSpec | undefined,
+): ServiceSpec | undefined {
   const databaseOf = (each: ServiceSpec | undefined) => findServiceDatabase(each?.task)?.database
   const dropped = services
     .map((entry) => (entry.isLeftover ? entry.spec : entry.spec ? undefined : entry.before))

@@ -11,7 +11,7 @@ import { isPaused } from '../orchestrator/update-status.ts'
 import { removeService } from '../service-versions.ts'
 import { formatImage, isOtherServer } from './databases.ts'
 import { CRASHES_AT_FIRST_START, failureActionOf, isMissing, type ReleaseVerdict } from './judge.ts'
-import { findFailure, findLiveTask, formatLostNode, isSettled, observe } from './observe.ts'
+import { findFailure, findLiveTask, formatLostNode, isSettled, isSurplusReplica, observe } from './observe.ts'
 import { FILE_KINDS, listNeededFiles } from './plan-files.ts'
 import { hasEnded, isChange, isSameVersion, newStep } from './records.ts'
 import type { Run } from './run.ts'
@@ -206,11 +206,14 @@ function follow(run: Run, step: ReleaseStep, isLate: boolean): void {
     service?.schedule !== undefined || findLiveTask(run.view, step.serviceId, false) === undefined
   const crashes = service && isPaused(service) ? 1 : CRASHES_AT_FIRST_START
   const failure = observation && findFailure(run, observation, { sinceMs: step.startedAtMs, crashes })
+  const surplus =
+    service && [...run.view.tasks({ serviceId: service.id })].find((task) => isWanted(task) && isSurplusReplica(task))
   if (observation ? isSettled(observation) : hasStopped()) {
     // Until then, the failed version may still work on a queue, and `exec` may enter it.
     if (isLate || ![...run.view.tasks({ serviceId: step.serviceId })].some((task) => isStopping(run, task)))
       run.end(step)
   } else if (failure !== undefined) fail(run, step, failure.error)
+  else if (surplus !== undefined) fail(run, step, surplus.status?.error ?? '')
   else if (isLate) fail(run, step, 'its tasks were not replaced in time')
 }
 

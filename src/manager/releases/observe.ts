@@ -169,12 +169,17 @@ function findHopelessWait(
   if (task === undefined || !isWanted(task)) return undefined
   const waitedMs = nowMs - Math.max(sinceMs, awakeSinceMs, changedAtMs(task))
   const error = task.status?.error ?? ''
+  const isUnplaced = (): boolean => error.startsWith('no suitable node') && !awaitsNode(view, task)
   const isHopeless = isStuck(task)
-    ? waitedMs > UNPLACED_LIMIT_MS && error.startsWith('no suitable node') && !awaitsNode(view, task)
+    ? waitedMs > UNPLACED_LIMIT_MS && (isUnplaced() || isSurplusReplica(task))
     : waitedMs > CLOSED_PORT_LIMIT_MS && error !== '' && stateOf(task) === TaskState.STARTING
   if (!isHopeless) return undefined
   return { error: `${nameOf(service)} cannot start: ${shorten(error, MAX_ERROR_LENGTH)}`, taskId: task.id }
 }
+
+/** Returns true if the task waits for a database server of its own service. Only scaling down ends that. */
+export const isSurplusReplica = ({ status, serviceAnnotations }: Task): boolean =>
+  isHeldBack(status) && status?.error.includes(`scale ${serviceAnnotations?.name ?? ''}=1`) === true
 
 /** A lost node is no failure of a release: the task may find room when it returns. */
 const awaitsNode = (view: ReadView, { spec }: Task): boolean =>

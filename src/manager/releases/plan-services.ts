@@ -57,8 +57,9 @@ export function planServices(draft: Draft, wanted: WantedStack, files: ChosenFil
   const existing = listServices(view, stack)
   const others = existing.filter((service) => all.every(({ name }) => name !== nameOf(service)))
   const removed = wanted.prune ? others : []
+  const succeeds = createSuccessorCheck(view, existing)
   // A renamed service must give up its ports and its files before its successor starts.
-  const first = removed.filter((old) => all.some((each) => succeeds(each, old, existing)))
+  const first = removed.filter((old) => all.some((each) => succeeds(each, old)))
   const last = removed.filter((service) => !first.includes(service))
   const needs = listNeeds(all, existing)
   for (const service of first) remove(draft, service)
@@ -98,7 +99,7 @@ export function planServices(draft: Draft, wanted: WantedStack, files: ChosenFil
           needs,
         ),
         first,
-        (step, old) => all.some((each) => each.name === step.name && succeeds(each, old, existing)),
+        (step, old) => all.some((each) => each.name === step.name && succeeds(each, old)),
       ),
       ...(watched.some(({ entry }) => !runsOnce(entry.spec)) ? [newStep(StepKind.WATCH)] : []),
       ...last.map((service) => newStep(StepKind.REMOVE, nameOf(service))),
@@ -106,10 +107,17 @@ export function planServices(draft: Draft, wanted: WantedStack, files: ChosenFil
   }
 }
 
-/** Returns true if the service gets a port or files of the old one, which it has not had before. */
-function succeeds({ name, spec }: Wanted, old: Service, existing: readonly Service[]): boolean {
-  const before = existing.find((service) => nameOf(service) === name)?.spec
-  return [sharesPort, sharesData].some((shares) => shares(old.spec, spec) && !shares(old.spec, before))
+/**
+ * The check returns true if a service gets a port or files of the old one, which it has not had before. A database that an
+ * earlier deployment has renamed still waits for them.
+ */
+function createSuccessorCheck(view: ReadView, existing: readonly Service[]) {
+  const databases = new Set(existing.filter((service) => runsDatabase(view, service)).map(nameOf))
+  return ({ name, spec }: Wanted, old: Service): boolean => {
+    const before = existing.find((service) => nameOf(service) === name)?.spec
+    if (databases.has(name) && databases.has(nameOf(old)) && sharesData(old.spec, spec)) return true
+    return [sharesPort, sharesData].some((shares) => shares(old.spec, spec) && !shares(old.spec, before))
+  }
 }
 
 function remove(draft: Draft, service: Service): void {

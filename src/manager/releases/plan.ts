@@ -150,7 +150,9 @@ function askAboutDatabases(draft: Draft, services: readonly ReleaseService[]): v
 /** After a renamed volume, the migrations would fill an empty database, and the release would look good. */
 function askAboutLostData(draft: Draft, services: readonly ReleaseService[]): void {
   for (const { name, spec, before, wasDatabase } of services) {
-    const isNew = draft.changes.some(({ Action, Kind, Name }) => `${Action} ${Kind} ${Name}` === `create service ${name}`)
+    const isNew = draft.changes.some(
+      ({ Action, Kind, Name }) => `${Action} ${Kind} ${Name}` === `create service ${name}`,
+    )
     const database = wasDatabase ? before : isNew ? findPredecessor(services, spec) : undefined
     const loss = spec && describeLostData(database, spec)
     if (loss === undefined) continue

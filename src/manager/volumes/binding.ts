@@ -50,7 +50,9 @@ function findFirstReplica(view: ReadView, task: Placed): string | undefined {
   const service = task.slot > 1 && task.sharesDatabase === false ? view.get('service', task.serviceId) : undefined
   const volume = service && findLoneVolume(view, service)
   if (volume === undefined || claimedBy(view, task).length > 0) return undefined
-  return view.byName('volume', volume).some(({ labels }) => labels[SHARED_LABEL] === 'true') ? undefined : formatSecondReplica(serviceNameOf(task), volume)
+  return view.byName('volume', volume).some(({ labels }) => labels[SHARED_LABEL] === 'true')
+    ? undefined
+    : formatSecondReplica(serviceNameOf(task), volume)
 }
 
 function bindToData(view: ReadView, task: Placed): Binding {

@@ -60,7 +60,9 @@ export function runsDatabase(view: ReadView, { id, spec }: Service): boolean {
 export function describeLostData(database: ServiceSpec | undefined, next: ServiceSpec | undefined): string | undefined {
   const known = listDataFolders(database?.task)
   // If the spec does not show where the server keeps its data, that may be in any of its mounts.
-  const sources = (known.length > 0 ? known.map(({ mount }) => mount) : writableMounts(database?.task)).map(({ source }) => source)
+  const sources = (known.length > 0 ? known.map(({ mount }) => mount) : writableMounts(database?.task)).map(
+    ({ source }) => source,
+  )
   const lost = sources.filter((source) => !writableMounts(next?.task).some((mount) => mount.source === source))
   if (lost.length > 0) return `would start without its data in ${lost.join(', ')}`
   const toPath = ({ mount, below }: DataFolder): string => `${mount.source}/${below}`
@@ -90,7 +92,9 @@ const MEMBER = /\.(Task|Node)\.|\btasks\.|replSet|replication/i
 export function findLoneVolume(view: ReadView, service: Service): string | undefined {
   const { spec } = service
   const known = listDataFolders(spec?.task).map(({ mount }) => mount)
-  const mounts = trackedMounts(spec?.task).filter((mount) => !mount.readOnly && (known.length === 0 || known.includes(mount)))
+  const mounts = trackedMounts(spec?.task).filter(
+    (mount) => !mount.readOnly && (known.length === 0 || known.includes(mount)),
+  )
   if (mounts.length === 0 || mayShareDatabase(service)) return undefined
   const first = [...view.tasks({ serviceId: service.id, slot: 1 })]
   const { command = [], args = [], env = [], hostname = '' } = containerOf(spec) ?? {}
@@ -98,7 +102,13 @@ export function findLoneVolume(view: ReadView, service: Service): string | undef
   const server = command.length === 0 ? findServiceDatabase(spec?.task) : undefined
   const kind = server?.database.kind ?? first.map(({ status }) => status?.container?.database).find(Boolean)
   if (kind === undefined || kind === 'redis' || needsPeers(kind, spec?.task)) return undefined
-  const texts = [...command, ...args, ...env, hostname, ...mounts.flatMap(({ source, volume }) => [source, volume?.subpath ?? ''])]
+  const texts = [
+    ...command,
+    ...args,
+    ...env,
+    hostname,
+    ...mounts.flatMap(({ source, volume }) => [source, volume?.subpath ?? '']),
+  ]
   const folders = listDataFolders(spec?.task).map(({ below }) => below)
   return [...texts, ...folders].some((text) => MEMBER.test(text)) ? undefined : mounts[0]?.source
 }

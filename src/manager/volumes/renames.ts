@@ -18,11 +18,15 @@ interface Inheritance {
 export function findInheritance(view: ReadView, service: Service, volumes: readonly Volume[]): Inheritance | undefined {
   const stack = service.spec?.annotations?.labels[STACK_LABEL]
   if (stack === undefined) return undefined
-  const [volume, ...others] = volumes.filter(({ claims }) => claims.some(({ serviceName }) => serviceName.startsWith(`${stack}_`)))
+  const [volume, ...others] = volumes.filter(({ claims }) =>
+    claims.some(({ serviceName }) => serviceName.startsWith(`${stack}_`)),
+  )
   if (volume === undefined || others.length > 0) return undefined
   const old = servicesUsing(view, volume).find((user) => keepsDatabaseIn(view, user, volume))?.spec?.annotations?.name
   if (old === undefined)
-    return volume.claims.some(({ serviceName }) => view.byName('service', serviceName).length === 0) ? { volume } : undefined
+    return volume.claims.some(({ serviceName }) => view.byName('service', serviceName).length === 0)
+      ? { volume }
+      : undefined
   if ((service.meta?.createdAtMs ?? 0) - (volume.meta?.createdAtMs ?? 0) < TOGETHER_MS) return undefined
   const waitsFor =
     `volume ${volume.name} is on node ${volume.hostname}, where ${old} has its database; if you have renamed the service, ` +

@@ -3,7 +3,15 @@ import { MountType, UpdateOrder, type Mount, type Service } from '../../../proto
 import { findServiceDatabase, SHARED_LABEL } from '../../service-spec/databases.ts'
 import { containerOf } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
-import { describeLostData, findLoneVolume, hasSeveralTasks, isRemote, listDataFolders, mayShareDatabase, runsDatabase } from './databases.ts'
+import {
+  describeLostData,
+  findLoneVolume,
+  hasSeveralTasks,
+  isRemote,
+  listDataFolders,
+  mayShareDatabase,
+  runsDatabase,
+} from './databases.ts'
 import { traitsOf } from './drivers.ts'
 import { driverOfMount, listImageVolumes, servicesUsing, trackedMounts } from './mounts.ts'
 
@@ -34,16 +42,22 @@ export function warnOfLostData(view: ReadView, old: Service): readonly string[] 
   const loss = runsDatabase(view, old) && describeLostData(old.spec, view.get('service', old.id)?.spec)
   const name = nameOf(old)
   return loss
-    ? [`${name}: the database ${loss.replace('would start', 'starts')}; the files stay there, and "docker service rollback ${name}" goes back to them`]
+    ? [
+        `${name}: the database ${loss.replace('would start', 'starts')}; the files stay there, and "docker service rollback ${name}" goes back to them`,
+      ]
     : []
 }
 
 /** Compose hands the image's anonymous volume on to the next container, so such a file seems to work. */
 function warnOfNoVolume({ spec }: Service): readonly string[] {
   const { database, folders = [] } = findServiceDatabase(spec?.task) ?? {}
-  const mayKeep = containerOf(spec)?.mounts.some(({ type, source, readOnly }) => !readOnly && (source !== '' || type === MountType.TMPFS))
+  const mayKeep = containerOf(spec)?.mounts.some(
+    ({ type, source, readOnly }) => !readOnly && (source !== '' || type === MountType.TMPFS),
+  )
   if (database === undefined || database.mayHaveNoFiles || mayKeep) return []
-  return [`${database.title} has no named volume, so each new task starts with an empty database; mount one at ${folders[0] ?? "the server's folder"}`]
+  return [
+    `${database.title} has no named volume, so each new task starts with an empty database; mount one at ${folders[0] ?? "the server's folder"}`,
+  ]
 }
 
 function warnOfReplicas(view: ReadView, service: Service, guarded: readonly Mount[]): readonly string[] {
@@ -61,7 +75,9 @@ function warnOfReplicas(view: ReadView, service: Service, guarded: readonly Moun
     ]
   const lone = service.spec?.mode?.mode?.$case === 'replicated' ? findLoneVolume(view, service) : undefined
   if (lone !== undefined)
-    return [`only one replica runs, because a second server would not have the database in volume ${lone}; new replicas wait, so use one`]
+    return [
+      `only one replica runs, because a second server would not have the database in volume ${lone}; new replicas wait, so use one`,
+    ]
   const written = listWritten(service).filter(isCommon)
   const [single, separate] = [written.filter(isSingle), written.filter((mount) => !isSingle(mount))]
   const isLabelled = service.spec?.annotations?.labels[SHARED_LABEL] === 'true'

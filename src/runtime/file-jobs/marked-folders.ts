@@ -39,6 +39,7 @@ async function listNames(rootFd: number, path: string): Promise<readonly string[
   const folder = openFolderAt(rootFd, toBytes(path))
   if (folder === undefined) return []
   const names: string[] = []
-  for await (const name of readEntries(opened.adopt(folder, closeSync))) if (names.push(toText(name)) >= MAX_ENTRIES) break
+  for await (const name of readEntries(opened.adopt(folder, closeSync)))
+    if (names.push(toText(name)) >= MAX_ENTRIES) break
   return names
 }

@@ -183,6 +183,16 @@ test('a release that would start a database on another volume needs consent', as
   assert.equal((await scene.deploy({ ...toRequest(renamed), confirmed: ['other-data:shop_db'] })).State, 'complete')
 })
 
+test('--prune first removes the old database, for which the renamed one has waited since an earlier release', async () => {
+  const scene = await ReleaseScene.start()
+  const db = { image: 'postgres:16', folder: '/srv/db' }
+  await scene.deploy({ services: { db } })
+  await scene.deploy({ services: { postgres: db } })
+  const { Steps } = await scene.deploy({ prune: true, services: { postgres: { ...db, image: 'postgres:16.1' } } })
+  const names = Steps.map(({ Name }) => Name).filter((name) => name.startsWith('shop_'))
+  assert.deepEqual(names, ['shop_db', 'shop_postgres'])
+})
+
 for (const prune of [true, false])
   test(`renaming a database together with its volume needs consent, ${prune ? 'with' : 'without'} --prune`, async () => {
     const scene = await ReleaseScene.start()
