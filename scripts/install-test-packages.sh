@@ -19,8 +19,8 @@ declare -A packages=(
   [vagrant]=vagrant [libvirtd]=libvirt-daemon-system [virsh]=libvirt-clients [dnsmasq]=dnsmasq-base [iptables]=iptables
   [qemu-system-x86_64]=qemu-system-x86 [qemu-img]=qemu-utils [debootstrap]=debootstrap [ssh]=openssh-client
 )
-# Additional packages for `npm run test:systems` and `npm run release`.
-[ "${1:-}" != systems ] || packages+=([debootstrap]=debootstrap [apt-ftparchive]=apt-utils [gpg-agent]=gnupg)
+# Additional packages for `npm run test:systems`, `npm run release` and test/long.
+[[ ! ${1:-} =~ ^(systems|long)$ ]] || packages+=([debootstrap]=debootstrap [apt-ftparchive]=apt-utils [gpg-agent]=gnupg)
 # from_debian_13 PATH TARGET PACKAGE...: unpacks packages of Debian 13, and moves PATH of their files to TARGET in a
 # separate folder, so that only tests use them.
 from_debian_13() {
@@ -57,7 +57,12 @@ done
 [ -d /usr/lib/python3/dist-packages/docker ] || missing+=(python3-docker)
 # vagrant-libvirt has no command, so check for its documentation.
 [ "${1:-}" != vagrant ] || [ -d /usr/share/doc/vagrant-libvirt ] || missing+=(vagrant-libvirt)
-[ ${#missing[@]} -eq 0 ] && exit 0
+# test/long has no network either, and boots machines with systemd from this root.
+make_system() {
+  [ "${1:-}" != long ] || "$(dirname "$0")"/../test/kit/system-root.sh bookworm "${ESSAIM_TEST_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/essaim}" >/dev/null ||
+    echo 'cannot create the root of a Debian system' >&2
+}
+[ ${#missing[@]} -gt 0 ] || { make_system "$@"; exit; }
 echo "installing ${missing[*]}"
 apt-get update -qq || true
 # Do not start services when their package is installed.
@@ -67,3 +72,4 @@ if [ ! -e $policy ]; then
   trap 'rm -f $policy' EXIT
 fi
 DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null
+make_system "$@"

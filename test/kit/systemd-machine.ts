@@ -11,7 +11,8 @@ import { HostNetwork, removeLeftovers, type Host } from '../../deploy/hosts/inde
 import { ROOT, eventually, runCommand, type CommandResult } from './cluster.ts'
 
 export const TIMEOUT_MS = 600_000
-const CACHE = process.env['ESSAIM_TEST_CACHE'] ?? join(homedir(), '.cache/essaim')
+const CACHE =
+  process.env['ESSAIM_TEST_CACHE'] ?? join(process.env['XDG_CACHE_HOME'] ?? join(homedir(), '.cache'), 'essaim')
 
 /** Starts again after `reboot`, with new namespaces and the same files. */
 export class SystemdMachine {
