@@ -1,5 +1,6 @@
 /** Finds the keys and passkeys that are about to expire. */
 import { KEY_WARNING_MS } from '../api-types/keys.ts'
+import { formatRfc3339 } from '../base/units.ts'
 import type { CheckedKey, StatusFacts } from './facts.ts'
 import { createFinding, type ProblemFinding } from './finding.ts'
 
@@ -13,7 +14,7 @@ export function findKeyProblems({ keys = [], dateMs }: StatusFacts): readonly Pr
   return [...Map.groupBy(keys.filter(isNear), ({ userId }) => userId).values()].map((own) => {
     const key = own.reduce((a, b) => (a.notAfterMs <= b.notAfterMs ? a : b))
     const { id, userId, userName, notAfterMs, lastDateMs } = key
-    const [date, hasExpired] = [new Date(notAfterMs).toISOString().slice(0, 10), notAfterMs <= dateMs]
+    const [date, hasExpired] = [formatRfc3339(notAfterMs).slice(0, 10), notAfterMs <= dateMs]
     const remedy =
       !hasExpired && lastDateMs > notAfterMs
         ? 'Run "essaim key renew" on the machine that has it'

@@ -253,7 +253,7 @@ test('a deployer removes its stack and its volume, and a renewed key replaces th
   await users.run('prod', 'docker stack rm --detach=false shop')
   await eventually('the volume to be unused', () => users.run('prod', 'docker volume rm shop_data'))
   const old = users.client('ci')
-  await users.run('local', section('Replace or remove a key').replace('essaim user rm ci', ''))
+  await users.run('local', section('Replace a key file, or remove a user').replace('essaim user rm ci', ''))
   assert.equal((await old.call('GET /_ping')).status, 401)
   await users.client('ci').ok('GET /services')
 })

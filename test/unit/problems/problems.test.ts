@@ -12,6 +12,7 @@ import { createStatusHandlers } from '../../../src/manager/control/index.ts'
 import { BackupItem } from '../../../proto/gen/backup.ts'
 import { findBackupProblems } from '../../../src/problems/backups.ts'
 import { findCertificateProblems } from '../../../src/problems/http.ts'
+import { findKeyProblems } from '../../../src/problems/keys.ts'
 import type { NodeRoute } from '../../../src/api-types/http.ts'
 import { formatMessage, parseNodeReport, toRouteReports, type StatusFacts } from '../../../src/problems/index.ts'
 import { ManualClock, memoryStore } from '../manager/control/cluster.ts'
@@ -314,6 +315,23 @@ test('a certificate is a problem when its renewal fails, or when it is from a se
     'The certificate of refused is not renewed, and expires on 1970-01-21: refused.',
     'The certificate of own is not renewed, and expires on 1970-01-11.',
   ])
+})
+
+test('a key is a problem from 30 days before its end until a week after it, once for each user', () => {
+  const key = (userName: string, days: number, lastDays = 400) => {
+    const [notAfterMs, lastDateMs] = [days * 86_400_000, lastDays * 86_400_000]
+    return { id: 'k', kind: 'key', name: 'laptop', userId: userName, userName, notAfterMs, lastDateMs }
+  }
+  const keys = [key('far', 41), key('near', 40), key('near', 20), key('last', 20, 20), key('late', 9), key('gone', 2)]
+  const found = findKeyProblems({ keys, dateMs: 10 * 86_400_000 } as Partial<StatusFacts> as StatusFacts)
+  assert.deepEqual(
+    found.map(({ message, advice }) => `${message}: ${/"(.*?)"/.exec(advice)?.[1] ?? ''}`),
+    [
+      'The key laptop of user near expires on 1970-01-21: essaim key renew',
+      'The key laptop of user last expires on 1970-01-21: essaim user link last',
+      'The key laptop of user late has expired on 1970-01-10: essaim user link late',
+    ],
+  )
 })
 
 test("a viewer sees the problems of nodes and of its stacks, without details or other stacks' names", async () => {
