@@ -7,7 +7,7 @@ import { text as readText } from 'node:stream/consumers'
 import { failedPrecondition, hasCode, unavailable } from '../base/errors.ts'
 import { readError, toConnectionError, warnOfOlderEngine } from './client-errors.ts'
 import type { EngineEndpoint } from './endpoint.ts'
-import { findEngine, type Contact, type OtherManagers } from './failover.ts'
+import { findEngine, type Contact, type KnownManagers } from './failover.ts'
 import { dial, open } from './transport.ts'
 
 /** The newest API version that this client supports. With an older engine, the client uses the engine's version. */
@@ -51,7 +51,7 @@ export interface EngineClient {
 export interface ClientOptions {
   /** Such as `1.44`. By default, it is negotiated. */
   readonly apiVersion?: string | undefined
-  readonly others?: OtherManagers | undefined
+  readonly others?: KnownManagers | undefined
   /** Gets each warning once. */
   readonly warn?: (text: string) => void
 }

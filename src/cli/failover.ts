@@ -9,7 +9,7 @@ import type { EngineEndpoint } from './endpoint.ts'
 import { open } from './transport.ts'
 
 /** The other managers that a context knows. */
-export interface OtherManagers {
+export interface KnownManagers {
   readonly endpoints: readonly EngineEndpoint[]
   /** '' until the context's engine has answered once. */
   readonly clusterId: string
@@ -47,7 +47,7 @@ async function ping(endpoint: EngineEndpoint, signal?: AbortSignal): Promise<Con
  *
  * @throws the error of the context's own engine
  */
-export async function findEngine(own: EngineEndpoint, others: OtherManagers | undefined): Promise<Contact> {
+export async function findEngine(own: EngineEndpoint, others: KnownManagers | undefined): Promise<Contact> {
   if (others === undefined || others.endpoints.length === 0) return ping(own)
   if (others.mayReplace) return race(own, others)
   return ping(own).catch((cause: unknown) => {
@@ -57,7 +57,7 @@ export async function findEngine(own: EngineEndpoint, others: OtherManagers | un
   })
 }
 
-async function race(own: EngineEndpoint, { endpoints, clusterId }: OtherManagers): Promise<Contact> {
+async function race(own: EngineEndpoint, { endpoints, clusterId }: KnownManagers): Promise<Contact> {
   const done = new AbortController()
   const best = Promise.withResolvers<Contact>()
   const attempts: Promise<Contact | Error>[] = []

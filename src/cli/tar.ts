@@ -7,14 +7,14 @@ import { Pax } from 'tar/pax'
 import { failedPrecondition, messageOf, systemErrorCode } from '../base/errors.ts'
 
 /** A file of this machine, or content in memory. Its name in the archive has slashes on every system. */
-export type TarMember =
+export type PackedFile =
   | { readonly name: string; readonly path: string }
   | { readonly name: string; readonly content?: Buffer; readonly mode: number }
 
 const BLOCK_BYTES = 512
 
 /** The stream fails with failed-precondition `tar` if a file cannot be read. Links are not followed. */
-export function packTar(members: Iterable<TarMember>, { keepsOwners = false } = {}): Readable {
+export function packTar(members: Iterable<PackedFile>, { keepsOwners = false } = {}): Readable {
   async function* blocks(): AsyncGenerator<Buffer> {
     const linked = new Map<string, string>()
     try {
@@ -31,7 +31,7 @@ export function packTar(members: Iterable<TarMember>, { keepsOwners = false } = 
 }
 
 /** Yields a path and everything below it. A folder comes before its content. */
-export function* listTree(path: string, name: string): Generator<TarMember> {
+export function* listTree(path: string, name: string): Generator<PackedFile> {
   yield { name, path }
   if (!lstatSync(path).isDirectory()) return
   for (const child of readdirSync(path).sort()) yield* listTree(join(path, child), `${name}/${child}`)
@@ -45,7 +45,7 @@ function formatHeader(data: HeaderData & { readonly path: string }): Buffer {
 
 const padding = (size: number): Buffer => Buffer.alloc((BLOCK_BYTES - (size % BLOCK_BYTES)) % BLOCK_BYTES)
 
-function* packContent({ name, content, mode }: Exclude<TarMember, { path: string }>): Generator<Buffer> {
+function* packContent({ name, content, mode }: Exclude<PackedFile, { path: string }>): Generator<Buffer> {
   const size = content?.length ?? 0
   yield formatHeader({ path: name, type: content ? 'File' : 'Directory', mode, size, mtime: new Date(0) })
   if (content && size > 0) yield Buffer.concat([content, padding(size)])
@@ -60,7 +60,7 @@ function typeOf(stats: Stats): HeaderData['type'] {
 
 /** Leaves out sockets and devices. @param linked the first name of each file that has several */
 async function* packFile(
-  { name, path }: Extract<TarMember, { path: string }>,
+  { name, path }: Extract<PackedFile, { path: string }>,
   keepsOwners: boolean,
   linked: Map<string, string>,
 ): AsyncGenerator<Buffer> {
@@ -71,14 +71,11 @@ async function* packFile(
   const mode = process.platform === 'win32' ? 0o755 : stats.mode & 0o7777
   const mtime = new Date(Math.max(0, Math.floor(stats.mtimeMs / 1_000) * 1_000))
   const fields = { path: name, type, mode, mtime, ...(keepsOwners && { uid, gid }) }
-  if (type === 'SymbolicLink')
-    return yield formatHeader({ ...fields, linkpath: readlinkSync(path).replaceAll(sep, '/') })
-  if (type !== 'File') return yield formatHeader(fields)
-  if (stats.nlink > 1) {
-    const { dev, ino } = lstatSync(path, { bigint: true })
-    const first = linked.get(`${dev} ${ino}`)
-    if (first !== undefined) return yield formatHeader({ ...fields, type: 'Link', linkpath: first })
-    linked.set(`${dev} ${ino}`, name)
+  const first = type === 'File' && stats.nlink > 1 ? findFirstName(linked, name, path) : undefined
+  if (type !== 'File' || first !== undefined) {
+    const linkpath = type === 'SymbolicLink' ? readlinkSync(path).replaceAll(sep, '/') : first
+    yield formatHeader({ ...fields, ...(linkpath !== undefined && { linkpath }), type: first ? 'Link' : type })
+    return
   }
   yield formatHeader({ ...fields, size })
   if (size === 0) return
@@ -86,4 +83,12 @@ async function* packFile(
   yield* content as AsyncIterable<Buffer>
   if (content.bytesRead !== size) throw failedPrecondition('tar', `${path} has changed while it was sent; try again`)
   if (size % BLOCK_BYTES !== 0) yield padding(size)
+}
+
+/** Returns the name under which the archive already has a file with several links. Otherwise notes this one. */
+function findFirstName(linked: Map<string, string>, name: string, path: string): string | undefined {
+  const { dev, ino } = lstatSync(path, { bigint: true })
+  const first = linked.get(`${dev} ${ino}`)
+  if (first === undefined) linked.set(`${dev} ${ino}`, name)
+  return first
 }

@@ -12,7 +12,7 @@ import { EssaimError, failedPrecondition, invalidArgument, systemErrorCode } fro
 import type { EngineClient } from '../client.ts'
 import type { CommandSpec, ExitStatus, Cli } from '../command.ts'
 import { humanSize } from '../output/units.ts'
-import { listTree, packTar, type TarMember } from '../tar.ts'
+import { listTree, packTar, type PackedFile } from '../tar.ts'
 
 /** The bits of Go's os.FileMode for a directory and for a symbolic link. */
 const MODE_DIR = 0x8000_0000
@@ -222,7 +222,7 @@ interface Place {
   /** The container's folder in which the archive is unpacked. */
   readonly folder: string
   /** Undefined when the archive comes from standard input. */
-  readonly members: Iterable<TarMember> | undefined
+  readonly members: Iterable<PackedFile> | undefined
   readonly size: number
 }
 

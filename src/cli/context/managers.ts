@@ -4,7 +4,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { CLUSTER_HEADER, MANAGERS_HEADER, NAMES_HEADER } from '../../api-types/system.ts'
 import { systemErrorCode } from '../../base/errors.ts'
 import { parseHost, type EngineEndpoint } from '../endpoint.ts'
-import type { OtherManagers } from '../failover.ts'
+import type { KnownManagers } from '../failover.ts'
 import { readContext, writeContext } from './store.ts'
 
 /** More than a cluster should have, with their names. */
@@ -14,7 +14,7 @@ export function readOtherManagers(
   configDir: string,
   name: string,
   own: EngineEndpoint,
-): Omit<OtherManagers, 'mayReplace'> {
+): Omit<KnownManagers, 'mayReplace'> {
   const { Managers = [], Cluster } = readContext(configDir, name).Metadata
   // `docker context update` may have turned the context to another cluster.
   const isCurrent = Cluster === undefined || Cluster.Host === own.url

@@ -5,7 +5,7 @@ import { basename, dirname, isAbsolute, join, relative, resolve, sep } from 'nod
 import { Readable } from 'node:stream'
 import { IgnoreRules } from '../../api-types/dockerignore.ts'
 import { invalidArgument } from '../../base/errors.ts'
-import { packTar, type TarMember } from '../tar.ts'
+import { packTar, type PackedFile } from '../tar.ts'
 
 export interface PackedContext {
   readonly archive: Readable
@@ -84,14 +84,19 @@ async function readText(stdin: Readable): Promise<Buffer> {
   return Buffer.concat(chunks)
 }
 
-function listContext(folder: string, dockerfile: string): Iterable<TarMember> {
+function listContext(folder: string, dockerfile: string): Iterable<PackedFile> {
   const ignored = join(folder, '.dockerignore')
   const rules = new IgnoreRules(existsSync(ignored) ? readFileSync(ignored, 'utf8') : '')
   return listNames(folder, rules, new Set(['.dockerignore', dockerfile]))
 }
 
 /** Yields the files to pack. A folder comes before its content. */
-function* listNames(folder: string, rules: IgnoreRules, always: ReadonlySet<string>, below = ''): Generator<TarMember> {
+function* listNames(
+  folder: string,
+  rules: IgnoreRules,
+  always: ReadonlySet<string>,
+  below = '',
+): Generator<PackedFile> {
   for (const name of readdirSync(join(folder, below)).sort()) {
     const path = below === '' ? name : `${below}/${name}`
     const stats = lstatSync(join(folder, path), { throwIfNoEntry: false })
