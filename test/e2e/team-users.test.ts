@@ -122,7 +122,7 @@ test('removing a key removes the keys that were made with it, but not by acciden
 
 test("the guide's commands grant to a stack", async () => {
   const output = await users.run('local', section('Grant it to the stack instead'))
-  assert.match(output, /Domains: shop.example.org\nImages: app\nLimit of Tasks: 200$/)
+  assert.match(output, /Domains: shop.example.org\nImages: app\nLimit of tasks: 200$/)
 })
 
 test('the port for users tells a client without a key what to do', async () => {
