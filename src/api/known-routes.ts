@@ -149,6 +149,7 @@ export const KNOWN_ROUTES: readonly `${Method} /${string}`[] = [
   'POST /configs/{id}/update',
   'DELETE /configs/{id}',
   'POST /images/check',
+  'GET /migration/programs',
   'GET /swarm/volumes',
   'GET /swarm/volumes/{id}',
   'DELETE /swarm/volumes/{id}',

@@ -28,6 +28,7 @@ const inspect: Loader = async () => (await import('./commands/inspect.ts')).defa
 const system: Loader = async () => (await import('./commands/system.ts')).default
 const builder: Loader = async () => (await import('./commands/builder.ts')).default
 const login: Loader = async () => (await import('./commands/login.ts')).default
+const migrate: Loader = async () => (await import('./commands/migrate.ts')).default
 const context: Loader = async () => (await import('./commands/context.ts')).default
 const completion: Loader = async () => (await import('./commands/completion.ts')).default
 
@@ -45,6 +46,7 @@ const SWARM = [
   'history',
   'http',
   'key',
+  'migrate',
   'node',
   'secret',
   'service',
@@ -101,6 +103,7 @@ export const GROUPS: ReadonlyMap<string, Loader> = new Map<string, Loader>([
   ['node', node],
   ['http', http],
   ['history', history],
+  ['migrate', migrate],
   ['backup', backup],
   ['dashboard', dashboard],
   ['service', service],

@@ -50,9 +50,12 @@ export function readTraefikFile(file: string, environment: Environment): Values 
   })
 }
 
-function parseFile(file: string): Readonly<Record<string, unknown>> {
+/** Reads a static or dynamic configuration. @param file its name decides between TOML and YAML */
+export const readTraefikText = (file: string, text: string): Values => combine(file, flatten(parseFile(file, text), ''))
+
+function parseFile(file: string, given?: string): Readonly<Record<string, unknown>> {
   try {
-    const text = readFileSync(file, 'utf8')
+    const text = given ?? readFileSync(file, 'utf8')
     // A template in the default rule is not run when the file is read.
     if (!/^services:/m.test(text) && text.split('\n').some((line) => /^(?!\s*#|.*defaultRule).*\{\{/i.test(line)))
       throw new Error('it has Go templates ("{{"); replace them with their values')

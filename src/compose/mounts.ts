@@ -71,7 +71,7 @@ export function hostPath(source: string, folder: ComposeFolder): string {
 }
 
 /** Parses the short form of a tmpfs: `/run:size=64m,mode=1777,noexec`. */
-function shortTmpfs(place: string, text: string): Record<string, unknown> {
+export function shortTmpfs(place: string, text: string): Record<string, unknown> {
   const [target, options = ''] = text.split(/:(.*)/s)
   const pairs = options
     .split(',')

@@ -45,7 +45,11 @@ export const routes: Meaning = (service, name, { services, stack }) => {
  * Without a label, Traefik takes the lowest port that a container exposes. The cluster knows only the published ones.
  * Returns the label for `expose` if one is needed, or undefined if a route has no port at all.
  */
-function findPortLabel(service: Tree, defaultName: string, labels: readonly Label[]): readonly Label[] | undefined {
+export function findPortLabel(
+  service: Tree,
+  defaultName: string,
+  labels: readonly Label[],
+): readonly Label[] | undefined {
   if (labels.some(([key]) => PORT_LABEL.test(key)) || listed(service['ports']).length > 0) return []
   const exposed = (parseList(service['expose']) ?? []).filter((port) => /^\d[\d-]*(\/tcp)?$/.test(port))
   if (exposed.length === 0) return labels.some(([key]) => /\.rule$/i.test(key)) ? undefined : []

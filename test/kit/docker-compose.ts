@@ -8,7 +8,7 @@ import { toRelease } from '../../src/compose/release.ts'
 import { NOTHING_RUNS } from '../../src/compose/running.ts'
 import { isRecord } from '../../src/compose/schema.ts'
 
-const COMPOSE = process.env['ESSAIM_TEST_COMPOSE'] ?? '/usr/local/lib/essaim-tests/cli-plugins/docker-compose'
+export const COMPOSE = process.env['ESSAIM_TEST_COMPOSE'] ?? '/usr/local/lib/essaim-tests/cli-plugins/docker-compose'
 export const composeIsMissing = !existsSync(COMPOSE) && 'Compose 2 is not there'
 
 export interface Project {

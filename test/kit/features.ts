@@ -26,7 +26,7 @@ const WORDS = {
   containers: 'container engine runtime escape daemon/ unit/api unit/base races device terminal plugin clients',
   images: 'image build registry dockerfile dockerignore',
   cli: 'cli\\b command',
-  install: 'install package quickstart preflight machine previous-build versions releases upgrade',
+  install: 'install package quickstart preflight machine previous-build versions releases upgrade migrate',
 }
 
 export const FEATURES: readonly string[] = Object.keys(WORDS)

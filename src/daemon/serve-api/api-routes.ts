@@ -18,6 +18,7 @@ import { releaseRoutes, type ReleaseRouteDeps } from '../../api/routes/releases.
 import { serviceRoutes, type ServiceRouteDeps } from '../../api/routes/services.ts'
 import { stackGitRoutes } from '../../api/routes/stack-git.ts'
 import { stackVariableRoutes } from '../../api/routes/stack-variables.ts'
+import { migrationRoute } from '../../api/routes/migration.ts'
 import { swarmRoutes } from '../../api/routes/swarm.ts'
 import { systemRoutes, type SystemDeps } from '../../api/routes/system.ts'
 import { taskRoutes } from '../../api/routes/tasks.ts'
@@ -121,6 +122,7 @@ export function createRoutes(parts: RouteParts): readonly ApiRoute[] {
     ...distributionRoutes({ images: resolver }),
     ...pluginRoutes(parts.plugins.managed),
     ...volumeRoutes({ volumes }),
+    migrationRoute,
     // After a restart, the API is up before the manager is. With dockerd both are up at the same time, and scripts rely
     // on that. So these routes wait for the manager.
     ...clusterRoutes(parts, control, resolver).map((route): ApiRoute => ({

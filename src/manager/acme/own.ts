@@ -25,6 +25,8 @@ export interface KeyedChain {
 export interface OwnCertificate extends KeyedChain {
   readonly secretId: string
   readonly secretName: string
+  /** It is only served until the authority has issued one for the name. The label has the value `temporary`. */
+  readonly isTemporary: boolean
 }
 
 /**
@@ -98,10 +100,20 @@ export class OwnCertificates {
   constructor(view: ReadView) {
     const all = [...view.list('secret')].flatMap(({ id, spec }) => {
       const chain = isLabelled(spec) ? chainOf(spec) : undefined
-      return chain ? [{ ...chain, secretId: id, secretName: spec?.annotations?.name ?? '' }] : []
+      const { name: secretName = '', labels = {} } = spec?.annotations ?? {}
+      return chain ? [{ ...chain, secretId: id, secretName, isTemporary: labels[LABEL] === 'temporary' }] : []
     })
-    for (const certificate of all.sort((left, right) => left.notAfterMs - right.notAfterMs)) {
+    const isIssued = (name: string): boolean => view.get('acmeCertificate', name)?.issued !== undefined
+    all.sort((left, right) => left.notAfterMs - right.notAfterMs)
+    for (const certificate of all.filter(({ isTemporary }) => !isTemporary)) {
       for (const domain of certificate.domains) this.byDomain.set(domain, certificate)
+    }
+    for (const certificate of all.filter(({ isTemporary }) => isTemporary)) {
+      for (const domain of certificate.domains) {
+        const isReplaced =
+          isIssued(domain) || isIssued(wildcardOf(domain)) || this.covering(domain)?.isTemporary === false
+        if (!isReplaced) this.byDomain.set(domain, certificate)
+      }
     }
   }
 

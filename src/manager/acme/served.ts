@@ -23,7 +23,7 @@ export function servedCertificates(view: ReadView): readonly HttpCertificate[] {
     }),
   )
   for (const { id: domain, issued } of view.list('acmeCertificate')) {
-    if (!issued || own.covering(domain) || issuedFor(view, domain) !== issued) continue
+    if (!issued || own.covering(domain)?.isTemporary === false || issuedFor(view, domain) !== issued) continue
     served.push({
       id: `acme-${domain.replace('*', '_')}`,
       domains: [domain],
@@ -59,23 +59,33 @@ export function pendingChallenges(view: ReadView): readonly HttpChallenge[] {
  * @param dateMs the time by the machine's clock
  */
 export function certificateStates(view: ReadView, dateMs: number): readonly CertificateState[] {
+  const own = new OwnCertificates(view)
   return [...wantedNames(view)]
     .sort(([left], [right]) => (left < right ? -1 : 1))
     .map(([domain, source]) => {
-      const facts = CertificateState.create({ domain, ...factsOf(view, domain, source, dateMs) })
+      const facts = CertificateState.create({ domain, ...factsOf(view, own, domain, source, dateMs) })
       if (facts.notAfterMs === 0) return { ...facts, state: 'self-signed' }
       return { ...facts, state: facts.notAfterMs > dateMs ? 'valid' : 'expired' }
     })
 }
 
-function factsOf(view: ReadView, domain: string, source: CertificateSource, dateMs: number): Partial<CertificateState> {
+function factsOf(
+  view: ReadView,
+  own: OwnCertificates,
+  domain: string,
+  source: CertificateSource,
+  dateMs: number,
+): Partial<CertificateState> {
   if (source.from === 'secret') {
     const { secretName, notAfterMs } = source.certificate
     const reason = notAfterMs > dateMs ? '' : 'create a secret with a new certificate, or remove this one'
     return { source: `secret ${secretName}`, notAfterMs, reason }
   }
   const issued = issuedFor(view, domain)
-  const served = issued && { source: new URL(issued.accountId).host, notAfterMs: issued.notAfterMs }
+  const temporary = own.covering(domain)
+  const served = issued
+    ? { source: new URL(issued.accountId).host, notAfterMs: issued.notAfterMs }
+    : temporary && { source: `secret ${temporary.secretName}`, notAfterMs: temporary.notAfterMs }
   if (source.from === 'nowhere') return { ...served, reason: source.reason }
   return { ...served, ...progressOf(view, source.from === 'wildcard' ? wildcardOf(domain) : domain) }
 }

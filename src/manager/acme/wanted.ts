@@ -41,7 +41,8 @@ export function wantedNames(view: ReadView): ReadonlyMap<string, CertificateSour
   const add = (domain: string, restrict = (order: WantedOrder): CertificateSource => order): void => {
     if (sources.has(domain)) return
     const certificate = own.covering(domain)
-    const source: CertificateSource = certificate ? { from: 'secret', certificate } : orderFor(domain, settings)
+    const source: CertificateSource =
+      certificate?.isTemporary === false ? { from: 'secret', certificate } : orderFor(domain, settings)
     sources.set(domain, source.from === 'authority' ? restrict(source) : source)
   }
   const dashboardDomain = view.cluster()?.api?.dashboardDomain

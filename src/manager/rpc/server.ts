@@ -1,7 +1,8 @@
 /** The two servers of a manager: the control port with mutual TLS, and the unix socket for its own machine. */
 import { chmod, rename, rm } from 'node:fs/promises'
 import type { TLSSocket } from 'node:tls'
-import { Server, ServerCredentials, setLogger, type ConnectionInjector, type ServerOptions } from '@grpc/grpc-js'
+import { Server, ServerCredentials, setLogger, status } from '@grpc/grpc-js'
+import type { ConnectionInjector, handleUnaryCall, ServerOptions } from '@grpc/grpc-js'
 import type { Clock } from '../../base/clock.ts'
 import { unauthenticated } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
@@ -58,6 +59,17 @@ const ANONYMOUS_OPTIONS: ServerOptions = {
 function innerServer(options: ServerOptions): { readonly server: Server; readonly injector: ConnectionInjector } {
   const server = new Server(options)
   return { server, injector: server.createConnectionInjector(ServerCredentials.createInsecure()) }
+}
+
+/** Answers the first call of a dockerd that wants to join. Its user sees this text. */
+function explainToDockerd(server: Server): void {
+  const details =
+    'this is a cluster of Essaim, which dockerd cannot join, because their nodes use other protocols. ' +
+    'Install Essaim on this machine and join with "essaim swarm join"; "essaim migrate" brings your stacks over'
+  const refuse: handleUnaryCall<unknown, never> = (_call, answer) =>
+    answer({ code: status.FAILED_PRECONDITION, details })
+  const nothing = (): Buffer => Buffer.alloc(0)
+  server.register('/docker.swarmkit.v1.CA/GetRootCACertificate', refuse, nothing, nothing, 'unary')
 }
 
 export interface ControlServerComponents {
@@ -132,6 +144,7 @@ export class ControlServer {
     }
     for (const { server } of Object.values(this.#servers))
       for (const service of components.services) addService(server, service, adapter)
+    explainToDockerd(this.#servers.anonymous.server)
   }
 
   start(): Promise<void> {

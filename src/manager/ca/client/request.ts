@@ -112,6 +112,14 @@ async function fetchRoot(
     checkClock(timeMs, nowMs)
     // The digest covers only the first certificate. An impostor could have appended its own.
     return new X509Certificate(rootCaPem).toString()
+  } catch (error) {
+    // Docker's managers have the same port and tokens, but other calls.
+    if (fromServiceError(error).class !== 'not-implemented') throw error
+    throw failedPrecondition(
+      'docker-swarm',
+      `${address} is no manager of Essaim. If it manages a Docker swarm: Essaim cannot join that, because their nodes use other protocols. ` +
+        'Start a new cluster with "essaim swarm init", and bring your stacks over with "essaim migrate"',
+    )
   } finally {
     channel.close()
   }

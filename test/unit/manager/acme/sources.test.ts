@@ -20,10 +20,10 @@ function clusterWith(role: NodeRole, httpDomains: string[], acme: Partial<AcmeSe
   return view
 }
 
-const ownSecret = (name: string, pem: string): Secret =>
+const ownSecret = (name: string, pem: string, value = ''): Secret =>
   Secret.create({
     id: name,
-    spec: { annotations: { name, labels: { 'essaim.certificate': '' } }, data: Buffer.from(pem) },
+    spec: { annotations: { name, labels: { 'essaim.certificate': value } }, data: Buffer.from(pem) },
   })
 
 function issue(view: Tables, id: string, receivedAtMs: number): void {
@@ -89,6 +89,17 @@ test('an own certificate replaces ordered ones, and of two the one that expires 
   assert.deepEqual(servedIn(view), ['new a.org', 'old *.a.org'])
   const states = certificateStates(view, Date.now() + 2 * 86_400_000).map(({ state, source }) => `${state} ${source}`)
   assert.deepEqual(states, ['valid secret new', 'expired secret old'])
+})
+
+test('a temporary certificate is served until the authority has issued one', () => {
+  const view = clusterWith(NodeRole.MANAGER, ['a.org', 'www.a.org'])
+  const object = ownSecret('traefik', selfSigned('DNS:a.org,DNS:www.a.org'), 'temporary')
+  view.apply({ type: 'create', kind: 'secret', object })
+  assert.deepEqual(sourcesIn(view), ['http-01', 'http-01'])
+  assert.deepEqual(servedIn(view), ['traefik a.org,www.a.org'])
+  assert.equal(certificateStates(view, Date.now())[0]?.state, 'valid')
+  issue(view, 'a.org', 1)
+  assert.deepEqual(servedIn(view), ['acme-a.org a.org', 'traefik www.a.org'])
 })
 
 test('a secret that the proxy could not load is refused', () => {

@@ -1,0 +1,109 @@
+/** Gives each new service the very image that its old tasks run: from its registry if possible, and else as a copy. */
+import type { ImageInspect } from '../../api-types/images.ts'
+import { failedPrecondition } from '../../base/errors.ts'
+import { taggedImage } from '../../syntax/image-reference.ts'
+import type { EngineClient } from '../client.ts'
+import { allEnded, finish, isLive, listTasks, unlessMissing, waitFor, type Waiting } from './calls.ts'
+import { createHelperService } from './helper-containers.ts'
+import { containerOf, type NewService, type OldService } from './model.ts'
+import type { Source } from './source.ts'
+
+export interface ImageChoice {
+  /** With its digest, if it comes from a registry. */
+  readonly reference: string
+  readonly copy?: { readonly node: string; readonly id: string; readonly bytes: number }
+  readonly isMissing?: boolean
+}
+
+export interface ImageAccess {
+  readonly source: Source
+  readonly target: EngineClient
+  /** Returns the headers with the login for an image. */
+  readonly loginOf: (image: string) => Readonly<Record<string, string>>
+}
+
+const REGISTRY_TIMEOUT_MS = 20_000
+const PULL_TIMEOUT_MS = 3_600_000
+/** A task with this command fails as soon as its node has the image. */
+const NO_PROGRAM = '/essaim-migration-runs-nothing'
+
+const repositoryOf = (image: string): string => taggedImage(image.replace(/@.*/, '')).replace(/:[^:/]*$/, '')
+
+export async function chooseImage(
+  { source, target, loginOf }: ImageAccess,
+  { spec, tasks }: OldService,
+): Promise<ImageChoice> {
+  const written = containerOf(spec).Image ?? ''
+  // Compose names an image by its id once its tag has gone to another.
+  const name = /^sha256:/.test(written) ? `${spec.Name?.toLowerCase()}:latest` : taggedImage(written.replace(/@.*/, ''))
+  const { node = source.firstId, container } = tasks[0] ?? {}
+  const local = await source
+    .find(node)
+    ?.json<ImageInspect>('GET', `/images/${container?.Image ?? written}/json`)
+    .catch(unlessMissing)
+  const pulled = local?.RepoDigests.find((each) => repositoryOf(each) === repositoryOf(name))
+  const pinned = written.includes('@') ? written : pulled?.replace(/.*@/, () => `${name}@`)
+  const reference = pinned ?? name
+  const options = { headers: loginOf(name), signal: AbortSignal.timeout(REGISTRY_TIMEOUT_MS) }
+  const isInRegistry = (): Promise<boolean> =>
+    target.json('GET', `/distribution/${reference}/json`, options).then(
+      () => true,
+      () => false,
+    )
+  if ((pinned !== undefined || local === undefined) && (await isInRegistry())) return { reference }
+  return local ? { reference: name, copy: { node, id: local.Id, bytes: local.Size } } : { reference, isMissing: true }
+}
+
+/** Loads the image on the manager, from which the other nodes fetch it. Returns its name with the digest. */
+export async function copyImage(
+  { source, target }: ImageAccess,
+  { reference, copy }: ImageChoice,
+  signal: AbortSignal,
+): Promise<string> {
+  if (copy === undefined) return reference
+  const inspect = (name: string): Promise<ImageInspect> => target.json('GET', `/images/${name}/json`)
+  let loaded = copy.id
+  if ((await inspect(loaded).catch(unlessMissing)) === undefined) {
+    const stream = await source.engine(copy.node).raw('GET', `/images/${copy.id}/get`, { signal })
+    const report = await finish(target.messages('POST', '/images/load', { stream, query: { quiet: true }, signal }))
+    // With containerd's store, Docker has other ids.
+    loaded = /^Loaded image.*: (\S+)/m.exec(report)?.[1] ?? loaded
+  }
+  const repo = repositoryOf(reference)
+  await target.json('POST', `/images/${loaded}/tag`, { query: { repo, tag: reference.slice(repo.length + 1) } })
+  const { Descriptor } = await inspect(reference)
+  return Descriptor ? `${reference}@${Descriptor.digest}` : reference
+}
+
+/** Makes the nodes fetch the images, so that this is not part of the pause. @throws failed-precondition `migrate-image` */
+export async function spreadImages(
+  { target, loginOf }: ImageAccess,
+  services: readonly NewService[],
+  waiting: Waiting,
+): Promise<void> {
+  const tasks = services
+    .filter(({ running }) => running > 0)
+    .map(({ spec, nodes }) => ({
+      ContainerSpec: { Image: containerOf(spec).Image ?? '', Command: [NO_PROGRAM] },
+      Placement: {
+        Constraints: nodes.length === 1 ? [`node.id == ${nodes.join()}`] : spec.TaskTemplate?.Placement?.Constraints,
+      },
+    }))
+  const unique = [...new Map(tasks.map((task) => [JSON.stringify(task), task])).values()]
+  const ids = await allEnded(unique.map((task) => createHelperService(target, task, loginOf(task.ContainerSpec.Image))))
+  await waitFor({ ...waiting, timeoutMs: PULL_TIMEOUT_MS }, async () => {
+    const found = await listTasks(target, ids)
+    const failed = found.find(
+      (task) => task.Status.State === 'rejected' && task.Status.Err?.includes(NO_PROGRAM) !== true,
+    )
+    if (failed)
+      throw failedPrecondition(
+        'migrate-image',
+        `a node cannot get ${failed.Spec.ContainerSpec?.Image}: ${failed.Status.Err}`,
+      )
+    const isFetching = found.some((task) => isLive(task) && task.DesiredState === 'running')
+    return isFetching || ids.some((id) => !found.some(({ ServiceID }) => ServiceID === id))
+      ? 'the nodes fetch images'
+      : undefined
+  })
+}

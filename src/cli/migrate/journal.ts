@@ -1,0 +1,86 @@
+/**
+ * What the migrations from one source have done. The new cluster keeps it in a config, so any client can continue or
+ * undo them. Each step is stored before it is taken.
+ */
+import { hash } from 'node:crypto'
+import { gunzipSync, gzipSync } from 'node:zlib'
+import type { HttpEnableRequest } from '../../api-types/http.ts'
+import type { Config } from '../../api-types/swarm.ts'
+import type { EngineClient } from '../client.ts'
+import { unlessMissing } from './calls.ts'
+import type { DataItem, NewService, Original } from './model.ts'
+
+/**
+ * - `switching`: the old tasks may have stopped. No client can reach the new ones, so going back loses nothing.
+ * - `open`: clients may have written to the new tasks. Nothing is copied any more.
+ * - `moved`: the new tasks have been healthy.
+ * - `undoing`: the new services may have been removed.
+ */
+export type Phase = 'switching' | 'open' | 'moved' | 'undoing'
+
+export interface Migration {
+  readonly names: readonly string[]
+  readonly phase: Phase
+  readonly originals: readonly Original[]
+  readonly services: readonly NewService[]
+  readonly data: readonly DataItem[]
+  /** The settings with which it turns the HTTP ingress on. Missing if it leaves that alone. */
+  readonly http?: HttpEnableRequest | undefined
+  /** The time of each new node after the last copy. */
+  readonly clocks: Readonly<Record<string, string>>
+  /** The ids of the new services that an undo has removed. Their tasks may still run. */
+  readonly removed: readonly string[]
+}
+
+export interface Entries {
+  /** See `PlanInput.owned`. */
+  readonly owned: readonly string[]
+  readonly migrations: readonly Migration[]
+}
+
+const LABEL = 'essaim.migration.source'
+
+export class Journal {
+  entries: Entries = { owned: [], migrations: [] }
+  readonly #target: EngineClient
+  readonly #key: string
+  readonly #requireLock: () => Promise<void>
+  /** Oldest first. The data of a config cannot change, so each state is a new one. */
+  #versions: readonly { readonly id: string; readonly number: number }[] = []
+
+  constructor(target: EngineClient, sourceId: string, requireLock: () => Promise<void>) {
+    ;[this.#target, this.#key, this.#requireLock] = [target, hash('sha256', sourceId).slice(0, 12), requireLock]
+  }
+
+  async load(): Promise<void> {
+    const query = { filters: { label: [`${LABEL}=${this.#key}`] } }
+    // A deployer could create a config with this label, but not one without an owner.
+    const all = (await this.#target.json<Config[]>('GET', '/configs', { query })).filter(
+      ({ Spec }) => Object.keys(Spec.Labels ?? {}).length === 1,
+    )
+    this.#versions = all
+      .map(({ ID, Spec }) => ({ id: ID, number: Number(Spec.Name?.split('-').at(-1)) }))
+      .sort((a, b) => a.number - b.number)
+    const newest = this.#versions.at(-1)
+    if (newest === undefined) return
+    const { Spec } = await this.#target.json<Config>('GET', `/configs/${newest.id}`)
+    this.entries = JSON.parse(gunzipSync(Buffer.from(Spec.Data ?? '', 'base64')).toString()) as Entries
+  }
+
+  /** Replaces the migration of these names; without one, removes it. */
+  record(names: readonly string[], migration: Migration | undefined, owned = this.entries.owned): Promise<void> {
+    const others = this.entries.migrations.filter((each) => !each.names.some((name) => names.includes(name)))
+    return this.#save({ owned: [...new Set(owned)], migrations: migration ? [...others, migration] : others })
+  }
+
+  async #save(entries: Entries): Promise<void> {
+    await this.#requireLock()
+    const number = (this.#versions.at(-1)?.number ?? 0) + 1
+    const Data = gzipSync(JSON.stringify(entries)).toString('base64')
+    const body = { Name: `essaim-migration-${this.#key}-${number}`, Labels: { [LABEL]: this.#key }, Data }
+    const { ID: id } = await this.#target.json<{ ID: string }>('POST', '/configs/create', { body })
+    const older = this.#versions
+    ;[this.entries, this.#versions] = [entries, [{ id, number }]]
+    for (const each of older) await this.#target.json('DELETE', `/configs/${each.id}`).catch(unlessMissing)
+  }
+}

@@ -1,0 +1,207 @@
+/** The steps of a migration, in their order. docs/design/migration.md says why each is safe to interrupt. */
+import { failedPrecondition, messageOf } from '../../base/errors.ts'
+import { formatSize } from '../../base/units.ts'
+import { confirmed } from '../confirm.ts'
+import { startCopier, type Copier } from './copy.ts'
+import { copyImage, spreadImages } from './images.ts'
+import type { Migration } from './journal.ts'
+import { targetKey, withContainer, type NewService, type Plan } from './model.ts'
+import { awaitHealth, copyFiles, createSurroundings, toClosed, withNewIds, writeServices } from './new-side.ts'
+import { findRunning, stopOld } from './old-side.ts'
+import { planMigration, type Destination } from './plan.ts'
+import { formatPreparation, prepare, type Preparation } from './prepare.ts'
+import type { Session } from './session.ts'
+import { takeSurvey } from './survey.ts'
+import { importTraefik } from './traefik.ts'
+import { goBack, undoCommand } from './undo.ts'
+
+/** As for a move between nodes: the copy is repeated until it is this quick. */
+const QUICK_PASS_MS = 3_000
+const MAX_PASSES = 3
+const PROGRESS_MS = 5_000
+/** How long the new tasks must run before clients reach them, and before the migration ends. */
+const CLOSED_STABLE_MS = 1_500
+const OPEN_STABLE_MS = 5_000
+
+/** Returns the exit status. @param wanted empty for all stacks */
+export async function move(session: Session, wanted: readonly string[]): Promise<number> {
+  const { cli, options, say } = session
+  const names = await continueEarlier(session, wanted)
+  if (names === undefined) return 0
+  const preparation = await prepare(session, names)
+  const { plan } = preparation
+  cli.stdout.write(formatPreparation(session, preparation))
+  if (plan.problems.length > 0) throw failedPrecondition('migrate-refused', '\nNothing was moved.')
+  if (options.isDryRun) return 0
+  if (cli.stdin.isTTY && !options.agrees && !(await confirmed(cli, `\nMove ${plan.names.join(', ')}?`))) return 1
+  say('')
+  const filled = await fill(session, preparation).catch((error: unknown) => {
+    throw failedPrecondition(
+      'migrate-copy',
+      `${messageOf(error)}\nDocker's services keep running. Run the command again to continue.`,
+      { cause: error },
+    )
+  })
+  await switchOver(session, preparation, filled)
+  return 0
+}
+
+/** Deals with runs that were interrupted. Returns the names that still have to move, or undefined if none has. */
+async function continueEarlier(session: Session, wanted: readonly string[]): Promise<readonly string[] | undefined> {
+  const { journal, options, say } = session
+  let hasFinished = false
+  for (const migration of journal.entries.migrations) {
+    const [{ phase }, names] = [migration, migration.names.join(', ')]
+    if (wanted.length > 0 && !wanted.some((name) => migration.names.includes(name))) continue
+    if (phase === 'moved') say(`${names} has moved already.`)
+    else if (options.isDryRun)
+      throw failedPrecondition(
+        'migrate-unfinished',
+        `the move of ${names} was interrupted; run the command without --dry-run`,
+      )
+    else if (phase === 'open') {
+      say(`Continue the move of ${names}`)
+      await open(session, migration)
+      hasFinished = true
+    } else {
+      // The copy has to be compared again, which takes a while. Meanwhile the old tasks serve.
+      say(`The move of ${names} was interrupted, so it begins again`)
+      await goBack(session, migration)
+    }
+  }
+  const left = wanted.filter((name) => !journal.entries.migrations.some(({ names }) => names.includes(name)))
+  return left.length === 0 && (wanted.length > 0 || hasFinished) ? undefined : left
+}
+
+/** Brings everything over while the old tasks run. */
+async function fill(session: Session, { input, plan, images, traefik }: Preparation): Promise<Filled> {
+  const { target, helpers, journal, waiting, say } = session
+  const created = [...plan.data.map(targetKey), ...plan.files.map(({ id }) => id)]
+  await journal.record(plan.names, undefined, [...journal.entries.owned, ...created])
+  await createSurroundings(target, plan)
+  await copyFiles(session, helpers, plan.files, waiting)
+  if (traefik) say(...(await importTraefik(target, traefik, waiting.now())).map((text) => `WARNING: Traefik: ${text}`))
+  say('Bring the images to the nodes')
+  const services: NewService[] = []
+  for (const service of await withNewIds(target, plan.services)) {
+    const { Name } = service.spec
+    const Image = await copyImage(session, images.get(Name) ?? { reference: '' }, waiting.signal)
+    services.push({ ...service, spec: { ...withContainer(service.spec, { Image }), Name } })
+  }
+  await spreadImages(session, services, waiting)
+  await helpers.removeAll()
+  const copier = await startCopier(helpers, plan.data, input.measurements, waiting)
+  for (let pass = 1; pass <= MAX_PASSES && plan.data.length > 0; pass += 1) {
+    say(pass === 1 ? 'Copy the data while the old tasks run' : 'Copy what has changed meanwhile')
+    const startedMs = waiting.now()
+    await copier.pass(true, reportProgress(session))
+    if (waiting.now() - startedMs < QUICK_PASS_MS) break
+  }
+  return { services, copier }
+}
+
+function reportProgress({ waiting, say }: Session): (count: number) => void {
+  let [bytes, reportedMs] = [0, waiting.now()]
+  return (count) => {
+    bytes += count
+    if (waiting.now() - reportedMs < PROGRESS_MS) return
+    reportedMs = waiting.now()
+    say(`  ${formatSize(bytes)} sent, compressed`)
+  }
+}
+
+/** A copy can take hours. Meanwhile somebody may have deployed, or a task may have gone to another node. */
+async function planAgain({ source }: Session, { input, plan }: Preparation): Promise<Plan> {
+  const fresh = planMigration({ ...input, names: plan.names, survey: await takeSurvey(source) })
+  const essence = ({ services, data }: Plan): string => JSON.stringify([services.map(({ spec }) => spec), data])
+  if (fresh.problems.length === 0 && essence(fresh) === essence(plan)) return fresh
+  const what = fresh.problems[0] ?? 'a service or the node of a task has changed in Docker'
+  throw failedPrecondition(
+    'migrate-changed',
+    `${what}\nDocker's services keep running. Run the command again to continue.`,
+  )
+}
+
+interface Filled {
+  readonly services: readonly NewService[]
+  readonly copier: Copier
+}
+
+async function switchOver(session: Session, preparation: Preparation, { services, copier }: Filled): Promise<void> {
+  const { journal, waiting, say } = session
+  const { names, leaving, data } = await planAgain(session, preparation)
+  // An update would make a job run again.
+  const originals = leaving
+    .filter(({ spec }) => spec.Mode?.Global ?? (spec.Mode?.Replicated?.Replicas || spec.EndpointSpec?.Ports?.length))
+    .map(({ original }) => original)
+  const { http, input } = preparation
+  const migration: Migration = { names, phase: 'switching', originals, services, data, http, clocks: {}, removed: [] }
+  await journal.record(names, migration)
+  const stoppedMs = waiting.now()
+  const clocks = await startClosed(session, migration, copier, input.destination).catch(async (cause: unknown) => {
+    say(...`The move has failed: ${messageOf(cause)}`.split('\n'))
+    say('No client has reached the new tasks, so the old ones start again')
+    await goBack(session, migration)
+    const result = `${names.join(', ')} runs in Docker again, and nothing is lost.`
+    throw failedPrecondition('migrate-failed', result, { cause })
+  })
+  await open(session, { ...migration, phase: 'open', clocks }, stoppedMs)
+}
+
+/** The part of the pause in which going back loses nothing. Returns the time of each new node after the last copy. */
+async function startClosed(session: Session, migration: Migration, copier: Copier, destination: Destination) {
+  const [{ source, target, waiting, say }, { originals, services, data }] = [session, migration]
+  say('Stop the old tasks')
+  await stopOld(source, originals, waiting)
+  if (data.length > 0) say('Copy the rest')
+  await copier.pass(false, reportProgress(session))
+  const [writer, clocks] = await Promise.all([findRunning(source, originals, data), copier.readClocks()])
+  if (writer !== undefined) throw failedPrecondition('migrate-changed', `the copy may be incomplete, because ${writer}`)
+  const closed = services.flatMap((service) => toClosed(service, destination) ?? [])
+  if (closed.length === services.length) {
+    say('Start the new tasks, without ports and routes')
+    await writeServices(session, closed)
+    await awaitHealth(target, closed, CLOSED_STABLE_MS, waiting)
+  }
+  return clocks
+}
+
+/** @param stoppedMs when this run has stopped the old tasks; undefined if an earlier one has */
+async function open(session: Session, migration: Migration, stoppedMs?: number): Promise<void> {
+  const { source, target, journal, waiting, say } = session
+  const { names, originals, services, data, http } = migration
+  try {
+    const rival = stoppedMs === undefined ? await findRunning(source, originals, []) : undefined
+    if (rival !== undefined)
+      throw failedPrecondition('migrate-changed', `old and new must not run together, but ${rival}`)
+    // From now on, the copies are the data, and no later run may overwrite them.
+    const owned = journal.entries.owned.filter((key) => !data.map(targetKey).includes(key))
+    await journal.record(names, migration, owned)
+    say('Open the ports and routes')
+    if (http) await target.json('POST', '/http/enable', { body: http })
+    await writeServices(session, services)
+    const upMs = await awaitHealth(target, services, OPEN_STABLE_MS, waiting)
+    await journal.record(names, { ...migration, phase: 'moved' })
+    const pause = stoppedMs === undefined ? '' : `, after a pause of ${((upMs - stoppedMs) / 1_000).toFixed(1)} s`
+    say('', `${names.join(', ')} runs on Essaim${pause}.`, ...listNextSteps(session, migration))
+  } catch (error) {
+    const advice = `Correct that and run the command again, or go back with: ${undoCommand(session, names)}`
+    throw failedPrecondition(
+      'migrate-open',
+      `${messageOf(error)}\nClients may have written to the new tasks, so the old ones stay stopped.\n${advice}`,
+      { cause: error },
+    )
+  }
+}
+
+function listNextSteps(session: Session, { names, services }: Migration): readonly string[] {
+  const isPublic = services.some(
+    ({ spec }) =>
+      spec.EndpointSpec?.Ports?.length || Object.keys(spec.Labels ?? {}).some((key) => key.startsWith('traefik.')),
+  )
+  return [
+    ...(isPublic ? ['If the machines are new, change your DNS records and the addresses of other clients now.'] : []),
+    'Deploy only to Essaim from now on: a deployment to Docker would start the old tasks again, on their old data.',
+    `Docker keeps that data. To go back to it: ${undoCommand(session, names)}`,
+  ]
+}

@@ -1,0 +1,118 @@
+/** Stops services in Docker so that they stay stopped, and starts them again as they were. Removes nothing. */
+import type { Service, ServiceSpec } from '../../api-types/swarm.ts'
+import { failedPrecondition } from '../../base/errors.ts'
+import { allEnded, isLive, isUp, listTasks, unlessMissing, updateService, waitFor, type Waiting } from './calls.ts'
+import { belongsTo, mountsOf, withConstraints, type DataItem, type Original } from './model.ts'
+import { writesTo } from './plan-data.ts'
+import type { Source } from './source.ts'
+import { listRunning } from './survey.ts'
+
+/** No node meets it. Unlike scaling, it works for global services, and keeps the containers with their logs. */
+const STOPPED = 'node.id == moved-to-essaim'
+/** A rolling update would wait for the first new task, and leave the other old ones running. */
+const AT_ONCE = { Parallelism: 0, Order: 'stop-first', FailureAction: 'continue', MaxFailureRatio: 1 }
+
+const ofSwarm = (originals: readonly Original[]) => originals.filter((each) => each.kind === 'swarm')
+const containersOf = (originals: readonly Original[]) =>
+  originals.flatMap((each) => (each.kind === 'compose' ? each.containers : []))
+
+export async function stopOld(source: Source, originals: readonly Original[], waiting: Waiting): Promise<void> {
+  const { first } = source
+  await allEnded([
+    // A service keeps its ports even without tasks, and Essaim may need them on the same machine.
+    ...ofSwarm(originals).map(({ id, spec }) =>
+      updateService(first, id, {
+        ...withConstraints(spec, [STOPPED]),
+        UpdateConfig: AT_ONCE,
+        EndpointSpec: { ...spec.EndpointSpec, Ports: [] },
+      }),
+    ),
+    ...containersOf(originals).map(async ({ id }) => {
+      // With `restart: always`, a stopped container would start again with dockerd.
+      await first.json('POST', `/containers/${id}/update`, { body: { RestartPolicy: { Name: 'no' } } })
+      await first.json('POST', `/containers/${id}/stop`)
+    }),
+  ])
+  await waitFor(waiting, () => findRunning(source, originals, []))
+}
+
+/** Returns what still runs of these services, or writes to their data. */
+export async function findRunning(
+  source: Source,
+  originals: readonly Original[],
+  data: readonly DataItem[],
+): Promise<string | undefined> {
+  const ids = ofSwarm(originals).map(({ id }) => id)
+  // The engines know better than the manager, which gives up on a node that it cannot reach.
+  const nodes = [...new Set([...originals.flatMap((each) => each.nodes), ...data.map(({ from }) => from)])]
+  const [tasks, found] = await Promise.all([
+    ids.length > 0 ? listTasks(source.first, ids) : [],
+    Promise.all(nodes.map(async (node) => ({ node, running: await listRunning(source.engine(node)) }))),
+  ])
+  for (const { node, running } of found) {
+    const container = running.find(
+      (each) =>
+        originals.some((original) => belongsTo(original, each)) ||
+        data.some((item) => item.from === node && writesTo(each, item)),
+    )
+    if (container) return `the container ${container.Names[0]?.slice(1)} runs on ${source.hostname(node)}`
+  }
+  const task = tasks.find(isLive)
+  return task && `Docker's task ${task.ID} is ${task.Status.State} on ${source.hostname(task.NodeID ?? '')}`
+}
+
+/** @throws failed-precondition `migrate-removed` if Docker no longer has a service, a container or a volume */
+export async function requireOld(
+  source: Source,
+  originals: readonly Original[],
+  data: readonly DataItem[],
+): Promise<void> {
+  const objects = [
+    ...ofSwarm(originals).map(({ id, name }) => [source.first, `/services/${id}`, `the service ${name}`] as const),
+    ...containersOf(originals).map(
+      ({ id }) => [source.first, `/containers/${id}/json`, `the container ${id.slice(0, 12)}`] as const,
+    ),
+    ...data
+      .filter(({ kind }) => kind === 'volume')
+      .map(({ from, source: name }) => [source.engine(from), `/volumes/${name}`, `the volume ${name}`] as const),
+  ]
+  for (const [client, path, what] of objects)
+    if ((await client.json('GET', path).catch(unlessMissing)) === undefined)
+      throw failedPrecondition('migrate-removed', `cannot go back, because Docker no longer has ${what}`)
+}
+
+export async function startOld(source: Source, originals: readonly Original[], waiting: Waiting): Promise<void> {
+  const { first } = source
+  await allEnded([
+    ...ofSwarm(originals).map((original) => startService(source, original, waiting)),
+    ...containersOf(originals).map(async ({ id, policy, ran }) => {
+      await first.json('POST', `/containers/${id}/update`, { body: { RestartPolicy: policy } }).catch(unlessMissing)
+      if (ran) await first.json('POST', `/containers/${id}/start`).catch(unlessMissing)
+    }),
+  ])
+}
+
+async function startService(source: Source, original: Original & { kind: 'swarm' }, waiting: Waiting): Promise<void> {
+  const { id, name, spec, nodes, running } = original
+  const current = await source.first.json<Service>('GET', `/services/${id}`).catch(unlessMissing)
+  // It was never stopped, or somebody has deployed it again.
+  if (current === undefined || !isChangedByUs(current.Spec)) return
+  // Swarm would start a task on any node, with whatever that has in a volume of this name.
+  const others =
+    mountsOf(spec).length > 0 && nodes.length > 0 ? source.nodes.filter((node) => !nodes.includes(node.id)) : []
+  const pinned = withConstraints(
+    spec,
+    others.map((node) => `node.id != ${node.id}`),
+  )
+  await updateService(source.first, id, { ...pinned, UpdateConfig: AT_ONCE })
+  await waitFor(waiting, async () => {
+    const tasks = await listTasks(source.first, [id])
+    const error = tasks.map(({ Status }) => Status.Err).findLast(Boolean) ?? 'its tasks are starting'
+    return tasks.filter(isUp).length >= running ? undefined : `${name} does not start again in Docker: ${error}`
+  })
+  // Tasks that still meet the constraints keep running.
+  await updateService(source.first, id, spec)
+}
+
+const isChangedByUs = ({ UpdateConfig: update }: ServiceSpec): boolean =>
+  update?.Parallelism === AT_ONCE.Parallelism && update.MaxFailureRatio === AT_ONCE.MaxFailureRatio

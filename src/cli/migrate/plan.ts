@@ -1,0 +1,164 @@
+/** Decides what moves, where it goes, and what stands in the way. Pure. */
+import type { Service, ServiceSpec } from '../../api-types/swarm.ts'
+import type { SwarmVolume } from '../../api-types/volumes.ts'
+import { notFound } from '../../base/errors.ts'
+import { STACK_LABEL } from '../../base/stack-labels.ts'
+import { NODE_NETWORKS } from '../../compose/names.ts'
+import type { Tree } from '../../compose/values.ts'
+import { belongsTo, containerOf, hasRoutes, isTraefik, networksOf } from './model.ts'
+import type { Machine, Measurement, OldFile, OldService, Plan, Survey } from './model.ts'
+import { planData } from './plan-data.ts'
+import { mapNodes, planPlacement } from './plan-nodes.ts'
+import { describeUnreachable } from './source.ts'
+
+/** What the new cluster has. */
+export interface Destination {
+  readonly nodes: readonly Machine[]
+  readonly services: readonly Service[]
+  readonly volumes: readonly SwarmVolume[]
+  readonly networks: readonly { readonly Name: string; readonly isUsed: boolean }[]
+  /** As `secret NAME` and `config NAME`. */
+  readonly files: readonly string[]
+}
+
+export interface PlanInput {
+  readonly survey: Survey
+  readonly destination: Destination
+  /** Empty for all that have not moved yet. */
+  readonly names: readonly string[]
+  readonly moved: readonly string[]
+  /** What earlier runs have created in the new cluster: the `targetKey` of copies, and the old ids of files. */
+  readonly owned: readonly string[]
+  /** By `sourceKey`. Without them, the plan lists all data that may have to be copied. */
+  readonly measurements?: ReadonlyMap<string, Measurement>
+  /** As `OLD=NEW`. */
+  readonly nodePairs: readonly string[]
+  readonly copiesFolders: boolean
+  /** Names and paths for which the user vouches: the new cluster has what is needed. */
+  readonly kept: readonly string[]
+}
+
+export interface Planning extends PlanInput {
+  readonly leaving: readonly OldService[]
+  readonly note: (text: string) => void
+  readonly refuse: (text: string) => void
+}
+
+/** @throws not-found `stack`; invalid-argument `migrate-node` */
+export function planMigration(input: PlanInput): Plan {
+  const names = chooseNames(input)
+  const leaving = input.survey.services.filter(({ stack }) => names.includes(stack))
+  const [notes, problems] = [new Set<string>(), new Set<string>()]
+  const planning: Planning = {
+    ...input,
+    leaving,
+    note: (text) => void notes.add(text),
+    refuse: (text) => void problems.add(text),
+  }
+  const moving = leaving.filter((service) => isRecreated(planning, service))
+  checkNames(planning, names)
+  checkNeighbours(planning)
+  const nodes = mapNodes(planning)
+  const { data, services } = planData(planning, moving, nodes)
+  const placed = planPlacement(planning, services, nodes)
+  const specs = moving.map(({ spec }) => spec)
+  const [networks, files] = [planNetworks(planning, specs), planFiles(planning, specs, names)]
+  return { names, leaving, ...placed, networks, files, data, nodes, notes: [...notes], problems: [...problems] }
+}
+
+function chooseNames({ survey, names, moved }: PlanInput): readonly string[] {
+  const all = [...new Set(survey.services.map(({ stack }) => stack))].filter((name) => !moved.includes(name))
+  const unknown = names.find((name) => !all.includes(name))
+  if (unknown === undefined && all.length > 0) return names.length > 0 ? [...new Set(names)] : all
+  const what = unknown === undefined ? 'no stack or Compose project to move' : `no stack or Compose project ${unknown}`
+  const advice = all.length > 0 ? `it has ${all.join(', ')}` : 'for a swarm, the first --from must be a manager'
+  throw notFound('stack', `Docker has ${what}; ${advice}`)
+}
+
+function isRecreated({ survey, note, refuse }: Planning, service: OldService): boolean {
+  const { name, spec, problems, tasks } = service
+  for (const { node } of tasks) {
+    const found = survey.nodes.find(({ id }) => id === node)
+    if (found?.found === undefined) refuse(describeUnreachable(found?.hostname ?? node))
+  }
+  if (isTraefik(service)) {
+    note(`${name} is replaced by Essaim's HTTP ingress`)
+    return false
+  }
+  if (spec.Mode?.ReplicatedJob ?? spec.Mode?.GlobalJob) {
+    if (service.original.running > 0) refuse(`the job ${name} is running; wait for its end`)
+    note(`${name} is a job, which would run again; it comes with your next "essaim stack deploy"`)
+    return false
+  }
+  for (const problem of problems) refuse(`${name}: ${problem}`)
+  if (spec.Mode?.Replicated?.Replicas === 0) note(`${name} does not run, and gets 0 replicas`)
+  else if (service.original.running === 0) note(`${name} has no running task, so the migration does not wait for it`)
+  for (const { HostIP, PublishedPort } of spec.EndpointSpec?.Ports ?? [])
+    if (HostIP && !HostIP.startsWith('127.')) note(`${name} keeps its port ${PublishedPort} for the address ${HostIP}`)
+  return true
+}
+
+function checkNames({ destination, leaving, refuse }: Planning, names: readonly string[]): void {
+  for (const { Spec } of destination.services) {
+    const stack = Spec.Labels?.[STACK_LABEL] ?? ''
+    if (names.includes(stack)) refuse(`the new cluster has a stack ${stack} already; remove it there`)
+    else if (leaving.some(({ name }) => name === Spec.Name))
+      refuse(`the new cluster has a service ${Spec.Name} already; remove it there`)
+  }
+}
+
+/** The networks of the two sides do not connect. Essaim's ingress replaces the one that leads to Traefik. */
+function checkNeighbours({ survey, leaving, moved, note, refuse }: Planning): void {
+  const staying = survey.services.filter((each) => !leaving.includes(each) && !moved.includes(each.stack))
+  const ofProxy = survey.services.filter(isTraefik).flatMap(({ spec }) => networksOf(spec))
+  const used = leaving.flatMap(({ spec }) => networksOf(spec)).filter((name) => !NODE_NETWORKS.includes(name))
+  for (const other of staying.filter((each) => !isTraefik(each))) {
+    const shared = networksOf(other.spec).find((name) => used.includes(name) && !ofProxy.includes(name))
+    if (shared !== undefined)
+      refuse(`${other.stack} uses the network ${shared} too; name it too, so that they move together`)
+    if (leaving.some(isTraefik) && hasRoutes(other))
+      refuse(`${other.stack} needs Traefik; move it first, or name it too`)
+  }
+  for (const container of survey.nodes.flatMap(({ found }) => found?.running ?? [])) {
+    const shared = Object.keys(container.NetworkSettings.Networks).find((name) => used.includes(name))
+    if (shared !== undefined && !survey.services.some(({ original }) => belongsTo(original, container)))
+      note(`the container ${container.Names[0]?.slice(1)} stays in Docker, and loses its neighbours on ${shared}`)
+  }
+}
+
+function planNetworks({ survey, destination, note, refuse }: Planning, specs: readonly ServiceSpec[]): readonly Tree[] {
+  const names = [...new Set(specs.flatMap(networksOf))].filter((name) => !NODE_NETWORKS.includes(name))
+  return names.flatMap((name) => {
+    const request = survey.networks.get(name)
+    if (destination.networks.some(({ Name }) => Name === name)) {
+      if (destination.networks.some(({ Name, isUsed }) => Name === name && isUsed))
+        note(`the network ${name} is shared with services that the new cluster has already`)
+      return []
+    }
+    if (request?.['Driver'] === 'overlay' || request?.['Driver'] === 'bridge') return [{ ...request, Scope: 'swarm' }]
+    refuse(`the network ${name} depends on the settings of its machines; create it in the new cluster first`)
+    return []
+  })
+}
+
+/** Returns the secrets and configs to create: those that the services use, and the others of their stacks. */
+function planFiles(planning: Planning, specs: readonly ServiceSpec[], names: readonly string[]): readonly OldFile[] {
+  const { survey, destination, owned, kept, refuse } = planning
+  const used = specs
+    .map(containerOf)
+    .flatMap(({ Secrets, Configs }) => [
+      ...(Secrets ?? []).map(({ SecretID }) => SecretID),
+      ...(Configs ?? []).map(({ ConfigID }) => ConfigID),
+    ])
+  return survey.files.filter(({ kind, id, spec: { Name, Labels, Templating } }) => {
+    if (!used.includes(id) && !names.includes(Labels?.[STACK_LABEL] ?? '')) return false
+    const exists = destination.files.includes(`${kind} ${Name}`)
+    if (exists && !owned.includes(id) && !kept.includes(Name))
+      refuse(`the new cluster has a ${kind} ${Name} already; remove it there, or use it with --keep ${Name}`)
+    if (!exists && kind === 'secret' && Templating)
+      refuse(
+        `the secret ${Name} is a template, which Docker never shows; create it in the new cluster, and add --keep ${Name}`,
+      )
+    return !exists
+  })
+}

@@ -1,0 +1,114 @@
+/** Looks at both sides, and says what a migration would do. */
+import type { HttpEnableRequest, HttpStatus } from '../../api-types/http.ts'
+import { EssaimError, messageOf } from '../../base/errors.ts'
+import { formatSize } from '../../base/units.ts'
+import { toLines } from '../output/releases.ts'
+import { renderTable } from '../output/table.ts'
+import { measure } from './copy.ts'
+import { chooseImage, type ImageChoice } from './images.ts'
+import { hasRoutes, isTraefik, sourceKey, type Measurement, type Plan, type Survey } from './model.ts'
+import { findRefusal, readDestination } from './new-side.ts'
+import { planMigration, type PlanInput } from './plan.ts'
+import type { Session } from './session.ts'
+import { takeSurvey } from './survey.ts'
+import { readTraefik, type TraefikSettings } from './traefik.ts'
+
+export interface Preparation {
+  readonly input: PlanInput & { readonly measurements: ReadonlyMap<string, Measurement> }
+  readonly plan: Plan
+  /** By the name of the service. */
+  readonly images: ReadonlyMap<string, ImageChoice>
+  readonly traefik: TraefikSettings | undefined
+  readonly http: HttpEnableRequest | undefined
+}
+
+export async function prepare(session: Session, names: readonly string[]): Promise<Preparation> {
+  const { source, target, helpers, journal, options, waiting } = session
+  const [survey, destination] = await Promise.all([takeSurvey(source), readDestination(target)])
+  const { owned, migrations } = journal.entries
+  const unmeasured = { ...options, survey, destination, names, owned, moved: migrations.flatMap((each) => each.names) }
+  const input = { ...unmeasured, measurements: await measure(helpers, planMigration(unmeasured).data, waiting) }
+  const plan = planMigration(input)
+  const recreated = plan.leaving.filter(({ name }) => plan.services.some(({ spec }) => spec.Name === name))
+  const images = new Map(
+    await Promise.all(recreated.map(async (each) => [each.name, await chooseImage(session, each)] as const)),
+  )
+  const problems = [...plan.problems]
+  for (const { spec, running } of plan.services)
+    if (running > 0 && images.get(spec.Name)?.isMissing)
+      problems.push(`${spec.Name}: neither Docker nor a registry has its image`)
+  const traefik = await findTraefik(session, survey, plan, problems)
+  const refusal = problems.length === 0 ? await findRefusal(target, plan) : undefined
+  const needsIngress = traefik !== undefined && !(await target.json<HttpStatus>('GET', '/http')).Enabled
+  const http = needsIngress ? traefik.enable : undefined
+  return { input, plan: { ...plan, problems: [...problems, ...(refusal ? [refusal] : [])] }, images, traefik, http }
+}
+
+/** Without Traefik's settings, a route could lose its protection. So that is a problem. */
+async function findTraefik({ source, options, waiting }: Session, survey: Survey, plan: Plan, problems: string[]) {
+  const proxies = survey.services.filter(
+    (each) => isTraefik(each) && each.original.running > 0 && !options.kept.includes(each.name),
+  )
+  const [proxy, second] = plan.leaving.some((each) => hasRoutes(each) || isTraefik(each)) ? proxies : []
+  if (proxy === undefined) return undefined
+  const advice = (name: string): string =>
+    `run "essaim http import" and "essaim http enable" yourself, and add --keep ${name}`
+  if (second) problems.push(`only one Traefik is imported; for ${second.name}, ${advice(second.name)}`)
+  try {
+    return await readTraefik(source, proxy, waiting)
+  } catch (error) {
+    if (!(error instanceof EssaimError)) throw error
+    problems.push(`cannot read the settings of ${proxy.name}: ${messageOf(error)}; ${advice(proxy.name)}`)
+    return undefined
+  }
+}
+
+export function formatPreparation({ source }: Session, { input, plan, images, traefik, http }: Preparation): string {
+  const route = (from: string): string => `${source.hostname(from)} -> ${plan.nodes.get(from)?.hostname}`
+  const sizes = plan.data.map((item) => input.measurements.get(sourceKey(item))?.bytes ?? 0)
+  const copies = new Map([...images.values()].map((image) => [image.copy?.id ?? image.reference, image]))
+  const rows = [
+    ...plan.services.map(({ spec, running }) => [
+      'service',
+      spec.Name,
+      running > 0 ? `pauses (${running} running)` : 'does not run',
+    ]),
+    ...plan.data.map((item, at) => [item.kind, item.target, `${formatSize(sizes[at] ?? 0)}, ${route(item.from)}`]),
+    ...[...copies.values()].map(({ reference, copy }) => [
+      'image',
+      reference.replace(/@.*/, ''),
+      copy ? `${formatSize(copy.bytes)}, copied` : 'from its registry',
+    ]),
+    ...plan.networks.map(({ Name }) => ['network', String(Name), '']),
+    ...plan.files.map(({ kind, spec }) => [kind, spec.Name, '']),
+    ...[...plan.nodeLabels].flatMap(([id, labels]) =>
+      Object.entries(labels).map((pair) => [
+        'label',
+        pair.join('='),
+        `on ${input.destination.nodes.find((node) => node.id === id)?.hostname}`,
+      ]),
+    ),
+    ...(traefik
+      ? [
+          [
+            'http',
+            "Traefik's settings",
+            `with ${traefik.certificates.length} certificates${http ? '; turns the ingress on' : ''}`,
+          ],
+        ]
+      : []),
+  ]
+  const total = [...sizes, ...[...copies.values()].map(({ copy }) => copy?.bytes ?? 0)].reduce((a, b) => a + b, 0)
+  const section = (title: string, lines: readonly string[]): readonly string[] =>
+    lines.length > 0 ? ['', title, ...lines.map((line) => `  - ${line}`)] : []
+  return toLines([
+    ...renderTable([['KIND', 'NAME', 'DETAILS'], ...rows])
+      .trimEnd()
+      .split('\n'),
+    '',
+    `Nodes: ${[...plan.nodes.keys()].map(route).join(', ')}`,
+    `${formatSize(total)} to copy, while the services keep running. Then they pause for the last changes and their start.`,
+    ...section('Good to know:', plan.notes),
+    ...section('Cannot move:', plan.problems),
+  ])
+}

@@ -1,0 +1,62 @@
+/** Opens both sides for one run of `essaim migrate`. */
+import type { SystemInfo } from '../../api-types/system.ts'
+import { failedPrecondition } from '../../base/errors.ts'
+import type { Cli } from '../command.ts'
+import { toLines } from '../output/releases.ts'
+import { registryAuthOf } from '../registry-auth.ts'
+import type { Waiting } from './calls.ts'
+import { Helpers } from './helper-containers.ts'
+import type { ImageAccess } from './images.ts'
+import { Journal } from './journal.ts'
+import type { PlanInput } from './plan.ts'
+import { clusterIdOf, Source } from './source.ts'
+
+export interface MigrateOptions extends Pick<PlanInput, 'nodePairs' | 'copiesFolders' | 'kept'> {
+  readonly from: readonly string[]
+  readonly isDryRun: boolean
+  /** Whether the user has agreed to all questions. */
+  readonly agrees: boolean
+  readonly sendsLogins: boolean
+  readonly timeoutMs: number
+}
+
+export interface Session extends ImageAccess {
+  readonly cli: Cli
+  readonly options: MigrateOptions
+  readonly helpers: Helpers
+  readonly journal: Journal
+  readonly waiting: Waiting
+  readonly say: (...lines: readonly string[]) => void
+}
+
+/** Runs `work` with the lock, and removes the helpers afterwards. */
+export async function withSession(
+  cli: Cli,
+  options: MigrateOptions,
+  work: (session: Session) => Promise<number>,
+): Promise<number> {
+  const [source, { endpoint }] = [new Source(options.from), cli.client()]
+  const target = endpoint.kind === 'ssh' ? source.reuseLogins(endpoint) : cli.client()
+  const waiting = { timeoutMs: options.timeoutMs, signal: cli.signal, now: () => cli.now() }
+  const helpers = new Helpers(source, target, waiting)
+  try {
+    const info = await target.json<SystemInfo>('GET', '/info')
+    await source.connect()
+    if (!info.Swarm.ControlAvailable || clusterIdOf(info) === source.id)
+      throw failedPrecondition(
+        'migrate-target',
+        `${target.endpoint.url} is no manager of the new cluster. Give Docker's address to --from, and choose the cluster with "essaim context use"`,
+      )
+    cli.stderr.write('Look at both sides\n')
+    await helpers.start()
+    const journal = new Journal(target, source.id, () => helpers.requireLock())
+    await journal.load()
+    const loginOf = (image: string) =>
+      options.sendsLogins ? { 'X-Registry-Auth': registryAuthOf(cli.configDir, image, 'anonymous') } : {}
+    const say = (...lines: readonly string[]): void => void cli.stdout.write(toLines(lines))
+    return await work({ cli, options, source, target, helpers, journal, waiting, loginOf, say })
+  } finally {
+    await helpers.stop()
+    source.close()
+  }
+}

@@ -1,0 +1,104 @@
+/** Returns to Docker: removes the new services, and starts the old ones on the data that they have left. */
+import type { SwarmVolume } from '../../api-types/volumes.ts'
+import { failedPrecondition, messageOf, notFound } from '../../base/errors.ts'
+import { STACK_LABEL } from '../../base/stack-labels.ts'
+import { confirmed } from '../confirm.ts'
+import { describeWrites } from './copy.ts'
+import type { Migration } from './journal.ts'
+import { targetKey, type DataItem } from './model.ts'
+import { listServices, removeServices } from './new-side.ts'
+import { requireOld, startOld } from './old-side.ts'
+import type { Session } from './session.ts'
+
+/** A short time limit for the new tasks must not cut the way back short. */
+const MIN_TIMEOUT_MS = 120_000
+
+export const undoCommand = ({ options }: Session, names: readonly string[]): string =>
+  ['essaim migrate --undo', ...options.from.map((url) => `--from ${url}`), ...names].join(' ')
+
+/** Returns the exit status. */
+export async function undo(session: Session, wanted: readonly string[]): Promise<number> {
+  const { cli, source, journal, options, say } = session
+  const { migrations } = journal.entries
+  const unknown = wanted.find((name) => !migrations.some(({ names }) => names.includes(name)))
+  if (unknown !== undefined || wanted.length === 0) {
+    const moved = migrations.flatMap(({ names }) => names).join(', ') || 'nothing'
+    throw notFound(
+      'stack',
+      `${unknown === undefined ? 'name what should go back' : `${unknown} has not moved from there`}; this cluster has got: ${moved}`,
+    )
+  }
+  const chosen = migrations.filter(({ names }) => names.some((name) => wanted.includes(name)))
+  const names = chosen.flatMap((each) => each.names)
+  if (names.some((name) => !wanted.includes(name)))
+    throw failedPrecondition(
+      'migrate-together',
+      `these have moved together, and go back together: ${undoCommand(session, names)}`,
+    )
+  const losses: string[] = []
+  for (const migration of chosen.filter(({ phase }) => phase === 'open' || phase === 'moved')) {
+    await requireOld(source, migration.originals, migration.data)
+    losses.push(...(await listLosses(session, migration)))
+  }
+  const title = 'Docker has the data as it was before the move. These writes would be lost:'
+  say(
+    ...(losses.length > 0
+      ? [title, ...losses.map((text) => `  - ${text}`)]
+      : ['No write to a copied volume or folder would be lost.']),
+  )
+  if (options.isDryRun) return 0
+  if (losses.length > 0 && !options.agrees && !(cli.stdin.isTTY && (await confirmed(cli, 'Go back all the same?'))))
+    throw failedPrecondition('unconfirmed', 'Nothing was changed. If this is what you want, add --yes')
+  for (const migration of chosen) await goBack(session, migration)
+  say(
+    `${names.join(', ')} runs in Docker again. The copies stay in the new cluster, until another migration overwrites them.`,
+  )
+  return 0
+}
+
+async function listLosses(
+  { target, helpers, waiting }: Session,
+  { data, clocks }: Migration,
+): Promise<readonly string[]> {
+  const volumes = await target.json<SwarmVolume[]>('GET', '/swarm/volumes')
+  const isInPlace = ({ kind, target: name, to }: DataItem): boolean =>
+    kind === 'folder' || volumes.some(({ Name, NodeID }) => Name === name && NodeID === to)
+  const whole = ({ target: name, to }: DataItem): string =>
+    `${name}: all changes since ${new Date(Number(clocks[to]) * 1_000).toISOString()}`
+  const present = data.filter(isInPlace)
+  const found = await describeWrites(helpers, present, clocks, waiting).catch((error: unknown) => {
+    waiting.signal.throwIfAborted()
+    return present.map((item) => `${whole(item)} (they cannot be listed: ${messageOf(error)})`)
+  })
+  return [...found, ...data.filter((item) => !isInPlace(item)).map(whole)]
+}
+
+/** Continues after an interrupt signal, because neither side serves meanwhile. */
+export async function goBack(session: Session, migration: Migration): Promise<void> {
+  const { source, target, journal, say } = session
+  const { names, services, originals, data, http } = migration
+  const timeoutMs = Math.max(session.waiting.timeoutMs, MIN_TIMEOUT_MS)
+  const waiting = { ...session.waiting, timeoutMs, signal: new AbortController().signal }
+  try {
+    // That includes the services which a stack has got since.
+    const own = (await listServices(target)).filter(
+      ({ Spec }) =>
+        names.includes(Spec.Labels?.[STACK_LABEL] ?? '') || services.some(({ spec }) => spec.Name === Spec.Name),
+    )
+    const removed = [...new Set([...migration.removed, ...own.map(({ ID }) => ID)])]
+    await journal.record(names, { ...migration, phase: 'undoing', removed })
+    if (own.length > 0) say(`Remove ${own.map(({ Spec }) => Spec.Name).join(', ')} from the new cluster`)
+    await removeServices(target, removed, waiting)
+    // On the same machines, Traefik needs its ports back.
+    if (http && journal.entries.migrations.length === 1 && (await listServices(target)).length === 0)
+      await target.json('POST', '/http/disable')
+    say('Start the old tasks')
+    await startOld(source, originals, waiting)
+    await journal.record(names, undefined, [...journal.entries.owned, ...data.map(targetKey)])
+  } catch (error) {
+    const advice = `Neither side may be serving. Try again with: ${undoCommand(session, names)}`
+    throw failedPrecondition('migrate-undo', `cannot go back to Docker: ${messageOf(error)}\n${advice}`, {
+      cause: error,
+    })
+  }
+}

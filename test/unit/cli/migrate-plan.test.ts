@@ -1,0 +1,203 @@
+/** What `essaim migrate` plans for swarms whose nodes have volumes of the same names. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import fc from 'fast-check'
+import type { Mount } from '../../../src/api-types/containers.ts'
+import type { ServiceSpec } from '../../../src/api-types/swarm.ts'
+import type { SwarmVolume, Volume } from '../../../src/api-types/volumes.ts'
+import {
+  sourceKey,
+  targetKey,
+  type Machine,
+  type Measurement,
+  type OldService,
+} from '../../../src/cli/migrate/model.ts'
+import { planMigration, type PlanInput } from '../../../src/cli/migrate/plan.ts'
+
+const machine = (id: string, more: Partial<Machine> = {}): Machine => ({
+  ...{
+    id,
+    hostname: id,
+    address: id,
+    role: 'worker',
+    architecture: 'x86_64',
+    labels: {},
+    engineLabels: {},
+    isActive: true,
+  },
+  ...more,
+})
+const OLD = ['old1', 'old2', 'old3']
+const VOLUMES = ['a', 'b', 'a1', 'a2', 'a3'].map((Name) => ({ Name, Driver: 'local' }) as Volume)
+const volume = (Source: string): Mount => ({ Type: 'volume', Source, Target: `/${Source}` })
+const folder = (Source: string): Mount => ({ Type: 'bind', Source, Target: '/folder' })
+
+function service(
+  name: string,
+  nodes: readonly string[],
+  task: NonNullable<ServiceSpec['TaskTemplate']>,
+  firstSlot = 1,
+): OldService {
+  const spec = { Name: name, TaskTemplate: task, Mode: { Replicated: { Replicas: nodes.length } } }
+  const tasks = nodes.map((node, at) => ({ node, slot: at + firstSlot, isRunning: true, container: undefined }))
+  return {
+    name,
+    stack: name,
+    spec,
+    tasks,
+    problems: [],
+    original: { kind: 'swarm', id: name, name, spec, nodes, running: nodes.length },
+  }
+}
+const mounting = (name: string, nodes: readonly string[], ...Mounts: Mount[]): OldService =>
+  service(name, nodes, { ContainerSpec: { Mounts } })
+
+function plan(
+  services: readonly OldService[],
+  {
+    nodes = 3,
+    volumes = [] as SwarmVolume[],
+    ...input
+  }: Partial<PlanInput> & { nodes?: number; volumes?: SwarmVolume[] } = {},
+) {
+  return planMigration({
+    survey: {
+      nodes: OLD.map((id) => ({
+        ...machine(id, { engineLabels: { zone: id } }),
+        found: { volumes: VOLUMES, running: [] },
+      })),
+      ...{ services, networks: new Map([['back', { Driver: 'overlay' }]]), files: [] },
+    },
+    destination: {
+      nodes: ['new1', 'new2', 'new3'].slice(0, nodes).map((id) => machine(id)),
+      services: [],
+      volumes,
+      networks: [],
+      files: [],
+    },
+    ...{ names: [], moved: [], owned: [], nodePairs: [], copiesFolders: true, kept: [], ...input },
+  })
+}
+
+test("a plan is refused, or each task's data has a place of its own and overwrites nothing", () => {
+  const sketch = fc.tuple(fc.array(fc.constantFrom(...OLD), { minLength: 1, maxLength: 3 }), fc.subarray(['a', 'b']))
+  const present = fc.subarray(['a@new1', 'a@new2', 'b@new1'], { maxLength: 1 })
+  let accepted = 0
+  fc.assert(
+    fc.property(
+      fc.array(sketch, { minLength: 1, maxLength: 3 }),
+      fc.integer({ min: 1, max: 3 }),
+      present,
+      (sketches, nodes, existing) => {
+        const services = sketches.map(([on, names], at) => mounting(`s${at}`, on, ...names.map(volume)))
+        const volumes = existing.map((key) => ({ Name: key[0], NodeID: key.slice(2) }) as SwarmVolume)
+        const { problems, data, services: planned } = plan(services, { nodes, volumes })
+        if (problems.length > 0) return
+        accepted += 1
+        const used = new Set(
+          sketches.flatMap(([on, names]) => on.flatMap((from) => names.map((source) => sourceKey({ source, from })))),
+        )
+        assert.deepEqual(data.map(sourceKey).sort(), [...used].sort())
+        assert.equal(new Set(data.map(targetKey)).size, data.length)
+        assert.ok(data.every(({ target }) => !volumes.some(({ Name }) => Name === target)))
+        for (const [at, [on, names]] of sketches.entries()) {
+          const holders = new Set(
+            data.filter(({ from, source }) => on.includes(from) && names.includes(source)).map(({ to }) => to),
+          )
+          assert.deepEqual(new Set(planned[at]!.nodes), holders)
+          // The scheduler spreads replicas, so those that have shared a volume need a constraint.
+          if (holders.size > 0 && holders.size < Math.min(on.length, nodes))
+            assert.notDeepEqual(planned[at]!.spec.TaskTemplate?.Placement?.Constraints, [])
+        }
+      },
+    ),
+    { numRuns: 300 },
+  )
+  assert.ok(accepted > 30)
+})
+
+test('constraints follow the nodes, and labels of engines become labels of nodes', () => {
+  const Constraints = ['node.hostname==OLD2', 'node.id != old1', 'engine.labels.zone == old2']
+  const { services, nodeLabels, problems } = plan([service('db', ['old2'], { Placement: { Constraints } })], {
+    nodePairs: ['old2=new3', 'old1=new1'],
+  })
+  assert.deepEqual(problems, [])
+  assert.deepEqual(services[0]!.spec.TaskTemplate?.Placement?.Constraints, [
+    'node.hostname == new3',
+    'node.id != new1',
+    'node.labels.zone == old2',
+  ])
+  assert.deepEqual(nodeLabels.get('new3'), { zone: 'old2' })
+})
+
+test('the volumes of slots with a gap go to the slots of the new service', () => {
+  const { data } = plan([
+    service('db', ['old1', 'old2'], { ContainerSpec: { Mounts: [volume('a{{.Task.Slot}}')] } }, 2),
+  ])
+  assert.deepEqual(
+    data.map(({ source, target }) => `${source} ${target}`),
+    ['a2 a1', 'a3 a2'],
+  )
+})
+
+test('a folder of the system is never copied', () => {
+  for (const path of [
+    '/',
+    '/etc',
+    '/etc/',
+    '/proc',
+    '/var/run/docker.sock',
+    '/etc/localtime',
+    '/var/lib/docker/containers',
+  ])
+    assert.deepEqual(plan([mounting('agent', ['old1'], folder(path))]).data, [], path)
+})
+
+const measured = (onTarget: NonNullable<Measurement['onTarget']>) =>
+  new Map([['/srv@old1', { bytes: 1, isEmpty: false, isFile: false, onTarget }]])
+const onBack = (name: string): OldService => service(name, ['old1'], { Networks: [{ Target: 'back' }] })
+const REFUSALS: readonly (readonly [string, readonly OldService[], Partial<PlanInput>, RegExp])[] = [
+  [
+    'a stack that shares a network with one that stays',
+    [onBack('a'), onBack('b')],
+    { names: ['a'] },
+    /b uses the network back too/,
+  ],
+  [
+    'a folder without consent',
+    [mounting('a', ['old1'], folder('/srv'))],
+    { copiesFolders: false, measurements: measured('nothing') },
+    /--host-folders/,
+  ],
+  [
+    'a folder that has files on the new node',
+    [mounting('a', ['old1'], folder('/srv'))],
+    { measurements: measured('files') },
+    /exists on new1 too/,
+  ],
+  [
+    'a volume that is named after its task',
+    [mounting('a', ['old1'], volume('{{.Task.ID}}'))],
+    {},
+    /write a fixed name/,
+  ],
+  [
+    'a service without tasks whose volume is on several nodes',
+    [mounting('a', [], volume('a'))],
+    {},
+    /which node has its data/,
+  ],
+  [
+    'data on a node that does not meet the constraints',
+    [
+      service('a', ['old1'], {
+        ContainerSpec: { Mounts: [volume('a')] },
+        Placement: { Constraints: ['node.role == manager'] },
+      }),
+    ],
+    {},
+    /does not meet/,
+  ],
+]
+for (const [name, services, input, expected] of REFUSALS)
+  test(`${name} is refused`, () => assert.match(plan(services, input).problems.join('\n'), expected))
