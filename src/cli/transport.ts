@@ -20,7 +20,7 @@ async function createRequest(endpoint: EngineEndpoint, options: RequestOptions):
     case 'unix':
       return httpRequest({ ...options, socketPath: endpoint.path, agent: false })
     case 'ssh': {
-      if (endpoint.agent) return httpRequest({ ...options, agent: endpoint.agent }).on('error', () => undefined)
+      if (endpoint.agent) return httpRequest({ ...options, agent: endpoint.agent })
       const tunnel = await dialThroughSsh(endpoint.destination)
       // Do not set `agent` here. With it, Node ignores `createConnection`.
       return httpRequest({ ...options, createConnection: () => tunnel })
