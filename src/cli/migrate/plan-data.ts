@@ -178,7 +178,12 @@ function planMount(context: Context, place: TaskMount): PlannedMount {
   return volume === undefined ? { mount } : planVolumeMount(context, mount, item, volume)
 }
 
-function planVolumeMount(context: Context, mount: Mount, item: DataItem, { Name: source, Driver, Options }: Volume): PlannedMount {
+function planVolumeMount(
+  context: Context,
+  mount: Mount,
+  item: DataItem,
+  { Name: source, Driver, Options }: Volume,
+): PlannedMount {
   if (Driver === 'local' && Object.keys(Options ?? {}).length === 0)
     return { mount, use: planVolume(context, item, (mount.Source ?? '').includes('.Node.')) }
   // A node creates the volume as the mount says. In Docker, somebody may have created it by hand.
