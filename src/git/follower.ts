@@ -14,8 +14,9 @@ import { listBranches, parseToken, readHostKey, type RepositoryCall } from './re
 import { sendStatus } from './statuses.ts'
 
 const POLL_MS = 60_000
-/** With many repositories, each waits longer, so that the cluster looks at one in this time. A look starts git. */
-const POLL_SPACING_MS = 12_000
+/** A look starts git and a TLS connection. So each repository beyond this number makes all of them wait longer. */
+const POLLED_EACH_MINUTE = 10
+const POLL_SPACING_MS = 25_000
 /** While a release that somebody else has started is in progress, and after a failed call to the manager. */
 const RETRY_MS = 2_000
 /** Each checkout may take 2 GiB of the disk, and as much memory. Further ones wait. */
@@ -29,7 +30,7 @@ export class Followers {
   readonly #stopping = new Set<Promise<void>>()
 
   private constructor(parts: GitComponents) {
-    const pollMs = (): number => Math.max(POLL_MS, this.#followers.size * POLL_SPACING_MS)
+    const pollMs = (): number => POLL_MS + Math.max(0, this.#followers.size - POLLED_EACH_MINUTE) * POLL_SPACING_MS
     this.#shared = { ...parts, pollMs, looks: new Lanes(LOOKS_AT_ONCE), checkouts: new Lanes(CHECKOUTS_AT_ONCE) }
   }
 

@@ -2,7 +2,7 @@
  * Deploying from git, on one manager: the time from a webhook to the new page, the first request to a sleeping preview
  * with PostgreSQL, and the processor time of repositories without changes. The server is git's `http-backend`, over HTTPS.
  *
- *     npm run bench -- git [STACKS [PREVIEWS [SECONDS]]] [--json]     default: 100 stacks, 20 previews, 1200 s
+ *     npm run bench -- git [STACKS [PREVIEWS [SECONDS]]] [--json]     default: 100 stacks, 20 previews, 2400 s
  */
 import { readFileSync } from 'node:fs'
 import { setTimeout as delay } from 'node:timers/promises'
@@ -11,7 +11,7 @@ import { eventually } from '../kit/cluster.ts'
 import { databaseFiles, GitScene } from '../kit/git.ts'
 import { median, print, row } from './kit/rows.ts'
 
-const [stacks = 100, previews = 20, seconds = 1_200] = process.argv
+const [stacks = 100, previews = 20, seconds = 2_400] = process.argv
   .slice(2)
   .filter((word) => /^\d+$/.test(word))
   .map(Number)
