@@ -29,11 +29,9 @@ const INTENDED = (/^## Swarm mode\n[^]*?(?=^## )/m.exec(PAGE)?.[0] ?? '')
   .split('\n')
   .flatMap((row) => /^\|.*\|(.*)\|$/.exec(row)?.[1]?.match(/(?<=`)\w[^`]*(?=`)/g) ?? [])
 
-const assertIntended = (differences: readonly string[]): void =>
-  assert.deepEqual(
-    [...new Set(differences)].filter((each) => !INTENDED.some((start) => each.startsWith(start))).sort(),
-    [],
-  )
+const listUnintended = (differences: readonly string[]): readonly string[] =>
+  [...new Set(differences)].filter((each) => !INTENDED.some((start) => each.startsWith(start))).sort()
+const assertIntended = (differences: readonly string[]): void => assert.deepEqual(listUnintended(differences), [])
 
 let cluster: TestCluster
 /** Of dockerd, and of essaimd. */
@@ -123,8 +121,8 @@ async function tryObject(socket: string, kind: Kind, body: Json): Promise<{ stat
   const path = `/${route}/${encodeURIComponent(String(created.body['ID'] ?? created.body['Id'] ?? created.body['Name']))}`
   const read = async (): Promise<Json | false> => {
     const { body: found } = await call(socket, 'GET', path)
-    // dockerd allocates an overlay after its reply.
-    return (kind !== 'networks' || found['Driver'] !== '') && found
+    // Both allocate an overlay after their reply.
+    return (kind !== 'networks' || (found['Driver'] !== '' && JSON.stringify(found).includes('Gateway'))) && found
   }
   const stored = await eventually('the object', read, 10_000)
   const again = await create()
@@ -168,7 +166,9 @@ async function survey(socket: string): Promise<{ readonly taskId: string; readon
 
 test(`a generated update replaces the same tasks, and their containers see the same (seed ${SEED})`, async () => {
   const Env = TEMPLATES.map((template, index) => `T${index}=${template}`)
-  const config = { Name: 'page', Data: btoa(`${TEMPLATES.join('\n')} {{env "T0"}}\n`), Templating: { Name: 'golang' } }
+  // In a config, dockerd leaves the platform empty.
+  const texts = TEMPLATES.filter((template) => !template.includes('Platform'))
+  const config = { Name: 'page', Data: btoa(`${texts.join('\n')} {{env "T0"}}\n`), Templating: { Name: 'golang' } }
   await onBoth(async (socket) => {
     const { body } = await call(socket, 'POST', '/configs/create', config)
     const File = { Name: '/config', UID: '0', GID: '0', Mode: 0o444 }
@@ -202,7 +202,7 @@ test(`a generated update replaces the same tasks, and their containers see the s
     for (let attempt = 0, agreed = 0; attempt < 12 && agreed < 2; attempt += 1) {
       last = await onBoth(survey)
       const [theirs, ours] = last.map(({ taskId, seen }, at) => ({ replaced: taskId !== earlier[at]?.taskId, seen }))
-      found = compare(`update of ${formatChoices([choice])} `, theirs, ours)
+      found = listUnintended(compare(`update of ${formatChoices([choice])}`, theirs, ours))
       agreed = found.length === 0 ? agreed + 1 : 0
     }
     differences.push(...found)
