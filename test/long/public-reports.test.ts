@@ -46,15 +46,15 @@ const REPORTS: Readonly<Record<string, string>> = {
   'compose 11843: an env_file may be optional': `deploy n 'env_file: [{ path: ./missing, required: false }]'`,
   'moby 41923: a stack has its ulimits': `deploy o 'ulimits: { nofile: { soft: 512, hard: 900 }, core: 0 }'
     same "$(inside o_app 'ulimit -n; ulimit -Hn; ulimit -c' | xargs)" '512 900 0'`,
-  'moby 15952: the old name of a renamed container is free': `docker run -d --name p demo:1 sleep 999; docker rename p p2; docker run --name p demo:1 true`,
-  "moby 30090: a container in another's network can be renamed": `docker run -d --name q demo:1 sleep 999
-    docker run -d --name q2 --net container:q demo:1 sleep 999; docker rename q2 q3; docker exec q3 true`,
+  'moby 15952: the old name of a renamed container is free': `docker run -d --name p1 demo:1 sleep 999; docker rename p1 p2; docker run --name p1 demo:1 true`,
+  "moby 30090: a container in another's network can be renamed": `docker run -d --name q1 demo:1 sleep 999
+    docker run -d --name q2 --net container:q1 demo:1 sleep 999; docker rename q2 q3; docker exec q3 true`,
   'moby 33661: network connect adds an alias to a created container': `docker network create -d overlay --attachable r
     for n in 1 2; do docker create --network r --name r$n demo:1 sleep 999; docker network connect --alias alias$n r r$n; docker start r$n; done
     until_ok docker exec r1 nslookup -type=a alias2.`,
   'libnetwork 1548: an alias may equal the name': `docker network create s; docker run -d --net s --net-alias s1 --name s1 demo:1 sleep 999
     same "$(docker run --net s demo:1 nslookup -type=a s1. | grep -c '^Name')" 1`,
-  'moby 9998: cp reads the real /etc/hostname': `docker run -d --name t --hostname tee demo:1 sleep 999; docker cp t:/etc/hostname name; same "$(cat name)" tee`,
+  'moby 9998: cp reads the real /etc/hostname': `docker run -d --name t1 --hostname tee demo:1 sleep 999; docker cp t1:/etc/hostname name; same "$(cat name)" tee`,
 }
 
 let cluster: TestCluster
