@@ -226,7 +226,10 @@ test('the cluster upgrades from its repository without the laptop, and loses no 
     }),
   )
   await assertVersion(NEXT_VERSION)
-  assert.match((await onEach('journalctl --no-pager --grep raise-feature-level || true')).join(), /raise-feature-level/)
+  assert.match(
+    (await onEach('grep raise-feature-level /var/lib/essaim/manager.log || true')).join(),
+    /raise-feature-level/,
+  )
   assert.match(await laptop('essaim swarm upgrade --undo', 1), /is complete/)
   assert.match(await laptop(`essaim swarm upgrade --package ${release.current}`, 1), /is older than the installed/)
   await laptop('essaim swarm upgrade --undo')
