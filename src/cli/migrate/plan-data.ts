@@ -246,7 +246,7 @@ function planFolder(context: Context, volume: DataItem): Use | undefined {
   const item = { ...volume, ...paths, isFile: measured?.isFile ?? false }
   const [name, keep] = [describe(context, item), `use what its new node has with --keep ${item.source}`]
   if (measured?.onTarget === 'same') {
-    note(`${name} stays where it is, so the new tasks write to it`)
+    note(`${name} is not copied: the new tasks use it where it is`)
     return { item, isCopied: false, needsPin: true }
   }
   const isUsed = destination.services.some(({ Spec }) => mountsOf(Spec).some(({ Source }) => Source === item.target))
