@@ -31,7 +31,7 @@ export async function trace(
   proxy: TracedProxy,
   { url, shows = () => true, ...request }: TraceRequest,
 ): Promise<readonly TraceStep[]> {
-  const isShown: Shown = ({ source, targets }) => [source, ...targets].every(({ stack = '' }) => shows(stack))
+  const isShown: Shown = ({ source, targets }) => [source, ...targets].every(({ stack }) => shows(stack))
   const scheme = url.protocol === 'https:' ? 'https' : 'http'
   const headers = { ...request.headers, host: url.host }
   const probe: Probe = { ...request, scheme, headers, path: url.pathname + url.search }
