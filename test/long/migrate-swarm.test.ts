@@ -55,9 +55,10 @@ const FILES = String.raw`cd "$1"; hostname >node; echo old >same-size; touch -d 
   python3 -c 'import os; os.setxattr("tagged", "user.colour", b"blue"); os.setxattr("tagged", "security.capability", bytes([1,0,0,2,0,4]+[0]*14))
 os.setxattr("node", "system.posix_acl_access", bytes.fromhex("02000000 01000600ffffffff 0200040007000000 04000400ffffffff 10000400ffffffff 20000000ffffffff"))'`
 
-/** tar is the judge: an archive of equal trees is equal. */
-const FINGERPRINT = `cd "$1"; find . -printf '%p %y %m %U:%G %n %T@ %l\\n' | sort; [ "$(du -sm . | cut -f 1)" -lt 9 ]
-  tar -c --sort=name --numeric-owner --xattrs --xattrs-include='*' --pax-option=exthdr.name=x,delete=atime,delete=ctime . | sha256sum`
+/** Describes a tree: metadata, attributes with ACLs, and contents. Fails if the holes were filled. */
+const FINGERPRINT = String.raw`cd "$1"; find . -printf '%p %y %m %U:%G %n %T@ %l\n' | sort; [ "$(du -sm . | cut -f 1)" -lt 9 ]
+  find . -print0 | sort -z | xargs -0 getfattr --no-dereference --dump --match=- --encoding=hex
+  find . -type f -print0 | sort -z | xargs -0 cksum`
 
 let cluster: TestCluster
 let laptop: Laptop
