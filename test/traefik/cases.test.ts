@@ -400,6 +400,24 @@ both(
   ],
 )
 
+both(
+  'without an import, a router without tls does not outrank a guard with tls',
+  {
+    static: { entryPoints: { web: { address: ':80' }, websecure: { address: ':443' } } },
+    withoutImport: true,
+    services: {
+      site: { ...ruled('site', 'Host(`a.test`)')['site'], 'routers.site.priority': '100' },
+      admin: { ...guarded('admin', PASSWORD, 'Host(`a.test`) && PathPrefix(`/admin`)')['admin'], 'routers.admin.tls': 'true' },
+    },
+  },
+  [
+    get('a.test/'),
+    get('https://a.test/admin', 401),
+    get('https://a.test/admin', 200, AS_ANN),
+    get('https://a.test/', 200, { differs: WITHOUT_TLS }),
+  ],
+)
+
 const via = (client: string, ...hops: string[]): Partial<Case> => ({
   client,
   headers: { 'x-forwarded-for': hops },

@@ -94,14 +94,17 @@ const visit: fc.Arbitrary<Request[]> = fc
     return ['http', 'https'].map((scheme) => ({ url: `${scheme}://${host}${path}`, client, headers }))
   })
 
+const NOT_IMPORTED = { static: { entryPoints: { web: { address: ':80' }, websecure: { address: ':443' } } }, withoutImport: true }
+
 const isRefused = ({ status }: Outcome): boolean => status === 401 || status === 403
 
 for (let seed = SEED; seed < SEED + ROUNDS; seed += 1) {
   test(`no generated request passes by a guard that Traefik applies (seed ${seed})`, async () => {
-    const [generated] = fc.sample(setUp, { seed, numRuns: 1 })
-    const results = await compare(generated!, fc.sample(visit, { seed, numRuns: VISITS }).flat())
+    const [sampled] = fc.sample(setUp, { seed, numRuns: 1 })
+    const generated = seed % 2 === 0 ? { ...sampled!, ...NOT_IMPORTED } : sampled!
+    const results = await compare(generated, fc.sample(visit, { seed, numRuns: VISITS }).flat())
     const labelsOf = ({ received }: Outcome) =>
-      generated!.services[`r${Number(received?.task.split('.')[3]) - 1}`] ?? {}
+      generated.services[`r${Number(received?.task.split('.')[3]) - 1}`] ?? {}
     const faults = results.filter(({ request, traefik, essaim }, at) => {
       if (request.url.startsWith('http:')) return traefik.status !== essaim.status && traefik.status !== 404
       if (essaim.received === undefined || traefik.received !== undefined) return false
@@ -112,7 +115,7 @@ for (let seed = SEED; seed < SEED + ROUNDS; seed += 1) {
     const lines = faults.map(({ request, traefik, essaim }) =>
       JSON.stringify([request, traefik.status, essaim.status, labelsOf(essaim)]),
     )
-    const advice = `${JSON.stringify(generated!.static)}\nrun it again: npm run test:traefik -- 1 ${seed}`
+    const advice = `${JSON.stringify(generated.static)}\nrun it again: npm run test:traefik -- 1 ${seed}`
     assert.ok(faults.length === 0, `${lines.join('\n')}\n${advice}`)
     assert.ok(results.some(({ traefik }) => isRefused(traefik)) && results.some(({ essaim }) => essaim.received))
   })

@@ -21,6 +21,8 @@ export interface SetUp {
   /** Traefik's static configuration, and its dynamic file. Essaim imports both. */
   readonly static?: Readonly<Record<string, unknown>>
   readonly dynamic?: Readonly<Record<string, unknown>>
+  /** Essaim gets only the labels. */
+  readonly withoutImport?: boolean
 }
 
 export interface Request {
@@ -75,7 +77,7 @@ export async function withBoth<T>(
   }
   writeFileSync(file('traefik.yml'), stringify(all))
   writeFileSync(file('dynamic.yml'), stringify(setUp.dynamic ?? {}))
-  return { traefik: await withTraefik(services, visits), essaim: await withEssaim(services, visits) }
+  return { traefik: await withTraefik(services, visits), essaim: await withEssaim(setUp, services, visits) }
 }
 
 async function withTraefik<T>(services: readonly TestService[], visits: (send: Send) => Promise<T>): Promise<T> {
@@ -124,11 +126,11 @@ async function serveLabels(services: readonly TestService[]): Promise<Server> {
   return server
 }
 
-async function withEssaim<T>(services: readonly TestService[], visits: (send: Send) => Promise<T>): Promise<T> {
+async function withEssaim<T>({ withoutImport }: SetUp, services: readonly TestService[], visits: (send: Send) => Promise<T>): Promise<T> {
   const values = { ...readTraefikFile(file('traefik.yml'), {}), ...readTraefikFile(file('dynamic.yml'), {}) }
   const imported = { ...importedService(addImport({}, values).labels), addresses: [] }
   await using node = new TestProxy()
-  await node.serve([imported, ...services])
+  await node.serve(withoutImport ? services : [imported, ...services])
   await eventually('the outside server to be looked up', async () => {
     const { Routes } = await node.proxy.report()
     return Routes.every(({ ID, Tasks, Problem }) => !ID.startsWith('@file/') || Tasks > 0 || Problem !== '')
