@@ -407,7 +407,10 @@ both(
     withoutImport: true,
     services: {
       site: { ...ruled('site', 'Host(`a.test`)')['site'], 'routers.site.priority': '100' },
-      admin: { ...guarded('admin', PASSWORD, 'Host(`a.test`) && PathPrefix(`/admin`)')['admin'], 'routers.admin.tls': 'true' },
+      admin: {
+        ...guarded('admin', PASSWORD, 'Host(`a.test`) && PathPrefix(`/admin`)')['admin'],
+        'routers.admin.tls': 'true',
+      },
     },
   },
   [

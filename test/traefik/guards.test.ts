@@ -94,7 +94,10 @@ const visit: fc.Arbitrary<Request[]> = fc
     return ['http', 'https'].map((scheme) => ({ url: `${scheme}://${host}${path}`, client, headers }))
   })
 
-const NOT_IMPORTED = { static: { entryPoints: { web: { address: ':80' }, websecure: { address: ':443' } } }, withoutImport: true }
+const NOT_IMPORTED = {
+  static: { entryPoints: { web: { address: ':80' }, websecure: { address: ':443' } } },
+  withoutImport: true,
+}
 
 const isRefused = ({ status }: Outcome): boolean => status === 401 || status === 403
 
@@ -103,8 +106,7 @@ for (let seed = SEED; seed < SEED + ROUNDS; seed += 1) {
     const [sampled] = fc.sample(setUp, { seed, numRuns: 1 })
     const generated = seed % 2 === 0 ? { ...sampled!, ...NOT_IMPORTED } : sampled!
     const results = await compare(generated, fc.sample(visit, { seed, numRuns: VISITS }).flat())
-    const labelsOf = ({ received }: Outcome) =>
-      generated.services[`r${Number(received?.task.split('.')[3]) - 1}`] ?? {}
+    const labelsOf = ({ received }: Outcome) => generated.services[`r${Number(received?.task.split('.')[3]) - 1}`] ?? {}
     const faults = results.filter(({ request, traefik, essaim }, at) => {
       if (request.url.startsWith('http:')) return traefik.status !== essaim.status && traefik.status !== 404
       if (essaim.received === undefined || traefik.received !== undefined) return false

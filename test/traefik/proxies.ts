@@ -126,7 +126,11 @@ async function serveLabels(services: readonly TestService[]): Promise<Server> {
   return server
 }
 
-async function withEssaim<T>({ withoutImport }: SetUp, services: readonly TestService[], visits: (send: Send) => Promise<T>): Promise<T> {
+async function withEssaim<T>(
+  { withoutImport }: SetUp,
+  services: readonly TestService[],
+  visits: (send: Send) => Promise<T>,
+): Promise<T> {
   const values = { ...readTraefikFile(file('traefik.yml'), {}), ...readTraefikFile(file('dynamic.yml'), {}) }
   const imported = { ...importedService(addImport({}, values).labels), addresses: [] }
   await using node = new TestProxy()

@@ -116,8 +116,8 @@ function chooseVersion(draft: Draft, kind: PayloadKind, spec: SecretSpec) {
   const base = nameOf({ spec })
   const versions = listVersions(draft, kind, base)
   const same = versions.find((file) => hasData(file, spec) && !isForeign(draft, file))
-  const number = (versions[0] ? versionOf(versions[0], base) : 0) + 1
-  const name = same ? nameOf(same) : number === 1 ? base : `${base}_v${number}`
+  const number = findNextVersion(draft, kind, base, versions)
+  const name = same ? nameOf(same) : toVersionName(base, number)
   if (name !== base && name.length > MAX_NAME_LENGTH) {
     const why = `the name ${name} is longer than ${MAX_NAME_LENGTH} characters; rename it in the Compose file`
     throw invalidArgument('stack', `${kind} ${base} cannot get another version: ${why}`)
@@ -139,6 +139,18 @@ function chooseVersion(draft: Draft, kind: PayloadKind, spec: SecretSpec) {
     ...(number > 1 && { Effect: `new content of ${base}` }),
   })
   return { objectId: id, objectName: name }
+}
+
+const toVersionName = (base: string, number: number): string => (number === 1 ? base : `${base}_v${number}`)
+
+/** Skips the names that the deployers of another stack have taken. */
+function findNextVersion(draft: Draft, kind: PayloadKind, base: string, versions: readonly Config[]): number {
+  const newest = versions.find((file) => !isForeign(draft, file))
+  const isTaken = (number: number): boolean =>
+    draft.writer.view.byName(kind, toVersionName(base, number)).some((file) => isForeign(draft, file))
+  let number = (newest ? versionOf(newest, base) : 0) + 1
+  while (isTaken(number)) number += 1
+  return number
 }
 
 function hasData({ spec }: Config, { data, templating }: SecretSpec): boolean {

@@ -9,6 +9,7 @@ import { ProblemsRequest, type ProblemList } from '../../../proto/gen/status.ts'
 import { STACK_LABEL } from '../../../src/base/stack-labels.ts'
 import { httpServices } from '../../../src/manager/http-services.ts'
 import { withContainer } from '../../../src/manager/releases/specs.ts'
+import { containerOf } from '../../../src/manager/service-state.ts'
 import { batch } from '../../../src/manager/store/index.ts'
 import { ReleaseScene, toRequest, toRollback, type StackSketch } from '../../sim/release-scene.ts'
 
@@ -101,6 +102,21 @@ test("a secret that a deployer has named after a later stack is neither that sta
   await scene.deploy(stack)
   assert.deepEqual({ ...httpServices(scene.view)[0]?.userFiles }, { '/users': line('ann') })
   await assert.rejects(scene.plan(changed(stack, () => ({ keptSecrets: ['shop_eu_users'] }))), /needs its data/)
+})
+
+test("the names of a deployer's secrets do not block the versions of a later stack's secret", async () => {
+  const scene = await start()
+  const taken = { '': {}, _v2: {}, _v999999999: { 'essaim.stack.file': 'shop_eu_key' } }
+  for (const [ending, labels] of Object.entries(taken)) {
+    const spec = SecretSpec.fromPartial({
+      annotations: { name: `shop_eu_key${ending}`, labels },
+      data: Buffer.from('x'),
+    })
+    await asDeployer(scene, () => scene.ask(ControlService.createSecret, { spec }))
+  }
+  for (const key of ['a', 'b'])
+    await scene.deploy({ name: 'shop_eu', services: { web: { secret: 'key' } }, secrets: { key } })
+  assert.equal(containerOf(scene.service('shop_eu_web')?.spec)?.secrets[0]?.objectName, 'shop_eu_key_v4')
 })
 
 test('an admin learns which stack has a name, and a removed stack keeps its names', async () => {
