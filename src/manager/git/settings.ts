@@ -41,6 +41,7 @@ export function applySettings(context: SettingsContext, current: GitSource, upda
   const isOfAdmin = current.adminRights || Boolean(current.previews?.dataFrom)
   if (user && (AdminRights === true || update.Previews?.DataFrom || (isOfAdmin && Object.keys(settings).length > 0)))
     throw refusal(user, '', "change a repository whose releases get an admin's rights, or whose previews get data")
+  requireKnownAddresses(user, current, update)
   const source = withAddresses(context, current, update)
   const hostKey = HostKey ? parseHostKey(HostKey) : (HostKey ?? source.hostKey)
   if (hostKey === undefined) throw bad('HostKey', 'a host key is one line of ssh-keyscan, such as "ssh-ed25519 AAAA…"')
@@ -60,6 +61,26 @@ export function applySettings(context: SettingsContext, current: GitSource, upda
     adminRights: AdminRights ?? source.adminRights,
     previews: update.Previews ? toPreviews(context, source, update.Previews) : source.previews,
   }
+}
+
+/**
+ * A deployer may have replaced an address by that of its own server. So another user who gives the repository credentials or
+ * rights, or takes it over, has to name all that the deployer has chosen.
+ */
+function requireKnownAddresses(user: StoredUser | undefined, current: GitSource, update: StackGitUpdate): void {
+  const { URL: address, WebURL, CA, Token, RegistryAuth, AdminRights, Previews } = update
+  if (current.deployerId === '' || current.deployerId === user?.id) return
+  if (address !== undefined && parseGitAddress(address).url !== current.url) return
+  const gives = [Token, RegistryAuth, AdminRights, Previews?.DataFrom].some(Boolean)
+  const takesOver = (WebURL ?? CA) !== undefined || (user === undefined && address !== undefined)
+  const missing = [
+    address === undefined && `--git ${current.url}${current.branch && `#${current.branch}`}`,
+    WebURL === undefined && current.webUrl !== '' && `--git-web-url ${current.webUrl}`,
+    CA === undefined && current.caPem !== '' && '--git-ca FILE',
+  ].filter(Boolean)
+  if (!(gives || takesOver) || missing.length === 0) return
+  const advice = `If you trust them, add ${missing.join(' ')}. Otherwise give these flags other values, or ''`
+  throw bad('URL', `another user has chosen the servers of this repository. ${advice}`)
 }
 
 /** Credentials and rights were given for one repository. Whoever names another one, or trusts another server, gets none. */

@@ -1,0 +1,65 @@
+/** The leader's rules for the settings of a repository that several users change. */
+import assert from 'node:assert/strict'
+import { test, type TestContext } from 'node:test'
+import { StoredUser } from '../../../proto/gen/objects.ts'
+import type { StackGitUpdate } from '../../../src/api-types/git.ts'
+import { FEATURE_LEVEL } from '../../../src/base/feature-level.ts'
+import { seededRandom } from '../../../src/base/random.ts'
+import { gitHandlers } from '../../../src/manager/git/handlers.ts'
+import { call, startCluster } from '../manager/control/cluster.ts'
+
+const URL = 'https://git.example.org/shop.git#main'
+
+async function startScene(t: TestContext) {
+  const cluster = await startCluster()
+  t.after(() => cluster.stop())
+  const { store } = cluster
+  await store.update((view) => {
+    view.update('cluster', { ...view.cluster()!, featureLevel: FEATURE_LEVEL })
+    const grants = { Stacks: { values: ['shop'] } }
+    for (const id of ['ana', 'mallory'])
+      view.create('user', StoredUser.create({ id, spec: { annotations: { name: id }, role: 'deployer', grants } }))
+  })
+  const handlers = gitHandlers({ store, clock: store.clock, random: seededRandom(1) })
+  return {
+    handlers,
+    source: () => store.view((view) => view.get('gitSource', 'shop'))!,
+    /** @param userId '' for an admin */
+    change: (userId: string, update: StackGitUpdate) =>
+      handlers.updateStackGit(
+        { stack: 'shop', json: JSON.stringify(update) },
+        userId === '' ? call : { ...call, caller: { kind: 'user', userId, images: [] } },
+      ),
+  }
+}
+
+test("a colleague's token does not go to a page that a deployer has named", async (t) => {
+  const { change, source } = await startScene(t)
+  await change('', { URL, Token: 'first' })
+  await change('mallory', { WebURL: 'https://evil.example/a/b' })
+  for (const user of ['', 'ana'])
+    for (const update of [{ Token: 'next' }, { URL, Token: 'next' }, { URL, CA: '' }])
+      await assert.rejects(change(user, update), /--git-web-url https:\/\/evil\.example/)
+  await assert.rejects(change('', { URL }), /--git-web-url/)
+  await change('ana', { URL, Redeploy: true })
+  await change('mallory', { Token: 'own' })
+  await change('', { URL, WebURL: '', Token: 'next' })
+  assert.deepEqual([source().webUrl, source().token, source().deployerId], ['', 'next', ''])
+})
+
+test("an admin gives nothing to a deployer's repository without naming it", async (t) => {
+  const { change, source } = await startScene(t)
+  await change('', { URL, Previews: { Pattern: '*', Domain: '*.test.org' } })
+  await change('mallory', { URL: 'https://evil.example/shop.git#main' })
+  const gifts = [
+    { AdminRights: true },
+    { Token: 'a' },
+    { RegistryAuth: { a: 'b' } },
+    { Previews: { DataFrom: 'bank' } },
+  ]
+  for (const gift of [...gifts, { WebURL: 'https://git.example.org/shop' }])
+    await assert.rejects(change('', gift), /--git https:\/\/evil\.example\/shop\.git#main/)
+  await change('', { AdminRights: false, Redeploy: true, Previews: { Limit: 2 } })
+  await change('', { URL, AdminRights: true })
+  assert.equal(source().adminRights, true)
+})
