@@ -126,7 +126,8 @@ function update(
   const branches = next.branches.map((branch) => {
     if (change.Redeploy === true && branch.stack === stack)
       return { ...branch, commit: '', digest: '', reported: '', confirmed: change.Confirmed ?? [] }
-    return isOutdated(branch) && !branch.removing ? { ...branch, commit: '' } : branch
+    // A deployer's answers must not count for a release with an admin's rights.
+    return isOutdated(branch) && !branch.removing ? { ...branch, commit: '', confirmed: [] } : branch
   })
   const counts = { revision: current.revision + 1, looks: current.looks + 1 }
   writeSource(view, { ...next, ...counts, branches, error: '', statusError: '' })

@@ -63,3 +63,14 @@ test("an admin gives nothing to a deployer's repository without naming it", asyn
   await change('', { URL, AdminRights: true })
   assert.equal(source().adminRights, true)
 })
+
+test("a deployer's consent does not count after the releases get an admin's rights", async (t) => {
+  const { change, source, handlers } = await startScene(t)
+  await change('', { URL })
+  const result = { $case: 'listing', value: { branch: 'main', heads: { main: 'a'.repeat(40) } } } as const
+  await handlers.recordGitResult({ stack: 'shop', revision: source().revision, result, hostKey: '' }, call)
+  await change('mallory', { Redeploy: true, Confirmed: ['trust-deployer:shop_app'] })
+  assert.equal(source().branches[0]?.confirmed.length, 1)
+  await change('', { AdminRights: true })
+  assert.deepEqual(source().branches[0]?.confirmed, [])
+})
