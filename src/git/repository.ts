@@ -3,6 +3,7 @@ import { chownSync, lstatSync, mkdirSync, readdirSync, writeFileSync } from 'nod
 import { join } from 'node:path'
 import type { GitListing } from '../../proto/gen/git.ts'
 import type { GitSource } from '../../proto/gen/objects.ts'
+import { Allowance } from '../base/allowance.ts'
 import { hasCode, invalidArgument, notFound, unavailable } from '../base/errors.ts'
 import { Glob } from '../base/glob.ts'
 import { NOBODY, TUNNEL, withGit, type Git, type GitSandbox } from '../build/git-sandbox.ts'
@@ -36,6 +37,8 @@ const TOO_LARGE = `a commit may have ${MAX_COMMIT_FILES} files, with 1 GiB in al
 const BLOCK_BYTES = 4_096
 /** The store keeps fewer. It prefers those that it knows. */
 const MAX_HEADS = 5_000
+/** Of characters, for one look. They hold up essaimd, and a deployer may choose both the pattern and the names. */
+const MAX_COMPARISONS = 3_000_000
 
 const KNOWN_HOSTS = 'known_hosts'
 const HOST_ALIAS = 'repository'
@@ -97,7 +100,6 @@ export const readHostKey = (folder: string): string => readTextInRoot(folder, KN
 /** @throws not-found `no-such-branch`; see `withGit` */
 export function listBranches(call: RepositoryCall): Promise<GitListing> {
   const { url, previews } = call.source
-  const pattern = previews && new Glob(previews.pattern, { slashes: true })
   return withRepository(call, { timeoutMs: LIST_TIMEOUT_MS, maxFileBytes: BLOCK_BYTES }, async (git) => {
     const branch =
       call.source.branch ||
@@ -107,9 +109,23 @@ export function listBranches(call: RepositoryCall): Promise<GitListing> {
     const head = isBranchName(branch) ? all.get(branch) : undefined
     if (head === undefined)
       throw notFound('no-such-branch', branch ? `it has no branch ${branch}` : 'it has no default branch; add #BRANCH')
-    const others = [...all].slice(0, MAX_HEADS).filter(([name]) => isBranchName(name) && pattern?.matches(name))
+    const others = previews ? selectHeads(all, previews.pattern) : []
     return { branch, heads: Object.fromEntries([[branch, head], ...others]) }
   })
+}
+
+/**
+ * Returns the branches that match. It looks at all, because a preview is removed if its branch is missing here.
+ *
+ * @throws invalid-argument `bad-pattern`
+ */
+export function selectHeads(all: ReadonlyMap<string, string>, pattern: string): readonly (readonly [string, string])[] {
+  const glob = new Glob(pattern, { slashes: true })
+  const work = new Allowance(MAX_COMPARISONS, () =>
+    invalidArgument('bad-pattern', 'it has too many branches for this pattern of previews; use one such as preview/*'),
+  )
+  const matches = (name: string): boolean => glob.ends(name, 0, work).at(-1) === name.length
+  return [...all].filter(([name]) => matches(name) && isBranchName(name)).slice(0, MAX_HEADS)
 }
 
 /**

@@ -23,6 +23,8 @@ type Rights = Pick<SettingsContext, 'view' | 'user'>
 const DAY_MS = 24 * 3_600_000
 const DEFAULT_PREVIEWS = { pattern: '', domain: '', limit: 10, sleepMs: 900_000, expireMs: 7 * DAY_MS, dataFrom: '' }
 const MAX_PREVIEWS = 50
+/** Each change of the source matches its branches again, in a transaction. */
+const MAX_PATTERN_LENGTH = 64
 /** Names of services have 63 characters. A preview adds up to 32 to that of its stack. */
 const MAX_STACK_LENGTH = 24
 const HOST_KEY = /^(?:\S+ )??((?:ssh|ecdsa)-[\w@.-]+ [A-Za-z\d+/=]{40,2000})(?: .*)?$/
@@ -141,6 +143,8 @@ function toPreviews(
       'Previews',
       "previews need branches and a domain: --previews 'preview/*' --preview-domain '*.example.org'",
     )
+  if (pattern.length > MAX_PATTERN_LENGTH)
+    throw bad('Previews.Pattern', `the pattern of previews may have ${MAX_PATTERN_LENGTH} characters`)
   // It throws for an invalid pattern.
   new Glob(pattern)
   if (id.length > MAX_STACK_LENGTH)

@@ -5,6 +5,7 @@ import { StoredUser } from '../../../proto/gen/objects.ts'
 import type { StackGitUpdate } from '../../../src/api-types/git.ts'
 import { FEATURE_LEVEL } from '../../../src/base/feature-level.ts'
 import { seededRandom } from '../../../src/base/random.ts'
+import { selectHeads } from '../../../src/git/repository.ts'
 import { gitHandlers } from '../../../src/manager/git/handlers.ts'
 import { call, startCluster } from '../manager/control/cluster.ts'
 
@@ -73,4 +74,13 @@ test("a deployer's consent does not count after the releases get an admin's righ
   assert.equal(source().branches[0]?.confirmed.length, 1)
   await change('', { AdminRights: true })
   assert.deepEqual(source().branches[0]?.confirmed, [])
+})
+
+test('a preview is found among any number of branches, and no pattern holds up the leader', async (t) => {
+  const heads = new Map(Array.from({ length: 6_000 }, (_, at) => [`${'a'.repeat(190)}${at}`, 'old']))
+  assert.deepEqual(selectHeads(heads.set('preview/x', 'new'), 'preview/*'), [['preview/x', 'new']])
+  assert.throws(() => selectHeads(heads, '*a'.repeat(32)), { code: 'bad-pattern' })
+  const { change } = await startScene(t)
+  const Previews = { Pattern: '*a'.repeat(33), Domain: '*.test.org' }
+  await assert.rejects(change('', { URL, Previews }), /may have 64 characters/)
 })
