@@ -61,8 +61,7 @@ export function keyHandlers(parts: ControlParts) {
     removeCredential: (request: RemoveAccessRequest): Promise<RemovedAccess> =>
       store.update((view) => {
         const caller = findCaller(view, request.caller, systemClock.wallMs())
-        const found = findCredential(view, request.reference, caller)
-        const removed = [found, ...listDependents(view, { id: found.id, userId: found.user.id }, request, caller)]
+        const removed = listRemoved(view, request, caller)
         removeCredentials(view, removed)
         changeSettings(view)
         return { descriptions: removed.map(describeCredential) }
@@ -73,9 +72,28 @@ export function keyHandlers(parts: ControlParts) {
 const tooMany = (user: StoredUser, kind: string): Error =>
   failedPrecondition('too-many-keys', `user ${nameOf(user)} has ${MAX_KEYS} ${kind}; remove one with "essaim key rm"`)
 
-/** @param reference an id, or the name of a key or passkey. Only admins find those of other users */
-function findCredential(view: ReadView, reference: string, caller: HeldCredential | undefined): HeldCredential {
-  const all = listAllCredentials(view).filter(({ user }) => isAdmin(caller) || user.id === caller?.user.id)
+/** Only admins find the credentials of other users. */
+function listRemoved(
+  view: ReadView,
+  request: RemoveAccessRequest,
+  caller: HeldCredential | undefined,
+): readonly HeldCredential[] {
+  const { reference: id } = request
+  const isVisible = ({ user }: HeldCredential): boolean => isAdmin(caller) || user.id === caller?.user.id
+  const all = listAllCredentials(view).filter(isVisible)
+  // A thief can make a key with a session, and log out. The id of that session must still remove the key.
+  const isGone = view.get('user', id) === undefined && listAllCredentials(view).every((each) => each.id !== id)
+  if (isGone && all.some(({ creatorIds }) => creatorIds.includes(id))) {
+    // An admin may have kept these keys on purpose, so it has to choose again.
+    const userId = caller === undefined || isAdmin(caller) ? '' : caller.user.id
+    return listDependents(view, { id, userId }, request, caller).filter(isVisible)
+  }
+  const found = findCredential(all, id)
+  return [found, ...listDependents(view, { id: found.id, userId: found.user.id }, request, caller)]
+}
+
+/** @param reference an id, or the name of a key or passkey */
+function findCredential(all: readonly HeldCredential[], reference: string): HeldCredential {
   // Users choose the names, so one must not stand in for an id.
   const byId = all.filter(({ id }) => id === reference)
   const [found, ...others] = byId.length > 0 ? byId : all.filter((each) => isLasting(each) && each.name === reference)

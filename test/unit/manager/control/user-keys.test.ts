@@ -132,6 +132,20 @@ test('a link makes one key and no session, and a renewal that is never used leav
   await assert.rejects(scene.certify(await scene.link('ana')), { code: 'no-key' })
 })
 
+test('what a stolen session has made can be removed after the thief has logged out', async (t) => {
+  const scene = await startScene(t)
+  await Promise.all([scene.addUser('ana', 'viewer'), scene.addUser('bob', 'viewer')])
+  const [own, other] = [await scene.makeKey('ana'), await scene.makeKey('bob')]
+  for (const by of [own, undefined]) {
+    const session = await scene.makeSession('ana', own)
+    await scene.makeKey('ana', session)
+    await scene.control.endSession({ reference: session.id, force: false }, call)
+    await assert.rejects(scene.remove(session.id, other, { force: true }), /not found/)
+    await scene.remove(session.id, by, { force: by === undefined })
+    assert.deepEqual(new Set(scene.all().map(({ id }) => id)), new Set([own.id, other.id]))
+  }
+})
+
 test('no number of extra backups removes one that the rule keeps', () => {
   const property = fc.property(fc.array(fc.boolean(), { maxLength: 30 }), (extras) => {
     const backups = extras.map((extra, index) => ({ extra, timeMs: (index * DAY_MS) / 3 }))
