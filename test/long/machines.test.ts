@@ -53,7 +53,7 @@ async function assertVersion(version: string): Promise<void> {
   await until("essaim node ls --format '{{.Status}} {{.EngineVersion}}'", new RegExp(`^(Ready ${version}\n){3}$`))
 }
 
-/** Asserts that no container restarts, unless this machine is so busy that a daemon has stayed away for more than 30 s. */
+/** Asserts that no container restarts, unless this machine is so busy that a daemon has stayed away for more than 60 s. */
 async function keepingContainers(work: () => Promise<unknown>): Promise<void> {
   const countOutages = async () => (await all.run('essaim history')).split('went down').length
   const [pids, outages] = [await listPids(), await countOutages()]

@@ -10,7 +10,7 @@ import { NodeState } from '../../../../proto/gen/objects.ts'
 import type { UsageReport } from '../../../../proto/gen/usage.ts'
 import type { Clock, Timer } from '../../../base/clock.ts'
 import type { Logger } from '../../../base/logger.ts'
-import type { Store } from '../../store/contract.ts'
+import type { ReadView, Store } from '../../store/contract.ts'
 import type { Channel } from '../channel.ts'
 import type { ProgrammedTracker } from '../contract.ts'
 import { distanceAllowanceMs, type HeartbeatTimings } from '../timings.ts'
@@ -46,8 +46,18 @@ const RELAY_SILENCE_MS = 1_000
  * only afterwards.
  */
 const MAX_GRACE_MS = 30_000
+/**
+ * For the node whose turn it is in `swarm upgrade`: a new version starts with cold caches. It is no longer than the lease
+ * of a replicated volume across a restart, after which the volume's tasks could not write.
+ */
+const UPGRADE_GRACE_MS = 60_000
 /** After a longer pause of a follower, the heartbeats of its nodes may be lost. */
 const RELAY_STALL_MS = 500
+
+function grantedGraceMs(view: ReadView, nodeId: string, askedMs: number): number {
+  const { upgrade, turn } = view.cluster()?.maintenance ?? {}
+  return upgrade && turn?.nodeId === nodeId ? UPGRADE_GRACE_MS : Math.min(askedMs, MAX_GRACE_MS)
+}
 
 export class LeaderHub implements ProgrammedTracker {
   readonly #components: { readonly store: Store; readonly clock: Clock; readonly logger: Logger }
@@ -78,7 +88,7 @@ export class LeaderHub implements ProgrammedTracker {
       for (const { id, status } of view.list('node')) {
         if (status?.state === NodeState.DOWN) continue
         if ((status?.restartGraceMs ?? 0) > 0)
-          this.#liveness.restarts(id, Math.min(status?.restartGraceMs ?? 0, MAX_GRACE_MS))
+          this.#liveness.restarts(id, grantedGraceMs(view, id, status?.restartGraceMs ?? 0))
         // Nodes that were alive under the previous leader get a full detection period to reach this one.
         else this.#liveness.restartDetection(id)
       }
@@ -212,13 +222,14 @@ export class LeaderHub implements ProgrammedTracker {
     if (relay.sessions.get(session.nodeId) === session.sessionId) relay.sessions.delete(session.nodeId)
     if (!this.#isCurrent(session.nodeId, session.sessionId)) return
     this.#sessions.delete(session.nodeId)
-    if (session.graceMs > 0) this.#restarts(session.nodeId, Math.min(session.graceMs, MAX_GRACE_MS))
+    if (session.graceMs > 0) this.#restarts(session.nodeId, session.graceMs)
     else this.#liveness.suspect(session.nodeId)
     this.#sessionsChanged()
   }
 
   /** Writes an announced restart to the store. Another manager may be the leader when the node returns. */
-  #restarts(nodeId: string, graceMs: number): void {
+  #restarts(nodeId: string, askedMs: number): void {
+    const graceMs = this.#components.store.view((view) => grantedGraceMs(view, nodeId, askedMs))
     this.#liveness.restarts(nodeId, graceMs)
     this.#writes.addNode(nodeId, { state: NodeState.UNKNOWN, message: 'restarting', restartGraceMs: graceMs })
   }

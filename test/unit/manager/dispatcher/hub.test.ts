@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { RelayDown, RelayUp } from '../../../../proto/gen/dispatcher.ts'
-import { Node, NodeState } from '../../../../proto/gen/objects.ts'
+import { Cluster, Node, NodeState } from '../../../../proto/gen/objects.ts'
 import { silentLogger } from '../../../../src/base/logger.ts'
 import { channelPair } from '../../../../src/manager/dispatcher/channel.ts'
 import { LeaderHub } from '../../../../src/manager/dispatcher/leader/hub.ts'
@@ -90,3 +90,41 @@ test('after a recovery, a node is disconnected until it times out or connects', 
   assert.equal(states()[0], NodeState.DOWN)
   hub.stop()
 })
+
+for (const hasElection of [false, true])
+  test(`only the node that is being upgraded gets a minute to restart${hasElection ? ', also from the next leader' : ''}`, async () => {
+    const clock = new ManualClock()
+    const proposer = new MemoryProposer()
+    const store = createStore({ proposer, clock })
+    proposer.attach(store)
+    const ids = ['upgraded', 'other']
+    await store.update((view) => {
+      const maintenance = { state: 'running', upgrade: {}, turn: { nodeId: 'upgraded' } }
+      view.create('cluster', Cluster.fromPartial({ id: 'cluster', maintenance }))
+      for (const id of ids) view.create('node', Node.fromPartial({ id, status: { state: NodeState.READY } }))
+    })
+    const lead = () =>
+      new LeaderHub({ store, clock, logger: silentLogger }, heartbeatTimings({ periodNs: 0, nodes: 2 }, {}))
+    const listDownAfter = async (forMs: number): Promise<readonly string[]> => {
+      for (let at = 0; at < forMs; at += RELAY_MS) await clock.advance(RELAY_MS)
+      return store.view((view) => ids.filter((id) => view.get('node', id)?.status?.state === NodeState.DOWN))
+    }
+    let hub = lead()
+    const { near, far } = channelPair<RelayDown, RelayUp>()
+    hub.attach('follower', far)
+    for (const nodeId of ids) {
+      const session = { nodeId, sessionId: nodeId, address: '', description: undefined }
+      near.send({ frame: { $case: 'session', value: { ...session, closed: false, graceMs: 0 } } })
+      near.send({ frame: { $case: 'session', value: { ...session, closed: true, graceMs: 30_000 } } })
+    }
+    assert.deepEqual(await listDownAfter(1_000), [])
+    if (hasElection) {
+      hub.stop()
+      hub = lead()
+    }
+    assert.deepEqual(await listDownAfter(28_000), [])
+    assert.deepEqual(await listDownAfter(4_000), ['other'])
+    assert.deepEqual(await listDownAfter(26_000), ['other'])
+    assert.deepEqual(await listDownAfter(4_000), ids)
+    hub.stop()
+  })
