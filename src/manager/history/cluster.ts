@@ -34,9 +34,13 @@ const AVAILABILITIES = {
   [NodeAvailability.DRAIN]: 'was drained',
 }
 
+const isRebooting = (view: ReadView, id: string): boolean =>
+  view.cluster()?.maintenance?.members.some(({ nodeId, state }) => nodeId === id && state === 'rebooting') === true
+
 function* describeNodeState(before: Node, { id, status, spec, role }: Node, view: ReadView): Generator<Sentence> {
   const [wasDown, isDown] = [before.status, status].map((each) => each?.state === NodeState.DOWN)
-  if (isDown && !wasDown) {
+  if (isDown && !wasDown && before.eviction && isRebooting(view, id)) yield ['info', 'is away for a planned reboot']
+  else if (isDown && !wasDown) {
     const count = [...view.tasks({ nodeId: id })].filter((task) => task.status?.state === TaskState.RUNNING).length
     const reason = status?.message === 'heartbeat failure' ? 'it stopped sending heartbeats' : status?.message
     yield ['error', `went down with ${count} running ${count === 1 ? 'task' : 'tasks'}: ${reason}`]

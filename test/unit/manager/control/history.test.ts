@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 import { UpdateServiceRequest } from '../../../../proto/gen/control.ts'
 import { BackupRepository, Node, NodeState, ServiceSpec, TaskState, Volume } from '../../../../proto/gen/objects.ts'
-import { UpdateState } from '../../../../proto/gen/objects.ts'
+import { Maintenance, UpdateState } from '../../../../proto/gen/objects.ts'
 import type { HistoryEvent, ServiceVersion } from '../../../../src/api-types/history.ts'
 import { FEATURE_LEVEL } from '../../../../src/base/feature-level.ts'
 import { silentLogger } from '../../../../src/base/logger.ts'
@@ -168,6 +168,24 @@ test('the history tells of a full disk, a lost node, a moved volume and a failed
     'The backup of the volume data failed: no space',
   ])
 })
+
+for (const [when, state, eviction, text] of [
+  ['for its reboot', 'rebooting', {}, 'is away for a planned reboot'],
+  ['before its reboot', 'emptying', {}, 'went down'],
+  ['after a cancelled reboot', 'rebooting', undefined, 'went down'],
+] as const)
+  test(`the history says of a node that stops ${when} that it ${text}`, async (t) => {
+    const { store, told } = await setUp(t)
+    const toNode = (state: NodeState): Node =>
+      Node.fromPartial({ id: 'n', description: { hostname: 'w1' }, status: { state }, eviction })
+    await store.update((view) => {
+      const maintenance = Maintenance.fromPartial({ members: [{ nodeId: 'n', state }] })
+      view.update('cluster', { ...(view.cluster() ?? assert.fail()), maintenance })
+      view.create('node', toNode(NodeState.READY))
+    })
+    await store.update((view) => view.update('node', { ...toNode(NodeState.DOWN), meta: view.get('node', 'n')?.meta }))
+    assert.match((await told()).at(-1) ?? '', new RegExp(`^The node w1 ${text}`))
+  })
 
 test('a node that reports thousands of network problems adds only ten to the history', async (t) => {
   const { store, told } = await setUp(t)
