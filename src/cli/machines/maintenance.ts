@@ -97,14 +97,14 @@ export async function reboot(cli: Cli, Nodes: readonly string[], options: Option
   const { ID } = await client.json<RebootReply>('POST', '/swarm/reboot', {
     body: { Nodes: plan.Nodes.map((node) => node.ID), Timeout },
   })
-  return follow(cli, options, { ID, State: 'running', Message: 'The reboot begins.' }, 'done')
+  return follow(cli, options, { ID, State: 'running', Message: 'The reboot begins.', Error: '' }, 'done')
 }
 
 /** Prints each step. Returns 0 only if it ends in the wanted state. */
 async function follow(
   cli: Cli,
   { detach }: OptionValues,
-  first: Pick<MaintenanceStatus, 'ID' | 'State' | 'Message'>,
+  first: Pick<MaintenanceStatus, 'ID' | 'State' | 'Message' | 'Error'>,
   wanted: MaintenanceStatus['State'],
 ): Promise<ExitStatus> {
   let [status, shown, answeredMs] = [first, '', cli.now()]
@@ -125,5 +125,7 @@ async function follow(
     if (next) [status, answeredMs] = [next, cli.now()]
     show(cli.now() > answeredMs + SILENCE_NOTICE_MS ? 'Waiting for a manager to answer.' : status.Message)
   }
+  // An undoing also ends if a node has lost its old package. That adds to the error.
+  if (status.Error !== '' && status.Error !== first.Error) return 1
   return status.State === wanted || (wanted === 'trial' && status.State === 'done') ? 0 : 1
 }
