@@ -1,6 +1,6 @@
 /** Reads from the store what the plan of a maintenance needs, and what a reboot would interrupt. Pure. */
 import type { MachineReport, RebootForecast_Interruption } from '../../../proto/gen/maintenance.ts'
-import { NodeState, RestartCondition, TaskState } from '../../../proto/gen/objects.ts'
+import { NodeAvailability, NodeState, RestartCondition, TaskState } from '../../../proto/gen/objects.ts'
 import type { Maintenance_Turn as Turn, Node, Service, Task } from '../../../proto/gen/objects.ts'
 import type { Random } from '../../base/random.ts'
 import { toPlainText } from '../../base/safe-text.ts'
@@ -148,6 +148,8 @@ export function forecastReboot(
     if (effectiveMode(service)?.$case.endsWith('Job')) return ''
     if (!isRestarted(service)) return 'ends, and its restart policy allows no new task'
     if (moves) return own.length > 1 || isStartFirst(service) ? '' : `is down while it restarts on ${moves.hostname}`
+    if (node.spec?.availability === NodeAvailability.PAUSE)
+      return 'is down until you activate the node: a paused node starts no task'
     if (volumes.length > 0 && volumes.every((volume) => volume?.replication?.copies.length))
       return 'is down until the node is back, or a copy of its data takes over'
     return `is down until the node is back: ${volumes.length > 0 ? 'its data is there' : 'no other node can run it'}`

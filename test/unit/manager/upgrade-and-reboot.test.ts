@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import { MachineReport } from '../../../proto/gen/maintenance.ts'
-import { Cluster, Maintenance, NodeState, TaskState } from '../../../proto/gen/objects.ts'
+import { Cluster, Maintenance, Node, NodeAvailability, NodeState, TaskState } from '../../../proto/gen/objects.ts'
 import { isOpen, type Order } from '../../../src/api-types/maintenance.ts'
 import { FEATURE_LEVEL } from '../../../src/base/feature-level.ts'
 import { systemRandom } from '../../../src/base/ids.ts'
@@ -331,4 +331,17 @@ test('the forecast of a reboot names the services that have no other replica, an
       'pinned is down until the node is back: no other node can run it',
     ],
   )
+})
+
+test('the forecast says that a task does not return to a paused node', async () => {
+  const store = await storeWith({
+    nodes: [Node.fromPartial({ ...node('a'), spec: { availability: NodeAvailability.PAUSE } })],
+    services: [db],
+    tasks: [task(db, 1, { nodeId: 'a', volumeIds: ['data@a'] })],
+    volumes: [volume('data@a', { db: [1] })],
+  })
+  const [found] = store.draft((draft) =>
+    forecastReboot(draft, draft.get('node', 'a')!, { nowMs: 1e6, random: systemRandom }),
+  )
+  assert.match(found?.effect ?? '', /until you activate the node/)
 })
