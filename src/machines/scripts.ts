@@ -50,8 +50,14 @@ for folder in /usr/lib .; do
 done
 `
 
-/** Unpacks new.deb into the folder `files`, to run its checks before anything is installed. */
+/**
+ * Unpacks new.deb into the folder `files`, to run its checks before anything is installed. Refuses a machine that has a
+ * later version, whose containers and data this one may not understand.
+ */
 export const UNPACK = `${START}${VERIFY}
+old=$(dpkg-query --show --showformat '\${Version}' essaim 2>/dev/null || true) new=$(field Version)
+dpkg --compare-versions "$new" ge "$old" ||
+  fail "the machine has Essaim $old, and the package has the older version $new. Nothing was changed. Give a newer one with --package, or delete Essaim and its data there with apt-get purge"
 dpkg-deb --extract new.deb files
 `
 
