@@ -44,6 +44,8 @@ async function readMembership(machine: SshMachine): Promise<Membership | undefin
   if (machine.facts.version === '') return undefined
   await machine.run('systemctl start essaimd')
   const { Swarm } = await machine.client().json<{ Swarm: Membership }>('GET', '/info')
+  if (Swarm.LocalNodeState === 'locked')
+    throw conflict('in-swarm', 'the machine is a locked manager of a swarm: run "essaim swarm unlock" there first')
   return Swarm.LocalNodeState === 'inactive' ? undefined : Swarm
 }
 
