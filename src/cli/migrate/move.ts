@@ -6,14 +6,22 @@ import { startCopier, type Copier } from './copy.ts'
 import { copyImage, spreadImages } from './images.ts'
 import type { Migration } from './journal.ts'
 import { targetKey, withContainer, type NewService, type Plan } from './model.ts'
-import { awaitHealth, copyFiles, createSurroundings, toClosed, withNewIds, writeServices } from './new-side.ts'
+import {
+  awaitHealth,
+  copyFiles,
+  createSurroundings,
+  listServices,
+  toClosed,
+  withNewIds,
+  writeServices,
+} from './new-side.ts'
 import { findRunning, stopOld } from './old-side.ts'
 import { planMigration, type Destination } from './plan.ts'
 import { formatPreparation, prepare, type Preparation } from './prepare.ts'
 import type { Session } from './session.ts'
 import { takeSurvey } from './survey.ts'
 import { importTraefik } from './traefik.ts'
-import { goBack, undoCommand } from './undo.ts'
+import { goBack, mayHaveClients, undoCommand } from './undo.ts'
 
 /** As for a move between nodes: the copy is repeated until it is this quick. */
 const QUICK_PASS_MS = 3_000
@@ -63,7 +71,12 @@ async function continueEarlier(session: Session, wanted: readonly string[]): Pro
       say(`Continue the move of ${names}`)
       await open(session, migration)
       hasFinished = true
-    } else {
+    } else if (mayHaveClients(migration, await listServices(session.target)))
+      throw failedPrecondition(
+        'migrate-unfinished',
+        `the move of ${names} was interrupted, but it serves clients in the new cluster. Another move would overwrite what they have written. To give that up: ${undoCommand(session, migration.names)}`,
+      )
+    else {
       // The copy has to be compared again, which takes a while. Meanwhile the old tasks serve.
       say(`The move of ${names} was interrupted, so it begins again`)
       await goBack(session, migration)

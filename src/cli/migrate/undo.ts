@@ -1,11 +1,13 @@
 /** Returns to Docker: removes the new services, and starts the old ones on the data that they have left. */
+import type { Service } from '../../api-types/swarm.ts'
 import type { SwarmVolume } from '../../api-types/volumes.ts'
 import { failedPrecondition, messageOf, notFound } from '../../base/errors.ts'
 import { STACK_LABEL } from '../../base/stack-labels.ts'
+import { routingOf } from '../../compose/routes.ts'
 import { confirmed } from '../confirm.ts'
 import { describeWrites } from './copy.ts'
 import type { Migration } from './journal.ts'
-import { targetKey, type DataItem } from './model.ts'
+import { networksOf, targetKey, type DataItem } from './model.ts'
 import { listServices, removeServices } from './new-side.ts'
 import { requireOld, startOld } from './old-side.ts'
 import type { Session } from './session.ts'
@@ -15,6 +17,25 @@ const MIN_TIMEOUT_MS = 120_000
 
 export const undoCommand = ({ options }: Session, names: readonly string[]): string =>
   ['essaim migrate --undo', ...options.from.map((url) => `--from ${url}`), ...names].join(' ')
+
+/** That includes the services which a stack has got since. */
+const ownOf = ({ names, services }: Migration, all: readonly Service[]): readonly Service[] =>
+  all.filter(
+    ({ Spec }) =>
+      names.includes(Spec.Labels?.[STACK_LABEL] ?? '') || services.some(({ spec }) => spec.Name === Spec.Name),
+  )
+
+/**
+ * Whether clients may have written to the copies. The phase alone does not say: after a crash the stack is down, and its
+ * owner may have deployed it by hand. @param all the services of the new cluster
+ */
+export function mayHaveClients(migration: Migration, all: readonly Service[]): boolean {
+  const isOpen = ({ Spec }: Service): boolean =>
+    Boolean(Spec.EndpointSpec?.Ports?.length) ||
+    routingOf(Spec.Labels).length > 0 ||
+    !migration.services.some(({ spec }) => spec.Name === Spec.Name && !networksOf(spec).includes('host'))
+  return migration.phase === 'open' || migration.phase === 'moved' || ownOf(migration, all).some(isOpen)
+}
 
 /** Returns the exit status. */
 export async function undo(session: Session, wanted: readonly string[]): Promise<number> {
@@ -36,7 +57,8 @@ export async function undo(session: Session, wanted: readonly string[]): Promise
       `these have moved together, and go back together: ${undoCommand(session, names)}`,
     )
   const losses: string[] = []
-  for (const migration of chosen.filter(({ phase }) => phase === 'open' || phase === 'moved')) {
+  const present = await listServices(session.target)
+  for (const migration of chosen.filter((each) => mayHaveClients(each, present))) {
     await requireOld(source, migration.originals, migration.data)
     losses.push(...(await listLosses(session, migration)))
   }
@@ -64,7 +86,7 @@ async function listLosses(
   const isInPlace = ({ kind, target: name, to }: DataItem): boolean =>
     kind === 'folder' || volumes.some(({ Name, NodeID }) => Name === name && NodeID === to)
   const whole = ({ target: name, to }: DataItem): string =>
-    `${name}: all changes since ${new Date(Number(clocks[to]) * 1_000).toISOString()}`
+    `${name}: all changes since ${to in clocks ? new Date(Number(clocks[to]) * 1_000).toISOString() : 'the copy'}`
   const present = data.filter(isInPlace)
   const found = await describeWrites(helpers, present, clocks, waiting).catch((error: unknown) => {
     waiting.signal.throwIfAborted()
@@ -76,15 +98,11 @@ async function listLosses(
 /** Continues after an interrupt signal, because neither side serves meanwhile. */
 export async function goBack(session: Session, migration: Migration): Promise<void> {
   const { source, target, journal, say } = session
-  const { names, services, originals, data, http } = migration
+  const { names, originals, data, http } = migration
   const timeoutMs = Math.max(session.waiting.timeoutMs, MIN_TIMEOUT_MS)
   const waiting = { ...session.waiting, timeoutMs, signal: new AbortController().signal }
   try {
-    // That includes the services which a stack has got since.
-    const own = (await listServices(target)).filter(
-      ({ Spec }) =>
-        names.includes(Spec.Labels?.[STACK_LABEL] ?? '') || services.some(({ spec }) => spec.Name === Spec.Name),
-    )
+    const own = ownOf(migration, await listServices(target))
     const removed = [...new Set([...migration.removed, ...own.map(({ ID }) => ID)])]
     await journal.record(names, { ...migration, phase: 'undoing', removed })
     if (own.length > 0) say(`Remove ${own.map(({ Spec }) => Spec.Name).join(', ')} from the new cluster`)
