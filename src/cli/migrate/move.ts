@@ -21,7 +21,7 @@ import { formatPreparation, prepare, type Preparation } from './prepare.ts'
 import type { Session } from './session.ts'
 import { takeSurvey } from './survey.ts'
 import { importTraefik } from './traefik.ts'
-import { goBack, mayHaveClients, undoCommand } from './undo.ts'
+import { goBack, listUnnamed, mayHaveClients, undoCommand } from './undo.ts'
 
 /** As for a move between nodes: the copy is repeated until it is this quick. */
 const QUICK_PASS_MS = 3_000
@@ -30,6 +30,7 @@ const PROGRESS_MS = 5_000
 /** How long the new tasks must run before clients reach them, and before the migration ends. */
 const CLOSED_STABLE_MS = 1_500
 const OPEN_STABLE_MS = 5_000
+const WITHOUT_UNNAMED = 'runs in Docker again, but without the files of its volumes that have no name.'
 
 /** Returns the exit status. @param wanted empty for all stacks */
 export async function move(session: Session, wanted: readonly string[]): Promise<number> {
@@ -80,6 +81,8 @@ async function continueEarlier(session: Session, wanted: readonly string[]): Pro
       // The copy has to be compared again, which takes a while. Meanwhile the old tasks serve.
       say(`The move of ${names} was interrupted, so it begins again`)
       await goBack(session, migration)
+      if (listUnnamed(migration).length > 0)
+        throw failedPrecondition('migrate-unfinished', `${names} ${WITHOUT_UNNAMED} Restore them before you move it.`)
     }
   }
   const left = wanted.filter((name) => !journal.entries.migrations.some(({ names }) => names.includes(name)))
@@ -155,7 +158,7 @@ async function switchOver(session: Session, preparation: Preparation, { services
     say(...`The move has failed: ${messageOf(cause)}`.split('\n'))
     say('No client has reached the new tasks, so the old ones start again')
     await goBack(session, migration)
-    const result = `${names.join(', ')} runs in Docker again, and nothing is lost.`
+    const result = `${names.join(', ')} ${listUnnamed(migration).length > 0 ? WITHOUT_UNNAMED : 'runs in Docker again, and nothing is lost.'}`
     throw failedPrecondition('migrate-failed', result, { cause })
   })
   await open(session, { ...migration, phase: 'open', clocks }, stoppedMs)

@@ -7,7 +7,7 @@ import { routingOf } from '../../compose/routes.ts'
 import { confirmed } from '../confirm.ts'
 import { describeWrites } from './copy.ts'
 import type { Migration } from './journal.ts'
-import { networksOf, targetKey, type DataItem } from './model.ts'
+import { mountsOf, networksOf, targetKey, type DataItem } from './model.ts'
 import { listServices, removeServices } from './new-side.ts'
 import { requireOld, startOld } from './old-side.ts'
 import type { Session } from './session.ts'
@@ -61,6 +61,7 @@ export async function undo(session: Session, wanted: readonly string[]): Promise
   for (const migration of chosen.filter((each) => mayHaveClients(each, present))) {
     await requireOld(source, migration.originals, migration.data)
     losses.push(...(await listLosses(session, migration)))
+    losses.push(...listUnnamed(migration).map((item) => describeUnnamed(session, item)))
   }
   const title = 'Docker has the data as it was before the move. These writes would be lost:'
   say(
@@ -95,6 +96,22 @@ async function listLosses(
   return [...found, ...data.filter((item) => !isInPlace(item)).map(whole)]
 }
 
+/** Swarm gives each task a new volume where the spec names none, so going back does not return to these. */
+export function listUnnamed({ originals, data }: Migration): readonly DataItem[] {
+  const named = originals.flatMap((each) =>
+    each.kind === 'swarm' ? mountsOf(each.spec).map(({ Source }) => Source) : [],
+  )
+  return data.filter(
+    ({ source, target }) =>
+      /^[\da-f]{64}$/.test(source) &&
+      !named.includes(source) &&
+      originals.some(({ kind, name }) => kind === 'swarm' && target.startsWith(`${name}-`)),
+  )
+}
+
+const describeUnnamed = ({ source }: Session, item: DataItem): string =>
+  `${item.target}: Docker's next task gets an empty volume in its place. The old files are in the volume ${item.source} on ${source.hostname(item.from)}, until Docker removes the stopped container`
+
 /** Continues after an interrupt signal, because neither side serves meanwhile. */
 export async function goBack(session: Session, migration: Migration): Promise<void> {
   const { source, target, journal, say } = session
@@ -112,7 +129,13 @@ export async function goBack(session: Session, migration: Migration): Promise<vo
       await target.json('POST', '/http/disable')
     say('Start the old tasks')
     await startOld(source, originals, waiting)
-    await journal.record(names, undefined, [...journal.entries.owned, ...data.map(targetKey)])
+    const unnamed = listUnnamed(migration)
+    say(...unnamed.map((item) => `WARNING: ${describeUnnamed(session, item)}`))
+    // The next run would replace these copies with the empty volumes.
+    const owned = [...journal.entries.owned, ...data.map(targetKey)].filter(
+      (key) => !unnamed.map(targetKey).includes(key),
+    )
+    await journal.record(names, undefined, owned)
   } catch (error) {
     const advice = `Neither side may be serving. Try again with: ${undoCommand(session, names)}`
     throw failedPrecondition('migrate-undo', `cannot go back to Docker: ${messageOf(error)}\n${advice}`, {
