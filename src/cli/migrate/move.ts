@@ -11,6 +11,7 @@ import {
   copyFiles,
   createSurroundings,
   listServices,
+  readDestination,
   toClosed,
   withNewIds,
   writeServices,
@@ -127,11 +128,14 @@ function reportProgress({ waiting, say }: Session): (count: number) => void {
 }
 
 /** A copy can take hours. Meanwhile somebody may have deployed, or a task may have gone to another node. */
-async function planAgain({ source }: Session, { input, plan }: Preparation): Promise<Plan> {
-  const fresh = planMigration({ ...input, names: plan.names, survey: await takeSurvey(source) })
+async function planAgain({ source, target, journal }: Session, { input, plan }: Preparation): Promise<Plan> {
+  const [survey, destination] = await Promise.all([takeSurvey(source), readDestination(target)])
+  const fresh = planMigration({ ...input, names: plan.names, survey })
+  // The new cluster now has what this run has created, so only the problems of that plan count.
+  const { problems } = planMigration({ ...input, names: plan.names, survey, destination, owned: journal.entries.owned })
   const essence = ({ services, data }: Plan): string => JSON.stringify([services.map(({ spec }) => spec), data])
-  if (fresh.problems.length === 0 && essence(fresh) === essence(plan)) return fresh
-  const what = fresh.problems[0] ?? 'a service or the node of a task has changed in Docker'
+  if (fresh.problems.length + problems.length === 0 && essence(fresh) === essence(plan)) return fresh
+  const what = fresh.problems[0] ?? problems[0] ?? 'a service or the node of a task has changed in Docker'
   throw failedPrecondition(
     'migrate-changed',
     `${what}\nDocker's services keep running. Run the command again to continue.`,
