@@ -43,9 +43,29 @@ export function planData(planning: Planning, moving: readonly OldService[], node
     const pinned = isPinned ? withConstraints(spec, pinTo(context, service.name, holders)) : spec
     return { spec: { ...pinned, Name: service.name }, running: service.original.running, nodes: holders }
   })
+  for (const item of data) checkOverlap(context, item, data)
   const isInside = ({ target, from }: DataItem): boolean =>
     data.some((outer) => outer.kind === 'folder' && outer.from === from && target.startsWith(`${outer.target}/`))
   return { services, data: data.filter((item) => !isInside(item)) }
+}
+
+/** Whether `path` is `folder`, or lies in it. */
+const isIn = (path: string, folder: string): boolean => `${path}/`.startsWith(`${folder}/`)
+
+/** Whether a task that mounts `path` reaches files of the folder. Agents that mount the system do not count. */
+const reaches = (path: string, folder: string): boolean =>
+  isIn(path, folder) || (path.startsWith('/') && !SYSTEM_PATH.test(path) && isIn(folder, path.replace(/\/+$/, '')))
+
+function checkOverlap(context: Context, item: DataItem, data: readonly DataItem[]): void {
+  const others = data.filter((other) => other !== item && other.kind === item.kind)
+  // The copy of the outer folder would delete the inner one.
+  const outer = others.find(({ from, to, target }) => from !== item.from && to === item.to && isIn(item.target, target))
+  if (outer !== undefined)
+    context.refuse(
+      `${describe(context, item)} would go into ${describe(context, outer)}; add a node, or choose with --node OLD=NEW`,
+    )
+  if (item.kind === 'volume' && others.some((other) => sourceKey(other) === sourceKey(item)))
+    context.refuse(`services share ${describe(context, item)}, and would each get their own; give it one name in all`)
 }
 
 function pinTo({ destination, note }: Context, name: string, holders: readonly string[]): readonly string[] {
@@ -249,7 +269,9 @@ function planFolder(context: Context, volume: DataItem): Use | undefined {
     note(`${name} is not copied: the new tasks use it where it is`)
     return { item, isCopied: false, needsPin: true }
   }
-  const isUsed = destination.services.some(({ Spec }) => mountsOf(Spec).some(({ Source }) => Source === item.target))
+  const isUsed = destination.services.some(({ Spec }) =>
+    mountsOf(Spec).some(({ Source = '' }) => reaches(Source, item.target)),
+  )
   if (measured?.onTarget === 'files' && (isUsed || !owned.includes(targetKey(item))))
     refuse(`${name} exists on ${context.nodes.get(item.from)?.hostname} too; remove it there, or ${keep}`)
   else if (measured !== undefined && !copiesFolders) refuse(`${name} is copied only with --host-folders; or ${keep}`)
@@ -268,7 +290,5 @@ function checkOtherWriters(context: Context, item: DataItem): void {
 }
 
 export function writesTo({ Mounts }: ContainerSummary, { kind, source }: DataItem): boolean {
-  return Mounts.some(
-    ({ Name, Source, RW }) => RW && (kind === 'volume' ? Name === source : `${Source}/`.startsWith(`${source}/`)),
-  )
+  return Mounts.some(({ Name, Source, RW }) => RW && (kind === 'volume' ? Name === source : reaches(Source, source)))
 }

@@ -2,16 +2,18 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import type { Mount } from '../../../src/api-types/containers.ts'
+import type { ContainerSummary, Mount } from '../../../src/api-types/containers.ts'
 import type { ServiceSpec } from '../../../src/api-types/swarm.ts'
 import type { SwarmVolume, Volume } from '../../../src/api-types/volumes.ts'
 import {
   sourceKey,
   targetKey,
+  type DataItem,
   type Machine,
   type Measurement,
   type OldService,
 } from '../../../src/cli/migrate/model.ts'
+import { writesTo } from '../../../src/cli/migrate/plan-data.ts'
 import { planMigration, type PlanInput } from '../../../src/cli/migrate/plan.ts'
 
 const machine = (id: string, more: Partial<Machine> = {}): Machine => ({
@@ -176,6 +178,21 @@ const REFUSALS: readonly (readonly [string, readonly OldService[], Partial<PlanI
     /exists on new1 too/,
   ],
   [
+    "a folder that would go into another node's folder",
+    [mounting('a', ['old1'], folder('/srv')), mounting('b', ['old2'], folder('/srv/db'))],
+    { nodePairs: ['old1=new1', 'old2=new1'] },
+    /\/srv\/db on old2 would go into the folder \/srv on old1/,
+  ],
+  [
+    'a shared volume that would become two',
+    [
+      service('a', ['old1'], { ContainerSpec: { Mounts: [volume('a{{.Task.Slot}}')] } }, 2),
+      mounting('b', ['old1'], volume('a2')),
+    ],
+    {},
+    /would each get their own/,
+  ],
+  [
     'a volume that is named after its task',
     [mounting('a', ['old1'], volume('{{.Task.ID}}'))],
     {},
@@ -201,3 +218,12 @@ const REFUSALS: readonly (readonly [string, readonly OldService[], Partial<PlanI
 ]
 for (const [name, services, input, expected] of REFUSALS)
   test(`${name} is refused`, () => assert.match(plan(services, input).problems.join('\n'), expected))
+
+test('a container that mounts a folder above can write to a folder, unless it mounts the system', () => {
+  const paths = ['/srv', '/srv/db', '/srv/db/logs', '/srv/d', '/srv/db2', '/', '']
+  const item = { kind: 'folder', source: '/srv/db' } as DataItem
+  assert.deepEqual(
+    paths.filter((Source) => writesTo({ Mounts: [{ Source, RW: true }] } as unknown as ContainerSummary, item)),
+    paths.slice(0, 3),
+  )
+})
