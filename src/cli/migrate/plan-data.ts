@@ -37,9 +37,11 @@ export function planData(planning: Planning, moving: readonly OldService[], node
   const services = planned.map(({ service, spec, uses }): NewService => {
     const holders = [...new Set(uses.map(({ item }) => item.to))]
     const [isGlobal, tasks] = [Boolean(spec.Mode?.Global), service.tasks.length]
-    const isPinned =
-      uses.some(({ needsPin }) => needsPin) ||
-      (!isGlobal && uses.length > 0 && (tasks > holders.length || uses.some(isOnSeveral)))
+    // On each further node, a global service would start with an empty volume, and get its share of the requests.
+    const mayStray = isGlobal
+      ? planning.destination.nodes.length > holders.length
+      : tasks > holders.length || uses.some(isOnSeveral)
+    const isPinned = uses.some(({ needsPin }) => needsPin) || (uses.length > 0 && mayStray)
     const pinned = isPinned ? withConstraints(spec, pinTo(context, service.name, holders)) : spec
     return { spec: { ...pinned, Name: service.name }, running: service.original.running, nodes: holders }
   })

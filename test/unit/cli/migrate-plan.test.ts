@@ -227,3 +227,12 @@ test('a container that mounts a folder above can write to a folder, unless it mo
     paths.slice(0, 3),
   )
 })
+
+test('a global service does not start on further nodes with empty volumes', () => {
+  const old = mounting('db', ['old1'], volume('a'))
+  const constraintsOn = (nodes: number) =>
+    plan([{ ...old, spec: { ...old.spec, Mode: { Global: {} } } }], { nodes }).services[0]!.spec.TaskTemplate?.Placement
+      ?.Constraints
+  assert.deepEqual(constraintsOn(3), ['node.id == new1'])
+  assert.deepEqual(constraintsOn(1), [])
+})
