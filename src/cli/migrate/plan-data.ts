@@ -11,7 +11,7 @@ import type { Planning } from './plan.ts'
 
 /** What each machine has for itself. Monitoring agents mount it. */
 const SYSTEM_PATH =
-  /^\/((proc|sys|dev|run|var\/run|var\/lib\/docker|lib|lib64|bin|sbin|boot|usr\/(s?bin|lib|share\/zoneinfo))(\/.*)?|etc|usr|var|var\/(log|lib)|tmp|etc\/(localtime|timezone|hosts|hostname|passwd|group|machine-id|os-release|resolv\.conf|ssl\/certs))?\/?$/
+  /^\/((proc|sys|dev|run|var\/run|var\/lib\/docker(?!\/volumes\/.)|lib|lib64|bin|sbin|boot|usr\/(s?bin|lib|share\/zoneinfo))(\/.*)?|etc|usr|var|var\/(log|lib)|tmp|etc\/(localtime|timezone|hosts|hostname|passwd|group|machine-id|os-release|resolv\.conf|ssl\/certs))?\/?$/
 const DOCKER_SOCKET = /^(\/var)?\/run\/docker\.sock$/
 const ESSAIM_SOCKET = '/run/essaim.sock'
 

@@ -236,3 +236,6 @@ test('a global service does not start on further nodes with empty volumes', () =
   assert.deepEqual(constraintsOn(3), ['node.id == new1'])
   assert.deepEqual(constraintsOn(1), [])
 })
+
+test("a folder among Docker's volumes is data", () =>
+  assert.equal(plan([mounting('db', ['old1'], folder('/var/lib/docker/volumes/db/_data'))]).data.length, 1))
