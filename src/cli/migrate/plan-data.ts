@@ -3,7 +3,7 @@
  * decide: a task's data is what its own node has. Nothing that the new cluster has is overwritten.
  */
 import type { ContainerSummary, Mount } from '../../api-types/containers.ts'
-import type { Volume } from '../../api-types/volumes.ts'
+import type { SwarmVolume, Volume } from '../../api-types/volumes.ts'
 import { STACK_LABEL } from '../../base/stack-labels.ts'
 import { belongsTo, containerOf, mountsOf, sourceKey, targetKey, withConstraints, withContainer } from './model.ts'
 import type { DataItem, Machine, NewService, OldService, OldTask, Plan } from './model.ts'
@@ -211,6 +211,11 @@ function planVolumeMount(
   // A node creates the volume as the mount says. In Docker, somebody may have created it by hand.
   const configured = { ...mount, VolumeOptions: { ...mount.VolumeOptions, DriverConfig: { Name: Driver, Options } } }
   const { o: options = '', device = '' } = Options ?? {}
+  // The options count only for a volume that does not exist yet.
+  const rival = context.destination.volumes.find(
+    (each) => each.Name === item.target && (each.Driver !== Driver || (each.Options['device'] ?? '') !== device),
+  )
+  if (rival !== undefined && !context.kept.includes(item.target)) context.refuse(describeExisting(rival))
   if (Driver === 'local' && /(^|,)r?bind(,|$)/.test(options))
     return { mount: configured, use: planFolder(context, { ...item, source: device, target: device }) }
   const isShared = Driver === 'local' && !device.startsWith('/dev/')
@@ -234,6 +239,9 @@ function expand(text: string, { name }: OldService, node: Machine, slot: number)
   return text.replaceAll(/\{\{ *\.([\w.]+) *\}\}/g, (whole, key: string) => values[key] ?? whole)
 }
 
+const describeExisting = ({ Name, Node }: SwarmVolume): string =>
+  `the new cluster has a volume ${Name} already; remove it with "essaim volume rm ${Name}@${Node}", or use it instead of Docker's with --keep ${Name}`
+
 function planVolume(context: Context, item: DataItem, needsPin: boolean): Use | undefined {
   const { destination, owned, kept, note, refuse } = context
   const present = destination.volumes.filter(({ Name }) => Name === item.target)
@@ -245,11 +253,9 @@ function planVolume(context: Context, item: DataItem, needsPin: boolean): Use | 
   const isPlanned = (to: string): boolean =>
     to === item.to || context.leaving.some(({ tasks }) => tasks.some(({ node }) => context.nodes.get(node)?.id === to))
   const isUsed = destination.services.some(({ Spec }) => mountsOf(Spec).some(({ Source }) => Source === item.target))
-  for (const { NodeID: to, Node } of present)
-    if (isUsed || !owned.includes(targetKey({ target: item.target, to })) || !isPlanned(to))
-      refuse(
-        `the new cluster has a volume ${item.target} already; remove it with "essaim volume rm ${item.target}@${Node}", or use it instead of Docker's with --keep ${item.target}`,
-      )
+  for (const volume of present)
+    if (isUsed || !owned.includes(targetKey({ target: item.target, to: volume.NodeID })) || !isPlanned(volume.NodeID))
+      refuse(describeExisting(volume))
   checkOtherWriters(context, item)
   return { item, isCopied: true, needsPin: needsPin || present.some(({ NodeID }) => NodeID !== item.to) }
 }

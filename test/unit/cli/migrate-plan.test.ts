@@ -30,7 +30,9 @@ const machine = (id: string, more: Partial<Machine> = {}): Machine => ({
   ...more,
 })
 const OLD = ['old1', 'old2', 'old3']
-const VOLUMES = ['a', 'b', 'a1', 'a2', 'a3'].map((Name) => ({ Name, Driver: 'local' }) as Volume)
+const VOLUMES = ['a', 'b', 'a1', 'a2', 'a3', 'nfs'].map(
+  (Name) => ({ Name, Driver: 'local', Options: Name === 'nfs' ? { device: ':/export' } : null }) as Volume,
+)
 const volume = (Source: string): Mount => ({ Type: 'volume', Source, Target: `/${Source}` })
 const folder = (Source: string): Mount => ({ Type: 'bind', Source, Target: '/folder' })
 
@@ -239,3 +241,12 @@ test('a global service does not start on further nodes with empty volumes', () =
 
 test("a folder among Docker's volumes is data", () =>
   assert.equal(plan([mounting('db', ['old1'], folder('/var/lib/docker/volumes/db/_data'))]).data.length, 1))
+
+test("a local volume of the new cluster does not take the place of a file server's", () => {
+  const problemsWith = (Options: SwarmVolume['Options']) =>
+    plan([mounting('a', ['old1'], volume('nfs'))], {
+      volumes: [{ Name: 'nfs', Driver: 'local', Options } as SwarmVolume],
+    }).problems
+  assert.match(problemsWith({}).join(), /has a volume nfs already/)
+  assert.deepEqual(problemsWith({ device: ':/export' }), [])
+})
