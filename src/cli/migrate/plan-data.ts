@@ -242,6 +242,9 @@ function expand(text: string, { name }: OldService, node: Machine, slot: number)
 const describeExisting = ({ Name, Node }: SwarmVolume): string =>
   `the new cluster has a volume ${Name} already; remove it with "essaim volume rm ${Name}@${Node}", or use it instead of Docker's with --keep ${Name}`
 
+const describeLeftover = ({ kind, target }: DataItem): string =>
+  `the ${kind} ${target} of an earlier run is overwritten, with whatever was written to it in the new cluster`
+
 function planVolume(context: Context, item: DataItem, needsPin: boolean): Use | undefined {
   const { destination, owned, kept, note, refuse } = context
   const present = destination.volumes.filter(({ Name }) => Name === item.target)
@@ -256,6 +259,7 @@ function planVolume(context: Context, item: DataItem, needsPin: boolean): Use | 
   for (const volume of present)
     if (isUsed || !owned.includes(targetKey({ target: item.target, to: volume.NodeID })) || !isPlanned(volume.NodeID))
       refuse(describeExisting(volume))
+    else note(describeLeftover(item))
   checkOtherWriters(context, item)
   return { item, isCopied: true, needsPin: needsPin || present.some(({ NodeID }) => NodeID !== item.to) }
 }
@@ -281,8 +285,11 @@ function planFolder(context: Context, volume: DataItem): Use | undefined {
     mountsOf(Spec).some(({ Source = '' }) => reaches(Source, item.target)),
   )
   if (measured?.onTarget === 'files' && (isUsed || !owned.includes(targetKey(item))))
-    refuse(`${name} exists on ${context.nodes.get(item.from)?.hostname} too; remove it there, or ${keep}`)
+    refuse(
+      `${name} exists on ${context.nodes.get(item.from)?.hostname} too; ${keep}, as you must if both mount it from a file server, or else rename it there`,
+    )
   else if (measured !== undefined && !copiesFolders) refuse(`${name} is copied only with --host-folders; or ${keep}`)
+  else if (measured?.onTarget === 'files') note(describeLeftover(item))
   checkOtherWriters(context, item)
   return { item, isCopied: true, needsPin: true }
 }

@@ -250,3 +250,10 @@ test("a local volume of the new cluster does not take the place of a file server
   assert.match(problemsWith({}).join(), /has a volume nfs already/)
   assert.deepEqual(problemsWith({ device: ':/export' }), [])
 })
+
+test('the plan names a copy of an earlier run that it overwrites', () => {
+  const volumes = [{ Name: 'a', NodeID: 'new1' } as SwarmVolume]
+  const { notes, problems } = plan([mounting('a', ['old1'], volume('a'))], { volumes, owned: ['a@new1'] })
+  assert.deepEqual(problems, [])
+  assert.match(notes.join(), /the volume a of an earlier run is overwritten/)
+})
