@@ -150,9 +150,13 @@ interface Filled {
 async function switchOver(session: Session, preparation: Preparation, { services, copier }: Filled): Promise<void> {
   const { journal, waiting, say } = session
   const { names, leaving, data } = await planAgain(session, preparation)
-  // An update would make a job run again.
+  // An update would make a job run again. A stopped container with `restart: always` would start with dockerd.
   const originals = leaving
-    .filter(({ spec }) => spec.Mode?.Global ?? (spec.Mode?.Replicated?.Replicas || spec.EndpointSpec?.Ports?.length))
+    .filter(
+      ({ spec, original }) =>
+        original.kind === 'compose' ||
+        (spec.Mode?.Global ?? (spec.Mode?.Replicated?.Replicas || spec.EndpointSpec?.Ports?.length)),
+    )
     .map(({ original }) => original)
   const { http, input } = preparation
   const migration: Migration = { names, phase: 'switching', originals, services, data, http, clocks: {}, removed: [] }
