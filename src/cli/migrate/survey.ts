@@ -8,7 +8,7 @@ import { STACK_LABEL } from '../../base/stack-labels.ts'
 import { toNetworkRequest } from '../../compose/export.ts'
 import type { Tree } from '../../compose/values.ts'
 import type { EngineClient } from '../client.ts'
-import { isUp, unlessMissing } from './calls.ts'
+import { isLive, isUp, unlessMissing } from './calls.ts'
 import { listUnsupported, toServiceSpec } from './container-spec.ts'
 import { COMPOSE_PROJECT, COMPOSE_SERVICE, HELPER_LABEL } from './model.ts'
 import type { Machine, OldFile, OldNode, OldService, OldTask, Survey } from './model.ts'
@@ -96,18 +96,29 @@ async function readService(
   const hasEnded = newest.length > 0 && newest.every(({ Status }) => Status.State === 'complete')
   const isOneOff = hasEnded && spec.Mode?.Replicated && (spec.TaskTemplate?.RestartPolicy?.Condition ?? 'any') !== 'any'
   const running = tasks.filter(({ isRunning }) => isRunning).length
+  const isUpdating = /^(updating|rollback_started)$/.test(UpdateStatus?.State ?? '') && wanted.length > running
   return {
     name,
     stack: spec.Labels?.[STACK_LABEL] ?? name,
     spec: { ...withNetworkNames(spec, networks), ...(isOneOff && { Mode: { Replicated: { Replicas: 0 } } }) },
     tasks,
     original: { kind: 'swarm', name, id, spec, running, nodes: [...new Set(tasks.map(({ node }) => node))] },
-    problems:
-      /^(updating|rollback_started)$/.test(UpdateStatus?.State ?? '') && wanted.length > running
-        ? ['Docker is updating it; wait for the end of that']
-        : [],
+    problems: [
+      ...(isUpdating ? ['Docker is updating it; wait for the end of that'] : []),
+      ...listStranded(source, all),
+    ],
   }
 }
+
+/** Such a task never reports its end, so the switch would wait in vain while the other old tasks are stopped. */
+const listStranded = (source: Source, all: readonly Task[]): readonly string[] =>
+  source.nodes
+    .filter(
+      ({ id, isActive }) => !isActive && all.some((task) => task.NodeID === id && isLive(task) && !isWanted(task)),
+    )
+    .map(
+      ({ hostname }) => `an old task may still run on ${hostname}; start that node, or remove it with "docker node rm"`,
+    )
 
 const isWanted = ({ DesiredState }: Task): boolean => DesiredState === 'running' || DesiredState === 'ready'
 
