@@ -59,7 +59,6 @@ export async function move(session: Session, wanted: readonly string[]): Promise
 /** Deals with runs that were interrupted. Returns the names that still have to move, or undefined if none has. */
 async function continueEarlier(session: Session, wanted: readonly string[]): Promise<readonly string[] | undefined> {
   const { journal, options, say } = session
-  let hasFinished = false
   for (const migration of journal.entries.migrations) {
     const [{ phase }, names] = [migration, migration.names.join(', ')]
     if (wanted.length > 0 && !wanted.some((name) => migration.names.includes(name))) continue
@@ -72,7 +71,6 @@ async function continueEarlier(session: Session, wanted: readonly string[]): Pro
     else if (phase === 'open') {
       say(`Continue the move of ${names}`)
       await open(session, migration)
-      hasFinished = true
     } else if (mayHaveClients(migration, await listServices(session.target)))
       throw failedPrecondition(
         'migrate-unfinished',
@@ -86,8 +84,11 @@ async function continueEarlier(session: Session, wanted: readonly string[]): Pro
         throw failedPrecondition('migrate-unfinished', `${names} ${WITHOUT_UNNAMED} Restore them before you move it.`)
     }
   }
-  const left = wanted.filter((name) => !journal.entries.migrations.some(({ names }) => names.includes(name)))
-  return left.length === 0 && (wanted.length > 0 || hasFinished) ? undefined : left
+  const moved = journal.entries.migrations.flatMap(({ names }) => names)
+  if (moved.length === 0) return wanted
+  const all = wanted.length > 0 ? wanted : (await takeSurvey(session.source)).services.map(({ stack }) => stack)
+  const left = all.filter((name) => !moved.includes(name))
+  return left.length === 0 ? undefined : left
 }
 
 /** Brings everything over while the old tasks run. */
