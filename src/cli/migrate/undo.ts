@@ -5,6 +5,7 @@ import { failedPrecondition, messageOf, notFound } from '../../base/errors.ts'
 import { STACK_LABEL } from '../../base/stack-labels.ts'
 import { routingOf } from '../../compose/routes.ts'
 import { confirmed } from '../confirm.ts'
+import { quoted } from '../transport.ts'
 import { describeWrites } from './copy.ts'
 import type { Migration } from './journal.ts'
 import { mountsOf, networksOf, targetKey, type DataItem } from './model.ts'
@@ -15,8 +16,13 @@ import type { Session } from './session.ts'
 /** A short time limit for the new tasks must not cut the way back short. */
 const MIN_TIMEOUT_MS = 120_000
 
+/** Users paste this into a shell, and the name of a stack is any label in Docker. */
 export const undoCommand = ({ options }: Session, names: readonly string[]): string =>
-  ['essaim migrate --undo', ...options.from.map((url) => `--from ${url}`), ...names].join(' ')
+  [
+    'essaim migrate --undo',
+    ...options.from.map((url) => `--from ${url}`),
+    ...names.map((name) => (/^[\w.-]+$/.test(name) ? name : quoted(name))),
+  ].join(' ')
 
 /** That includes the services which a stack has got since. */
 const ownOf = ({ names, services }: Migration, all: readonly Service[]): readonly Service[] =>
