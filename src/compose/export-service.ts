@@ -10,7 +10,7 @@ import { SERVICE_LABEL } from './unsupported.ts'
 import { parseLabels, parseList, parseText, tree, type Tree } from './values.ts'
 
 /** Each function declares an object at the top of the file, and returns its key there. */
-export interface Declarations {
+export interface ExportDeclarations {
   network(name: string): string
   /** @param options the `VolumeOptions` of a mount */
   volume(name: string, options: Tree): string
@@ -36,7 +36,7 @@ const size = (bytes: unknown): unknown => (Number(bytes) % 2 ** 20 === 0 ? `${Nu
 const unless = (usual: unknown, value: unknown): unknown => (value === usual ? undefined : value)
 
 /** @param name of the service in the file. Its networks are given by their names */
-export function toComposeService(name: string, spec: Tree, declare: Declarations): Tree {
+export function toComposeService(name: string, spec: Tree, declare: ExportDeclarations): Tree {
   const task = tree(spec['TaskTemplate'])
   const container = tree(task['ContainerSpec'])
   const [image, written] = [String(container['Image']), parseLabels(spec['Labels'])[IMAGE_LABEL]]
@@ -124,7 +124,7 @@ function toPort({ Name, TargetPort, PublishedPort, Protocol, PublishMode, HostIP
   return `${Number(PublishedPort)}:${Number(TargetPort)}${protocol === undefined ? '' : `/${String(Protocol)}`}`
 }
 
-function toNetworks(name: string, attachments: readonly Tree[], declare: Declarations): unknown {
+function toNetworks(name: string, attachments: readonly Tree[], declare: ExportDeclarations): unknown {
   // Without any network, the service would get the stack's default one.
   const entries = (attachments.length === 0 ? [{ Target: 'none' }] : attachments).map(
     ({ Target, Aliases, DriverOpts }: Tree) => {
@@ -137,7 +137,7 @@ function toNetworks(name: string, attachments: readonly Tree[], declare: Declara
   return keys.join() === 'default' ? undefined : keys
 }
 
-function toMount(mount: Tree, declare: Declarations): unknown {
+function toMount(mount: Tree, declare: ExportDeclarations): unknown {
   const { Type: type, Source, Target: target, ReadOnly, Consistency } = mount
   const [bind, volume, tmpfs] = [tree(mount['BindOptions']), tree(mount['VolumeOptions']), tree(mount['TmpfsOptions'])]
   const source = type === 'volume' && Source ? declare.volume(String(Source), volume) : parseText(Source)
@@ -160,7 +160,7 @@ function toMount(mount: Tree, declare: Declarations): unknown {
 
 const RECURSIVE = { disabled: 'NonRecursive', writable: 'ReadOnlyNonRecursive', readonly: 'ReadOnlyForceRecursive' }
 
-function toReference(kind: 'secrets' | 'configs', reference: Tree, declare: Declarations): unknown {
+function toReference(kind: 'secrets' | 'configs', reference: Tree, declare: ExportDeclarations): unknown {
   const source = declare.file(kind, String(reference['SecretName'] ?? reference['ConfigName']))
   const { Name, UID, GID, Mode } = tree(reference['File'])
   const settings = compact({

@@ -5,7 +5,7 @@
 import { stringify } from 'yaml'
 import type { NetworkResource } from '../api-types/networks.ts'
 import { BUILT_PREFIX } from '../base/built-images.ts'
-import { compact, ownLabels, toComposeService, type Declarations } from './export-service.ts'
+import { compact, ownLabels, toComposeService, type ExportDeclarations } from './export-service.ts'
 import { interpolateTree } from './interpolate.ts'
 import { toComposeFile } from './load.ts'
 import { listed, withoutDuplicates } from './merge.ts'
@@ -67,7 +67,7 @@ function createDeclarations(
   stack: string,
   networks: readonly NetworkResource[],
   top: Record<Kind, Record<string, Tree>>,
-): Declarations {
+): ExportDeclarations {
   const keys = new Map<string, string>()
   /** @param settings undefined for an object that the file does not create */
   const add = (kind: Kind, name: string, settings: Tree | undefined): string => {

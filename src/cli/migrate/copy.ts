@@ -5,7 +5,7 @@ import { failedPrecondition, messageOf } from '../../base/errors.ts'
 import { formatSize } from '../../base/units.ts'
 import { allEnded, type Waiting } from './calls.ts'
 import { bash, execute, run, type Execution, type Helpers, type Shell } from './helper-containers.ts'
-import { sourceKey, type DataItem, type Measurement } from './model.ts'
+import { sourceKey, type DataItem, type DataMeasurement } from './model.ts'
 
 /** As for a move between nodes (`runtime/volume/rsync.ts`). The labels of SELinux belong to their machine. */
 const RSYNC = `rsync --archive --hard-links --acls --xattrs --sparse --numeric-ids --delete-before --force
@@ -121,7 +121,7 @@ export async function measure(helpers: Helpers, data: readonly DataItem[], waiti
     String(await run(shell, bash(script, ...paths), waiting))
       .split('\n')
       .map((line) => line.split(' '))
-  const [found, identities] = [new Map<string, Measurement>(), new Map<string, string | undefined>()]
+  const [found, identities] = [new Map<string, DataMeasurement>(), new Map<string, string | undefined>()]
   const readers = await startReaders(helpers, data)
   for (const [node, all] of byNode(data, 'from')) {
     const lines = await ask(
@@ -171,7 +171,7 @@ export interface Copier {
 export async function startCopier(
   helpers: Helpers,
   data: readonly DataItem[],
-  measurements: ReadonlyMap<string, Measurement>,
+  measurements: ReadonlyMap<string, DataMeasurement>,
   waiting: Waiting,
 ): Promise<Copier> {
   const [readers, writers] = [await startReaders(helpers, data), await startWriters(helpers, data)]
@@ -228,7 +228,7 @@ async function relay(from: Execution, to: Execution, onBytes: (count: number) =>
 async function requireSpace(
   shell: Shell,
   all: readonly { readonly item: DataItem; readonly path: string }[],
-  measurements: ReadonlyMap<string, Measurement>,
+  measurements: ReadonlyMap<string, DataMeasurement>,
   waiting: Waiting,
 ): Promise<void> {
   const script = `for path; do echo "$(stat -f -c '%i %a %S' "$path") $(du -sx -B1 "$path" | cut -f 1)"; done`

@@ -14,7 +14,7 @@ import type { EngineClient } from '../client.ts'
 import { demultiplex } from '../streams.ts'
 import { allEnded, finish, isUp, listTasks, unlessMissing, waitFor, type Waiting } from './calls.ts'
 import { HELPER_LABEL } from './model.ts'
-import type { Source } from './source.ts'
+import type { DockerSource } from './source.ts'
 
 const IMAGE = 'essaim.invalid/migration:1'
 const LOCK = 'essaim-migration-lock'
@@ -97,7 +97,7 @@ export const bash = (script: string, ...args: readonly string[]): readonly strin
 ]
 
 export class Helpers {
-  readonly #source: Source
+  readonly #source: DockerSource
   readonly #target: EngineClient
   readonly #waiting: Waiting
   /** By the id of an old node. */
@@ -106,7 +106,7 @@ export class Helpers {
   #image = { pinned: '', architecture: '' }
   #lock: { readonly id: string; readonly socket: Duplex; readonly timer: NodeJS.Timeout } | undefined
 
-  constructor(source: Source, target: EngineClient, waiting: Waiting) {
+  constructor(source: DockerSource, target: EngineClient, waiting: Waiting) {
     ;[this.#source, this.#target, this.#waiting] = [source, target, waiting]
   }
 

@@ -6,7 +6,7 @@ import type { EngineClient } from '../client.ts'
 import { allEnded, finish, isLive, listTasks, unlessMissing, waitFor, type Waiting } from './calls.ts'
 import { createHelperService } from './helper-containers.ts'
 import { containerOf, type NewService, type OldService } from './model.ts'
-import type { Source } from './source.ts'
+import type { DockerSource } from './source.ts'
 
 export interface ImageChoice {
   /** With its digest, if it comes from a registry. */
@@ -16,7 +16,7 @@ export interface ImageChoice {
 }
 
 export interface ImageAccess {
-  readonly source: Source
+  readonly source: DockerSource
   readonly target: EngineClient
   /** Returns the headers with the login for an image. */
   readonly loginOf: (image: string) => Readonly<Record<string, string>>

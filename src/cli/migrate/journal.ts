@@ -32,8 +32,8 @@ export interface Migration {
   readonly removed: readonly string[]
 }
 
-export interface Entries {
-  /** See `PlanInput.owned`. */
+export interface JournalEntries {
+  /** See `MigrationInput.owned`. */
   readonly owned: readonly string[]
   readonly migrations: readonly Migration[]
 }
@@ -41,7 +41,7 @@ export interface Entries {
 const LABEL = 'essaim.migration.source'
 
 export class Journal {
-  entries: Entries = { owned: [], migrations: [] }
+  entries: JournalEntries = { owned: [], migrations: [] }
   readonly #target: EngineClient
   readonly #key: string
   readonly #requireLock: () => Promise<void>
@@ -64,7 +64,7 @@ export class Journal {
     const newest = this.#versions.at(-1)
     if (newest === undefined) return
     const { Spec } = await this.#target.json<Config>('GET', `/configs/${newest.id}`)
-    this.entries = JSON.parse(gunzipSync(Buffer.from(Spec.Data ?? '', 'base64')).toString()) as Entries
+    this.entries = JSON.parse(gunzipSync(Buffer.from(Spec.Data ?? '', 'base64')).toString()) as JournalEntries
   }
 
   /** Replaces the migration of these names; without one, removes it. */
@@ -73,7 +73,7 @@ export class Journal {
     return this.#save({ owned: [...new Set(owned)], migrations: migration ? [...others, migration] : others })
   }
 
-  async #save(entries: Entries): Promise<void> {
+  async #save(entries: JournalEntries): Promise<void> {
     await this.#requireLock()
     const number = (this.#versions.at(-1)?.number ?? 0) + 1
     const Data = gzipSync(JSON.stringify(entries)).toString('base64')

@@ -7,7 +7,7 @@ import type { Tree } from '../../compose/values.ts'
 type Labels = Readonly<Record<string, string>>
 
 /** A node of either side. A Compose host is a single manager. */
-export interface Machine {
+export interface NamedMachine {
   readonly id: string
   readonly hostname: string
   readonly address: string
@@ -19,7 +19,7 @@ export interface Machine {
   readonly isActive: boolean
 }
 
-export interface OldNode extends Machine {
+export interface OldNode extends NamedMachine {
   /** Missing if its engine cannot be reached. */
   readonly found?: { readonly volumes: readonly Volume[]; readonly running: readonly ContainerSummary[] }
 }
@@ -62,7 +62,7 @@ export interface OldFile {
   readonly spec: SecretSpec & { readonly Name: string }
 }
 
-export interface Survey {
+export interface DockerSurvey {
   readonly nodes: readonly OldNode[]
   readonly services: readonly OldService[]
   /** The request that creates each network, by its name. */
@@ -85,7 +85,7 @@ export interface DataItem {
   readonly isPrivileged: boolean
 }
 
-export interface Measurement {
+export interface DataMeasurement {
   readonly bytes: number
   readonly isEmpty: boolean
   readonly isFile: boolean
@@ -105,7 +105,7 @@ export interface NewService {
   readonly nodes: readonly string[]
 }
 
-export interface Plan {
+export interface MigrationPlan {
   readonly names: readonly string[]
   /** These stop. Traefik and jobs are among them, but get no new service. */
   readonly leaving: readonly OldService[]
@@ -114,7 +114,7 @@ export interface Plan {
   readonly files: readonly OldFile[]
   readonly data: readonly DataItem[]
   /** The new node for each old one, by its id. */
-  readonly nodes: ReadonlyMap<string, Machine>
+  readonly nodes: ReadonlyMap<string, NamedMachine>
   /** The labels that new nodes need for constraints, by their id. */
   readonly nodeLabels: ReadonlyMap<string, Labels>
   readonly notes: readonly string[]

@@ -5,7 +5,7 @@ import { confirmed } from '../confirm.ts'
 import { startCopier, type Copier } from './copy.ts'
 import { copyImage, spreadImages } from './images.ts'
 import type { Migration } from './journal.ts'
-import { targetKey, withContainer, type NewService, type Plan } from './model.ts'
+import { targetKey, withContainer, type NewService, type MigrationPlan } from './model.ts'
 import {
   awaitHealth,
   copyFiles,
@@ -17,9 +17,10 @@ import {
   writeServices,
 } from './new-side.ts'
 import { findRunning, stopOld } from './old-side.ts'
-import { planMigration, type Destination } from './plan.ts'
-import { formatPreparation, prepare, type Preparation } from './prepare.ts'
-import type { Session } from './session.ts'
+import type { Destination } from './plan-input.ts'
+import { planMigration } from './plan.ts'
+import { formatPreparation, prepare, type PreparedMigration } from './prepare.ts'
+import type { MigrationSession } from './session.ts'
 import { takeSurvey } from './survey.ts'
 import { importTraefik } from './traefik.ts'
 import { goBack, listUnnamed, mayHaveClients, undoCommand } from './undo.ts'
@@ -34,7 +35,7 @@ const OPEN_STABLE_MS = 5_000
 const WITHOUT_UNNAMED = 'runs in Docker again, but without the files of its volumes that have no name.'
 
 /** Returns the exit status. @param wanted empty for all stacks */
-export async function move(session: Session, wanted: readonly string[]): Promise<number> {
+export async function move(session: MigrationSession, wanted: readonly string[]): Promise<number> {
   const { cli, options, say } = session
   const names = await continueEarlier(session, wanted)
   if (names === undefined) return 0
@@ -57,7 +58,10 @@ export async function move(session: Session, wanted: readonly string[]): Promise
 }
 
 /** Deals with runs that were interrupted. Returns the names that still have to move, or undefined if none has. */
-async function continueEarlier(session: Session, wanted: readonly string[]): Promise<readonly string[] | undefined> {
+async function continueEarlier(
+  session: MigrationSession,
+  wanted: readonly string[],
+): Promise<readonly string[] | undefined> {
   const { journal, options, say } = session
   for (const migration of journal.entries.migrations) {
     const [{ phase }, names] = [migration, migration.names.join(', ')]
@@ -92,7 +96,7 @@ async function continueEarlier(session: Session, wanted: readonly string[]): Pro
 }
 
 /** Brings everything over while the old tasks run. */
-async function fill(session: Session, { input, plan, images, traefik }: Preparation): Promise<Filled> {
+async function fill(session: MigrationSession, { input, plan, images, traefik }: PreparedMigration): Promise<Filled> {
   const { target, helpers, journal, waiting, say } = session
   const created = [...plan.data.map(targetKey), ...plan.files.map(({ id }) => id)]
   await journal.record(plan.names, undefined, [...journal.entries.owned, ...created])
@@ -118,7 +122,7 @@ async function fill(session: Session, { input, plan, images, traefik }: Preparat
   return { services, copier }
 }
 
-function reportProgress({ waiting, say }: Session): (count: number) => void {
+function reportProgress({ waiting, say }: MigrationSession): (count: number) => void {
   let [bytes, reportedMs] = [0, waiting.now()]
   return (count) => {
     bytes += count
@@ -129,12 +133,16 @@ function reportProgress({ waiting, say }: Session): (count: number) => void {
 }
 
 /** A copy can take hours. Meanwhile somebody may have deployed, or a task may have gone to another node. */
-async function planAgain({ source, target, journal }: Session, { input, plan }: Preparation): Promise<Plan> {
+async function planAgain(
+  { source, target, journal }: MigrationSession,
+  { input, plan }: PreparedMigration,
+): Promise<MigrationPlan> {
   const [survey, destination] = await Promise.all([takeSurvey(source), readDestination(target)])
   const fresh = planMigration({ ...input, names: plan.names, survey })
   // The new cluster now has what this run has created, so only the problems of that plan count.
   const { problems } = planMigration({ ...input, names: plan.names, survey, destination, owned: journal.entries.owned })
-  const essence = ({ services, data }: Plan): string => JSON.stringify([services.map(({ spec }) => spec), data])
+  const essence = ({ services, data }: MigrationPlan): string =>
+    JSON.stringify([services.map(({ spec }) => spec), data])
   if (fresh.problems.length + problems.length === 0 && essence(fresh) === essence(plan)) return fresh
   const what = fresh.problems[0] ?? problems[0] ?? 'a service or the node of a task has changed in Docker'
   throw failedPrecondition(
@@ -148,7 +156,11 @@ interface Filled {
   readonly copier: Copier
 }
 
-async function switchOver(session: Session, preparation: Preparation, { services, copier }: Filled): Promise<void> {
+async function switchOver(
+  session: MigrationSession,
+  preparation: PreparedMigration,
+  { services, copier }: Filled,
+): Promise<void> {
   const { journal, waiting, say } = session
   const { names, leaving, data } = await planAgain(session, preparation)
   // An update would make a job run again. A stopped container with `restart: always` would start with dockerd.
@@ -174,7 +186,7 @@ async function switchOver(session: Session, preparation: Preparation, { services
 }
 
 /** The part of the pause in which going back loses nothing. Returns the time of each new node after the last copy. */
-async function startClosed(session: Session, migration: Migration, copier: Copier, destination: Destination) {
+async function startClosed(session: MigrationSession, migration: Migration, copier: Copier, destination: Destination) {
   const [{ source, target, waiting, say }, { originals, services, data }] = [session, migration]
   say('Stop the old tasks')
   await stopOld(source, originals, waiting)
@@ -192,7 +204,7 @@ async function startClosed(session: Session, migration: Migration, copier: Copie
 }
 
 /** @param stoppedMs when this run has stopped the old tasks; undefined if an earlier one has */
-async function open(session: Session, migration: Migration, stoppedMs?: number): Promise<void> {
+async function open(session: MigrationSession, migration: Migration, stoppedMs?: number): Promise<void> {
   const { source, target, journal, waiting, say } = session
   const { names, originals, services, data, http } = migration
   try {
@@ -219,7 +231,7 @@ async function open(session: Session, migration: Migration, stoppedMs?: number):
   }
 }
 
-function listNextSteps(session: Session, { names, services }: Migration): readonly string[] {
+function listNextSteps(session: MigrationSession, { names, services }: Migration): readonly string[] {
   const isPublic = services.some(
     ({ spec }) =>
       spec.EndpointSpec?.Ports?.length || Object.keys(spec.Labels ?? {}).some((key) => key.startsWith('traefik.')),

@@ -20,10 +20,10 @@ import {
   withContainer,
   type NewService,
   type OldFile,
-  type Plan,
+  type MigrationPlan,
 } from './model.ts'
-import type { Destination } from './plan.ts'
-import { toMachine, type Source } from './source.ts'
+import type { Destination } from './plan-input.ts'
+import { toMachine, type DockerSource } from './source.ts'
 
 export async function listServices(target: EngineClient): Promise<readonly Service[]> {
   return (await target.json<Service[]>('GET', '/services')).filter(
@@ -60,7 +60,7 @@ export async function readDestination(target: EngineClient): Promise<Destination
 /** Lets the leader plan all objects as one release, which changes nothing. Returns its refusal, such as a port in use. */
 export async function findRefusal(
   target: EngineClient,
-  { services, networks, files }: Plan,
+  { services, networks, files }: MigrationPlan,
 ): Promise<string | undefined> {
   const stack = 'essaim-migration'
   const Labels = { [STACK_LABEL]: stack }
@@ -99,7 +99,7 @@ export async function findRefusal(
   }
 }
 
-export async function createSurroundings(target: EngineClient, { networks, nodeLabels }: Plan): Promise<void> {
+export async function createSurroundings(target: EngineClient, { networks, nodeLabels }: MigrationPlan): Promise<void> {
   for (const body of networks) await target.json('POST', '/networks/create', { body })
   for (const [id, labels] of nodeLabels) {
     const { Spec, Version } = await target.json<NodeObject>('GET', `/nodes/${id}`)
@@ -132,7 +132,7 @@ export async function copyFiles(
 }
 
 /** Prefers a manager, which has all secrets anyway. */
-function chooseReader(source: Source): string {
+function chooseReader(source: DockerSource): string {
   const usable = source.nodes.filter(({ id, isActive }) => isActive && source.find(id) !== undefined)
   return (usable.find(({ role }) => role === 'manager') ?? usable[0])?.id ?? source.firstId
 }

@@ -4,7 +4,7 @@ import { failedPrecondition } from '../../base/errors.ts'
 import { allEnded, isLive, isUp, listTasks, unlessMissing, updateService, waitFor, type Waiting } from './calls.ts'
 import { belongsTo, mountsOf, withConstraints, type DataItem, type Original } from './model.ts'
 import { writesTo } from './plan-data.ts'
-import type { Source } from './source.ts'
+import type { DockerSource } from './source.ts'
 import { listRunning } from './survey.ts'
 
 /** No node meets it. Unlike scaling, it works for global services, and keeps the containers with their logs. */
@@ -16,7 +16,7 @@ const ofSwarm = (originals: readonly Original[]) => originals.filter((each) => e
 const containersOf = (originals: readonly Original[]) =>
   originals.flatMap((each) => (each.kind === 'compose' ? each.containers : []))
 
-export async function stopOld(source: Source, originals: readonly Original[], waiting: Waiting): Promise<void> {
+export async function stopOld(source: DockerSource, originals: readonly Original[], waiting: Waiting): Promise<void> {
   const { first } = source
   await allEnded([
     // A service keeps its ports even without tasks, and Essaim may need them on the same machine.
@@ -38,7 +38,7 @@ export async function stopOld(source: Source, originals: readonly Original[], wa
 
 /** Returns what still runs of these services, or writes to their data. */
 export async function findRunning(
-  source: Source,
+  source: DockerSource,
   originals: readonly Original[],
   data: readonly DataItem[],
 ): Promise<string | undefined> {
@@ -63,7 +63,7 @@ export async function findRunning(
 
 /** @throws failed-precondition `migrate-removed` if Docker no longer has a service, a container or a volume */
 export async function requireOld(
-  source: Source,
+  source: DockerSource,
   originals: readonly Original[],
   data: readonly DataItem[],
 ): Promise<void> {
@@ -81,7 +81,7 @@ export async function requireOld(
       throw failedPrecondition('migrate-removed', `cannot go back, because Docker no longer has ${what}`)
 }
 
-export async function startOld(source: Source, originals: readonly Original[], waiting: Waiting): Promise<void> {
+export async function startOld(source: DockerSource, originals: readonly Original[], waiting: Waiting): Promise<void> {
   const { first } = source
   await allEnded([
     ...ofSwarm(originals).map((original) => startService(source, original, waiting)),
@@ -92,7 +92,11 @@ export async function startOld(source: Source, originals: readonly Original[], w
   ])
 }
 
-async function startService(source: Source, original: Original & { kind: 'swarm' }, waiting: Waiting): Promise<void> {
+async function startService(
+  source: DockerSource,
+  original: Original & { kind: 'swarm' },
+  waiting: Waiting,
+): Promise<void> {
   const { id, name, spec, nodes, running } = original
   const current = await source.first.json<Service>('GET', `/services/${id}`).catch(unlessMissing)
   // It was never stopped, or somebody has deployed it again.

@@ -6,8 +6,8 @@ import type { ContainerSummary, Mount } from '../../api-types/containers.ts'
 import type { SwarmVolume, Volume } from '../../api-types/volumes.ts'
 import { STACK_LABEL } from '../../base/stack-labels.ts'
 import { belongsTo, containerOf, mountsOf, sourceKey, targetKey, withConstraints, withContainer } from './model.ts'
-import type { DataItem, Machine, NewService, OldService, OldTask, Plan } from './model.ts'
-import type { Planning } from './plan.ts'
+import type { DataItem, NamedMachine, NewService, OldService, OldTask, MigrationPlan } from './model.ts'
+import type { Planning } from './plan-input.ts'
 
 /** What each machine has for itself. Monitoring agents mount it. */
 const SYSTEM_PATH =
@@ -16,7 +16,7 @@ const DOCKER_SOCKET = /^(\/var)?\/run\/docker\.sock$/
 const ESSAIM_SOCKET = '/run/essaim.sock'
 
 interface Context extends Planning {
-  readonly nodes: Plan['nodes']
+  readonly nodes: MigrationPlan['nodes']
 }
 
 /** Where one task finds one mount. */
@@ -27,7 +27,7 @@ interface Use {
   readonly needsPin: boolean
 }
 
-export function planData(planning: Planning, moving: readonly OldService[], nodes: Plan['nodes']) {
+export function planData(planning: Planning, moving: readonly OldService[], nodes: MigrationPlan['nodes']) {
   const context = { ...planning, nodes }
   const planned = moving.map((service) => planService(context, service))
   const copies = planned.flatMap(({ uses }) => uses.filter(({ isCopied }) => isCopied).map(({ item }) => item))
@@ -74,7 +74,7 @@ function pinTo({ destination, note }: Context, name: string, holders: readonly s
   const [inside, outside] = [true, false].map((wanted) =>
     destination.nodes.filter(({ id }) => holders.includes(id) === wanted),
   )
-  const names = (nodes: readonly Machine[] = []): readonly string[] => nodes.map(({ hostname }) => hostname)
+  const names = (nodes: readonly NamedMachine[] = []): readonly string[] => nodes.map(({ hostname }) => hostname)
   note(`${name} gets a constraint that keeps it with its data, on ${names(inside).join(' and ')}`)
   // By id, because the constraints that name Docker's hosts are rewritten later.
   return holders.length === 1 ? [`node.id == ${holders.join()}`] : (outside ?? []).map(({ id }) => `node.id != ${id}`)
@@ -229,7 +229,7 @@ function planVolumeMount(
 }
 
 /** Expands the placeholders whose values are known before the task exists. */
-function expand(text: string, { name }: OldService, node: Machine, slot: number): string {
+function expand(text: string, { name }: OldService, node: NamedMachine, slot: number): string {
   const values: Readonly<Record<string, string>> = {
     'Service.Name': name,
     'Node.ID': node.id,

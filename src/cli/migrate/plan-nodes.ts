@@ -1,17 +1,17 @@
 /** Gives each of Docker's nodes a node of the new cluster, and rewrites the constraints for it. Pure. */
 import type { ServiceSpec } from '../../api-types/swarm.ts'
 import { invalidArgument } from '../../base/errors.ts'
-import { mountsOf, type Machine, type NewService, type Plan } from './model.ts'
-import type { Planning } from './plan.ts'
+import { mountsOf, type NamedMachine, type NewService, type MigrationPlan } from './model.ts'
+import type { Planning } from './plan-input.ts'
 
-type Nodes = Plan['nodes']
+type Nodes = MigrationPlan['nodes']
 
 /** The user decides first. Then a machine maps to itself, and the others to the least used nodes. */
 export function mapNodes({ survey, destination, leaving, nodePairs }: Planning): Nodes {
   const candidates = destination.nodes
     .filter(({ isActive }) => isActive)
     .sort((a, b) => (a.hostname < b.hostname ? -1 : 1))
-  const find = <T extends Machine>(nodes: readonly T[], name: string | undefined, what: string): T => {
+  const find = <T extends NamedMachine>(nodes: readonly T[], name: string | undefined, what: string): T => {
     const found = nodes.find(({ id, hostname }) => hostname === name || id === name)
     if (found !== undefined) return found
     const known = nodes.map(({ hostname }) => hostname).join(', ')
@@ -28,11 +28,11 @@ export function mapNodes({ survey, destination, leaving, nodePairs }: Planning):
     const same = candidates.find(({ address, hostname }) => address === old.address || hostname === old.hostname)
     if (same !== undefined && !nodes.has(old.id)) nodes.set(old.id, same)
   }
-  const hasData = ({ id }: Machine): boolean =>
+  const hasData = ({ id }: NamedMachine): boolean =>
     leaving.some(({ spec, tasks }) => mountsOf(spec).length > 0 && tasks.some(({ node }) => node === id))
-  const rank = (node: Machine): string => `${hasData(node) ? 0 : 1} ${node.role} ${node.hostname}`
+  const rank = (node: NamedMachine): string => `${hasData(node) ? 0 : 1} ${node.role} ${node.hostname}`
   for (const old of survey.nodes.toSorted((a, b) => (rank(a) < rank(b) ? -1 : 1))) {
-    const cost = (node: Machine): number =>
+    const cost = (node: NamedMachine): number =>
       (node.architecture === old.architecture ? 0 : 1_000) +
       2 * [...nodes.values()].filter((each) => each === node).length +
       (node.role === old.role ? 0 : 1)
@@ -49,7 +49,7 @@ export function planPlacement(
   planning: Planning,
   services: readonly NewService[],
   nodes: Nodes,
-): Pick<Plan, 'services' | 'nodeLabels'> {
+): Pick<MigrationPlan, 'services' | 'nodeLabels'> {
   const nodeLabels = planLabels(planning, services, nodes)
   const candidates = planning.destination.nodes
     .filter(({ isActive }) => isActive)
@@ -85,7 +85,11 @@ export function planPlacement(
 const toNodeLabel = (key: string): string => key.replace(/^engine\.labels\./i, 'node.labels.')
 
 /** Returns the labels that the services ask for, and that the new nodes lack. */
-function planLabels({ survey, refuse }: Planning, services: readonly NewService[], nodes: Nodes): Plan['nodeLabels'] {
+function planLabels(
+  { survey, refuse }: Planning,
+  services: readonly NewService[],
+  nodes: Nodes,
+): MigrationPlan['nodeLabels'] {
   const keysOf = ({ TaskTemplate: task }: ServiceSpec): readonly string[] => [
     ...(task?.Placement?.Constraints ?? []).map((each) => CONSTRAINT.exec(each)?.[1] ?? ''),
     ...(task?.Placement?.Preferences ?? []).map(({ Spread }) => Spread?.SpreadDescriptor ?? ''),
@@ -125,7 +129,7 @@ const FIELDS: Readonly<Record<string, 'id' | 'hostname' | 'address' | 'role' | '
 }
 
 /** A constraint that only the scheduler can judge, such as a subnet, counts as met. */
-function meets(node: Machine, constraint: string): boolean {
+function meets(node: NamedMachine, constraint: string): boolean {
   const [, key = '', operator, value = ''] = CONSTRAINT.exec(constraint) ?? []
   const [label, field] = [LABEL.exec(key)?.[2], FIELDS[key.toLowerCase()]]
   const actual = label === undefined ? field && node[field] : (node.labels[label] ?? '')

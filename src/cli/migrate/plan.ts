@@ -1,51 +1,18 @@
 /** Decides what moves, where it goes, and what stands in the way. Pure. */
-import type { Service, ServiceSpec } from '../../api-types/swarm.ts'
-import type { SwarmVolume } from '../../api-types/volumes.ts'
+import type { ServiceSpec } from '../../api-types/swarm.ts'
 import { notFound } from '../../base/errors.ts'
 import { STACK_LABEL } from '../../base/stack-labels.ts'
 import { NODE_NETWORKS } from '../../compose/names.ts'
 import type { Tree } from '../../compose/values.ts'
 import { belongsTo, containerOf, hasRoutes, isTraefik, networksOf } from './model.ts'
-import type { Machine, Measurement, OldFile, OldService, Plan, Survey } from './model.ts'
+import type { OldFile, OldService, MigrationPlan } from './model.ts'
+import type { MigrationInput, Planning } from './plan-input.ts'
 import { planData } from './plan-data.ts'
 import { mapNodes, planPlacement } from './plan-nodes.ts'
 import { describeUnreachable } from './source.ts'
 
-/** What the new cluster has. */
-export interface Destination {
-  readonly nodes: readonly Machine[]
-  readonly services: readonly Service[]
-  readonly volumes: readonly SwarmVolume[]
-  readonly networks: readonly { readonly Name: string; readonly isUsed: boolean }[]
-  /** As `secret NAME` and `config NAME`. */
-  readonly files: readonly string[]
-}
-
-export interface PlanInput {
-  readonly survey: Survey
-  readonly destination: Destination
-  /** Empty for all that have not moved yet. */
-  readonly names: readonly string[]
-  readonly moved: readonly string[]
-  /** What earlier runs have created in the new cluster: the `targetKey` of copies, and the old ids of files. */
-  readonly owned: readonly string[]
-  /** By `sourceKey`. Without them, the plan lists all data that may have to be copied. */
-  readonly measurements?: ReadonlyMap<string, Measurement>
-  /** As `OLD=NEW`. */
-  readonly nodePairs: readonly string[]
-  readonly copiesFolders: boolean
-  /** Names and paths for which the user vouches: the new cluster has what is needed. */
-  readonly kept: readonly string[]
-}
-
-export interface Planning extends PlanInput {
-  readonly leaving: readonly OldService[]
-  readonly note: (text: string) => void
-  readonly refuse: (text: string) => void
-}
-
 /** @throws not-found `stack`; invalid-argument `migrate-node` */
-export function planMigration(input: PlanInput): Plan {
+export function planMigration(input: MigrationInput): MigrationPlan {
   const names = chooseNames(input)
   const leaving = input.survey.services.filter(({ stack }) => names.includes(stack))
   const [notes, problems] = [new Set<string>(), new Set<string>()]
@@ -66,7 +33,7 @@ export function planMigration(input: PlanInput): Plan {
   return { names, leaving, ...placed, networks, files, data, nodes, notes: [...notes], problems: [...problems] }
 }
 
-function chooseNames({ survey, names, moved }: PlanInput): readonly string[] {
+function chooseNames({ survey, names, moved }: MigrationInput): readonly string[] {
   const all = [...new Set(survey.services.map(({ stack }) => stack))].filter((name) => !moved.includes(name))
   const unknown = names.find((name) => !all.includes(name))
   if (unknown === undefined && all.length > 0) return names.length > 0 ? [...new Set(names)] : all

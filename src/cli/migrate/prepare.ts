@@ -6,23 +6,31 @@ import { toLines } from '../output/releases.ts'
 import { renderTable } from '../output/table.ts'
 import { measure } from './copy.ts'
 import { chooseImage, type ImageChoice } from './images.ts'
-import { hasRoutes, isTraefik, sourceKey, type Measurement, type Plan, type Survey } from './model.ts'
+import {
+  hasRoutes,
+  isTraefik,
+  sourceKey,
+  type DataMeasurement,
+  type MigrationPlan,
+  type DockerSurvey,
+} from './model.ts'
 import { findRefusal, readDestination } from './new-side.ts'
-import { planMigration, type PlanInput } from './plan.ts'
-import type { Session } from './session.ts'
+import type { MigrationInput } from './plan-input.ts'
+import { planMigration } from './plan.ts'
+import type { MigrationSession } from './session.ts'
 import { takeSurvey } from './survey.ts'
-import { readTraefik, type TraefikSettings } from './traefik.ts'
+import { readTraefik, type OldTraefik } from './traefik.ts'
 
-export interface Preparation {
-  readonly input: PlanInput & { readonly measurements: ReadonlyMap<string, Measurement> }
-  readonly plan: Plan
+export interface PreparedMigration {
+  readonly input: MigrationInput & { readonly measurements: ReadonlyMap<string, DataMeasurement> }
+  readonly plan: MigrationPlan
   /** By the name of the service. */
   readonly images: ReadonlyMap<string, ImageChoice>
-  readonly traefik: TraefikSettings | undefined
+  readonly traefik: OldTraefik | undefined
   readonly http: HttpEnableRequest | undefined
 }
 
-export async function prepare(session: Session, names: readonly string[]): Promise<Preparation> {
+export async function prepare(session: MigrationSession, names: readonly string[]): Promise<PreparedMigration> {
   const { source, target, helpers, journal, options, waiting } = session
   const [survey, destination] = await Promise.all([takeSurvey(source), readDestination(target)])
   const { owned, migrations } = journal.entries
@@ -45,7 +53,12 @@ export async function prepare(session: Session, names: readonly string[]): Promi
 }
 
 /** Without Traefik's settings, a route could lose its protection. So that is a problem. */
-async function findTraefik({ source, options, waiting }: Session, survey: Survey, plan: Plan, problems: string[]) {
+async function findTraefik(
+  { source, options, waiting }: MigrationSession,
+  survey: DockerSurvey,
+  plan: MigrationPlan,
+  problems: string[],
+) {
   const proxies = survey.services.filter(
     (each) => isTraefik(each) && each.original.running > 0 && !options.kept.includes(each.name),
   )
@@ -63,7 +76,10 @@ async function findTraefik({ source, options, waiting }: Session, survey: Survey
   }
 }
 
-export function formatPreparation({ source }: Session, { input, plan, images, traefik, http }: Preparation): string {
+export function formatPreparation(
+  { source }: MigrationSession,
+  { input, plan, images, traefik, http }: PreparedMigration,
+): string {
   const route = (from: string): string => `${source.hostname(from)} -> ${plan.nodes.get(from)?.hostname}`
   const sizes = plan.data.map((item) => input.measurements.get(sourceKey(item))?.bytes ?? 0)
   const copies = new Map([...images.values()].map((image) => [image.copy?.id ?? image.reference, image]))

@@ -8,10 +8,10 @@ import type { Waiting } from './calls.ts'
 import { Helpers } from './helper-containers.ts'
 import type { ImageAccess } from './images.ts'
 import { Journal } from './journal.ts'
-import type { PlanInput } from './plan.ts'
-import { clusterIdOf, Source } from './source.ts'
+import type { MigrationInput } from './plan-input.ts'
+import { clusterIdOf, DockerSource } from './source.ts'
 
-export interface MigrateOptions extends Pick<PlanInput, 'nodePairs' | 'copiesFolders' | 'kept'> {
+export interface MigrateOptions extends Pick<MigrationInput, 'nodePairs' | 'copiesFolders' | 'kept'> {
   readonly from: readonly string[]
   readonly isDryRun: boolean
   /** Whether the user has agreed to all questions. */
@@ -20,7 +20,7 @@ export interface MigrateOptions extends Pick<PlanInput, 'nodePairs' | 'copiesFol
   readonly timeoutMs: number
 }
 
-export interface Session extends ImageAccess {
+export interface MigrationSession extends ImageAccess {
   readonly cli: Cli
   readonly options: MigrateOptions
   readonly helpers: Helpers
@@ -33,9 +33,9 @@ export interface Session extends ImageAccess {
 export async function withSession(
   cli: Cli,
   options: MigrateOptions,
-  work: (session: Session) => Promise<number>,
+  work: (session: MigrationSession) => Promise<number>,
 ): Promise<number> {
-  const [source, { endpoint }] = [new Source(options.from), cli.client()]
+  const [source, { endpoint }] = [new DockerSource(options.from), cli.client()]
   const target = endpoint.kind === 'ssh' ? source.reuseLogins(endpoint) : cli.client()
   const waiting = { timeoutMs: options.timeoutMs, signal: cli.signal, now: () => cli.now() }
   const helpers = new Helpers(source, target, waiting)

@@ -7,12 +7,12 @@ import { createEngineClient, type EngineClient } from '../client.ts'
 import { parseHost, type EngineEndpoint } from '../endpoint.ts'
 import type { NodeObject } from '../swarm-types.ts'
 import { dialForReuse } from '../transport.ts'
-import type { Machine } from './model.ts'
+import type { NamedMachine } from './model.ts'
 
 /** Named explicitly: beside Essaim, the default socket would be that of essaimd. */
 const DOCKER_SOCKET = '/var/run/docker.sock'
 
-export function toMachine({ ID, Spec, Description, Status, ManagerStatus }: NodeObject): Machine {
+export function toMachine({ ID, Spec, Description, Status, ManagerStatus }: NodeObject): NamedMachine {
   return {
     id: ID,
     hostname: Description.Hostname,
@@ -28,13 +28,13 @@ export function toMachine({ ID, Spec, Description, Status, ManagerStatus }: Node
 
 export const clusterIdOf = ({ Swarm }: SystemInfo): unknown => tree(Swarm.Cluster)['ID']
 
-export class Source {
+export class DockerSource {
   readonly #engines = new Map<string, EngineClient>()
   readonly #agents: Agent[] = []
   /** The first address of `--from`: a manager, or a Compose host. */
   readonly first: EngineClient
   readonly #others: readonly EngineClient[]
-  nodes: readonly Machine[] = []
+  nodes: readonly NamedMachine[] = []
   /** The id of `first` in `nodes`. */
   firstId = ''
   isSwarm = false
@@ -70,7 +70,7 @@ export class Source {
     await Promise.all(missing.map((node) => this.#guess(toMachine(node))))
   }
 
-  async #guess({ id, address }: Machine): Promise<void> {
+  async #guess({ id, address }: NamedMachine): Promise<void> {
     const { endpoint } = this.first
     if (endpoint.kind !== 'ssh' || !/^[\da-f.:]+$/i.test(address)) return
     const client = this.#open({

@@ -11,10 +11,10 @@ import type { EngineClient } from '../client.ts'
 import { isLive, isUp, unlessMissing } from './calls.ts'
 import { listUnsupported, toServiceSpec } from './container-spec.ts'
 import { COMPOSE_PROJECT, COMPOSE_SERVICE, HELPER_LABEL } from './model.ts'
-import type { Machine, OldFile, OldNode, OldService, OldTask, Survey } from './model.ts'
-import type { Source } from './source.ts'
+import type { NamedMachine, OldFile, OldNode, OldService, OldTask, DockerSurvey } from './model.ts'
+import type { DockerSource } from './source.ts'
 
-export async function takeSurvey(source: Source): Promise<Survey> {
+export async function takeSurvey(source: DockerSource): Promise<DockerSurvey> {
   const networks = await listNetworks(source)
   const [nodes, ofSwarm, ofCompose, files] = await Promise.all([
     Promise.all(source.nodes.map((node) => readNode(node, source.find(node.id)))),
@@ -31,14 +31,14 @@ export async function takeSurvey(source: Source): Promise<Survey> {
 }
 
 /** A swarm has objects of its own for `host` and `bridge`, which only a lookup by scope finds. */
-async function listNetworks({ first, isSwarm }: Source): Promise<readonly NetworkResource[]> {
+async function listNetworks({ first, isSwarm }: DockerSource): Promise<readonly NetworkResource[]> {
   const find = (name: string): Promise<NetworkResource | undefined> =>
     first.json<NetworkResource>('GET', `/networks/${name}`, { query: { scope: 'swarm' } }).catch(unlessMissing)
   const predefined = await Promise.all(isSwarm ? ['host', 'bridge'].map(find) : [])
   return [...(await first.json<NetworkResource[]>('GET', '/networks')), ...predefined.flatMap((each) => each ?? [])]
 }
 
-async function readNode(node: Machine, client: EngineClient | undefined): Promise<OldNode> {
+async function readNode(node: NamedMachine, client: EngineClient | undefined): Promise<OldNode> {
   if (client === undefined) return node
   const { Volumes } = await client.json<{ Volumes: Volume[] | null }>('GET', '/volumes')
   return { ...node, found: { volumes: Volumes ?? [], running: await listRunning(client) } }
@@ -67,7 +67,10 @@ async function readFiles(client: EngineClient): Promise<readonly OldFile[]> {
   return [...(await read('secret')), ...(await read('config'))]
 }
 
-async function readServices(source: Source, networks: readonly NetworkResource[]): Promise<readonly OldService[]> {
+async function readServices(
+  source: DockerSource,
+  networks: readonly NetworkResource[],
+): Promise<readonly OldService[]> {
   const [services, tasks] = await Promise.all([
     source.first.json<Service[]>('GET', '/services'),
     source.first.json<Task[]>('GET', '/tasks'),
@@ -81,7 +84,7 @@ async function readServices(source: Source, networks: readonly NetworkResource[]
 }
 
 async function readService(
-  source: Source,
+  source: DockerSource,
   service: Service,
   all: readonly Task[],
   networks: readonly NetworkResource[],
@@ -111,7 +114,7 @@ async function readService(
 }
 
 /** Such a task never reports its end, so the switch would wait in vain while the other old tasks are stopped. */
-const listStranded = (source: Source, all: readonly Task[]): readonly string[] =>
+const listStranded = (source: DockerSource, all: readonly Task[]): readonly string[] =>
   source.nodes
     .filter(
       ({ id, isActive }) => !isActive && all.some((task) => task.NodeID === id && isLive(task) && !isWanted(task)),
@@ -134,7 +137,7 @@ function listNewest(all: readonly Task[]): readonly Task[] {
   return [...newest].flatMap(([slot, task]) => (current.length === 0 || current.includes(slot) ? task : []))
 }
 
-async function readTask(source: Source, { NodeID: node = '', Slot: slot = 0, Status }: Task): Promise<OldTask> {
+async function readTask(source: DockerSource, { NodeID: node = '', Slot: slot = 0, Status }: Task): Promise<OldTask> {
   const path = `/containers/${Status.ContainerStatus?.ContainerID ?? ''}/json`
   const container = await source.find(node)?.json<ContainerInspect>('GET', path).catch(unlessMissing)
   return { node, slot, isRunning: Status.State === 'running', container }
@@ -163,7 +166,7 @@ function withNetworkNames(
   return { ...spec, TaskTemplate: { ...spec.TaskTemplate, Networks } }
 }
 
-async function readProjects({ first, firstId }: Source): Promise<readonly OldService[]> {
+async function readProjects({ first, firstId }: DockerSource): Promise<readonly OldService[]> {
   const query = { all: true, filters: { label: [COMPOSE_PROJECT] } }
   const all = await first.json<ContainerSummary[]>('GET', '/containers/json', { query })
   // An image that Compose has built gives its labels to every container, also to those of `docker run`.

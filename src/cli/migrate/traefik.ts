@@ -10,9 +10,9 @@ import { combine, readTraefikService, readTraefikText, type Values } from '../tr
 import type { Waiting } from './calls.ts'
 import { run } from './helper-containers.ts'
 import { containerOf, type OldService } from './model.ts'
-import type { Source } from './source.ts'
+import type { DockerSource } from './source.ts'
 
-export interface TraefikSettings {
+export interface OldTraefik {
   readonly values: Values
   /** Each with its key, as PEM. A temporary one is from an authority, which will give the cluster its own. */
   readonly certificates: readonly { readonly pem: string; readonly isTemporary: boolean }[]
@@ -26,10 +26,10 @@ const STATIC_FILES = ['/etc/traefik/traefik', 'traefik'].flatMap((base) =>
 
 /** @throws failed-precondition `migrate-program`, `migrate-traefik`; invalid-argument `traefik-file` */
 export async function readTraefik(
-  source: Source,
+  source: DockerSource,
   { name, spec, tasks }: OldService,
   waiting: Waiting,
-): Promise<TraefikSettings> {
+): Promise<OldTraefik> {
   const { node = '', container } = tasks.find(({ isRunning }) => isRunning) ?? {}
   if (container === undefined) throw failedPrecondition('migrate-traefik', `${name} has no running task`)
   const sh = async (script: string, ...args: readonly string[]): Promise<string> =>
@@ -80,7 +80,7 @@ const CERTIFICATE_FILE = /^tls\.(certificates\[\d+\]|stores\..*\.defaultcertific
 async function readCertificates(
   parts: readonly Values[],
   read: (path: string) => Promise<string>,
-): Promise<TraefikSettings['certificates']> {
+): Promise<OldTraefik['certificates']> {
   const certificates = []
   for (const values of parts) {
     const resolvers = new Set(
@@ -117,7 +117,7 @@ function parseAcmeStore(path: string, text: string): readonly string[] {
 /** Returns warnings for what does not work in Essaim. */
 export async function importTraefik(
   target: EngineClient,
-  { values, certificates }: TraefikSettings,
+  { values, certificates }: OldTraefik,
   nowMs: number,
 ): Promise<readonly string[]> {
   const { Items, Skipped } = await target.json<HttpImportReply>('POST', '/http/import', { body: { Values: values } })

@@ -11,13 +11,13 @@ import type { Migration } from './journal.ts'
 import { mountsOf, networksOf, targetKey, type DataItem } from './model.ts'
 import { listServices, removeServices } from './new-side.ts'
 import { requireOld, startOld } from './old-side.ts'
-import type { Session } from './session.ts'
+import type { MigrationSession } from './session.ts'
 
 /** A short time limit for the new tasks must not cut the way back short. */
 const MIN_TIMEOUT_MS = 120_000
 
 /** Users paste this into a shell, and the name of a stack is any label in Docker. */
-export const undoCommand = ({ options }: Session, names: readonly string[]): string =>
+export const undoCommand = ({ options }: MigrationSession, names: readonly string[]): string =>
   [
     'essaim migrate --undo',
     ...options.from.map((url) => `--from ${url}`),
@@ -44,7 +44,7 @@ export function mayHaveClients(migration: Migration, all: readonly Service[]): b
 }
 
 /** Returns the exit status. */
-export async function undo(session: Session, wanted: readonly string[]): Promise<number> {
+export async function undo(session: MigrationSession, wanted: readonly string[]): Promise<number> {
   const { cli, source, journal, options, say } = session
   const { migrations } = journal.entries
   const unknown = wanted.find((name) => !migrations.some(({ names }) => names.includes(name)))
@@ -86,7 +86,7 @@ export async function undo(session: Session, wanted: readonly string[]): Promise
 }
 
 async function listLosses(
-  { target, helpers, waiting }: Session,
+  { target, helpers, waiting }: MigrationSession,
   { data, clocks }: Migration,
 ): Promise<readonly string[]> {
   const volumes = await target.json<SwarmVolume[]>('GET', '/swarm/volumes')
@@ -115,11 +115,11 @@ export function listUnnamed({ originals, data }: Migration): readonly DataItem[]
   )
 }
 
-const describeUnnamed = ({ source }: Session, item: DataItem): string =>
+const describeUnnamed = ({ source }: MigrationSession, item: DataItem): string =>
   `${item.target}: Docker's next task gets an empty volume in its place. The old files are in the volume ${item.source} on ${source.hostname(item.from)}, until Docker removes the stopped container`
 
 /** Continues after an interrupt signal, because neither side serves meanwhile. */
-export async function goBack(session: Session, migration: Migration): Promise<void> {
+export async function goBack(session: MigrationSession, migration: Migration): Promise<void> {
   const { source, target, journal, say } = session
   const { names, originals, data, http } = migration
   const timeoutMs = Math.max(session.waiting.timeoutMs, MIN_TIMEOUT_MS)

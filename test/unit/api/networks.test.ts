@@ -184,7 +184,7 @@ describe('networks over the API', () => {
     })
     assert.deepEqual(IPAM, {
       Driver: 'default',
-      Options: {},
+      Options: null,
       Config: [{ Subnet: '172.18.0.0/16', Gateway: '172.18.0.1' }],
     })
     assert.equal(Created, '1970-01-01T00:00:01.000Z')

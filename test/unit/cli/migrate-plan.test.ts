@@ -9,14 +9,15 @@ import {
   sourceKey,
   targetKey,
   type DataItem,
-  type Machine,
-  type Measurement,
+  type NamedMachine,
+  type DataMeasurement,
   type OldService,
 } from '../../../src/cli/migrate/model.ts'
 import { writesTo } from '../../../src/cli/migrate/plan-data.ts'
-import { planMigration, type PlanInput } from '../../../src/cli/migrate/plan.ts'
+import type { MigrationInput } from '../../../src/cli/migrate/plan-input.ts'
+import { planMigration } from '../../../src/cli/migrate/plan.ts'
 
-const machine = (id: string, more: Partial<Machine> = {}): Machine => ({
+const machine = (id: string, more: Partial<NamedMachine> = {}): NamedMachine => ({
   ...{
     id,
     hostname: id,
@@ -62,7 +63,7 @@ function plan(
     nodes = 3,
     volumes = [] as SwarmVolume[],
     ...input
-  }: Partial<PlanInput> & { nodes?: number; volumes?: SwarmVolume[] } = {},
+  }: Partial<MigrationInput> & { nodes?: number; volumes?: SwarmVolume[] } = {},
 ) {
   return planMigration({
     survey: {
@@ -157,10 +158,10 @@ test('a folder of the system is never copied', () => {
     assert.deepEqual(plan([mounting('agent', ['old1'], folder(path))]).data, [], path)
 })
 
-const measured = (onTarget: NonNullable<Measurement['onTarget']>) =>
+const measured = (onTarget: NonNullable<DataMeasurement['onTarget']>) =>
   new Map([['/srv@old1', { bytes: 1, isEmpty: false, isFile: false, onTarget }]])
 const onBack = (name: string): OldService => service(name, ['old1'], { Networks: [{ Target: 'back' }] })
-const REFUSALS: readonly (readonly [string, readonly OldService[], Partial<PlanInput>, RegExp])[] = [
+const REFUSALS: readonly (readonly [string, readonly OldService[], Partial<MigrationInput>, RegExp])[] = [
   [
     'a stack that shares a network with one that stays',
     [onBack('a'), onBack('b')],

@@ -83,7 +83,7 @@ test('a link of the local dashboard works once, and its code is no token', async
 })
 
 test('the dashboard refuses a malformed login', async () => {
-  for (const body of [undefined, { Code: 1 }, { Code: 'x'.repeat(2_000) }])
+  for (const body of [undefined, { Code: 1 }, { Code: 'x'.repeat(9_000) }])
     assert.equal(await statusOf('POST /login', { origin }, body), 400)
 })
 
