@@ -56,7 +56,11 @@ export const NODE_MOUNTS: readonly string[] = [join(ROOT, 'node_modules/node'), 
 )
 
 /** Imports `<name>:1` to `<name>:<count>`, which answer `v1`, `v2` … */
-export async function importServers(hosts: readonly TestHost[], name: string, count: number): Promise<void> {
+export async function importServers(
+  hosts: readonly Pick<TestHost, 'docker'>[],
+  name: string,
+  count: number,
+): Promise<void> {
   const folder = mkdtempSync(join(tmpdir(), 'graceful-'))
   try {
     const root = join(folder, 'root')

@@ -7,7 +7,7 @@ import { spawn, type ChildProcess } from 'node:child_process'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { VERSION } from '../../src/cli/version.ts'
-import { eventually, ROOT, type TestHost } from '../kit/cluster.ts'
+import { eventually, ROOT } from '../kit/cluster.ts'
 import { importServers, NODE_MOUNTS, SERVER_HEALTH } from '../kit/graceful-server.ts'
 import { NEXT_VERSION } from '../kit/next-release.ts'
 import { commandsOf } from '../kit/page.ts'
@@ -147,7 +147,7 @@ test('a second run completes an addition that a power cut has interrupted, and s
 
 test('services are deployed from the laptop', async () => {
   const docker = (...args: string[]): Promise<string> => laptop(`essaim ${args.map((arg) => `'${arg}'`).join(' ')}`)
-  await importServers([{ docker } as TestHost], 'web', 1)
+  await importServers([{ docker }], 'web', 1)
   const mounts = NODE_MOUNTS.map((word) => word.replace(join(ROOT, 'node_modules'), '/opt'))
   const create = (flags: string, ...rest: readonly string[]) =>
     docker('service', 'create', '--quiet', ...flags.split(' '), ...rest)

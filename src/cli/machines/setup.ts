@@ -158,7 +158,8 @@ async function addNode(cli: Cli, machine: SshMachine, addition: Addition): Promi
       query: { version: node.Version.Index },
       body: { ...node.Spec, Role: 'manager' },
     })
-  for (const untilMs = cli.now() + READY_TIMEOUT_MS; ; await delay(POLL_MS, undefined, { signal: cli.signal })) {
+  const untilMs = cli.now() + READY_TIMEOUT_MS
+  for (;;) {
     const { Spec, Status, ManagerStatus, Description } = await read()
     if (Status.State === 'ready' && (Spec.Role !== 'manager' || ManagerStatus?.Reachability === 'reachable')) {
       const host = await machine.resolveHost()
@@ -167,6 +168,7 @@ async function addNode(cli: Cli, machine: SshMachine, addition: Addition): Promi
     }
     if (cli.now() > untilMs)
       throw deadlineExceeded('not-ready', 'the machine has joined, but is not ready: see "essaim info" there')
+    await delay(POLL_MS, undefined, { signal: cli.signal })
   }
 }
 

@@ -140,7 +140,7 @@ function toNetworks({ name, service }: Identity, { Id, Name, NetworkSettings }: 
 
 function toPorts({ HostConfig, NetworkSettings }: ContainerInspect): readonly PortConfig[] {
   const ports = Object.entries(HostConfig.PortBindings ?? {}).flatMap(([port, bindings]) =>
-    (bindings ?? []).map(({ HostIp = '', HostPort }) => {
+    (bindings ?? []).map(({ HostIp, HostPort }) => {
       const [target, Protocol = 'tcp'] = port.split('/')
       // Docker has chosen the port if the file names none, or a range.
       const PublishedPort =

@@ -125,7 +125,7 @@ function guessTasks({ survey, refuse }: Context, { name, spec }: OldService): re
 /** Returns the volumes without a name that are worth keeping, each as a mount of a named one. */
 function listAnonymous({ measurements, note }: Context, { name, spec, tasks, original }: OldService) {
   const named = mountsOf(spec).flatMap(({ Source, Target }) => (Source ? [Target?.replace(/\/+$/, '')] : []))
-  const [{ node = '', container } = {}] = tasks
+  const [node, container] = [tasks[0]?.node ?? '', tasks[0]?.container]
   return (container?.Mounts ?? []).flatMap(({ Type, Name: source = '', Destination: Target, RW }) => {
     if (Type !== 'volume' || named.includes(Target)) return []
     // Compose hands such a volume on to the next container. Swarm gives each task an empty one.

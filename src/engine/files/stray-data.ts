@@ -7,10 +7,11 @@ import { closeSync, openSync } from 'node:fs'
 import { posix } from 'node:path'
 import type { Clock } from '../../base/clock.ts'
 import type { StrayData } from '../../base/volume-notices.ts'
-import { hasRemoteMount, isWithin, mayHang, runFileJob } from '../../runtime/file-jobs/index.ts'
+import { isWithin, mayHang, runFileJob } from '../../runtime/file-jobs/index.ts'
 import { entriesBelow, OPEN_FOLDER, toText } from '../../runtime/tree/index.ts'
 import { DATABASES } from '../../service-spec/databases.ts'
 import type { Container } from '../container.ts'
+import { RunningRoot } from './running-root.ts'
 
 /** Further entries of an anonymous volume are not looked at. */
 const MAX_ENTRIES = 5_000
@@ -20,15 +21,14 @@ export async function findStrayData(container: Container, clock: Clock): Promise
 }
 
 /** Without a mount that is empty or above the database, nothing shows that the user has wanted to keep it. */
-async function findUnkeptDatabase(
-  { mounts, sources, progress }: Container,
-  clock: Clock,
-): Promise<StrayData | undefined> {
-  const [pid, files] = [progress.process?.pid, DATABASES.find(({ kind }) => kind === progress.database?.kind)?.files]
-  if (pid === undefined || files === undefined) return undefined
+async function findUnkeptDatabase(container: Container, clock: Clock): Promise<StrayData | undefined> {
+  const { mounts, sources, progress } = container
+  const files = DATABASES.find(({ kind }) => kind === progress.database?.kind)?.files
+  if (progress.process === undefined || files === undefined) return undefined
   for (const path of progress.database?.unkept ?? []) {
-    const request = { root: `/proc/${pid}/root`, subpath: `.${path}`, files }
-    if (!(await runFileJob('findFoldersWith', request, { mayHang: hasRemoteMount(pid), clock })).includes('.')) continue
+    using running = new RunningRoot(container)
+    const request = { root: running.path, subpath: `.${path}`, files }
+    if (!(await runFileJob('findFoldersWith', request, { mayHang: running.mayHang(), clock })).includes('.')) continue
     for (const { kind, rw, anonymous, destination, source } of mounts) {
       if (!rw || anonymous === true || (kind !== 'volume' && kind !== 'bind')) continue
       const root = sources.get(destination) ?? source

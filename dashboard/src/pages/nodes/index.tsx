@@ -49,7 +49,7 @@ function createColumns(usage: ReadonlyMap<string, NodeUsage>): readonly Column<N
     { title: 'Node', sortBy: nodeNameOf, cell: (node) => <a href={href('nodes', node.ID)}>{nodeNameOf(node)}</a> },
     { title: 'State', cell: (node) => <State tone={describeNode(node).tone}>{describeNode(node).text}</State> },
     { title: 'Role', wideOnly: true, cell: formatRole, sortBy: formatRole },
-    { title: 'Version', wideOnly: true, cell: ({ Description }) => Description?.Engine?.EngineVersion ?? '–' },
+    { title: 'Version', wideOnly: true, cell: ({ Description }) => Description.Engine.EngineVersion ?? '–' },
     { title: 'Tasks', number: true, wideOnly: true, cell: ({ ID }) => usage.get(ID)?.Tasks ?? '–', sortBy: countTasks },
     { title: 'CPU', wideOnly: true, cell: (node) => <CpuMeter node={node} usage={usage.get(node.ID)} /> },
     { title: 'Memory', cell: (node) => <MemoryMeter node={node} usage={usage.get(node.ID)} /> },
