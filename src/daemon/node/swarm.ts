@@ -453,9 +453,12 @@ export class SwarmNode {
   }
 
   async #checkLeave(force: boolean): Promise<void> {
-    // The Raft group has already removed this manager, even if its certificate still has the manager role.
-    if (force || this.#membership.record?.role !== 'manager' || this.#loop.isRemovedFromGroup) return
-    if (this.#supervisor.state?.phase === ManagerPhase.LOCKED) throw leaveLocked()
+    const phase = this.#supervisor.state?.phase
+    // The Raft group has already removed this manager, even if its certificate still has the manager role. The process
+    // reports this before the loop has taken note of it.
+    const isRemoved = phase === ManagerPhase.REMOVED || this.#loop.isRemovedFromGroup
+    if (force || this.#membership.record?.role !== 'manager' || isRemoved) return
+    if (phase === ManagerPhase.LOCKED) throw leaveLocked()
     throw managerLeaves(await managerCounts(this.#supervisor))
   }
 
