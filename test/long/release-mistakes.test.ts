@@ -66,7 +66,11 @@ test('files travel, a missing folder becomes a volume, and pre_start runs once w
 for (const [mistake, web, cause] of [
   ['a misspelt command', { command: 'htpd' }, /htpd.*not found/],
   ['a misspelt image', { image: 'ap:1' }, /image .*ap:1/],
-  ['a failing health check', { healthcheck: { test: 'echo no page; false', interval: '1s', retries: 1 } }, /unhealthy/],
+  [
+    'a failing health check',
+    { healthcheck: { test: 'echo no page; false', interval: '1s', retries: 1 } },
+    /its health check failed/,
+  ],
   ['too little memory', { mem_limit: '8m', command: ['sh', '-c', 'a=a; while :; do a=$$a$$a; done'] }, /memory/],
 ] as const)
   test(`a release with ${mistake} names the cause, and leaves the old task alone`, async () => {
