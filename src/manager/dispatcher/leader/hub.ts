@@ -10,7 +10,7 @@ import { NodeState } from '../../../../proto/gen/objects.ts'
 import type { UsageReport } from '../../../../proto/gen/usage.ts'
 import type { Clock, Timer } from '../../../base/clock.ts'
 import type { Logger } from '../../../base/logger.ts'
-import type { ReadView, Store } from '../../store/contract.ts'
+import { volumeKeys, type ReadView, type Store } from '../../store/index.ts'
 import type { Channel } from '../channel.ts'
 import type { ProgrammedTracker } from '../contract.ts'
 import { distanceAllowanceMs, type HeartbeatTimings } from '../timings.ts'
@@ -46,17 +46,20 @@ const RELAY_SILENCE_MS = 1_000
  * only afterwards.
  */
 const MAX_GRACE_MS = 30_000
-/**
- * For the node whose turn it is in `swarm upgrade`: a new version starts with cold caches. It is no longer than the lease
- * of a replicated volume across a restart, after which the volume's tasks could not write.
- */
+/** For the node whose turn it is in `swarm upgrade`. The lease of a replicated volume lasts as long across a restart. */
 const UPGRADE_GRACE_MS = 60_000
 /** After a longer pause of a follower, the heartbeats of its nodes may be lost. */
 const RELAY_STALL_MS = 500
 
+/**
+ * A node that is being upgraded keeps its tasks until it has had the time to go back. The owner of a replicated volume
+ * does not: its tasks cannot write after the lease, so a copy must take over.
+ */
 function grantedGraceMs(view: ReadView, nodeId: string, askedMs: number): number {
-  const { upgrade, turn } = view.cluster()?.maintenance ?? {}
-  return upgrade && turn?.nodeId === nodeId ? UPGRADE_GRACE_MS : Math.min(askedMs, MAX_GRACE_MS)
+  const { upgrade, turn, timeoutMs = 0 } = view.cluster()?.maintenance ?? {}
+  if (upgrade === undefined || turn?.nodeId !== nodeId) return Math.min(askedMs, MAX_GRACE_MS)
+  const volumes = [...view.byName('volume', volumeKeys.node(nodeId))]
+  return UPGRADE_GRACE_MS + (volumes.some((each) => each.replication && each.nodeId === nodeId) ? 0 : timeoutMs)
 }
 
 export class LeaderHub implements ProgrammedTracker {

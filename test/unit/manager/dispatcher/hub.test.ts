@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { RelayDown, RelayUp } from '../../../../proto/gen/dispatcher.ts'
-import { Cluster, Node, NodeState } from '../../../../proto/gen/objects.ts'
+import { Cluster, Node, NodeState, Volume } from '../../../../proto/gen/objects.ts'
 import { silentLogger } from '../../../../src/base/logger.ts'
 import { channelPair } from '../../../../src/manager/dispatcher/channel.ts'
 import { LeaderHub } from '../../../../src/manager/dispatcher/leader/hub.ts'
@@ -91,15 +91,21 @@ test('after a recovery, a node is disconnected until it times out or connects', 
   hub.stop()
 })
 
-for (const hasElection of [false, true])
-  test(`only the node that is being upgraded gets a minute to restart${hasElection ? ', also from the next leader' : ''}`, async () => {
+for (const [what, hasElection, driver] of [
+  ['its time limit and a minute', false, 'local'],
+  ['as long from the next leader', true, 'local'],
+  ['only a minute if it serves a replicated volume', false, 'replicated'],
+] as const)
+  test(`during an upgrade, the node whose turn it is may restart for ${what}`, async () => {
     const clock = new ManualClock()
     const proposer = new MemoryProposer()
     const store = createStore({ proposer, clock })
     proposer.attach(store)
     const ids = ['upgraded', 'other']
     await store.update((view) => {
-      const maintenance = { state: 'running', upgrade: {}, turn: { nodeId: 'upgraded' } }
+      const maintenance = { state: 'running', upgrade: {}, timeoutMs: 40_000, turn: { nodeId: 'upgraded' } }
+      const replication = driver === 'replicated' ? {} : undefined
+      view.create('volume', Volume.fromPartial({ id: 'data', name: 'data', nodeId: 'upgraded', replication }))
       view.create('cluster', Cluster.fromPartial({ id: 'cluster', maintenance }))
       for (const id of ids) view.create('node', Node.fromPartial({ id, status: { state: NodeState.READY } }))
     })
@@ -124,7 +130,7 @@ for (const hasElection of [false, true])
     }
     assert.deepEqual(await listDownAfter(28_000), [])
     assert.deepEqual(await listDownAfter(4_000), ['other'])
-    assert.deepEqual(await listDownAfter(26_000), ['other'])
+    assert.deepEqual(await listDownAfter(driver === 'local' ? 66_000 : 26_000), ['other'])
     assert.deepEqual(await listDownAfter(4_000), ids)
     hub.stop()
   })
