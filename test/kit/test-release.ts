@@ -3,12 +3,25 @@
  * is nine tenths of a package, so they only link to the machines' /opt/node.
  */
 import { execFileSync } from 'node:child_process'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { VERSION } from '../../src/cli/version.ts'
 import { ROOT } from './cluster.ts'
 import { buildNextRelease, NEXT_VERSION } from './next-release.ts'
 
 const ARCHITECTURE = process.arch === 'x64' ? 'amd64' : process.arch
+
+/** Writes a package with another version to `target`. The script changes its files, and runs in /usr/lib/essaim. */
+export function changePackage(
+  source: string,
+  target: string,
+  { version, script, compression }: Readonly<Record<'version' | 'script' | 'compression', string>>,
+): void {
+  const steps = `dpkg-deb --raw-extract ${source} tree
+    sed -i 's/^Version: .*/Version: ${version}/' tree/DEBIAN/control
+    (cd tree/usr/lib/essaim; sed -i 's/"version": "[^"]*"/"version": "${version}"/' package.json; ${script})
+    dpkg-deb -Z${compression} --build tree ${target}; rm -r tree`
+  execFileSync('sh', ['-ec', steps], { cwd: dirname(target) })
+}
 
 export class TestRelease {
   readonly folder: string
@@ -24,13 +37,10 @@ export class TestRelease {
     this.change(VERSION, 'ln -sf /opt/node/bin/node node_modules/node/bin/node')
   }
 
-  /** Returns a package with this version, whose files a script has changed. The script runs in /usr/lib/essaim. */
+  /** Returns a package with this version, whose files a script has changed. */
   change(version: string, script: string): string {
     const file = join(this.folder, `essaim_${version}_${ARCHITECTURE}.deb`)
-    this.#run(`dpkg-deb --raw-extract ${this.current} tree
-      sed -i 's/^Version: .*/Version: ${version}/' tree/DEBIAN/control
-      (cd tree/usr/lib/essaim; sed -i 's/"version": "[^"]*"/"version": "${version}"/' package.json; ${script})
-      dpkg-deb -Znone --build tree ${file}; rm -r tree`)
+    changePackage(this.current, file, { version, script, compression: 'none' })
     return file
   }
 

@@ -7,18 +7,22 @@ import { mkdtempSync, readFileSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
+import { setTimeout as delay } from 'node:timers/promises'
+import type { MaintenanceStatus } from '../../src/api-types/maintenance.ts'
 import type { CurrentUsage } from '../../src/api-types/metrics.ts'
 import { ROOT, eventually, runCommand } from '../kit/cluster.ts'
 import { Machines, TIMEOUT_MS } from './machines.ts'
 import { commandsOf } from '../kit/page.ts'
+import { changePackage } from '../kit/test-release.ts'
 
 const PAGE = commandsOf(join(ROOT, 'docs/guides/vagrant.md'))
 const folder = process.env['ESSAIM_TEST_FOLDER']!
 const machines = new Machines(folder, {
   VAGRANT_DEFAULT_PROVIDER: 'libvirt',
   ESSAIM_BOX: 'essaim-test',
-  ESSAIM_MEMORY: '640',
+  ESSAIM_MEMORY: process.env['ESSAIM_MEMORY'] ?? '640',
 })
+const MAINTENANCE_TIMEOUT_MS = 50 * 60_000
 const WORKERS = ['worker1', 'worker2']
 const ALL = ['manager1', ...WORKERS]
 /** As in swarm mode, an image that was pulled for a task has no tag on the workers. */
@@ -201,82 +205,6 @@ test('an upgrade ends no container', async () => {
   assert.deepEqual(await Promise.all(ALL.map((machine) => machines.run(machine, pids))), before)
 })
 
-/** Asserts that the demo's replicas answer every request that enters at this address, one after the other. */
-async function underLoad(address: string, work: () => Promise<unknown>): Promise<void> {
-  const state = { isOver: false, answered: 0, failures: [] as string[] }
-  const asking = (async () => {
-    while (!state.isOver) {
-      const { status, stderr } = await runCommand('curl', ['-sSf', '--max-time', '60', `http://${address}:8080/`])
-      if (status === 0) state.answered += 1
-      else state.failures.push(stderr)
-    }
-  })()
-  await work().finally(() => (state.isOver = true))
-  await asking
-  assert.deepEqual(state.failures, [])
-  assert.ok(state.answered > 0)
-}
-
-/** Waits for the end in several steps, because it may take longer than one command is allowed to. */
-async function untilMaintenanceEnds(expected: RegExp): Promise<void> {
-  const read = 'curl --silent --unix-socket /run/essaim.sock http://essaim/swarm/maintenance'
-  const ended = /"State":"(done|stopped)","Nodes"/
-  for (const _ of ALL) await machines.until('manager1', `sleep 5; ${read}`, ended).catch(() => undefined)
-  assert.match(await machines.run('manager1', read), expected)
-}
-
-/** Writes /root/next.deb on the manager: its own package with this version, after a script has changed its files. */
-const changePackage = (version: string, script: string): Promise<string> =>
-  machines.run(
-    'manager1',
-    `set -e; cd /root; curl -sSf --unix-socket /run/essaim.sock -o own.deb http://essaim/swarm/packages/$(dpkg --print-architecture)
-    dpkg-deb --raw-extract own.deb tree; sed -i 's/^Version: .*/Version: ${version}/' tree/DEBIAN/control
-    (cd tree/usr/lib/essaim; sed -i 's/"version": "[^"]*"/"version": "${version}"/' package.json; ${script})
-    dpkg-deb -Znone --build tree next.deb; rm -r tree own.deb`,
-  )
-const listVersions = (): Promise<string[]> =>
-  Promise.all(ALL.map((machine) => machines.run(machine, 'dpkg-query --show essaim')))
-const UPGRADE = 'essaim swarm upgrade --detach --timeout 20m --package /root/next.deb'
-
-test('a package that does not start on the manager ends with the old version everywhere', async () => {
-  await machines.run('manager1', 'essaim service scale demo_web=2')
-  const before = await listVersions()
-  await changePackage('98.0.0', `sed -i '1a [ $(uname -n) != manager1 ] || exit 1' bin/essaimd`)
-  await machines.run('manager1', UPGRADE)
-  await untilMaintenanceEnds(/did not start.*All nodes have their old packages/)
-  assert.deepEqual(await listVersions(), before)
-})
-
-test('the cluster upgrades itself, and a service with two replicas loses no request', async () => {
-  await changePackage('99.0.0', 'true')
-  await underLoad('192.168.56.101', async () => {
-    await machines.run('manager1', UPGRADE)
-    await untilMaintenanceEnds(/The upgrade to 99.0.0 is complete/)
-  })
-  assert.deepEqual(
-    await listVersions(),
-    ALL.map(() => 'essaim\t99.0.0'),
-  )
-})
-
-test('the cluster reboots its machines, and a service with two replicas loses no request', async () => {
-  const listBoots = () =>
-    Promise.all(ALL.map((machine) => machines.run(machine, 'cat /proc/sys/kernel/random/boot_id')))
-  const before = await listBoots()
-  // A machine that is off answers nobody, so the requests enter at one that stays.
-  for (const [entrance, nodes] of [
-    ['11', 'worker1 worker2'],
-    ['101', 'manager1'],
-  ] as const)
-    await underLoad(`192.168.56.${entrance}`, async () => {
-      await machines.run('manager1', `essaim node reboot --detach --force --timeout 20m ${nodes}`)
-      await untilMaintenanceEnds(/The reboot is complete/)
-    })
-  assert.equal(new Set([...before, ...(await listBoots())]).size, 2 * ALL.length)
-  assert.match(await machines.run('manager1', 'essaim node ls'), READY)
-  await machines.run('manager1', 'essaim service update --replicas 3 --constraint-add node.hostname==worker1 demo_web')
-})
-
 test('without Docker, Essaim provides the docker command and socket', async () => {
   const packages = mkdtempSync(join(tmpdir(), 'essaim-packages-'))
   try {
@@ -308,6 +236,109 @@ test('without Docker, Essaim provides the docker command and socket', async () =
   )
   await machines.run('worker1', 'dpkg --remove essaim-docker; test ! -e /run/docker.sock')
 })
+
+/** Shows what the machines have logged if the work fails, because they are gone afterwards. */
+async function withLogs(work: () => Promise<void>): Promise<void> {
+  await work().catch(async (error: unknown) => {
+    const read = 'journalctl --no-pager --lines 150 --unit essaimd --unit essaim-upgrade | cut -c 8-330; essaim history'
+    for (const machine of ALL) console.log(`${machine}:\n${(await machines.try(machine, read)).stdout}`)
+    throw error
+  })
+}
+
+/** Asserts that the service `steady` answers every request that enters at this address, one after the other. */
+async function underLoad(address: string, work: () => Promise<unknown>): Promise<void> {
+  const ask = () => runCommand('curl', ['-sSf', '--max-time', '100', `http://${address}:8081/`])
+  const state = { isOver: false, answered: 0, failures: [] as string[] }
+  await machines.until('manager1', 'essaim service ls', /steady.* 2\/2 /)
+  await eventually(`${address}:8081`, async () => (await ask()).status === 0, TIMEOUT_MS)
+  const asking = (async () => {
+    while (!state.isOver) {
+      const { status, stderr } = await ask()
+      if (status === 0) state.answered += 1
+      else state.failures.push(`${new Date().toISOString()} ${stderr}`)
+      // Without a pause, the requests would take all of an emulated processor.
+      await delay(500)
+    }
+  })()
+  await work().finally(() => (state.isOver = true))
+  await asking
+  console.log(`${state.answered} requests were answered`)
+  assert.deepEqual(state.failures, [])
+  assert.ok(state.answered > 10)
+}
+
+/** Starts an upgrade or a reboot on the manager, and returns how it has ended. The manager may reboot meanwhile. */
+async function maintain(command: string): Promise<string> {
+  const read = 'curl --silent --max-time 60 --unix-socket /run/essaim.sock http://essaim/swarm/maintenance'
+  // The command changes nothing if an emulated node is too slow for its first answer.
+  await machines.until('manager1', `essaim ${command} --detach --timeout 20m 2>&1`, /It continues|wait until this has/)
+  let shown = ''
+  const findEnd = async (): Promise<string | false> => {
+    await delay(10_000)
+    const { State, Message } = JSON.parse(await machines.run('manager1', read)) as Partial<MaintenanceStatus>
+    if (Message !== undefined && Message !== shown) console.log(`${new Date().toISOString()} ${(shown = Message)}`)
+    return (State === 'done' || State === 'stopped') && shown
+  }
+  return eventually(command, findEnd, MAINTENANCE_TIMEOUT_MS)
+}
+
+/** Upgrades to the installed package with another version, after a script has changed its files. */
+async function upgrade(version: string, script: string): Promise<string> {
+  const file = join(folder, 'next.deb')
+  changePackage(join(ROOT, 'out/vagrant/essaim.deb'), file, { version, script, compression: 'zstd' })
+  await machines.upload('manager1', file, '/var/tmp/next.deb')
+  return maintain('swarm upgrade --package /var/tmp/next.deb')
+}
+
+const onEach = (script: string): Promise<string[]> => Promise.all(ALL.map((machine) => machines.run(machine, script)))
+
+test('maintenance: a service with two replicas is deployed', () =>
+  withLogs(async () => {
+    // An emulated node needs long to find a manager that has restarted, and to take a task out of its rules.
+    const server = 'trap "sleep 30; exit" TERM; httpd -f -p 80 -h /www & wait'
+    await machines.run(
+      'manager1',
+      `set -e; essaim swarm update --dispatcher-heartbeat 30s; essaim stack rm demo || true
+      essaim image inspect essaim/demo:1 >/dev/null 2>&1 || /usr/lib/essaim/deploy/examples/demo-image.sh
+      essaim service create --detach --name steady --replicas 2 --publish 8081:80 --stop-grace-period 2m \\
+        --health-cmd 'wget -qO- http://127.0.0.1/' --health-interval 20s --health-timeout 2m essaim/demo:1 sh -c '${server}'`,
+    )
+    await machines.until('manager1', 'essaim service ls', /steady.* 2\/2 /)
+  }))
+
+test('maintenance: the cluster upgrades itself, and the service loses no request', () =>
+  withLogs(async () => {
+    await underLoad('192.168.56.101', async () =>
+      assert.equal(await upgrade('98.0.0', 'true'), 'The upgrade to 98.0.0 is complete.'),
+    )
+    assert.deepEqual(await onEach('dpkg-query --show essaim'), Array(ALL.length).fill('essaim\t98.0.0'))
+  }))
+
+test('maintenance: the cluster reboots its machines, and the service loses no request', () =>
+  withLogs(async () => {
+    const before = await onEach('cat /proc/sys/kernel/random/boot_id')
+    // A machine that is off answers nobody, so the requests enter at one that stays.
+    for (const [entrance, nodes] of [
+      ['11', 'worker1 worker2'],
+      ['101', 'manager1'],
+    ] as const)
+      await underLoad(`192.168.56.${entrance}`, async () =>
+        assert.equal(await maintain(`node reboot --force ${nodes}`), 'The reboot is complete.'),
+      )
+    assert.equal(new Set([...before, ...(await onEach('cat /proc/sys/kernel/random/boot_id'))]).size, 2 * ALL.length)
+    await machines.until('manager1', 'essaim node ls', READY)
+  }))
+
+test('maintenance: a package that does not start on the manager ends with the old version everywhere', () =>
+  withLogs(async () => {
+    const before = await onEach('dpkg-query --show essaim')
+    assert.match(
+      await upgrade('99.0.0', `sed -i '1a [ $(uname -n) != manager1 ] || exit 1' bin/essaimd`),
+      /on manager1, the new essaimd did not start.*All nodes have their old packages/,
+    )
+    assert.deepEqual(await onEach('dpkg-query --show essaim'), before)
+  }))
 
 test('everything can be removed', async () => {
   await section('Remove everything', [undefined])

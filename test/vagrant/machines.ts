@@ -52,6 +52,10 @@ export class Machines {
     return result.stdout.trimEnd()
   }
 
+  async upload(machine: string, file: string, target: string): Promise<void> {
+    await this.shell(`ssh ${this.#options.join(' ')} ${machine} 'cat >${target}' <${file}`)
+  }
+
   /** Waits until the script prints what is expected. */
   until(machine: string, script: string, expected: RegExp): Promise<string> {
     return eventually(
