@@ -74,6 +74,8 @@ export interface TaskLog {
   /** The current file. Rotated ones have a number after this name. */
   readonly path: string
   readonly maxFiles: number
+  /** True if the last line may still continue. */
+  readonly isRunning?: boolean
   readonly attributes: LogStream['attributes']
 }
 

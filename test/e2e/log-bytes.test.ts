@@ -54,9 +54,10 @@ before(async () => {
   m1 = cluster.host('m1')
   await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage('demo:1')])
   for (const [slot, lines] of OUTPUT) {
-    writeFileSync(join(folder, `${slot}.1`), `${lines.slice(0, LINES_PER_PART).join('\n')}\n`, 'latin1')
-    // The last line has no newline.
-    writeFileSync(join(folder, `${slot}.2`), lines.slice(LINES_PER_PART).join('\n'), 'latin1')
+    // The first part ends inside a line, and the last line has no newline.
+    const [text, cut] = [lines.join('\n'), lines.slice(0, LINES_PER_PART).join('\n').length + 3]
+    writeFileSync(join(folder, `${slot}.1`), text.slice(0, cut), 'latin1')
+    writeFileSync(join(folder, `${slot}.2`), text.slice(cut), 'latin1')
   }
 })
 after(async () => {
@@ -85,16 +86,17 @@ async function read(client: string, ...args: readonly string[]): Promise<string>
   return running.output()
 }
 
-/** The daemons pause meanwhile, so that they rotate between two lines. docs/guides/logs.md names this limit. */
 async function writePart(signalFile: string): Promise<void> {
-  const pids = await Promise.all(cluster.hosts.map((host) => host.daemonPid()))
-  using paused = new DisposableStack()
-  for (const pid of pids) {
-    process.kill(pid, 'SIGSTOP')
-    paused.defer(() => void process.kill(pid, 'SIGCONT'))
-  }
   writeFileSync(join(folder, signalFile), '')
   await eventually('the output', async () => SLOTS.every((slot) => existsSync(join(folder, `${signalFile}.${slot}`))))
+}
+
+async function untilRotated(service: string): Promise<void> {
+  for (const host of cluster.hosts) {
+    const ids = await host.docker('ps', '--quiet', '--filter', `name=${service}`)
+    const paths = await host.docker('inspect', '--format', '{{.LogPath}}', ...ids.split('\n'))
+    await eventually('the rotation', async () => paths.split('\n').every((path) => existsSync(`${path}.1`)))
+  }
 }
 
 /** Keeps a failure readable. */
@@ -126,7 +128,7 @@ for (const [name, flags, redirect] of [
     await m1.docker(
       ...['service', 'create', '--detach', '--name', name, '--replicas', '3', '--restart-condition', 'none', ...flags],
       ...['--env', 'SLOT={{.Task.Slot}}', '--mount', `type=bind,src=${folder},dst=/in`, '--no-healthcheck'],
-      ...['--log-opt', 'max-size=100k', '--log-opt', 'max-file=5', '--log-driver', 'json-file'],
+      ...['--log-opt', 'max-size=1k', '--log-opt', 'max-file=5', '--log-driver', 'json-file'],
       ...['--replicas-max-per-node', '2', 'demo:1', 'sh', '-c', script],
     )
     await settledTasks(m1, name, SLOTS.length)
@@ -141,12 +143,25 @@ for (const [name, flags, redirect] of [
       })
     await writePart(`${name}.1`)
     await untilFollowed(LINES_PER_PART)
+    await untilRotated(name)
     if (name === 'plain') {
       await cluster.host('w1').killDaemon('SIGKILL')
       await cluster.host('w1').startDaemon()
+      await eventually('the node', () => read(ESSAIM, 'service', 'logs', '--grep', '^1/0 ', name))
     }
+    const halfWritten = `^\\d/${LINES_PER_PART} `
+    using searcher = startClient(ESSAIM, m1, ['service', 'logs', '--follow', '--grep', `^\\d/0 |${halfWritten}`, name])
+    await eventually('the first lines', async () => searcher.output().split('\n').length > SLOTS.length)
     await writePart(`${name}.2`)
     await untilFollowed(Infinity)
+    await eventually('the lines that were half written', async () => {
+      assertLines(
+        searcher.output(),
+        (lines) => [0, LINES_PER_PART].map((at) => asUtf8(all(lines)[at] ?? '')),
+        'followed search',
+      )
+      return true
+    })
 
     assertLines(await read(ESSAIM, 'service', 'logs', name), all, 'essaim')
     // Docker's client shows the output of a terminal only without names.

@@ -47,7 +47,7 @@ export async function writeClusterLogs(
 }
 
 /**
- * Yields the lines up to the end of the archives from a search, and the later ones from the log broker. `tail` counts
+ * Yields the lines from a search if the archives have some, and the later ones from the log broker. `tail` counts
  * for each task, as in Docker, so it leaves out the removed ones: a crash loop has thousands.
  */
 async function* readLines(

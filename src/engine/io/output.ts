@@ -58,6 +58,7 @@ export function toTaskLog(context: EngineContext, container: Container): TaskLog
     stack: task.stack ?? (serviceName.startsWith(`${labelled}_`) ? labelled : ''),
     path: logPath(context, container.id),
     maxFiles: plan.maxFiles,
+    isRunning: container.running,
     attributes: createAttributes(container),
   }
 }

@@ -1,23 +1,24 @@
 /**
- * Divides log files into blocks of whole lines, which can be read in any order.
+ * Divides log files into blocks, which can be read in any order.
  *
  * A compressed file has one zstd frame for each block, so `zstdcat` reads it. Before each frame is a skippable frame
  * (RFC 8878, 3.1.2) with its length and the times of its first and last line. A search decompresses only the blocks of
- * its time, and damage in a frame costs only that block.
+ * its time, and damage in a frame costs only that block. The frames have whole lines. Only lines that continue in the
+ * next file are in a last frame without times.
  */
 import { fstatSync, readSync } from 'node:fs'
 import { promisify } from 'node:util'
 import { constants, gunzipSync, zstdCompressSync, zstdDecompress } from 'node:zlib'
 import { MAX_LINE_BYTES } from '../../runtime/log/messages.ts'
 import type { Encoding } from './layout.ts'
-import { joinParts } from './scan.ts'
+import { LineJoiner } from './whole-lines.ts'
 
 /** A search holds a few blocks of each task that it merges. */
 const BLOCK_BYTES = 512 * 1_024
-/** A block grows by up to this much to end with a whole line. A longer line may be divided. */
-const SLACK_BYTES = MAX_LINE_BYTES + 64 * 1_024
-/** Most blocks end within this part of the slack, and the rest is then not read. */
-const USUAL_SLACK_BYTES = 8 * 1_024
+/** A block grows by up to this much to end with a newline. conmon writes at most 8 KiB after a header. */
+const SLACK_BYTES = 9 * 1_024
+/** A frame also has the beginning of a line of each stream. */
+const MAX_FRAME_BYTES = BLOCK_BYTES + 3 * SLACK_BYTES + 2 * MAX_LINE_BYTES
 /** V8 takes new pages from the kernel for each string above 128 kB, which is five times slower. */
 const PIECE_BYTES = 48 * 1_024
 /** The engine's gzip files are read at once. Their default size is 20 MB. */
@@ -32,7 +33,7 @@ const NEWLINE = 0x0a
 const decompress = promisify(zstdDecompress)
 
 export interface Block {
-  /** The times of the first and the last line, rounded down. NaN if they are not known. */
+  /** The times of the first and the last line, rounded down. NaN for a block that may have parts of lines. */
   readonly firstMs: number
   readonly lastMs: number
   /** @throws if the block is damaged */
@@ -57,17 +58,25 @@ export function listBlocks(fd: number, encoding: Encoding): readonly Block[] {
 export function* compressFile(fd: number, encoding: Encoding): Generator<Buffer> {
   let bytes = fromFile(fd)
   if (encoding === '.gz') bytes = fromBuffer(gunzipSync(bytes.read(0, bytes.size), { maxOutputLength: MAX_GZIP_BYTES }))
+  const joiner = new LineJoiner()
   for (const offset of listOffsets(bytes)) {
-    const block = readPlain(bytes, offset)
-    const frame = zstdCompressSync(block, { params: { [constants.ZSTD_c_checksumFlag]: 1 } })
-    const header = Buffer.alloc(HEADER_BYTES)
-    header.writeUInt32LE(SKIPPABLE_MAGIC, 0)
-    header.writeUInt32LE(HEADER_BYTES - 8, 4)
-    header.writeUInt32LE(frame.length, 8)
-    header.writeDoubleLE(parseTimeMs(block, 0), 12)
-    header.writeDoubleLE(parseTimeMs(block, block.lastIndexOf(NEWLINE, -2) + 1), 20)
-    yield Buffer.concat([header, frame])
+    const block = joiner.join({ text: readPlain(bytes, offset), hasParts: true })
+    if (block.length > 0)
+      yield toFrame(block, parseTimeMs(block, 0), parseTimeMs(block, block.lastIndexOf(NEWLINE, -2) + 1))
   }
+  const rest = joiner.rest()
+  if (rest.length > 0) yield toFrame(rest, NaN, NaN)
+}
+
+function toFrame(block: Buffer, firstMs: number, lastMs: number): Buffer {
+  const frame = zstdCompressSync(block, { params: { [constants.ZSTD_c_checksumFlag]: 1 } })
+  const header = Buffer.alloc(HEADER_BYTES)
+  header.writeUInt32LE(SKIPPABLE_MAGIC, 0)
+  header.writeUInt32LE(HEADER_BYTES - 8, 4)
+  header.writeUInt32LE(frame.length, 8)
+  header.writeDoubleLE(firstMs, 12)
+  header.writeDoubleLE(lastMs, 20)
+  return Buffer.concat([header, frame])
 }
 
 /** Frees a block now. The next one then gets memory that is still in the processor's cache, which halves its cost. */
@@ -91,7 +100,7 @@ const parseTimeMs = (block: Buffer, start: number): number =>
 
 function listFrames(bytes: Bytes): readonly Block[] {
   const blocks: Block[] = []
-  const options = { chunkSize: BLOCK_BYTES + USUAL_SLACK_BYTES, maxOutputLength: BLOCK_BYTES + SLACK_BYTES }
+  const options = { chunkSize: BLOCK_BYTES + SLACK_BYTES, maxOutputLength: MAX_FRAME_BYTES }
   for (let offset = 0; offset < bytes.size;) {
     const header = bytes.read(offset, HEADER_BYTES)
     const start = offset + HEADER_BYTES
@@ -111,27 +120,10 @@ const listOffsets = ({ size }: Bytes): readonly number[] =>
 
 function readPlain(bytes: Bytes, offset: number): Buffer {
   const start = offset === 0 ? 0 : findBoundary(bytes, offset)
-  const block = bytes.read(start, findBoundary(bytes, offset + BLOCK_BYTES) - start)
-  return block.includes(' P ') ? Buffer.from(joinParts(block.toString('latin1')), 'latin1') : block
+  return bytes.read(start, findBoundary(bytes, offset + BLOCK_BYTES) - start)
 }
 
-/** Returns the end of the first whole line after `from`. It depends only on the slack, so two neighbours agree on it. */
-function findBoundary(bytes: Bytes, from: number): number {
-  let first = 0
-  for (const length of [USUAL_SLACK_BYTES, SLACK_BYTES]) {
-    const slack = bytes.read(from, length)
-    first = slack.indexOf(NEWLINE) + 1
-    const unfinished = new Set<string>()
-    for (let start = first, end; (end = slack.indexOf(NEWLINE, start) + 1) > 0; start = end) {
-      const [, stream = '', tag] = slack.toString('latin1', start, start + LINE_HEAD_BYTES).split(' ')
-      if (tag === 'P') unfinished.add(stream)
-      else unfinished.delete(stream)
-      if (tag === 'F' && unfinished.size === 0) return from + end
-    }
-    if (slack.length < length) return from + slack.length
-  }
-  return from + first
-}
+const findBoundary = (bytes: Bytes, from: number): number => from + bytes.read(from, SLACK_BYTES).indexOf(NEWLINE) + 1
 
 function fromFile(fd: number): Bytes {
   const { size } = fstatSync(fd)

@@ -96,10 +96,11 @@ export class ClusterSearch implements ClusterLogs {
       return reply && service ? { ...service, nowMs: reply.nowMs } : []
     })
     const archivedUntilMs = Math.max(0, ...found.map((service) => service.archivedUntilMs))
-    // A node whose clock is behind still writes lines before that time, which this search would not find.
-    const untilMs = Math.floor(Math.min(archivedUntilMs, ...found.map(({ nowMs }) => nowMs)))
+    if (archivedUntilMs === 0 || formatTime(archivedUntilMs) <= (filter.since ?? '')) return undefined
+    // Only a search can join a line that begins in the archive and ends in a container, so it goes on until now.
+    // A node whose clock is behind still writes lines before the time of the others.
+    const untilMs = Math.floor(Math.min(...found.map(({ nowMs }) => nowMs)))
     const until = formatTime(untilMs)
-    if (untilMs === 0 || until <= (filter.since ?? '')) return undefined
     return {
       untilMs,
       messages: this.#rememberTasks(

@@ -46,7 +46,7 @@ export interface ClusterLogs {
   /** @throws not-found `service-not-found`, `stack-not-found` */
   search(search: LogSearch, visibleStacks: VisibleStacks, signal: AbortSignal): Promise<AsyncIterable<LogSearchMessage>>
   /**
-   * Returns all lines of a service up to the end of its archives, which is `untilMs`. Later lines are in containers.
+   * Returns all lines of a service up to now, which is `untilMs`. Later lines are in containers.
    * Returns undefined if no archive has a line in the filter's time.
    */
   archived(

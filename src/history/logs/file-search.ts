@@ -7,12 +7,14 @@ import { setImmediate } from 'node:timers/promises'
 import { deadlineExceeded, systemErrorCode } from '../../base/errors.ts'
 import type { TaskLog } from '../../engine/contract.ts'
 import { openLogFiles } from '../../runtime/log/files.ts'
+import { LOOK_BACK_BYTES } from '../../runtime/log/messages.ts'
 import { listBlocks, releaseBlock, splitBlock } from './blocks.ts'
 import type { JobReport, LogJob, NodeSearch, StoredLine } from './contract.ts'
 import * as layout from './layout.ts'
-import { formatTime, mergeByTime, takeLines } from './merge.ts'
+import { formatTime, mergeByTime, takeLines, type LineSource } from './merge.ts'
 import { BlockScanner } from './scan.ts'
 import { withTimeLimit } from './time-limit.ts'
+import { joinBackwards, joinForwards, type BlockText } from './whole-lines.ts'
 
 /** Enough to search tens of gigabytes. */
 const MAX_CPU_SECONDS = 60
@@ -25,10 +27,14 @@ const MAY_BACKTRACK = /[*+?{(]/
 interface LogFile extends layout.LogSegment {
   readonly serviceId: string
   readonly lastMs: number
-  readonly attributes?: TaskLog['attributes']
+  readonly bytes: number
+  /** Undefined in the archive. */
+  readonly log?: TaskLog
   /** Returns undefined if the file was deleted meanwhile. */
   open(): Promise<{ readonly handle: FileHandle; readonly encoding: layout.Encoding } | undefined>
 }
+
+const firstMsOf = ({ firstNs }: LogFile): number => Number(firstNs / 1_000_000n)
 
 type Send = (report: JobReport) => Promise<void>
 
@@ -39,34 +45,33 @@ export async function searchFiles({ folder, live, search }: LogJob & { kind: 'se
   const found = [...(await openLive(live, opened)), ...(await listArchived(folder, search.serviceIds))]
   const files = new Map(found.toReversed().map((file) => [`${file.taskId} ${String(file.firstNs)}`, file]))
   const reader = new FileReader(search, send)
-  const sources = [...files.values()]
-    .map((file) => ({ file, firstMs: Number(file.firstNs / 1_000_000n) }))
-    .filter(({ file, firstMs }) => file.taskId.startsWith(search.task ?? '') && reader.covers(firstMs, file.lastMs))
-    .map(({ file, firstMs }) => ({
-      startsAt: formatTime(newestFirst ? file.lastMs : firstMs),
-      batches: reader.read(file, newestFirst),
-    }))
-  for (const { batches } of sources) opened.defer(() => batches.return(undefined).then(() => undefined))
+  const inOrder = [...files.values()].sort((a, b) => Number(a.firstNs - b.firstNs))
+  const sources = [...Map.groupBy(inOrder, ({ taskId }) => taskId)]
+    .filter(([taskId]) => taskId.startsWith(search.task ?? ''))
+    .flatMap(([, ofTask]) => reader.toSource(ofTask) ?? [])
+  for (const { batches } of sources) opened.defer(async () => void (await batches.return?.()))
   for await (const lines of takeLines(mergeByTime(sources, newestFirst), search.tail ?? Infinity)) await send({ lines })
 }
 
 async function openLive(logs: readonly TaskLog[], opened: AsyncDisposableStack): Promise<readonly LogFile[]> {
   const files: LogFile[] = []
-  for (const { path, maxFiles, serviceId, taskId, slot, attributes } of logs) {
+  for (const log of logs) {
+    const { path, maxFiles, serviceId, taskId, slot } = log
     for (const { handle, compressed } of await openLogFiles(path, maxFiles)) {
       opened.use(handle)
       const encoding = compressed ? '.gz' : ''
       const firstNs = await layout.readFirstNs(handle, compressed)
-      const lastMs = (await handle.stat()).mtimeMs + layout.MTIME_LAG_MS
+      const { size: bytes, mtimeMs } = await handle.stat()
       if (firstNs !== undefined)
         files.push({
           serviceId,
           taskId,
           slot,
-          attributes,
+          log,
           encoding,
           firstNs,
-          lastMs,
+          lastMs: mtimeMs + layout.MTIME_LAG_MS,
+          bytes,
           open: async () => ({ handle, encoding }),
         })
     }
@@ -94,6 +99,7 @@ async function listArchived(archive: string, serviceIds: readonly string[]): Pro
           ...segment,
           serviceId,
           lastMs: status.mtimeMs + layout.MTIME_LAG_MS,
+          bytes: status.size,
           open: () => openFirst(paths),
         })
     }
@@ -123,49 +129,81 @@ class FileReader {
     this.#send = send
   }
 
+  /** Returns the lines of one task's files, which are sorted by time. Returns undefined if none is in the search's time. */
+  toSource(files: readonly LogFile[]): LineSource<StoredLine> | undefined {
+    const covered = files.filter((file) => this.#covers(firstMsOf(file), file.lastMs))
+    const [first, last] = [covered[0], covered.at(-1)]
+    if (first === undefined || last === undefined) return undefined
+    // The first line may have begun in earlier files.
+    let start = files.indexOf(first)
+    for (let bytes = 0; start > 0 && bytes < LOOK_BACK_BYTES; bytes += files[start]?.bytes ?? 0) start -= 1
+    const { tail, until } = this.#search
+    // A running task ends its last line later than now.
+    const withRest = last === files.at(-1) && !(until && last.log?.isRunning)
+    const blocks = this.#readFiles(files.slice(start, files.indexOf(last) + 1))
+    const lastMs = covered.reduce((latest, file) => Math.max(latest, file.lastMs), 0)
+    return tail === undefined
+      ? { startsAt: formatTime(firstMsOf(first)), batches: this.#scan(joinForwards(blocks, withRest), last) }
+      : { startsAt: formatTime(lastMs), batches: this.#scan(joinBackwards(blocks, withRest), last) }
+  }
+
   /** Returns false if all lines between these times are outside the search. It cannot tell if the clock went back. */
-  covers(firstMs: number, lastMs: number): boolean {
+  #covers(firstMs: number, lastMs: number): boolean {
     const { since = '', until = '' } = this.#search
     return !(firstMs <= lastMs && (lastMs < Date.parse(since) || firstMs > Date.parse(until)))
   }
 
-  async *read(file: LogFile, newestFirst: boolean): AsyncGenerator<readonly StoredLine[]> {
+  #inReadingOrder<T>(items: T[]): T[] {
+    return this.#search.tail === undefined ? items : items.reverse()
+  }
+
+  async *#scan(blocks: AsyncIterable<Buffer>, file: LogFile): AsyncGenerator<readonly StoredLine[]> {
     const { exact, grep = '' } = this.#search
-    const Attributes = exact ? file.attributes : undefined
+    const Attributes = exact ? file.log?.attributes : undefined
     const origin = { ServiceID: file.serviceId, TaskID: file.taskId, Slot: file.slot, Attributes }
-    const scan = (piece: Buffer): readonly StoredLine[] => {
-      const lines = this.#scanner.scan(piece.toString(exact || isAscii(piece) ? 'latin1' : 'utf8'), origin)
-      return newestFirst ? lines.reverse() : lines
-    }
-    let isDamaged = false
-    for await (const block of this.#readBlocks(file, newestFirst)) {
-      isDamaged ||= block === undefined
-      if (block === undefined) continue
-      const pieces = newestFirst ? splitBlock(block).reverse() : splitBlock(block)
+    const scan = (piece: Buffer): readonly StoredLine[] =>
+      this.#inReadingOrder(this.#scanner.scan(piece.toString(exact || isAscii(piece) ? 'latin1' : 'utf8'), origin))
+    for await (const block of blocks) {
+      if (block.length === 0) continue
+      const pieces = this.#inReadingOrder(splitBlock(block))
       yield* MAY_BACKTRACK.test(grep) ? [withTimeLimit(() => pieces.flatMap(scan))] : pieces.values().map(scan)
       releaseBlock(block)
       checkCpuTime()
       // Plain files are read synchronously, and the process must still report that it is alive.
       await setImmediate()
     }
-    if (isDamaged) await this.#send({ problem: `a log file of task ${file.taskId} is damaged` })
   }
 
-  /** Yields undefined for what cannot be read. */
-  async *#readBlocks(file: LogFile, newestFirst: boolean): AsyncGenerator<Buffer | undefined> {
+  async *#readFiles(files: LogFile[]): AsyncGenerator<BlockText> {
+    for (const file of this.#inReadingOrder(files)) {
+      let damages = 0
+      yield* this.#readBlocks(file, () => void (damages += 1))
+      if (damages > 0) await this.#send({ problem: `a log file of task ${file.taskId} is damaged` })
+    }
+  }
+
+  async *#readBlocks(file: LogFile, onDamage: () => undefined): AsyncGenerator<BlockText> {
     let handle: FileHandle | undefined
     try {
       const opened = await file.open()
       if (opened === undefined) return
       handle = opened.handle
-      const blocks = listBlocks(handle.fd, opened.encoding).filter((each) => this.covers(each.firstMs, each.lastMs))
-      const reading: Promise<Buffer | undefined>[] = []
-      for (const block of newestFirst ? blocks.reverse() : blocks) {
-        reading.push(block.read().catch(() => undefined))
+      const blocks = listBlocks(handle.fd, opened.encoding)
+      const isCovered = this.#covers(firstMsOf(file), file.lastMs)
+      const reading: Promise<BlockText>[] = []
+      for (const [index, block] of this.#inReadingOrder([...blocks.entries()])) {
+        const hasParts = Number.isNaN(block.firstMs)
+        // Lines of the neighbouring files may end in the first block, and begin in the last ones.
+        const isAtEdge = index === 0 || (hasParts && index >= blocks.length - 2)
+        const isWanted = isAtEdge || (isCovered && this.#covers(block.firstMs, block.lastMs))
+        reading.push(
+          isWanted ? block.read().then((text) => ({ text, hasParts }), onDamage) : Promise.resolve(undefined),
+        )
         if (opened.encoding === '' || reading.length > BLOCKS_AHEAD) yield await reading.shift()
       }
       for (const block of reading) yield await block
     } catch {
+      onDamage()
       yield undefined
     } finally {
       await handle?.close()

@@ -21,7 +21,7 @@ export function createMatcher(filter: LineFilter): (text: string) => boolean {
   return (text) => pattern.test(text) || (text.includes(ESCAPE) && pattern.test(text.replaceAll(COLOUR_CODE, '')))
 }
 
-function parseHeader(block: string, start: number): RegExpExecArray | null {
+export function parseHeader(block: string, start: number): RegExpExecArray | null {
   HEADER.lastIndex = start
   return HEADER.exec(block)
 }
@@ -86,19 +86,4 @@ export class BlockScanner {
     }
     return this.#second.utc
   }
-}
-
-/** Joins the parts into which conmon splits long lines, so that a pattern is also found across them. */
-export function joinParts(block: string): string {
-  const lines: string[] = []
-  /** For each stream, the index of the line that the next part continues. */
-  const unfinished = new Map<string, number>()
-  for (const line of block.split('\n')) {
-    const [header = '', , , , stream = '', tag] = parseHeader(line, 0) ?? []
-    const index = unfinished.get(stream) ?? lines.length
-    lines[index] = index === lines.length ? line : `${lines[index] ?? ''}${line.slice(header.length)}`
-    if (tag === 'P') unfinished.set(stream, index)
-    else unfinished.delete(stream)
-  }
-  return lines.join('\n')
 }

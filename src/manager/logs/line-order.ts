@@ -11,8 +11,29 @@ const MAX_HELD_BYTES = 16 * 1_048_576
 /** Estimates the memory of a line. A container can print millions of empty ones. */
 export const bytesOfLine = ({ data }: LogLine): number => data.length + 100
 
-export const timeNsOf = ({ timestampS, timestampNanos }: LogLine): bigint =>
-  BigInt(timestampS) * 1_000_000_000n + BigInt(timestampNanos)
+/** Recognises the lines of a task that its node sends again after it has reconnected. */
+export class RepeatFilter {
+  /** The latest time so far, and the number of lines that had it. All lines of one write have the same time. */
+  #last = { timeNs: 0n, lines: 0 }
+  #repeated = { timeNs: -1n, lines: 0 }
+
+  get lastMs(): number {
+    return Number(this.#last.timeNs / 1_000_000n)
+  }
+
+  /** From now on, the lines so far may arrive again. */
+  resume(): void {
+    if (this.#last.lines > 0) this.#repeated = { ...this.#last }
+  }
+
+  isNew({ timestampS, timestampNanos }: LogLine): boolean {
+    const timeNs = BigInt(timestampS) * 1_000_000_000n + BigInt(timestampNanos)
+    if (timeNs < this.#repeated.timeNs || (timeNs === this.#repeated.timeNs && this.#repeated.lines-- > 0)) return false
+    if (timeNs > this.#last.timeNs) this.#last = { timeNs, lines: 0 }
+    if (timeNs === this.#last.timeNs) this.#last.lines += 1
+    return true
+  }
+}
 
 type Time = Pick<LogLine, 'timestampS' | 'timestampNanos'>
 

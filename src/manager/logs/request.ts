@@ -7,7 +7,7 @@ import type { Clock, Timer } from '../../base/clock.ts'
 import { ownerOf } from '../../base/stack-labels.ts'
 import type { Channel } from '../dispatcher/channel.ts'
 import type { Change, ReadView, Store } from '../store/contract.ts'
-import { bytesOfLine, HOLD_MS, LineOrder, timeNsOf } from './line-order.ts'
+import { bytesOfLine, HOLD_MS, LineOrder, RepeatFilter } from './line-order.ts'
 
 export interface LogManagers {
   /** Opens a stream to every manager, including this one. */
@@ -26,9 +26,7 @@ type Missing = LogsReply['missing'][number]
 /** Where the lines of a task come from. */
 interface LineSource {
   channel: Channel<LogBatch, LogSubscription>
-  lastNs: bigint
-  /** Lines up to this time have already come through another manager. -1 while there was none. */
-  movedAfterNs: bigint
+  readonly repeats: RepeatFilter
 }
 
 export class LogRequest {
@@ -103,15 +101,11 @@ export class LogRequest {
 
   /** Returns false for a repeated line. When a node changes its manager, the new one sends the log from the start. */
   #isNew(line: LogLine, channel: LineSource['channel']): boolean {
-    const source = this.#sources.get(line.taskId) ?? { channel, lastNs: -1n, movedAfterNs: -1n }
+    const source = this.#sources.get(line.taskId) ?? { channel, repeats: new RepeatFilter() }
     this.#sources.set(line.taskId, source)
-    if (source.channel !== channel) {
-      source.channel = channel
-      source.movedAfterNs = source.lastNs
-    }
-    const timeNs = timeNsOf(line)
-    if (timeNs > source.lastNs) source.lastNs = timeNs
-    return timeNs > source.movedAfterNs
+    if (source.channel !== channel) source.repeats.resume()
+    source.channel = channel
+    return source.repeats.isNew(line)
   }
 
   async #pump(write: (reply: LogsReply) => Promise<void>, signal: AbortSignal): Promise<void> {
@@ -226,7 +220,10 @@ export class LogRequest {
       this.#queue.push(reply)
       this.#waitingBytes += countBytes(reply)
       if (this.#waitingBytes > MAX_WAITING_BYTES) {
-        this.#failure = resourceExhausted('log-reader-too-slow', 'the client reads the logs too slowly')
+        this.#failure = resourceExhausted(
+          'log-reader-too-slow',
+          'the client reads the logs too slowly; write them to a file, or use --tail or --since',
+        )
       }
     }
     this.#wake?.()

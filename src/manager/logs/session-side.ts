@@ -9,7 +9,7 @@ import { resourceExhausted } from '../../base/errors.ts'
 import type { Channel } from '../dispatcher/channel.ts'
 import type { SessionLogs } from '../dispatcher/session-logs.ts'
 import type { Store } from '../store/contract.ts'
-import { timeNsOf } from './line-order.ts'
+import { RepeatFilter } from './line-order.ts'
 
 interface WantedTask {
   readonly id: string
@@ -17,9 +17,7 @@ interface WantedTask {
   readonly serviceId: string
   asked: boolean
   finished: boolean
-  lastNs: bigint
-  /** Lines up to this time were forwarded before the node reconnected, and may arrive again. -1 before that. */
-  resumedAfterNs: bigint
+  readonly repeats: RepeatFilter
 }
 
 interface Subscription {
@@ -99,7 +97,7 @@ export class SessionSide {
     for (const id of taskIds) {
       if (subscription.tasks.has(id)) continue
       const { nodeId = '', serviceId = '' } = this.#store.view((view) => view.get('task', id)) ?? {}
-      const task: WantedTask = { id, nodeId, serviceId, asked: false, finished: false, lastNs: 0n, resumedAfterNs: -1n }
+      const task: WantedTask = { id, nodeId, serviceId, asked: false, finished: false, repeats: new RepeatFilter() }
       subscription.tasks.set(id, task)
       fresh.push(task)
     }
@@ -112,12 +110,12 @@ export class SessionSide {
     const accepted: string[] = []
     for (const [nodeId, wanted] of Map.groupBy(tasks, (task) => task.nodeId)) {
       if (nodeId === '' || !this.#sessions.hasSession(nodeId)) continue
-      for (const [resumeMs, group] of Map.groupBy(wanted, (task) => Number(task.lastNs / 1_000_000n))) {
+      for (const [resumeMs, group] of Map.groupBy(wanted, (task) => task.repeats.lastMs)) {
         const options = resumeMs === 0 ? subscription.options : { ...subscription.options, sinceMs: resumeMs, tail: -1 }
         const taskIds = group.map((task) => task.id)
         if (!this.#sessions.send(nodeId, { subscriptionId: subscription.id, cancel: false, taskIds, options })) continue
         for (const task of group) {
-          if (task.asked) task.resumedAfterNs = task.lastNs
+          task.repeats.resume()
           task.asked = true
         }
         accepted.push(...taskIds)
@@ -138,10 +136,7 @@ export class SessionSide {
       const task = own(reported.taskId)
       if (task === undefined) return []
       const line = checkedLine(reported, task)
-      const timestampNs = timeNsOf(line)
-      if (timestampNs <= task.resumedAfterNs) return []
-      if (timestampNs > task.lastNs) task.lastNs = timestampNs
-      return [line]
+      return task.repeats.isNew(line) ? [line] : []
     })
     const finished = received.finishedTaskIds.filter((taskId) => own(taskId) !== undefined)
     for (const taskId of finished) {

@@ -10,6 +10,8 @@ const NEWLINE = 0x0a
 const MAX_MESSAGE_BYTES = 16 * 1024
 /** A longer line of a task is divided. Each reader of a log may hold this much for each stream. */
 export const MAX_LINE_BYTES = 256 * 1024
+/** A reader that starts in the middle of a log goes back this far for the beginning of its first lines. */
+export const LOOK_BACK_BYTES = MAX_LINE_BYTES + 64 * 1024
 
 export class MessageAssembly {
   readonly #unfinished = new Map<
@@ -49,6 +51,13 @@ export class MessageAssembly {
     }
   }
 
+  /** Removes and returns the beginning of a stream's line. */
+  take(stream: OutputStream): LogLine | undefined {
+    const begun = this.#unfinished.get(stream)
+    this.#unfinished.delete(stream)
+    return begun && { stream, timestampNs: begun.timestampNs, line: Buffer.concat(begun.parts) }
+  }
+
   /** Returns the last output of the container that did not end with a newline. */
   rest(): readonly LogMessage[] {
     const all = [...this.#unfinished].map(([stream, { timestampNs, parts }]) => ({
@@ -64,15 +73,21 @@ export class MessageAssembly {
 
 /**
  * Yields the lines of a log with their parts joined. They are copies, and stay valid. Each ends with a newline, because
- * a line of another task may follow it.
+ * a line of another task may follow it. Each has the time of its end, so that a reader can continue at a time.
  */
 export async function* joinedLines(batches: AsyncIterable<readonly LogLine[]>): AsyncGenerator<LogLine> {
   const assembly = new MessageAssembly(MAX_LINE_BYTES)
-  const toLine = ({ stream, timestampNs, text }: LogMessage): LogLine => ({
+  let timestampNs = 0n
+  const toLine = ({ stream, text }: LogMessage): LogLine => ({
     stream,
     timestampNs,
     line: Buffer.concat([text, Buffer.of(NEWLINE)]),
   })
-  for await (const batch of batches) yield* batch.flatMap((part) => assembly.add(part) ?? []).map(toLine)
+  const add = (part: LogLine): LogLine | [] => {
+    timestampNs = part.timestampNs
+    const message = assembly.add(part)
+    return message ? toLine(message) : []
+  }
+  for await (const batch of batches) yield* batch.flatMap(add)
   yield* assembly.rest().map(toLine)
 }

@@ -13,6 +13,7 @@ import { closeAll, openLogFiles, type LogFile } from './files.ts'
 import { LogFollower, type OnContainerEnd } from './follow.ts'
 import type { LogLine } from './format.ts'
 import { BLOCK_BYTES, LineReader, NEWLINE, type LineBatch } from './lines.ts'
+import { LOOK_BACK_BYTES, MAX_LINE_BYTES, MessageAssembly } from './messages.ts'
 
 export interface LogReadOptions {
   readonly stdout: boolean
@@ -27,7 +28,7 @@ type Wanted = (line: LogLine) => boolean
 
 /**
  * Yields non-empty batches of lines. The lines are views of the reader's memory and are valid until the next batch is
- * requested.
+ * requested. A line that has begun before the tail or before `sinceNs` is returned whole.
  *
  * @param maxFiles number of files that rotation keeps
  * @param onEnd registers a callback that is called when the container has ended and its log is complete. The follower
@@ -45,6 +46,8 @@ export async function* readLog(
   const until = options.untilNs
   const reader = new LineReader()
   const follower = options.follow ? maybeFollow(path, maxFiles, reader, onEnd, signal) : undefined
+  const atStart = { hasEnded: false }
+  onEnd(() => (atStart.hasEnded = true))()
   let files: readonly LogFile[] = []
   try {
     files = await openLogFiles(path, maxFiles)
@@ -52,18 +55,37 @@ export async function* readLog(
     // The follower reads everything after this position, so that no line is returned twice.
     const whole = newest && !newest.compressed ? await wholeBytes(newest.handle) : 0
     await follower?.beginAt(newest?.compressed ? undefined : newest, whole)
-    const history = { files, whole, reader, wanted, signal }
+    const begun = new MessageAssembly(MAX_LINE_BYTES)
+    const history = { files, whole, reader, wanted, begun, signal }
     for await (const all of chained(historyFrom(history, options), follower)) {
       if (signal.aborted) return
       const firstTooLate = until === undefined ? -1 : all.findIndex((line) => line.timestampNs > until)
-      const lines = (firstTooLate < 0 ? all : all.slice(0, firstTooLate)).filter(wanted)
+      const lines = selectLines(firstTooLate < 0 ? all : all.slice(0, firstTooLate), options, history)
       if (lines.length > 0) yield lines
       if (firstTooLate >= 0) return
     }
+    // These lines have ended with the container, while it was followed.
+    const last = (['stdout', 'stderr'] as const).flatMap(
+      (stream) => (wants(options, stream) && begun.take(stream)) || [],
+    )
+    if (follower && !atStart.hasEnded && !signal.aborted && last.length > 0) yield last
   } finally {
     await follower?.close()
     await closeAll(files)
   }
+}
+
+/** Returns the wanted lines, each after the beginning that it had among the others. */
+function selectLines(lines: readonly LogLine[], options: LogReadOptions, { wanted, begun }: History): LogLine[] {
+  const selected: LogLine[] = []
+  for (const line of lines) {
+    if (wanted(line)) {
+      const beginning = begun.empty ? undefined : begun.take(line.stream)
+      if (beginning) selected.push(beginning)
+      selected.push(line)
+    } else if (wants(options, line.stream)) begun.add(line)
+  }
+  return selected
 }
 
 /** Returns undefined when the container and its log have been removed. */
@@ -108,6 +130,8 @@ interface History {
   readonly whole: number
   readonly reader: LineReader
   readonly wanted: Wanted
+  /** Gets the lines before the wanted ones, and keeps those that have not ended. */
+  readonly begun: MessageAssembly
   readonly signal: AbortSignal
 }
 
@@ -119,16 +143,18 @@ interface Beginning {
 }
 
 async function* historyFrom(history: History, { tail, sinceNs }: LogReadOptions): AsyncGenerator<readonly LogLine[]> {
-  const { files, reader, wanted } = history
+  const { files, reader, wanted, begun } = history
   const {
     file: first,
     offset,
     skipped,
   } = tail === undefined ? await findTime(history, sinceNs) : await findTail(history, tail)
+  await lookBack(history, first, offset)
   let toSkip = skipped
   const isPastSkipped = (line: LogLine): boolean => {
     if (toSkip === 0) return true
     if (wanted(line) && isWhole(line)) toSkip -= 1
+    begun.add(line)
     return false
   }
   for (const [index, file] of files.entries()) {
@@ -138,6 +164,30 @@ async function* historyFrom(history: History, { tail, sinceNs }: LogReadOptions)
       : reader.forward(file.handle, index === first ? offset : 0, limitOf(history, file))
     for await (const { lines } of batches) yield toSkip === 0 ? lines : lines.filter(isPastSkipped)
   }
+}
+
+/** Passes the lines just before an offset in a file to `begun`. */
+async function lookBack(history: History, first: number, offset: number): Promise<void> {
+  const { files, reader, begun } = history
+  const parts: AsyncIterable<Pick<LineBatch, 'lines'>>[] = []
+  let missing = LOOK_BACK_BYTES
+  for (const [index, file] of [...files.slice(0, first + 1).entries()].reverse()) {
+    if (missing <= 0) break
+    const end = index === first ? offset : Math.min(await plainBytes(file), limitOf(history, file))
+    const start = Math.max(0, end - missing)
+    missing -= end - start
+    if (end > 0)
+      parts.unshift(
+        file.compressed ? compressedLines(file.handle, reader, start) : reader.forward(file.handle, start, end),
+      )
+  }
+  for (const batches of parts) for await (const { lines } of batches) for (const line of lines) begun.add(line)
+}
+
+/** A gzip file ends with the size of its content (RFC 1952, 2.3.1). */
+async function plainBytes({ handle, compressed }: LogFile): Promise<number> {
+  const { size } = await handle.stat()
+  return compressed ? (await handle.read(Buffer.alloc(4), 0, 4, Math.max(0, size - 4))).buffer.readUInt32LE() : size
 }
 
 const isWhole = ({ line }: LogLine): boolean => line.at(-1) === NEWLINE
@@ -205,11 +255,18 @@ async function countLines(file: LogFile, reader: LineReader, wanted: Wanted, sig
   return found
 }
 
-async function* compressedLines(handle: FileHandle, reader: LineReader): AsyncGenerator<Pick<LineBatch, 'lines'>> {
-  let rest = Buffer.alloc(0)
+/** Yields the lines from about the offset `start` of the content. */
+async function* compressedLines(
+  handle: FileHandle,
+  reader: LineReader,
+  start = 0,
+): AsyncGenerator<Pick<LineBatch, 'lines'>> {
+  let [rest, position] = [Buffer.alloc(0), 0]
   // `pipeline` destroys both streams when the reader stops early, and passes their errors to the reader.
   const plain = pipeline(handle.createReadStream({ autoClose: false, start: 0 }), createGunzip(), () => undefined)
   for await (const block of plain as AsyncIterable<Buffer>) {
+    position += block.length
+    if (position <= start) continue
     const data = rest.length === 0 ? block : Buffer.concat([rest, block])
     const whole = data.lastIndexOf(NEWLINE) + 1
     if (whole > 0) yield { lines: reader.parse(data.subarray(0, whole)) }

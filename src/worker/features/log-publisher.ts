@@ -98,6 +98,8 @@ export class LogPublisher {
       if (source === undefined) error = `task ${taskId} is not on node ${this.#nodeId}`
       else {
         for await (const entry of source.controller.logs(options, signal)) {
+          // A cancelled read may end with half a line.
+          if (signal.aborted) break
           await out.add({
             taskId,
             serviceId: source.task.serviceId,

@@ -6,6 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
 import { gzipSync } from 'node:zlib'
+import fc from 'fast-check'
 import { systemClock } from '../../../src/base/clock.ts'
 import { silentLogger } from '../../../src/base/logger.ts'
 import type { TaskLog } from '../../../src/engine/contract.ts'
@@ -16,6 +17,7 @@ import { readJsonLines } from '../../../src/history/logs/jobs.ts'
 import { listServices } from '../../../src/history/logs/layout.ts'
 import { formatTime } from '../../../src/history/logs/merge.ts'
 import { tidy } from '../../../src/history/logs/tidy.ts'
+import { joinedLines, readLog, type LogReadOptions } from '../../../src/runtime/log/index.ts'
 
 const PROGRAM = join(import.meta.dirname, '../../../src/history/logs/process.ts')
 const DAY_MS = 86_400_000
@@ -40,15 +42,15 @@ class Node {
     t.after(() => rmSync(this.root, { recursive: true }))
   }
 
-  write(taskId: string, content: string | Buffer, suffix = ''): TaskLog {
+  write(taskId: string, content: string | Buffer, suffix = '', lastMs = START_MS + 3_600_000): TaskLog {
     const path = join(this.root, taskId)
     writeFileSync(path + suffix, content)
-    utimesSync(path + suffix, START_MS / 1_000 + 3_600, START_MS / 1_000 + 3_600)
+    utimesSync(path + suffix, lastMs / 1_000, lastMs / 1_000)
     return { taskId, slot: 1, serviceId: 's', serviceName: 'web', stack: 'a/b+c d', path, maxFiles: 3, attributes: {} }
   }
 
-  async keep(taskId: string, content: string | Buffer, suffix = ''): Promise<void> {
-    const log = this.write(taskId, content, suffix)
+  async keep(taskId: string, content: string | Buffer, suffix = '', lastMs?: number): Promise<void> {
+    const log = this.write(taskId, content, suffix, lastMs)
     await this.archive.keep(log, log.path + suffix)
   }
 
@@ -147,6 +149,69 @@ test('a long line is found as one line, wherever the blocks of its file end', as
     (await node.search({ grep: 'needle' })).texts,
     range(100).map(() => `${part}needle${part}.`),
   )
+})
+
+/** One write of a container, and whether the log is rotated after it. */
+const WRITE = fc.record({
+  stream: fc.constantFrom('stdout', 'stderr'),
+  bytes: fc.constantFrom(0, 10, 8_000, 8_000),
+  ends: fc.boolean(),
+  rotates: fc.nat(60).map((value) => value === 7),
+})
+type Write = typeof WRITE extends fc.Arbitrary<infer T> ? T : never
+
+/** Returns the files of a log, and its lines with the times of their ends. */
+function createLog(writes: readonly Write[]): { files: string[]; lines: { ms: number; text: string }[] } {
+  const [files, lines, begun] = [[''], [] as { ms: number; text: string }[], new Map<string, string>()]
+  const endings = ['stdout', 'stderr'].map((stream) => ({ stream, bytes: 0, ends: true, rotates: false }))
+  for (const [ms, { stream, bytes, ends, rotates }] of [...writes, ...endings].entries()) {
+    const part = `<${ms}>${'x'.repeat(bytes)}`
+    const text = `${begun.get(stream) ?? ''}${part}`
+    files.push(`${files.pop() ?? ''}${toLine(ms * 100, part, `${stream} ${ends ? 'F' : 'P'}`)}`)
+    begun.set(stream, ends ? '' : text)
+    if (ends) lines.push({ ms: ms * 100, text })
+    if (rotates) files.push('')
+  }
+  return { files, lines }
+}
+
+const SEED = Number(process.env['ESSAIM_TEST_SEED'] ?? 1)
+const shorten = (texts: readonly string[]): string[] =>
+  texts.map((text) => text.replaceAll(/x+/g, (x) => `${x.length}`))
+
+test(`each line is whole for every reader, wherever files, blocks and the requested lines end (seed ${SEED})`, async (t) => {
+  const logs = fc.array(WRITE, { minLength: 100, maxLength: 400, size: 'max' })
+  for (const [run, writes] of fc.sample(logs, { seed: SEED, numRuns: 4 }).entries()) {
+    const { files, lines } = createLog(run === 0 ? writes.map((write) => ({ ...write, rotates: false })) : writes)
+    const [inContainer, archived] = [new Node(t), new Node(t)]
+    for (const [index, content] of files.toReversed().entries()) {
+      const [bytes, suffix] = index % 3 === 2 ? [gzipSync(content), '.gz'] : [content, '']
+      const lastMs = Date.parse(content.split('\n').at(-2)?.split(' ')[0] ?? '')
+      const log = inContainer.write('task', bytes, index === 0 ? '' : `.${index}${suffix}`, lastMs)
+      inContainer.live[0] = { ...log, maxFiles: files.length }
+      await archived.keep('task', bytes, suffix, lastMs)
+    }
+    await tidy(archived.folder, LIMITS, clock)
+    const read = async (options: Partial<LogReadOptions>): Promise<string[]> => {
+      const all = { stdout: true, stderr: true, follow: false, ...options }
+      const batches = readLog(join(inContainer.root, 'task'), files.length, all, () => () => undefined, t.signal)
+      const found: string[] = []
+      for await (const { line } of joinedLines(batches)) found.push(line.toString().trimEnd())
+      return shorten(found)
+    }
+    const texts = shorten(lines.map(({ text }) => text))
+    for (const first of fc.sample(fc.nat(lines.length - 1), { seed: SEED + run, numRuns: 4 })) {
+      const [ms, tail] = [START_MS + (lines[first]?.ms ?? 0), lines.length - first]
+      assert.deepEqual(await read({ sinceNs: BigInt(ms) * 1_000_000n }), texts.slice(first))
+      assert.deepEqual(await read({ tail }), texts.slice(first))
+      for (const node of [inContainer, archived]) {
+        const search = async (filter: LineFilter): Promise<string[]> => shorten((await node.search(filter)).texts)
+        assert.deepEqual(await search({ until: formatTime(ms) }), texts.slice(0, first))
+        assert.deepEqual(await search({ since: formatTime(ms) }), texts.slice(first))
+        assert.deepEqual(await search({ tail }), texts.slice(first).reverse())
+      }
+    }
+  }
 })
 
 test('a search converts times to UTC, skips invalid lines, and keeps the bytes for docker service logs', async (t) => {

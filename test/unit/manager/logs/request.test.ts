@@ -176,14 +176,14 @@ describe('logs of several nodes', () => {
   })
 
   for (const where of ['the same', 'another']) {
-    test(`no line is repeated when the node reconnects to ${where} manager`, async () => {
+    test(`no line is repeated or lost when the node reconnects to ${where} manager`, async () => {
       const other = new SessionLogHub()
       const close = sessionWithLines(hub, [10, 20])
       const lines = await followed([hub, other], () => {
         close()
-        sessionWithLines(where === 'another' ? other : hub, [10, 20, 30])
+        sessionWithLines(where === 'another' ? other : hub, [10, 20, 20, 30])
       })
-      assert.deepEqual(lines, ['10', '20', '30'])
+      assert.deepEqual(lines, ['10', '20', '20', '30'])
     })
   }
 
