@@ -334,7 +334,7 @@ class ComposedManager implements Manager {
       createAcmeLoop({ store, clock, logger, programmed: this.dispatcher.programmed }),
       this.#replication,
       new Autoscaler({ store, clock, logger, usage: this.dispatcher.usage }),
-      new ReleaseLoop({ store, clock, random, logger, usage: this.dispatcher.usage, logs: this.#logBroker }),
+      new ReleaseLoop({ store, clock, random, logger, usage: this.dispatcher.usage, silenceMs: (nodeId) => this.dispatcher.silenceMs(nodeId), logs: this.#logBroker }),
       new GitLoop({ store, clock, logger }),
       new ScheduleLoop({ store, clock, logger }),
       new ImageUpdater({ store, clock, logger, registry: this.#tagQueries }),

@@ -83,6 +83,8 @@ export interface Dispatcher extends Startable {
   relay(channel: Channel<RelayUp, RelayDown>, caller: PeerIdentity): void
   readonly programmed: ProgrammedTracker
   readonly usage: ClusterUsage
+  /** Returns the time since the node's last heartbeat. Returns Infinity unless this manager has had one as the leader. */
+  silenceMs(nodeId: string): number
   /** The log broker's access to the agents that have their session here. */
   readonly logs: SessionLogs
   /** Returns the ids of the nodes that have their session at this manager. */

@@ -172,6 +172,10 @@ class ManagerDispatcher implements Dispatcher {
     return [...this.#byNode.keys()]
   }
 
+  silenceMs(nodeId: string): number {
+    return this.#link.hub?.silenceMs(nodeId) ?? Infinity
+  }
+
   #hubChanged(hub: LeaderHub | undefined): void {
     hub?.onUsage((nodeId, report) => this.usage.put(nodeId, report))
     hub?.onChange(() => this.#programmedChanged())

@@ -8,12 +8,14 @@ import { EssaimError } from '../../base/errors.ts'
 import { formatDuration } from '../../base/units.ts'
 import { parsePolicies } from '../automation/policy.ts'
 import { imagesState, withBuiltImages } from '../builds/index.ts'
+import { isPaused, updateStarted } from '../orchestrator/update-status.ts'
 import { copy } from './copies.ts'
 import { finish, goBack } from './ending.ts'
 import { CRASHES_AT_FIRST_START, failureActionOf, findInterference, isProven } from './judge.ts'
 import { judgeStart, judgeStep, noteFewRequests, type ReleaseVerdict } from './judge.ts'
 import { findEarlierRun, findFailure, findLiveTask, isSettled, observe, type Failure } from './observe.ts'
 import { listWaiting } from './order.ts'
+import { awaitsNodes, lacksService } from './outages.ts'
 import { describeProgress } from './progress.ts'
 import { hasEnded, isChange, isWrite, listServices } from './records.ts'
 import type { Run } from './run.ts'
@@ -33,10 +35,15 @@ type Result = ReleaseVerdict | 'wrote' | undefined
 export function advance(run: Run): void {
   const result = findInterference(run) ?? takeSteps(run)
   if (result === 'wrote') return
-  const verdict = result === undefined || awaitsMigration(run, result) ? findTimeOut(run) : result
+  const blamesTasks = result?.cancelled !== true && run.release.steps.some((step) => isJudged(step, result?.name))
+  const waits = awaitsNodes(run, blamesTasks) || result === undefined || awaitsMigration(run, result)
+  const verdict = waits ? findTimeOut(run) : result
   if (verdict !== undefined) goBack(run, verdict)
-  else if (run.release.steps.every(hasEnded)) finish(run)
+  else if (result === undefined && run.release.steps.every(hasEnded)) finish(run)
 }
+
+const isJudged = (step: ReleaseStep, name: string | undefined): boolean =>
+  step.name === name && step.watched && step.startedAtMs > 0
 
 /** The steps that have started come first, so that no further service is changed after a failure. */
 function takeSteps(run: Run): Result {
@@ -213,6 +220,11 @@ function followUpdate(run: Run, step: ReleaseStep): Result {
   const failure = judgeStep(run, step, observation)
   if (failure !== undefined && failureActionOf(run, step.name) !== FailureAction.CONTINUE)
     return { ...failure, name: step.name }
+  // The orchestrator has paused the update for a crash that a lost node excuses.
+  if (failure === undefined && isPaused(service) && !lacksService(run, step)) {
+    run.view.update('service', updateStarted(service, run.nowMs))
+    return 'wrote'
+  }
   // A slot whose new task keeps failing never settles, and with start-first it keeps its old task.
   const isThrough = service.updateStatus?.state === UpdateState.COMPLETED || run.entryOf(step.name).before === undefined
   const tolerated = failure ?? (isThrough && !isSettled(observation) ? judgeStep(run, step, observation, 0) : undefined)

@@ -21,6 +21,12 @@ export function sumAnswers(all: readonly Answers[]): Answers {
   }
 }
 
+/** The counts are for the last two minutes, so they may have fallen below earlier ones. */
+export function subtractAnswers(all: Answers, earlier: Answers = { requests: 0, errors: 0 }): Answers {
+  const requests = Math.max(0, all.requests - earlier.requests)
+  return { requests, errors: Math.min(requests, Math.max(0, all.errors - earlier.errors)) }
+}
+
 /**
  * Returns true if the new tasks answer with clearly more errors: by the z-test for two proportions. Without enough old
  * answers to compare with, most of the new ones must be errors.

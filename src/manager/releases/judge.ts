@@ -12,14 +12,14 @@ import type { ReleaseService, ReleaseStep, Service, ServiceSpec, Task, TaskSpec 
 import { findServiceDatabase } from '../../service-spec/databases.ts'
 import { hasRoutes } from '../http-services.ts'
 import { isSameTask } from '../orchestrator/same-spec.ts'
-import { createdAtMs, hasCrashed, hasEndedWithNode, isDead, isLost } from '../orchestrator/task-life.ts'
-import { mayRun, nsToMs, stateOf } from '../orchestrator/task-life.ts'
+import { createdAtMs, hasCrashed, isDead, isLost, nsToMs, stateOf } from '../orchestrator/task-life.ts'
 import { DEFAULT_MONITOR_MS } from '../orchestrator/update.ts'
 import { isPaused } from '../orchestrator/update-status.ts'
-import { isWorse, MIN_REQUESTS, sumAnswers } from './answers.ts'
+import { isWorse, MIN_REQUESTS, subtractAnswers, sumAnswers } from './answers.ts'
 import { changedAtMs, describeCrash, findFailure, isSettled, observe } from './observe.ts'
 import type { Failure, TaskCensus } from './observe.ts'
 import { sortByNeeds } from './order.ts'
+import { excusedUntilMs, isUnsteady, listHitServices, SERVER_START_MS } from './outages.ts'
 import { hasEnded, isChange, isSameVersion, isWrite } from './records.ts'
 import type { Run } from './run.ts'
 
@@ -27,8 +27,6 @@ import type { Run } from './run.ts'
 const WATCH_REQUESTS_MS = 10_000
 /** Many applications end if another service does not answer yet, and rely on a restart. This gives them 15 s. */
 export const CRASHES_AT_FIRST_START = 4
-/** Without a health check, a server runs long before it answers. MySQL needs half a minute to create its files. */
-const SERVER_START_MS = 45_000
 
 export interface ReleaseVerdict extends Failure {
   /** The service, if one is to blame. */
@@ -105,11 +103,15 @@ export function judgeStep(
   const { service, slots } = observation
   const isCreated = run.entryOf(step.name).before === undefined
   const hasCompany = run.release.origin === ReleaseOrigin.SERVICES || run.release.steps.filter(isWrite).length > 1
+  const graceUntilMs = failureActionOf(run, step.name) === undefined ? excusedUntilMs(run, step) : 0
   const failure = isCreated
-    ? judgeStart(run, step, observation, hasCompany ? CRASHES_AT_FIRST_START : 1)
-    : findFailure(run, observation, { sinceMs: step.startedAtMs, crashes: 1, ratio })
+    ? judgeStart(run, step, observation, hasCompany ? CRASHES_AT_FIRST_START : 1, graceUntilMs)
+    : findFailure(run, observation, { sinceMs: step.startedAtMs, crashes: 1, ratio, graceUntilMs })
   if (failure !== undefined) return failure
-  if (isPaused(service)) {
+  const isExcused = run.nowMs < graceUntilMs
+  if (isExcused && slots.flat().some((task) => hasCrashed(task) && changedAtMs(task) >= step.startedAtMs))
+    run.note(`the crashes of ${step.name} were not counted while a service that it needs had lost its node`)
+  if (isPaused(service) && !isExcused) {
     const task = slots.flat().find((each) => each.status?.error)
     const error = `${step.name} cannot start: ${task?.status?.error ?? service.updateStatus?.message ?? ''}`
     return task && hasCrashed(task) ? describeCrash(service, task) : { error, taskId: task?.id ?? '' }
@@ -118,12 +120,12 @@ export function judgeStep(
 }
 
 /** Judges a new service or a job. Its crashes count only when what it may need has had the time to get ready. */
-export function judgeStart(run: Run, step: ReleaseStep, census: TaskCensus, crashes: number): Failure | undefined {
-  const patience = { sinceMs: step.startedAtMs, crashes }
+export function judgeStart(run: Run, step: ReleaseStep, census: TaskCensus, crashes: number, excusedMs = 0): Failure | undefined {
+  const patience = { sinceMs: step.startedAtMs, crashes, graceUntilMs: excusedMs }
   const failure = findFailure(run, census, patience)
   if (failure === undefined || startsDatabase(run, step)) return failure
   const others = run.release.steps.filter((other) => isWrite(other) && other.name !== step.name)
-  const graceUntilMs = Math.max(0, ...others.map((other) => readyAtMs(run, other, step)))
+  const graceUntilMs = Math.max(excusedMs, ...others.map((other) => readyAtMs(run, other, step)))
   return findFailure(run, census, { ...patience, graceUntilMs })
 }
 
@@ -152,16 +154,18 @@ function answersOf(run: Run, { name, startedAtMs }: ReleaseStep, { service, slot
   const countedIds = new Set(
     slots.flat().flatMap((task) => (taskIds.has(task.id) && !hasLostNode(task) ? task.id : [])),
   )
-  const answers = [...run.context.usage.reports().values()].flatMap((report) =>
-    report.answers.filter(({ serviceId }) => serviceId === service.id),
+  const answers = [...run.context.usage.reports()].flatMap(([nodeId, report]) =>
+    report.answers.flatMap((each) => (each.serviceId === service.id ? { ...each, key: `${nodeId} ${each.taskId}` } : [])),
   )
   // The errors of a release that has just gone back must not excuse those of the next one.
   const isOld = (taskId: string): boolean => {
     const task = run.view.get('task', taskId)
     return !taskIds.has(taskId) && (task === undefined || isSameCode(task.spec, run.entryOf(name).before?.task))
   }
-  const sumOf = (isWanted: (taskId: string) => boolean) => sumAnswers(answers.filter(({ taskId }) => isWanted(taskId)))
-  return { taskIds, old: sumOf(isOld), fresh: sumOf((taskId) => countedIds.has(taskId)) }
+  const ofNew = answers.filter(({ taskId }) => taskIds.has(taskId))
+  const sumOf = (some: typeof answers) => sumAnswers(some.map((each) => subtractAnswers(each, run.memory.ignoredAnswers.get(each.key))))
+  const fresh = sumOf(ofNew.filter(({ taskId }) => countedIds.has(taskId)))
+  return { taskIds, ofNew, hasErrors: sumOf(ofNew).errors > 0, old: sumAnswers(answers.filter(({ taskId }) => isOld(taskId))), fresh }
 }
 
 const isSameCode = (left: TaskSpec | undefined, right: TaskSpec | undefined): boolean =>
@@ -174,7 +178,13 @@ const isJudgedByAnswers = (run: Run, { name }: ReleaseStep, service: Service): b
 
 function judgeAnswers(run: Run, step: ReleaseStep, observation: TaskCensus): Failure | undefined {
   if (!isJudgedByAnswers(run, step, observation.service)) return undefined
-  const { old, fresh, taskIds } = answersOf(run, step, observation)
+  const { old, fresh, taskIds, ofNew, hasErrors } = answersOf(run, step, observation)
+  if (isUnsteady(run) && hasErrors) {
+    for (const each of ofNew) run.memory.ignoredAnswers.set(each.key, each)
+    run.memory.ignoredAtMs = run.nowMs
+    run.note(`the server errors of ${step.name} were not counted while a node of the stack was silent`)
+    return undefined
+  }
   if (!isWorse(old, fresh) || hasLostDependency(run, step)) return undefined
   const before = old.requests === 0 ? '' : `; the old tasks did so for ${old.errors} of ${old.requests}`
   const error = `the new tasks of ${step.name} answered ${fresh.errors} of ${fresh.requests} requests with a server error${before}`
@@ -182,20 +192,10 @@ function judgeAnswers(run: Run, step: ReleaseStep, observation: TaskCensus): Fai
   return { error, taskId: running?.id ?? '' }
 }
 
-/** Returns true if a database or a service of `depends_on` has lost a node during the release. The note remembers that. */
-function hasLostDependency(run: Run, { name }: ReleaseStep): boolean {
-  const { dependsOn } = run.entryOf(name)
-  const isHit = (task: Task): boolean =>
-    (task.meta?.updatedAtMs ?? 0) >= (run.release.meta?.createdAtMs ?? 0) &&
-    (mayRun(task) ? isLost(run.view.get('node', task.nodeId)) : hasEndedWithNode(task))
-  const hasLost = run.content.services.some((other) => {
-    const isNeeded =
-      other.name !== name && (other.wasDatabase || dependsOn.some(({ service }) => service === other.name))
-    const service = isNeeded ? run.serviceOf(other.name) : undefined
-    return service !== undefined && [...run.view.tasks({ serviceId: service.id })].some(isHit)
-  })
-  const note = `the server errors of ${name} were not judged, because a service that it needs has lost its node`
-  if (hasLost) run.note(note)
+/** Returns true if a service that the step needs has lost a node during the release. The note remembers that. */
+function hasLostDependency(run: Run, step: ReleaseStep): boolean {
+  const note = `the server errors of ${step.name} were not judged, because a service that it needs has lost its node`
+  if (listHitServices(run, step).length > 0) run.note(note)
   return run.release.notes.includes(note)
 }
 
@@ -206,7 +206,7 @@ export function isProven(run: Run, step: ReleaseStep, observation: TaskCensus): 
   const byDefault = isJudgedByAnswers(run, step, service) ? WATCH_REQUESTS_MS : DEFAULT_MONITOR_MS
   const watchMs = monitorNs === undefined ? byDefault : nsToMs(monitorNs)
   // A new leader has not heard of the latest crashes and answers yet, and a silent node cannot tell of them.
-  const isInformed = run.nowMs - run.awakeSinceMs >= Math.min(watchMs, WATCH_REQUESTS_MS)
+  const isInformed = run.nowMs - Math.max(run.awakeSinceMs, run.memory.ignoredAtMs) >= Math.min(watchMs, WATCH_REQUESTS_MS)
   const hasLasted = (task: Task): boolean =>
     run.nowMs - changedAtMs(task) >= watchMs && run.view.get('node', task.nodeId)?.status?.state !== NodeState.UNKNOWN
   const running = slots.flat().filter((task) => stateOf(task) === TaskState.RUNNING)

@@ -16,7 +16,7 @@ import { advance } from './advance.ts'
 import { abandon, goBack, revert } from './ending.ts'
 import { record } from './recording.ts'
 import { isCarriedOut, isInProgress, listReleases, removeRelease, stackOfSpec } from './records.ts'
-import { Run, type RunContext } from './run.ts'
+import { Run, RunMemory, type RunContext } from './run.ts'
 
 export interface ReleaseLoopComponents {
   readonly store: Store
@@ -25,6 +25,7 @@ export interface ReleaseLoopComponents {
   readonly random: Random
   readonly logger: Logger
   readonly usage: Pick<ClusterUsage, 'reports'>
+  readonly silenceMs: RunContext['silenceMs']
   readonly logs: {
     logs(request: LogsRequest, replies: MessageSink<LogsReply>, call: { signal: AbortSignal }): Promise<void>
   }
@@ -56,6 +57,8 @@ export class ReleaseLoop extends RoundLoop {
   readonly #services = new Map<string, Set<string>>()
   /** Releases whose failed task's log is being read. */
   readonly #reading = new Set<string>()
+  /** By stack, for its release in progress. */
+  readonly #memories = new Map<string, { readonly id: string; readonly memory: RunMemory }>()
   /** See `Circumstances`. */
   #awakeSinceMs = 0
   /** The store's clock minus the monotonic one, at the last round. */
@@ -76,7 +79,8 @@ export class ReleaseLoop extends RoundLoop {
     const unsubscribe = store.onCommit(({ changes }) => {
       for (const change of changes) this.#onChange(change)
     })
-    return [unsubscribe, ...[this.#due, this.#active, this.#nextMs, this.#services].map((state) => () => state.clear())]
+    const states = [this.#due, this.#active, this.#nextMs, this.#services, this.#memories]
+    return [unsubscribe, ...states.map((state) => () => state.clear())]
   }
 
   #onChange(change: Change): void {
@@ -150,15 +154,24 @@ export class ReleaseLoop extends RoundLoop {
   }
 
   #contextOf(view: WriteView): RunContext {
-    const { store, clock, random, usage } = this.#components
+    const { store, clock, random, usage, silenceMs } = this.#components
     return {
       view,
       random,
       usage,
+      silenceMs,
+      memoryOf: (release) => this.#memoryOf(release),
       nowMs: store.clock.wallMs(),
       awakeSinceMs: this.#awakeSinceMs,
       dateMs: clock.wallMs(),
     }
+  }
+
+  #memoryOf({ id, stack }: Release): RunMemory {
+    const known = this.#memories.get(stack)
+    const memory = known?.id === id ? known.memory : new RunMemory()
+    this.#memories.set(stack, { id, memory })
+    return memory
   }
 
   #step(view: WriteView, stack: string): void {
@@ -195,6 +208,7 @@ export class ReleaseLoop extends RoundLoop {
     const [newest] = listReleases(view, stack)
     this.#active.delete(stack)
     this.#nextMs.delete(stack)
+    if (newest === undefined || !isInProgress(newest)) this.#memories.delete(stack)
     if (newest === undefined || signal.aborted) return
     if (isCarriedOut(newest)) this.#active.add(stack)
     if (isInProgress(newest)) this.#nextMs.set(stack, this.#components.store.clock.wallMs() + PERIOD_MS)

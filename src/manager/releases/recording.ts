@@ -20,6 +20,7 @@ import { isSameEndpoint, isSameTask } from '../orchestrator/same-spec.ts'
 import type { ReadView } from '../store/index.ts'
 import { CRASHES_AT_FIRST_START, findRollbackCause, isProven, judgeStart, judgeStep } from './judge.ts'
 import { isSettled, observe, type Failure } from './observe.ts'
+import { awaitsNodes } from './outages.ts'
 import { listNetworks } from './plan.ts'
 import { addRelease, contentOf, hasEnded, isInProgress, isSameVersion, listReleases } from './records.ts'
 import { MAX_CONTENT_BYTES, newStep, releaseId, sizeOf, specLeftBy, stackOfSpec } from './records.ts'
@@ -184,6 +185,7 @@ export function watch(run: Run, isReplaced: boolean): void {
   const isQuiet = steps.every(({ startedAtMs }) => run.nowMs - startedAtMs >= GROUP_MS)
   if (!isReplaced && !isQuiet) return
   const failed = looks.find(({ failure }) => failure !== undefined)
+  if (!isReplaced && awaitsNodes(run, failed !== undefined)) return
   if (failed !== undefined) {
     run.end(failed.step, StepState.FAILED)
     close(run, ReleaseState.FAILED, failed.failure)

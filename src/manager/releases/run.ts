@@ -4,6 +4,7 @@ import type { ReleaseStep, Service } from '../../../proto/gen/objects.ts'
 import type { Random } from '../../base/random.ts'
 import type { WriteView } from '../store/index.ts'
 import type { ClusterUsage } from '../usage.ts'
+import type { Answers } from './answers.ts'
 import type { Circumstances } from './observe.ts'
 import { isAwaited } from './order.ts'
 import { contentOf, findService } from './records.ts'
@@ -12,10 +13,28 @@ import type { Writer } from './writes.ts'
 /** Further notes are dropped. */
 const MAX_NOTES = 50
 
+/** What the leader has seen of lost nodes during one release: see outages.ts. The next leader starts without it. */
+export class RunMemory {
+  /** Since then, the new tasks seem to fail. */
+  failsSinceMs: number | undefined
+  unsteadyUntilMs = 0
+  /** The ids of the stack's nodes that were down at the last look. */
+  lostNodes = ''
+  /** By the name of a step. */
+  readonly excusedUntilMs = new Map<string, number>()
+  /** The counts that are not judged, by the ids of the proxy's node and of the task. */
+  readonly ignoredAnswers = new Map<string, Answers>()
+  /** When errors were last added to them. */
+  ignoredAtMs = 0
+}
+
 export interface RunContext extends Circumstances {
   readonly view: WriteView
   readonly random: Random
   readonly usage: Pick<ClusterUsage, 'reports'>
+  /** Returns the time since the node's last heartbeat; Infinity if this leader has had none. */
+  silenceMs(nodeId: string): number
+  memoryOf(release: Release): RunMemory
   /** By this machine's clock, for people. */
   readonly dateMs: number
 }
@@ -27,6 +46,7 @@ export class Run {
   readonly awakeSinceMs: number
   readonly content: ReleaseContent
   readonly writer: Writer
+  readonly memory: RunMemory
   #release: Release
   #stored: Release
 
@@ -39,6 +59,7 @@ export class Run {
     this.awakeSinceMs = context.awakeSinceMs
     this.content = contentOf(view, release)
     this.writer = { view, random, nowMs, stack, number, user, deployerId }
+    this.memory = context.memoryOf(release)
     this.#release = release
     this.#stored = release
   }

@@ -69,6 +69,8 @@ export class LeaderHub implements ProgrammedTracker {
   readonly #writes: WriteQueue
   readonly #relays = new Set<Relay>()
   readonly #sessions = new Map<string, NumberedSession>()
+  /** When each node's last heartbeat came. Unlike in `Liveness`, no allowance moves these times. */
+  readonly #beatsMs = new Map<string, number>()
   readonly #programmedListeners = new Set<() => void>()
   readonly #timer: Timer
   #usageListener: ((nodeId: string, report: UsageReport) => void) | undefined
@@ -242,6 +244,7 @@ export class LeaderHub implements ProgrammedTracker {
       for (const nodeId of this.#nodesOf(relay)) this.#liveness.extendDeadline(nodeId, liveness.relayStallMs)
     for (const beat of liveness.beats) {
       if (!this.#isCurrent(beat.nodeId, beat.sessionId)) continue
+      this.#beatsMs.set(beat.nodeId, this.#components.clock.monotonicMs())
       if (!this.#liveness.heard(beat.nodeId)) continue
       this.#writes.addNode(beat.nodeId, { state: NodeState.READY, message: '' })
       this.#withoutSession = undefined
@@ -281,9 +284,14 @@ export class LeaderHub implements ProgrammedTracker {
     return this.#components.store.view((view) => view.get('node', nodeId)?.status?.state)
   }
 
+  silenceMs(nodeId: string): number {
+    return this.#components.clock.monotonicMs() - (this.#beatsMs.get(nodeId) ?? -Infinity)
+  }
+
   /** Forgets a removed node. */
   nodeRemoved(nodeId: string): void {
     this.#liveness.forget(nodeId)
+    this.#beatsMs.delete(nodeId)
     const session = this.#sessions.get(nodeId)
     this.#sessions.delete(nodeId)
     session?.relay.sessions.delete(nodeId)

@@ -84,6 +84,96 @@ test("server errors after the loss of the database's node are no failure, also i
   assert.match(Notes.join(), /server errors of shop_web were not judged/)
 })
 
+/** Each second, the proxy of w1 counts ten more answers of each task of `app:2`. They are errors while `fails` says so. */
+function serve(scene: ReleaseScene, fails: () => boolean): void {
+  const counts = new Map<string, { requests: number; errors: number }>()
+  scene.cluster.clock.every(1_000, () => {
+    for (const { taskId } of scene.running('shop_web').filter(({ image }) => image === 'app:2')) {
+      const { requests = 0, errors = 0 } = counts.get(taskId) ?? {}
+      counts.set(taskId, { requests: requests + 10, errors: errors + (fails() ? 10 : 0) })
+    }
+    const serviceId = scene.service('shop_web')?.id ?? ''
+    const answers = [...counts].map(([taskId, count]) => ({ serviceId, taskId, ...count }))
+    const usage = scene.cluster.leader()?.manager?.dispatcher.usage
+    if (usage instanceof UsageTable) usage.put('w1', UsageReport.create({ answers }))
+  })
+}
+
+/** Starts a release of `app:2`, and returns it with the worker of `shop_db` when the new task runs. */
+async function beginWatch(scene: ReleaseScene, stack = site({ image: 'app:2' })) {
+  const begun = await scene.begin(stack)
+  await scene.cluster.clock.runUntil(() => startsOf(scene, 'app:2').length > 0, 60_000)
+  await scene.run(1_000)
+  return { begun, worker: (scene.running('shop_db')[0] ?? assert.fail()).worker }
+}
+
+for (const [needed, db] of [
+  ['a database', {}],
+  ['a service that the file does not name as a dependency', { image: 'api:1' }],
+] as const)
+  for (const [outage, downMs] of [
+    ['loses its power', 20_000],
+    ['is back before it counts as down', 2_500],
+  ] as const)
+    test(`server errors are no failure from the first second in which the node of ${needed} ${outage}`, async () => {
+      const scene = await ReleaseScene.start()
+      await scene.enableHttp()
+      await scene.deploy(site({}, db))
+      const { begun, worker } = await beginWatch(scene, site({ image: 'app:2' }, db))
+      worker.crash(true)
+      serve(scene, () => scene.running('shop_db').length === 0)
+      await scene.run(downMs)
+      await scene.cluster.drive(worker.start())
+      const { State, Error, Notes } = await scene.end(begun)
+      assert.equal(State, 'complete', Error)
+      assert.match(Notes.join(), /server errors of shop_web were not/)
+    })
+
+test('the errors of a new task are no failure if its node is cut off and returns', async () => {
+  const scene = await withSite()
+  const { begun } = await beginWatch(scene)
+  const { worker } = startsOf(scene, 'app:2')[0] ?? assert.fail()
+  worker.stopMs = 8_000
+  let isCutOff = true
+  worker.crash(false)
+  serve(scene, () => isCutOff)
+  await scene.run(30_000)
+  isCutOff = false
+  await scene.cluster.drive(worker.start())
+  const { State, Error } = await scene.end(begun)
+  assert.equal(State, 'complete', Error)
+})
+
+test('server errors that go on after a silent node has returned fail the release', async () => {
+  const scene = await withSite()
+  const { begun, worker } = await beginWatch(scene)
+  worker.crash(false)
+  serve(scene, () => true)
+  await scene.run(2_000)
+  assert.equal((await scene.get(begun)).State, 'running')
+  await scene.cluster.drive(worker.start())
+  assert.match((await scene.end(begun)).Error ?? '', /with a server error/)
+})
+
+for (const isBroken of [false, true])
+  test(`tasks that crash when their database loses its node ${isBroken ? 'fail the release if they go on' : 'are no failure'}`, async () => {
+    const scene = await withSite({ replicas: 3 })
+    const stack = site({ image: 'app:2', replicas: 3, update: { monitorNs: 20e9, delayNs: 5e9 } })
+    const { begun, worker } = await beginWatch(scene, stack)
+    worker.crash(true)
+    scene.cluster.clock.every(500, () => {
+      if (!isBroken && scene.running('shop_db').length > 0) return
+      for (const task of scene.running('shop_web').filter(({ image }) => image === 'app:2'))
+        task.worker.containers.exit(task.taskId, { exitCode: 1, error: '' })
+    })
+    await scene.run(90_000)
+    assert.equal((await scene.get(begun)).State, 'running')
+    await scene.cluster.drive(worker.start())
+    const { State, Error } = await scene.end(begun)
+    assert.equal(State, isBroken ? 'failed' : 'complete', Error)
+    assert.deepEqual(scene.listRunning().slice(1), Array(3).fill(`shop_web app:${isBroken ? 1 : 2}`))
+  })
+
 test('a database that restarts in the same release runs again before the application changes', async () => {
   const scene = await withSite()
   for (const worker of scene.cluster.workers) worker.stopMs = 8_000
