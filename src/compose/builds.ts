@@ -1,4 +1,5 @@
 /** Converts `build`. Follows compose-spec, build.md. */
+import { IgnoreRules } from '../api-types/dockerignore.ts'
 import type { ReleaseBuild } from '../api-types/releases.ts'
 import { taggedImage } from '../syntax/image-reference.ts'
 import type { Conversion } from './conversion.ts'
@@ -114,6 +115,26 @@ function toBuild(conversion: Conversion, place: string, build: Tree, path: strin
   const isLeftOpen = conversion.keepsMissingFiles && folder.read(dockerfile) === undefined
   const Dockerfile = inline ?? (isLeftOpen ? '' : readText(folder, dockerfile, `${place}.dockerfile`))
   return { upload, build: { Context: upload.id, Dockerfile, ...optional } }
+}
+
+/** They hold passwords, or the whole history of the project. */
+const PRIVATE_NAMES = ['.env', '.env.local', '.git']
+/** `COPY . .` and `ADD --chown=app ./ /app`, but not from another stage. */
+const COPIES_ALL = /^[ \t]*(?:COPY|ADD)[ \t]+(?:--(?!from=|exclude=)\S+[ \t]+)*(?:\[ *")?(?:\.\/?|\*)["\s]/im
+
+/** Warns once for each context whose private files a build copies. */
+export function warnOfPrivateFiles(conversion: Conversion, images: readonly (ServiceImage & { readonly name: string })[]): void {
+  const seen = new Set<string>()
+  for (const { name, build, upload } of images) {
+    if (upload === undefined || seen.has(upload.id) || !COPIES_ALL.test(build?.Dockerfile ?? '')) continue
+    seen.add(upload.id)
+    const [folder, rules] = [conversion.file.folder.inspect?.(upload.path), new IgnoreRules(upload.ignore)]
+    const copied = PRIVATE_NAMES.filter(
+      (each) => folder?.kind === 'folder' && folder.names.includes(each) && !rules.excludes(each) && !upload.without?.includes(resolve(upload.path, each)),
+    )
+    if (copied.length > 0)
+      conversion.warn(`services.${name}.build`, `the Dockerfile copies ${copied.join(' and ')} into the image; add ${copied.length > 1 ? 'them' : 'it'} to .dockerignore`)
+  }
 }
 
 export const referencesIn = (value: unknown): readonly Tree[] =>

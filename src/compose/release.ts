@@ -13,7 +13,7 @@ import type {
   ReleaseSource,
 } from '../api-types/releases.ts'
 import { EssaimError, invalidArgument } from '../base/errors.ts'
-import { findImage, referencesIn, type ServiceImage, type Upload } from './builds.ts'
+import { findImage, referencesIn, warnOfPrivateFiles, type ServiceImage, type Upload } from './builds.ts'
 import type { Conversion } from './conversion.ts'
 import { relative } from './files.ts'
 import { valueOf } from './interpolate.ts'
@@ -177,6 +177,7 @@ function convert(conversion: Conversion, running: RunningStack): Omit<ProjectRel
   const { file, services, stack: namespace, keepsMissingFiles } = conversion
   if (services.size === 0) conversion.refuse('services', 'the project has no service, or none without a profile')
   const prepared = [...services].map(([name, service]) => prepare(conversion, name, service))
+  warnOfPrivateFiles(conversion, prepared)
   const rewritten = prepared.flatMap(({ name, service, steps }) => [[name, service] as const, ...steps])
   const newVolumes = prepared.flatMap((each) => each.newVolumes).map((key) => [key, null] as const)
   const whole = {

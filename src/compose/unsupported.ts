@@ -58,6 +58,12 @@ const REFUSED_IN_NETWORK: Readonly<Record<string, Refusal>> = {
   mac_address: FIXED_ADDRESS,
 }
 
+const RESERVE = 'move it to deploy.resources.reservations'
+const REFUSED_IN_LIMITS = { devices: RESERVE, generic_resources: RESERVE }
+const REFUSED_IN_RESERVATIONS = { pids: 'move it to deploy.resources.limits' }
+/** A label such as `essaim.volume.move` decides what happens to the data. */
+const REFUSED_IN_VOLUME = { labels: 'move them to the volume under the top-level volumes' }
+
 const PUSH_INSTEAD = `${REMOVE}, or push the image to a registry and replace build by image`
 const REFUSED_IN_BUILD: Readonly<Record<string, Refusal>> = {
   additional_contexts: `a build has one context; ${PUSH_INSTEAD}`,
@@ -96,6 +102,11 @@ export function checkService(conversion: Conversion, name: string, service: Tree
   check(conversion, place, service, [REFUSED, IGNORED])
   for (const [network, settings] of Object.entries(tree(service['networks'])))
     check(conversion, `${place}.networks.${network}`, tree(settings), [REFUSED_IN_NETWORK, IGNORED_IN_NETWORK])
+  const { limits, reservations } = tree(tree(service['deploy'])['resources'])
+  check(conversion, `${place}.deploy.resources.limits`, tree(limits), [REFUSED_IN_LIMITS, []])
+  check(conversion, `${place}.deploy.resources.reservations`, tree(reservations), [REFUSED_IN_RESERVATIONS, []])
+  for (const [index, mount] of listed(service['volumes']).entries())
+    check(conversion, `${place}.volumes[${index}].volume`, tree(tree(mount)['volume']), [REFUSED_IN_VOLUME, []])
   for (const [index, step] of listed(service['pre_start']).entries()) {
     if (parseBool(tree(step)['per_replica']) === true)
       conversion.refuse(

@@ -342,6 +342,20 @@ describe('a path of the project', () => {
   })
 })
 
+for (const [Dockerfile, ignored, expected] of [
+  ['FROM base\nCOPY . .', '', /copies \.env and \.git into the image; add them to \.dockerignore$/],
+  ['FROM base\nadd --chown=app ./ /app', '.git', /copies \.env into the image; add it/],
+  ['FROM base\nCOPY [".", "/app"]', '**/.env', /copies \.git into/],
+  ['FROM base\nCOPY . .', '.*', undefined],
+  ['FROM base\nCOPY ./src .\nCOPY --from=build . .', '', undefined],
+] as const)
+  test(`${JSON.stringify(Dockerfile)} gets ${expected ? 'one' : 'no'} warning of private files if "${ignored}" is ignored`, () => {
+    const files = { Dockerfile, '.dockerignore': ignored, '.env': 'A=b', '.git/HEAD': '' }
+    const { warnings } = release('services: { web: { build: . }, worker: { build: . } }', {}, files)
+    assert.equal(warnings.length, expected ? 1 : 0, warnings.join())
+    if (expected) assert.match(warnings.join(), expected)
+  })
+
 test('the nodes are asked about a new folder and a new external volume, and not about those that the stack runs with', () => {
   const text = web(
     'volumes: ["./data:/a", "old:/b", "own:/c", /app/node_modules]',
