@@ -81,7 +81,7 @@ export class EditedStack {
     this.#manager = manager
   }
 
-  /** Deploys the edit. If a changed driver is refused, it runs the command that the refusal names, and deploys again. */
+  /** Deploys the edit. If the client names a cure, it follows that advice, and deploys again. */
   async apply({ changes, client, mode }: StackEdit): Promise<void> {
     const flipped = changes.map((key) => [key, CHOICES[key].find((value) => value !== this.file[key])] as const)
     this.file = { ...this.file, ...Object.fromEntries(flipped) }
@@ -93,14 +93,14 @@ export class EditedStack {
     const flags = ['--detach=true', '--resolve-image=never', ...(mode === 'prune' ? ['--prune'] : [])]
     await eventually(`the deployment of ${JSON.stringify(this.file)}`, async () => {
       const { status, stderr } = await run('stack', 'deploy', ...flags, '--compose-file', path, STACK)
-      if (status === 0) return true
+      // `essaim` refuses to strand the volume, and `docker` warns. Both name this cure for a service that has left the file.
+      const mustPrune = stderr.includes('deploy with --prune') && !flags.includes('--prune')
+      if (mustPrune) flags.push('--prune')
+      if (status === 0 && !mustPrune) return true
       const cure = /"essaim ((?:volume update|stack cancel) [^"]+)"/.exec(stderr)?.[1]
       if (cure !== undefined) await essaim(this.#manager, ...cure.split(' '))
       throw new Error(stderr)
     })
-    // A sidecar that has only left the file would keep the volume on the old node. The database would stop, and say so.
-    if (changes.includes('node') && !this.file.sidecar)
-      await this.#manager.tryDocker('service', 'rm', `${STACK}_backup`)
   }
 
   /** Returns the running containers that have a server process. */

@@ -50,7 +50,7 @@ import { withNeededSharing } from '../volumes/databases.ts'
 import { permitEmptyStart } from '../volumes/leaving.ts'
 import { checkMountDrivers } from '../volumes/mount-drivers.ts'
 import { checkVolumeLabels } from '../volumes/status.ts'
-import { volumeWarnings, warnOfLostData } from '../volumes/warnings.ts'
+import { volumeWarnings, warnOfLostData, warnOfStranding } from '../volumes/warnings.ts'
 import { formatCause, restoreVersion } from './versions.ts'
 
 const FILTER_KEYS = ['id', 'name', 'label', 'mode', 'runtime']
@@ -77,19 +77,20 @@ export function serviceHandlers({ store, wholeStore = store, clock, random }: Co
 
     async updateService(request: UpdateServiceRequest): Promise<ServiceReply> {
       if (!request.rollback && request.toVersion === undefined) validateServiceSpec(request.spec)
-      const { id, warnings } = await store.update((view) => {
+      const { id, before, warnings } = await store.update((view) => {
         const service = find(view, 'service', request.reference)
         requireSpecSeen(service.meta, request.version)
         if (!request.rollback && request.toVersion === undefined) requireNamedImage(view, service, request.spec)
         const change = { cause: formatCause(request), user: request.user, atMs: clock.wallMs() }
         return {
           id: service.id,
+          before: service,
           warnings: [...changeService(view, service, request, change), ...warnOfLostData(view, service)],
         }
       })
       return store.view((view) => ({
         service: reread(view, id),
-        warnings: [...warnings, ...wholeStore.view((all) => routeWarnings(all, id))],
+        warnings: [...warnings, ...wholeStore.view((all) => [...routeWarnings(all, id), ...warnOfStranding(all, before, clock.wallMs())])],
       }))
     },
 

@@ -98,6 +98,23 @@ export function toWriteSteps(
   })
 }
 
+/**
+ * Lets the steps of each group start together: each waits for what any of them needs, unless that waits for the group.
+ * A volume moves only when all its services have their new constraints, so none of them can wait for another.
+ *
+ * @param groups names of services that share a volume which must move
+ */
+export function withJointStarts(all: readonly ReleaseStep[], groups: readonly (readonly string[])[]): readonly ReleaseStep[] {
+  return groups.reduce((steps, group) => {
+    const needsOf: Needs = (name) => steps.find((step) => step.name === name)?.needs ?? []
+    const members = steps.filter(({ name }) => group.includes(name))
+    const isOutside = ({ service }: ReleaseDependency): boolean =>
+      sortByNeeds([service], needsOf).every((name) => !group.includes(name))
+    const needs = [...new Map(members.flatMap((step) => step.needs.filter(isOutside)).map((need) => [JSON.stringify(need), need])).values()]
+    return members.length < 2 ? steps : steps.map((step) => (members.includes(step) ? { ...step, needs } : step))
+  }, all)
+}
+
 /** Puts the removal of each old service just before its first successor, so that it serves for as long as it can. */
 export function withRemovals(
   steps: readonly ReleaseStep[],

@@ -7,7 +7,7 @@ import type { WantedStack } from '../../../proto/gen/releases.ts'
 import { hasDeployers, imagesIn, nameOf, withoutShortName } from '../../access/index.ts'
 import type { ReleaseChange } from '../../api-types/releases.ts'
 import { isPlaceholder } from '../../base/built-images.ts'
-import { invalidArgument, naming } from '../../base/errors.ts'
+import { failedPrecondition, invalidArgument, naming } from '../../base/errors.ts'
 import { planBuilds, provenImages, withImages } from '../builds/index.ts'
 import { hasRoutes } from '../http-services.ts'
 import { isSameEndpoint, isSameService, isSameTask } from '../orchestrator/same-spec.ts'
@@ -15,10 +15,10 @@ import { isPaused } from '../orchestrator/update-status.ts'
 import { belongsOn } from '../placement/index.ts'
 import { containerOf } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
-import { runsDatabase } from '../volumes/index.ts'
+import { listDisplaced, runsDatabase } from '../volumes/index.ts'
 import type { Draft } from './draft.ts'
 import { observe } from './observe.ts'
-import { after, isAwaited, listDeclaredNeeds, sortByNeeds, toWriteSteps, withRemovals } from './order.ts'
+import { after, isAwaited, listDeclaredNeeds, sortByNeeds, toWriteSteps, withJointStarts, withRemovals } from './order.ts'
 import { withFiles, type ChosenFiles } from './plan-files.ts'
 import { findService, listServices, newStep, releaseId, stackOfSpec } from './records.ts'
 import {
@@ -57,7 +57,8 @@ export function planServices(draft: Draft, wanted: WantedStack, files: ChosenFil
   const existing = listServices(view, stack)
   const others = existing.filter((service) => all.every(({ name }) => name !== nameOf(service)))
   const removed = wanted.prune ? others : []
-  const succeeds = createSuccessorCheck(view, existing)
+  const movers = listMovers(view, all)
+  const succeeds = createSuccessorCheck(view, existing, movers)
   // A renamed service must give up its ports and its files before its successor starts.
   const first = removed.filter((old) => all.some((each) => succeeds(each, old)))
   const last = removed.filter((service) => !first.includes(service))
@@ -70,6 +71,7 @@ export function planServices(draft: Draft, wanted: WantedStack, files: ChosenFil
   )
   const outcomes = tryAll(draft, sortServices(all, needs), builds, files)
   const written = chooseWritten(draft, outcomes)
+  checkMovingJobs(written, movers)
   draft.changes.push(...written.flatMap(({ change }) => change ?? []))
   for (const service of last) remove(draft, service)
   if (!wanted.prune) for (const service of others) draft.reportLeftover('service', nameOf(service))
@@ -77,6 +79,8 @@ export function planServices(draft: Draft, wanted: WantedStack, files: ChosenFil
   const unbuilt = wanted.builds.filter(({ name }) =>
     written.some(({ entry }) => imagesIn(entry.spec.task).includes(name)),
   )
+  const entries = outcomes.map(({ entry }) => entry)
+  const writes = toWriteSteps(written.map(toWrite), entries, needs)
   return {
     builds,
     services: [
@@ -93,11 +97,7 @@ export function planServices(draft: Draft, wanted: WantedStack, files: ChosenFil
       ...[...new Set(unbuilt.map(({ service }) => service))].map((name) => newStep(StepKind.BUILD, name)),
       ...(watched.length + wanted.builds.length > 0 ? [newStep(StepKind.DISTRIBUTE)] : []),
       ...withRemovals(
-        toWriteSteps(
-          written.map(toWrite),
-          outcomes.map(({ entry }) => entry),
-          needs,
-        ),
+        withJointStarts(writes, [...movers.values()]),
         first,
         (step, old) => all.some((each) => each.name === step.name && succeeds(each, old)),
       ),
@@ -107,14 +107,37 @@ export function planServices(draft: Draft, wanted: WantedStack, files: ChosenFil
   }
 }
 
+/** For each service whose volumes must move: all services that use these volumes. */
+type Movers = ReadonlyMap<string, readonly string[]>
+
+function listMovers(view: ReadView, all: readonly Wanted[]): Movers {
+  return new Map(
+    all.flatMap(({ name, spec }) => {
+      const groups = listDisplaced(view, view.byName('service', name)[0]?.spec, spec)
+      return groups.length === 0 ? [] : [[name, groups.flatMap(({ services }) => services.map(nameOf))]]
+    }),
+  )
+}
+
+/** A service cannot wait for a job with which it moves, so its new version could start before its migration. */
+function checkMovingJobs(written: readonly Outcome[], movers: Movers): void {
+  for (const { entry, replacesTasks } of written) {
+    const job = written.find((other) => runsOnce(other.entry.spec) && movers.get(entry.name)?.includes(other.entry.name))
+    if (job === undefined || runsOnce(entry.spec) || !replacesTasks) continue
+    const problem = `${entry.name} and the job ${job.entry.name} share a volume that must move to another node`
+    throw failedPrecondition('move-with-job', `${problem}; deploy the new constraints first, without other changes`)
+  }
+}
+
 /**
  * The check returns true if a service gets a port or files of the old one, which it has not had before. A database that an
- * earlier deployment has renamed still waits for them.
+ * earlier deployment has renamed still waits for them, and so does a volume that must move.
  */
-function createSuccessorCheck(view: ReadView, existing: readonly Service[]) {
+function createSuccessorCheck(view: ReadView, existing: readonly Service[], movers: Movers) {
   const databases = new Set(existing.filter((service) => runsDatabase(view, service)).map(nameOf))
   return ({ name, spec }: Wanted, old: Service): boolean => {
     const before = existing.find((service) => nameOf(service) === name)?.spec
+    if (movers.get(name)?.includes(nameOf(old))) return true
     if (databases.has(name) && databases.has(nameOf(old)) && sharesData(old.spec, spec)) return true
     return [sharesPort, sharesData].some((shares) => shares(old.spec, spec) && !shares(old.spec, before))
   }

@@ -13,7 +13,7 @@ import { RELEASES_LEVEL, requireLevel } from '../../base/feature-level.ts'
 import { STACK_LABEL } from '../../base/stack-labels.ts'
 import { routeWarnings } from '../control/http.ts'
 import type { ReadView } from '../store/index.ts'
-import { describeLostData } from '../volumes/index.ts'
+import { describeLostData, describeStranding } from '../volumes/index.ts'
 import { planCopyStep } from './copies.ts'
 import { findPredecessor, formatImage, hasOlderTag, isOtherServer } from './databases.ts'
 import { checkInfluence, planTakeovers } from './deployers.ts'
@@ -79,6 +79,7 @@ function planStack(draft: Draft, wanted: WantedStack, rollbackTo: number): Plann
     askAboutDatabases(draft, services)
     askAboutLostData(draft, services)
   }
+  askAboutStrandedVolumes(draft, services)
   if (deployerId === '') checkInfluence(draft, planned, wanted.services, rollbackTo)
   const updated = steps.flatMap(({ kind, name }) =>
     kind === StepKind.UPDATE ? (findService(view, stack, name)?.id ?? []) : [],
@@ -158,5 +159,13 @@ function askAboutLostData(draft: Draft, services: readonly ReleaseService[]): vo
     if (loss === undefined) continue
     const Text = `the database ${name} ${loss}. The files stay there, but nothing copies them to another volume`
     draft.questions.push({ ID: `other-data:${name}`, Text })
+  }
+}
+
+/** The orchestrator stops a task that must leave its node, also if its data cannot follow. */
+function askAboutStrandedVolumes({ writer, questions }: Draft, services: readonly ReleaseService[]): void {
+  for (const { name, before } of services) {
+    const cause = describeStranding(writer.view, before, writer.nowMs)
+    if (cause !== undefined) questions.push({ ID: `stranded:${name}`, Text: `${name} would be down, because ${cause}` })
   }
 }

@@ -10,6 +10,7 @@
 export { bindingOf, claimVolumes, UNBOUND, type Binding } from './binding.ts'
 export { describeLostData } from './databases.ts'
 export { hasRemoteDatabase, hasSharedLabel, keepExistingSharing, needsStopFirst, runsDatabase } from './databases.ts'
+export { describeStranding, listDisplaced } from './displaced.ts'
 export { findVolume } from './find.ts'
 export { keepsData, trackedMounts, writableMounts } from './mounts.ts'
 export { abortOperation, newVolume, startOperation, volumesOfOperation } from './operations.ts'

@@ -12,6 +12,7 @@ import {
   mayShareDatabase,
   runsDatabase,
 } from './databases.ts'
+import { describeStranding } from './displaced.ts'
 import { traitsOf } from './drivers.ts'
 import { driverOfMount, listImageVolumes, servicesUsing, trackedMounts } from './mounts.ts'
 
@@ -46,6 +47,12 @@ export function warnOfLostData(view: ReadView, old: Service): readonly string[] 
         `${name}: the database ${loss.replace('would start', 'starts')}; the files stay there, and "docker service rollback ${name}" goes back to them`,
       ]
     : []
+}
+
+/** As `warnOfLostData`. */
+export function warnOfStranding(view: ReadView, old: Service, nowMs: number): readonly string[] {
+  const cause = describeStranding(view, old.spec, nowMs)
+  return cause === undefined ? [] : [`${nameOf(old)}: the service stops for as long as ${cause}`]
 }
 
 /** Compose hands the image's anonymous volume on to the next container, so such a file seems to work. */
