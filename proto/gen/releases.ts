@@ -75,6 +75,7 @@ export interface RollbackTarget {
 }
 
 export interface ReleaseSelector {
+  /** For a list, "" asks for the newest release of each stack. */
   readonly stack: string;
   /** Not used for a list. */
   readonly number: number;

@@ -1,5 +1,5 @@
 /** The words with which the `essaim` command and the dashboard describe a release. */
-import type { Release, ReleaseStep } from './releases.ts'
+import type { NewestRelease, Release, ReleaseStep } from './releases.ts'
 
 const STEPS: Readonly<Record<ReleaseStep['Kind'], (name: string) => string>> = {
   build: (name) => `Build ${name}`,
@@ -24,6 +24,10 @@ export const listReverted = ({ Steps }: Release): readonly string[] =>
   Steps.filter(({ Kind, Name, State }) => Kind === 'revert' && State === 'done' && Name && !isJob(Name, Steps)).map(
     ({ Name }) => Name,
   )
+
+/** Describes a release for which `isUnfinished` is true. */
+export const describeUnfinishedStack = ({ Number, State }: NewestRelease): string =>
+  `Release ${Number} ${State === 'running' ? 'is in progress' : State === 'failed' ? 'has failed' : 'is going back'}`
 
 /** The local socket has no user, and the audit log calls it `local`. Who has changed single services may be unknown. */
 export const formatUser = ({ User, Origin }: Release): string => User || (Origin === 'services' ? '' : 'local')

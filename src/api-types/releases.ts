@@ -1,6 +1,7 @@
 /**
  * Stacks and their releases (Essaim only; docs/design/releases.md). Times are RFC 3339.
  *
+ *     GET  /stacks                                  → NewestRelease[], one for each stack with releases
  *     GET  /stacks/{name}                           → StackSpecs
  *     POST /stacks/{name}/plan                      ReleaseRequest | RollbackRequest → ReleasePlan; changes nothing
  *     POST /stacks/{name}/releases                  ReleaseRequest | RollbackRequest → Release
@@ -226,6 +227,8 @@ export interface Release {
   readonly Steps: readonly ReleaseStep[]
 }
 
+export type NewestRelease = Pick<Release, 'Stack' | 'Number' | 'Origin' | 'State'>
+
 export interface ReleaseStep {
   readonly Kind: 'build' | 'distribute' | 'copy' | 'job' | 'update' | 'remove' | 'watch' | 'revert'
   /** The service; empty for a step of the whole stack. */
@@ -248,3 +251,7 @@ export interface ReleaseContent {
 export const MAX_RELEASE_SERVICES = 300
 
 export const isInProgress = ({ State }: Pick<Release, 'State'>): boolean => State === 'running' || State === 'reverting'
+
+/** Returns true if the release makes its stack exist, also without services: it is building, or has failed. */
+export const isUnfinished = (release: NewestRelease): boolean =>
+  release.Origin !== 'services' && (isInProgress(release) || release.State === 'failed')

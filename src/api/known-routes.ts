@@ -117,6 +117,7 @@ export const KNOWN_ROUTES: readonly `${Method} /${string}`[] = [
   'POST /services/create',
   'GET /services/{id}',
   'POST /services/{id}/update',
+  'GET /stacks',
   'GET /stacks/{name}',
   'POST /stacks/{name}/plan',
   'POST /stacks/{name}/releases',

@@ -123,17 +123,27 @@ const PRIVATE_NAMES = ['.env', '.env.local', '.git']
 const COPIES_ALL = /^[ \t]*(?:COPY|ADD)[ \t]+(?:--(?!from=|exclude=)\S+[ \t]+)*(?:\[ *")?(?:\.\/?|\*)["\s]/im
 
 /** Warns once for each context whose private files a build copies. */
-export function warnOfPrivateFiles(conversion: Conversion, images: readonly (ServiceImage & { readonly name: string })[]): void {
+export function warnOfPrivateFiles(
+  conversion: Conversion,
+  images: readonly (ServiceImage & { readonly name: string })[],
+): void {
   const seen = new Set<string>()
   for (const { name, build, upload } of images) {
     if (upload === undefined || seen.has(upload.id) || !COPIES_ALL.test(build?.Dockerfile ?? '')) continue
     seen.add(upload.id)
     const [folder, rules] = [conversion.file.folder.inspect?.(upload.path), new IgnoreRules(upload.ignore)]
     const copied = PRIVATE_NAMES.filter(
-      (each) => folder?.kind === 'folder' && folder.names.includes(each) && !rules.excludes(each) && !upload.without?.includes(resolve(upload.path, each)),
+      (each) =>
+        folder?.kind === 'folder' &&
+        folder.names.includes(each) &&
+        !rules.excludes(each) &&
+        !upload.without?.includes(resolve(upload.path, each)),
     )
     if (copied.length > 0)
-      conversion.warn(`services.${name}.build`, `the Dockerfile copies ${copied.join(' and ')} into the image; add ${copied.length > 1 ? 'them' : 'it'} to .dockerignore`)
+      conversion.warn(
+        `services.${name}.build`,
+        `the Dockerfile copies ${copied.join(' and ')} into the image; add ${copied.length > 1 ? 'them' : 'it'} to .dockerignore`,
+      )
   }
 }
 

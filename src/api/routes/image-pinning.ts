@@ -33,6 +33,8 @@ export interface PinningDeps {
 export interface PinnedSpec {
   readonly spec: ServiceSpec
   readonly warnings: readonly string[]
+  /** The service's image, if neither its registry nor a manager has shown it. */
+  readonly unknownImage?: string
 }
 
 /**
@@ -66,7 +68,7 @@ export async function pinImages(
   const lookup = await deps.resolveImage(image, registryAuth || storedAuth, ctx.signal)
   const { pinned, warnings } = chooseVersion(image, lookup, pinnedBefore(image, current))
   if (pinned !== undefined) return { spec: withImage(spec, pinned), warnings }
-  return { spec, warnings: ctx.version < CLIENT_PINS_SINCE ? [digestWarning(image)] : [] }
+  return { spec, warnings: ctx.version < CLIENT_PINS_SINCE ? [digestWarning(image)] : [], unknownImage: image }
 }
 
 function chooseVersion(

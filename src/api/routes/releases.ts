@@ -35,6 +35,7 @@ const STACK_NAME = /^[a-zA-Z\d][\w-]{0,60}$/
 const MAX_REQUEST_BYTES = 3.5 * 2 ** 20
 /** Registries limit the requests of one client. */
 const LOOKUPS_AT_ONCE = 6
+const FIND_TIMEOUT_MS = 5_000
 
 export function releaseRoutes(deps: ReleaseRouteDeps): readonly ApiRoute[] {
   const { control } = deps
@@ -54,6 +55,16 @@ export function releaseRoutes(deps: ReleaseRouteDeps): readonly ApiRoute[] {
       ),
   })
   return [
+    {
+      method: 'GET',
+      path: '/stacks',
+      role: 'viewer',
+      handle: async (ctx) =>
+        ctx.json(
+          200,
+          JSON.parse((await control.listReleases(readSelector(ctx), ctx.signal).catch(explainOldLeader)).json),
+        ),
+    },
     {
       method: 'GET',
       path: '/stacks/{name}',
@@ -211,17 +222,35 @@ async function pinAll(
   for (let from = 0; from < wanted.services.length; from += LOOKUPS_AT_ONCE)
     pinned.push(...(await Promise.all(wanted.services.slice(from, from + LOOKUPS_AT_ONCE).map(pin))))
   const services = wanted.services.map((service, index) => ({ ...service, spec: pinned[index]?.spec }))
-  const unknown = resolve === 'never' ? [] : services.map(({ spec }) => imageOf(spec)).filter(isUnpinned)
-  const doubts = unknown.map(
-    (image) =>
-      `cannot find the image ${image} in its registry or on a manager; check its name, or load it on each node`,
-  )
+  const running = existing.map(({ spec }) => imageOf(spec))
+  const unknown = new Set(pinned.flatMap((each) => each?.unknownImage ?? []))
+  const doubts: string[] = []
+  for (const image of unknown) doubts.push(await checkUnknownImage(ctx, deps, image, running.includes(image)))
   return { services, warnings: [...pinned.flatMap((each) => each?.warnings ?? []), ...doubts] }
 }
 
-const imageOf = (spec: ServiceSpec | undefined): string => imagesIn(spec?.task)[0] ?? ''
+/**
+ * Returns a warning if a worker has the image, or may have it.
+ *
+ * @param isInUse the stack names it already, so it must not block the release that repairs something else
+ * @throws failed-precondition `image-unavailable`
+ */
+async function checkUnknownImage(
+  { signal }: ReleaseCaller,
+  { peers }: ReleaseRouteDeps,
+  reference: string,
+  isInUse: boolean,
+): Promise<string> {
+  const answers = await peers.askAll('images.find', { reference }, { signal, timeoutMs: FIND_TIMEOUT_MS })
+  const problem = `cannot find the image ${reference} in its registry or on`
+  if (isInUse || answers.some(({ reply }) => reply === undefined || reply.image !== undefined))
+    return `${problem} a manager; check its name, or load it on each node`
+  const advice =
+    'for a private image, log in and add --with-registry-auth; if only workers reach the registry, add --resolve-image never'
+  throw failedPrecondition('image-unavailable', `${problem} any node; check its name; ${advice}`)
+}
 
-const isUnpinned = (image: string): boolean => image !== '' && !image.includes('@') && !isPlaceholder(image)
+const imageOf = (spec: ServiceSpec | undefined): string => imagesIn(spec?.task)[0] ?? ''
 
 /** Keeps the digest if the file still names the same image. */
 function withCurrentImage(spec: ServiceSpec, current: ServiceSpec | undefined): ServiceSpec {

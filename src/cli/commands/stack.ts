@@ -1,12 +1,15 @@
 /** The commands `essaim stack …`. */
 import { text as readText } from 'node:stream/consumers'
 import { setTimeout as delay } from 'node:timers/promises'
-import { messageOf, notFound } from '../../base/errors.ts'
+import { describeUnfinishedStack } from '../../api-types/release-texts.ts'
+import { isUnfinished, type NewestRelease } from '../../api-types/releases.ts'
+import { EssaimError, messageOf, notFound } from '../../base/errors.ts'
 import type { CommandSpec, GroupSpec, Cli } from '../command.ts'
 import { stackLogsCommand } from '../service/log-search.ts'
 import { stackEnvCommands } from '../stack/env.ts'
 import { stackExportCommand } from '../stack/export.ts'
 import { currentFolder, toComposePath } from '../stack/folder.ts'
+import { releasePath } from '../stack/follow.ts'
 import { disconnect, stackGit, stackUpdate } from '../stack/git.ts'
 import { loadComposeFiles } from '../../compose/load.ts'
 import { NAMESPACE_LABEL } from '../../compose/names.ts'
@@ -32,6 +35,15 @@ async function readStdin(cli: Cli, files: readonly string[]): Promise<string> {
   return files.includes('-') ? await readText(cli.stdin) : ''
 }
 
+/** Returns the newest releases that are in progress or have failed. Docker and older clusters have none. */
+async function listUnfinished(cli: Cli): Promise<readonly NewestRelease[]> {
+  const all = await cli
+    .client()
+    .json<NewestRelease[]>('GET', '/stacks')
+    .catch(() => [])
+  return all.filter(isUnfinished)
+}
+
 const ls: CommandSpec = {
   name: 'ls',
   aliases: ['list'],
@@ -51,15 +63,20 @@ const ls: CommandSpec = {
       const name = Spec.Labels?.[NAMESPACE_LABEL] ?? ''
       counts.set(name, (counts.get(name) ?? 0) + 1)
     }
+    const empty = (await listUnfinished(cli)).filter(({ Stack }) => !counts.has(Stack))
+    for (const { Stack } of empty) counts.set(Stack, 0)
+    const notes = new Map(empty.map((release) => [release.Stack, describeUnfinishedStack(release)]))
     const fields: Fields<readonly [string, number]> = {
       Name: ['NAME', ([name]) => name],
       Services: ['SERVICES', ([, count]) => String(count)],
+      // Without such a stack, the output is that of Docker.
+      ...(empty.length > 0 && { Status: ['STATUS', ([name]) => notes.get(name) ?? ''] }),
     }
     const rows = [...counts].sort(([a], [b]) => a.localeCompare(b, 'en', { numeric: true }))
     cli.stdout.write(
       renderListing(rows, {
         fields,
-        columns: '{{.Name}}\t{{.Services}}',
+        columns: `{{.Name}}\t{{.Services}}${empty.length > 0 ? '\t{{.Status}}' : ''}`,
         format: options['format'] as string | undefined,
       }),
     )
@@ -137,7 +154,8 @@ async function removeStack(cli: Cli, namespace: string, detach: boolean): Promis
     client.json<NamedObject[]>('GET', '/secrets', { query }),
     client.json<NamedObject[]>('GET', '/configs', { query }),
   ])
-  if (found.length + networks.length + secrets.length + configs.length === 0) {
+  const release = found.length === 0 ? (await listUnfinished(cli)).find(({ Stack }) => Stack === namespace) : undefined
+  if (release === undefined && found.length + networks.length + secrets.length + configs.length === 0) {
     cli.stderr.write(`Nothing found in stack: ${namespace}\n`)
     return true
   }
@@ -157,9 +175,20 @@ async function removeStack(cli: Cli, namespace: string, detach: boolean): Promis
       succeeded = false
     }
   }
+  if (release !== undefined) await cancelRelease(cli, release)
   if (!detach) await announceWait(cli.stderr, 'Waiting for the tasks to stop', untilGone(cli, namespace))
   if (!succeeded) cli.stderr.write(`Failed to remove some resources from stack: ${namespace}\n`)
   return succeeded
+}
+
+async function cancelRelease(cli: Cli, release: NewestRelease): Promise<void> {
+  cli.stdout.write(`Cancelling release ${release.Number} of ${release.Stack}\n`)
+  try {
+    await cli.client().json('POST', `${releasePath(release)}/cancel`)
+  } catch (error) {
+    // The removal of its network may have ended it already.
+    if (!(error instanceof EssaimError && error.class === 'conflict')) throw error
+  }
 }
 
 async function untilGone(cli: Cli, namespace: string): Promise<void> {

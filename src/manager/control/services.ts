@@ -90,7 +90,10 @@ export function serviceHandlers({ store, wholeStore = store, clock, random }: Co
       })
       return store.view((view) => ({
         service: reread(view, id),
-        warnings: [...warnings, ...wholeStore.view((all) => [...routeWarnings(all, id), ...warnOfStranding(all, before, clock.wallMs())])],
+        warnings: [
+          ...warnings,
+          ...wholeStore.view((all) => [...routeWarnings(all, id), ...warnOfStranding(all, before, clock.wallMs())]),
+        ],
       }))
     },
 

@@ -14,20 +14,24 @@ const ORIGINS = ['deploy', 'rollback', 'services'] as const
 const STEP_KINDS = ['build', 'distribute', 'copy', 'job', 'update', 'remove', 'watch', 'revert'] as const
 const STEP_STATES = ['pending', 'running', 'done', 'failed', 'skipped'] as const
 
+export const toSummary = ({ stack, number, origin, state }: Release): Json.NewestRelease => ({
+  Stack: stack,
+  Number: number,
+  Origin: ORIGINS[origin],
+  State: STATES[state],
+})
+
 /** @param showsValues false for a user who may only view the stack */
 export function toReleaseJson(view: ReadView, release: Release, showsValues: boolean): Json.Release {
   const { origin, commit, endedAtMs, error, failedTaskId, lastLines } = release
   const changes = JSON.parse(contentOf(view, release).changesJson || '[]') as readonly Json.ReleaseChange[]
   return {
-    Stack: release.stack,
-    Number: release.number,
-    Origin: ORIGINS[origin],
+    ...toSummary(release),
     ...(origin === ReleaseOrigin.ROLLBACK && { RollbackTo: release.rollbackTo }),
     User: release.user,
     ...(commit !== '' && { Commit: commit }),
     CreatedAt: new Date(release.createdAtMs).toISOString(),
     ...(endedAtMs > 0 && { EndedAt: new Date(endedAtMs).toISOString() }),
-    State: STATES[release.state],
     ...(error !== '' && { Error: error }),
     ...(failedTaskId !== '' && { FailedTask: failedTaskId }),
     ...(lastLines && { LastLines: lastLines.split('\n') }),

@@ -11,13 +11,13 @@ import { nsToMs } from '../orchestrator/task-life.ts'
 import type { CallContext } from '../rpc/contract.ts'
 import type { ReadView, Store, WriteView } from '../store/index.ts'
 import type { ClusterUsage } from '../usage.ts'
-import { toContentJson, toReleaseJson } from './describe.ts'
+import { toContentJson, toReleaseJson, toSummary } from './describe.ts'
 import { goBack, stopWaiting } from './ending.ts'
 import { planRelease, type PlannedRelease } from './plan.ts'
 import { watchRoutes } from './plan-routes.ts'
 import { watch } from './recording.ts'
-import { addRelease, contentOf, isCarriedOut, isInProgress, listReleases, releaseId } from './records.ts'
-import { Run } from './run.ts'
+import { addRelease, contentOf, isCarriedOut, isInProgress, listReleases, listServices, releaseId } from './records.ts'
+import { Run, RunMemory } from './run.ts'
 import { replicasOf } from './specs.ts'
 import { actorOf } from './writes.ts'
 
@@ -56,6 +56,7 @@ export function releaseHandlers(parts: ReleaseHandlerParts) {
 
     async listReleases(selector: ReleaseSelector, call: CallContext): Promise<ReleaseReply> {
       return store.view((view) => {
+        if (selector.stack === '') return reply(listNewest(view, call).map(toSummary))
         const { sees, deploys } = rightsOf(view, selector, call)
         return reply(
           sees ? listReleases(view, selector.stack).map((release) => toReleaseJson(view, release, deploys)) : [],
@@ -85,6 +86,13 @@ function rightsOf(view: ReadView, { stack }: Pick<ReleaseSelector, 'stack'>, cal
   return { user, sees: maySee(user, stack), deploys: mayDeploy(user, stack) }
 }
 
+function listNewest(view: ReadView, call: CallContext): readonly Release[] {
+  const stacks = new Set([...view.list('release')].map(({ stack }) => stack))
+  return [...stacks].flatMap((stack) =>
+    rightsOf(view, { stack }, call).sees ? listReleases(view, stack).slice(0, 1) : [],
+  )
+}
+
 /** A release that the user may not see does not exist. */
 function findRelease(view: ReadView, selector: Omit<ReleaseSelector, 'user'>, call: CallContext): Release {
   const { stack, number } = selector
@@ -101,13 +109,22 @@ function findOwnRelease(view: ReadView, selector: ReleaseSelector, call: CallCon
 
 function toRun({ store, clock, random, usage }: ReleaseHandlerParts, view: WriteView, release: Release): Run {
   const nowMs = store.clock.wallMs()
-  return new Run({ view, random, usage, nowMs, awakeSinceMs: nowMs, dateMs: clock.wallMs() }, release)
+  // A handler decides at once, and waits for no node.
+  const outages = { silenceMs: () => 0, memoryOf: () => new RunMemory() }
+  return new Run({ view, random, usage, nowMs, awakeSinceMs: nowMs, dateMs: clock.wallMs(), ...outages }, release)
 }
 
 function cancel(run: Run, user: string): void {
   const { stack, number, state, origin } = run.release
   const refuse = (why: string): Error =>
     conflict('release-ended', `release ${number} of ${stack} cannot be cancelled: ${why}`)
+  // This is how `stack rm` removes a stack of which only a failed release is left.
+  if (state === ReleaseState.FAILED && listServices(run.view, stack).length === 0) {
+    run.note(`it had failed when the stack was removed${user && ` by ${user}`}`)
+    run.change({ state: ReleaseState.CANCELLED })
+    run.save()
+    return
+  }
   if (!isInProgress(run.release)) throw refuse(`it has ended; "essaim stack rollback ${stack}" goes back`)
   if (origin === ReleaseOrigin.SERVICES)
     throw refuse(`its services were changed one by one; "essaim stack rollback ${stack}" goes back`)

@@ -120,7 +120,13 @@ export function judgeStep(
 }
 
 /** Judges a new service or a job. Its crashes count only when what it may need has had the time to get ready. */
-export function judgeStart(run: Run, step: ReleaseStep, census: TaskCensus, crashes: number, excusedMs = 0): Failure | undefined {
+export function judgeStart(
+  run: Run,
+  step: ReleaseStep,
+  census: TaskCensus,
+  crashes: number,
+  excusedMs = 0,
+): Failure | undefined {
   const patience = { sinceMs: step.startedAtMs, crashes, graceUntilMs: excusedMs }
   const failure = findFailure(run, census, patience)
   if (failure === undefined || startsDatabase(run, step)) return failure
@@ -155,7 +161,9 @@ function answersOf(run: Run, { name, startedAtMs }: ReleaseStep, { service, slot
     slots.flat().flatMap((task) => (taskIds.has(task.id) && !hasLostNode(task) ? task.id : [])),
   )
   const answers = [...run.context.usage.reports()].flatMap(([nodeId, report]) =>
-    report.answers.flatMap((each) => (each.serviceId === service.id ? { ...each, key: `${nodeId} ${each.taskId}` } : [])),
+    report.answers.flatMap((each) =>
+      each.serviceId === service.id ? { ...each, key: `${nodeId} ${each.taskId}` } : [],
+    ),
   )
   // The errors of a release that has just gone back must not excuse those of the next one.
   const isOld = (taskId: string): boolean => {
@@ -163,9 +171,16 @@ function answersOf(run: Run, { name, startedAtMs }: ReleaseStep, { service, slot
     return !taskIds.has(taskId) && (task === undefined || isSameCode(task.spec, run.entryOf(name).before?.task))
   }
   const ofNew = answers.filter(({ taskId }) => taskIds.has(taskId))
-  const sumOf = (some: typeof answers) => sumAnswers(some.map((each) => subtractAnswers(each, run.memory.ignoredAnswers.get(each.key))))
+  const sumOf = (some: typeof answers) =>
+    sumAnswers(some.map((each) => subtractAnswers(each, run.memory.ignoredAnswers.get(each.key))))
   const fresh = sumOf(ofNew.filter(({ taskId }) => countedIds.has(taskId)))
-  return { taskIds, ofNew, hasErrors: sumOf(ofNew).errors > 0, old: sumAnswers(answers.filter(({ taskId }) => isOld(taskId))), fresh }
+  return {
+    taskIds,
+    ofNew,
+    hasErrors: sumOf(ofNew).errors > 0,
+    old: sumAnswers(answers.filter(({ taskId }) => isOld(taskId))),
+    fresh,
+  }
 }
 
 const isSameCode = (left: TaskSpec | undefined, right: TaskSpec | undefined): boolean =>
@@ -206,7 +221,8 @@ export function isProven(run: Run, step: ReleaseStep, observation: TaskCensus): 
   const byDefault = isJudgedByAnswers(run, step, service) ? WATCH_REQUESTS_MS : DEFAULT_MONITOR_MS
   const watchMs = monitorNs === undefined ? byDefault : nsToMs(monitorNs)
   // A new leader has not heard of the latest crashes and answers yet, and a silent node cannot tell of them.
-  const isInformed = run.nowMs - Math.max(run.awakeSinceMs, run.memory.ignoredAtMs) >= Math.min(watchMs, WATCH_REQUESTS_MS)
+  const isInformed =
+    run.nowMs - Math.max(run.awakeSinceMs, run.memory.ignoredAtMs) >= Math.min(watchMs, WATCH_REQUESTS_MS)
   const hasLasted = (task: Task): boolean =>
     run.nowMs - changedAtMs(task) >= watchMs && run.view.get('node', task.nodeId)?.status?.state !== NodeState.UNKNOWN
   const running = slots.flat().filter((task) => stateOf(task) === TaskState.RUNNING)

@@ -104,13 +104,20 @@ export function toWriteSteps(
  *
  * @param groups names of services that share a volume which must move
  */
-export function withJointStarts(all: readonly ReleaseStep[], groups: readonly (readonly string[])[]): readonly ReleaseStep[] {
+export function withJointStarts(
+  all: readonly ReleaseStep[],
+  groups: readonly (readonly string[])[],
+): readonly ReleaseStep[] {
   return groups.reduce((steps, group) => {
     const needsOf: Needs = (name) => steps.find((step) => step.name === name)?.needs ?? []
     const members = steps.filter(({ name }) => group.includes(name))
     const isOutside = ({ service }: ReleaseDependency): boolean =>
       sortByNeeds([service], needsOf).every((name) => !group.includes(name))
-    const needs = [...new Map(members.flatMap((step) => step.needs.filter(isOutside)).map((need) => [JSON.stringify(need), need])).values()]
+    const needs = [
+      ...new Map(
+        members.flatMap((step) => step.needs.filter(isOutside)).map((need) => [JSON.stringify(need), need]),
+      ).values(),
+    ]
     return members.length < 2 ? steps : steps.map((step) => (members.includes(step) ? { ...step, needs } : step))
   }, all)
 }

@@ -26,7 +26,10 @@ export function isUnsteady(run: Run): boolean {
   const { view, nowMs, memory } = run
   const isAbsent = ({ status }: Node): boolean => status?.state !== NodeState.READY
   const absent = [...view.list('node')].some(isAbsent) ? listNodes(run).filter(isAbsent) : []
-  const lostNodes = absent.flatMap((node) => (isLost(node) ? node.id : [])).sort().join()
+  const lostNodes = absent
+    .flatMap((node) => (isLost(node) ? node.id : []))
+    .sort()
+    .join()
   if (!absent.every(isLost) || lostNodes !== memory.lostNodes) memory.unsteadyUntilMs = nowMs + AFTERMATH_MS
   memory.lostNodes = lostNodes
   return nowMs < memory.unsteadyUntilMs

@@ -18,7 +18,15 @@ import type { ReadView } from '../store/index.ts'
 import { listDisplaced, runsDatabase } from '../volumes/index.ts'
 import type { Draft } from './draft.ts'
 import { observe } from './observe.ts'
-import { after, isAwaited, listDeclaredNeeds, sortByNeeds, toWriteSteps, withJointStarts, withRemovals } from './order.ts'
+import {
+  after,
+  isAwaited,
+  listDeclaredNeeds,
+  sortByNeeds,
+  toWriteSteps,
+  withJointStarts,
+  withRemovals,
+} from './order.ts'
 import { withFiles, type ChosenFiles } from './plan-files.ts'
 import { findService, listServices, newStep, releaseId, stackOfSpec } from './records.ts'
 import {
@@ -96,10 +104,8 @@ export function planServices(draft: Draft, wanted: WantedStack, files: ChosenFil
     steps: [
       ...[...new Set(unbuilt.map(({ service }) => service))].map((name) => newStep(StepKind.BUILD, name)),
       ...(watched.length + wanted.builds.length > 0 ? [newStep(StepKind.DISTRIBUTE)] : []),
-      ...withRemovals(
-        withJointStarts(writes, [...movers.values()]),
-        first,
-        (step, old) => all.some((each) => each.name === step.name && succeeds(each, old)),
+      ...withRemovals(withJointStarts(writes, [...movers.values()]), first, (step, old) =>
+        all.some((each) => each.name === step.name && succeeds(each, old)),
       ),
       ...(watched.some(({ entry }) => !runsOnce(entry.spec)) ? [newStep(StepKind.WATCH)] : []),
       ...last.map((service) => newStep(StepKind.REMOVE, nameOf(service))),
@@ -122,7 +128,9 @@ function listMovers(view: ReadView, all: readonly Wanted[]): Movers {
 /** A service cannot wait for a job with which it moves, so its new version could start before its migration. */
 function checkMovingJobs(written: readonly Outcome[], movers: Movers): void {
   for (const { entry, replacesTasks } of written) {
-    const job = written.find((other) => runsOnce(other.entry.spec) && movers.get(entry.name)?.includes(other.entry.name))
+    const job = written.find(
+      (other) => runsOnce(other.entry.spec) && movers.get(entry.name)?.includes(other.entry.name),
+    )
     if (job === undefined || runsOnce(entry.spec) || !replacesTasks) continue
     const problem = `${entry.name} and the job ${job.entry.name} share a volume that must move to another node`
     throw failedPrecondition('move-with-job', `${problem}; deploy the new constraints first, without other changes`)

@@ -8,7 +8,11 @@ import { groupOf, planMove, type VolumeGroup } from './moves.ts'
 const nameOf = (spec: ServiceSpec | undefined): string => spec?.annotations?.name ?? ''
 
 /** Returns the volumes that must leave their node when the service goes from `before` to `after`. The view may have either. */
-export function listDisplaced(view: ReadView, before: ServiceSpec | undefined, after: ServiceSpec): readonly VolumeGroup[] {
+export function listDisplaced(
+  view: ReadView,
+  before: ServiceSpec | undefined,
+  after: ServiceSpec,
+): readonly VolumeGroup[] {
   const [service] = view.byName('service', nameOf(after))
   if (before === undefined || after.mode?.mode?.$case.startsWith('global') === true) return []
   return view
@@ -16,7 +20,9 @@ export function listDisplaced(view: ReadView, before: ServiceSpec | undefined, a
     .filter((volume) => {
       const owner = view.get('node', volume.nodeId)
       const isUp = owner !== undefined && owner.status?.state !== NodeState.DOWN
-      return isUp && belongsOn(before.task, owner) && !belongsOn(after.task, owner) && !mayLeaveData(view, service, [volume])
+      return (
+        isUp && belongsOn(before.task, owner) && !belongsOn(after.task, owner) && !mayLeaveData(view, service, [volume])
+      )
     })
     .map((volume) => groupOf(view, volume))
     .filter(({ services }) => services.some(({ id }) => id === service?.id))

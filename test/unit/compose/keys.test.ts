@@ -45,7 +45,8 @@ type Path = readonly (string | number)[]
 
 function listSettings(shape: ComposeShape, path: Path): readonly (readonly [Path, unknown])[] {
   if (shape.is === 'either') return shape.of.flatMap((each) => listSettings(each, path))
-  if (shape.is === 'object') return Object.entries(shape.keys).flatMap(([key, each]) => listSettings(each, [...path, key]))
+  if (shape.is === 'object')
+    return Object.entries(shape.keys).flatMap(([key, each]) => listSettings(each, [...path, key]))
   if (shape.is === 'list' || shape.is === 'map') return listSettings(shape.of, [...path, shape.is === 'list' ? 0 : 'x'])
   return (SAMPLES[shape.is] ?? []).map((value) => [path, value])
 }
@@ -80,6 +81,8 @@ test('each key changes the release, is refused, or gets a warning, unless a clus
   assert.match(plain, /^\[/)
   const settings = listSettings({ is: 'object', keys: FILE_KEYS }, [])
   const byKey = Map.groupBy(settings, ([path]) => path.filter((part) => part !== 0 && part !== 'x').join('.'))
-  const silent = [...byKey].filter(([, all]) => all.every(([path, value]) => convert(withValue(PROJECT, path, value)) === plain))
+  const silent = [...byKey].filter(([, all]) =>
+    all.every(([path, value]) => convert(withValue(PROJECT, path, value)) === plain),
+  )
   assert.deepEqual(silent.map(([key]) => key).sort(), NEEDLESS.toSorted())
 })

@@ -1,12 +1,14 @@
 /** The Stacks page: how do the parts of an application fit together? */
 import type { ComponentType } from 'preact'
 import { useEffect, useState } from 'preact/hooks'
+import { describeUnfinishedStack } from '../../../../src/api-types/release-texts.ts'
+import { isUnfinished, type NewestRelease } from '../../../../src/api-types/releases.ts'
 import type { Problem } from '../../../../src/api-types/status.ts'
 import type { Service } from '../../../../src/api-types/swarm.ts'
 import type { PageProps } from '../../app/pages.ts'
 import { href, useParam, useRoute } from '../../app/router.ts'
 import { useServices, useStatus, useVolumes } from '../../data/cluster.ts'
-import type { Live } from '../../data/live.ts'
+import { useLive, type Live } from '../../data/live.ts'
 import { useMay } from '../../data/user.ts'
 import {
   ActionButton,
@@ -73,11 +75,13 @@ function LazyDeploy({ name }: PageProps) {
   return <Loaded live={live}>{(Deploy) => <Deploy key={name} name={name} />}</Loaded>
 }
 
-type Row = readonly [name: string, services: readonly Service[]]
+type Row = readonly [name: string, services: readonly Service[], release?: NewestRelease]
 
 function createColumns(problems: readonly Problem[] | undefined): readonly Column<Row>[] {
-  const showState = ([, services]: Row) => {
-    const { tone, text } = describeStack(services, problems)
+  const showState = ([, services, release]: Row) => {
+    const { tone, text }: Description = release
+      ? { tone: release.State === 'running' ? 'busy' : 'danger', text: describeUnfinishedStack(release) }
+      : describeStack(services, problems)
     return <State tone={tone}>{text}</State>
   }
   const listNames = ([name, services]: Row) =>
@@ -95,8 +99,13 @@ function createColumns(problems: readonly Problem[] | undefined): readonly Colum
 function StackList() {
   const services = useServices()
   const columns = createColumns(useStatus().data?.Problems)
-  const toRows = (all: readonly Service[]): readonly Row[] =>
-    [...Map.groupBy(all, serviceStackOf)].filter(([name]) => name !== '').sort(([a], [b]) => compareNames(a, b))
+  const releases = useLive<readonly NewestRelease[]>('/stacks', { on: ['service'], everyMs: 3_000 }).data ?? []
+  const toRows = (all: readonly Service[]): readonly Row[] => {
+    const byStack = Map.groupBy(all, serviceStackOf)
+    const empty = releases.filter((each) => isUnfinished(each) && !byStack.has(each.Stack))
+    const rows: Row[] = [...byStack, ...empty.map((release): Row => [release.Stack, [], release])]
+    return rows.filter(([name]) => name !== '').sort(([a], [b]) => compareNames(a, b))
+  }
   const deploy = useMay('deployer') && (
     <>
       <ActionButton action="connect" role="deployer">
@@ -137,7 +146,7 @@ function StackPage({ name, deploys }: PageProps & { readonly deploys: boolean })
   const showParts = () =>
     services.length === 0 ? (
       <Empty title="This stack has no services" command={['essaim', 'stack', 'deploy', name]}>
-        It was removed, or is not deployed yet.
+        It was removed, or no release has succeeded yet. The tab Releases says which.
       </Empty>
     ) : (
       <>

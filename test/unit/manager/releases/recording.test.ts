@@ -13,7 +13,15 @@ test('an existing stack gets its first release at the upgrade, and is forgotten 
   const cluster = await startCluster({ loops: false })
   const { store, clock, control } = cluster
   const [usage, logs] = [{ reports: () => new Map() }, { logs: () => Promise.resolve() }]
-  const loop = new ReleaseLoop({ store, clock, random: seededRandom(1), logger: silentLogger, usage, logs, silenceMs: () => 0 })
+  const loop = new ReleaseLoop({
+    store,
+    clock,
+    random: seededRandom(1),
+    logger: silentLogger,
+    usage,
+    logs,
+    silenceMs: () => 0,
+  })
   t.after(() => loop.stop())
   const setLevel = (featureLevel: number) =>
     store.update((view) => view.update('cluster', { ...(view.cluster() ?? assert.fail()), featureLevel }))

@@ -239,15 +239,24 @@ test('a volume no longer says that it cannot move once it may stay', async (t) =
   )
 })
 
-const on = (name: string, hostname: string, labels = {}) => service(name, { constraints: [`node.hostname==${hostname}`], labels })
+const on = (name: string, hostname: string, labels = {}) =>
+  service(name, { constraints: [`node.hostname==${hostname}`], labels })
 const shared = volume('data@a', { db: [1], backup: [1] })
 
 for (const [what, world, expected] of [
   ['another service keeps it', { services: [on('db', 'b'), on('backup', 'a')], volumes: [shared] }, /needed by backup/],
   ['the other service moves too', { services: [on('db', 'b'), on('backup', 'b')], volumes: [shared] }, undefined],
-  ['the other service may run anywhere', { services: [on('db', 'b'), service('backup')], volumes: [shared] }, undefined],
+  [
+    'the other service may run anywhere',
+    { services: [on('db', 'b'), service('backup')], volumes: [shared] },
+    undefined,
+  ],
   ['the new constraint is misspelt', { services: [on('db', 'bb')] }, /does not meet the constraints of service db/],
-  ['the target has one of that name', { services: [on('db', 'b')], volumes: [own, volume('data@b')] }, /another volume/],
+  [
+    'the target has one of that name',
+    { services: [on('db', 'b')], volumes: [own, volume('data@b')] },
+    /another volume/,
+  ],
   ['it may not move', { services: [on('db', 'b', { 'essaim.volume.move': 'never' })] }, /=never/],
   ['it is a cache', { services: [on('db', 'bb', { 'essaim.volume.move': 'cache' })] }, undefined],
   ['the constraint stays', { services: [on('db', 'a', { 'essaim.volume.move': 'never' })] }, undefined],
