@@ -1,6 +1,6 @@
 /** The container engine. It finds the container, checks its state, and calls the part that does the work. */
 import { mkdirSync } from 'node:fs'
-import { basename, join } from 'node:path'
+import { join } from 'node:path'
 import type { Readable } from 'node:stream'
 import type { Timer } from '../base/clock.ts'
 import { conflict, invalidArgument } from '../base/errors.ts'
@@ -16,31 +16,18 @@ import type {
   FilesystemChange,
 } from '../api-types/containers.ts'
 import type { EngineEvent } from '../api-types/events.ts'
-import {
-  adoptLeftControllers,
-  CgroupLeaving,
-  Cgroups,
-  ExitWatch,
-  idleSample,
-  OciRuntime,
-  resizeTerminal,
-  sample,
-} from '../runtime/container/index.ts'
+import { resizeTerminal } from '../runtime/container/index.ts'
 import type { ResourceCounters } from '../base/resource-counters.ts'
 import type { ImageUser } from '../runtime/image/index.ts'
-import { formatTimestampNs, planLog } from '../runtime/log/index.ts'
+import { createContext } from './create-context.ts'
+import { rename } from './create/rename.ts'
 import * as archives from './files/archive.ts'
-import {
-  DEFAULT_CGROUP_PARENT,
-  DEFAULT_CONMON,
-  DEFAULT_LOG_DRIVER,
-  DEFAULT_RUNTIMES,
-  type EngineOptions,
-} from './components.ts'
+import { DEFAULT_CGROUP_PARENT, type EngineOptions } from './components.ts'
 import { connectNetwork, disconnectNetwork, leaveClusterNetworks, removeStaleEndpoint } from './network/connections.ts'
-import { readTaskCounters } from './queries/counters.ts'
+import { countByState, listEndedTasks, listImageUsers } from './queries/by-state.ts'
+import { readStats, readTaskCounters } from './queries/counters.ts'
 import type { Container } from './container.ts'
-import { bundleFolder, cgroupOf, nowNs, remappingOf, timed, type EngineContext } from './context.ts'
+import { bundleFolder, cgroupOf, remappingOf, timed, type EngineContext } from './context.ts'
 import type {
   AttachedStreams,
   AttachOptions,
@@ -58,26 +45,19 @@ import type {
   WaitResult,
 } from './contract.ts'
 import { createContainer } from './create/creation.ts'
-import { ContainerDirectory } from './directory.ts'
 import { EndWatch } from './lifecycle/end-watch.ts'
 import { Ending, type ContainerRemoveOptions, type StopOptions } from './lifecycle/ending.ts'
-import { EventHub } from './event-hub.ts'
-import { FormerFolders } from './files/former-folders.ts'
-import { imageReferences } from './files/image-mounts.ts'
 import { findStrayData } from './files/stray-data.ts'
 import { ExecTable, type ExecStartOptions } from './io/exec.ts'
 import { HealthMonitor } from './lifecycle/health-monitor.ts'
-import { briefInspect, inspectContainer, statusOf } from './queries/inspect.ts'
+import { briefInspect, inspectContainer } from './queries/inspect.ts'
 import { Lifecycle } from './lifecycle/lifecycle.ts'
 import { removeLinkLines } from './network/host-files.ts'
-import { findLink, removeLink, renameLinkTarget } from './network/links.ts'
+import { findLink, removeLink } from './network/links.ts'
 import { LogForwarding } from './io/log-forwarding.ts'
 import { Listing, prune, type ContainerQuery } from './queries/listing.ts'
-import { readKernelFeatures } from './create/kernel-features.ts'
-import { networkKind } from './network/networks.ts'
 import { attach, LogRotation, openLog, toTaskLog } from './io/output.ts'
 import { pause, unpause, whileFrozen } from './lifecycle/pausing.ts'
-import { RecordStore } from './record.ts'
 import { recover } from './lifecycle/recovery.ts'
 import { listProcesses } from './queries/top.ts'
 import { applyUpdate } from './create/update.ts'
@@ -107,52 +87,7 @@ export class Engine implements ContainerEngine {
 
   constructor(options: EngineOptions) {
     this.#options = options
-    // Check the default log settings before any container uses them.
-    planLog(options.logDriver ?? DEFAULT_LOG_DRIVER, options.logOptions ?? {})
-    adoptLeftControllers(options.logger)
-    const cgroups = Cgroups.read()
-    cgroups.reserveProcessIds(options.cgroupParent ?? DEFAULT_CGROUP_PARENT)
-    const directory = new ContainerDirectory()
-    const outside = cgroups.prepareOutside(join(options.cgroupParent ?? DEFAULT_CGROUP_PARENT, 'conmon'))
-    const leaving = new CgroupLeaving(
-      outside,
-      basename(options.conmon ?? DEFAULT_CONMON),
-      options.clock,
-      options.logger,
-    )
-    const paths = { ...DEFAULT_RUNTIMES, ...options.runtimes }
-    const runtimes = new Map(
-      Object.entries(paths).map(([name, path]) => [
-        name,
-        new OciRuntime(
-          path,
-          options.conmon ?? DEFAULT_CONMON,
-          join(options.execRoot, 'runtime'),
-          leaving,
-          options.clock,
-        ),
-      ]),
-    )
-    const exits = new ExitWatch(join(options.execRoot, 'exits'), (id, exitCode) => {
-      this.#onExit(id, exitCode)
-    })
-    this.#context = {
-      options,
-      directory,
-      records: new RecordStore(options.dataRoot, options.logger),
-      formerFolders: new FormerFolders(options.dataRoot, options.logger),
-      events: new EventHub(options.clock),
-      exits,
-      cgroups,
-      leaving,
-      kernel: readKernelFeatures(cgroups, options.apparmor ?? false),
-      runtimes: [...runtimes.values()],
-      runtime(name) {
-        const found = runtimes.get(name)
-        if (!found) throw invalidArgument('unknown-runtime', `unknown or invalid runtime name: ${name}`)
-        return found
-      },
-    }
+    this.#context = createContext(options, (id, exitCode) => this.#onExit(id, exitCode))
     this.#execs = new ExecTable(this.#context)
     this.#health = new HealthMonitor(this.#context)
     this.#health.runner = (container, command, limit, signal) => this.#execs.probe(container, command, limit, signal)
@@ -161,13 +96,9 @@ export class Engine implements ContainerEngine {
     this.#ending = new Ending(this.#context, this.#lifecycle, this.#execs)
     this.#listing = new Listing(this.#context)
     this.#rotation = new LogRotation(this.#context, this.#forwarding)
-    this.#ends = new EndWatch(this.#context, (container, exitCode) => {
-      this.#ended(container, exitCode)
-    })
+    this.#ends = new EndWatch(this.#context, (container, exitCode) => this.#ended(container, exitCode))
     this.#lifecycle.commandsEnded = (container) => this.#execs.allEnded(container)
-    this.#lifecycle.onAutoRemove = (container) => {
-      this.#ending.autoRemove(container)
-    }
+    this.#lifecycle.onAutoRemove = (container) => this.#ending.autoRemove(container)
   }
 
   host(stateRoot: string): ContainerHost {
@@ -234,11 +165,8 @@ export class Engine implements ContainerEngine {
 
   #onExit(id: string, exitCode: number): void {
     const container = this.#context.directory.find(id)
-    if (!container) {
-      this.#context.exits.discard(id)
-      return
-    }
-    this.#ended(container, exitCode)
+    if (container) this.#ended(container, exitCode)
+    else this.#context.exits.discard(id)
   }
 
   #ended(container: Container, exitCode: number): void {
@@ -289,24 +217,7 @@ export class Engine implements ContainerEngine {
   async rename(reference: string, name: string): Promise<void> {
     const container = this.#get(reference)
     if (name === '') throw invalidArgument('bad-container-name', 'Neither old nor new names may be empty')
-    await container.queue.run(() => this.#rename(container, name))
-  }
-
-  async #rename(container: Container, name: string): Promise<void> {
-    const oldName = container.facts.name
-    if (container.removing)
-      throw conflict('container-removing', 'container is marked for removal and cannot be renamed')
-    if (name.replace(/^\//, '') === oldName)
-      throw invalidArgument('bad-container-name', 'Renaming a container with the same name as its current name')
-    const bare = this.#context.directory.reserve(name, container.id)
-    container.facts.name = bare
-    this.#context.directory.release(oldName)
-    this.#context.records.save(container.record)
-    renameLinkTarget(this.#context, oldName, bare)
-    await this.#context.records.sync(container.id)
-    if (container.running && networkKind(container) === 'sandbox')
-      await this.#options.plane.renameSandbox(container.id, bare)
-    this.#context.events.container(container, 'rename', { oldName: `/${oldName}` })
+    await container.queue.run(() => rename(this.#context, container, name))
   }
 
   async keep(reference: string): Promise<void> {
@@ -374,16 +285,7 @@ export class Engine implements ContainerEngine {
   }
 
   async stats(reference: string): Promise<ContainerStats> {
-    const container = this.#get(reference)
-    const name = `/${container.facts.name}`
-    if (!container.running) return idleSample(container.id, name)
-    const pid = networkKind(container) === 'host' ? undefined : container.progress.process?.pid
-    return sample(
-      this.#context.cgroups,
-      cgroupOf(this.#context, container),
-      { id: container.id, name, pid },
-      formatTimestampNs(nowNs(this.#context)),
-    )
+    return readStats(this.#context, this.#get(reference))
   }
 
   taskCounters(): Promise<ReadonlyMap<string, ResourceCounters>> {
@@ -435,12 +337,8 @@ export class Engine implements ContainerEngine {
     options: archives.PutOptions,
     signal?: AbortSignal,
   ): Promise<void> {
-    return archives.putArchive(
-      this.#context,
-      { container: this.#get(reference), reference, path, signal },
-      archive,
-      options,
-    )
+    const place = { container: this.#get(reference), reference, path, signal }
+    return archives.putArchive(this.#context, place, archive, options)
   }
 
   getArchive(
@@ -478,11 +376,7 @@ export class Engine implements ContainerEngine {
   }
 
   imageUsers(imageId: string): readonly ImageUser[] {
-    return this.#context.directory.usersOf(imageId).map(({ id, container }) => ({
-      containerId: id,
-      running: container !== undefined && ['running', 'restarting', 'paused'].includes(statusOf(container)),
-      references: container === undefined ? [] : imageReferences(container.facts),
-    }))
+    return listImageUsers(this.#context, imageId)
   }
 
   holdsAttachment(containerId: string, taskId: string): boolean {
@@ -497,12 +391,8 @@ export class Engine implements ContainerEngine {
     return this.#health.counts
   }
 
-  endedTaskContainers(): readonly { readonly id: string; readonly finishedMs: number }[] {
-    return this.#context.directory
-      .all()
-      .filter(({ facts, progress, removing }) => facts.task !== undefined && progress.status === 'exited' && !removing)
-      .map(({ id, progress }) => ({ id, finishedMs: Number(BigInt(progress.finishedNs || '0') / 1_000_000n) }))
-      .sort((left, right) => left.finishedMs - right.finishedMs)
+  endedTaskContainers(): ReturnType<typeof listEndedTasks> {
+    return listEndedTasks(this.#context)
   }
 
   noticeMemoryKills(): void {
@@ -513,13 +403,7 @@ export class Engine implements ContainerEngine {
     return this.#context.directory.all().flatMap((container) => toTaskLog(this.#context, container) ?? [])
   }
 
-  counts(): { readonly running: number; readonly paused: number; readonly stopped: number } {
-    const statuses = this.#context.directory.all().map(statusOf)
-    const count = (test: (status: string) => boolean): number => statuses.filter(test).length
-    return {
-      running: count((status) => status === 'running' || status === 'restarting'),
-      paused: count((status) => status === 'paused'),
-      stopped: count((status) => !['running', 'restarting', 'paused'].includes(status)),
-    }
+  counts(): ReturnType<typeof countByState> {
+    return countByState(this.#context)
   }
 }

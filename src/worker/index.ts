@@ -29,10 +29,5 @@ export type { CreateWorkerFeature, FeatureContext, WorkerFeature } from './featu
 export { httpRoutes } from './features/http-routes.ts'
 export { taskLogs } from './features/log-publisher.ts'
 export { usageReports, type TrafficSource } from './features/usage-reporter.ts'
-export {
-  createWorker,
-  type ExecutorContext,
-  type NodeWorker,
-  type WorkerComponents,
-  type WorkerOptions,
-} from './worker.ts'
+export type { ExecutorContext, NodeWorker, WorkerComponents, WorkerOptions } from './contract.ts'
+export { createWorker } from './worker.ts'

@@ -2,128 +2,25 @@
 import { join } from 'node:path'
 import type { Assignments, ManagerAddress, Welcome, NodePeer } from '../../proto/gen/dispatcher.ts'
 import { TaskState, type Node, type NodeDescription, type TaskStatus } from '../../proto/gen/objects.ts'
-import type { Clock, Timer } from '../base/clock.ts'
+import type { Timer } from '../base/clock.ts'
 import { messageOf } from '../base/errors.ts'
-import type { Startable } from '../base/lifecycle.ts'
-import type { Logger } from '../base/logger.ts'
-import type { Random } from '../base/random.ts'
 import { Agent } from './agent/agent.ts'
-import { connectDispatcher, type ConnectDispatcher, type CredentialsProvider } from './agent/connection.ts'
+import { connectDispatcher } from './agent/connection.ts'
 import { inlineHeartbeats, threadedHeartbeats, type Heartbeats } from './agent/heartbeats.ts'
 import { StatusReporter } from './agent/reporter.ts'
+import type { NodeWorker, WorkerComponents, WorkerOptions } from './contract.ts'
 import { DependencyStore } from './dependencies/index.ts'
-import type { Executor } from './executor/contract.ts'
-import type { CreateWorkerFeature, FeatureContext, WorkerFeature } from './features/contract.ts'
+import type { FeatureContext, WorkerFeature } from './features/contract.ts'
 import type { NodeNetworkFacts } from './network/cluster-state.ts'
-import { NetworkSync, type ClusterPlane } from './network/network-sync.ts'
+import { NetworkSync } from './network/network-sync.ts'
 import { explainUnreachable } from './network/problems.ts'
 import { AgentStore, type KeptState } from './state/agent-store.ts'
-import type { AgentDatabase } from './state/level-database.ts'
-import { AssignmentSet, type AssignedItems } from './state/assignment-set.ts'
+import { AssignmentSet } from './state/assignment-set.ts'
 import { StatusKeeper } from './state/status-keeper.ts'
 import { AttachmentTasks } from './tasks/attachment.ts'
 import { TaskSet } from './tasks/task-set.ts'
-import { NodeVolumes, withGate, type VolumeComponents } from './volumes/index.ts'
+import { NodeVolumes, withGate } from './volumes/index.ts'
 import { StartGate } from './tasks/start-gate.ts'
-
-/** What an executor needs from the worker. */
-export interface ExecutorContext {
-  readonly clock: Clock
-  readonly dependencies: DependencyStore
-  /** Returns the facts about this node that templates use. */
-  node(): { readonly id: string; readonly hostname: string; readonly os: string; readonly architecture: string }
-  assigned(): AssignedItems
-  /** Resolves when the kernel has the network state of all assignments so far. */
-  networkSettled(signal: AbortSignal): Promise<void>
-}
-
-export interface WorkerComponents {
-  readonly plane: ClusterPlane
-  readonly credentials: CredentialsProvider
-  readonly clock: Clock
-  readonly random: Random
-  readonly logger: Logger
-  /** Logs, usage reports, HTTP routes and the like. Default: none. */
-  readonly features?: readonly CreateWorkerFeature[]
-  /** Absent in tests whose tasks have no volumes. */
-  readonly volumes?: VolumeComponents
-  /** Production uses `containerExecutor`. */
-  executor(context: ExecutorContext): Executor
-  /** Called before each session, and by `descriptionChanged`. */
-  describeNode(): Promise<NodeDescription>
-  /** Replacements for gRPC, the heartbeat thread and LevelDB in simulations. */
-  readonly overrides?: {
-    readonly connect: ConnectDispatcher
-    readonly heartbeats: Heartbeats
-    readonly database: AgentDatabase
-  }
-  /**
-   * Returns the address to connect to for a manager's advertised address. They differ if this machine's own manager is
-   * behind NAT.
-   */
-  dialAddress?(address: string): string
-  /** Called with all managers each time they change. */
-  managersChanged?(managers: readonly ManagerAddress[]): void
-  /**
-   * Called when a session fails. The agent retries by itself. If the error says that the node was removed, call
-   * `leave`.
-   */
-  sessionFailed?(error: Error, lastedMs: number): void
-}
-
-export interface WorkerOptions {
-  readonly nodeId: string
-  /** The agent's database is in `<dataRoot>/worker`. */
-  readonly dataRoot: string
-  /** The first managers to try. Managers stored by an earlier process replace them. */
-  readonly managers: readonly ManagerAddress[]
-  /**
-   * URL of dist/heartbeat-thread.js or its .ts file. If absent, heartbeats run on the main event loop, for simulations.
-   */
-  readonly heartbeatThread?: URL
-  /** How long statuses are collected while others are being sent. Default: 20. */
-  readonly statusMergeMs?: number
-}
-
-export interface NodeWorker extends Startable {
-  /** Returns the manager of the current session. Undefined without a session. */
-  manager(): ManagerAddress | undefined
-  /** Returns why this node's heartbeats have not reached the leader for some seconds. '' if they reach it. */
-  trouble(): string
-  /** Returns sentences about the nodes whose tasks this node cannot reach. */
-  networkProblems(): readonly string[]
-  /** Returns the ids of the other nodes that this one knows, and can ask for images. */
-  blobPeers(): readonly string[]
-  managers(): readonly ManagerAddress[]
-  /** Gives an agent without a session further managers to try. Those that it knows may all have been demoted. */
-  suggestManagers(managers: readonly ManagerAddress[]): void
-  /** Returns a manager, or a node that shares a network with this one. Undefined for other nodes. */
-  peer(nodeId: string): NodePeer | undefined
-  /** Returns this node's object from the cluster's store. Undefined before the first session. */
-  node(): Node | undefined
-  /** Sends a new description to the managers. Call this when the node's resources, labels or addresses have changed. */
-  descriptionChanged(): Promise<void>
-  /** Ends the session and opens another one with the current credentials. */
-  reconnect(reason: string): void
-  /** Delays the next session by this time. The current one continues. */
-  delayNextSession(forMs: number): void
-  /** Returns the tasks of containers that users started on a network of the cluster. */
-  attachments(): readonly { readonly taskId: string; readonly containerId: string }[]
-  /** Resolves when such a task has arrived and the kernel has its network. */
-  attachmentReady(taskId: string, signal: AbortSignal): Promise<void>
-  /** Returns the number of tasks that have not ended. */
-  liveTasks(): number
-  /**
-   * Tells the managers that the process will be back within `graceMs`, so that its tasks are not moved. Call `stop`
-   * afterwards.
-   */
-  announceRestart(graceMs: number): Promise<void>
-  /**
-   * Ends all tasks, removes their containers and the cluster's networks. Call this when the node has left the cluster,
-   * and `stop` afterwards.
-   */
-  leave(): Promise<void>
-}
 
 const DEFAULT_STATUS_MERGE_MS = 20
 /** An unreachable node is reported after this time. If it is dead, the managers have usually removed its tasks by then. */

@@ -22,7 +22,7 @@ export const OLD_BUGS: Readonly<Record<string, readonly SourceEdit[]>> = {
   ],
   /** A start that fails half-way, or a damaged record, leaves the container's network behind. */
   'leaked-sandbox': [
-    { file: 'src/engine/lifecycle/lifecycle.ts', find: 'await Promise.allSettled([network])', put: '' },
+    { file: 'src/engine/lifecycle/launcher.ts', find: 'await Promise.allSettled([network])', put: '' },
     { file: 'src/engine/lifecycle/recovery.ts', find: 'await removeOrphanedNetworks(context, known)', put: '' },
   ],
 }

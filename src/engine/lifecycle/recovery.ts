@@ -137,7 +137,7 @@ async function removeTemporary(context: EngineContext, lifecycle: Lifecycle, con
   container.removing = true
   await context.runtime(container.facts.hostConfig.Runtime).destroy(container.id)
   delete container.progress.process
-  await lifecycle.releaseLeftovers(container)
+  await lifecycle.release(container)
   await lifecycle.erase(container, { volumes: true })
 }
 
@@ -155,7 +155,7 @@ async function removeInterruptedStart(
   if (!remains && !context.options.snapshots.isMounted(container.id)) return
   context.options.logger.info({ container: container.id, folder }, 'cleaning up after an interrupted container start')
   await context.runtime(container.facts.hostConfig.Runtime).destroy(container.id)
-  await lifecycle.releaseLeftovers(container)
+  await lifecycle.release(container)
 }
 
 async function resume(context: EngineContext, health: HealthMonitor, container: Container): Promise<void> {

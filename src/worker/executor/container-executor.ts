@@ -2,7 +2,7 @@
 import { availableParallelism } from 'node:os'
 import pLimit from 'p-limit'
 import type { BlobSource } from '../../runtime/registry/peer-contract.ts'
-import type { ExecutorContext } from '../worker.ts'
+import type { ExecutorContext } from '../contract.ts'
 import {
   containerController,
   removeContainer,

@@ -1,0 +1,53 @@
+/** Creates the objects that the engine's parts share, and prepares the cgroups of this machine. */
+import { basename, join } from 'node:path'
+import { invalidArgument } from '../base/errors.ts'
+import { adoptLeftControllers, CgroupLeaving, Cgroups, ExitWatch, OciRuntime } from '../runtime/container/index.ts'
+import { planLog } from '../runtime/log/index.ts'
+import {
+  DEFAULT_CGROUP_PARENT,
+  DEFAULT_CONMON,
+  DEFAULT_LOG_DRIVER,
+  DEFAULT_RUNTIMES,
+  type EngineOptions,
+} from './components.ts'
+import type { EngineContext } from './context.ts'
+import { ContainerDirectory } from './directory.ts'
+import { EventHub } from './event-hub.ts'
+import { FormerFolders } from './files/former-folders.ts'
+import { readKernelFeatures } from './create/kernel-features.ts'
+import { RecordStore } from './record.ts'
+
+/** @param onExit is called when conmon reports the end of a container */
+export function createContext(options: EngineOptions, onExit: (id: string, exitCode: number) => void): EngineContext {
+  const { clock, logger, dataRoot, execRoot, conmon = DEFAULT_CONMON, cgroupParent = DEFAULT_CGROUP_PARENT } = options
+  // Check the default log settings before any container uses them.
+  planLog(options.logDriver ?? DEFAULT_LOG_DRIVER, options.logOptions ?? {})
+  adoptLeftControllers(logger)
+  const cgroups = Cgroups.read()
+  cgroups.reserveProcessIds(cgroupParent)
+  const outside = cgroups.prepareOutside(join(cgroupParent, 'conmon'))
+  const leaving = new CgroupLeaving(outside, basename(conmon), clock, logger)
+  const runtimes = new Map(
+    Object.entries({ ...DEFAULT_RUNTIMES, ...options.runtimes }).map(([name, path]) => [
+      name,
+      new OciRuntime(path, conmon, join(execRoot, 'runtime'), leaving, clock),
+    ]),
+  )
+  return {
+    options,
+    directory: new ContainerDirectory(),
+    records: new RecordStore(dataRoot, logger),
+    formerFolders: new FormerFolders(dataRoot, logger),
+    events: new EventHub(clock),
+    exits: new ExitWatch(join(execRoot, 'exits'), onExit),
+    cgroups,
+    leaving,
+    kernel: readKernelFeatures(cgroups, options.apparmor ?? false),
+    runtimes: [...runtimes.values()],
+    runtime(name) {
+      const found = runtimes.get(name)
+      if (!found) throw invalidArgument('unknown-runtime', `unknown or invalid runtime name: ${name}`)
+      return found
+    },
+  }
+}

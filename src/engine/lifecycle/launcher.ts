@@ -1,0 +1,152 @@
+/** Launches one run of a container: mounts its files, creates its process with the OCI runtime, and starts it. */
+import { existsSync, mkdirSync } from 'node:fs'
+import { rm } from 'node:fs/promises'
+import { join } from 'node:path'
+import { applyEdits } from '../../runtime/cdi/index.ts'
+import { identify, type CreatedProcess, type CreateRequest } from '../../runtime/container/index.ts'
+import type { OciSpec } from '../../runtime/oci/runtime-spec.ts'
+import { buildSpec } from '../../runtime/spec/index.ts'
+import { DEFAULT_LAUNCH_LIMIT } from '../components.ts'
+import type { Container } from '../container.ts'
+import { bundleFolder, logPath, nowNs, hostPathMapper, remappingOf, type EngineContext } from '../context.ts'
+import type { LogForwarding } from '../io/log-forwarding.ts'
+import { findHostSource } from '../files/host-sources.ts'
+import { refuseSharedMountPoints } from '../files/shared-mount-points.ts'
+import { VolumeParts } from '../files/volume-parts.ts'
+import { memoryMounts, mountSources } from '../files/volumes.ts'
+import { inputEndsWithClient } from '../io/output.ts'
+import { DatabaseGuard } from './databases.ts'
+import { deviceNumbers, deviceRequestsOf } from './devices.ts'
+import type { HealthMonitor } from './health-monitor.ts'
+import { makeWorkingFolder, prepareNetwork, prepareRun } from './preparation.ts'
+import { OomScores } from './oom-scores.ts'
+import { specInput, type Prepared } from './spec-input.ts'
+import pLimit, { type LimitFunction } from 'p-limit'
+
+const ROOT = { uid: 0, gid: 0 }
+
+/** After this time, a launch no longer counts towards the launch limit. It normally takes about 20 ms. */
+const LAUNCH_SLOT_MS = 5_000
+
+export class Launcher {
+  readonly #context: EngineContext
+  readonly #health: HealthMonitor
+  readonly #forwarding: LogForwarding
+  readonly #databases: DatabaseGuard
+  readonly #oomScores: OomScores
+  readonly #launches: LimitFunction
+
+  constructor(context: EngineContext, health: HealthMonitor, forwarding: LogForwarding, databases: DatabaseGuard) {
+    this.#context = context
+    this.#health = health
+    this.#forwarding = forwarding
+    this.#databases = databases
+    this.#oomScores = new OomScores(context)
+    this.#launches = pLimit(context.options.launchLimit ?? DEFAULT_LAUNCH_LIMIT)
+  }
+
+  /** After an error, the caller must release the run. */
+  async launch(container: Container): Promise<void> {
+    const { options, events, records, exits } = this.#context
+    const { progress, facts } = container
+    const runtime = this.#context.runtime(facts.hostConfig.Runtime)
+    const bundle = bundleFolder(this.#context, container.id)
+    if (existsSync(bundle)) await rm(bundle, { recursive: true, force: true })
+    mkdirSync(bundle, { recursive: true, mode: 0o700 })
+    exits.discard(container.id)
+    // Released in reverse order if the start fails.
+    await using acquired = new AsyncDisposableStack()
+    // Start with the network, which takes longest. The root file system is prepared meanwhile.
+    const network = prepareNetwork(this.#context, container)
+    // It may fail before it is awaited below, which would be an unhandled rejection.
+    network.catch(() => undefined)
+    // If the start fails, wait for the network first: it cannot be released before it is complete.
+    acquired.defer(async () => {
+      await Promise.allSettled([network])
+    })
+    const rootfs = await options.snapshots.prepareRootfs(container.id, facts.imageId)
+    const remapping = remappingOf(this.#context, container)
+    remapping?.openWay(rootfs.merged)
+    if (remapping) progress.remapped = { uids: remapping.uids, gids: remapping.gids }
+    else delete progress.remapped
+    await options.snapshots.mountRootfsLater(rootfs, hostPathMapper(this.#context, container), facts.temporary)
+    if (facts.config.WorkingDir !== '' && facts.config.WorkingDir !== '/')
+      makeWorkingFolder(rootfs.merged, facts.config.WorkingDir, remapping?.owner(ROOT))
+    using parts = new VolumeParts(options, container.id)
+    const mounts = [
+      ...(await mountSources(options.volumes, container, {
+        rootfs,
+        remapping,
+        parts,
+        findHostSource: (source, mount) => findHostSource(this.#context, container, source, mount),
+        snapshots: options.snapshots,
+        clock: options.clock,
+      })),
+      ...memoryMounts(join(bundle, 'memory'), container.memoryFiles, remapping),
+    ]
+    using _admitted = await this.#databases.admit(container, mounts)
+    const sandbox = await network
+    await options.beforeStart?.(container.id)
+    const prepared = prepareRun(this.#context, container, rootfs.merged, sandbox, mounts)
+    const spec = await this.#spec(container, prepared)
+    await refuseSharedMountPoints(this.#context, container, runtime, spec)
+    const logTarget = await this.#forwarding.prepare(container)
+    acquired.defer(() => logTarget?.close())
+    const { pid, monitorPid } = await this.#withLaunchLimit(() =>
+      runtime.create(this.#createRequest(container, bundle, spec)),
+    )
+    this.#oomScores.settle(container)
+    const [identity, monitor] = [identify(pid), identify(monitorPid)]
+    if (container.hub.wanted) container.hub.connect(bundle)
+    if (identity) progress.process = identity
+    if (monitor) progress.monitor = monitor
+    // From here on, a stop waits for the end of this run.
+    container.runBegins()
+    progress.status = 'running'
+    progress.startedNs = String(nowNs(this.#context))
+    progress.exitCode = 0
+    this.#forwarding.begin(container, logTarget)
+    acquired.move()
+    // Save the record before the program runs. The container's first process is waiting for `runtime.start`. If the
+    // daemon is killed now, `recovery.ts` starts that process if the record was saved, and otherwise removes it.
+    records.save(container.record)
+    await runtime.start(container.id)
+    this.#health.begin(container)
+    events.container(container, 'start')
+  }
+
+  #createRequest(container: Container, bundle: string, spec: OciSpec): CreateRequest {
+    const { facts } = container
+    return {
+      id: container.id,
+      name: facts.name,
+      bundle,
+      spec,
+      logPath: facts.hostConfig.LogConfig.Type === 'none' ? '/dev/null' : logPath(this.#context, container.id),
+      exitFolder: join(this.#context.options.execRoot, 'exits'),
+      terminal: facts.config.Tty,
+      stdin: facts.config.OpenStdin,
+      leaveStdinOpen: facts.config.OpenStdin && !inputEndsWithClient(facts.config),
+    }
+  }
+
+  async #spec(container: Container, prepared: Prepared): Promise<OciSpec> {
+    const { devices, logger } = this.#context.options
+    const oomScoreAdj = this.#oomScores.plan(container)
+    const { spec, warnings } = buildSpec({ ...specInput(container, prepared), oomScoreAdj }, this.#context.kernel)
+    for (const warning of warnings) logger.warn({ container: container.id, warning }, 'container limit is not applied')
+    return applyEdits(spec, await devices.editsFor(deviceRequestsOf(container.facts.hostConfig)), deviceNumbers)
+  }
+
+  /** Runs a launch when the launch limit allows it. A launch that hangs frees its slot after `LAUNCH_SLOT_MS`. */
+  #withLaunchLimit(launch: () => Promise<CreatedProcess>): Promise<CreatedProcess> {
+    return new Promise((resolve, reject) => {
+      void this.#launches(async () => {
+        const over = Promise.withResolvers<undefined>()
+        const timer = this.#context.options.clock.after(LAUNCH_SLOT_MS, () => over.resolve(undefined))
+        await Promise.race([launch().then(resolve, reject), over.promise])
+        timer.clear()
+      })
+    })
+  }
+}

@@ -1,0 +1,31 @@
+/** Selects and counts containers by their state, for `docker info` and for the parts that free disk space. */
+import type { ImageUser } from '../../runtime/image/index.ts'
+import type { EngineContext } from '../context.ts'
+import { imageReferences } from '../files/image-mounts.ts'
+import { statusOf } from './inspect.ts'
+
+const ACTIVE = ['running', 'restarting', 'paused']
+
+export function listImageUsers({ directory }: EngineContext, imageId: string): readonly ImageUser[] {
+  return directory.usersOf(imageId).map(({ id, container }) => ({
+    containerId: id,
+    running: container !== undefined && ACTIVE.includes(statusOf(container)),
+    references: container === undefined ? [] : imageReferences(container.facts),
+  }))
+}
+
+/** Returns the exited containers of tasks, in the order in which they have ended. */
+export function listEndedTasks({ directory }: EngineContext): readonly { id: string; finishedMs: number }[] {
+  return directory
+    .all()
+    .filter(({ facts, progress, removing }) => facts.task !== undefined && progress.status === 'exited' && !removing)
+    .map(({ id, progress }) => ({ id, finishedMs: Number(BigInt(progress.finishedNs || '0') / 1_000_000n) }))
+    .sort((left, right) => left.finishedMs - right.finishedMs)
+}
+
+export function countByState({ directory }: EngineContext): { running: number; paused: number; stopped: number } {
+  const statuses = directory.all().map(statusOf)
+  const active = statuses.filter((status) => ACTIVE.includes(status))
+  const paused = active.filter((status) => status === 'paused').length
+  return { running: active.length - paused, paused, stopped: statuses.length - active.length }
+}
