@@ -67,3 +67,20 @@ export function sleep(clock: Clock, delayMs: number, signal?: AbortSignal): Prom
     signal?.addEventListener('abort', onAbort, { once: true })
   })
 }
+
+/**
+ * Waits for the work, but at most `limitMs`. Returns false if it has not ended by then; it continues.
+ *
+ * @throws the error of the work, if that comes in time
+ */
+export async function endsWithin(clock: Clock, limitMs: number, work: Promise<unknown> | undefined): Promise<boolean> {
+  const late = Promise.withResolvers<typeof LATE>()
+  const timer = clock.after(limitMs, () => late.resolve(LATE))
+  try {
+    return (await Promise.race([work, late.promise])) !== LATE
+  } finally {
+    timer.clear()
+  }
+}
+
+const LATE = Symbol('late')

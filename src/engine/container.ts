@@ -1,13 +1,9 @@
 /** Holds a container in memory: its record, its streams and the callers that wait for it. */
 import { SerialQueue } from '../base/lifecycle.ts'
+import { Waiters } from '../base/waiters.ts'
 import { StreamHub } from '../runtime/container/index.ts'
 import type { MemoryFile, WaitCondition, WaitResult } from './contract.ts'
 import type { ContainerFacts, ContainerProgress, ContainerRecord, MountRecord } from './record.ts'
-
-interface Waiter {
-  readonly condition: WaitCondition
-  readonly resolve: (result: WaitResult) => void
-}
 
 export class Container {
   readonly record: ContainerRecord
@@ -41,7 +37,11 @@ export class Container {
   restartTimer: { clear(): void } | undefined
   /** Current paths of the mounted volumes, by destination. */
   sources: ReadonlyMap<string, string> = new Map()
-  readonly #waiters = new Set<Waiter>()
+  readonly #waiters: Readonly<Record<WaitCondition, Waiters<WaitResult>>> = {
+    'not-running': new Waiters(),
+    'next-exit': new Waiters(),
+    removed: new Waiters(),
+  }
   readonly #endListeners = new Set<() => void>()
   /** Exit code of a task's container that `docker restart` has stopped. It is held back from callers of `wait`. */
   #unreported: WaitResult | undefined
@@ -149,32 +149,10 @@ export class Container {
       this.#unreported === undefined
     )
       return Promise.resolve({ exitCode: this.progress.exitCode })
-    return new Promise((resolve, reject) => {
-      const waiter: Waiter = {
-        condition,
-        resolve: (result) => {
-          signal.removeEventListener('abort', onAbort)
-          resolve(result)
-        },
-      }
-      const onAbort = (): void => {
-        this.#waiters.delete(waiter)
-        reject(signal.reason as Error)
-      }
-      if (signal.aborted) {
-        onAbort()
-        return
-      }
-      signal.addEventListener('abort', onAbort, { once: true })
-      this.#waiters.add(waiter)
-    })
+    return this.#waiters[condition].next(() => true, signal)
   }
 
   #resolveWaiters(conditions: readonly WaitCondition[], result: WaitResult): void {
-    for (const waiter of this.#waiters) {
-      if (!conditions.includes(waiter.condition)) continue
-      this.#waiters.delete(waiter)
-      waiter.resolve(result)
-    }
+    for (const condition of conditions) this.#waiters[condition].notify(result)
   }
 }

@@ -2,7 +2,7 @@
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Readable } from 'node:stream'
-import type { Timer } from '../base/clock.ts'
+import { endsWithin, type Timer } from '../base/clock.ts'
 import { conflict, invalidArgument } from '../base/errors.ts'
 import type {
   ContainerInspect,
@@ -153,14 +153,9 @@ export class Engine implements ContainerEngine {
   async #settle(): Promise<void> {
     const containers = this.#context.directory.all()
     for (const container of containers) container.restartTimer?.clear()
-    const { promise: late, resolve } = Promise.withResolvers<'late'>()
-    const timer = this.#options.clock.after(SETTLE_TIMEOUT_MS, () => {
-      resolve('late')
-    })
     const quiet = Promise.all(containers.map((container) => container.queue.run(() => Promise.resolve())))
-    if ((await Promise.race([quiet, late])) === 'late')
+    if (!(await endsWithin(this.#options.clock, SETTLE_TIMEOUT_MS, quiet)))
       this.#options.logger.warn({}, 'container operation is still in progress; the next start completes it')
-    timer.clear()
   }
 
   #onExit(id: string, exitCode: number): void {

@@ -1,6 +1,7 @@
 /** Brings images to nodes. */
 import pLimit from 'p-limit'
 import type { DeliveryStep, DeliveryStep_Image } from '../../proto/gen/builds.ts'
+import { endsWithin } from '../base/clock.ts'
 import { EssaimError, failedPrecondition, messageOf } from '../base/errors.ts'
 import { KeyedQueue } from '../base/lifecycle.ts'
 import type { FetchOrder } from '../peer/calls/builds.ts'
@@ -46,9 +47,7 @@ export async function copyImage(
 
 /** Waits for the copies, but only for a limited time. They then continue until the work for the release ends. */
 export async function waitForSpareCopies({ clock }: ImageParts, copies: Promise<unknown>): Promise<void> {
-  const late = Promise.withResolvers<undefined>()
-  const timer = clock.after(SPARE_COPIES_MS, () => late.resolve(undefined))
-  await Promise.race([copies, late.promise]).finally(() => timer.clear())
+  await endsWithin(clock, SPARE_COPIES_MS, copies)
 }
 
 /** Returns for each node that answers whether it has the image. */

@@ -1,7 +1,7 @@
 /** Connects the driver with the rest of the node. See index.ts. */
 import { join } from 'node:path'
 import type { Volume } from '../../proto/gen/objects.ts'
-import { sleep } from '../base/clock.ts'
+import { endsWithin } from '../base/clock.ts'
 import { messageOf, unavailable } from '../base/errors.ts'
 import { newLocalId } from '../base/ids.ts'
 import type { VolumeDriver } from '../runtime/volume/driver.ts'
@@ -56,18 +56,13 @@ export class Replicator {
   }
 
   async stop({ withMachine }: { readonly withMachine: boolean }): Promise<void> {
-    if (withMachine) await this.#within(LAST_CHANGES_LIMIT_MS, this.#session?.sender.close())
+    if (withMachine) await endsWithin(this.#components.clock, LAST_CHANGES_LIMIT_MS, this.#session?.sender.close())
     await this.#session?.stop()
     this.#pool.close()
   }
 
-  announceRestart(): Promise<void> {
-    return this.#within(RESTART_LIMIT_MS, this.#session?.leases.extend())
-  }
-
-  async #within(limitMs: number, work: Promise<void> | undefined): Promise<void> {
-    const done = new AbortController()
-    await Promise.race([work, sleep(this.#components.clock, limitMs, done.signal)]).finally(() => done.abort())
+  async announceRestart(): Promise<void> {
+    await endsWithin(this.#components.clock, RESTART_LIMIT_MS, this.#session?.leases.extend())
   }
 
   /** Call this when the node's agent starts. Leases are renewed from then on, also while no agent runs. */

@@ -1,11 +1,12 @@
 /** Holds the state of the manager process, and sends it to essaimd. */
 import { ManagerState } from '../../../proto/gen/local.ts'
+import { Waiters } from '../../base/waiters.ts'
 import type { MessageSink } from '../../manager/rpc/index.ts'
 
 /** A slow reader skips states: only the newest one matters. */
 export class StateBoard {
   #state: ManagerState
-  #wake = new Set<() => void>()
+  readonly #waiters = new Waiters()
 
   constructor() {
     this.#state = ManagerState.fromPartial({ pid: process.pid })
@@ -17,9 +18,7 @@ export class StateBoard {
 
   update(change: Partial<ManagerState>): void {
     this.#state = { ...this.#state, ...change }
-    const waiting = this.#wake
-    this.#wake = new Set()
-    for (const wake of waiting) wake()
+    this.#waiters.notify()
   }
 
   /** Sends the current state and then each newer one, until the signal aborts. */
@@ -27,23 +26,11 @@ export class StateBoard {
     let sent: ManagerState | undefined
     while (!signal.aborted) {
       if (sent === this.#state) {
-        await this.#change(signal)
+        await this.#waiters.next(() => true, signal).catch(() => undefined)
         continue
       }
       sent = this.#state
       await sink.write(sent)
     }
-  }
-
-  #change(signal: AbortSignal): Promise<void> {
-    return new Promise((resolve) => {
-      const wake = (): void => {
-        signal.removeEventListener('abort', wake)
-        this.#wake.delete(wake)
-        resolve()
-      }
-      this.#wake.add(wake)
-      signal.addEventListener('abort', wake, { once: true })
-    })
   }
 }

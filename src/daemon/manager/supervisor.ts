@@ -16,6 +16,7 @@ import { watchFolder } from '../../base/folder-watch.ts'
 import type { Logger } from '../../base/logger.ts'
 import { identify, isAlive, signalProcess, type ProcessIdentity } from '../../base/process-identity.ts'
 import { LocalManagerService, ManagerState } from '../../../proto/gen/local.ts'
+import { Waiters } from '../../base/waiters.ts'
 import { callUnary, openLocalChannel, serverStream } from '../../manager/rpc/index.ts'
 import type { ServiceDefinitionOf, RpcReply, RpcRequest } from '../../manager/rpc/contract.ts'
 import { writeManagerConfiguration, type ManagerConfiguration } from './configuration.ts'
@@ -57,6 +58,7 @@ export class ManagerSupervisor {
   readonly #components: SupervisorComponents
   readonly #options: SupervisorOptions
   readonly #listeners = new Set<(state: ManagerState | undefined) => void>()
+  readonly #waiters = new Waiters<ManagerState>()
   #channel: Client | undefined
   #state: ManagerState | undefined
   #process: ProcessIdentity | undefined
@@ -122,20 +124,8 @@ export class ManagerSupervisor {
 
   /** Resolves with the first matching state. Rejects with the signal's reason. */
   waitFor(matches: (state: ManagerState) => boolean, signal: AbortSignal): Promise<ManagerState> {
-    return new Promise((resolve, reject) => {
-      const finish = (settle: () => void): void => {
-        unsubscribe()
-        signal.removeEventListener('abort', onAbort)
-        settle()
-      }
-      const onAbort = (): void => finish(() => reject(signal.reason as Error))
-      const unsubscribe = this.onState((state) => {
-        if (state && matches(state)) finish(() => resolve(state))
-      })
-      if (signal.aborted) onAbort()
-      else if (this.#state && matches(this.#state)) finish(() => resolve(this.#state as ManagerState))
-      else signal.addEventListener('abort', onAbort, { once: true })
-    })
+    const state = this.#state
+    return state && !signal.aborted && matches(state) ? Promise.resolve(state) : this.#waiters.next(matches, signal)
   }
 
   call<M extends ServiceDefinitionOf[string]>(
@@ -350,6 +340,7 @@ export class ManagerSupervisor {
     if (this.#state === state) return
     this.#state = state
     for (const listener of this.#listeners) listener(state)
+    if (state) this.#waiters.notify(state)
   }
 }
 

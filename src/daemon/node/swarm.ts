@@ -15,7 +15,7 @@
  * `noticeManagers`, a removal of the node to `noticeRemoval`, and a replaced session to `noticeRival`.
  */
 import type { Client } from '@grpc/grpc-js'
-import { sleep } from '../../base/clock.ts'
+import { endsWithin } from '../../base/clock.ts'
 import { hasCode, type EssaimError } from '../../base/errors.ts'
 import { SerialQueue } from '../../base/lifecycle.ts'
 import type { CertificateNotice } from '../../../proto/gen/dispatcher.ts'
@@ -151,7 +151,7 @@ export class SwarmNode {
     this.#stopping.abort(new Error('essaimd stops'))
     const ended = this.#end(options.keepManager)
     if (options.withinMs === undefined) await ended
-    else await Promise.race([ended, sleep(this.#components.clock, options.withinMs)])
+    else await endsWithin(this.#components.clock, options.withinMs, ended)
   }
 
   async #end(keepManager: boolean): Promise<void> {

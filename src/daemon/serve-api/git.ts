@@ -7,9 +7,9 @@ import { readFields } from '../../api/fields/index.ts'
 import { NEWEST_API_VERSION } from '../../api/router.ts'
 import { readSpecs, toReleaseRequest } from '../../api/routes/releases.ts'
 import { messageOf } from '../../base/errors.ts'
-import { ReconcileLoop } from '../../base/reconcile-loop.ts'
 import type { Followers, GitComponents, StackReleases } from '../../git/index.ts'
 import type { Basics, NodePart } from '../node-part.ts'
+import { LeaderLoop } from '../node/leader-loop.ts'
 import { programFile } from '../paths.ts'
 import { createAdminDeps, type RouteParts } from './api-routes.ts'
 
@@ -18,40 +18,18 @@ interface GitNeeds extends Pick<GitComponents, 'control' | 'upload'> {
 }
 
 const RECONNECT_MS = 1_000
-/** A node that does not lead has nothing to do until that changes. */
-const IDLE_MS = 3_600_000
 
 export function createGitPart(basics: Basics, needs: GitNeeds): NodePart {
-  const { swarm } = needs.parts
-  let term: AbortController | undefined
-  const loop = new ReconcileLoop(basics, {
+  const loop = new LeaderLoop(basics, needs.parts.swarm, {
     failed: 'cannot follow repositories',
-    get periodMs() {
-      return term ? RECONNECT_MS : IDLE_MS
-    },
-    async round(stopped) {
-      if (term === undefined) return
-      // The call fails whenever the manager stops, so this is no warning.
-      await follow(basics, needs, AbortSignal.any([stopped, term.signal])).catch((error: unknown) =>
+    periodMs: RECONNECT_MS,
+    // The call fails whenever the manager stops, so this is no warning.
+    round: (signal) =>
+      follow(basics, needs, signal).catch((error: unknown) =>
         basics.logger.debug({ reason: messageOf(error) }, 'the work on repositories is interrupted'),
-      )
-    },
+      ),
   })
-  const followLeadership = (): void => {
-    const { manager, managerState } = swarm.status()
-    const isLeader = manager && managerState?.leaderNodeId === swarm.identity()?.nodeId
-    if (isLeader === (term !== undefined)) return
-    term?.abort(new Error('this manager is no longer the leader'))
-    term = isLeader ? new AbortController() : undefined
-    loop.kick()
-  }
-  return {
-    start() {
-      swarm.onManagerState(followLeadership)
-      followLeadership()
-    },
-    stop: () => loop.stop(),
-  }
+  return { start: () => loop.start(), stop: () => loop.stop() }
 }
 
 async function follow(basics: Basics, needs: GitNeeds, signal: AbortSignal): Promise<void> {

@@ -3,11 +3,11 @@ import { maintenanceRoutes } from '../../api/routes/maintenance.ts'
 import type { ControlClient } from '../../api/control-client.ts'
 import { isOpen } from '../../api-types/maintenance.ts'
 import { unavailable } from '../../base/errors.ts'
-import { ReconcileLoop } from '../../base/reconcile-loop.ts'
 import type { HttpProxy } from '../../ingress/index.ts'
 import type { ThisMachine } from '../../machines/index.ts'
 import type { Peers, StreamContext } from '../../peer/index.ts'
 import type { Basics, NodePart } from '../node-part.ts'
+import { LeaderLoop } from '../node/leader-loop.ts'
 import type { SwarmNode } from '../node/swarm.ts'
 import { PRODUCT_ROOT } from '../paths.ts'
 
@@ -40,28 +40,13 @@ export function createMachinesPart(
   const machine = (): Promise<ThisMachine> => (loaded ??= code().then(({ ThisMachine }) => new ThisMachine(own)))
   const nodeId = (): string => swarm.identity()?.nodeId ?? ''
   const leaderId = (): string => swarm.status().managerState?.leaderNodeId ?? ''
-  /** Aborts when this node stops leading. */
-  let term: AbortController | undefined
-  const loop = new ReconcileLoop(
-    { clock, logger },
-    { failed: 'cannot continue the upgrade or reboot', periodMs: IDLE_PERIOD_MS, round },
-  )
-  async function round(stopped: AbortSignal): Promise<void> {
-    if (term === undefined) return
-    const signal = AbortSignal.any([stopped, term.signal])
+  const failed = 'cannot continue the upgrade or reboot'
+  const loop = new LeaderLoop({ clock, logger }, swarm, { failed, periodMs: IDLE_PERIOD_MS, round })
+  async function round(signal: AbortSignal): Promise<void> {
     // The call fails whenever the manager has no majority, so this is no warning.
     const state = (await control.getCluster({ reference: '' }, signal).catch(() => undefined))?.maintenance?.state
     if (!isOpen(state) || state === 'trial') return
-    await (await code()).coordinate({ clock, control, peers }, signal).catch((error: unknown) => {
-      if (!signal.aborted) throw error
-    })
-  }
-  function follow(): void {
-    const isLeader = swarm.status().manager && leaderId() === nodeId()
-    if (isLeader === (term !== undefined)) return
-    term?.abort(new Error('this manager is no longer the leader'))
-    term = isLeader ? new AbortController() : undefined
-    loop.kick()
+    await (await code()).coordinate({ clock, control, peers }, signal)
   }
   peers.onCall('machine.order', async (order) => (await machine()).obey(order))
   peers.onCall('machine.wake', async () => {
@@ -73,10 +58,7 @@ export function createMachinesPart(
   )
   peers.onStream('machine.package', async (_, context) => (await machine()).sendInstalled(() => accept(context)))
   return {
-    start() {
-      swarm.onManagerState(follow)
-      follow()
-    },
+    start: () => loop.start(),
     async stop() {
       stopping.abort(unavailable('daemon-stopping', 'essaimd is stopping'))
       await loop.stop()

@@ -5,7 +5,6 @@ import { localNetworkRequest } from '../../api/convert/networks.ts'
 import { releaseBuildRoutes, type ReleaseBuildDeps } from '../../api/routes/release-builds.ts'
 import { messageOf } from '../../base/errors.ts'
 import { SerialQueue } from '../../base/lifecycle.ts'
-import { ReconcileLoop } from '../../base/reconcile-loop.ts'
 import type { NetworkPlane } from '../../overlay/index.ts'
 import { OPTION_INTER_CONTAINER } from '../../overlay/plan/model.ts'
 import type { PeerLayer } from '../../peer/index.ts'
@@ -13,6 +12,7 @@ import type { ImageComponents, ReleaseImageWork } from '../../release-images/ind
 import { readKept } from '../../release-images/kept-file.ts'
 import type { DiskCollection } from '../disk/collection.ts'
 import type { Basics, NodePart } from '../node-part.ts'
+import { LeaderLoop } from '../node/leader-loop.ts'
 import { createBlobSources } from '../node/node-routes.ts'
 import type { SwarmNode } from '../node/swarm.ts'
 import { otherNodes } from '../serve-api/api-routes.ts'
@@ -50,14 +50,14 @@ export function createReleaseImagesPart(
     blobSources: createBlobSources(peers, clock),
     withRoom: (work) => collection.withRoom(work),
     isolatedNetwork: () => networkChanges.run(() => ensureBuildNetwork(plane)),
-    onWorkEnded: () => leading.keep(),
+    onWorkEnded: () => keeping.kick(),
   }
   let loaded: Promise<ReleaseImageWork> | undefined
   const load: Load = () =>
     (loaded ??= import('../../release-images/index.ts').then(({ createReleaseImages }) =>
       createReleaseImages(components),
     ))
-  const leading = new Leading(components, swarm, load)
+  const { watching, keeping } = createLoops(components, swarm, load)
   serveCalls(peers, load)
   const upload: Upload = async (stack, tree, pack) => (await load()).trees.upload({ stack, tree }, pack)
   return {
@@ -70,11 +70,11 @@ export function createReleaseImagesPart(
     }),
     start() {
       images.protect(readKept(dataRoot))
-      swarm.onManagerState(() => leading.follow())
-      leading.follow()
+      watching.start()
+      keeping.start()
     },
     async stop() {
-      await leading.stop()
+      await Promise.all([watching.stop(), keeping.stop()])
       await (await loaded)?.builds.stop()
     },
     routes: releaseBuildRoutes({
@@ -110,75 +110,34 @@ function serveCalls(peers: PeerLayer, load: Load): void {
   peers.onStream('images.keep', async (_, context) => (await load()).images.keep(context))
 }
 
-/** Runs the coordinator and the keeper while this node is the leader. */
-class Leading {
-  readonly #components: ImageComponents
-  readonly #swarm: SwarmNode
-  readonly #load: Load
-  readonly #watching: ReconcileLoop
-  readonly #keeping: ReconcileLoop
-  /** Undefined while another node is the leader. */
-  #term: AbortController | undefined
-  /** After the last release is gone, the nodes still have to remove what it has left. */
-  #hasSeenReleases = false
-
-  constructor(components: ImageComponents, swarm: SwarmNode, load: Load) {
-    this.#components = components
-    this.#swarm = swarm
-    this.#load = load
-    const whileLeader = (run: (signal: AbortSignal) => Promise<void>) => async (stopped: AbortSignal) => {
-      const term = this.#term?.signal
-      if (term === undefined) return
+/** Returns the loops that run the coordinator and the keeper while this node is the leader. */
+function createLoops({ clock, logger, control }: ImageComponents, swarm: SwarmNode, load: Load) {
+  const createLoop = (periodMs: number, run: (signal: AbortSignal) => Promise<void>): LeaderLoop =>
+    new LeaderLoop({ clock, logger }, swarm, {
+      failed: 'cannot work on the images of releases',
+      periodMs,
       // The calls fail whenever the manager stops or has no majority, so this is no warning.
-      await run(AbortSignal.any([stopped, term])).catch((error: unknown) =>
-        components.logger.debug({ reason: messageOf(error) }, 'the work on the images of releases is interrupted'),
-      )
-    }
-    const failed = 'cannot work on the images of releases'
-    this.#watching = new ReconcileLoop(components, {
-      failed,
-      periodMs: RECONNECT_MS,
-      round: whileLeader((signal) => this.#watch(signal)),
+      round: (signal) =>
+        run(signal).catch((error: unknown) =>
+          logger.debug({ reason: messageOf(error) }, 'the work on the images of releases is interrupted'),
+        ),
     })
-    this.#keeping = new ReconcileLoop(components, {
-      failed,
-      periodMs: KEEP_PERIOD_MS,
-      round: whileLeader((signal) => this.#keep(signal)),
-    })
-  }
-
-  follow(): void {
-    const { manager, managerState } = this.#swarm.status()
-    const isLeader = manager && managerState?.leaderNodeId === this.#components.nodeId()
-    if (isLeader === (this.#term !== undefined)) return
-    this.#term?.abort(new Error('this manager is no longer the leader'))
-    this.#term = isLeader ? new AbortController() : undefined
-    this.#watching.kick()
-    this.#keeping.kick()
-  }
-
-  keep(): void {
-    this.#keeping.kick()
-  }
-
-  async stop(): Promise<void> {
-    await Promise.all([this.#watching.stop(), this.#keeping.stop()])
-  }
-
-  async #watch(signal: AbortSignal): Promise<void> {
+  const watching = createLoop(RECONNECT_MS, async (signal) => {
     let work: ReleaseImageWork | undefined
     try {
-      for await (const { works } of this.#components.control.watchImageWork({}, signal)) {
-        if (works.length > 0) work ??= await this.#load()
+      for await (const { works } of control.watchImageWork({}, signal)) {
+        if (works.length > 0) work ??= await load()
         work?.coordinator.follow(works)
       }
     } finally {
       await work?.coordinator.resign()
     }
-  }
-
-  async #keep(signal: AbortSignal): Promise<void> {
-    this.#hasSeenReleases ||= (await this.#components.control.listKeptImages({}, signal)).stacks.length > 0
-    if (this.#hasSeenReleases) await (await this.#load()).keeper.round(signal)
-  }
+  })
+  /** After the last release is gone, the nodes still have to remove what it has left. */
+  let hasSeenReleases = false
+  const keeping = createLoop(KEEP_PERIOD_MS, async (signal) => {
+    hasSeenReleases ||= (await control.listKeptImages({}, signal)).stacks.length > 0
+    if (hasSeenReleases) await (await load()).keeper.round(signal)
+  })
+  return { watching, keeping }
 }

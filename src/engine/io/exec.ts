@@ -1,7 +1,7 @@
 /** Runs additional processes in containers, for `docker exec` and health probes. */
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { sleep } from '../../base/clock.ts'
+import { endsWithin } from '../../base/clock.ts'
 import { conflict, EssaimError, invalidArgument, messageOf, notFound } from '../../base/errors.ts'
 import { newLocalId } from '../../base/ids.ts'
 import { OomScores } from '../lifecycle/oom-scores.ts'
@@ -260,10 +260,8 @@ export class ExecTable {
     const exec = this.#get(id)
     // Clients send the size as soon as they are connected, which may be before the terminal exists.
     if (exec.pid === 0 && exec.state !== 'ended') {
-      const enough = new AbortController()
-      const timeout = sleep(this.#context.options.clock, RESIZE_TIMEOUT_MS, enough.signal).catch(() => undefined)
-      await Promise.race([exec.began.promise, exec.done, timeout])
-      enough.abort()
+      const begun = Promise.race([exec.began.promise, exec.done])
+      await endsWithin(this.#context.options.clock, RESIZE_TIMEOUT_MS, begun)
     }
     if (exec.pid === 0 || exec.state === 'ended')
       throw conflict('exec-not-running', `Exec command ${id} is not running`)

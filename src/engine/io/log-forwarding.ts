@@ -3,7 +3,7 @@
  * starts, or when the daemon restarts.
  */
 import { join } from 'node:path'
-import { sleep } from '../../base/clock.ts'
+import { endsWithin } from '../../base/clock.ts'
 import { EssaimError, messageOf } from '../../base/errors.ts'
 import {
   chosenAttributes,
@@ -93,18 +93,9 @@ export class LogForwarding {
   async finish(containerId: string): Promise<void> {
     const forwarder = this.#forwarders.get(containerId)
     if (!forwarder) return
-    const early = new AbortController()
-    const timeout = sleep(this.#context.options.clock, LAST_LINES_TIMEOUT_MS, early.signal).then(
-      () => 'late' as const,
-      () => undefined,
-    )
-    const outcome = await Promise.race([forwarder.done, timeout])
-    early.abort()
-    if (outcome === 'late')
-      this.#context.options.logger.warn(
-        { container: containerId },
-        'container was removed before its last log lines were forwarded',
-      )
+    const { clock, logger } = this.#context.options
+    if (!(await endsWithin(clock, LAST_LINES_TIMEOUT_MS, forwarder.done)))
+      logger.warn({ container: containerId }, 'container was removed before its last log lines were forwarded')
     await forwarder.stop()
   }
 

@@ -2,6 +2,7 @@
 import { existsSync, mkdirSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
+import { endsWithin } from '../../base/clock.ts'
 import { applyEdits } from '../../runtime/cdi/index.ts'
 import { identify, type CreatedProcess, type CreateRequest } from '../../runtime/container/index.ts'
 import type { OciSpec } from '../../runtime/oci/runtime-spec.ts'
@@ -140,13 +141,9 @@ export class Launcher {
 
   /** Runs a launch when the launch limit allows it. A launch that hangs frees its slot after `LAUNCH_SLOT_MS`. */
   #withLaunchLimit(launch: () => Promise<CreatedProcess>): Promise<CreatedProcess> {
+    const { clock } = this.#context.options
     return new Promise((resolve, reject) => {
-      void this.#launches(async () => {
-        const over = Promise.withResolvers<undefined>()
-        const timer = this.#context.options.clock.after(LAUNCH_SLOT_MS, () => over.resolve(undefined))
-        await Promise.race([launch().then(resolve, reject), over.promise])
-        timer.clear()
-      })
+      void this.#launches(() => endsWithin(clock, LAUNCH_SLOT_MS, launch().then(resolve, reject)))
     })
   }
 }

@@ -1,7 +1,7 @@
 /** Pauses and unpauses containers. All processes of a paused container are frozen. */
 import { existsSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { sleep } from '../../base/clock.ts'
+import { endsWithin, sleep } from '../../base/clock.ts'
 import { conflict, deadlineExceeded, internalError } from '../../base/errors.ts'
 import { allOrNone, untilAborted } from '../../base/lifecycle.ts'
 import type { FreezerState } from '../../runtime/container/index.ts'
@@ -126,10 +126,7 @@ async function freezeDuring<T>(
  */
 async function awaitExecStarts(context: EngineContext, containers: readonly Container[]): Promise<void> {
   const starts = containers.flatMap(({ execStarts }) => [...execStarts])
-  const enough = new AbortController()
-  const timeout = sleep(context.options.clock, FREEZE_TIMEOUT_MS, enough.signal).catch(() => undefined)
-  await Promise.race([Promise.all(starts), timeout])
-  enough.abort()
+  await endsWithin(context.options.clock, FREEZE_TIMEOUT_MS, Promise.all(starts))
 }
 
 /** Ends a freeze of `whileFrozen`, also one that a killed daemon has left. A pause by a user stays. */

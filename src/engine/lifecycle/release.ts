@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import { sleep } from '../../base/clock.ts'
+import { endsWithin } from '../../base/clock.ts'
 import { messageOf } from '../../base/errors.ts'
 import { detachMount } from '../../runtime/container/index.ts'
 import { detach } from '../network/attachments.ts'
@@ -12,7 +12,10 @@ import { bundleFolder, cgroupOf, type EngineContext } from '../context.ts'
 import { networkKind } from '../network/networks.ts'
 import { unmountSources } from '../files/volumes.ts'
 
-/** Time limit for the end of commands. conmon reports it at once, unless the machine is heavily overloaded. */
+/**
+ * Time limit for the end of the commands of `docker exec`, which create files in the bundle while they start. conmon
+ * reports their end at once, but a blocked command must not delay the report of the container's end.
+ */
 const COMMANDS_TIMEOUT_MS = 5_000
 
 /**
@@ -42,7 +45,7 @@ export async function releaseRun(
     unmounted,
     unmountSources(options.volumes, container),
     // Delete the bundle only after `forget`, which runs the container's OCI hooks in that folder.
-    Promise.allSettled([withTimeLimit(context, commandsEnded()), forgotten]).then(() =>
+    Promise.allSettled([endsWithin(options.clock, COMMANDS_TIMEOUT_MS, commandsEnded()), forgotten]).then(() =>
       rm(bundle, { recursive: true, force: true }),
     ),
     forgotten,
@@ -54,17 +57,6 @@ export async function releaseRun(
         'cannot release a resource of an exited container',
       )
   }
-}
-
-/**
- * Waits for the commands of `docker exec` to end, because a command that is starting creates files in the bundle. The
- * wait is limited, so that a blocked command does not delay the report of the container's end.
- */
-async function withTimeLimit(context: EngineContext, commandsEnded: Promise<void>): Promise<void> {
-  const late = new AbortController()
-  const timeout = sleep(context.options.clock, COMMANDS_TIMEOUT_MS, late.signal).catch(() => undefined)
-  await Promise.race([commandsEnded, timeout])
-  late.abort()
 }
 
 async function releaseNetwork(context: EngineContext, container: Container): Promise<void> {

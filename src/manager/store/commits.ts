@@ -1,17 +1,13 @@
 /** Notifies the subscribers of commits: synchronous listeners, watches, and callers that wait for an index. */
 import { resourceExhausted } from '../../base/errors.ts'
+import { Waiters } from '../../base/waiters.ts'
 import type { Change, Commit, ObjectKind, Watch, WatchOptions } from './contract.ts'
 import { DEFAULT_WATCH_BOUND } from './limits.ts'
-
-interface Waiter {
-  readonly index: number
-  resolve(): void
-}
 
 export class Commits {
   readonly #listeners = new Set<(commit: Commit) => void>()
   readonly #watches = new Set<CommitQueue>()
-  #waiters: Waiter[] = []
+  readonly #waiters = new Waiters<number>()
 
   get hasSubscribers(): boolean {
     return this.#listeners.size > 0 || this.#watches.size > 0
@@ -37,32 +33,11 @@ export class Commits {
       for (const listener of this.#listeners) listener(commit)
       for (const watch of this.#watches) watch.push(commit)
     }
-    if (this.#waiters.length === 0) return
-    const due = this.#waiters.filter((waiter) => waiter.index <= index)
-    this.#waiters = this.#waiters.filter((waiter) => waiter.index > index)
-    for (const waiter of due) waiter.resolve()
+    this.#waiters.notify(index)
   }
 
-  waitFor(index: number, signal?: AbortSignal): Promise<void> {
-    return new Promise((resolve, reject) => {
-      if (signal?.aborted === true) {
-        reject(signal.reason as Error)
-        return
-      }
-      const waiter: Waiter = {
-        index,
-        resolve() {
-          signal?.removeEventListener('abort', onAbort)
-          resolve()
-        },
-      }
-      const onAbort = (): void => {
-        this.#waiters = this.#waiters.filter((other) => other !== waiter)
-        reject(signal?.reason as Error)
-      }
-      this.#waiters.push(waiter)
-      signal?.addEventListener('abort', onAbort, { once: true })
-    })
+  waitFor(index: number, signal?: AbortSignal): Promise<unknown> {
+    return this.#waiters.next((applied) => applied >= index, signal)
   }
 }
 

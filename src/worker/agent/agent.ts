@@ -18,7 +18,7 @@ import type {
   HeartbeatReply,
 } from '../../../proto/gen/dispatcher.ts'
 import type { Node, NodeDescription } from '../../../proto/gen/objects.ts'
-import { sleep, type Clock, type Timer } from '../../base/clock.ts'
+import { endsWithin, sleep, type Clock, type Timer } from '../../base/clock.ts'
 import { messageOf } from '../../base/errors.ts'
 import { FEATURE_LEVEL } from '../../base/feature-level.ts'
 import type { Logger } from '../../base/logger.ts'
@@ -131,12 +131,7 @@ export class Agent {
     if (session === undefined || session.sessionId === '') return
     this.#stopped.abort(new Error('the agent is stopping'))
     session.send({ $case: 'restartNotice', value: { graceMs } })
-    const over = new AbortController()
-    await Promise.race([
-      this.#loop,
-      sleep(this.#components.clock, RESTART_NOTICE_MS, over.signal).catch(() => undefined),
-    ])
-    over.abort()
+    await endsWithin(this.#components.clock, RESTART_NOTICE_MS, this.#loop)
   }
 
   async stop(): Promise<void> {

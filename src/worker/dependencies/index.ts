@@ -5,6 +5,7 @@
  * When a manager withdraws an object, it is removed at once.
  */
 import type { Config, Secret, Task } from '../../../proto/gen/objects.ts'
+import { Waiters } from '../../base/waiters.ts'
 
 export interface TaskDependencies {
   readonly secrets: ReadonlyMap<string, Secret>
@@ -15,13 +16,13 @@ export class DependencyStore {
   #secrets: ReadonlyMap<string, Secret> = new Map()
   #configs: ReadonlyMap<string, Config> = new Map()
   readonly #withoutAuth = new Set<string>()
-  readonly #waiting = new Set<() => void>()
+  readonly #waiters = new Waiters()
 
   /** Replaces all secrets and configs. */
   replace(secrets: ReadonlyMap<string, Secret>, configs: ReadonlyMap<string, Config>): void {
     this.#secrets = secrets
     this.#configs = configs
-    this.#wake()
+    this.#waiters.notify()
   }
 
   /** Marks tasks whose registry credentials were not stored and are missing after a restart. */
@@ -31,11 +32,7 @@ export class DependencyStore {
 
   /** Marks a task as complete: a manager has sent it with its credentials. */
   taskConfirmed(taskId: string): void {
-    if (this.#withoutAuth.delete(taskId)) this.#wake()
-  }
-
-  #wake(): void {
-    for (const wake of [...this.#waiting]) wake()
+    if (this.#withoutAuth.delete(taskId)) this.#waiters.notify()
   }
 
   /** Resolves with all secrets and configs of the task. Waits until they are here. */
@@ -43,50 +40,19 @@ export class DependencyStore {
     const container = task.spec?.runtime?.$case === 'container' ? task.spec.runtime.value : undefined
     const secretIds = (container?.secrets ?? []).map((reference) => reference.objectId)
     const configIds = (container?.configs ?? []).map((reference) => reference.objectId)
-    await this.#until(
+    await this.#waiters.until(
       () => secretIds.every((id) => this.#secrets.has(id)) && configIds.every((id) => this.#configs.has(id)),
       signal,
     )
-    const secrets = new Map<string, Secret>()
-    for (const id of secretIds) {
-      const secret = this.#secrets.get(id)
-      if (secret !== undefined) secrets.set(id, secret)
-    }
-    const configs = new Map<string, Config>()
-    for (const id of configIds) {
-      const config = this.#configs.get(id)
-      if (config !== undefined) configs.set(id, config)
-    }
-    return { secrets, configs }
+    return { secrets: select(this.#secrets, secretIds), configs: select(this.#configs, configIds) }
   }
 
   /** Resolves when the task's registry credentials are here, or at once if it has none. */
   authKnown(taskId: string, signal: AbortSignal): Promise<void> {
-    return this.#until(() => !this.#withoutAuth.has(taskId), signal)
+    return this.#waiters.until(() => !this.#withoutAuth.has(taskId), signal)
   }
+}
 
-  #until(condition: () => boolean, signal: AbortSignal): Promise<void> {
-    if (condition()) return Promise.resolve()
-    return new Promise((resolve, reject) => {
-      const done = (): void => {
-        this.#waiting.delete(check)
-        signal.removeEventListener('abort', onAbort)
-      }
-      const check = (): void => {
-        if (!condition()) return
-        done()
-        resolve()
-      }
-      const onAbort = (): void => {
-        done()
-        reject(signal.reason as Error)
-      }
-      if (signal.aborted) {
-        onAbort()
-        return
-      }
-      this.#waiting.add(check)
-      signal.addEventListener('abort', onAbort, { once: true })
-    })
-  }
+function select<T>(all: ReadonlyMap<string, T>, ids: readonly string[]): ReadonlyMap<string, T> {
+  return new Map(ids.flatMap((id) => (all.has(id) ? [[id, all.get(id) as T]] : [])))
 }

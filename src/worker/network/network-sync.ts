@@ -5,6 +5,7 @@
  * with each session.
  */
 import type { Clock } from '../../base/clock.ts'
+import { Waiters } from '../../base/waiters.ts'
 import type { ClusterNetworkState, NetworkPlane } from '../../overlay/contract.ts'
 import type { AssignedItems } from '../state/assignment-set.ts'
 import { watchedPeers, clusterState, withoutNodes, type NodeNetworkFacts } from './cluster-state.ts'
@@ -24,7 +25,7 @@ export class NetworkSync {
   /** The state that the managers have assigned. */
   #state: ClusterNetworkState | undefined
   #closed = false
-  readonly #waiting = new Set<{ readonly generation: number; resolve(): void }>()
+  readonly #waiters = new Waiters()
   #generation: number
   #programmedGeneration: number
   #outstanding: Outstanding[] = []
@@ -116,26 +117,7 @@ export class NetworkSync {
   /** Resolves when the kernel has all states that were applied so far. */
   settled(signal: AbortSignal): Promise<void> {
     const generation = this.#generation
-    if (this.#programmedGeneration >= generation) return Promise.resolve()
-    return new Promise((resolve, reject) => {
-      if (signal.aborted) {
-        reject(signal.reason as Error)
-        return
-      }
-      const waiter = {
-        generation,
-        resolve: () => {
-          signal.removeEventListener('abort', onAbort)
-          resolve()
-        },
-      }
-      const onAbort = (): void => {
-        this.#waiting.delete(waiter)
-        reject(signal.reason as Error)
-      }
-      signal.addEventListener('abort', onAbort, { once: true })
-      this.#waiting.add(waiter)
-    })
+    return this.#waiters.until(() => this.#programmedGeneration >= generation, signal)
   }
 
   /** Removes the cluster's networks, because the node leaves the cluster. */
@@ -157,11 +139,7 @@ export class NetworkSync {
       sequence = Math.max(sequence, this.#outstanding.shift()?.sequence ?? 0)
     }
     this.#report(sequence)
-    for (const waiter of [...this.#waiting]) {
-      if (waiter.generation > generation) continue
-      this.#waiting.delete(waiter)
-      waiter.resolve()
-    }
+    this.#waiters.notify()
   }
 
   #report(sequence: number): void {

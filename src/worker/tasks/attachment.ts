@@ -2,19 +2,20 @@
  * Handles tasks of containers that users started on an attachable network. These tasks only hold an address, so there
  * is no process to run.
  */
+import { Waiters } from '../../base/waiters.ts'
 import type { TaskController, TaskLogEntry } from '../executor/contract.ts'
 
 /** Tracks which of these tasks have their network in the kernel. */
 export class AttachmentTasks {
   readonly #ready = new Set<string>()
-  readonly #waiting = new Map<string, () => void>()
+  readonly #waiters = new Waiters()
 
   controller(taskId: string, networkSettled: (signal: AbortSignal) => Promise<void>): TaskController {
     return {
       prepare: async (signal) => {
         await networkSettled(signal)
         this.#ready.add(taskId)
-        this.#waiting.get(taskId)?.()
+        this.#waiters.notify()
       },
       start: () => Promise.resolve(),
       // Never resolves. When the user's container ends, `NetworkAttachments` asks a manager to remove the task.
@@ -34,23 +35,6 @@ export class AttachmentTasks {
 
   /** Resolves when the kernel has the task's network. Rejects with the signal's reason. */
   ready(taskId: string, signal: AbortSignal): Promise<void> {
-    if (this.#ready.has(taskId)) return Promise.resolve()
-    return new Promise((resolve, reject) => {
-      const done = (): void => {
-        this.#waiting.delete(taskId)
-        signal.removeEventListener('abort', onAbort)
-        resolve()
-      }
-      const onAbort = (): void => {
-        this.#waiting.delete(taskId)
-        reject(signal.reason as Error)
-      }
-      if (signal.aborted) {
-        onAbort()
-        return
-      }
-      signal.addEventListener('abort', onAbort, { once: true })
-      this.#waiting.set(taskId, done)
-    })
+    return this.#waiters.until(() => this.#ready.has(taskId), signal)
   }
 }
