@@ -5,6 +5,7 @@
  * Source: Docker's build documentation, "dockerignore files".
  */
 import { Allowance } from '../base/allowance.ts'
+import { splitCleanPath } from '../base/clean-path.ts'
 import { invalidArgument } from '../base/errors.ts'
 import { Glob } from '../base/glob.ts'
 
@@ -88,7 +89,8 @@ function parsePattern(line: string): readonly Pattern[] {
   if (line.startsWith('#')) return []
   const text = line.trim()
   const keeps = text.startsWith('!')
-  const pattern = cleaned(keeps ? text.slice(1).trim() : text)
+  // The root itself cannot be excluded.
+  const pattern = splitCleanPath(keeps ? text.slice(1).trim() : text).join('/')
   return pattern === '' ? [] : [{ keeps, pattern }]
 }
 
@@ -100,14 +102,4 @@ function toRule({ keeps, pattern }: Pattern): Rule {
     keeps,
     root: (wild === -1 ? named : named.slice(0, wild)).join('/'),
   }
-}
-
-/** Normalises a pattern: `./a//b/../c/` becomes `a/c`. The root itself cannot be excluded. */
-function cleaned(pattern: string): string {
-  const parts: string[] = []
-  for (const part of pattern.split('/')) {
-    if (part === '..') parts.pop()
-    else if (part !== '' && part !== '.') parts.push(part)
-  }
-  return parts.join('/')
 }

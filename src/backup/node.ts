@@ -1,7 +1,7 @@
 /** The work that any node does: it saves its volumes and images, and restores volumes. */
 import assert from 'node:assert/strict'
 import { DumpReader } from '../../proto/gen/backup.ts'
-import { EssaimError, failedPrecondition, unavailable } from '../base/errors.ts'
+import { failedPrecondition, hasClass, unavailable } from '../base/errors.ts'
 import type { StrayData } from '../base/volume-notices.ts'
 import type { PeerContext, Peers, RequestOf } from '../peer/index.ts'
 import type { ImageService } from '../runtime/image/index.ts'
@@ -140,7 +140,7 @@ async function askManagers(peers: Peers, request: RequestOf<'backup.restore'>, s
     try {
       return await peers.call(nodeId, 'backup.restore', request, { signal, timeoutMs: MANAGER_TIMEOUT_MS })
     } catch (error) {
-      if (!(error instanceof EssaimError) || error.class !== 'unavailable') throw error
+      if (!hasClass(error, 'unavailable')) throw error
       last = error
     }
   }

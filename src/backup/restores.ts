@@ -4,7 +4,7 @@ import type { BackupChoice, BackupSettings, Volume } from '../../proto/gen/objec
 import type { RestoredVolume } from '../api-types/backups.ts'
 import type { ControlClient } from '../peer/control-client.ts'
 import { sleep, type Clock } from '../base/clock.ts'
-import { EssaimError, failedPrecondition, notFound, permissionDenied } from '../base/errors.ts'
+import { failedPrecondition, hasClass, notFound, permissionDenied } from '../base/errors.ts'
 import { KeyedQueue } from '../base/lifecycle.ts'
 import type { PeerContext, ReplyOf, RequestOf, StreamContext } from '../peer/index.ts'
 import { derivePassword } from './keys.ts'
@@ -65,7 +65,7 @@ async function awaitVolume(
       if (volume && isDone(volume)) return volume
     } catch (error) {
       // A change of the leader does not end the restore.
-      if (!(error instanceof EssaimError) || error.class !== 'unavailable') throw error
+      if (!hasClass(error, 'unavailable')) throw error
     }
     await sleep(clock, POLL_MS, signal)
   }

@@ -92,11 +92,40 @@ export function hasCode(thrown: unknown, code: string): thrown is EssaimError {
   return thrown instanceof EssaimError && thrown.code === code
 }
 
+/** Returns true for an `EssaimError` of one of these classes. */
+export function hasClass(thrown: unknown, ...classes: readonly ErrorClass[]): thrown is EssaimError {
+  return thrown instanceof EssaimError && classes.includes(thrown.class)
+}
+
+/** For `catch`: turns an error of the class `not-found` into undefined, and throws all others. */
+export function ignoreNotFound(thrown: unknown): undefined {
+  if (!hasClass(thrown, 'not-found')) throw thrown
+  return undefined
+}
+
 /** Returns the `code` of a Node system error (`ENOENT`), or undefined for other values. */
 export function systemErrorCode(thrown: unknown): string | undefined {
   if (!(thrown instanceof Error) || !('code' in thrown)) return undefined
   return typeof thrown.code === 'string' ? thrown.code : undefined
 }
+
+/** Returns what `act` returns, or undefined if it throws a system error with one of these codes. */
+export function unlessErrno<T>(codes: readonly string[], act: () => T): T | undefined {
+  try {
+    return act()
+  } catch (error) {
+    if (codes.includes(systemErrorCode(error) ?? '')) return undefined
+    throw error
+  }
+}
+
+/** For `catch`: turns a system error with one of these codes into undefined, and throws all others. */
+export const ignoreErrno =
+  (...codes: readonly string[]) =>
+  (thrown: unknown): undefined => {
+    if (!codes.includes(systemErrorCode(thrown) ?? '')) throw thrown
+    return undefined
+  }
 
 /** Returns the error with its subject, such as `service shop_web`, before the message. Other values stay as they are. */
 export function withSubject(subject: string, error: unknown): unknown {

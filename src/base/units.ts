@@ -63,3 +63,28 @@ export function formatSize(bytes: number): string {
 
 /** Formats milliseconds since the epoch in RFC 3339: `2027-01-31T03:00:00.000Z`. */
 export const formatRfc3339 = (ms: number): string => new Date(ms).toISOString()
+
+const MINUTE = 60
+const HOUR = 60 * MINUTE
+const DAY = 24 * HOUR
+const WEEK = 7 * DAY
+const MONTH = 30 * DAY
+const YEAR = 365 * DAY
+
+/** Formats a duration as `docker ps` does: "About a minute", "3 hours". */
+export function humanDuration(seconds: number): string {
+  const whole = (unit: number): string => String(Math.floor(seconds / unit))
+  if (seconds < 1) return 'Less than a second'
+  if (seconds < 2) return '1 second'
+  if (seconds < MINUTE) return `${whole(1)} seconds`
+  if (seconds < 2 * MINUTE) return 'About a minute'
+  if (seconds < HOUR) return `${whole(MINUTE)} minutes`
+  const hours = Math.round(seconds / HOUR)
+  if (hours <= 1) return 'About an hour'
+  if (hours < 48) return `${String(hours)} hours`
+  const rounded = hours * HOUR
+  if (rounded < 2 * WEEK) return `${Math.floor(rounded / DAY)} days`
+  if (rounded < 2 * MONTH) return `${Math.floor(rounded / WEEK)} weeks`
+  if (rounded < 2 * YEAR) return `${Math.floor(rounded / MONTH)} months`
+  return `${whole(YEAR)} years`
+}

@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import type { Readable } from 'node:stream'
 import { setImmediate } from 'node:timers/promises'
 import type { Allowance } from '../base/allowance.ts'
+import { resolvePath } from '../base/clean-path.ts'
 import { invalidArgument, permissionDenied } from '../base/errors.ts'
 import type { HostConfig, Mount } from '../api-types/containers.ts'
 import type { ImageConfig, OciPlatform } from '../api-types/images.ts'
@@ -15,7 +16,6 @@ import {
   DEFAULT_SHELL,
   expandWord,
   instructionAllowance,
-  joinedPath,
   readMount,
   type BuildArguments,
   type ConfigInstruction,
@@ -221,7 +221,7 @@ export class StageRun {
         `When using ${name} with more than one source file, the destination must be a directory and end with a /`,
       )
     const target =
-      `${joinedPath(this.#config.WorkingDir ?? '/', destination).replace(/\/$/, '')}${isFolder ? '/' : ''}` || '/'
+      `${resolvePath(this.#config.WorkingDir ?? '/', destination).replace(/\/$/, '')}${isFolder ? '/' : ''}` || '/'
     const owner = expand(instruction.owner)
     const mode = parseMode(expand(instruction.mode))
     const flags = [
@@ -316,7 +316,7 @@ export class StageRun {
     const mounts: RunMount[] = []
     for (const text of instruction.mounts) {
       const mount = readMount(expand(text), mounts.filter(({ type }) => type === 'ssh').length)
-      mounts.push({ ...mount, target: joinedPath(this.#config.WorkingDir ?? '/', mount.target) })
+      mounts.push({ ...mount, target: resolvePath(this.#config.WorkingDir ?? '/', mount.target) })
     }
     return mounts
   }

@@ -1,9 +1,10 @@
 /** Converts `build`. Follows compose-spec, build.md. */
 import { IgnoreRules } from '../api-types/dockerignore.ts'
 import type { ReleaseBuild } from '../api-types/releases.ts'
+import { resolvePath } from '../base/clean-path.ts'
 import { taggedImage } from '../syntax/image-reference.ts'
 import type { Conversion } from './conversion.ts'
-import { isRemote, readText, resolve } from './files.ts'
+import { isRemote, readText } from './files.ts'
 import { valueOf } from './interpolate.ts'
 import { buildOf, listed, parseHosts, parsePairs } from './merge.ts'
 import { hostPath } from './mounts.ts'
@@ -82,8 +83,8 @@ function toBuild(conversion: Conversion, place: string, build: Tree, path: strin
     conversion.refuse(`${place}.dockerfile_inline`, 'cannot be combined with dockerfile; remove one of them')
   const candidates = build['dockerfile'] ? [String(build['dockerfile'])] : ['Dockerfile', 'dockerfile']
   const existing = (paths: readonly string[]): string | undefined =>
-    paths.map((each) => resolve(path, each)).find((each) => folder.read(each) !== undefined)
-  const dockerfile = existing(candidates) ?? resolve(path, candidates[0] ?? '')
+    paths.map((each) => resolvePath(path, each)).find((each) => folder.read(each) !== undefined)
+  const dockerfile = existing(candidates) ?? resolvePath(path, candidates[0] ?? '')
   const ignoreFile = existing([...(inline === undefined ? [`${dockerfile}.dockerignore`] : []), '.dockerignore'])
   const ignore = ignoreFile === undefined ? '' : readText(folder, ignoreFile)
   const without = listSecretFiles(conversion)

@@ -4,8 +4,9 @@
  */
 import { isMap, isNode, isPair, isScalar, isSeq, LineCounter, parseDocument, visit } from 'yaml'
 import type { Document, Node, ScalarTag } from 'yaml'
+import { resolvePath } from '../base/clean-path.ts'
 import { invalidArgument } from '../base/errors.ts'
-import { readText, resolve, type ComposeFolder } from './files.ts'
+import { readText, type ComposeFolder } from './files.ts'
 import { formatPlace, interpolate, interpolateTree, type Environment, type Path } from './interpolate.ts'
 import { withoutPath, type Tree } from './merge.ts'
 import { checkShape, isRecord } from './schema.ts'
@@ -84,7 +85,7 @@ export function readDocument(file: string, options: DocumentOptions): ComposeDoc
     options.skipInterpolation === true ? parsed : (interpolateTree(parsed, expand) as Tree),
   )
   checkShape(withoutMarked(tree, marks.reset), where)
-  const path = file === '-' ? undefined : resolve(options.folder.workingDir, file)
+  const path = file === '-' ? undefined : resolvePath(options.folder.workingDir, file)
   return { file, path, text, where, unset, tree, ...marks }
 }
 

@@ -1,4 +1,5 @@
 /** The files that a Compose file may refer to, and their paths. Paths have the form of Linux. */
+import { resolvePath } from '../base/clean-path.ts'
 import { invalidArgument } from '../base/errors.ts'
 import { errorAt } from './errors.ts'
 
@@ -26,7 +27,7 @@ export type FolderEntry =
  * @throws invalid-argument `compose-file` if the file does not exist
  */
 export function readBytes(folder: ComposeFolder, path: string, place?: string): Uint8Array {
-  const content = folder.read(resolve(folder.workingDir, path))
+  const content = folder.read(resolvePath(folder.workingDir, path))
   if (content !== undefined) return content
   const problem = `open ${path}: no such file or directory`
   throw place === undefined ? invalidArgument('compose-file', problem) : errorAt(place, `${place}: ${problem}`)
@@ -38,18 +39,8 @@ export function readText(folder: ComposeFolder, path: string, place?: string): s
 
 export const isAbsolute = (path: string): boolean => path.startsWith('/')
 
-/** Returns an absolute path without `.` and `..`. `base` must be absolute. */
-export function resolve(base: string, path: string): string {
-  const names: string[] = []
-  for (const name of (isAbsolute(path) ? path : `${base}/${path}`).split('/')) {
-    if (name === '..') names.pop()
-    else if (name !== '' && name !== '.') names.push(name)
-  }
-  return `/${names.join('/')}`
-}
-
 /** Returns the folder of an absolute path. */
-export const dirname = (path: string): string => resolve(path, '..')
+export const dirname = (path: string): string => resolvePath(path, '..')
 
 export const basename = (path: string): string => path.slice(path.lastIndexOf('/') + 1)
 

@@ -1,7 +1,8 @@
 /** Finds the Compose file of a project when the user names none. */
+import { resolvePath } from '../base/clean-path.ts'
 import { invalidArgument } from '../base/errors.ts'
 import type { DocumentOptions } from './document.ts'
-import { dirname, relative, resolve } from './files.ts'
+import { dirname, relative } from './files.ts'
 
 /** In Docker Compose's order of preference. */
 const NAMES = ['compose.yaml', 'compose.yml', 'docker-compose.yml', 'docker-compose.yaml']
@@ -22,7 +23,7 @@ export function findComposeFiles({ folder, environment }: DocumentOptions): {
   for (let at = folder.workingDir; ; at = dirname(at)) {
     const existing = (names: readonly string[]): readonly string[] =>
       names
-        .map((name) => resolve(at, name))
+        .map((name) => resolvePath(at, name))
         .filter((path) => folder.read(path) !== undefined)
         .map((path) => relative(folder.workingDir, path).replace(/^\.\//, ''))
     const [file, ...others] = existing(NAMES)

@@ -4,10 +4,11 @@
  *
  * Follows compose-spec: 13-merge.md, 14-include.md, 05-services.md (extends).
  */
+import { resolvePath } from '../base/clean-path.ts'
 import { invalidArgument } from '../base/errors.ts'
 import { readDocument, type ComposeDocument, type DocumentOptions } from './document.ts'
 import { parseEnvFile } from './env-file.ts'
-import { dirname, isAbsolute, isRemote, readText, relative, resolve, type ComposeFolder } from './files.ts'
+import { dirname, isAbsolute, isRemote, readText, relative, type ComposeFolder } from './files.ts'
 import { findComposeFiles } from './find.ts'
 import { valueOf, type Environment, type Path } from './interpolate.ts'
 import { mergeTrees, withoutDuplicates, withoutPath, type Tree } from './merge.ts'
@@ -45,7 +46,7 @@ export function loadComposeFiles(named: readonly string[], options: ComposeLoadO
   const { files, notes } = named.length > 0 ? { files: named, notes: [] } : findComposeFiles(options)
   const [first = '-'] = files
   const { folder, stackVariables = {} } = options
-  const workingDir = first === '-' ? folder.workingDir : dirname(resolve(folder.workingDir, first))
+  const workingDir = first === '-' ? folder.workingDir : dirname(resolvePath(folder.workingDir, first))
   const environment = withEnvFiles({ folder, environment: { ...options.environment, ...stackVariables } }, workingDir)
   const origins: Origin[] = []
   const whole = withoutIncludes(loadTogether(files, { ...options, environment, workingDir, depth: 0, origins }))
@@ -84,7 +85,7 @@ function withEnvFiles(
   workingDir: string,
   paths?: readonly string[],
 ): Environment {
-  const files = paths ?? [resolve(workingDir, '.env')].filter((path) => folder.read(path) !== undefined)
+  const files = paths ?? [resolvePath(workingDir, '.env')].filter((path) => folder.read(path) !== undefined)
   const fromFiles: Record<string, string> = {}
   for (const path of files)
     Object.assign(fromFiles, parseEnvFile(readText(folder, path), path, { ...fromFiles, ...environment }))
@@ -150,7 +151,7 @@ function extended({ name, heir, document, loading, depth }: Extending): unknown 
   const base = isRecord(reference) ? reference : { service: reference }
   const [otherName, otherFile] = [parseText(base['service']), parseText(base['file'])]
   if (otherName === undefined) throw refuse('.extends needs the name of a service')
-  const path = otherFile === undefined ? undefined : resolve(loading.workingDir, otherFile)
+  const path = otherFile === undefined ? undefined : resolvePath(loading.workingDir, otherFile)
   const other = path === undefined ? document : read(path, loading)
   if (!Object.hasOwn(tree(other.tree['services']), otherName))
     throw refuse(`.extends: service "${otherName}" not found in ${other.file}`)
@@ -182,15 +183,15 @@ function included(file: string, own: Tree, loading: Loading): Tree {
 }
 
 function includedTree(file: string, entry: Tree, loading: Loading): Tree {
-  const paths = (parseList(entry['path']) ?? []).map((path) => resolve(loading.workingDir, path))
+  const paths = (parseList(entry['path']) ?? []).map((path) => resolvePath(loading.workingDir, path))
   const [first] = paths
   if (first === undefined) throw invalidArgument('compose-file', `${file}: include needs a path`)
   const folder = parseText(entry['project_directory'])
-  const workingDir = folder === undefined ? dirname(first) : resolve(loading.workingDir, folder)
+  const workingDir = folder === undefined ? dirname(first) : resolvePath(loading.workingDir, folder)
   const environment = withEnvFiles(
     loading,
     workingDir,
-    parseList(entry['env_file'])?.map((path) => resolve(loading.workingDir, path)),
+    parseList(entry['env_file'])?.map((path) => resolvePath(loading.workingDir, path)),
   )
   return treeFrom(
     { from: workingDir, to: loading.workingDir },
@@ -234,7 +235,7 @@ interface Move {
 
 /** A relative path stays relative, because that makes it a path of the project, and not one of the nodes. */
 const moved = ({ from, to }: Move, path: string): string =>
-  isAbsolute(path) || path.startsWith('~') ? path : relative(to, resolve(from, path))
+  isAbsolute(path) || path.startsWith('~') ? path : relative(to, resolvePath(from, path))
 
 /** The default context of an included service is the folder of its file. That of an extended service is not. */
 const withContext = (service: Tree): Tree =>

@@ -2,9 +2,10 @@
  * Converts a compose file to its long form, as `docker stack config` prints it. Short forms are expanded, keys are in
  * Docker's order, and empty values are omitted. Follows docker/cli, cli/compose/types.
  */
+import { resolvePath } from '../base/clean-path.ts'
 import { splitWords } from '../syntax/words.ts'
 import { formatDuration } from '../base/units.ts'
-import { resolve, type ComposeFolder } from './files.ts'
+import type { ComposeFolder } from './files.ts'
 import type { ComposeFile } from './load.ts'
 import { parseHosts, parsePairs } from './merge.ts'
 import { hostPath, toLongVolume } from './mounts.ts'
@@ -18,7 +19,7 @@ type Change = (value: unknown, place: string) => unknown
 /** Returns the long form of a compose file. */
 export function longForm(project: ComposeFile): Tree {
   const { tree: whole, folder } = project
-  const file: Change = (value) => resolve(folder.workingDir, String(value))
+  const file: Change = (value) => resolvePath(folder.workingDir, String(value))
   const services = Object.fromEntries(
     sortedEntries(tree(whole['services'])).map(([name, service]) => [
       name,

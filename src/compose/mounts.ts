@@ -2,7 +2,8 @@
  * Converts `volumes` and `tmpfs` of a service to mounts of the Engine API. Follows docker/cli,
  * cli/compose/convert/volume.go.
  */
-import { resolve, type ComposeFolder } from './files.ts'
+import { resolvePath } from '../base/clean-path.ts'
+import type { ComposeFolder } from './files.ts'
 import { errorAt } from './errors.ts'
 import { isRecord } from './schema.ts'
 import { nameOf, NAMESPACE_LABEL } from './names.ts'
@@ -64,7 +65,7 @@ function shortVolume(text: string): Tree {
 }
 
 export function hostPath(source: string, folder: ComposeFolder): string {
-  return resolve(
+  return resolvePath(
     folder.workingDir,
     source.replace(/^~/, () => folder.home),
   )

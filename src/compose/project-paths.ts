@@ -3,9 +3,10 @@
  * folders travel with the release, and a folder for new data becomes a volume. Data is never replaced silently.
  */
 import { PLACEHOLDER_FILES, type ShippedPath } from '../api-types/releases.ts'
+import { resolvePath } from '../base/clean-path.ts'
 import type { Upload } from './builds.ts'
 import type { Conversion } from './conversion.ts'
-import { basename, isAbsolute, relative, resolve, type FolderEntry } from './files.ts'
+import { basename, isAbsolute, relative, type FolderEntry } from './files.ts'
 import { listed } from './merge.ts'
 import { hostPath, toLongVolume } from './mounts.ts'
 import { nameOf } from './names.ts'
@@ -41,7 +42,7 @@ const DATA_FILE = /(\.(db|sqlite3?|rdb|aof|duckdb)|^acme\.json)$/i
 const LIKE_A_FILE =
   /\.(conf|cfg|cnf|config|ini|env|json|toml|xml|ya?ml|properties|pem|crt|key|sql|sh|[jt]s|py|php|html|txt)$|file$/i
 
-const cleanTarget = (target: unknown): string => resolve('/', parseText(target) ?? '')
+const cleanTarget = (target: unknown): string => resolvePath('/', parseText(target) ?? '')
 const isBelow = (path: string, folder: string): boolean => path.startsWith(`${folder}/`)
 
 function toProjectMount(

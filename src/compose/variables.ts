@@ -1,7 +1,8 @@
 /** Collects the environment variables of a service. Follows compose-spec, 05-services.md. */
+import { resolvePath } from '../base/clean-path.ts'
 import { parseEnvFile as parseRawEnvFile } from '../syntax/entries.ts'
 import { parseEnvFile } from './env-file.ts'
-import { readText, resolve } from './files.ts'
+import { readText } from './files.ts'
 import { valueOf } from './interpolate.ts'
 import type { ComposeFile } from './load.ts'
 import { listed, parsePairs } from './merge.ts'
@@ -23,8 +24,8 @@ export function readVariables(
   const place = `${service}.env_file`
   const fromFiles: Record<string, string> = {}
   for (const entry of listed(files).map((each) => (isRecord(each) ? each : { path: each }))) {
-    const path = resolve(folder.workingDir, String(entry['path']))
-    const ofStack = path === resolve(folder.workingDir, '.env') ? stackVariables : {}
+    const path = resolvePath(folder.workingDir, String(entry['path']))
+    const ofStack = path === resolvePath(folder.workingDir, '.env') ? stackVariables : {}
     const isOptional = parseBool(entry['required']) === false || Object.keys(ofStack).length > 0
     const text = isOptional && folder.read(path) === undefined ? '' : readText(folder, path, place)
     const format = parseText(entry['format']) ?? ''

@@ -1,6 +1,7 @@
 /** Finds volumes that keep their data with Docker Compose, but would be empty in a cluster. What runs already stays as it is. */
+import { resolvePath } from '../base/clean-path.ts'
 import type { Conversion } from './conversion.ts'
-import { isAbsolute, resolve } from './files.ts'
+import { isAbsolute } from './files.ts'
 import { listed } from './merge.ts'
 import { toLongVolume } from './mounts.ts'
 import { nameOf } from './names.ts'
@@ -20,10 +21,12 @@ export function checkVolumes(conversion: Conversion, name: string, service: Tree
 
 /** Compose hands an anonymous volume on to the next container. */
 function checkAnonymous({ running, refuse }: Conversion, name: string, place: string, entry: Tree): void {
-  const target = resolve('/', parseText(entry['target']) ?? '')
+  const target = resolvePath('/', parseText(entry['target']) ?? '')
   const runs = running
     .get(name)
-    ?.mounts.some(({ Type, Source, Target }) => Type === 'volume' && !Source && resolve('/', String(Target)) === target)
+    ?.mounts.some(
+      ({ Type, Source, Target }) => Type === 'volume' && !Source && resolvePath('/', String(Target)) === target,
+    )
   if (runs === true || parseBool(entry['read_only']) === true || !DATA_FOLDER.test(target)) return
   refuse(
     place,

@@ -15,7 +15,7 @@ import { open, rm, type FileHandle } from 'node:fs/promises'
 import { join } from 'node:path'
 import pLimit from 'p-limit'
 import { checkedJson, parseCheckedJson } from '../base/checked-file.ts'
-import { messageOf, systemErrorCode } from '../base/errors.ts'
+import { ignoreErrno, messageOf, systemErrorCode } from '../base/errors.ts'
 import type { Logger } from '../base/logger.ts'
 import type { ContainerConfig, EndpointSettings, Health, HostConfig } from '../api-types/containers.ts'
 import type { OciDescriptor } from '../api-types/images.ts'
@@ -329,10 +329,5 @@ function parsed(line: Buffer): ContainerRecord | undefined {
 
 /** Returns undefined if the container no longer exists. */
 async function openMaybe(path: string): Promise<FileHandle | undefined> {
-  try {
-    return await open(path, 'r')
-  } catch (error) {
-    if (systemErrorCode(error) === 'ENOENT') return undefined
-    throw error
-  }
+  return await open(path, 'r').catch(ignoreErrno('ENOENT'))
 }

@@ -15,7 +15,7 @@ import { join } from 'node:path'
 import type { Readable } from 'node:stream'
 import { setImmediate } from 'node:timers/promises'
 import type { Clock } from '../base/clock.ts'
-import { dataLoss, invalidArgument, resourceExhausted, systemErrorCode } from '../base/errors.ts'
+import { dataLoss, ignoreErrno, invalidArgument, resourceExhausted, systemErrorCode } from '../base/errors.ts'
 import { newLocalId } from '../base/ids.ts'
 import { SerialQueue } from '../base/lifecycle.ts'
 import { badTree, MAX_FOLDER_BYTES, parseFolder, type TreeMember } from './format.ts'
@@ -48,12 +48,7 @@ const toBlocks = (bytes: number): number => Math.max(1, Math.ceil(bytes / BLOCK_
 const toFolderName = (stack: string): string => hash('sha256', stack).slice(0, 32)
 
 async function namesIn(folder: string): Promise<readonly string[]> {
-  try {
-    return await readdir(folder)
-  } catch (error) {
-    if (systemErrorCode(error) === 'ENOENT') return []
-    throw error
-  }
+  return (await readdir(folder).catch(ignoreErrno('ENOENT'))) ?? []
 }
 
 export class FileStore {

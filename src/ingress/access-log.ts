@@ -1,7 +1,7 @@
 /** The access logs of a node: one file of JSON lines for each service or container that asks for one. */
 import { appendFile, mkdir, readdir, readFile, rename, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
-import { messageOf, systemErrorCode } from '../base/errors.ts'
+import { ignoreErrno, messageOf } from '../base/errors.ts'
 import { SerialQueue } from '../base/lifecycle.ts'
 import type { Logger } from '../base/logger.ts'
 import type { AccessLogEntry } from '../api-types/http.ts'
@@ -82,8 +82,5 @@ function parseEntry(line: string): readonly AccessLogEntry[] {
 }
 
 function unlessMissing<T>(reading: Promise<T>): Promise<T | undefined> {
-  return reading.catch((error: unknown) => {
-    if (systemErrorCode(error) !== 'ENOENT') throw error
-    return undefined
-  })
+  return reading.catch(ignoreErrno('ENOENT'))
 }

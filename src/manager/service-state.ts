@@ -42,3 +42,8 @@ export function isBeingReleased(view: ReadView, { spec }: Service): boolean {
 export function containerOf(spec: ServiceSpec | undefined): ContainerSpec | undefined {
   return spec?.task?.runtime?.$case === 'container' ? spec.task.runtime.value : undefined
 }
+
+export function isJobMode(spec: ServiceSpec | undefined): boolean {
+  const mode = spec?.mode?.mode?.$case
+  return mode === 'replicatedJob' || mode === 'globalJob'
+}

@@ -4,7 +4,7 @@
  * redirect the packets before. Only the sockets for IPv6 clients receive data (ipv6-relay.ts).
  */
 import type { OpenedSocket } from './model/steps.ts'
-import { conflict, EssaimError, invalidArgument } from '../base/errors.ts'
+import { conflict, EssaimError, hasClass, invalidArgument } from '../base/errors.ts'
 import type { Ipv6Relay } from './ipv6-relay.ts'
 import type { Kernel } from './linux/kernel.ts'
 import type { HostPortBinding, PortProtocol } from './contract.ts'
@@ -133,7 +133,7 @@ export class PortHolder {
       } catch (thrown) {
         await this.release([first])
         const isLast = binding.hostPort === 0 ? tries === 1 : first.hostPort >= last
-        if (isLast || !(thrown instanceof EssaimError) || thrown.class !== 'conflict') throw thrown
+        if (isLast || !hasClass(thrown, 'conflict')) throw thrown
         from = binding.hostPort === 0 ? 0 : first.hostPort + 1
       }
     }
@@ -151,7 +151,7 @@ export class PortHolder {
         const { hostPortEnd: _, ...rest } = binding
         return { ...rest, hostPort: opened.port }
       } catch (thrown) {
-        if (port >= last || !(thrown instanceof EssaimError) || thrown.class !== 'conflict') throw thrown
+        if (port >= last || !hasClass(thrown, 'conflict')) throw thrown
       }
     }
   }

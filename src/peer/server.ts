@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import type { Socket } from 'node:net'
 import type { TLSSocket } from 'node:tls'
 import type { Clock } from '../base/clock.ts'
-import { EssaimError, messageOf, notImplemented, unauthenticated } from '../base/errors.ts'
+import { EssaimError, hasClass, messageOf, notImplemented, unauthenticated } from '../base/errors.ts'
 import type { Logger } from '../base/logger.ts'
 import { refusal } from './authorisation.ts'
 import { findCall, parseRequest, type CallName, type StreamName } from './calls/index.ts'
@@ -77,7 +77,7 @@ export class PeerServer {
     for (const [socket, calls] of this.#admitted)
       for (const call of calls)
         this.admit(socket, call).catch((error: unknown) => {
-          if (error instanceof EssaimError && error.class === 'permission-denied') socket.destroy()
+          if (hasClass(error, 'permission-denied')) socket.destroy()
         })
   }
 

@@ -2,7 +2,7 @@
 import { closeSync, constants, openSync } from 'node:fs'
 import { lstat, readdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import { internalError, systemErrorCode } from '../base/errors.ts'
+import { ignoreErrno, internalError, systemErrorCode } from '../base/errors.ts'
 import { libc, systemError } from '../base/libc.ts'
 import { runProgram } from '../base/program.ts'
 import { deleteTree } from '../runtime/tree/index.ts'
@@ -98,9 +98,7 @@ export async function takeAsReceived(source: string, target: string): Promise<vo
 
 /** Deletes a subvolume, a folder or a file, with all subvolumes inside. Nothing may write there any more. */
 export async function deleteSubvolume(path: string): Promise<void> {
-  const found = await lstat(path).catch((error: unknown) => {
-    if (systemErrorCode(error) !== 'ENOENT') throw error
-  })
+  const found = await lstat(path).catch(ignoreErrno('ENOENT'))
   if (found === undefined) return
   const isSubvolume = found.isDirectory() && found.ino === ROOT_INODE
   if (isSubvolume && hasNestedSubvolume(path)) {

@@ -1,5 +1,5 @@
 /** Converts networks between the Engine API, the node's data plane and the cluster's objects. */
-import { hasCode, invalidArgument, EssaimError } from '../../base/errors.ts'
+import { EssaimError, hasClass, hasCode, invalidArgument } from '../../base/errors.ts'
 import type {
   NetworkContainer,
   NetworkCreateRequest,
@@ -63,7 +63,7 @@ export function clusterNetworks(control: NetworkControl): SwarmNetworks {
     },
     usage: (id, signal) =>
       control.getNetworkUsage({ reference: id }, signal).catch((thrown: unknown) => {
-        if (thrown instanceof EssaimError && thrown.class === 'not-implemented') return undefined
+        if (hasClass(thrown, 'not-implemented')) return undefined
         throw thrown
       }),
     create: async (request, signal) => (await control.createNetwork({ spec: toNetworkSpec(request) }, signal)).id,

@@ -3,7 +3,7 @@ import type { Node, StoredUser } from '../../../proto/gen/objects.ts'
 import { maySee, visibleStacks } from '../../access/index.ts'
 import { METRIC_NAMES, SERIES_KINDS, type MetricsHistory } from '../../api-types/metrics.ts'
 import type { Clock } from '../../base/clock.ts'
-import { EssaimError, invalidArgument, messageOf, notFound } from '../../base/errors.ts'
+import { hasClass, invalidArgument, messageOf, notFound } from '../../base/errors.ts'
 import { ownerOf } from '../../base/stack-labels.ts'
 import { instantMs } from '../../base/units.ts'
 import { toCurrentUsage, type ClusterView } from '../../history/metrics/current.ts'
@@ -101,7 +101,7 @@ export class ClusterMetrics {
     const stacks = stack === undefined ? visibleStacks(user) : [stack].filter((name) => maySee(user, name))
     if (reference === undefined) return { query: { ...range, by, stacks }, isUnknown: false }
     const found = await this.#deps.control.getService({ reference }, signal).catch((error: unknown) => {
-      if (!(error instanceof EssaimError && ['not-found', 'invalid-argument'].includes(error.class))) throw error
+      if (!hasClass(error, 'not-found', 'invalid-argument')) throw error
     })
     const annotations = found?.spec?.annotations
     const name = maySee(user, ownerOf(annotations?.labels)) ? annotations?.name : undefined

@@ -11,6 +11,7 @@ import {
   messageOf,
   notFound,
 } from '../../base/errors.ts'
+import { matchesLabel } from '../../base/label-filter.ts'
 import { untilMs } from '../../runtime/image/filters.ts'
 import { ipamPluginOf, networkPluginOf } from '../../base/plugin-names.ts'
 import type { EngineEvent } from '../../api-types/events.ts'
@@ -134,11 +135,7 @@ function oneOf(key: string, value: string, known: readonly string[]): string {
 }
 
 function hasLabels(network: NetworkResource, labels: readonly string[]): boolean {
-  return labels.every((label) => {
-    const equals = label.indexOf('=')
-    const name = equals < 0 ? label : label.slice(0, equals)
-    return Object.hasOwn(network.Labels, name) && (equals < 0 || network.Labels[name] === label.slice(equals + 1))
-  })
+  return labels.every((label) => matchesLabel(network.Labels, label))
 }
 
 /**

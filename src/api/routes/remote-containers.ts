@@ -10,7 +10,7 @@
  */
 import type { IncomingHttpHeaders } from 'node:http'
 import type { Duplex, Readable } from 'node:stream'
-import { EssaimError, hasCode, notFound, unavailable } from '../../base/errors.ts'
+import { hasClass, hasCode, notFound, unavailable } from '../../base/errors.ts'
 import type { ContainerSummary } from '../../api-types/containers.ts'
 import type { ContainerEngine } from '../../engine/contract.ts'
 import type { ApiRoute, RouteContext } from '../route.ts'
@@ -187,7 +187,7 @@ async function matchOf(local: Parts['local'], reference: string): Promise<'whole
     return reference.length < SHORT_ID_LENGTH && Id.startsWith(reference) ? 'beginning' : 'whole'
   } catch (error) {
     if (hasCode(error, 'ambiguous-reference')) return 'beginning'
-    if (error instanceof EssaimError && error.class === 'not-found') return 'none'
+    if (hasClass(error, 'not-found')) return 'none'
     throw error
   }
 }

@@ -1,6 +1,6 @@
 /** The routes `/tasks`: list, inspect, logs. */
 import { Task, TaskState, type Network } from '../../../proto/gen/objects.ts'
-import { EssaimError } from '../../base/errors.ts'
+import { hasClass } from '../../base/errors.ts'
 import type { ControlClient } from '../control-client.ts'
 import { taskSpecToJson } from '../../service-spec/task.ts'
 import { taskToJson } from '../convert/tasks.ts'
@@ -53,7 +53,7 @@ async function inspect(ctx: RouteContext, deps: TaskRouteDeps): Promise<void> {
   try {
     ctx.json(200, await fetchTaskJson(deps.control, id, ctx.signal))
   } catch (error) {
-    const removed = error instanceof EssaimError && error.class === 'not-found' && (await findRemoved(ctx, deps, id))
+    const removed = hasClass(error, 'not-found') && (await findRemoved(ctx, deps, id))
     if (!removed) throw error
     ctx.json(200, removed)
   }

@@ -11,7 +11,7 @@ import {
   GetSecretRequest,
   GetSecretResponse,
 } from '../../../proto/gen/buildkit_session.ts'
-import { EssaimError, hasCode, notImplemented } from '../../base/errors.ts'
+import { hasClass, hasCode, notImplemented } from '../../base/errors.ts'
 import { ignorePatterns } from '../../api-types/dockerignore.ts'
 import type { AuthConfig } from '../../api-types/images.ts'
 import type { BuildRequest, ContextSource, SshAgent } from '../contract.ts'
@@ -177,7 +177,7 @@ async function optional(asked: Promise<Buffer>): Promise<Buffer | undefined> {
   try {
     return await asked
   } catch (error) {
-    if (error instanceof EssaimError && ['not-found', 'not-implemented'].includes(error.class)) return undefined
+    if (hasClass(error, 'not-found', 'not-implemented')) return undefined
     throw error
   }
 }

@@ -10,11 +10,12 @@ import type {
   RestoredVolume,
 } from '../../api-types/backups.ts'
 import { internalError, invalidArgument, messageOf, notFound } from '../../base/errors.ts'
+import { humanDuration } from '../../base/units.ts'
 import { describeJob, readStatus, titleOf, withProgress } from '../backup-progress.ts'
 import type { Cli, CommandSpec, GroupSpec, OptionSpec, OptionValues } from '../command.ts'
 import { confirmed } from '../confirm.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
-import { humanDuration, humanSize } from '../output/units.ts'
+import { humanSize } from '../output/units.ts'
 
 const CREDENTIAL_OPTIONS: readonly OptionSpec[] = [
   { flags: '--ca-cert <file>', help: "Certificate authority of the target's HTTPS server" },

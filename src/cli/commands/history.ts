@@ -1,6 +1,6 @@
 /** The command `essaim history`. For the name of an image, it is `docker history`. */
 import { HISTORY_LEVELS, type History, type HistoryEntry } from '../../api-types/history.ts'
-import { EssaimError, notFound } from '../../base/errors.ts'
+import { hasClass, notFound } from '../../base/errors.ts'
 import type { Cli, CommandSpec } from '../command.ts'
 import { history as imageHistory } from '../image/list.ts'
 import { formatChange, formatLocalTime } from '../output/history.ts'
@@ -50,7 +50,7 @@ async function hasHistory(cli: Cli, name: string): Promise<boolean> {
     const query = { name, since: 0, tail: 1 }
     return (await cli.client().json<History>('GET', '/history', { query })).Entries.length > 0
   } catch (error) {
-    if (error instanceof EssaimError && ['not-found', 'unavailable'].includes(error.class)) return false
+    if (hasClass(error, 'not-found', 'unavailable')) return false
     throw error
   }
 }

@@ -8,7 +8,7 @@ import { chmodSync, lstatSync, mkdirSync, mkdtempSync, realpathSync, renameSync,
 import { basename, dirname, isAbsolute, join, posix, resolve, sep } from 'node:path'
 import type { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
-import { EssaimError, failedPrecondition, invalidArgument, systemErrorCode } from '../../base/errors.ts'
+import { failedPrecondition, hasClass, ignoreErrno, invalidArgument } from '../../base/errors.ts'
 import type { EngineClient } from '../client.ts'
 import type { CommandSpec, ExitStatus, Cli } from '../command.ts'
 import { humanSize } from '../output/units.ts'
@@ -83,7 +83,7 @@ async function containerStat(client: EngineClient, container: string, path: stri
     response.resume()
     return parseStat(response.headers['x-docker-container-path-stat'])
   } catch (error) {
-    if (!(error instanceof EssaimError) || error.class !== 'not-found') throw error
+    if (!hasClass(error, 'not-found')) throw error
     // A 404 for HEAD has no message, so the path or the container may be missing. This call throws if it is the
     // container.
     await client.json('GET', `/containers/${encodeURIComponent(container)}/json`)
@@ -102,10 +102,7 @@ async function tar(args: readonly string[], io: { readonly input?: Readable }): 
   const closed = once(child, 'close') as Promise<[number | null]>
   // If tar ends early, the pipe breaks. tar's own error output says why.
   if (io.input === undefined) child.stdin.end()
-  else
-    await pipeline(io.input, child.stdin).catch((error: unknown) => {
-      if (systemErrorCode(error) !== 'EPIPE') throw error
-    })
+  else await pipeline(io.input, child.stdin).catch(ignoreErrno('EPIPE'))
   const [status] = await closed
   if (status !== 0) throw failedPrecondition('tar', errorText.trim() === '' ? 'tar failed' : errorText.trim())
 }

@@ -2,7 +2,7 @@
  * Commands that change containers and print their names: start, stop, kill, rm and others. They follow docker/cli,
  * cli/command/container.
  */
-import { EssaimError, failedPrecondition, invalidArgument, messageOf } from '../../base/errors.ts'
+import { EssaimError, failedPrecondition, hasClass, invalidArgument, messageOf } from '../../base/errors.ts'
 import type {
   ContainerInspect,
   ContainerPruneResponse,
@@ -136,7 +136,7 @@ export const rm: CommandSpec = {
         })
       } catch (error) {
         // With --force, a missing container is not an error.
-        if (options['force'] !== true || !(error instanceof EssaimError) || error.class !== 'not-found') throw error
+        if (options['force'] !== true || !hasClass(error, 'not-found')) throw error
         cli.stderr.write(`${messageOf(error)}\n`)
         return
       }

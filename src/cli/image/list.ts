@@ -1,8 +1,9 @@
 /** The commands `images` and `history`. */
+import { humanDuration } from '../../base/units.ts'
 import type { CommandSpec } from '../command.ts'
 import { goTime } from '../output/container-rows.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
-import { humanDuration, humanSize } from '../output/units.ts'
+import { humanSize } from '../output/units.ts'
 import { parseFilters } from '../values.ts'
 import { imagePath, platformQuery, splitReference } from '../../syntax/image-reference.ts'
 

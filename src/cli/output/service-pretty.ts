@@ -1,8 +1,8 @@
 /** Output of `service inspect --pretty`. Follows docker/cli, cli/command/service/formatter.go. */
 import type { ServiceObject } from '../swarm-types.ts'
-import { formatDuration } from '../../base/units.ts'
+import { formatDuration, humanDuration } from '../../base/units.ts'
 import { toPlainLines } from '../../base/safe-text.ts'
-import { binarySize, humanDuration } from './units.ts'
+import { binarySize } from './units.ts'
 
 type Json = Readonly<Record<string, unknown>>
 type Lines = readonly string[]

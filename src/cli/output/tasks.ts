@@ -1,7 +1,7 @@
 /** Formats tasks for `service ps`, `node ps` and `stack ps`. Follows docker/cli, cli/command/task. */
+import { humanDuration } from '../../base/units.ts'
 import type { NodeObject, TaskObject } from '../swarm-types.ts'
 import { renderListing, type Fields } from './listing.ts'
-import { humanDuration } from './units.ts'
 
 export interface TaskListOptions {
   readonly nowMs: number

@@ -1,6 +1,6 @@
 /** Shows the status of a service's autoscaling, schedule and image updates. */
+import { humanDuration } from '../../base/units.ts'
 import type { CommandSpec } from '../command.ts'
-import { humanDuration } from '../output/units.ts'
 import type { ServiceObject } from '../swarm-types.ts'
 
 /** Returns `2026-03-01 03:00:00 UTC`, or '' for a service without a schedule. */

@@ -2,7 +2,7 @@
  * The command `service logs`: prints the lines of all tasks, each after the name of its task. Follows docker/cli,
  * cli/command/service/logs.go.
  */
-import { EssaimError, invalidArgument, notFound } from '../../base/errors.ts'
+import { hasClass, invalidArgument, notFound } from '../../base/errors.ts'
 import type { EngineClient } from '../client.ts'
 import type { Cli, CommandSpec, ExitStatus, OptionValues } from '../command.ts'
 import { toOutputText } from '../output/terminal-text.ts'
@@ -98,7 +98,7 @@ async function printRemoved(cli: Cli, service: string, options: OptionValues): P
   }
 }
 
-const isNotFound = (error: unknown): boolean => error instanceof EssaimError && error.class === 'not-found'
+const isNotFound = (error: unknown): boolean => hasClass(error, 'not-found')
 
 async function findTarget(client: EngineClient, reference: string): Promise<Target | undefined> {
   try {

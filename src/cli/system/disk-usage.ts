@@ -4,9 +4,10 @@ import { usageTotals, type DiskUsageReply } from '../../api-types/disk-usage.ts'
 import type { ImageSummary } from '../../api-types/images.ts'
 import type { BuildCacheRecord } from '../../api-types/system.ts'
 import type { Volume } from '../../api-types/volumes.ts'
+import { humanDuration } from '../../base/units.ts'
 import { cutId, ellipsis, formatImage } from '../output/container-rows.ts'
 import { renderListing } from '../output/listing.ts'
-import { humanDuration, humanSize } from '../output/units.ts'
+import { humanSize } from '../output/units.ts'
 
 export function renderTotals(usage: DiskUsageReply, format: string | undefined): string {
   const { images, containers, volumes, buildCache } = usageTotals(usage)

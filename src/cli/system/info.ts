@@ -1,6 +1,7 @@
 /** Formats the output of `info`. Follows docker/cli, cli/command/system/info.go. */
 import type { SystemInfo } from '../../api-types/system.ts'
-import { binarySize, humanDuration } from '../output/units.ts'
+import { humanDuration } from '../../base/units.ts'
+import { binarySize } from '../output/units.ts'
 
 type Json = Readonly<Record<string, unknown>>
 

@@ -1,12 +1,11 @@
 /** The commands `essaim key` and `user link`, which docker does not have. */
 import type { KeyLink, KeyLinkRequest, KeyRemoval, UserKey } from '../../api-types/keys.ts'
 import type { UserJson } from '../../api-types/users.ts'
-import { durationNs } from '../../base/units.ts'
+import { durationNs, humanDuration } from '../../base/units.ts'
 import type { Cli, CommandSpec, GroupSpec, OptionSpec, OptionValues } from '../command.ts'
 import { describeLife, renewKey } from '../context/login.ts'
 import { forEach } from '../each.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
-import { humanDuration } from '../output/units.ts'
 import { parseOption, userPath } from './grants.ts'
 
 export const LIFE_OPTIONS: readonly OptionSpec[] = [

@@ -4,7 +4,7 @@
  */
 import { statfs } from 'node:fs/promises'
 import type { Clock, Timer } from '../../base/clock.ts'
-import { EssaimError, hasCode, messageOf } from '../../base/errors.ts'
+import { hasClass, hasCode, messageOf } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { ContainerEngine } from '../../engine/contract.ts'
 import type { ImageService } from '../../runtime/image/contract.ts'
@@ -114,7 +114,7 @@ export class DiskCollection {
       await removal
       return true
     } catch (error) {
-      if (error instanceof EssaimError && ['conflict', 'not-found'].includes(error.class)) return false
+      if (hasClass(error, 'conflict', 'not-found')) return false
       throw error
     }
   }

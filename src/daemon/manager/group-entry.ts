@@ -4,7 +4,7 @@
  */
 import path from 'node:path'
 import { sleep, type Clock } from '../../base/clock.ts'
-import { dataLoss, EssaimError, failedPrecondition, messageOf } from '../../base/errors.ts'
+import { dataLoss, EssaimError, failedPrecondition, hasClass, messageOf } from '../../base/errors.ts'
 import { FEATURE_LEVEL } from '../../base/feature-level.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { Random } from '../../base/random.ts'
@@ -202,7 +202,7 @@ export class GroupEntry {
    */
   async #checkRole(address: string, refusal: unknown): Promise<void> {
     const { identity, credentials } = this.#components.secrets
-    if (!credentials || !identity || !(refusal instanceof EssaimError) || refusal.class !== 'permission-denied') return
+    if (!credentials || !identity || !hasClass(refusal, 'permission-denied')) return
     const signal = AbortSignal.any([this.#stopping, AbortSignal.timeout(ADD_TIMEOUT_MS)])
     const status = fetchCertificateStatus([address], credentials.current(), identity.clusterId, signal)
     const removed = await isNoLongerManager(status).catch(() => false)

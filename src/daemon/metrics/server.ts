@@ -7,7 +7,7 @@
  */
 import { createServer, type Server } from 'node:http'
 import type { Gauge, Histogram, Registry } from 'prom-client'
-import { EssaimError, failedPrecondition, messageOf, systemErrorCode } from '../../base/errors.ts'
+import { failedPrecondition, hasClass, messageOf, systemErrorCode } from '../../base/errors.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { Startable } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
@@ -106,7 +106,7 @@ export class MetricsServer implements Startable {
       collect().then(
         (text) => response.writeHead(200, { 'Content-Type': registry.contentType }).end(text),
         (error: unknown) => {
-          const isUnavailable = error instanceof EssaimError && error.class === 'unavailable'
+          const isUnavailable = hasClass(error, 'unavailable')
           if (isUnavailable) response.writeHead(503, { 'Content-Type': 'text/plain' }).end(`${error.message}\n`)
           else {
             logger.error({ error: messageOf(error) }, 'cannot collect metrics')

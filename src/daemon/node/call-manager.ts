@@ -1,5 +1,5 @@
 /** Calls the managers with this node's own certificate, so that it works on workers too. */
-import { EssaimError, unavailable } from '../../base/errors.ts'
+import { hasClass, unavailable } from '../../base/errors.ts'
 import { callUnary, openManagerChannel, type ServiceDefinitionOf } from '../../manager/rpc/index.ts'
 import type { NodeWorker } from '../../worker/index.ts'
 import type { SwarmIdentity } from './contract.ts'
@@ -35,7 +35,7 @@ export async function callManager<M extends ServiceDefinitionOf[string]>(
       })
     } catch (error) {
       last = error
-      if (signal.aborted || !(error instanceof EssaimError) || error.class !== 'unavailable') throw error
+      if (signal.aborted || !hasClass(error, 'unavailable')) throw error
     } finally {
       channel.close()
     }

@@ -1,7 +1,7 @@
 /** Lets the peer layer of a manager read the cluster's nodes. */
 import { NodeState, type Node } from '../../../proto/gen/objects.ts'
 import type { ControlClient } from '../../api/control-client.ts'
-import { EssaimError } from '../../base/errors.ts'
+import { hasClass } from '../../base/errors.ts'
 import type { NodeContact, Membership } from '../../peer/index.ts'
 
 export function storeMembership(control: Pick<ControlClient, 'getNode' | 'listNodes'>): Omit<Membership, 'assigned'> {
@@ -12,7 +12,7 @@ export function storeMembership(control: Pick<ControlClient, 'getNode' | 'listNo
         // A reference also matches host names, which each node chooses itself.
         return node.id === nodeId ? toContact(node) : undefined
       } catch (error) {
-        if (error instanceof EssaimError && ['not-found', 'invalid-argument'].includes(error.class)) return undefined
+        if (hasClass(error, 'not-found', 'invalid-argument')) return undefined
         throw error
       }
     },

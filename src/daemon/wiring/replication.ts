@@ -1,6 +1,6 @@
 /** Creates the volume driver `replicated`, and connects it with the engine, the agent and the leader. */
 import { LeasesService, type RenewResponse } from '../../../proto/gen/replication.ts'
-import { EssaimError } from '../../base/errors.ts'
+import { hasClass } from '../../base/errors.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
 import type { NetworkPlane } from '../../overlay/index.ts'
 import type { Peers } from '../../peer/index.ts'
@@ -99,7 +99,7 @@ async function describeContainer(engine: ContainerEngine, id: string): Promise<C
     const escapesFence = mode === 'host' || mode.startsWith('container:') || capabilities.includes('CAP_NET_ADMIN')
     return { isRunning: State.Running, escapesFence }
   } catch (error) {
-    if (error instanceof EssaimError && error.class === 'not-found') return undefined
+    if (hasClass(error, 'not-found')) return undefined
     throw error
   }
 }

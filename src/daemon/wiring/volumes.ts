@@ -1,6 +1,6 @@
 /** Connects the node's volumes to the cluster. */
 import { VolumesService } from '../../../proto/gen/volumes.ts'
-import { EssaimError } from '../../base/errors.ts'
+import { hasClass } from '../../base/errors.ts'
 import { ReconcileLoop } from '../../base/reconcile-loop.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
 import type { Peers } from '../../peer/index.ts'
@@ -32,7 +32,7 @@ export function createVolumeComponents(needs: {
       try {
         return Object.hasOwn((await engine.inspectBriefly(id)).Config.Labels, 'com.docker.swarm.task.id')
       } catch (error) {
-        if (error instanceof EssaimError && error.class === 'not-found') return undefined
+        if (hasClass(error, 'not-found')) return undefined
         throw error
       }
     },

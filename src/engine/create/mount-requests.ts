@@ -1,4 +1,5 @@
 /** Combines a container's mounts from `-v`, `--mount`, `--tmpfs`, `--volumes-from` and the image's volumes. Pure. */
+import { splitCleanPath } from '../../base/clean-path.ts'
 import { invalidArgument, notImplemented } from '../../base/errors.ts'
 import type { ContainerConfig, HostConfig, Mount } from '../../api-types/containers.ts'
 import type { MountRecord } from '../record.ts'
@@ -86,17 +87,8 @@ export function asReadOnly(mount: MountRecord, dataRoot: string): MountRecord {
 
 /** Returns whether one of two absolute paths contains the other. */
 function overlap(left: string, right: string): boolean {
-  const others = splitMountText(right)
-  return splitMountText(left).every((part, index) => part === (others[index] ?? part))
-}
-
-function splitMountText(path: string): readonly string[] {
-  const parts: string[] = []
-  for (const part of path.split('/')) {
-    if (part === '..') parts.pop()
-    else if (part !== '' && part !== '.') parts.push(part)
-  }
-  return parts
+  const others = splitCleanPath(right)
+  return splitCleanPath(left).every((part, index) => part === (others[index] ?? part))
 }
 
 /**
@@ -113,7 +105,7 @@ export function requiresSource({ Mounts }: HostConfig, { destination }: MountRec
 export function cleanDestination(path: string): string {
   if (!path.startsWith('/'))
     throw invalidArgument('bad-mount', `invalid mount path: '${path}' mount path must be absolute`)
-  const parts = splitMountText(path)
+  const parts = splitCleanPath(path)
   if (parts.length === 0) throw invalidArgument('bad-mount', `invalid volume specification: destination can't be '/'`)
   return `/${parts.join('/')}`
 }

@@ -1,7 +1,7 @@
 /** Finds out which database server a container runs: by its command and scripts, by its image, or by its processes. */
 import { readFileSync } from 'node:fs'
 import { relative, resolve } from 'node:path'
-import { EssaimError } from '../../base/errors.ts'
+import { hasClass } from '../../base/errors.ts'
 import { isWithin, mayHang } from '../../runtime/file-jobs/index.ts'
 import type { ImageService, ResolvedImage } from '../../runtime/image/contract.ts'
 import type { PlannedMount } from '../../runtime/spec/index.ts'
@@ -85,7 +85,7 @@ function findImageConfig(images: ImageService, imageId: string): Pick<ResolvedIm
   try {
     return images.resolve(imageId).config
   } catch (error) {
-    if (error instanceof EssaimError && error.class === 'not-found') return {}
+    if (hasClass(error, 'not-found')) return {}
     throw error
   }
 }

@@ -1,6 +1,6 @@
 /** Stops, restarts, kills and removes containers. */
 import { sleep } from '../../base/clock.ts'
-import { conflict, EssaimError, messageOf } from '../../base/errors.ts'
+import { conflict, EssaimError, hasClass, messageOf } from '../../base/errors.ts'
 import { NODE_WENT_DOWN } from '../../base/node-down.ts'
 import { isAlive, signalNumber, wouldDropSignal } from '../../runtime/container/index.ts'
 import type { Container } from '../container.ts'
@@ -194,7 +194,7 @@ export class Ending {
       await this.#lifecycle.start(container)
     } catch (error) {
       // Another caller has already started it.
-      if (!(error instanceof EssaimError && error.class === 'not-modified')) throw error
+      if (!hasClass(error, 'not-modified')) throw error
     }
     this.#context.events.container(container, 'restart')
   }

@@ -4,7 +4,7 @@
  */
 import { readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
-import { messageOf, systemErrorCode } from '../../base/errors.ts'
+import { messageOf, systemErrorCode, unlessErrno } from '../../base/errors.ts'
 import { NODE_WENT_DOWN } from '../../base/node-down.ts'
 import { detachMount, isAlive, signalProcess, startsWithDaemon } from '../../runtime/container/index.ts'
 import { Container } from '../container.ts'
@@ -89,12 +89,7 @@ async function removeOrphanedSnapshots(context: EngineContext, known: ReadonlySe
 }
 
 function readFolders(root: string): readonly string[] {
-  try {
-    return readdirSync(root)
-  } catch (error) {
-    if (systemErrorCode(error) === 'ENOENT') return []
-    throw error
-  }
+  return unlessErrno(['ENOENT'], () => readdirSync(root)) ?? []
 }
 
 async function restoreState(

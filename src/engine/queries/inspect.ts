@@ -6,6 +6,7 @@ import type {
   ContainerSummary,
   MountPoint,
 } from '../../api-types/containers.ts'
+import { humanDuration } from '../../base/units.ts'
 import { formatTimestampNs } from '../../runtime/log/index.ts'
 import { chooseAppArmor, DEFAULT_MASKED_PATHS, DEFAULT_READONLY_PATHS } from '../../runtime/spec/index.ts'
 import { findKeptDatabase } from '../../service-spec/databases.ts'
@@ -187,24 +188,4 @@ function statusText(container: Container, now: bigint): string {
         ? `Exited (${progress.exitCode})`
         : `Exited (${progress.exitCode}) ${since(progress.finishedNs)} ago`
   }
-}
-
-const MINUTE = 60
-const HOUR = 60 * MINUTE
-const DAY = 24 * HOUR
-
-export function humanDuration(seconds: number): string {
-  if (seconds < 1) return 'Less than a second'
-  if (seconds === 1) return '1 second'
-  if (seconds < MINUTE) return `${seconds} seconds`
-  const minutes = Math.floor(seconds / MINUTE)
-  if (minutes === 1) return 'About a minute'
-  if (minutes < 60) return `${minutes} minutes`
-  const hours = Math.round(seconds / HOUR)
-  if (hours === 1) return 'About an hour'
-  if (hours < 48) return `${hours} hours`
-  if (hours < 24 * 14) return `${Math.floor(hours / 24)} days`
-  if (hours < 24 * 60) return `${Math.floor(hours / 24 / 7)} weeks`
-  if (hours < 24 * 365 * 2) return `${Math.floor(hours / 24 / 30)} months`
-  return `${Math.floor(seconds / DAY / 365)} years`
 }

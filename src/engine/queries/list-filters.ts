@@ -1,5 +1,6 @@
 /** Implements the filters of `docker ps` and `docker container prune`. */
 import { invalidArgument } from '../../base/errors.ts'
+import { matchesLabel } from '../../base/label-filter.ts'
 import type { Container } from '../container.ts'
 import type { Filters } from '../contract.ts'
 import type { EngineContext } from '../context.ts'
@@ -119,12 +120,6 @@ function pattern(text: string): RegExp {
 function integer(key: string, value: string): number {
   if (!/^-?\d+$/.test(value)) throw invalidArgument('bad-filter', `invalid filter '${key}=${value}'`)
   return Number(value)
-}
-
-export function matchesLabel(labels: Readonly<Record<string, string>>, wanted: string): boolean {
-  const cut = wanted.indexOf('=')
-  if (cut < 0) return Object.hasOwn(labels, wanted)
-  return labels[wanted.slice(0, cut)] === wanted.slice(cut + 1)
 }
 
 function matchesPort(port: number, protocol: string, wanted: string): boolean {

@@ -1,14 +1,15 @@
 /** Lists containers, measures their size, and removes stopped ones. */
 import pLimit from 'p-limit'
-import { EssaimError, invalidArgument } from '../../base/errors.ts'
+import { hasClass, invalidArgument } from '../../base/errors.ts'
 import type { ContainerSummary } from '../../api-types/containers.ts'
+import { matchesLabel } from '../../base/label-filter.ts'
 import { untilMs } from '../../runtime/image/filters.ts'
 import type { Container } from '../container.ts'
 import type { EngineContext } from '../context.ts'
 import type { Filters } from '../contract.ts'
 import { statusOf, summarise } from './inspect.ts'
 import { linkNames } from '../network/links.ts'
-import { containerFilter, newestFirst, matchesLabel } from './list-filters.ts'
+import { containerFilter, newestFirst } from './list-filters.ts'
 
 /** Number of containers measured at the same time. Each measurement reads a whole directory tree. */
 const SIZE_WALKS = 2
@@ -94,7 +95,7 @@ export async function prune(
       spaceReclaimed += size
     } catch (error) {
       // The container was started or removed meanwhile. Continue with the others.
-      if (!(error instanceof EssaimError) || !['conflict', 'not-found'].includes(error.class)) throw error
+      if (!hasClass(error, 'conflict', 'not-found')) throw error
     }
   }
   context.events.emit('container', 'prune', '', { reclaimed: String(spaceReclaimed) })

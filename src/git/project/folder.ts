@@ -1,7 +1,8 @@
 /** Gives `src/compose` the files of a checkout, and no others. The kernel resolves each link within the checkout. */
 import { closeSync, lstatSync, openSync, readdirSync, readFileSync, readSync } from 'node:fs'
+import { resolvePath } from '../../base/clean-path.ts'
 import { invalidArgument } from '../../base/errors.ts'
-import { resolve, type ComposeFolder, type FolderEntry } from '../../compose/files.ts'
+import type { ComposeFolder, FolderEntry } from '../../compose/files.ts'
 import { resolveWithin } from '../../runtime/layers/resolve.ts'
 
 /** Where the Compose files seem to be. No node has this folder, and no path of the leader shows in an error. */
@@ -11,7 +12,7 @@ const MAX_FILE_BYTES = 4 << 20
 
 /** Returns the path on this machine, without links; undefined if nothing is there, or if it is outside the checkout. */
 export function toRealPath(root: string, path: string): string | undefined {
-  const whole = resolve('/', path)
+  const whole = resolvePath('/', path)
   return `${whole}/`.startsWith(`${TOP}/`) ? resolveWithin(root, whole.slice(TOP.length) || '/') : undefined
 }
 
@@ -30,7 +31,7 @@ export function createFolder(root: string, onRead: (path: string, content: Uint8
     },
     inspect(path): FolderEntry | undefined {
       // A missing folder would become a volume.
-      if (!`${resolve('/', path)}/`.startsWith(`${TOP}/`)) return { kind: 'other' }
+      if (!`${resolvePath('/', path)}/`.startsWith(`${TOP}/`)) return { kind: 'other' }
       const real = toRealPath(root, path)
       if (real === undefined) return undefined
       const stats = lstatSync(real)

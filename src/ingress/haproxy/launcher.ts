@@ -10,7 +10,7 @@ import { once } from 'node:events'
 import { chmodSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { sleep, type Clock } from '../../base/clock.ts'
-import { failedPrecondition, systemErrorCode } from '../../base/errors.ts'
+import { failedPrecondition, systemErrorCode, unlessErrno } from '../../base/errors.ts'
 import { newLocalId, shortId } from '../../base/ids.ts'
 import { identify, isAlive, signalProcess, type ProcessIdentity } from '../../base/process-identity.ts'
 import { CONFIGURATION_FILE, renderFiles, SELF_SIGNED_FILE } from './files.ts'
@@ -211,10 +211,5 @@ async function runHaproxy(args: readonly string[], cwd: string, clock: Clock): P
 
 /** Returns '' if the process has ended. */
 function readCommandLine(pid: number): string {
-  try {
-    return readFileSync(`/proc/${pid}/cmdline`, 'utf8')
-  } catch (error) {
-    if (['ENOENT', 'ESRCH'].includes(systemErrorCode(error) ?? '')) return ''
-    throw error
-  }
+  return unlessErrno(['ENOENT', 'ESRCH'], () => readFileSync(`/proc/${pid}/cmdline`, 'utf8')) ?? ''
 }

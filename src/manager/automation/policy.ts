@@ -3,10 +3,10 @@ import { distance } from 'fastest-levenshtein'
 import type { Cluster, ServiceSpec } from '../../../proto/gen/objects.ts'
 import { hasCode } from '../../base/errors.ts'
 import { wantsRoutes } from '../../ingress/routes/index.ts'
-import { containerOf } from '../service-state.ts'
+import { containerOf, isJobMode } from '../service-state.ts'
 import { badLabel, LabelReader, PERIOD, periodMs } from './labels.ts'
 import { readScalePolicy, type ScalePolicy } from './scale-policy.ts'
-import { cronjobWarnings, isJobMode, readSchedulePolicy, type SchedulePolicy } from './schedule-policy.ts'
+import { cronjobWarnings, readSchedulePolicy, type SchedulePolicy } from './schedule-policy.ts'
 
 export interface ImagePolicy {
   /** The image without its digest. */

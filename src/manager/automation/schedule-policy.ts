@@ -2,7 +2,7 @@
 import { Cron } from 'croner'
 import { RestartCondition, type ServiceSpec } from '../../../proto/gen/objects.ts'
 import { messageOf } from '../../base/errors.ts'
-import { containerOf } from '../service-state.ts'
+import { containerOf, isJobMode } from '../service-state.ts'
 import { badLabel, PERIOD, periodMs, type LabelReader } from './labels.ts'
 
 export interface Times {
@@ -37,11 +37,6 @@ const CRONJOB_LABELS = [
 ]
 /** 9999-12-31, the last day that the Engine API can show. */
 const NEVER_MS = 253_402_214_400_000
-
-export function isJobMode(spec: ServiceSpec | undefined): boolean {
-  const mode = spec?.mode?.mode?.$case
-  return mode === 'replicatedJob' || mode === 'globalJob'
-}
 
 /** @throws invalid-argument `bad-label` */
 export function readSchedulePolicy(labels: LabelReader, spec: ServiceSpec): SchedulePolicy | undefined {

@@ -7,9 +7,10 @@ import {
   type Service,
   type ServiceSpec,
 } from '../../../proto/gen/objects.ts'
+import { isJobMode } from '../service-state.ts'
 import { parsePolicies } from './policy.ts'
 import type { ScalePolicy } from './scale-policy.ts'
-import { isJobMode, type SchedulePolicy } from './schedule-policy.ts'
+import type { SchedulePolicy } from './schedule-policy.ts'
 
 /** Returns the same object if nothing changes. */
 export function withStatuses(service: Service, nowMs: number): Service {

@@ -9,7 +9,7 @@ import { claimObject, claimService, hasRole, judgeChange, judgeShell, judgeSize 
 import { findDeployer, isStackAccount, listStackAccounts, mayDeploy, withGrantsOf } from '../../access/index.ts'
 import { judgeVariables, refusal, toVisible, type Deployer } from '../../access/index.ts'
 import type { Clock } from '../../base/clock.ts'
-import { EssaimError, invalidArgument, notFound, permissionDenied } from '../../base/errors.ts'
+import { hasClass, invalidArgument, notFound, permissionDenied } from '../../base/errors.ts'
 import { ownerOf } from '../../base/stack-labels.ts'
 import { ProcessorShare } from '../../base/processor-share.ts'
 import type { CallContext, Caller, MountedService } from '../rpc/contract.ts'
@@ -177,7 +177,7 @@ function claim(deployer: Deployer, view: ReadView, method: string, request: Spec
     try {
       return find(visible, 'network', name)
     } catch (error) {
-      if (error instanceof EssaimError && error.class === 'not-found') return undefined
+      if (hasClass(error, 'not-found')) return undefined
       throw error
     }
   }

@@ -39,7 +39,6 @@ export { withUsers } from './as-user.ts'
 export { createWebhookHandlers } from './webhooks.ts'
 export type { ControlParts } from './parts.ts'
 export { createStatusHandlers } from './status.ts'
-export { taskName } from './tasks.ts'
 
 type ClusterHandlers = 'getCluster' | 'updateCluster' | 'listNodes' | 'getNode' | 'updateNode' | 'removeNode'
 type MaintenanceHandlers = `${'start' | 'change' | 'advance'}Maintenance` | 'forecastReboot'

@@ -14,13 +14,13 @@ import { alreadyExists, failedPrecondition, invalidArgument } from '../../base/e
 import { newClusterObjectId } from '../../base/ids.ts'
 import { hasPlugin, networkPluginOf } from '../../base/plugin-names.ts'
 import { cidrTextsOverlap } from '../../overlay/ipam/index.ts'
+import { containerName } from '../../service-spec/templates.ts'
 import { PREDEFINED_LABEL, findIngress, needsIngress } from '../allocator/index.ts'
 import type { ReadView, WriteView } from '../store/contract.ts'
 import { ListFilters } from './filters.ts'
 import type { ControlParts } from './parts.ts'
 import { find } from './references.ts'
 import { badField, inUse, requireFreeName } from './refusals.ts'
-import { taskName } from './tasks.ts'
 import { isNodeLocal, validateNetworkSpec } from './validate/network.ts'
 
 const FILTER_KEYS = ['id', 'name', 'label', 'driver', 'scope', 'type']
@@ -107,7 +107,7 @@ function usageOf(view: ReadView, id: string): NetworkUsage {
     const virtualAddress = endpoint?.virtualIps.find(({ networkId }) => networkId === id)?.address ?? ''
     const own = (running.get(serviceId) ?? []).map((task) => ({
       id: task.id,
-      name: taskName(task),
+      name: containerName(task),
       address: here(task.networks)[0] ?? '',
       nodeAddress: view.get('node', task.nodeId)?.status?.address ?? '',
     }))

@@ -31,7 +31,7 @@ import { findIngress, needsIngress } from '../allocator/index.ts'
 import { checkAutomation, ignoredReplicas, withForcedRun, withOwnReplicas, withStatuses } from '../automation/index.ts'
 import { isSameService } from '../orchestrator/same-spec.ts'
 import { createdAtMs } from '../orchestrator/task-life.ts'
-import { effectiveMode, nextSpecVersion } from '../service-state.ts'
+import { effectiveMode, isJobMode, nextSpecVersion } from '../service-state.ts'
 import { removeService, writeService, type SpecChange } from '../service-versions.ts'
 import type { ReadView, WriteView } from '../store/contract.ts'
 import { requireSpecSeen } from '../store/spec-lock.ts'
@@ -43,7 +43,7 @@ import { checkHttpPorts, routeWarnings } from './http.ts'
 import { redactService } from './redact.ts'
 import { find } from './references.ts'
 import { badField, requireFreeName } from './refusals.ts'
-import { isJob, validateServiceSpec } from './validate/service.ts'
+import { validateServiceSpec } from './validate/service.ts'
 import { portWarnings } from './ports.ts'
 import { canonical } from '../../syntax/image-reference.ts'
 import { withNeededSharing } from '../volumes/databases.ts'
@@ -174,7 +174,7 @@ export function changeService(
 }
 
 function newService(id: string, spec: ServiceSpec, nowMs: number): Service {
-  const jobStatus = isJob(spec) ? { iteration: 0, lastExecutionMs: nowMs } : undefined
+  const jobStatus = isJobMode(spec) ? { iteration: 0, lastExecutionMs: nowMs } : undefined
   return {
     id,
     meta: undefined,

@@ -2,6 +2,7 @@
 import type { GetRequest, ListRequest, TaskList } from '../../../proto/gen/control.ts'
 import { TaskSpec, TaskState, type Task } from '../../../proto/gen/objects.ts'
 import { invalidArgument } from '../../base/errors.ts'
+import { containerName } from '../../service-spec/templates.ts'
 import { isTaskDirty } from '../orchestrator/dirty.ts'
 import type { ReadView } from '../store/contract.ts'
 import { withVolumeNotice } from '../volumes/status.ts'
@@ -43,14 +44,6 @@ function taskList(tasks: Iterable<Task>): TaskList {
   return list
 }
 
-/** Returns `web.1.<id>`, or `web.<node id>.<id>` for global services. */
-export function taskName(task: Task): string {
-  const given = task.annotations?.name ?? ''
-  if (given !== '') return given
-  const where = task.slot === 0 ? task.nodeId : String(task.slot)
-  return `${task.serviceAnnotations?.name ?? ''}.${where}.${task.id}`
-}
-
 function* matchingTasks(view: ReadView, filters: ListFilters): Generator<Task> {
   const services = filters.values('service').map((reference) => find(view, 'service', reference).id)
   const nodes = filters.values('node').map((reference) => find(view, 'node', reference).id)
@@ -67,7 +60,7 @@ function* matchingTasks(view: ReadView, filters: ListFilters): Generator<Task> {
     if (services.length > 0 && !services.includes(task.serviceId)) continue
     if (nodes.length > 0 && !nodes.includes(task.nodeId)) continue
     if (states.length > 0 && !states.includes(task.desiredState)) continue
-    if (!filters.begins('id', task.id) || !filters.begins('name', taskName(task))) continue
+    if (!filters.begins('id', task.id) || !filters.begins('name', containerName(task))) continue
     if (!filters.labels('label', task.serviceAnnotations?.labels ?? {})) continue
     if (!(filters.has('runtime') ? filters.matches('runtime', runtimeOf(task)) : runtimeOf(task) === 'container'))
       continue
@@ -82,7 +75,7 @@ function* matchingTasks(view: ReadView, filters: ListFilters): Generator<Task> {
  */
 export function tasksOfContainer(view: ReadView, reference: string): readonly Task[] {
   const named = view.get('task', reference.slice(reference.lastIndexOf('.') + 1))
-  if (named !== undefined && (named.id === reference || taskName(named) === reference)) return [named]
+  if (named !== undefined && (named.id === reference || containerName(named) === reference)) return [named]
   const [, serviceName = '', slot = ''] = SLOT.exec(reference) ?? []
   const [service] = slot === '' ? [] : view.byName('service', serviceName)
   if (service !== undefined) return [...view.tasks({ serviceId: service.id, slot: Number(slot) })].filter(isAlive)

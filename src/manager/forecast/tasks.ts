@@ -1,7 +1,7 @@
 /** Replaces the tasks of a node in the draft, and lets a scheduler of its own place the replacements. */
 import type { TaskFate } from '../../../proto/gen/forecast.ts'
 import { TaskState, TaskStatus, type Service, type Task } from '../../../proto/gen/objects.ts'
-import { slotInput } from '../orchestrator/replicated.ts'
+import { slotInput } from '../orchestrator/slot-input.ts'
 import { decideSlot } from '../orchestrator/slot.ts'
 import { newTask } from '../orchestrator/task-factory.ts'
 import { isDead, isWanted } from '../orchestrator/task-life.ts'

@@ -2,15 +2,16 @@
 import { invalidArgument } from '../../base/errors.ts'
 import type { ListRequest } from '../../../proto/gen/control.ts'
 import { NodeRole, type Node } from '../../../proto/gen/objects.ts'
+import { matchesLabel } from '../../base/label-filter.ts'
 
 type Test = (node: Node, value: string) => boolean
 
 const TESTS: Readonly<Record<string, Test>> = {
   id: (node, value) => node.id.startsWith(value),
   name: (node, value) => nodeName(node).startsWith(value),
-  label: (node, value) => labelFits(node.description?.engine?.labels ?? {}, value),
-  'engine.label': (node, value) => labelFits(node.description?.engine?.labels ?? {}, value),
-  'node.label': (node, value) => labelFits(node.spec?.annotations?.labels ?? {}, value),
+  label: (node, value) => matchesLabel(node.description?.engine?.labels ?? {}, value),
+  'engine.label': (node, value) => matchesLabel(node.description?.engine?.labels ?? {}, value),
+  'node.label': (node, value) => matchesLabel(node.spec?.annotations?.labels ?? {}, value),
   role: (node, value) => node.role === parseRole(value),
   // The store contains only accepted nodes.
   membership: (_node, value) => parseMembership(value) === 'accepted',
@@ -46,10 +47,4 @@ function parseRole(value: string): NodeRole {
 function parseMembership(value: string): 'accepted' | 'pending' {
   if (value === 'accepted' || value === 'pending') return value
   throw invalidArgument('bad-filter', `invalid membership filter: '${value}'`)
-}
-
-function labelFits(labels: Readonly<Record<string, string>>, wanted: string): boolean {
-  const equals = wanted.indexOf('=')
-  if (equals === -1) return Object.hasOwn(labels, wanted)
-  return labels[wanted.slice(0, equals)] === wanted.slice(equals + 1)
 }

@@ -1,18 +1,15 @@
 /** Global services: one task on every eligible node. The slot key is the node's id. */
 import { TaskState, type Task } from '../../../proto/gen/objects.ts'
-import { refusalOn } from '../placement/index.ts'
 import { effectiveMode } from '../service-state.ts'
 import type { LeaderLoop } from '../store/index.ts'
-import { standingOf } from '../volumes/index.ts'
-import { isTaskDirty } from './dirty.ts'
 import { eligibility, isRelevant, leaveNode } from './eligibility.ts'
 import { createServiceLoop, type LoopComponents } from './service-loop.ts'
 import type { KeyDecision, ModeContext, ModeStrategy } from './service-mode.ts'
-import { nodeIds, nodeTasks } from './slot-tasks.ts'
-import { createReplacement, decideSlot, type SlotInput } from './slot.ts'
+import { nodeInput } from './slot-input.ts'
+import { nodeIds } from './slot-tasks.ts'
+import { createReplacement, decideSlot } from './slot.ts'
 import { endedByItself, newestFirst } from './task-life.ts'
 import type { SlotKey } from './update.ts'
-import { isStartFirst } from './update-status.ts'
 
 const mode: ModeStrategy = {
   name: 'global-orchestrator',
@@ -22,7 +19,7 @@ const mode: ModeStrategy = {
   extraKeys: nodeIds,
   followsNode: ({ object, previous }) => isRelevant(object, previous),
   decide: decideNode,
-  replace: (context, key) => createReplacement(slotInput(context, key), 0),
+  replace: (context, key) => createReplacement(nodeInput(context, key), 0),
   balance: () => ({ steps: [], done: true }),
 }
 
@@ -35,7 +32,7 @@ const EMPTY: KeyDecision = { steps: [], occupied: false, outdated: false, incomi
 function decideNode(context: ModeContext, key: SlotKey): KeyDecision {
   const { view, service, nowMs } = context
   const fate = eligibility(service, view.get('node', String(key)))
-  const input = slotInput(context, key)
+  const input = nodeInput(context, key)
   if (fate === 'excludes' || fate === 'lost') return { ...EMPTY, steps: leaveNode(input.tasks, fate, nowMs) }
   const decision = decideSlot(input)
   if (fate === 'keeps') return { ...decision, outdated: false }
@@ -55,19 +52,4 @@ function wasStoppedByUs(tasks: readonly Task[]): boolean {
   if (tasks.some((task) => task.desiredState <= TaskState.RUNNING)) return false
   const last = [...tasks].sort(newestFirst)[0]
   return last === undefined || !endedByItself(last)
-}
-
-function slotInput({ view, service, nowMs, make }: ModeContext, key: SlotKey): SlotInput {
-  const node = view.get('node', String(key))
-  return {
-    tasks: nodeTasks(view, service.id, key),
-    nowMs,
-    startFirst: isStartFirst(service),
-    job: false,
-    nodeOf: () => node,
-    isDirty: (task) => isTaskDirty(service, task, node),
-    standingOf: (task) => standingOf(view, task),
-    refusal: (task, on, without) => refusalOn(view, task, on, without),
-    make: (...start) => make(key, ...start),
-  }
 }

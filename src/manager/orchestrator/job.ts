@@ -1,14 +1,13 @@
 /** Replicated and global jobs. Each slot of a job runs to completion once per iteration. */
 import { TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
-import { refusalOn } from '../placement/index.ts'
 import { effectiveMode } from '../service-state.ts'
 import type { LeaderLoop } from '../store/index.ts'
-import { standingOf } from '../volumes/index.ts'
 import { eligibility, isRelevant, leaveNode } from './eligibility.ts'
 import { freeSlots } from './scale.ts'
 import { createServiceLoop, type LoopComponents } from './service-loop.ts'
 import type { KeyDecision, ModeContext, ModeStrategy } from './service-mode.ts'
-import { slotTasks, nodeIds, nodeTasks } from './slot-tasks.ts'
+import { asJob, nodeInput, slotInput } from './slot-input.ts'
+import { nodeIds } from './slot-tasks.ts'
 import { decideSlot, createReplacement, type SlotInput } from './slot.ts'
 import { stopStep, type StoreStep } from './steps.ts'
 import type { SlotKey } from './update.ts'
@@ -89,8 +88,8 @@ const REPLICATED_JOB: ModeStrategy = {
   keyOf: (task) => task.slot,
   extraKeys: () => [],
   followsNode: () => false,
-  decide: (context, key) => decideJobSlot(context.service, jobSlot(context, key)),
-  replace: (context, key) => createReplacement(jobSlot(context, key), 0),
+  decide: (context, key) => decideJobSlot(context.service, asJob(slotInput(context, key))),
+  replace: (context, key) => createReplacement(asJob(slotInput(context, key)), 0),
   balance({ service, make }, slotState, limit) {
     if (isBetweenRuns(service)) return { steps: [], done: true }
     const { total, atOnce } = sizeOf(service)
@@ -118,20 +117,6 @@ function sizeOf(service: Service): { readonly total: number; readonly atOnce: nu
   return { total: totalCompletions, atOnce: maxConcurrent === 0 ? totalCompletions : maxConcurrent }
 }
 
-function jobSlot({ view, service, nowMs, make }: ModeContext, key: SlotKey): SlotInput {
-  return {
-    tasks: slotTasks(view, service.id, key),
-    nowMs,
-    startFirst: false,
-    job: true,
-    nodeOf: (task: Task) => view.get('node', task.nodeId),
-    isDirty: () => false,
-    standingOf: (task) => standingOf(view, task),
-    refusal: (task, on, without) => refusalOn(view, task, on, without),
-    make: (...start) => make(key, ...start),
-  }
-}
-
 // Global jobs: run once on every eligible node, including nodes that join later.
 
 const GLOBAL_JOB: ModeStrategy = {
@@ -142,7 +127,7 @@ const GLOBAL_JOB: ModeStrategy = {
   extraKeys: nodeIds,
   followsNode: ({ object, previous }) => isRelevant(object, previous),
   decide: decideNode,
-  replace: (context, key) => createReplacement(jobInput(context, key), 0),
+  replace: (context, key) => createReplacement(asJob(nodeInput(context, key)), 0),
   balance: () => ({ steps: [], done: true }),
 }
 
@@ -155,7 +140,7 @@ const EMPTY: KeyDecision = { steps: [], occupied: false, outdated: false, incomi
 function decideNode(context: ModeContext, key: SlotKey): KeyDecision {
   const { view, service, nowMs } = context
   const fate = eligibility(service, view.get('node', String(key)))
-  const input = jobInput(context, key)
+  const input = asJob(nodeInput(context, key))
   if (fate === 'excludes' || fate === 'lost') return { ...EMPTY, steps: leaveNode(input.tasks, fate, nowMs) }
   const decision = decideJobSlot(service, input)
   // A task that was stopped because its node was drained or down has not failed, so it runs again.
@@ -166,20 +151,5 @@ function decideNode(context: ModeContext, key: SlotKey): KeyDecision {
     ...decision,
     steps: [...decision.steps, { type: 'create', task: context.make(key, TaskState.COMPLETE, 0) }],
     occupied: true,
-  }
-}
-
-function jobInput({ view, service, nowMs, make }: ModeContext, key: SlotKey): SlotInput {
-  const node = view.get('node', String(key))
-  return {
-    tasks: nodeTasks(view, service.id, key),
-    nowMs,
-    startFirst: false,
-    job: true,
-    nodeOf: () => node,
-    isDirty: () => false,
-    standingOf: (task) => standingOf(view, task),
-    refusal: (task, on, without) => refusalOn(view, task, on, without),
-    make: (...start) => make(key, ...start),
   }
 }

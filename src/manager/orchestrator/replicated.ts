@@ -1,19 +1,18 @@
 /** Replicated services: slots 1 to n. */
 import { TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
-import { refusalOn } from '../placement/index.ts'
 import { effectiveMode } from '../service-state.ts'
 import type { LeaderLoop } from '../store/index.ts'
-import { keepsData, standingOf } from '../volumes/index.ts'
-import { isTaskDirty } from './dirty.ts'
+import { keepsData } from '../volumes/index.ts'
 import { freeSlots, removalOrder } from './scale.ts'
 import { createServiceLoop, type LoopComponents } from './service-loop.ts'
 import type { ModeContext, ModeStrategy, ServiceSlots } from './service-mode.ts'
+import { slotInput } from './slot-input.ts'
 import { slotTasks } from './slot-tasks.ts'
-import { createReplacement, decideSlot, type SlotInput } from './slot.ts'
+import { createReplacement, decideSlot } from './slot.ts'
 import { stopStep, type StoreStep } from './steps.ts'
 import { isWanted } from './task-life.ts'
 import type { SlotKey } from './update.ts'
-import { isRollingBack, isStartFirst } from './update-status.ts'
+import { isRollingBack } from './update-status.ts'
 
 const mode: ModeStrategy = {
   name: 'replicated-orchestrator',
@@ -49,21 +48,6 @@ function replicasOf(service: Service): number {
 
 function hasWanted({ view, service }: ModeContext, key: SlotKey): boolean {
   return slotTasks(view, service.id, key).some((task) => isWanted(task))
-}
-
-export function slotInput({ view, service, nowMs, make }: ModeContext, key: SlotKey): SlotInput {
-  const nodeOf = (task: Task): ReturnType<SlotInput['nodeOf']> => view.get('node', task.nodeId)
-  return {
-    tasks: slotTasks(view, service.id, key),
-    nowMs,
-    startFirst: isStartFirst(service),
-    job: false,
-    nodeOf,
-    isDirty: (task) => isTaskDirty(service, task, nodeOf(task)),
-    standingOf: (task) => standingOf(view, task),
-    refusal: (task, on, without) => refusalOn(view, task, on, without),
-    make: (...start) => make(key, ...start),
-  }
 }
 
 function scaleUp(

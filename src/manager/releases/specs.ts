@@ -7,9 +7,8 @@ import { wantsRoutes } from '../../ingress/routes/index.ts'
 import { withDefaults } from '../../service-spec/defaults.ts'
 import { SERVICE } from '../../service-spec/service.ts'
 import { parsePolicies } from '../automation/policy.ts'
-import { isJob } from '../control/validate/service.ts'
 import { shorten } from '../history/changes.ts'
-import { containerOf } from '../service-state.ts'
+import { containerOf, isJobMode } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import { writableMounts } from '../volumes/index.ts'
 
@@ -31,7 +30,7 @@ export function withContainer(spec: ServiceSpec, fields: Partial<ContainerSpec>)
 
 /** Returns true for a job that runs when it is deployed, and not by a schedule. */
 export function runsOnce(spec: ServiceSpec | undefined): boolean {
-  return spec !== undefined && isJob(spec) && parsePolicies(spec).schedule === undefined
+  return spec !== undefined && isJobMode(spec) && parsePolicies(spec).schedule === undefined
 }
 
 /** Returns true for a job that has tasks only when its schedule says so. */

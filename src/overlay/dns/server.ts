@@ -11,6 +11,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises'
 import type { Clock } from '../../base/clock.ts'
 import { messageOf } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
+import { drained } from '../../base/streams.ts'
 import type { SandboxRecord } from '../plan/model.ts'
 import { answerLocally, encodeAnswer, parseQuery, serverFailure } from './answer.ts'
 import { Forwarder, toFrame, DnsFrameReader, type DnsTransport } from './forwarder.ts'
@@ -119,7 +120,7 @@ export class DnsServer {
         if (!socket.destroyed) socket.write(toFrame(answer))
       })
       await nextTurn()
-      if (socket.writableNeedDrain) await drainedOrClosed(socket)
+      if (socket.writableNeedDrain) await drained(socket)
     }
   }
 
@@ -150,16 +151,6 @@ export class DnsServer {
       this.#logger.debug({ container: containerId, reason: messageOf(thrown) }, 'DNS query failed')
     }
   }
-}
-
-function drainedOrClosed(socket: TcpSocket): Promise<void> {
-  return new Promise((resolve) => {
-    const settle = (): void => {
-      socket.off('drain', settle).off('close', settle)
-      resolve()
-    }
-    socket.on('drain', settle).on('close', settle)
-  })
 }
 
 /** Calls `open` and resolves when the socket listens. Rejects with the socket's error. */

@@ -1,5 +1,6 @@
 /** Applies the instructions that only change an image's config. */
 import type { Allowance } from '../../base/allowance.ts'
+import { resolvePath } from '../../base/clean-path.ts'
 import { invalidArgument } from '../../base/errors.ts'
 import type { StringSet } from '../../api-types/containers.ts'
 import type { ImageConfig } from '../../api-types/images.ts'
@@ -108,7 +109,7 @@ export function configure(
       }
     }
     case 'WORKDIR': {
-      const WorkingDir = joinedPath(config.WorkingDir ?? '/', expand(instruction.text))
+      const WorkingDir = resolvePath(config.WorkingDir ?? '/', expand(instruction.text))
       return { config: { ...config, WorkingDir }, comment: `WORKDIR ${WorkingDir}` }
     }
     case 'USER':
@@ -167,14 +168,4 @@ function parsePorts(word: string, work: Allowance): readonly string[] {
   if (first === '' || from < 1 || to > 65_535 || to < from) throw bad(`invalid containerPort: ${word}`)
   work.spend(PORT_WORK * (to - from + 1))
   return Array.from({ length: to - from + 1 }, (_unused, index) => `${from + index}/${protocol.toLowerCase()}`)
-}
-
-/** Returns a normalized absolute path. A relative path is resolved from `base`. */
-export function joinedPath(base: string, path: string): string {
-  const parts: string[] = []
-  for (const part of (path.startsWith('/') ? path : `${base}/${path}`).split('/')) {
-    if (part === '..') parts.pop()
-    else if (part !== '' && part !== '.') parts.push(part)
-  }
-  return `/${parts.join('/')}`
 }

@@ -10,7 +10,6 @@ export {
   configure,
   configures,
   DEFAULT_SHELL,
-  joinedPath,
   type ConfigInstruction,
   type Configured,
 } from './configure.ts'

@@ -1,5 +1,6 @@
 /** Evaluates the filters of image and volume lists: labels, references, times. Pure. */
 import { invalidArgument } from '../../base/errors.ts'
+import { matchesLabel } from '../../base/label-filter.ts'
 import { instantMs } from '../../base/units.ts'
 import { familiarName, familiarString, type ImageReference } from './reference.ts'
 
@@ -12,17 +13,9 @@ export function labelsMatch(filters: FilterValues, labels: Labels): boolean {
   const wanted = filters.get('label') ?? []
   const unwanted = filters.get('label!') ?? []
   return (
-    wanted.every((condition) => labelMatches(condition, labels)) &&
-    !unwanted.some((condition) => labelMatches(condition, labels))
+    wanted.every((condition) => matchesLabel(labels ?? {}, condition)) &&
+    !unwanted.some((condition) => matchesLabel(labels ?? {}, condition))
   )
-}
-
-/** Matches `key` or `key=value`. */
-function labelMatches(condition: string, labels: Labels): boolean {
-  const equals = condition.indexOf('=')
-  const key = equals === -1 ? condition : condition.slice(0, equals)
-  if (!Object.hasOwn(labels ?? {}, key)) return false
-  return equals === -1 || labels?.[key] === condition.slice(equals + 1)
 }
 
 /**

@@ -5,7 +5,7 @@
  * address is not known yet. Therefore the nodes are asked again after the registry has failed.
  */
 import { sleep, type Clock } from '../../base/clock.ts'
-import { EssaimError, dataLoss, hasCode, messageOf, permissionDenied, unavailable } from '../../base/errors.ts'
+import { dataLoss, hasClass, hasCode, messageOf, permissionDenied, unavailable } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
 
 /**
@@ -85,5 +85,5 @@ async function attempt<T>(
 }
 
 function isUnavailable(error: unknown): boolean {
-  return error instanceof EssaimError && error.class === 'unavailable'
+  return hasClass(error, 'unavailable')
 }

@@ -7,7 +7,7 @@
 import type { FileHandle } from 'node:fs/promises'
 import { pipeline } from 'node:stream'
 import { createGunzip } from 'node:zlib'
-import { systemErrorCode } from '../../base/errors.ts'
+import { unlessErrno } from '../../base/errors.ts'
 import type { OutputStream } from '../container/attach-socket.ts'
 import { closeAll, openLogFiles, type LogFile } from './files.ts'
 import { LogFollower, type OnContainerEnd } from './follow.ts'
@@ -90,12 +90,7 @@ function selectLines(lines: readonly LogLine[], options: LogReadOptions, { wante
 
 /** Returns undefined when the container and its log have been removed. */
 function maybeFollow(...following: ConstructorParameters<typeof LogFollower>): LogFollower | undefined {
-  try {
-    return new LogFollower(...following)
-  } catch (error) {
-    if (systemErrorCode(error) === 'ENOENT') return undefined
-    throw error
-  }
+  return unlessErrno(['ENOENT'], () => new LogFollower(...following))
 }
 
 async function* chained(

@@ -8,7 +8,7 @@ import { createReadStream, createWriteStream } from 'node:fs'
 import { rename, stat, unlink } from 'node:fs/promises'
 import { pipeline } from 'node:stream/promises'
 import { createGzip } from 'node:zlib'
-import { systemErrorCode } from '../../base/errors.ts'
+import { ignoreErrno, systemErrorCode } from '../../base/errors.ts'
 import { reopenLog } from '../container/control-pipe.ts'
 import type { LogPlan } from './driver.ts'
 
@@ -78,9 +78,5 @@ async function compressFile(file: string): Promise<void> {
 }
 
 async function ignoreMissing(work: Promise<void>): Promise<void> {
-  try {
-    await work
-  } catch (error) {
-    if (systemErrorCode(error) !== 'ENOENT') throw error
-  }
+  await work.catch(ignoreErrno('ENOENT'))
 }

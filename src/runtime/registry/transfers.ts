@@ -1,7 +1,7 @@
 /** Implements the image service's `ImageTransfers`: pull, push, search and other registry requests. */
 import type { DistributionInspect, ImageSearchResult, OciDescriptor, OciPlatform } from '../../api-types/images.ts'
 import {
-  EssaimError,
+  hasClass,
   hasCode,
   invalidArgument,
   messageOf,
@@ -124,7 +124,7 @@ export class RegistryTransfers implements ImageTransfers {
       async (client) => {
         await client.ping(context.signal).catch((error: unknown) => {
           // A registry that issues tokens for single repositories may refuse this request.
-          if (!(error instanceof EssaimError) || error.class !== 'unauthenticated') throw error
+          if (!hasClass(error, 'unauthenticated')) throw error
         })
         for (const tag of tags)
           await pushTag({
@@ -177,7 +177,7 @@ export class RegistryTransfers implements ImageTransfers {
         )
         damage ??= await damageAt(peer, error, context.signal)
         if (hasCode(error, 'ticket-refused')) refusal ??= error
-        if (error instanceof EssaimError && error.class === 'unavailable')
+        if (hasClass(error, 'unavailable'))
           unreachable ??= unavailable('peer-silent', `request to ${peer.name} failed: ${error.message}`, {
             cause: error,
           })
@@ -260,7 +260,7 @@ export class RegistryTransfers implements ImageTransfers {
         context.signal,
       )
     } catch (error) {
-      if (error instanceof EssaimError && ['unauthenticated', 'permission-denied'].includes(error.class)) {
+      if (hasClass(error, 'unauthenticated', 'permission-denied')) {
         throw unauthenticated(
           'registry-refused-login',
           `login attempt to https://${host}/v2/ failed with status: 401 Unauthorized`,

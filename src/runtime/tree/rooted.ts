@@ -13,7 +13,7 @@ import {
   statfsSync,
   type Stats,
 } from 'node:fs'
-import { invalidArgument, systemErrorCode } from '../../base/errors.ts'
+import { invalidArgument, systemErrorCode, unlessErrno } from '../../base/errors.ts'
 import type { Owner } from './attributes.ts'
 import { OPEN_FOLDER, OPEN_PATH, openInRoot, PATH_MAX, RESOLVE_NO_SYMLINKS, RESOLVE_NO_XDEV } from './syscalls.ts'
 
@@ -106,12 +106,9 @@ export function statInRoot(rootFd: number, path: string): Stats | undefined {
  * @param path a byte string
  */
 export function openFolderAt(rootFd: number, path: string): number | undefined {
-  try {
-    return openInRoot(rootFd, Buffer.from(path, 'latin1'), OPEN_FOLDER, RESOLVE_NO_SYMLINKS)
-  } catch (error) {
-    if (['ENOENT', 'ENOTDIR', 'ELOOP', 'ENAMETOOLONG'].includes(systemErrorCode(error) ?? '')) return undefined
-    throw error
-  }
+  return unlessErrno(['ENOENT', 'ENOTDIR', 'ELOOP', 'ENAMETOOLONG'], () =>
+    openInRoot(rootFd, Buffer.from(path, 'latin1'), OPEN_FOLDER, RESOLVE_NO_SYMLINKS),
+  )
 }
 
 export function isEmptyFolder(folder: number): boolean {
@@ -213,10 +210,5 @@ function openOrMake(path: string, owner: Owner | undefined): number | undefined 
   } catch (error) {
     if (systemErrorCode(error) !== 'EEXIST') throw error
   }
-  try {
-    return openSync(path, OPEN_FOLDER | constants.O_NOFOLLOW)
-  } catch (error) {
-    if (systemErrorCode(error) === 'ENOTDIR') return undefined
-    throw error
-  }
+  return unlessErrno(['ENOTDIR'], () => openSync(path, OPEN_FOLDER | constants.O_NOFOLLOW))
 }

@@ -6,7 +6,7 @@
  */
 import { closeSync, constants, fstatSync, opendirSync, openSync, type Dir, type Stats } from 'node:fs'
 import { setImmediate } from 'node:timers/promises'
-import { systemErrorCode } from '../../base/errors.ts'
+import { systemErrorCode, unlessErrno } from '../../base/errors.ts'
 import { ENTRIES_AT_ONCE, toText, within } from './names.ts'
 import { OPEN_FOLDER, OPEN_PATH, PATH_MAX } from './syscalls.ts'
 
@@ -91,12 +91,7 @@ export async function walk(root: string, visit: (path: string, stats: Stats, ent
 
 /** Opens an entry of a folder (OPEN_PATH) without following a link. Returns undefined when there is none. */
 export function openEntry(folder: number, name: string): number | undefined {
-  try {
-    return openSync(within(folder, name), OPEN_PATH | constants.O_NOFOLLOW)
-  } catch (error) {
-    if (systemErrorCode(error) === 'ENOENT') return undefined
-    throw error
-  }
+  return unlessErrno(['ENOENT'], () => openSync(within(folder, name), OPEN_PATH | constants.O_NOFOLLOW))
 }
 
 function enter(fd: number, prefix: string): OpenFolder {

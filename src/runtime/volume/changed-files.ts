@@ -8,7 +8,7 @@
 import { closeSync, fstatSync, openSync, utimesSync } from 'node:fs'
 import { uptime } from 'node:os'
 import type { Clock } from '../../base/clock.ts'
-import { systemErrorCode } from '../../base/errors.ts'
+import { unlessErrno } from '../../base/errors.ts'
 import { syncFilesystem } from '../layers/linux/syscalls.ts'
 import {
   entriesBelow,
@@ -92,12 +92,9 @@ export async function markOutdated(folder: string, paths: AsyncIterable<string>)
 }
 
 function openExisting(root: number, path: string): number | undefined {
-  try {
-    return openInRoot(root, Buffer.from(path, 'latin1'), OPEN_PATH, RESOLVE_BENEATH | RESOLVE_NO_SYMLINKS)
-  } catch (error) {
-    if (['ENOENT', 'ENOTDIR', 'ELOOP', 'EXDEV'].includes(systemErrorCode(error) ?? '')) return undefined
-    throw error
-  }
+  return unlessErrno(['ENOENT', 'ENOTDIR', 'ELOOP', 'EXDEV'], () =>
+    openInRoot(root, Buffer.from(path, 'latin1'), OPEN_PATH, RESOLVE_BENEATH | RESOLVE_NO_SYMLINKS),
+  )
 }
 
 export interface FolderSurvey {

@@ -7,7 +7,7 @@
  */
 import { randomUUID } from 'node:crypto'
 import { closeSync, fstatSync, lstatSync, mkdirSync, renameSync } from 'node:fs'
-import { internalError, messageOf, systemErrorCode } from '../../base/errors.ts'
+import { internalError, messageOf, systemErrorCode, unlessErrno } from '../../base/errors.ts'
 import { syncFilesystem } from '../layers/linux/syscalls.ts'
 import {
   copyAttributes,
@@ -140,10 +140,7 @@ function createIfMissing(volume: string, subpath: string): void {
 
 /** Returns undefined when there is no folder at this path. */
 function openFolder(root: string, path: string, resolve = 0): number | undefined {
-  try {
-    return withRoot(root, (rootFd) => openInRoot(rootFd, path, OPEN_FOLDER, resolve))
-  } catch (error) {
-    if (['ENOENT', 'ENOTDIR', 'ELOOP', 'EXDEV'].includes(systemErrorCode(error) ?? '')) return undefined
-    throw error
-  }
+  return unlessErrno(['ENOENT', 'ENOTDIR', 'ELOOP', 'EXDEV'], () =>
+    withRoot(root, (rootFd) => openInRoot(rootFd, path, OPEN_FOLDER, resolve)),
+  )
 }

@@ -1,14 +1,7 @@
 /** Keeps the volumes of this node: local ones, and those of plugins. contract.ts describes what the service guarantees. */
 import type { Volume, VolumeCreateRequest, VolumeUsage, VolumesPruneReport } from '../../api-types/volumes.ts'
 import type { Clock } from '../../base/clock.ts'
-import {
-  conflict,
-  failedPrecondition,
-  invalidArgument,
-  messageOf,
-  notFound,
-  systemErrorCode,
-} from '../../base/errors.ts'
+import { conflict, failedPrecondition, ignoreErrno, invalidArgument, messageOf, notFound } from '../../base/errors.ts'
 import { newLocalId } from '../../base/ids.ts'
 import type { Logger } from '../../base/logger.ts'
 import { mayHang, runFileJob } from '../file-jobs/index.ts'
@@ -253,12 +246,7 @@ export class Volumes implements VolumeService {
   async #size(volume: VolumeState): Promise<number> {
     const path = this.#volumes.dataPath(volume)
     if (path === undefined) return 0
-    try {
-      return await treeSize(path)
-    } catch (error) {
-      if (systemErrorCode(error) === 'ENOENT') return 0
-      throw error
-    }
+    return (await treeSize(path).catch(ignoreErrno('ENOENT'))) ?? 0
   }
 
   refer(name: string, containerId: string): void {

@@ -3,7 +3,7 @@ import type { LimitFunction } from 'p-limit'
 import type { LogOptions } from '../../../proto/gen/dispatcher.ts'
 import { TaskState, type PortConfig, type Task, type Volume } from '../../../proto/gen/objects.ts'
 import type { Clock } from '../../base/clock.ts'
-import { EssaimError, hasCode, messageOf, notFound, unavailable } from '../../base/errors.ts'
+import { EssaimError, hasClass, hasCode, messageOf, notFound, unavailable } from '../../base/errors.ts'
 import { untilAborted } from '../../base/lifecycle.ts'
 import { ownerOf } from '../../base/stack-labels.ts'
 import { listTcpListeners, type TcpListener } from '../../base/tcp-listeners.ts'
@@ -127,7 +127,7 @@ class ContainerController {
       this.#id = container.Id
       return container
     } catch (error) {
-      if (error instanceof EssaimError && error.class === 'not-found') return undefined
+      if (hasClass(error, 'not-found')) return undefined
       throw error
     }
   }
@@ -189,7 +189,7 @@ class ContainerController {
       await images.ensure(image, { policy: 'never', signal })
       return
     } catch (error) {
-      if (!(error instanceof EssaimError) || error.class !== 'not-found') throw error
+      if (!hasClass(error, 'not-found')) throw error
     }
     await this.#components.registryAuthKnown(task.id, signal)
     // The credentials belong to the registry of the main image. No other registry may see them.
@@ -352,8 +352,7 @@ class ContainerController {
     try {
       await this.#components.engine.stopContainer(id, { timeoutSeconds: Math.ceil(graceNs / 1e9) })
     } catch (error) {
-      if (!(error instanceof EssaimError) || (error.class !== 'not-found' && error.class !== 'not-modified'))
-        throw error
+      if (!hasClass(error, 'not-found', 'not-modified')) throw error
     }
   }
 
@@ -457,7 +456,7 @@ export async function removeContainer(engine: Pick<ContainerEngine, 'remove'>, i
   try {
     await engine.remove(id, { force: true, volumes: true })
   } catch (error) {
-    if (!(error instanceof EssaimError) || error.class !== 'not-found') throw error
+    if (!hasClass(error, 'not-found')) throw error
   }
 }
 

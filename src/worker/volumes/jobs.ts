@@ -2,7 +2,7 @@
 import { OperationPhase, type Volume, type VolumeOperation } from '../../../proto/gen/objects.ts'
 import type { OperationReport } from '../../../proto/gen/volumes.ts'
 import { sleep, type Clock } from '../../base/clock.ts'
-import { dataLoss, EssaimError, messageOf, notImplemented } from '../../base/errors.ts'
+import { dataLoss, hasClass, messageOf, notImplemented } from '../../base/errors.ts'
 import { KeyedQueue } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { StagedVolume } from '../../runtime/volume/index.ts'
@@ -105,8 +105,7 @@ export class VolumeJobs {
         signal.throwIfAborted()
         // A copy of many hours may lose its connection several times.
         if (clock.monotonicMs() - startMs > 10 * 60_000) attempt = 0
-        const pauseMs =
-          error instanceof EssaimError && error.class === 'unavailable' ? RETRY_PAUSES_MS[attempt] : undefined
+        const pauseMs = hasClass(error, 'unavailable') ? RETRY_PAUSES_MS[attempt] : undefined
         logger.warn(
           { volume: volume.name, error: messageOf(error), retryMs: pauseMs },
           'an operation on a volume fails',

@@ -14,6 +14,7 @@ import { notImplemented } from '../../../base/errors.ts'
 import { validateFields, validateTemplates } from '../../../service-spec/index.ts'
 import { parseConstraint } from '../../constraint/index.ts'
 import { strategyNames } from '../../scheduler/index.ts'
+import { isJobMode } from '../../service-state.ts'
 import { MAX_TRANSACTION_CHANGES } from '../../store/limits.ts'
 import { trackedMounts } from '../../volumes/mounts.ts'
 import { badField } from '../refusals.ts'
@@ -35,9 +36,9 @@ export function validateServiceSpec(
   if (task.runtime.$case !== 'container')
     throw notImplemented('runtime-unknown', 'RuntimeSpec: unimplemented runtime in service spec')
   if (mode?.mode === undefined) throw badField('Mode', 'Unrecognized service mode')
-  if (isJob(spec) && spec.update !== undefined) throw badField('UpdateConfig', 'Jobs may not have an update config')
+  if (isJobMode(spec) && spec.update !== undefined) throw badField('UpdateConfig', 'Jobs may not have an update config')
   // A job never uses its rollback config.
-  validateFields(isJob(spec) ? { ...spec, rollback: undefined } : spec)
+  validateFields(isJobMode(spec) ? { ...spec, rollback: undefined } : spec)
   validateTemplates(spec)
   if (task.resources !== undefined) validateMemory(task.resources)
   if (task.placement !== undefined) validatePlacement(task.placement)
@@ -48,11 +49,6 @@ export function validateServiceSpec(
     throw badField('Rebalance', 'rebalance can only be used with replicated services')
   if (endpoint?.mode === ResolutionMode.DNSRR && endpoint.ports.some((port) => port.mode === PublishMode.INGRESS))
     throw badField('EndpointSpec.Mode', "EndpointSpec: port published with ingress mode can't be used with dnsrr mode")
-}
-
-export function isJob(spec: ServiceSpec): boolean {
-  const mode = spec.mode?.mode?.$case
-  return mode === 'replicatedJob' || mode === 'globalJob'
 }
 
 function validateMemory({ limits, reservations, swapBytes }: ResourceRequirements): void {

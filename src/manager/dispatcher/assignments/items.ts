@@ -28,6 +28,7 @@ import {
 import { stackOf } from '../../../base/stack-labels.ts'
 import { CONFINED_LABEL } from '../../../ingress/routes/index.ts'
 import { Prefix } from '../../../overlay/ipam/index.ts'
+import { containerName } from '../../../service-spec/templates.ts'
 import { hostnamesOf } from '../../hostnames.ts'
 
 /** The objects that a task needs on its node while it may run. */
@@ -90,13 +91,6 @@ export function concernsAgent(before: Task, after: Task): boolean {
   )
 }
 
-/** Returns `web.1.<id>`, or `web.<node id>.<id>` for global services. */
-export function taskName(task: Task): string {
-  if (task.annotations !== undefined && task.annotations.name !== '') return task.annotations.name
-  const service = task.serviceAnnotations?.name ?? ''
-  return `${service}.${task.slot > 0 ? task.slot : task.nodeId}.${task.id}`
-}
-
 const markConfined = (labels: Readonly<Record<string, string>> = {}) =>
   CONFINED_LABEL in labels ? { confined: true } : {}
 
@@ -118,7 +112,7 @@ export function toEndpoint(
     serviceId: task.serviceId,
     nodeId: task.nodeId,
     address,
-    name: taskName(task),
+    name: containerName(task),
     aliases: attachment.aliases,
     serving: stateOf(task) === TaskState.RUNNING && wanted && !task.draining,
     hostnames: hostnamesOf(task, node),

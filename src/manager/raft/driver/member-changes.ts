@@ -20,6 +20,7 @@ import {
   notLeader,
 } from './errors.ts'
 import { CATCH_UP_TIMEOUT_MS, CAUGHT_UP_ENTRIES, MEMBERSHIP_TIMEOUT_MS } from './options.ts'
+import { memberFrom } from './status.ts'
 import type { Waits } from './waits.ts'
 
 export interface MemberChangesHost {
@@ -59,7 +60,7 @@ export class MemberChanges {
       return this.updateMember(member, signal)
     }
     if (configuration.some((other) => other.nodeId === member.nodeId)) throw memberExists(member.nodeId)
-    return this.#change({ kind: 'add-learner', member: fieldsOf(member) }, signal)
+    return this.#change({ kind: 'add-learner', member: memberFrom(member) }, signal)
   }
 
   async promote(raftId: number, signal?: AbortSignal): Promise<void> {
@@ -95,7 +96,7 @@ export class MemberChanges {
     this.#assertLeader()
     const present = this.#member(member.raftId)
     if (present.address === member.address && present.raftPort === member.raftPort) return
-    return this.#change({ kind: 'update', member: { ...fieldsOf(member), nodeId: present.nodeId } }, signal)
+    return this.#change({ kind: 'update', member: { ...memberFrom(member), nodeId: present.nodeId } }, signal)
   }
 
   async transferLeadership(to: number | undefined, signal?: AbortSignal): Promise<void> {
@@ -168,8 +169,4 @@ export class MemberChanges {
     if (member === undefined) throw memberUnknown(raftId)
     return member
   }
-}
-
-function fieldsOf({ raftId, nodeId, address, raftPort }: Member): Member {
-  return { raftId, nodeId, address, raftPort }
 }

@@ -2,6 +2,7 @@
 import { conflict, failedPrecondition } from '../../../base/errors.ts'
 import type { Member, RaftStart } from '../contract.ts'
 import { encodeChange, type Entry, type InitialState, type ConfigurationChange } from '../core/index.ts'
+import { memberFrom } from './status.ts'
 
 export interface StartState {
   readonly initial: InitialState
@@ -20,7 +21,7 @@ export function planStart(start: RaftStart, self: Member, found: InitialState | 
     case 'bootstrap':
       if (found !== undefined) throw conflict('raft-state-exists', 'the raft folder already holds the log of a cluster')
       return withCommitted(EMPTY, [
-        { kind: 'add-learner', member: memberFields(self) },
+        { kind: 'add-learner', member: memberFrom(self) },
         { kind: 'promote', raftId: self.raftId },
       ])
     case 'join':
@@ -32,9 +33,9 @@ export function planStart(start: RaftStart, self: Member, found: InitialState | 
       if (found === undefined) throw missing()
       // Everything on disk counts as committed, because the lost majority may have acknowledged it.
       return withCommitted(found, [
-        { kind: 'add-learner', member: memberFields(self) },
+        { kind: 'add-learner', member: memberFrom(self) },
         { kind: 'only', raftId: self.raftId },
-        { kind: 'update', member: memberFields(self) },
+        { kind: 'update', member: memberFrom(self) },
       ])
   }
 }
@@ -43,10 +44,6 @@ function missing(): Error {
   return failedPrecondition('raft-state-missing', 'the raft folder holds no log', {
     hint: 'Start a new cluster with docker swarm init, or join one.',
   })
-}
-
-function memberFields({ raftId, nodeId, address, raftPort }: Member): Member {
-  return { raftId, nodeId, address, raftPort }
 }
 
 function withCommitted(found: InitialState, changes: readonly ConfigurationChange[]): StartState {

@@ -1,8 +1,8 @@
 /** Converts the core's state to the types of contract.ts. */
 import type { Member, MemberStatus, RaftStatus } from '../contract.ts'
-import { findMember, type CoreMember, type RaftCore } from '../core/index.ts'
+import { findMember, type RaftCore } from '../core/index.ts'
 
-export function memberFrom({ raftId, nodeId, address, raftPort }: CoreMember): Member {
+export function memberFrom({ raftId, nodeId, address, raftPort }: Member): Member {
   return { raftId, nodeId, address, raftPort }
 }
 

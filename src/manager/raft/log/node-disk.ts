@@ -5,7 +5,7 @@
 import fs from 'node:fs'
 import path from 'node:path'
 import { promisify } from 'node:util'
-import { systemErrorCode } from '../../../base/errors.ts'
+import { ignoreErrno } from '../../../base/errors.ts'
 import type { Disk, DiskFile } from './disk.ts'
 
 const openAsync = promisify(fs.open)
@@ -102,11 +102,7 @@ export async function openNodeDisk(folder: string): Promise<Disk> {
     open: async (name) => new NodeFile(await openAsync(at(name), fs.constants.O_RDWR), at(name)),
     rename: (from, to) => fs.promises.rename(at(from), at(to)),
     async remove(name) {
-      try {
-        await fs.promises.unlink(at(name))
-      } catch (error) {
-        if (systemErrorCode(error) !== 'ENOENT') throw error
-      }
+      await fs.promises.unlink(at(name)).catch(ignoreErrno('ENOENT'))
     },
     async syncFolder() {
       const fd = await openAsync(folder, fs.constants.O_RDONLY)

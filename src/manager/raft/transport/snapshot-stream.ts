@@ -3,7 +3,7 @@
  * the offset that it needs, the sender sends chunks, and the receiver confirms the end.
  */
 import { once } from 'node:events'
-import { EssaimError, invalidArgument, messageOf, unavailable } from '../../../base/errors.ts'
+import { hasClass, invalidArgument, messageOf, unavailable } from '../../../base/errors.ts'
 import { SnapshotAck, SnapshotFrame } from '../../../../proto/gen/raft.ts'
 import type { Message } from '../core/index.ts'
 import type { SnapshotSink } from './contract.ts'
@@ -117,7 +117,7 @@ export async function receiveSnapshotFrom(
   } catch (error) {
     // If the connection broke, the sender did nothing wrong.
     if (socket.destroyed) return
-    if (error instanceof EssaimError && error.class === 'invalid-argument') onRefused(error.message)
+    if (hasClass(error, 'invalid-argument')) onRefused(error.message)
     answer({ error: messageOf(error) })
   } finally {
     await sink?.suspend()
