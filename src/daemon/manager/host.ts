@@ -7,7 +7,7 @@
  */
 import path from 'node:path'
 import type { Clock } from '../../base/clock.ts'
-import { dataLoss, EssaimError, hasCode, messageOf, systemErrorCode, unavailable } from '../../base/errors.ts'
+import { EssaimError, hasCode, messageOf, systemErrorCode, unavailable } from '../../base/errors.ts'
 import { FEATURE_LEVEL } from '../../base/feature-level.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { Random } from '../../base/random.ts'
@@ -15,28 +15,19 @@ import { ReconcileLoop } from '../../base/reconcile-loop.ts'
 import { ManagerPhase, type ManagerMetrics, type NodeCredentials as WireCredentials } from '../../../proto/gen/local.ts'
 import { MembershipService } from '../../../proto/gen/membership.ts'
 import { NodeRole } from '../../../proto/gen/objects.ts'
-import { fetchCertificateStatus, isValidAt, RenewalLoop, roleNumber } from '../../manager/ca/index.ts'
-import { createManager, type Manager } from '../../manager/index.ts'
+import { isValidAt, roleNumber } from '../../manager/ca/index.ts'
+import type { Manager } from '../../manager/index.ts'
 import type { RaftEvents, RaftNode, RaftSettings, StateMachine } from '../../manager/raft/contract.ts'
-import { grpcRelay } from '../../manager/dispatcher/index.ts'
-import {
-  ChannelManagerCaller,
-  ControlServer,
-  type RotatingCredentials,
-  type LocalServer,
-  type NodeCredentials,
-} from '../../manager/rpc/index.ts'
-import type { NodeIdentity } from '../../peer/identity.ts'
+import type { ControlServer, LocalServer } from '../../manager/rpc/index.ts'
 import { backupKeyBytes, sealBackup } from '../../manager/backup/state/index.ts'
+import { assemble, raftCredentials, type RunningManager } from './assembly.ts'
 import { otherManagersOf, removeMemberRecord, type ManagerConfiguration } from './configuration.ts'
 import { HeapGrowth } from '../process/heap-growth.ts'
 import { listening } from './listening.ts'
-import { GroupEntry, type GroupAdmission, type EntryOptions } from './group-entry.ts'
+import { GroupEntry, type EntryOptions } from './group-entry.ts'
 import { managerMetrics } from './metrics.ts'
-import { nextCertificate } from './renewal.ts'
 import { ManagerSecrets } from './secrets.ts'
 import type { StateBoard } from './state.ts'
-import { RemovalWatch, type AskStatus } from './removal.ts'
 
 /** Time limit for the leader to remove this manager from the group. */
 const LEAVE_TIMEOUT_MS = 15_000
@@ -59,14 +50,6 @@ export interface HostComponents {
   onFatal(error: Error): void
 }
 
-interface Running {
-  readonly manager: Manager
-  readonly control: ControlServer
-  readonly callers: ChannelManagerCaller
-  readonly renewal: RenewalLoop
-  readonly removal: RemovalWatch
-}
-
 export class ManagerHost {
   readonly #components: HostComponents
   readonly #configuration: ManagerConfiguration
@@ -75,7 +58,7 @@ export class ManagerHost {
   readonly #stopping = new AbortController()
   readonly #heap = new HeapGrowth()
   #unlock: { readonly resolve: () => void } | undefined
-  #running: Running | undefined
+  #running: RunningManager | undefined
   #forceNewCluster: boolean
 
   constructor(
@@ -229,7 +212,7 @@ export class ManagerHost {
     })
   }
 
-  async #stopParts(running: Running): Promise<void> {
+  async #stopParts(running: RunningManager): Promise<void> {
     running.removal.stop()
     await running.renewal.stop()
     await running.control.stop()
@@ -275,44 +258,12 @@ export class ManagerHost {
       this.#stopping.signal,
     )
     const entry = await groupEntry.prepare()
-    const { credentials, identity } = this.#secrets
-    if (!credentials || !identity)
-      throw dataLoss('certificate-missing', 'this manager has no certificate: leave the swarm and join again')
-    const { clock, random, logger } = this.#components
-    const callers = new ChannelManagerCaller({ credentials }, { clusterId: identity.clusterId })
-    const manager = createManager(
-      {
-        clock,
-        random,
-        logger,
-        credentials,
-        managers: callers,
-        relay: grpcRelay({ credentials, logger }, { clusterId: identity.clusterId }),
-        createRaft: (machine, events) =>
-          this.#components.createRaft(
-            this.#raftSettings(entry, credentials.current(), identity),
-            this.#heap.restoringFast(machine),
-            events,
-          ),
-        events: { onFatal: (error) => this.#onFatal(error), onRemoved: () => this.#onRemoved() },
-      },
-      {
-        nodeId: identity.nodeId,
-        clusterId: identity.clusterId,
-        address: this.#configuration.advertiseAddress,
-        recoveredAtMs: entry.recoveredAtMs,
-        demoteOthers: this.#forceNewCluster || entry.restored !== undefined,
-        ...(entry.seed ? { seed: entry.seed } : {}),
-        ...(entry.restored ? { firstNode: entry.restored } : {}),
-      },
-    )
-    const control = this.#controlServer(manager, credentials, identity)
-    const renewal = this.#renewalLoop(manager)
+    const parts = { ...this.#components, configuration: this.#configuration, secrets: this.#secrets, heap: this.#heap }
+    const events = { onFatal: (error: Error) => this.#onFatal(error), onRemoved: () => this.#onRemoved() }
+    const running = assemble(parts, entry, events, this.#forceNewCluster)
+    const { manager, control, renewal, removal } = running
     await listening(this.#configuration.listen, () => control.start())
-    const removal = this.#watchRemoval(manager, entry, (addresses, signal) =>
-      fetchCertificateStatus(addresses, credentials.current(), identity.clusterId, signal),
-    )
-    this.#running = { manager, control, callers, renewal, removal }
+    this.#running = running
     this.#components.localServer.add([manager.control], manager.leaderProxy)
     await listening({ host: this.#configuration.listen.host, port: this.#configuration.raftPort }, () =>
       manager.start(),
@@ -320,7 +271,7 @@ export class ManagerHost {
     await groupEntry.noteRecovery(entry)
     this.#forceNewCluster = false
     this.#follow(manager, control)
-    credentials.onChange((next) => manager.raft.setCredentials(raftCredentials(next)))
+    running.credentials.onChange((next) => manager.raft.setCredentials(raftCredentials(next)))
     renewal.start()
     removal.start()
   }
@@ -330,58 +281,6 @@ export class ManagerHost {
       configuration: this.#configuration,
       certificatesDir: this.certificatesDir,
       forceNewCluster: this.#forceNewCluster,
-    }
-  }
-
-  #controlServer(manager: Manager, credentials: RotatingCredentials, identity: NodeIdentity): ControlServer {
-    const { clock, logger } = this.#components
-    const { listen } = this.#configuration
-    return new ControlServer(
-      {
-        credentials,
-        clock,
-        logger,
-        leaderProxy: manager.leaderProxy,
-        services: [manager.control, ...manager.services],
-        isRemoved: (nodeId) => manager.isRemoved(nodeId),
-        roleOf: (nodeId) => manager.roleOf(nodeId),
-      },
-      { host: listen.host, port: listen.port, clusterId: identity.clusterId },
-    )
-  }
-
-  #renewalLoop(manager: Manager): RenewalLoop {
-    const { clock, random, logger } = this.#components
-    return new RenewalLoop({
-      clock,
-      random,
-      logger,
-      certificatePem: () => this.#secrets.credentials?.current().certificate ?? '',
-      renew: async (signal) => {
-        const { credentials, identity } = this.#secrets
-        if (!credentials || !identity) return
-        // A certificate that is not valid now needs two rounds. The manager first signs a temporary one for itself, and
-        // then uses it to request the real one from the cluster.
-        for (let left = isValidAt(credentials.current().certificate, clock.wallMs()) ? 1 : 2; left > 0; left -= 1) {
-          const parts = { clock, random, logger, manager }
-          await this.#secrets.renew(await nextCertificate(parts, credentials.current(), identity, signal))
-        }
-      },
-    })
-  }
-
-  #raftSettings(entry: GroupAdmission, credentials: NodeCredentials, identity: NodeIdentity): RaftSettings {
-    const { stateDir, listen, raftPort, timings } = this.#configuration
-    return {
-      self: entry.self,
-      start: entry.start,
-      recoveredAtMs: entry.recoveredAtMs,
-      keys: entry.keys,
-      dir: path.join(stateDir, 'raft'),
-      listen: { host: listen.host, port: raftPort },
-      credentials: raftCredentials(credentials),
-      peerPolicy: { clusterId: identity.clusterId },
-      ...(timings ? { timings } : {}),
     }
   }
 
@@ -440,19 +339,6 @@ export class ManagerHost {
     })
   }
 
-  #watchRemoval(manager: Manager, { recoveredAtMs }: GroupAdmission, askStatus: AskStatus): RemovalWatch {
-    return new RemovalWatch(
-      {
-        ...this.#components,
-        raft: manager.raft,
-        askStatus,
-        otherManagers: () => otherManagersOf(this.#configuration),
-        onRemoved: () => this.#onRemoved(),
-      },
-      { recoveredAtMs },
-    )
-  }
-
   /**
    * Ends the process after a fatal error. The exception is a log entry that a later version wrote: it would also end
    * the next process, so this one stays and reports the error.
@@ -486,8 +372,4 @@ export class ManagerHost {
 function isPermanent(error: unknown): boolean {
   if (!(error instanceof EssaimError) || error.code === 'port-not-available') return false
   return error.class === 'data-loss' || error.class === 'failed-precondition'
-}
-
-function raftCredentials({ ca, certificate, privateKey }: NodeCredentials): NodeCredentials {
-  return { ca, certificate, privateKey }
 }

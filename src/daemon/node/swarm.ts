@@ -16,50 +16,23 @@
  */
 import type { Client } from '@grpc/grpc-js'
 import { endsWithin } from '../../base/clock.ts'
-import { hasCode, type EssaimError } from '../../base/errors.ts'
+import type { EssaimError } from '../../base/errors.ts'
 import { SerialQueue } from '../../base/lifecycle.ts'
 import type { CertificateNotice } from '../../../proto/gen/dispatcher.ts'
 import { LocalManagerService, ManagerPhase, type ManagerMetrics } from '../../../proto/gen/local.ts'
 import type { Cluster } from '../../../proto/gen/objects.ts'
-import {
-  CertificateFiles,
-  requestFirstCertificate,
-  requestRenewal,
-  roleName,
-  swarmLocked,
-} from '../../manager/ca/index.ts'
+import { CertificateFiles, requestRenewal, roleName, swarmLocked } from '../../manager/ca/index.ts'
 import { backupKeyBytes } from '../../manager/backup/state/index.ts'
-import {
-  writeManagerConfiguration,
-  type BootstrapRequest,
-  type ManagerConfiguration,
-  type RestoreRequest,
-} from '../manager/configuration.ts'
-import {
-  clusterSeenBy,
-  identityOfManager,
-  managerCounts,
-  fetchMetrics,
-  stopForRestart,
-  untilServing,
-} from '../manager/questions.ts'
-import { toBootstrap, toManagerConfiguration } from '../manager/start.ts'
+import { clusterSeenBy, managerCounts, fetchMetrics, stopForRestart, untilServing } from '../manager/questions.ts'
+import { toManagerConfiguration } from '../manager/start.ts'
 import { ManagerSupervisor } from '../manager/supervisor.ts'
 import type { InitParameters, JoinParameters } from '../../api/routes/swarm.ts'
 import type { RestoreParameters } from '../../backup/contract.ts'
 import { AddressWatch } from './address-watch.ts'
 import { MembershipLoop } from './membership-loop.ts'
-import { addressesOf, NodeIdentityStore, addressFields } from './identity-store.ts'
-import { addressesTowards, ownAddresses } from './own-addresses.ts'
-import {
-  askedOf,
-  isUnspecified,
-  joinHostPort,
-  remoteAddresses,
-  requireListenAddress,
-  type AskedAddresses,
-  type NodeAddresses,
-} from './addresses.ts'
+import { addressesOf, NodeIdentityStore } from './identity-store.ts'
+import { ownAddresses } from './own-addresses.ts'
+import { isUnspecified, joinHostPort } from './addresses.ts'
 import type { SwarmComponents, SwarmIdentity, SwarmOptions, SwarmStatus } from './contract.ts'
 import {
   alreadyInSwarm,
@@ -74,15 +47,12 @@ import {
 } from './refusals.ts'
 import { SwarmState, type KnownManager } from './record.ts'
 import { swarmStatus } from './status.ts'
+import { JOIN_TIMEOUT_MS, SwarmEntry } from './swarm-entry.ts'
 
-/** Docker's time limit. After it, the join continues in the background. */
-const JOIN_TIMEOUT_MS = 20_000
 /** Enough for a restarted manager to read its log, unless the log is very long. */
 const MANAGER_START_MS = 15_000
 /** Time limit for `settled`. The agent's first session normally takes 0.5 s. */
 const SETTLE_MS = 5_000
-/** Longer than for a join, because an init does not continue in the background, and the machine may be overloaded. */
-const INIT_TIMEOUT_MS = 60_000
 
 export class SwarmNode {
   readonly #components: SwarmComponents
@@ -93,6 +63,7 @@ export class SwarmNode {
   readonly #queue = new SerialQueue()
   readonly #addresses: AddressWatch
   readonly #loop: MembershipLoop
+  readonly #entry: SwarmEntry
   readonly #stopping = new AbortController()
   /** Why the cluster has removed this node. '' if it has not. */
   #removal = ''
@@ -118,8 +89,22 @@ export class SwarmNode {
       requestRenewal,
       stopForRestart: () => stopForRestart(this.#supervisor, { transferLeadership: true }),
       configuration: (record) =>
-        this.#managerConfiguration(addressesOf(record), { kind: 'join', managers: this.#membership.otherManagers() }),
+        toManagerConfiguration(options, this.#state.dir, addressesOf(record), {
+          kind: 'join',
+          managers: this.#membership.otherManagers(),
+        }),
     })
+    this.#entry = new SwarmEntry(
+      {
+        clock: components.clock,
+        state: this.#state,
+        membership: this.#membership,
+        supervisor: this.#supervisor,
+        loop: this.#loop,
+        stopping: this.#stopping.signal,
+      },
+      options,
+    )
     this.#supervisor.onState((state) => {
       const isRestarting = state === undefined && this.#supervisor.running
       if (isRestarting) this.#resumed = this.ready()
@@ -132,7 +117,7 @@ export class SwarmNode {
       await this.#state.removeUploads()
       const record = await this.#membership.readRecord()
       if (!record) {
-        await this.#discard()
+        await this.#entry.discard()
         return
       }
       // essaimd may have been killed just after a restore, so remove its backup. The backup key may still be in
@@ -254,7 +239,9 @@ export class SwarmNode {
   /** Creates a new cluster, or recovers one with `forceNewCluster`. Resolves with the node's id. */
   async init(request: InitParameters): Promise<string> {
     const nodeId = await this.#queue.run(() =>
-      this.#membership.record && request.forceNewCluster ? this.#forceNewCluster(request) : this.#initNew(request),
+      this.#membership.record && request.forceNewCluster
+        ? this.#entry.forceNewCluster(request)
+        : this.#entry.init(request),
     )
     await this.#settled()
     return nodeId
@@ -262,23 +249,12 @@ export class SwarmNode {
 
   /** Creates a new cluster from a backup, with this node as its only manager. Resolves with the node's id. */
   async restore(request: RestoreParameters): Promise<string> {
-    const state = this.#state
     if (this.#membership.record) throw alreadyInSwarm()
     backupKeyBytes(request.key)
     const addresses = ownAddresses(request, this.#options)
     // Receive the backup outside the queue, so that a slow client does not block other commands.
-    await using received = await state.receiveBackup(request.backup, this.#stopping.signal)
-    const restored = await this.#queue.run(async () => {
-      if (this.#membership.record) throw alreadyInSwarm()
-      await state.keepBackup(received)
-      const nodeId = await this.#createCluster(addresses, askedOf(request), {
-        kind: 'restore',
-        file: state.restoreFile,
-        key: request.key,
-      })
-      await state.removeBackup()
-      return nodeId
-    })
+    await using received = await this.#state.receiveBackup(request.backup, this.#stopping.signal)
+    const restored = await this.#queue.run(() => this.#entry.restore(request, addresses, received))
     await this.#settled()
     return restored
   }
@@ -290,21 +266,7 @@ export class SwarmNode {
   }
 
   async join(request: JoinParameters): Promise<void> {
-    await this.#queue.run(async () => {
-      if (this.#membership.record) throw alreadyInSwarm()
-      requireListenAddress(request)
-      const remotes = remoteAddresses(request.remoteAddrs)
-      const addresses = await addressesTowards(request, remotes, this.#options)
-      const attempt = {
-        addresses: remotes,
-        token: request.joinToken,
-        availability: request.availability,
-        nowMs: this.#components.clock.wallMs(),
-      }
-      const issued = await requestFirstCertificate(attempt, this.#stopping.signal)
-      await this.#loop.adopt(issued, { ...addressFields(addresses), asked: askedOf(request) })
-      if (issued.role === 'manager') await this.#waitForJoinedManager()
-    })
+    await this.#queue.run(() => this.#entry.join(request))
     await this.#settled()
   }
 
@@ -361,95 +323,10 @@ export class SwarmNode {
     this.#loop.kick()
   }
 
-  // ------------------------------------------------------------------------------------------ init
-
   async #settled(): Promise<void> {
     const limit = AbortSignal.any([this.#stopping.signal, AbortSignal.timeout(SETTLE_MS)])
     // The cluster works even if this fails.
     await this.#components.settled?.(this.#membership.record, limit).catch(() => undefined)
-  }
-
-  async #initNew(request: InitParameters): Promise<string> {
-    if (this.#membership.record) throw alreadyInSwarm()
-    requireListenAddress(request)
-    const addresses = ownAddresses(request, this.#options)
-    await this.#state.prepare()
-    return this.#createCluster(addresses, askedOf(request), toBootstrap(request))
-  }
-
-  /** Creates the first manager of a cluster. A failed attempt leaves no files. */
-  async #createCluster(
-    addresses: NodeAddresses,
-    asked: AskedAddresses,
-    start: BootstrapRequest | RestoreRequest,
-  ): Promise<string> {
-    await this.#supervisor.start(this.#managerConfiguration(addresses, start))
-    try {
-      await untilServing(this.#supervisor, INIT_TIMEOUT_MS, this.#stopping.signal)
-      const { nodeId, clusterId, credentials } = await identityOfManager(this.#supervisor)
-      this.#membership.holdCredentials(credentials)
-      const managers = [{ nodeId, address: joinHostPort(addresses.advertise) }]
-      // Write this before the swarm's record. A restarted manager uses its log, so its configuration no longer needs
-      // the backup's path and key.
-      await writeManagerConfiguration(this.#managerConfiguration(addresses, { kind: 'join', managers: [] }))
-      await this.#membership.save({ nodeId, clusterId, role: 'manager', ...addressFields(addresses), asked, managers })
-      this.#membership.emit()
-      this.#loop.kick()
-      return nodeId
-    } catch (error) {
-      await this.#discard()
-      throw error
-    }
-  }
-
-  /**
-   * Waits for the manager of a join. After the time limit, the join continues in the background. A failed join leaves
-   * no swarm.
-   */
-  async #waitForJoinedManager(): Promise<void> {
-    try {
-      await untilServing(this.#supervisor, JOIN_TIMEOUT_MS, this.#stopping.signal)
-    } catch (error) {
-      if (this.#stopping.signal.aborted || hasCode(error, 'swarm-join-timeout')) throw error
-      await this.#discard()
-      this.#membership.emit()
-      throw error
-    }
-  }
-
-  async #forceNewCluster(request: InitParameters): Promise<string> {
-    const record = this.#membership.record
-    if (!record) throw notInSwarm()
-    if (record.role !== 'manager' || this.#loop.isRemovedFromGroup) throw workerNotManager()
-    if (this.#supervisor.state?.phase === ManagerPhase.LOCKED) throw swarmLocked()
-    const defaults = {
-      ...request,
-      advertiseAddr: request.advertiseAddr === '' ? joinHostPort(record.advertise) : request.advertiseAddr,
-    }
-    const addresses = ownAddresses(defaults, this.#options)
-    const { unlocked } = await stopForRestart(this.#supervisor, { transferLeadership: false })
-    await this.#supervisor.start(this.#managerConfiguration(addresses, { kind: 'join', managers: [] }), {
-      forceNewCluster: true,
-    })
-    await unlocked
-    await untilServing(this.#supervisor, INIT_TIMEOUT_MS, this.#stopping.signal)
-    await this.#membership.save({
-      ...record,
-      ...addressFields(addresses),
-      // If the machine's addresses change later, the node chooses new ones by the flags of this command.
-      ...(record.asked && {
-        asked: { ...askedOf(request), advertiseAddr: request.advertiseAddr || record.asked.advertiseAddr },
-      }),
-      isAddressOwn: false,
-      twin: undefined,
-      managers: [{ nodeId: record.nodeId, address: joinHostPort(addresses.advertise) }],
-    })
-    this.#membership.emit()
-    return record.nodeId
-  }
-
-  #managerConfiguration(addresses: NodeAddresses, start: ManagerConfiguration['start']): ManagerConfiguration {
-    return toManagerConfiguration(this.#options, this.#state.dir, addresses, start)
   }
 
   async #checkLeave(force: boolean): Promise<void> {
@@ -460,12 +337,5 @@ export class SwarmNode {
     if (force || this.#membership.record?.role !== 'manager' || isRemoved) return
     if (phase === ManagerPhase.LOCKED) throw leaveLocked()
     throw managerLeaves(await managerCounts(this.#supervisor))
-  }
-
-  /** Removes what a failed or killed init or join left. */
-  async #discard(): Promise<void> {
-    this.#membership.forget()
-    await this.#supervisor.stop({ transferLeadership: false })
-    await this.#state.removeAll({ keepRoot: true })
   }
 }

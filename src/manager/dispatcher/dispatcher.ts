@@ -17,7 +17,6 @@ import type { Timer } from '../../base/clock.ts'
 import {
   conflict,
   failedPrecondition,
-  invalidArgument,
   notFound,
   permissionDenied,
   unavailable,
@@ -25,7 +24,7 @@ import {
 } from '../../base/errors.ts'
 import { requireSupported } from '../../base/feature-level.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
-import type { Commit, ReadView } from '../store/contract.ts'
+import type { Commit } from '../store/contract.ts'
 import { untilConfirmed, untilServable } from './admission.ts'
 import { AssignmentBoard } from './assignments/board.ts'
 import type { Channel } from './channel.ts'
@@ -36,8 +35,18 @@ import type {
   DispatcherOptions,
   ProgrammedTracker,
 } from './contract.ts'
+import { greet } from './greeting.ts'
 import type { LeaderHub } from './leader/hub.ts'
-import { certificateNotice, isAskedToRenew, managerList, concernsOwnNode, sameManagers, trustRoot } from './notices.ts'
+import {
+  certificateNotice,
+  concernsOwnNode,
+  describeCluster,
+  isAskedToRenew,
+  managerList,
+  sameManagers,
+  trustRoot,
+} from './notices.ts'
+import { FlushPacer } from './pacing.ts'
 import { RelayLink } from './relay-link.ts'
 import { RelayOutbox } from './relay-outbox.ts'
 import { acceptedUpdates, descriptionRefusal } from './reports.ts'
@@ -46,21 +55,10 @@ import { AgentSession } from './session.ts'
 import { heartbeatTimings, type HeartbeatTimings } from './timings.ts'
 import { isPlausible, MeasuredSet, UsageTable } from './usage.ts'
 
-/** Time limit for the first frame of an agent. */
-const HELLO_MS = 10_000
-/** Limit of frames from an agent that wait until its session is open. */
-const MAX_EARLY_FRAMES = 1_000
 /**
  * A session without a heartbeat is closed after this many detection periods: the agent is gone or has another manager.
  */
 const SILENT_PERIODS = 5
-/**
- * After a flush, the next one waits this long for each node that was sent a frame. Changes are collected meanwhile. A
- * frame costs the manager about 0.1 ms. When thousands of tasks start, a node then receives several at once, and frames
- * take at most a third of the CPU time.
- */
-const PAUSE_PER_FRAME_MS = 0.25
-const LONGEST_PAUSE_MS = 250
 /** Interval of the search for sessions without heartbeats. */
 const SILENT_CHECK_MS = 500
 
@@ -85,6 +83,7 @@ class ManagerDispatcher implements Dispatcher {
   readonly #options: Resolved
   readonly #outbox: RelayOutbox
   readonly #link: RelayLink
+  readonly #pacer: FlushPacer
   readonly #sessions = new Map<string, AgentSession>()
   readonly #byNode = new Map<string, AgentSession>()
   readonly #heartbeatStreams = new Set<Channel<HeartbeatRequest, HeartbeatReply>>()
@@ -92,11 +91,6 @@ class ManagerDispatcher implements Dispatcher {
   #timings: HeartbeatTimings
   #board: AssignmentBoard | undefined
   #managers: ManagerList = { managers: [] }
-  #flushTimer: Timer | undefined
-  /** While a flush is scheduled: all changes up to this store index were sent. */
-  #sentIndex = 0
-  /** Changes of assignments are collected until this time. */
-  #pauseUntilMs = 0
   #timer: Timer | undefined
   #unsubscribe: (() => void)[] = []
   #abort = new AbortController()
@@ -121,6 +115,7 @@ class ManagerDispatcher implements Dispatcher {
       this.#outbox,
       (hub) => this.#hubChanged(hub),
     )
+    this.#pacer = new FlushPacer(components, options.assignmentMergeMs, (storeIndex) => this.#flush(storeIndex))
     this.programmed = {
       allProgrammedSince: (storeIndex) => this.#link.hub?.allProgrammedSince(storeIndex) ?? false,
       onChange: (listener) => {
@@ -136,7 +131,7 @@ class ManagerDispatcher implements Dispatcher {
     this.#abort = new AbortController()
     this.#board = new AssignmentBoard(
       store,
-      () => this.#armFlush(),
+      () => this.#pacer.schedule(),
       (nodeId, digest) => this.#components.issueTicket(nodeId, digest),
     )
     this.#managers = store.view((view) => managerList(view))
@@ -156,8 +151,7 @@ class ManagerDispatcher implements Dispatcher {
     if (this.#timer === undefined) return Promise.resolve()
     this.#timer.clear()
     this.#timer = undefined
-    this.#flushTimer?.clear()
-    this.#flushTimer = undefined
+    this.#pacer.cancel()
     this.#abort.abort()
     for (const unsubscribe of this.#unsubscribe) unsubscribe()
     for (const session of [...this.#sessions.values()]) {
@@ -254,29 +248,16 @@ class ManagerDispatcher implements Dispatcher {
     }
   }
 
-  #armFlush(): void {
-    if (this.#flushTimer !== undefined) return
-    const { store, clock } = this.#components
-    this.#sentIndex = store.view((view) => view.index) - 1
-    this.#flushTimer = clock.after(
-      Math.max(this.#options.assignmentMergeMs, this.#pauseUntilMs - clock.monotonicMs()),
-      () => this.#flush(),
-    )
-  }
-
-  #flush(): void {
-    this.#flushTimer = undefined
-    const { store, clock } = this.#components
-    const storeIndex = store.view((view) => view.index)
+  /** Returns the number of nodes whose assignments have changed. */
+  #flush(storeIndex: number): number {
     const feeds = this.#board?.flush() ?? []
     for (const feed of feeds) this.#byNode.get(feed.nodeId)?.flush(storeIndex, false)
-    this.#pauseUntilMs = clock.monotonicMs() + Math.min(feeds.length * PAUSE_PER_FRAME_MS, LONGEST_PAUSE_MS)
     this.#outbox.programmedChanged()
+    return feeds.length
   }
 
   #programmedIndex(): { readonly storeIndex: number; readonly sessions: number } {
-    let storeIndex =
-      this.#flushTimer === undefined ? this.#components.store.view((view) => view.index) : this.#sentIndex
+    let storeIndex = this.#pacer.sentIndex
     for (const session of this.#sessions.values()) storeIndex = Math.min(storeIndex, session.behindAt ?? storeIndex)
     return { storeIndex, sessions: this.#sessions.size }
   }
@@ -284,31 +265,10 @@ class ManagerDispatcher implements Dispatcher {
   // Sessions.
 
   session(channel: Channel<AgentFrame, DispatcherFrame>, caller: PeerIdentity): void {
-    let session: AgentSession | undefined
-    let greeted = false
-    const early: AgentFrame[] = []
-    const gone = new AbortController()
-    const helloTimer = this.#components.clock.after(HELLO_MS, () =>
-      channel.close(invalidArgument('hello-missing', 'the first message of a session must be hello')),
-    )
-    channel.onClosed(() => {
-      helloTimer.clear()
-      gone.abort()
-      if (session !== undefined) this.#close(session)
-    })
-    channel.onFrame(({ frame }) => {
-      if (!greeted && frame?.$case === 'hello') {
-        greeted = true
-        helloTimer.clear()
-        void this.#admit(channel, caller, frame.value, AbortSignal.any([gone.signal, this.#abort.signal])).then(
-          (admitted) => {
-            session = admitted
-            if (admitted !== undefined) for (const waiting of early.splice(0)) this.#receive(admitted, waiting)
-          },
-        )
-      } else if (session !== undefined) this.#receive(session, { frame })
-      else if (greeted && early.length < MAX_EARLY_FRAMES) early.push({ frame })
-      else channel.close(invalidArgument('hello-missing', 'the first message of a session must be hello'))
+    greet(this.#components.clock, channel, {
+      admit: (hello, gone) => this.#admit(channel, caller, hello, AbortSignal.any([gone, this.#abort.signal])),
+      receive: (session, frame) => this.#receive(session, frame),
+      close: (session) => this.#close(session),
     })
   }
 
@@ -356,7 +316,8 @@ class ManagerDispatcher implements Dispatcher {
     this.#byNode.set(nodeId, session)
     channel.onDrain(() => this.#drained(session))
     store.view((view) => {
-      session.send({ $case: 'welcome', value: this.#welcome(view, session) })
+      const known = { sessionId: session.id, managers: this.#managers, heartbeatPeriodMs: this.#timings.heartbeatMs }
+      session.send({ $case: 'welcome', value: { ...known, ...describeCluster(view, nodeId) } })
       const node = view.get('node', nodeId)
       // The renewal was requested while the node had no session.
       if (node && isAskedToRenew(node))
@@ -376,8 +337,7 @@ class ManagerDispatcher implements Dispatcher {
 
   async #confirm(session: AgentSession, gone: AbortSignal): Promise<void> {
     if (!(await untilConfirmed(this.#components, gone)) || session.closed) return
-    this.#flushTimer?.clear()
-    this.#flush()
+    this.#pacer.flush()
     session.confirm(this.#components.store.view((view) => view.index))
   }
 
@@ -387,28 +347,9 @@ class ManagerDispatcher implements Dispatcher {
     return this.#managers.managers.find((manager) => manager.nodeId === nodeId)?.address
   }
 
-  #welcome(
-    view: ReadView,
-    session: AgentSession,
-  ): Extract<NonNullable<DispatcherFrame['frame']>, { $case: 'welcome' }>['value'] {
-    const cluster = view.cluster()
-    return {
-      sessionId: session.id,
-      node: view.get('node', session.nodeId),
-      managers: this.#managers,
-      heartbeatPeriodMs: this.#timings.heartbeatMs,
-      rootCaPem: trustRoot(cluster),
-      dataPathPort: cluster?.dataPathPort ?? 0,
-      clusterId: cluster?.id ?? '',
-    }
-  }
-
   #drained(session: AgentSession): void {
-    if (!session.closed && session.feed.pending.size > 0)
-      session.flush(
-        this.#components.store.view((view) => view.index),
-        false,
-      )
+    const storeIndex = this.#components.store.view((view) => view.index)
+    if (!session.closed && session.feed.pending.size > 0) session.flush(storeIndex, false)
   }
 
   #receive(session: AgentSession, { frame }: AgentFrame): void {

@@ -1,5 +1,5 @@
 /** The messages to an agent besides its assignments: its node, the managers and its certificate. Pure. */
-import type { CertificateNotice, ManagerList } from '../../../proto/gen/dispatcher.ts'
+import type { CertificateNotice, ManagerList, Welcome } from '../../../proto/gen/dispatcher.ts'
 import { IssuanceState, type Cluster, type Node } from '../../../proto/gen/objects.ts'
 import type { ReadView } from '../store/contract.ts'
 
@@ -54,4 +54,14 @@ export function certificateNotice(
   const roleChanged = before !== undefined && before.role !== after.role
   if (!roleChanged && !(isAskedToRenew(after) && !isAskedToRenew(before))) return undefined
   return { rootCaPem: trustRoot(cluster), role: after.role, renewNow: true }
+}
+
+/** Returns the part of a welcome that comes from the store. */
+export function describeCluster(
+  view: ReadView,
+  nodeId: string,
+): Pick<Welcome, 'node' | 'rootCaPem' | 'dataPathPort' | 'clusterId'> {
+  const cluster = view.cluster()
+  const { id: clusterId = '', dataPathPort = 0 } = cluster ?? {}
+  return { node: view.get('node', nodeId), rootCaPem: trustRoot(cluster), dataPathPort, clusterId }
 }

@@ -14,10 +14,8 @@ import type {
   ImageSummary,
   ManifestSummary,
   OciPlatform,
-  ProgressMessage,
 } from '../../api-types/images.ts'
 import { invalidArgument, notFound } from '../../base/errors.ts'
-import { KeyedQueue } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
 import { ReconcileLoop } from '../../base/reconcile-loop.ts'
 import type { LoopbackAccess } from '../registry/destinations.ts'
@@ -42,19 +40,17 @@ import type {
   ResolvedImage,
 } from './contract.ts'
 import { BlobRepair } from './blob-repair.ts'
-import { fetchForTask } from './for-task.ts'
+import { ImageEvents } from './events.ts'
 import { digestsOf, noSuchImage, type ImageStore } from './image-store.ts'
 import { checkLayers } from './layer-check.ts'
 import { loadImages } from './load.ts'
 import { commitImage, importImage } from './make-image.ts'
-import { parsePlatform, platformFit } from './platform.ts'
-import { platformOf } from './manifest.ts'
-import type { StoredImage } from './records.ts'
+import { parseGivenPlatform, parsePlatform } from './platform.ts'
 import {
   canonicalName,
   familiarName,
   familiarString,
-  isImageId,
+  isIdReference,
   parseReference,
   withDefaultTag,
   type ImageReference,
@@ -62,7 +58,8 @@ import {
 import { layerBytes, pruneImages, removeImage } from './remove.ts'
 import { saveImages } from './save.ts'
 import type { Signatures } from './signatures.ts'
-import type { ImageTransfers, TransferContext } from './transfers.ts'
+import { TaskImageSource } from './task-images.ts'
+import { ignoreProgress, toTransferContext, type ImageTransfers, type TransferContext } from './transfers.ts'
 import { manifestSummaries, variantFor } from './variants.ts'
 import { identityOf, imageHistory, inspectImage, isPulled, listImages, resolved } from './views.ts'
 
@@ -76,8 +73,6 @@ export interface ImageServiceParts {
   /** Returns the containers, running or stopped, that were created from the image. */
   readonly usersOf: (imageId: string) => readonly ImageUser[]
 }
-
-const ignoreProgress = (_message: ProgressMessage): void => undefined
 
 const HOUR_MS = 3_600_000
 
@@ -93,13 +88,8 @@ export class Images implements ImageService {
   readonly #hostPlatform: OciPlatform
   readonly #logger: Logger
   readonly #usersOf: (imageId: string) => readonly ImageUser[]
-  /**
-   * When a task last requested each image, on the monotonic clock. The times are lost when this process ends; the next
-   * process treats all images as old.
-   */
-  readonly #ensuredMs = new Map<string, number>()
-  readonly #listeners = new Set<(event: ImageEvent) => void>()
-  readonly #ensuring = new KeyedQueue()
+  readonly #events: ImageEvents
+  readonly #ofTasks: TaskImageSource
   readonly #repair: BlobRepair
   /** Runs only if the start could not unpack all missing layers. */
   readonly #unpacking: ReconcileLoop
@@ -114,6 +104,8 @@ export class Images implements ImageService {
     this.#hostPlatform = parts.hostPlatform
     this.#logger = parts.logger
     this.#usersOf = parts.usersOf
+    this.#events = new ImageEvents(parts.store)
+    this.#ofTasks = new TaskImageSource({ ...parts, events: this.#events })
     this.#repair = new BlobRepair(parts)
     this.#unpacking = new ReconcileLoop(
       { clock: parts.store.clock, logger: parts.logger },
@@ -166,7 +158,7 @@ export class Images implements ImageService {
       if (names.length === 0) progress({ stream: `Loaded image ID: ${id}\n` })
       for (const name of names) progress({ stream: `Loaded image: ${familiarString(name)}\n` })
       shown.push(...(names.length === 0 ? [id] : names.map(familiarString)))
-      this.#emit('load', id, id)
+      this.#events.emit('load', id, id)
     }
     return shown
   }
@@ -177,23 +169,23 @@ export class Images implements ImageService {
       reference: options.reference,
       message: options.message ?? '',
       changes: options.changes ?? [],
-      platform: this.#platform(options.platform) ?? this.#hostPlatform,
+      platform: parseGivenPlatform(options.platform, this.#hostPlatform) ?? this.#hostPlatform,
       signal: options.signal,
     })
     options.progress?.({ status: id })
-    this.#emit('import', id, id)
+    this.#events.emit('import', id, id)
     return id
   }
 
   async commit(options: CommitOptions): Promise<string> {
     const layer = this.#snapshots.changedFolder(options.containerId)
     const id = await commitImage(this.#store, { ...options, layer, platform: this.#hostPlatform })
-    this.#emit('create', id, id)
+    this.#events.emit('create', id, id)
     return id
   }
 
   announceBuilt(id: string): void {
-    this.#emit('create', id, id)
+    this.#events.emit('create', id, id)
   }
 
   async openUrl(url: string, signal?: AbortSignal, loopback?: LoopbackAccess): Promise<Readable> {
@@ -202,8 +194,8 @@ export class Images implements ImageService {
 
   async pull(text: string, options: PullOptions): Promise<void> {
     const reference = parseReference(text)
-    const context = this.#context(options)
-    const platform = this.#platform(options.platform) ?? this.#hostPlatform
+    const context = toTransferContext(options)
+    const platform = parseGivenPlatform(options.platform, this.#hostPlatform) ?? this.#hostPlatform
     if (options.allTags !== true) {
       await this.#pullOne(withDefaultTag(reference), platform, context)
       return
@@ -215,7 +207,7 @@ export class Images implements ImageService {
 
   async #pullOne(reference: ImageReference, platform: OciPlatform, context: TransferContext): Promise<void> {
     await this.#transfers.pull(reference, platform, context)
-    this.#emit('pull', familiarString(reference), undefined, familiarName(reference))
+    this.#events.pulled(reference)
   }
 
   async push(text: string, options: PushOptions): Promise<void> {
@@ -228,10 +220,10 @@ export class Images implements ImageService {
     for (const tag of wanted)
       if (!tags.includes(tag)) throw notFound('no-such-image', `tag does not exist: ${familiarName(reference)}:${tag}`)
     await this.#transfers.push({ ...reference, tag: undefined }, wanted, {
-      ...this.#context(options),
+      ...toTransferContext(options),
       onlyManifest: options.onlyManifest === true,
     })
-    this.#emit(
+    this.#events.emit(
       'push',
       familiarString(options.allTags === true ? { ...reference, tag: undefined } : withDefaultTag(reference)),
       undefined,
@@ -255,7 +247,7 @@ export class Images implements ImageService {
         platforms.length === 0 ? names : names.flatMap((name) => platforms.map((each) => this.variant(name, each)))
       const archive = saveImages(this.#store, references)
       for (const reference of references)
-        this.#emit('save', this.#store.find(reference)?.id ?? reference, this.#store.find(reference)?.id)
+        this.#events.emit('save', this.#store.find(reference)?.id ?? reference, this.#store.find(reference)?.id)
       return archive
     })
   }
@@ -272,7 +264,7 @@ export class Images implements ImageService {
       await this.#store.records.setName(reference, image.id, this.#store.formOf(source, image)?.target.digest ?? '')
       await this.#store.records.markTagged(image.id, this.#store.clock.wallMs())
     })
-    this.#emit('tag', image.id, image.id, familiarString(reference))
+    this.#events.emit('tag', image.id, image.id, familiarString(reference))
   }
 
   async remove(
@@ -284,7 +276,7 @@ export class Images implements ImageService {
 
   async prune(filters: ImageFilters, kept: readonly string[] = []): Promise<ImagesPruneReport> {
     const report = await pruneImages(this.#store, filters, [...kept, ...this.#protected], this.#removal())
-    this.#emit('prune', '', undefined, undefined, { reclaimed: String(report.SpaceReclaimed) })
+    this.#events.emit('prune', '', undefined, undefined, { reclaimed: String(report.SpaceReclaimed) })
     return report
   }
 
@@ -310,7 +302,7 @@ export class Images implements ImageService {
     usersOf: (imageId: string) => readonly ImageUser[]
     onEvent: (action: 'untag' | 'delete', imageId: string) => void
   } {
-    return { usersOf: this.#usersOf, onEvent: (action, imageId) => this.#emit(action, imageId, imageId) }
+    return { usersOf: this.#usersOf, onEvent: (action, imageId) => this.#events.emit(action, imageId, imageId) }
   }
 
   async removeOldestOfTasks(beforeMs: number): Promise<string | undefined> {
@@ -323,12 +315,12 @@ export class Images implements ImageService {
         this.#usersOf(image.id).length === 0 &&
         (isPulled(image) || !this.isProtected(image.id)),
     )
-    const usedMs = (id: string): number => this.#ensuredMs.get(id) ?? 0
+    const usedMs = (id: string): number => this.#ofTasks.ensuredMs.get(id) ?? 0
     const [oldest] = unused.filter(({ id }) => usedMs(id) < beforeMs).sort((a, b) => usedMs(a.id) - usedMs(b.id))
     if (oldest === undefined) return undefined
     // Forced, because the image may have several names. A container that was created meanwhile keeps its layers.
     await removeImage(this.#store, oldest.id, { force: true, prune: true, ...this.#removal() })
-    this.#ensuredMs.delete(oldest.id)
+    this.#ofTasks.ensuredMs.delete(oldest.id)
     return oldest.id
   }
 
@@ -336,51 +328,8 @@ export class Images implements ImageService {
     return resolved(this.#store, this.#store.need(reference), reference)
   }
 
-  async ensure(text: string, options: EnsureOptions): Promise<ResolvedImage> {
-    const image = await this.#ensure(text, options)
-    this.#ensuredMs.set(image.id, this.#store.clock.monotonicMs())
-    return image
-  }
-
-  async #ensure(text: string, options: EnsureOptions): Promise<ResolvedImage> {
-    // Calls for the same reference and platform run one after the other. Later calls find the image that the first one
-    // fetched.
-    return await this.#ensuring.run(`${text} ${options.platform ?? ''}`, async () => {
-      const present = this.#presentFor(text, options)
-      if (present !== undefined && options.policy !== 'always') return resolved(this.#store, present, text)
-      if (options.policy === 'never') throw noSuchImage(text)
-      if (isId(text)) return resolved(this.#store, this.#store.need(text), text)
-      const reference = withDefaultTag(parseReference(text))
-      // An image that is present under its digest cannot have changed.
-      if (present !== undefined && reference.digest !== undefined) return resolved(this.#store, present, text)
-      return resolved(this.#store, await this.#fetch(reference, options), text)
-    })
-  }
-
-  #presentFor(text: string, options: EnsureOptions): StoredImage | undefined {
-    const image = this.#store.find(text)
-    const platform = this.#platform(options.platform)
-    if (image === undefined || platform === undefined) return image
-    return platformFit(platform, platformOf(image.document)) === undefined ? undefined : image
-  }
-
-  async #fetch(reference: ImageReference, options: EnsureOptions): Promise<StoredImage> {
-    const context: TransferContext = { ...this.#context(options), ofTask: true }
-    const platform = this.#platform(options.platform) ?? this.#hostPlatform
-    const fromRegistry = async (): Promise<StoredImage> => {
-      const image = await this.#transfers.pull(reference, platform, context)
-      this.#emit('pull', familiarString(reference), undefined, familiarName(reference))
-      return image
-    }
-    const { peers } = options
-    if (peers === undefined || reference.digest === undefined) return await fromRegistry()
-    return await fetchForTask({
-      clock: this.#store.clock,
-      signal: options.signal,
-      logger: this.#logger,
-      fromNodes: () => this.#transfers.fetchFromPeers(reference, platform, peers(), context),
-      fromRegistry,
-    })
+  ensure(text: string, options: EnsureOptions): Promise<ResolvedImage> {
+    return this.#ofTasks.ensure(text, options)
   }
 
   inspect(reference: string): ImageInspect {
@@ -451,15 +400,15 @@ export class Images implements ImageService {
     text: string,
     options: { readonly auth?: AuthConfig; readonly signal?: AbortSignal },
   ): Promise<DistributionInspect> {
-    if (isId(text)) throw invalidArgument('bad-reference', `unknown image reference format: ${text}`)
-    return await this.#transfers.distribution(withDefaultTag(parseReference(text)), this.#context(options))
+    if (isIdReference(text)) throw invalidArgument('bad-reference', `unknown image reference format: ${text}`)
+    return await this.#transfers.distribution(withDefaultTag(parseReference(text)), toTransferContext(options))
   }
 
   async tagDigest(
     text: string,
     options: { readonly auth?: AuthConfig; readonly signal?: AbortSignal },
   ): Promise<string> {
-    return await this.#transfers.tagDigest(parseReference(text), this.#context(options))
+    return await this.#transfers.tagDigest(parseReference(text), toTransferContext(options))
   }
 
   async search(
@@ -474,57 +423,17 @@ export class Images implements ImageService {
     const limit = options.limit === undefined || options.limit === 0 ? SEARCH_RESULTS : options.limit
     if (limit < 1 || limit > MOST_SEARCH_RESULTS)
       throw invalidArgument('bad-limit', `limit ${limit} is outside the range of [1, 100]`)
-    return await this.#transfers.search(term, { limit, filters: options.filters }, this.#context(options))
+    return await this.#transfers.search(term, { limit, filters: options.filters }, toTransferContext(options))
   }
 
   async login(
     auth: AuthConfig,
     signal?: AbortSignal,
   ): Promise<{ readonly status: string; readonly identityToken: string }> {
-    return await this.#transfers.login(this.#context(signal === undefined ? { auth } : { auth, signal }))
+    return await this.#transfers.login(toTransferContext({ auth, signal }))
   }
 
   onEvent(listener: (event: ImageEvent) => void): () => void {
-    this.#listeners.add(listener)
-    return () => this.#listeners.delete(listener)
+    return this.#events.subscribe(listener)
   }
-
-  #context(options: {
-    readonly auth?: AuthConfig
-    readonly progress?: ProgressSink
-    readonly signal?: AbortSignal
-  }): TransferContext {
-    return { auth: options.auth ?? {}, progress: options.progress ?? ignoreProgress, signal: options.signal }
-  }
-
-  #platform(text: string | undefined): OciPlatform | undefined {
-    return text === undefined || text === '' ? undefined : parsePlatform(text, this.#hostPlatform)
-  }
-
-  #emit(
-    action: ImageEvent['action'],
-    id: string,
-    imageId: string | undefined,
-    name?: string,
-    attributes: Readonly<Record<string, string>> = {},
-  ): void {
-    if (this.#listeners.size === 0) return
-    const image = imageId === undefined ? undefined : this.#store.records.image(imageId)
-    const shownName =
-      name ?? (image === undefined ? imageId : this.#store.records.namesOf(image.id).map(familiarString)[0]) ?? imageId
-    const event: ImageEvent = {
-      action,
-      id,
-      attributes: {
-        ...(image?.document.config?.Labels ?? {}),
-        ...attributes,
-        ...(shownName === undefined ? {} : { name: shownName }),
-      },
-    }
-    for (const listener of this.#listeners) listener(event)
-  }
-}
-
-function isId(text: string): boolean {
-  return isImageId(text.startsWith('sha256:') ? text.slice('sha256:'.length) : text)
 }

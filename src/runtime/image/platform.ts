@@ -116,3 +116,7 @@ export function formatPlatform(platform: OciPlatform): string {
     .filter((part) => part !== undefined && part !== '')
     .join('/')
 }
+
+/** Like `parsePlatform`, but returns undefined if the request names no platform. */
+export const parseGivenPlatform = (text: string | undefined, host: OciPlatform): OciPlatform | undefined =>
+  text ? parsePlatform(text, host) : undefined

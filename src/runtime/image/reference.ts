@@ -120,3 +120,6 @@ export function referenceKey(reference: ImageReference): string {
     ? `${canonicalName(reference)}:${reference.tag ?? DEFAULT_TAG}`
     : `${canonicalName(reference)}@${reference.digest}`
 }
+
+/** Returns true for a whole id, with or without `sha256:`. */
+export const isIdReference = (text: string): boolean => isImageId(text.replace(/^sha256:/, ''))

@@ -45,3 +45,13 @@ export interface ImageTransfers {
   ): Promise<readonly ImageSearchResult[]>
   login(context: TransferContext): Promise<{ readonly status: string; readonly identityToken: string }>
 }
+
+export const ignoreProgress: ProgressSink = () => undefined
+
+export function toTransferContext(options: {
+  readonly auth?: AuthConfig
+  readonly progress?: ProgressSink
+  readonly signal?: AbortSignal | undefined
+}): TransferContext {
+  return { auth: options.auth ?? {}, progress: options.progress ?? ignoreProgress, signal: options.signal }
+}
