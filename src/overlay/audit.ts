@@ -5,10 +5,10 @@ import type { ClusterProgrammer } from './cluster-programmer.ts'
 import type { ConnectionWatch } from './connection-watch.ts'
 import type { Kernel } from './linux/kernel.ts'
 import { releaseOldBridges } from './old-routes.ts'
+import { hasLimitedPorts } from './plan/rules-input.ts'
 import type { PlaneState } from './plane-state.ts'
 import type { Programmer } from './programmer.ts'
 import type { SandboxRepair } from './sandbox-repair.ts'
-import { hasLimitedPorts } from './plan/desired.ts'
 
 /**
  * Number of containers that are checked in one task of the plane's queue. Each takes about 0.3 ms, so that other

@@ -3,19 +3,13 @@ import type { EssaimError } from '../base/errors.ts'
 import type { Kernel } from './linux/kernel.ts'
 import type { ObservedLink } from './model/links.ts'
 import type { KernelStep, UdpPort } from './model/steps.ts'
-import {
-  deadOf6,
-  desiredLinks,
-  hostRulesInput,
-  hostRulesInput6,
-  ingressGateways,
-  rulesIngress,
-} from './plan/desired.ts'
+import { desiredLinks, ingressGateways } from './plan/desired.ts'
 import { linksOf } from './plan/observed-links.ts'
 import { bridgeRulesInput } from './plan/ports.ts'
 import { NO_LINKS, planLinks, routedBridges, type HostLinks, type LinkProgramme } from './plan/links.ts'
 import { neighbourLimitOf, type Model, type SandboxRecord } from './plan/model.ts'
 import { ALIAS_PREFIX, isOfTunnel, isOverlayBridge } from './model/names.ts'
+import { deadOf6, hostRulesInput, hostRulesInput6, rulesIngress } from './plan/rules-input.ts'
 import { meshRouteSteps } from './plan/sandbox.ts'
 import { VipTable } from './plan/vips.ts'
 import { containerRuleset, containerRuleset6 } from './rules/container.ts'

@@ -11,8 +11,9 @@ import { shortId } from '../../base/ids.ts'
 import type { ClusterNetworkState } from '../contract.ts'
 import { addressPart } from '../ipam/cidr.ts'
 import { isIpv6Text, pairedAddress, pairOf } from '../ipam/ipv6.ts'
-import { backendsOf, clusterAddresses } from '../plan/desired.ts'
+import { clusterAddresses } from '../plan/desired.ts'
 import { endpointAddresses, hasClusterAddresses, type Model, type SandboxRecord } from '../plan/model.ts'
+import { backendsOf } from '../plan/rules-input.ts'
 
 /** Docker's time to live for names whose address does not change. */
 const STABLE_TTL_S = 600

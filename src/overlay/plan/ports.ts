@@ -3,11 +3,12 @@ import type { NetworkDefinition } from '../contract.ts'
 import { addressPart } from '../ipam/cidr.ts'
 import { formatAddress6, isIpv6Text, parseAddress6 } from '../ipam/ipv6.ts'
 import type { BridgeRulesInput, RulesPort } from '../rules/bridge.ts'
-import { ingressGateways, isApart, findNetwork } from './desired.ts'
+import { ingressGateways, findNetwork } from './desired.ts'
 import { ROUTER_ADDRESS } from './links.ts'
 import { macOfAddress } from '../model/names.ts'
 import type { EndpointRecord, Model, SandboxRecord } from './model.ts'
 import { passagesOf } from './publishing.ts'
+import { isApart } from './rules-input.ts'
 
 /** Returns undefined when no container is on a bridge: the table is then not needed. */
 export function bridgeRulesInput(model: Model): BridgeRulesInput | undefined {

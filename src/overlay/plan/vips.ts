@@ -3,8 +3,8 @@ import type { ClusterNetworkState } from '../contract.ts'
 import { pairedAddress, pairOf, type SubnetPair } from '../ipam/ipv6.ts'
 import { balanceRules } from '../rules/balance.ts'
 import type { RulesVip } from '../rules/container.ts'
-import { backendsOf } from './desired.ts'
 import { RecordSet } from './record-set.ts'
+import { backendsOf } from './rules-input.ts'
 
 /** VIPs for IPv4, and for IPv6 where the network has it. */
 interface Vips {

@@ -8,18 +8,12 @@ import { join } from 'node:path'
 import { it } from 'node:test'
 import type { ClusterNetworkState, NetworkDefinition } from '../../../src/overlay/contract.ts'
 import type { KernelStep } from '../../../src/overlay/model/steps.ts'
-import {
-  deadOf6,
-  desiredLinks,
-  hostRulesInput,
-  hostRulesInput6,
-  ingressGateways,
-  rulesIngress,
-} from '../../../src/overlay/plan/desired.ts'
+import { desiredLinks, ingressGateways } from '../../../src/overlay/plan/desired.ts'
 import { bridgeRulesInput } from '../../../src/overlay/plan/ports.ts'
 import { NO_LINKS, planLinks, type HostLinks } from '../../../src/overlay/plan/links.ts'
 import type { EndpointRecord, Model, SandboxRecord } from '../../../src/overlay/plan/model.ts'
 import { macOfAddress } from '../../../src/overlay/model/names.ts'
+import { deadOf6, hostRulesInput, hostRulesInput6, rulesIngress } from '../../../src/overlay/plan/rules-input.ts'
 import { meshRouteSteps } from '../../../src/overlay/plan/sandbox.ts'
 import { VipTable } from '../../../src/overlay/plan/vips.ts'
 import { containerRuleset, containerRuleset6 } from '../../../src/overlay/rules/container.ts'
