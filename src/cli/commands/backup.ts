@@ -16,6 +16,7 @@ import type { Cli, CommandSpec, GroupSpec, OptionSpec, OptionValues } from '../c
 import { confirmed } from '../confirm.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
 import { humanSize } from '../output/units.ts'
+import { LIST_FORMAT, NO_PROMPT } from '../shared-options.ts'
 
 const CREDENTIAL_OPTIONS: readonly OptionSpec[] = [
   { flags: '--ca-cert <file>', help: "Certificate authority of the target's HTTPS server" },
@@ -163,12 +164,7 @@ const ls: CommandSpec = {
   aliases: ['list'],
   arguments: '[volume]',
   help: 'Show the state of all backups, or list the backups of one volume',
-  options: [
-    {
-      flags: '--format <string>',
-      help: "Format output using a custom template ('table', 'table TEMPLATE', 'json', 'TEMPLATE')",
-    },
-  ],
+  options: [LIST_FORMAT],
   async run(cli, [name], options) {
     const { Items, Warnings } = await readStatus(cli)
     if (name === undefined) cli.stdout.write(render(Items, subjectFields(cli.now()), options))
@@ -250,7 +246,7 @@ const rm: CommandSpec = {
   aliases: ['remove'],
   arguments: '<volume...>',
   help: 'Delete all backups of one or more volumes',
-  options: [{ flags: '-f, --force', help: 'Do not prompt for confirmation' }],
+  options: [NO_PROMPT],
   async run(cli, volumes, { force }) {
     const question = `WARNING! This deletes all backups of ${volumes.join(', ')}.\nAre you sure you want to continue?`
     if (force !== true && !(await confirmed(cli, question))) return 1

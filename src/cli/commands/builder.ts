@@ -3,6 +3,7 @@ import type { CommandSpec, GroupSpec } from '../command.ts'
 import { confirmed } from '../confirm.ts'
 import { build } from '../image/build.ts'
 import { humanSize } from '../output/units.ts'
+import { NO_PROMPT } from '../shared-options.ts'
 import { parseFilters, parseSize } from '../values.ts'
 
 const prune: CommandSpec = {
@@ -13,7 +14,7 @@ const prune: CommandSpec = {
   options: [
     { flags: '-a, --all', help: 'Remove all unused build cache, not just dangling ones' },
     { flags: '--filter <filter>', list: true, help: 'Provide filter values (e.g. "until=24h")' },
-    { flags: '-f, --force', help: 'Do not prompt for confirmation' },
+    NO_PROMPT,
     { flags: '--keep-storage <bytes>', help: 'Amount of disk space to keep for cache' },
   ],
   async run(cli, _args, options) {

@@ -33,6 +33,7 @@ import { renderListing, type Fields } from '../output/listing.ts'
 import { splitCsv } from '../../syntax/csv.ts'
 import { readConfigFile } from '../config-file.ts'
 import { compileTemplate } from '../output/template.ts'
+import { LIST_FORMAT } from '../shared-options.ts'
 
 const hostOverrides = (which: string): string =>
   `Warning: DOCKER_HOST environment variable overrides the active context. To use ${which}, ` +
@@ -176,13 +177,7 @@ const ls: CommandSpec = {
   name: 'ls',
   aliases: ['list'],
   help: 'List contexts',
-  options: [
-    {
-      flags: '--format <string>',
-      help: "Format output using a custom template ('table', 'table TEMPLATE', 'json', 'TEMPLATE')",
-    },
-    { flags: '-q, --quiet', help: 'Only show context names' },
-  ],
+  options: [LIST_FORMAT, { flags: '-q, --quiet', help: 'Only show context names' }],
   async run(cli, _args, options) {
     const inUse = current(cli)
     const format = options['format'] as string | undefined

@@ -4,6 +4,7 @@ import { invalidArgument } from '../../base/errors.ts'
 import type { Cli, CommandSpec, GroupSpec } from '../command.ts'
 import { forEach } from '../each.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
+import { LIST_FORMAT } from '../shared-options.ts'
 
 const serve: CommandSpec = {
   name: 'serve',
@@ -85,13 +86,7 @@ const SESSION_FIELDS: Fields<DashboardSession> = {
 const sessions: CommandSpec = {
   name: 'sessions',
   help: 'List sessions and unused links',
-  options: [
-    {
-      flags: '--format <string>',
-      help: "Format output using a custom template ('table', 'table TEMPLATE', 'json', 'TEMPLATE')",
-    },
-    { flags: '-q, --quiet', help: 'Only display IDs' },
-  ],
+  options: [LIST_FORMAT, { flags: '-q, --quiet', help: 'Only display IDs' }],
   async run(cli, _args, { format, quiet }) {
     const listing = renderListing(await cli.client().json<DashboardSession[]>('GET', '/dashboard/sessions'), {
       fields: SESSION_FIELDS,

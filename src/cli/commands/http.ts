@@ -7,11 +7,7 @@ import { CERTIFICATE_OPTIONS, certificateLines, certificateSettings, expiryIn } 
 import { importCommand, importedCommands } from '../http-import.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
 import { renderTable } from '../output/table.ts'
-
-const FORMAT = {
-  flags: '--format <string>',
-  help: "Format output using a custom template ('table', 'table TEMPLATE', 'json', 'TEMPLATE')",
-}
+import { LIST_FORMAT } from '../shared-options.ts'
 
 /** `enable` checks up to this many times whether all proxies run. It then prints the status. */
 const START_CHECKS = 15
@@ -127,7 +123,7 @@ const ls: CommandSpec = {
   name: 'ls',
   aliases: ['list'],
   help: 'List routes, with the traffic of the last minute',
-  options: [FORMAT],
+  options: [LIST_FORMAT],
   async run(cli, _args, options) {
     const state = await readStatus(cli)
     if (!state.Enabled) throw failedPrecondition('http-disabled', 'the HTTP ingress is off: run "essaim http enable"')
@@ -173,7 +169,7 @@ const logs: CommandSpec = {
   name: 'logs',
   arguments: '<service>',
   help: 'Show the access log of a service or container, from all nodes',
-  options: [FORMAT, { flags: '-n, --tail <number>', help: 'Number of requests to show (default 100)' }],
+  options: [LIST_FORMAT, { flags: '-n, --tail <number>', help: 'Number of requests to show (default 100)' }],
   async run(cli, [name = ''], options) {
     const query = { tail: options['tail'] }
     const reply = await cli.client().json<AccessLogReply>('GET', `/http/logs/${encodeURIComponent(name)}`, { query })

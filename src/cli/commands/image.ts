@@ -10,6 +10,7 @@ import { checkReference, imagePath, platformQuery, splitReference } from '../../
 import { pull, push } from '../image/transfer.ts'
 import { inspectObjects } from '../inspect.ts'
 import { humanSize } from '../output/units.ts'
+import { INSPECT_FORMAT, NO_PROMPT } from '../shared-options.ts'
 import { parseFilters } from '../values.ts'
 
 const rm: CommandSpec = {
@@ -69,7 +70,7 @@ const inspect: CommandSpec = {
   arguments: '<image...>',
   help: 'Display detailed information on one or more images',
   options: [
-    { flags: '-f, --format <string>', help: 'Format output using a custom template' },
+    INSPECT_FORMAT,
     { flags: '--platform <string>', help: 'Inspect one platform of a multi-platform image (os[/arch[/variant]])' },
   ],
   run: (cli, args, options) =>
@@ -88,7 +89,7 @@ const prune: CommandSpec = {
   options: [
     { flags: '-a, --all', help: 'Remove all unused images, not just dangling ones' },
     { flags: '--filter <filter>', list: true, help: 'Provide filter values (e.g. "until=<timestamp>")' },
-    { flags: '-f, --force', help: 'Do not prompt for confirmation' },
+    NO_PROMPT,
   ],
   async run(cli, _args, options) {
     const which =

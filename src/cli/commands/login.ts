@@ -8,6 +8,7 @@ import { ask } from '../confirm.ts'
 import { eraseCredentials, HUB, registryAuthOf, storeCredentials, storedCredentials } from '../registry-auth.ts'
 import { ellipsis } from '../output/container-rows.ts'
 import { renderListing } from '../output/listing.ts'
+import { LIST_FORMAT } from '../shared-options.ts'
 import { parseFilters } from '../values.ts'
 
 /**
@@ -189,10 +190,7 @@ const search: CommandSpec = {
   help: 'Search Docker Hub for images',
   options: [
     { flags: '-f, --filter <filter>', list: true, help: 'Filter output based on conditions provided' },
-    {
-      flags: '--format <string>',
-      help: "Format output using a custom template ('table', 'table TEMPLATE', 'json', 'TEMPLATE')",
-    },
+    LIST_FORMAT,
     { flags: '--limit <int>', help: 'Max number of search results' },
     { flags: '--no-trunc', help: "Don't truncate output" },
   ],

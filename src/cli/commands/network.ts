@@ -6,7 +6,8 @@ import { confirmed } from '../confirm.ts'
 import { forEach } from '../each.ts'
 import { inspectObjects } from '../inspect.ts'
 import { labelFields } from '../output/labels.ts'
-import { renderListing, type Fields } from '../output/listing.ts'
+import { printListing, type Fields } from '../output/listing.ts'
+import { INSPECT_FORMAT, NO_PROMPT } from '../shared-options.ts'
 import { parseFilters, parsePairs } from '../values.ts'
 import { LIST_OPTIONS } from './node.ts'
 
@@ -163,15 +164,11 @@ const ls: CommandSpec = {
       CreatedAt: ['CREATED AT', ({ Created }) => Created.replace('T', ' ').replace(/Z$/, ' +0000 UTC')],
       ...labelFields(({ Labels }) => Labels),
     }
-    cli.stdout.write(
-      renderListing(networks, {
-        fields,
-        columns: '{{.ID}}\t{{.Name}}\t{{.Driver}}\t{{.Scope}}',
-        format: options['format'] as string | undefined,
-        quiet: options['quiet'] === true ? ({ Id }) => cut(Id) : undefined,
-      }),
-    )
-    return 0
+    return printListing(cli, options, networks, {
+      fields,
+      columns: '{{.ID}}\t{{.Name}}\t{{.Driver}}\t{{.Scope}}',
+      quiet: ({ Id }) => cut(Id),
+    })
   },
 }
 
@@ -179,10 +176,7 @@ const inspect: CommandSpec = {
   name: 'inspect',
   arguments: '<network...>',
   help: 'Display detailed information on one or more networks',
-  options: [
-    { flags: '-f, --format <string>', help: 'Format output using a custom template' },
-    { flags: '-v, --verbose', help: 'Verbose output for diagnostics' },
-  ],
+  options: [INSPECT_FORMAT, { flags: '-v, --verbose', help: 'Verbose output for diagnostics' }],
   run: (cli, args, options) =>
     inspectObjects(cli, args, {
       get: (reference) =>
@@ -262,7 +256,7 @@ const prune: CommandSpec = {
   help: 'Remove all unused networks',
   options: [
     { flags: '--filter <filter>', list: true, help: 'Provide filter values (e.g. "until=<timestamp>")' },
-    { flags: '-f, --force', help: 'Do not prompt for confirmation' },
+    NO_PROMPT,
   ],
   async run(cli, _args, options) {
     if (

@@ -5,6 +5,7 @@ import type { CommandSpec, GroupSpec, OptionSpec, Cli } from '../command.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
 import { renderNode } from '../output/node-pretty.ts'
 import { capitalised, renderTasks } from '../output/tasks.ts'
+import { INSPECT_FORMAT, LIST_FORMAT } from '../shared-options.ts'
 import { ADDRESS_OPTIONS, checkAvailability, PACKAGE_OPTIONS } from '../swarm-spec.ts'
 import type { NodeObject, ServiceObject, TaskObject } from '../swarm-types.ts'
 import { inspectObjects } from '../inspect.ts'
@@ -13,10 +14,7 @@ import { parseFilters, parsePairs } from '../values.ts'
 
 export const LIST_OPTIONS: readonly OptionSpec[] = [
   { flags: '-f, --filter <filter>', list: true, help: 'Filter output based on conditions provided' },
-  {
-    flags: '--format <string>',
-    help: "Format output using a custom template ('table', 'table TEMPLATE', 'json', 'TEMPLATE')",
-  },
+  LIST_FORMAT,
   { flags: '-q, --quiet', help: 'Only display IDs' },
 ]
 
@@ -98,10 +96,7 @@ const inspect: CommandSpec = {
   arguments: '<node...>',
   usage: 'self|NODE [NODE...]',
   help: 'Display detailed information on one or more nodes',
-  options: [
-    { flags: '-f, --format <string>', help: 'Format output using a custom template' },
-    { flags: '--pretty', help: 'Print the information in a human friendly format' },
-  ],
+  options: [INSPECT_FORMAT, { flags: '--pretty', help: 'Print the information in a human friendly format' }],
   run: (cli, args, options) =>
     inspectObjects(cli, args, {
       get: async (reference) =>

@@ -11,19 +11,15 @@ import { confirmed } from '../confirm.ts'
 import { forEach } from '../each.ts'
 import { checkReference, taggedImage } from '../../syntax/image-reference.ts'
 import { inspectObjects } from '../inspect.ts'
-import { renderListing, type Fields } from '../output/listing.ts'
+import { printListing, type Fields } from '../output/listing.ts'
 import { showProgress, type ProgressLine } from '../output/progress.ts'
 import { registryAuthOf } from '../registry-auth.ts'
+import { CONTENT_TRUST, INSPECT_FORMAT } from '../shared-options.ts'
 import { parseFilters } from '../values.ts'
 import { LIST_OPTIONS } from './node.ts'
 
 const DESCRIPTION_WIDTH = 45
-const NO_TRUST = {
-  flags: '--disable-content-trust [bool]',
-  bool: true,
-  help: 'Skip image verification',
-  hidden: true,
-} as const
+const NO_TRUST = CONTENT_TRUST as const
 const GRANT_ALL = { flags: '--grant-all-permissions', help: 'Grant all permissions necessary to run the plugin' }
 
 const path = (name: string): string => `/plugins/${name.split('/').map(encodeURIComponent).join('/')}`
@@ -217,15 +213,7 @@ const ls: CommandSpec = {
     }
     const rows = plugins.sort((left, right) => left.Name.localeCompare(right.Name, 'en', { numeric: true }))
     const columns = '{{.ID}}\t{{.Name}}\t{{.Description}}\t{{.Enabled}}'
-    cli.stdout.write(
-      renderListing(rows, {
-        fields,
-        columns,
-        format: options['format'] as string | undefined,
-        quiet: options['quiet'] === true ? idOf : undefined,
-      }),
-    )
-    return 0
+    return printListing(cli, options, rows, { fields, columns, quiet: idOf })
   },
 }
 
@@ -233,7 +221,7 @@ const inspect: CommandSpec = {
   name: 'inspect',
   arguments: '<plugin...>',
   help: 'Display detailed information on one or more plugins',
-  options: [{ flags: '-f, --format <string>', help: 'Format output using a custom template' }],
+  options: [INSPECT_FORMAT],
   run: (cli, args, options) =>
     inspectObjects(cli, args, {
       get: (name) => cli.client().json('GET', `${path(name)}/json`),

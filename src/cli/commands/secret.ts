@@ -1,13 +1,15 @@
 /** The commands `essaim secret …` and `essaim config …`, which differ only in their names. */
 import { readFileSync } from 'node:fs'
+import { buffer } from 'node:stream/consumers'
 import { systemErrorCode, invalidArgument } from '../../base/errors.ts'
 import { humanDuration } from '../../base/units.ts'
 import type { CommandSpec, GroupSpec, Cli } from '../command.ts'
 import { forEach } from '../each.ts'
 import { inspectObjects } from '../inspect.ts'
 import { labelFields } from '../output/labels.ts'
-import { renderListing, type Fields } from '../output/listing.ts'
+import { printListing, type Fields } from '../output/listing.ts'
 import { goInstant } from '../output/units.ts'
+import { INSPECT_FORMAT } from '../shared-options.ts'
 import type { NamedObject } from '../swarm-types.ts'
 import { parseFilters, parsePairs } from '../values.ts'
 import { LIST_OPTIONS } from './node.ts'
@@ -23,9 +25,7 @@ async function readData(cli: Cli, kind: Kind, file: string): Promise<Buffer> {
       throw contentError(kind, file, `error reading from ${file}: open ${file}: ${why}`)
     }
   }
-  const chunks: Buffer[] = []
-  for await (const chunk of cli.stdin as AsyncIterable<Buffer>) chunks.push(chunk)
-  const data = Buffer.concat(chunks)
+  const data = await buffer(cli.stdin)
   if (data.length === 0) throw contentError(kind, file, 'error reading from STDIN: data is empty')
   return data
 }
@@ -95,15 +95,11 @@ function lsCommand(kind: Kind): CommandSpec {
         ...labelFields(({ Spec }) => Spec.Labels),
       }
       objects.sort((a, b) => a.Spec.Name.localeCompare(b.Spec.Name, 'en', { numeric: true }))
-      cli.stdout.write(
-        renderListing(objects, {
-          fields,
-          columns: `{{.ID}}\t{{.Name}}\t${kind === 'secret' ? '{{.Driver}}\t' : ''}{{.CreatedAt}}\t{{.UpdatedAt}}`,
-          format: options['format'] as string | undefined,
-          quiet: options['quiet'] === true ? ({ ID }) => ID : undefined,
-        }),
-      )
-      return 0
+      return printListing(cli, options, objects, {
+        fields,
+        columns: `{{.ID}}\t{{.Name}}\t${kind === 'secret' ? '{{.Driver}}\t' : ''}{{.CreatedAt}}\t{{.UpdatedAt}}`,
+        quiet: ({ ID }) => ID,
+      })
     },
   }
 }
@@ -113,10 +109,7 @@ function inspectCommand(kind: Kind): CommandSpec {
     name: 'inspect',
     arguments: `<${kind}...>`,
     help: `Display detailed information on one or more ${kind}s`,
-    options: [
-      { flags: '-f, --format <string>', help: 'Format output using a custom template' },
-      { flags: '--pretty', help: 'Print the information in a human friendly format' },
-    ],
+    options: [INSPECT_FORMAT, { flags: '--pretty', help: 'Print the information in a human friendly format' }],
     run: (cli, args, options) =>
       inspectObjects(cli, args, {
         get: (reference) =>

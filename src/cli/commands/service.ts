@@ -4,7 +4,7 @@ import type { EngineClient } from '../client.ts'
 import type { CommandSpec, GroupSpec, OptionValues, Cli } from '../command.ts'
 import { forEach } from '../each.ts'
 import { inspectObjects } from '../inspect.ts'
-import { renderListing, type Fields } from '../output/listing.ts'
+import { printListing, type Fields } from '../output/listing.ts'
 import { renderService } from '../output/service-pretty.ts'
 import { registryAuthOf } from '../registry-auth.ts'
 import { automationLines, formatNextRun, webhookCommand } from '../service/automation.ts'
@@ -16,6 +16,7 @@ import { changedSpec, specOfFlags } from '../service/spec.ts'
 import type { FileIdLookup } from '../service/values.ts'
 import { historyCommand } from '../service/versions.ts'
 import type { Json } from '../parse/given-flags.ts'
+import { INSPECT_FORMAT } from '../shared-options.ts'
 import type { NamedObject, ServiceObject, ServiceSpecObject, TaskObject } from '../swarm-types.ts'
 import type { PortConfigObject } from '../../syntax/ports.ts'
 import { parseFilters } from '../values.ts'
@@ -236,15 +237,11 @@ const ls: CommandSpec = {
     services.sort((a, b) => a.Spec.Name.localeCompare(b.Spec.Name, 'en', { numeric: true }))
     // Without schedules, the table and the JSON are the same as Docker's.
     const hasNextRun = services.some(formatNextRun) || String(options['format']).includes('.NextRun')
-    cli.stdout.write(
-      renderListing(services, {
-        fields: hasNextRun ? { ...SERVICE_FIELDS, NextRun: ['NEXT RUN', formatNextRun] } : SERVICE_FIELDS,
-        columns: hasNextRun ? `${SERVICE_COLUMNS}\t{{.NextRun}}` : SERVICE_COLUMNS,
-        format: options['format'] as string | undefined,
-        quiet: options['quiet'] === true ? (service) => service.ID.slice(0, 12) : undefined,
-      }),
-    )
-    return 0
+    return printListing(cli, options, services, {
+      fields: hasNextRun ? { ...SERVICE_FIELDS, NextRun: ['NEXT RUN', formatNextRun] } : SERVICE_FIELDS,
+      columns: hasNextRun ? `${SERVICE_COLUMNS}\t{{.NextRun}}` : SERVICE_COLUMNS,
+      quiet: (service) => service.ID.slice(0, 12),
+    })
   },
 }
 
@@ -293,10 +290,7 @@ const inspect: CommandSpec = {
   arguments: '<service...>',
   help: 'Display detailed information on one or more services',
   configuredFormat: 'serviceInspectFormat',
-  options: [
-    { flags: '-f, --format <string>', help: 'Format output using a custom template' },
-    { flags: '--pretty', help: 'Print the information in a human friendly format' },
-  ],
+  options: [INSPECT_FORMAT, { flags: '--pretty', help: 'Print the information in a human friendly format' }],
   async run(cli, args, options) {
     const format = options['format'] as string | undefined
     if (options['pretty'] === true && (format ?? '') !== '')

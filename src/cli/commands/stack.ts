@@ -6,6 +6,7 @@ import { isUnfinished, type NewestRelease } from '../../api-types/releases.ts'
 import { EssaimError, messageOf, notFound } from '../../base/errors.ts'
 import type { CommandSpec, GroupSpec, Cli } from '../command.ts'
 import { stackLogsCommand } from '../service/log-search.ts'
+import { LIST_FORMAT } from '../shared-options.ts'
 import { stackEnvCommands } from '../stack/env.ts'
 import { stackExportCommand } from '../stack/export.ts'
 import { currentFolder, toComposePath } from '../stack/folder.ts'
@@ -13,7 +14,7 @@ import { releasePath } from '../stack/follow.ts'
 import { disconnect, stackGit, stackUpdate } from '../stack/git.ts'
 import { loadComposeFiles } from '../../compose/load.ts'
 import { NAMESPACE_LABEL } from '../../compose/names.ts'
-import { renderListing, type Fields } from '../output/listing.ts'
+import { printListing, renderListing, type Fields } from '../output/listing.ts'
 import { checkName, COMPOSE_FILE } from '../stack/options.ts'
 import { RELEASE_COMMANDS } from '../stack/release-commands.ts'
 import type { NamedObject, ServiceObject, TaskObject } from '../swarm-types.ts'
@@ -48,12 +49,7 @@ const ls: CommandSpec = {
   name: 'ls',
   aliases: ['list'],
   help: 'List stacks',
-  options: [
-    {
-      flags: '--format <string>',
-      help: "Format output using a custom template ('table', 'table TEMPLATE', 'json', 'TEMPLATE')",
-    },
-  ],
+  options: [LIST_FORMAT],
   async run(cli, _args, options) {
     const services = await cli
       .client()
@@ -73,14 +69,8 @@ const ls: CommandSpec = {
       ...(empty.length > 0 && { Status: ['STATUS', ([name]) => notes.get(name) ?? ''] }),
     }
     const rows = [...counts].sort(([a], [b]) => a.localeCompare(b, 'en', { numeric: true }))
-    cli.stdout.write(
-      renderListing(rows, {
-        fields,
-        columns: `{{.Name}}\t{{.Services}}${empty.length > 0 ? '\t{{.Status}}' : ''}`,
-        format: options['format'] as string | undefined,
-      }),
-    )
-    return 0
+    const columns = `{{.Name}}\t{{.Services}}${empty.length > 0 ? '\t{{.Status}}' : ''}`
+    return printListing(cli, options, rows, { fields, columns })
   },
 }
 

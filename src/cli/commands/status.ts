@@ -7,11 +7,7 @@ import { failedPrecondition, unavailable } from '../../base/errors.ts'
 import type { Cli, CommandSpec, GroupSpec } from '../command.ts'
 import { forEach } from '../each.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
-
-const FORMAT = {
-  flags: '--format <string>',
-  help: "Format output using a custom template ('table', 'table TEMPLATE', 'json', 'TEMPLATE')",
-}
+import { LIST_FORMAT } from '../shared-options.ts'
 
 const PROBLEM_FIELDS: Fields<Problem> = {
   ID: ['ID', ({ ID }) => ID],
@@ -39,7 +35,7 @@ function renderStatus({ Problems, Nodes, Services }: ClusterStatus): string {
 const status: CommandSpec = {
   name: 'status',
   help: "List the cluster's problems; the exit status is 0 only if there is none",
-  options: [FORMAT],
+  options: [LIST_FORMAT],
   async run(cli, _args, options) {
     const state = await cli.client().json<ClusterStatus>('GET', '/status')
     const format = options['format'] as string | undefined
@@ -91,7 +87,7 @@ const ls: CommandSpec = {
   name: 'ls',
   aliases: ['list'],
   help: 'List the targets of alerts',
-  options: [FORMAT],
+  options: [LIST_FORMAT],
   async run(cli, _args, options) {
     const format = options['format'] as string | undefined
     const columns = '{{.Name}}\t{{.Type}}\t{{.URL}}\t{{.To}}\t{{.Error}}'

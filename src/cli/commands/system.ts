@@ -7,6 +7,7 @@ import type { Finding, Verdict } from '../../preflight/index.ts'
 import { NEWEST_API_VERSION } from '../client.ts'
 import type { CommandSpec, GroupSpec, Cli } from '../command.ts'
 import { contextInUse } from '../context/store.ts'
+import { LIST_FORMAT } from '../shared-options.ts'
 import { checkImages } from '../system/check-images.ts'
 import { renderDetails, renderTotals } from '../system/disk-usage.ts'
 import { events } from '../system/events.ts'
@@ -97,13 +98,7 @@ const version: CommandSpec = {
 const df: CommandSpec = {
   name: 'df',
   help: 'Show docker disk usage',
-  options: [
-    {
-      flags: '--format <string>',
-      help: "Format output using a custom template ('table', 'table TEMPLATE', 'json', 'TEMPLATE')",
-    },
-    { flags: '-v, --verbose', help: 'Show detailed information on space usage' },
-  ],
+  options: [LIST_FORMAT, { flags: '-v, --verbose', help: 'Show detailed information on space usage' }],
   async run(cli, _args, options) {
     const usage = await cli.client().json<DiskUsageReply>('GET', '/system/df')
     cli.stdout.write(

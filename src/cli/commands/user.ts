@@ -20,6 +20,7 @@ import { forEach } from '../each.ts'
 import { inspectObjects } from '../inspect.ts'
 import { writeOutput } from '../output-file.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
+import { LIST_FORMAT } from '../shared-options.ts'
 import {
   formatGrants,
   LIMIT_OPTIONS,
@@ -31,11 +32,6 @@ import {
 } from '../user/grants.ts'
 import { key, LIFE_OPTIONS, link, parseLife, printLink, REMOVAL_OPTIONS, toRemovalQuery } from '../user/keys.ts'
 import { warnOfMadeKeys } from '../user/keys.ts'
-
-const FORMAT = {
-  flags: '--format <string>',
-  help: "Format output using a custom template ('table', 'table TEMPLATE', 'json', 'TEMPLATE')",
-}
 
 function printStatus(cli: Cli, { Enabled, Port, Names, Problem }: ApiStatus): number {
   if (!Enabled) cli.stdout.write('API for users: disabled\n')
@@ -203,7 +199,7 @@ const list: CommandSpec = {
   name: 'ls',
   aliases: ['list'],
   help: 'List users',
-  options: [FORMAT, { flags: '-q, --quiet', help: 'Only display names' }],
+  options: [LIST_FORMAT, { flags: '-q, --quiet', help: 'Only display names' }],
   async run(cli, _args, options) {
     const users = await cli.client().json<UserJson[]>('GET', '/users')
     const listing = renderListing(
@@ -278,7 +274,7 @@ const audit: CommandSpec = {
   name: 'audit',
   help: 'Show who changed what, with logins, shells and refusals',
   options: [
-    FORMAT,
+    LIST_FORMAT,
     { flags: '--since <string>', help: 'Show entries since a time (2026-01-02T13:23:37Z) or an age (24h)' },
     { flags: '-n, --tail <int>', help: 'Number of entries to show from the end (default 100)' },
     { flags: '--until <string>', help: 'Show entries before a time or an age' },

@@ -4,6 +4,7 @@ import type { SwarmVolume } from '../../api-types/volumes.ts'
 import { failedPrecondition, invalidArgument } from '../../base/errors.ts'
 import type { Cli, CommandSpec } from '../command.ts'
 import { confirmed } from '../confirm.ts'
+import { NO_PROMPT } from '../shared-options.ts'
 import { swarmVolumePath } from '../swarm-volumes.ts'
 import { parsePairs } from '../values.ts'
 
@@ -60,7 +61,7 @@ export const failover: CommandSpec = {
   name: 'failover',
   arguments: '<volume> <node>',
   help: 'Continue with the copy of a replicated volume whose node is lost (Essaim only)',
-  options: [{ flags: '-f, --force', help: 'Do not prompt for confirmation' }, DETACH],
+  options: [NO_PROMPT, DETACH],
   async run(cli, [reference = '', node = ''], options) {
     const question =
       `WARNING! The changes that the copy on ${node} lacks will be missing. If the volume's machine is still running, ` +

@@ -10,8 +10,9 @@ import { confirmed } from '../confirm.ts'
 import { forEach } from '../each.ts'
 import { inspectObjects } from '../inspect.ts'
 import { labelFields } from '../output/labels.ts'
-import { renderListing, type Fields } from '../output/listing.ts'
+import { printListing, type Fields } from '../output/listing.ts'
 import { humanSize } from '../output/units.ts'
+import { INSPECT_FORMAT, NO_PROMPT } from '../shared-options.ts'
 import {
   awaitMove,
   formatReference,
@@ -145,15 +146,11 @@ const ls: CommandSpec = {
       Status: ['STATUS', () => 'N/A'],
     }
     const rows = Volumes.toSorted((a, b) => a.Name.localeCompare(b.Name, 'en', { numeric: true }))
-    cli.stdout.write(
-      renderListing(rows, {
-        fields,
-        columns: '{{.Driver}}\t{{.Name}}',
-        format: options['format'] as string | undefined,
-        quiet: options['quiet'] === true ? ({ Name }) => Name : undefined,
-      }),
-    )
-    return 0
+    return printListing(cli, options, rows, {
+      fields,
+      columns: '{{.Driver}}\t{{.Name}}',
+      quiet: ({ Name }) => Name,
+    })
   },
 }
 
@@ -161,7 +158,7 @@ const inspect: CommandSpec = {
   name: 'inspect',
   arguments: '<volume...>',
   help: 'Display detailed information on one or more volumes',
-  options: [{ flags: '-f, --format <string>', help: 'Format output using a custom template' }],
+  options: [INSPECT_FORMAT],
   run: (cli, args, options) =>
     inspectObjects(cli, args, {
       get: (name) => inspectVolume(cli, name),
@@ -205,7 +202,7 @@ const prune: CommandSpec = {
   options: [
     { flags: '-a, --all', help: 'Remove all unused volumes, not just anonymous ones' },
     { flags: '--filter <filter>', list: true, help: 'Provide filter values (e.g. "label=<label>")' },
-    { flags: '-f, --force', help: 'Do not prompt for confirmation' },
+    NO_PROMPT,
     { ...ALL_NODES, help: 'Remove the named volumes that nothing uses, on all nodes of the swarm (Essaim only)' },
   ],
   async run(cli, _args, options) {

@@ -15,6 +15,7 @@ import type { CommandSpec, ExitStatus, OptionSpec, OptionValues, Cli } from '../
 import { forEach } from '../each.ts'
 import { humanSize } from '../output/units.ts'
 import { given, Flags } from '../parse/given-flags.ts'
+import { NO_PROMPT } from '../shared-options.ts'
 import { parseFilters } from '../values.ts'
 import { limitsOf, parseRestartPolicy } from './config.ts'
 import { UPDATE_OPTIONS } from './options.ts'
@@ -209,7 +210,7 @@ export const prune: CommandSpec = {
   help: 'Remove all stopped containers',
   options: [
     { flags: '--filter <filter>', list: true, help: 'Provide filter values (e.g. "until=<timestamp>")' },
-    { flags: '-f, --force', help: 'Do not prompt for confirmation' },
+    NO_PROMPT,
   ],
   async run(cli, _args, options) {
     if (

@@ -3,6 +3,7 @@ import type { ContainerSummary } from '../../api-types/containers.ts'
 import type { CommandSpec } from '../command.ts'
 import { renderContainers } from '../output/container-rows.ts'
 import { readConfigFile } from '../config-file.ts'
+import { LIST_FORMAT } from '../shared-options.ts'
 import { parseFilters } from '../values.ts'
 
 export const ps: CommandSpec = {
@@ -13,10 +14,7 @@ export const ps: CommandSpec = {
   options: [
     { flags: '-a, --all', help: 'Show all containers (default shows just running)' },
     { flags: '-f, --filter <filter>', list: true, help: 'Filter output based on conditions provided' },
-    {
-      flags: '--format <string>',
-      help: "Format output using a custom template ('table', 'table TEMPLATE', 'json', 'TEMPLATE')",
-    },
+    LIST_FORMAT,
     { flags: '-n, --last <int>', help: 'Show n last created containers (includes all states)', default: '-1' },
     { flags: '-l, --latest', help: 'Show the latest created container (includes all states)' },
     { flags: '--no-trunc', help: "Don't truncate output" },

@@ -1,5 +1,6 @@
 /** The flags of `create`, `run` and `update`. They follow docker/cli, cli/command/container/opts.go. */
 import type { OptionSpec } from '../command.ts'
+import { CONTENT_TRUST } from '../shared-options.ts'
 
 const one = (flags: string, help: string): OptionSpec => ({ flags, help })
 const many = (flags: string, help: string): OptionSpec => ({ flags, help, list: true })
@@ -53,7 +54,7 @@ const IDENTITY: readonly OptionSpec[] = [
     choices: ['always', 'missing', 'never'],
   },
   { flags: '-q, --quiet', help: 'Suppress the pull output' },
-  { flags: '--disable-content-trust [bool]', bool: true, help: 'Skip image verification', hidden: true },
+  CONTENT_TRUST,
   {
     flags: '--restart <string>',
     help: 'Restart policy to apply when a container exits',

@@ -11,6 +11,7 @@ import { cutId } from '../output/container-rows.ts'
 import { renderListing } from '../output/listing.ts'
 import { statsFields, STATS_COLUMNS, type StatsRow } from '../output/stats-rows.ts'
 import { readConfigFile } from '../config-file.ts'
+import { LIST_FORMAT } from '../shared-options.ts'
 
 /** Interval for drawing the table. The engine takes one sample per second. */
 const REFRESH_MS = 500
@@ -28,10 +29,7 @@ export const stats: CommandSpec = {
   help: 'Display a live stream of container(s) resource usage statistics',
   options: [
     { flags: '-a, --all', help: 'Show all containers (default shows just running)' },
-    {
-      flags: '--format <string>',
-      help: "Format output using a custom template ('table', 'table TEMPLATE', 'json', 'TEMPLATE')",
-    },
+    LIST_FORMAT,
     { flags: '--no-stream', help: 'Print the first result and exit' },
     { flags: '--no-trunc', help: 'Do not truncate output' },
   ],

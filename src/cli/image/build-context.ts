@@ -3,6 +3,7 @@ import { randomBytes } from 'node:crypto'
 import { existsSync, lstatSync, readdirSync, readFileSync, realpathSync, statSync } from 'node:fs'
 import { basename, dirname, isAbsolute, join, relative, resolve, sep } from 'node:path'
 import { Readable } from 'node:stream'
+import { buffer } from 'node:stream/consumers'
 import { IgnoreRules } from '../../api-types/dockerignore.ts'
 import { invalidArgument } from '../../base/errors.ts'
 import { packTar, type PackedFile } from '../tar.ts'
@@ -26,7 +27,7 @@ export async function contextOfFolder(path: string, file: string | undefined, st
   if (stats === undefined) throw unable(`path ${JSON.stringify(path)} not found`)
   if (!stats.isDirectory()) throw unable(`context must be a directory: ${resolve(path)}`)
   const folder = realpathSync(path)
-  if (file === '-') return withExtra(folder, await readText(stdin))
+  if (file === '-') return withExtra(folder, await buffer(stdin))
   const found = dockerfileIn(folder, file)
   // On Windows, there is no relative path to another drive.
   if (found.startsWith('..') || isAbsolute(found)) return withExtra(folder, readFileSync(resolve(folder, found)))
@@ -76,12 +77,6 @@ async function* joined(head: Buffer, rest: AsyncIterable<Buffer>): AsyncGenerato
 function isArchive(head: Buffer): boolean {
   if (head.length >= 262 && head.toString('latin1', 257, 262) === 'ustar') return true
   return ['1f8b08', '425a68', 'fd377a585a00', '28b52ffd'].some((magic) => head.toString('hex', 0, 6).startsWith(magic))
-}
-
-async function readText(stdin: Readable): Promise<Buffer> {
-  const chunks: Buffer[] = []
-  for await (const chunk of stdin as AsyncIterable<Buffer>) chunks.push(chunk)
-  return Buffer.concat(chunks)
 }
 
 function listContext(folder: string, dockerfile: string): Iterable<PackedFile> {

@@ -2,8 +2,9 @@
 import { humanDuration } from '../../base/units.ts'
 import type { CommandSpec } from '../command.ts'
 import { goTime } from '../output/container-rows.ts'
-import { renderListing, type Fields } from '../output/listing.ts'
+import { printListing, renderListing, type Fields } from '../output/listing.ts'
 import { humanSize } from '../output/units.ts'
+import { LIST_FORMAT } from '../shared-options.ts'
 import { parseFilters } from '../values.ts'
 import { imagePath, platformQuery, splitReference } from '../../syntax/image-reference.ts'
 
@@ -61,10 +62,7 @@ export const ls: CommandSpec = {
     { flags: '-a, --all', help: 'Show all images (default hides intermediate images)' },
     { flags: '--digests', help: 'Show digests' },
     { flags: '-f, --filter <filter>', list: true, help: 'Filter output based on conditions provided' },
-    {
-      flags: '--format <string>',
-      help: "Format output using a custom template ('table', 'table TEMPLATE', 'json', 'TEMPLATE')",
-    },
+    LIST_FORMAT,
     { flags: '--no-trunc', help: "Don't truncate output" },
     { flags: '-q, --quiet', help: 'Only show image IDs' },
   ],
@@ -149,14 +147,10 @@ export const history: CommandSpec = {
       Size: ['SIZE', (item) => (human ? humanSize(item.Size, 3) : String(item.Size))],
       Comment: ['COMMENT', (item) => item.Comment],
     }
-    cli.stdout.write(
-      renderListing(items, {
-        fields,
-        columns: '{{.ID}}\t{{.CreatedSince}}\t{{.CreatedBy}}\t{{.Size}}\t{{.Comment}}',
-        format: options['format'] as string | undefined,
-        quiet: options['quiet'] === true ? id : undefined,
-      }),
-    )
-    return 0
+    return printListing(cli, options, items, {
+      fields,
+      columns: '{{.ID}}\t{{.CreatedSince}}\t{{.CreatedBy}}\t{{.Size}}\t{{.Comment}}',
+      quiet: id,
+    })
   },
 }

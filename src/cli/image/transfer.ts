@@ -4,6 +4,7 @@ import type { CommandSpec, Cli } from '../command.ts'
 import { showProgress, type ProgressLine } from '../output/progress.ts'
 import { registryAuthOf } from '../registry-auth.ts'
 import { canonical, checkReference, imagePath, platformQuery, splitReference } from '../../syntax/image-reference.ts'
+import { CONTENT_TRUST } from '../shared-options.ts'
 
 export const pull: CommandSpec = {
   name: 'pull',
@@ -12,7 +13,7 @@ export const pull: CommandSpec = {
   help: 'Download an image from a registry',
   options: [
     { flags: '-a, --all-tags', help: 'Download all tagged images in the repository' },
-    { flags: '--disable-content-trust [bool]', bool: true, help: 'Skip image verification', hidden: true },
+    CONTENT_TRUST,
     { flags: '--platform <string>', help: 'Set platform if server is multi-platform capable' },
     { flags: '-q, --quiet', help: 'Suppress verbose output' },
   ],

@@ -3,6 +3,7 @@
  * cli/command/formatter.
  */
 import type { Stringer } from '../../syntax/template/functions.ts'
+import type { Cli, OptionValues } from '../command.ts'
 import { compileTemplate, formatJson } from './template.ts'
 import { renderTable } from './table.ts'
 
@@ -57,4 +58,16 @@ function toCells<Row>(row: Row, fields: Fields<Row>): Readonly<Record<string, Ce
 /** Replaces `\t` and `\n` by a tab and a line feed, as Docker does. A shell does not replace them. */
 function unescape(format: string): string {
   return format.replace(/\\t/g, '\t').replace(/\\n/g, '\n')
+}
+
+/** Prints a list as the flags `--format` and `--quiet` ask. Returns the exit status. */
+export function printListing<Row>(
+  cli: Pick<Cli, 'stdout'>,
+  flags: OptionValues,
+  rows: readonly Row[],
+  { fields, columns, quiet }: Omit<ListingOptions<Row>, 'format'>,
+): number {
+  const format = flags['format'] as string | undefined
+  cli.stdout.write(renderListing(rows, { fields, columns, format, quiet: flags['quiet'] === true ? quiet : undefined }))
+  return 0
 }

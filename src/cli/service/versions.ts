@@ -3,6 +3,7 @@ import type { ServiceVersion } from '../../api-types/history.ts'
 import type { CommandSpec } from '../command.ts'
 import { formatChange, formatLocalTime } from '../output/history.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
+import { LIST_FORMAT } from '../shared-options.ts'
 
 const FIELDS: Fields<ServiceVersion> = {
   Version: ['VERSION', ({ Number }) => String(Number)],
@@ -21,12 +22,7 @@ export const historyCommand: CommandSpec = {
   name: 'history',
   arguments: '<service>',
   help: 'List the last ten versions of a service (Essaim only)',
-  options: [
-    {
-      flags: '--format <string>',
-      help: "Format output using a custom template ('table', 'table TEMPLATE', 'json', 'TEMPLATE')",
-    },
-  ],
+  options: [LIST_FORMAT],
   async run(cli, [reference = ''], options) {
     const path = `/services/${encodeURIComponent(reference)}/versions`
     const versions = await cli.client().json<ServiceVersion[]>('GET', path)

@@ -6,6 +6,7 @@ import { EssaimError } from '../../base/errors.ts'
 import type { CommandSpec, Cli } from '../command.ts'
 import { confirmed } from '../confirm.ts'
 import { humanSize } from '../output/units.ts'
+import { NO_PROMPT } from '../shared-options.ts'
 import { parseFilters } from '../values.ts'
 
 interface Report {
@@ -26,7 +27,7 @@ export const prune: CommandSpec = {
   options: [
     { flags: '-a, --all', help: 'Remove all unused images not just dangling ones' },
     { flags: '--filter <filter>', list: true, help: 'Provide filter values (e.g. "label=<key>=<value>")' },
-    { flags: '-f, --force', help: 'Do not prompt for confirmation' },
+    NO_PROMPT,
     { flags: '--volumes', help: 'Prune anonymous volumes' },
   ],
   async run(cli, _args, options) {

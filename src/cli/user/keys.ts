@@ -1,11 +1,12 @@
 /** The commands `essaim key` and `user link`, which docker does not have. */
 import type { KeyLink, KeyLinkRequest, KeyRemoval, UserKey } from '../../api-types/keys.ts'
 import type { UserJson } from '../../api-types/users.ts'
-import { durationNs, humanDuration } from '../../base/units.ts'
+import { ageNs, humanDuration } from '../../base/units.ts'
 import type { Cli, CommandSpec, GroupSpec, OptionSpec, OptionValues } from '../command.ts'
 import { describeLife, renewKey } from '../context/login.ts'
 import { forEach } from '../each.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
+import { LIST_FORMAT } from '../shared-options.ts'
 import { parseOption, userPath } from './grants.ts'
 
 export const LIFE_OPTIONS: readonly OptionSpec[] = [
@@ -17,10 +18,7 @@ export const LIFE_OPTIONS: readonly OptionSpec[] = [
 ]
 
 export function parseLife(cli: Cli, options: OptionValues): Omit<KeyLinkRequest, 'User'> {
-  const toSeconds = (text: string): number => {
-    const days = /^(\d+)d$/.exec(text)?.[1]
-    return (days === undefined ? (durationNs(text) ?? NaN) / 1e9 : Number(days) * 86_400) || NaN
-  }
+  const toSeconds = (text: string): number => (ageNs(text) ?? 0) / 1e9 || NaN
   const until = (text: string): number =>
     /^\d{4}-\d\d-\d\d$/.test(text) ? (Date.parse(`${text}T23:59:00Z`) - cli.now()) / 1_000 : toSeconds(text)
   return {
@@ -94,13 +92,7 @@ const list: CommandSpec = {
   aliases: ['list'],
   arguments: '[user]',
   help: 'List keys, passkeys and unused links',
-  options: [
-    {
-      flags: '--format <string>',
-      help: "Format output using a custom template ('table', 'table TEMPLATE', 'json', 'TEMPLATE')",
-    },
-    { flags: '-q, --quiet', help: 'Only display IDs' },
-  ],
+  options: [LIST_FORMAT, { flags: '-q, --quiet', help: 'Only display IDs' }],
   async run(cli, [user], { format, quiet }) {
     const keys = (await cli.client().json<UserKey[]>('GET', '/keys')).filter(({ User }) => User === (user ?? User))
     const fields = keyFields(cli.now())
