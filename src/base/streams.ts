@@ -21,14 +21,18 @@ export function drained(stream: Pick<Writable, 'once' | 'off' | 'closed'>): Prom
 /**
  * Reads a stream to its end.
  *
- * @throws resource-exhausted `reply-too-large`
+ * @throws the error of `tooLarge`; by default resource-exhausted `reply-too-large`
  */
-export async function readAtMost(stream: AsyncIterable<Buffer>, maxBytes: number): Promise<Buffer> {
+export async function readAtMost(
+  stream: AsyncIterable<Buffer>,
+  maxBytes: number,
+  tooLarge = (): Error => resourceExhausted('reply-too-large', `the reply has more than ${maxBytes} bytes`),
+): Promise<Buffer> {
   const chunks: Buffer[] = []
   let bytes = 0
   for await (const chunk of stream) {
     bytes += chunk.length
-    if (bytes > maxBytes) throw resourceExhausted('reply-too-large', `the reply has more than ${maxBytes} bytes`)
+    if (bytes > maxBytes) throw tooLarge()
     chunks.push(chunk)
   }
   return Buffer.concat(chunks)

@@ -12,6 +12,7 @@ import type { IncomingHttpHeaders } from 'node:http'
 import type { Duplex, Readable } from 'node:stream'
 import { hasClass, hasCode, notFound, unavailable } from '../../base/errors.ts'
 import type { ContainerSummary } from '../../api-types/containers.ts'
+import { readAtMost } from '../../base/streams.ts'
 import type { ContainerEngine } from '../../engine/contract.ts'
 import type { ApiRoute, RouteContext } from '../route.ts'
 import { sendStream } from './streamed-answer.ts'
@@ -217,15 +218,10 @@ async function inspect(ctx: RouteContext, route: ApiRoute, { engine, containerId
 
 /** Reads the answer of another node. @throws unavailable `node-answer` */
 export async function readJson(body: Readable, limitBytes = MAX_REPLY_BYTES): Promise<Record<string, unknown>> {
-  const chunks: Buffer[] = []
-  let bytes = 0
-  for await (const chunk of body as AsyncIterable<Buffer>) {
-    bytes += chunk.length
-    if (bytes > limitBytes) throw unavailable('node-answer', 'the response of the other node is too large')
-    chunks.push(chunk)
-  }
+  const tooLarge = (): Error => unavailable('node-answer', 'the response of the other node is too large')
+  const bytes = await readAtMost(body, limitBytes, tooLarge)
   try {
-    return JSON.parse(Buffer.concat(chunks).toString()) as Record<string, unknown>
+    return JSON.parse(bytes.toString()) as Record<string, unknown>
   } catch (error) {
     throw unavailable('node-answer', 'the response of the other node is not valid JSON', { cause: error })
   }

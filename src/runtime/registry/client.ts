@@ -7,6 +7,7 @@ import type { Dispatcher } from 'undici'
 import type { OciDescriptor } from '../../api-types/images.ts'
 import { dataLoss, EssaimError, unavailable } from '../../base/errors.ts'
 import { untilAborted } from '../../base/lifecycle.ts'
+import { readAtMost } from '../../base/streams.ts'
 import { sha256Digest } from '../layers/chain.ts'
 import { ACCEPTED_MANIFESTS, MEDIA, readIndex } from '../image/manifest.ts'
 import { isTag } from '../image/reference.ts'
@@ -268,18 +269,11 @@ async function readLimited(
   limit: number,
   signal: AbortSignal | undefined,
 ): Promise<Buffer> {
-  const parts: Buffer[] = []
-  let length = 0
+  const tooLong = (): Error => dataLoss('document-too-long', `the registry sent a document of more than ${limit} bytes`)
   try {
-    for await (const chunk of answer.body as AsyncIterable<Buffer>) {
-      length += chunk.length
-      if (length > limit)
-        throw dataLoss('document-too-long', `the registry sent a document of more than ${limit} bytes`)
-      parts.push(chunk)
-    }
+    return await readAtMost(answer.body, limit, tooLong)
   } catch (error) {
     signal?.throwIfAborted()
     throw error instanceof EssaimError ? error : networkError('GET', 'registry', error)
   }
-  return Buffer.concat(parts)
 }

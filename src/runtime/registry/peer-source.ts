@@ -1,6 +1,7 @@
 /** Reads images from another node. Its content is verified like that of a registry. */
 import type { OciDescriptor } from '../../api-types/images.ts'
 import { dataLoss, hasCode } from '../../base/errors.ts'
+import { readAtMost } from '../../base/streams.ts'
 import { sha256Digest } from '../layers/chain.ts'
 import type { FetchedManifest } from './client.ts'
 import type { ImageSource } from './fetch-image.ts'
@@ -34,17 +35,8 @@ export async function peerManifest(
 
 async function readDocument(peer: BlobSource, digest: string, signal: AbortSignal | undefined): Promise<Buffer> {
   const { body } = await peer.open(digest, { start: 0, ...(signal === undefined ? {} : { signal }) })
-  const parts: Buffer[] = []
-  let length = 0
-  for await (const chunk of body as AsyncIterable<Buffer>) {
-    length += chunk.length
-    if (length > LONGEST_DOCUMENT) {
-      body.destroy()
-      throw dataLoss('document-too-long', `${peer.name} sent a document that is too long`)
-    }
-    parts.push(chunk)
-  }
-  const content = Buffer.concat(parts)
+  const tooLong = (): Error => dataLoss('document-too-long', `${peer.name} sent a document that is too long`)
+  const content = await readAtMost(body, LONGEST_DOCUMENT, tooLong)
   if (sha256Digest(content) !== digest) throw wrongBlob(peer, digest)
   return content
 }
