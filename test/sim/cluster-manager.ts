@@ -8,14 +8,15 @@ import { createManager, type Manager, type ManagerOptions } from '../../src/mana
 import type { RelayConnector } from '../../src/manager/dispatcher/index.ts'
 import type { Member, RaftStart } from '../../src/manager/raft/contract.ts'
 import type { RaftConfiguration } from '../../src/manager/raft/core/index.ts'
-import { createLocalRaftNode, type RaftDriver } from '../../src/manager/raft/driver/index.ts'
-import type { MemoryNetwork } from '../../src/manager/raft/transport/memory.ts'
+import type { RaftDriver } from '../../src/manager/raft/driver/index.ts'
 import {
   RotatingCredentials,
   type Caller,
   type ManagerCaller,
   type ServiceDefinitionOf,
 } from '../../src/manager/rpc/index.ts'
+import { createLocalRaftNode } from '../kit/local-raft.ts'
+import { MemoryNetwork } from '../kit/memory-network.ts'
 import type { SimClock } from './clock.ts'
 import { SimDisk } from './disk.ts'
 import { Place, type SimChannel, type Wires } from './wires.ts'

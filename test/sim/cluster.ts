@@ -12,9 +12,11 @@ import type {
   RaftTuning,
   StateMachine,
 } from '../../src/manager/raft/contract.ts'
-import { createLocalRaftNode, type RaftDriver } from '../../src/manager/raft/driver/index.ts'
+import type { RaftDriver } from '../../src/manager/raft/driver/index.ts'
 import { isLeaderReady } from '../../src/manager/raft/driver/status.ts'
-import { MemoryNetwork, type Conditions } from '../../src/manager/raft/transport/memory.ts'
+import type { Conditions } from '../kit/memory-network.ts'
+import { createLocalRaftNode } from '../kit/local-raft.ts'
+import { MemoryNetwork } from '../kit/memory-network.ts'
 import { SimClock } from './clock.ts'
 import { SimDisk } from './disk.ts'
 import { Stoppable } from './pause.ts'

@@ -1,6 +1,6 @@
 /**
  * Simulated connections for sessions, relays and calls. Like TCP with keepalive, they deliver in order and without loss
- * until they break. Raft has its own network, which loses and reorders messages (transport/memory.ts).
+ * until they break. Raft has its own network, which loses and reorders messages (kit/memory-network.ts).
  */
 import type { Clock } from '../../src/base/clock.ts'
 import type { EssaimError } from '../../src/base/errors.ts'

@@ -19,7 +19,6 @@ import { parseFilters } from '../values.ts'
 import { LIST_OPTIONS } from './node.ts'
 
 const DESCRIPTION_WIDTH = 45
-const NO_TRUST = CONTENT_TRUST as const
 const GRANT_ALL = { flags: '--grant-all-permissions', help: 'Grant all permissions necessary to run the plugin' }
 
 const path = (name: string): string => `/plugins/${name.split('/').map(encodeURIComponent).join('/')}`
@@ -65,7 +64,7 @@ const install: CommandSpec = {
   options: [
     { flags: '--alias <string>', help: 'Local name for plugin' },
     { flags: '--disable', help: 'Do not enable the plugin on install' },
-    NO_TRUST,
+    CONTENT_TRUST,
     GRANT_ALL,
   ],
   async run(cli, [remote = '', ...settings], options) {
@@ -89,7 +88,7 @@ const upgrade: CommandSpec = {
   arguments: '<plugin> [remote]',
   help: 'Upgrade an existing plugin',
   options: [
-    NO_TRUST,
+    CONTENT_TRUST,
     GRANT_ALL,
     { flags: '--skip-remote-check', help: 'Do not check if specified remote plugin matches existing plugin image' },
   ],
@@ -148,7 +147,7 @@ const push: CommandSpec = {
   arguments: '<plugin>',
   usage: 'PLUGIN[:TAG]',
   help: 'Push a plugin to a registry',
-  options: [NO_TRUST],
+  options: [CONTENT_TRUST],
   async run(cli, [name = '']) {
     const call = { headers: credentialsFor(cli, name), signal: cli.signal }
     await showProgress(cli.client().messages<ProgressLine>('POST', `${path(name)}/push`, call), cli.stdout, {

@@ -5,7 +5,7 @@
  * malformed `node.ip` values, which swarm accepts but never satisfies. Values are compared without regard to case,
  * label keys with regard to case. A missing label is the empty string.
  *
- * The control API validates specs with `parseConstraints`. `../placement` filters nodes with `matchesConstraint`.
+ * The control API validates specs with `parseConstraint`. `../placement` filters nodes with `matchesConstraint`.
  */
 import { NodeRole, type Node } from '../../../proto/gen/objects.ts'
 import { invalidArgument } from '../../base/errors.ts'
@@ -51,9 +51,6 @@ export function parseConstraint(expression: string): Constraint {
   return { key, equal: operator === '==', value, text: expression.trim() }
 }
 
-export function parseConstraints(expressions: readonly string[]): readonly Constraint[] {
-  return expressions.map(parseConstraint)
-}
 
 export function matchesConstraint(constraint: Constraint, node: Node): boolean {
   if (constraint.key.toLowerCase() === 'node.ip') return matchesAddress(constraint, node.status?.address ?? '')

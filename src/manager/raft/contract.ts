@@ -1,8 +1,8 @@
 /**
  * The interface of Raft for the store and the manager. The other files of this folder are internal.
  *
- * `createRaftNode` (node.ts) runs the node on a worker thread. `createLocalRaftNode` (driver/index.ts) runs it on the
- * caller's thread, for the simulator and for tests.
+ * `createRaftNode` (node.ts) runs the node on a worker thread. The simulator and the tests run its driver on their own
+ * thread.
  */
 import type { NodeCredentials } from '../../peer/credentials.ts'
 import type { ExpectedIdentity } from '../../peer/identity.ts'

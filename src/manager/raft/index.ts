@@ -10,4 +10,3 @@
  */
 export type * from './contract.ts'
 export { createRaftNode, type RaftNodeOptions } from './node.ts'
-export { createLocalRaftNode } from './driver/index.ts'

@@ -21,9 +21,9 @@ import { createRequest, createRoot, rootSigner, type RootMaterial } from '../../
 import { createManager, type Manager, type ManagerOptions } from '../../../src/manager/index.ts'
 import { completeSpec, newCluster, newFirstNode } from '../../../src/manager/membership/index.ts'
 import type { Member, RaftStart } from '../../../src/manager/raft/contract.ts'
-import { createLocalRaftNode } from '../../../src/manager/raft/driver/index.ts'
-import { MemoryNetwork } from '../../../src/manager/raft/transport/memory.ts'
 import { batch, MAX_TRANSACTION_CHANGES } from '../../../src/manager/store/index.ts'
+import { createLocalRaftNode } from '../../kit/local-raft.ts'
+import { MemoryNetwork } from '../../kit/memory-network.ts'
 import {
   RotatingCredentials,
   unavailableManager,

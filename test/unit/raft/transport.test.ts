@@ -10,14 +10,10 @@ import { systemRandom } from '../../../src/base/ids.ts'
 import { silentLogger, type Logger } from '../../../src/base/logger.ts'
 import type { Member } from '../../../src/manager/raft/contract.ts'
 import { message, type Message } from '../../../src/manager/raft/core/index.ts'
-import {
-  MemoryNetwork,
-  createTcpTransport,
-  type SnapshotSink,
-  type Transport,
-} from '../../../src/manager/raft/transport/index.ts'
+import { createTcpTransport, type SnapshotSink, type Transport } from '../../../src/manager/raft/transport/index.ts'
 import { encodeHello } from '../../../src/manager/raft/transport/link.ts'
 import { encodeFrames, framed, toWire } from '../../../src/manager/raft/transport/wire.ts'
+import { MemoryNetwork } from '../../kit/memory-network.ts'
 import { newTestCa } from './test-ca.ts'
 
 class Endpoint extends EventEmitter {

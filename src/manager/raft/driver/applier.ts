@@ -1,5 +1,5 @@
 /** The driver's interface to the state machine, which runs on the same thread or behind a message port. */
-import type { AppliedEntry, StateMachine } from '../contract.ts'
+import type { AppliedEntry } from '../contract.ts'
 
 export interface Applier {
   /**
@@ -10,23 +10,4 @@ export interface Applier {
   /** Returns the state as of the last applied entry, which may be older than the last delivered one. */
   snapshot(): Promise<{ readonly index: number; readonly chunks: AsyncIterable<Uint8Array> }>
   restore(chunks: AsyncIterable<Uint8Array>, index: number): Promise<void>
-}
-
-export function localApplier(stateMachine: StateMachine): Applier {
-  let applied = 0
-  return {
-    apply(entries, done) {
-      stateMachine.apply(entries)
-      applied = entries.at(-1)?.index ?? applied
-      done()
-    },
-    async snapshot() {
-      const index = applied
-      return { index, chunks: await stateMachine.snapshot() }
-    },
-    async restore(chunks, index) {
-      await stateMachine.restore(chunks, index)
-      applied = index
-    },
-  }
 }

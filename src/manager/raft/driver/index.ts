@@ -7,20 +7,6 @@
  *
  * The caller must call `start` first, end the process on `onFatal`, and call `stop` at the end.
  */
-import type { StateMachine } from '../contract.ts'
-import { localApplier } from './applier.ts'
-import { RaftDriver } from './driver.ts'
-import type { DriverComponents, DriverSettings } from './options.ts'
 export { RaftDriver } from './driver.ts'
-export { localApplier, type Applier } from './applier.ts'
+export type { Applier } from './applier.ts'
 export { MAX_PROPOSAL_BYTES, type DriverComponents, type DriverSettings } from './options.ts'
-
-/**
- * Creates a node on the caller's thread from the given components. Used by simulations and tests.
- */
-export function createLocalRaftNode(
-  settings: DriverSettings,
-  components: Omit<DriverComponents, 'applier'> & { readonly stateMachine: StateMachine },
-): RaftDriver {
-  return new RaftDriver(settings, { ...components, applier: localApplier(components.stateMachine) })
-}

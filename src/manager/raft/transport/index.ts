@@ -14,5 +14,4 @@
  * this cluster can connect. The caller must tolerate lost messages and call `stop`.
  */
 export type { SnapshotSink, Transport, TransportEvents } from './contract.ts'
-export { MemoryNetwork, type Conditions } from './memory.ts'
 export { createTcpTransport, type TcpTransportOptions } from './tcp.ts'

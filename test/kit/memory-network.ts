@@ -1,9 +1,9 @@
-/** A network inside one process, for simulations and tests. `Conditions` decide what happens to each message. */
-import type { Clock } from '../../../base/clock.ts'
-import type { Member } from '../contract.ts'
-import type { Message } from '../core/index.ts'
-import type { SnapshotSink, Transport, TransportEvents } from './contract.ts'
-import { groupOfPeer } from './recovery.ts'
+/** A network for Raft inside one process. `Conditions` decide what happens to each message. */
+import type { Clock } from '../../src/base/clock.ts'
+import type { Member } from '../../src/manager/raft/contract.ts'
+import type { Message } from '../../src/manager/raft/core/index.ts'
+import type { SnapshotSink, Transport, TransportEvents } from '../../src/manager/raft/transport/contract.ts'
+import { groupOfPeer } from '../../src/manager/raft/transport/recovery.ts'
 
 /**
  * Returns the delay of each copy of a message, in milliseconds. An empty list loses the message, two delays duplicate
