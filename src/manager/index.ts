@@ -8,4 +8,4 @@
  * Call `start` once, and `stop` at the end. On `events.onFatal`, end the process. On `events.onRemoved`, stop the
  * manager.
  */
-export { createManager, type Manager, type ManagerComponents, type ManagerOptions } from './manager.ts'
+export { createManager, type Manager, type ManagerOptions } from './manager.ts'

@@ -11,6 +11,6 @@
  * `protocol/` decides. `leases.ts` and `fences.ts` renew and enforce leases. `sender.ts` and `receiver.ts` copy
  * snapshots, which `snapshot-store.ts` keeps in the `pool.ts`. `operators.ts` moves volumes and takes them over.
  */
-export type { ContainerExposure, ReplicationComponents } from './contract.ts'
+export type { ContainerExposure } from './contract.ts'
 export { REPLICATED } from './protocol/index.ts'
 export { LAST_CHANGES_LIMIT_MS, Replicator } from './replicator.ts'

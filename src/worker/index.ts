@@ -14,20 +14,14 @@
  *   running;
  * - call `leave` before `stop` if the node leaves the cluster.
  */
-export type { CredentialsProvider, AgentCredentials } from './agent/connection.ts'
-export { describeNode, type NodeFactsOptions, type NodeFactsSource } from './describe-node.ts'
-export type { TaskEngine, TaskImages } from './executor/container-controller.ts'
-export {
-  containerExecutor,
-  type ContainerExecutorComponents,
-  type ContainerExecutorOptions,
-} from './executor/container-executor.ts'
+export { describeNode } from './describe-node.ts'
+export { containerExecutor } from './executor/container-executor.ts'
 export { containerRequest, containerSpec, imagesOf } from './executor/container-request.ts'
 export { memoryFiles } from './executor/memory-files.ts'
-export type { Executor, TaskController, TaskFacts, TaskLogEntry } from './executor/contract.ts'
-export type { CreateWorkerFeature, FeatureContext, WorkerFeature } from './features/contract.ts'
+export type { Executor, TaskController } from './executor/contract.ts'
+export type { CreateWorkerFeature } from './features/contract.ts'
 export { httpRoutes } from './features/http-routes.ts'
 export { taskLogs } from './features/log-publisher.ts'
-export { usageReports, type TrafficSource } from './features/usage-reporter.ts'
-export type { ExecutorContext, NodeWorker, WorkerComponents, WorkerOptions } from './contract.ts'
+export { usageReports } from './features/usage-reporter.ts'
+export type { ExecutorContext, NodeWorker, WorkerComponents } from './contract.ts'
 export { createWorker } from './worker.ts'

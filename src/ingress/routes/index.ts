@@ -15,7 +15,7 @@ export type { Declarations, Router } from './labels.ts'
 export { describeLoss, linkRoutes, mayRedirect, warningsOf } from './link.ts'
 export type { Route, RouteSource } from './route.ts'
 export { isLimit, parseUser } from './middlewares.ts'
-export type { ClientStrategy, Headers, LimitKey, Middleware, User } from './middlewares.ts'
+export type { ClientStrategy, Headers, LimitKey, Middleware } from './middlewares.ts'
 export { escapePattern } from './pattern.ts'
 export { isGuarded } from './plain-routers.ts'
 export {

@@ -14,6 +14,6 @@
  * `host`. The control API checks specs and port conflicts beforehand.
  */
 export { IpamQueries } from './ipam-queries.ts'
-export { createAllocator, type AllocatorComponents } from './loop.ts'
-export { PREDEFINED_LABEL, VNI_OPTION, findIngress, isAllocated } from './networks.ts'
+export { createAllocator } from './loop.ts'
+export { PREDEFINED_LABEL, findIngress } from './networks.ts'
 export { needsIngress } from './services.ts'

@@ -51,7 +51,6 @@ export function parseConstraint(expression: string): Constraint {
   return { key, equal: operator === '==', value, text: expression.trim() }
 }
 
-
 export function matchesConstraint(constraint: Constraint, node: Node): boolean {
   if (constraint.key.toLowerCase() === 'node.ip') return matchesAddress(constraint, node.status?.address ?? '')
   const actual = nodeAttribute(constraint.key, node)

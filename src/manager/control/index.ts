@@ -37,7 +37,6 @@ import { versionHandlers } from './versions.ts'
 export { attachmentsService, createAttachmentHandlers } from './attachments.ts'
 export { withUsers } from './as-user.ts'
 export { createWebhookHandlers } from './webhooks.ts'
-export type { ControlParts } from './parts.ts'
 export { createStatusHandlers } from './status.ts'
 
 type ClusterHandlers = 'getCluster' | 'updateCluster' | 'listNodes' | 'getNode' | 'updateNode' | 'removeNode'

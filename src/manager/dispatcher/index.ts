@@ -15,15 +15,7 @@
  * - start the dispatcher after the store is loaded
  * - report changes of the leader through `Leadership`, with `here` only when the leader's loops may run
  */
-export { clientChannel, serverChannel, channelPair, type Channel } from './channel.ts'
-export type {
-  PeerIdentity,
-  Dispatcher,
-  DispatcherComponents,
-  DispatcherOptions,
-  ProgrammedTracker,
-  RelayConnector,
-} from './contract.ts'
+export { channelPair, type Channel } from './channel.ts'
+export type { Dispatcher, DispatcherOptions, RelayConnector } from './contract.ts'
 export { createDispatcher } from './dispatcher.ts'
 export { grpcRelay, dispatcherServices } from './grpc.ts'
-export type { SessionLogs } from './session-logs.ts'

@@ -10,13 +10,11 @@
  *
  * The handlers run only on the leader (see rpc/authorisation.ts). `createRoleManager` creates a loop of the leader.
  */
-export { checkSpec, createClusterHandlers, type ClusterHandlers } from './cluster-handlers.ts'
-export { completeSpec, newCluster, newFirstNode, type ClusterSeed, type FirstNode } from './cluster-objects.ts'
+export { checkSpec, createClusterHandlers } from './cluster-handlers.ts'
+export { completeSpec, newCluster, newFirstNode } from './cluster-objects.ts'
 export { createMembershipHandlers } from './joins.ts'
-export { nodeName } from './node-filters.ts'
-export { createNodeHandlers, type NodeHandlers } from './node-handlers.ts'
-export { resolveNode } from './references.ts'
+export { createNodeHandlers } from './node-handlers.ts'
 export { createRoleManager } from './role-manager.ts'
-export { planHandover, planRoles, type RoleStep } from './role-plan.ts'
+export { planHandover, planRoles } from './role-plan.ts'
 export { demotionRefusal, removalKeepsQuorum, removalRefusal } from './safeguards.ts'
 export { writeRole } from './roles.ts'

@@ -44,12 +44,5 @@ export function createOrchestration(components: OrchestrationComponents): readon
   ]
 }
 
-export { createConstraintEnforcer } from './constraint-enforcer.ts'
-export { createDrainLoop, type DrainTracker } from './drain.ts'
-export { createGlobalOrchestrator } from './global.ts'
-export { createOrphanMarker, createTaskReaper } from './reaper.ts'
-export { createGlobalJobOrchestrator, createReplicatedJobOrchestrator } from './job.ts'
-export { createReplicatedOrchestrator } from './replicated.ts'
-export type { LoopComponents } from './service-loop.ts'
-export { newTask, taskName, type NewTask } from './task-factory.ts'
-export { isTaskDirty } from './dirty.ts'
+export { createTaskReaper } from './reaper.ts'
+export { newTask } from './task-factory.ts'

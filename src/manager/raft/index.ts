@@ -9,4 +9,4 @@
  * `lost-leadership` and `no-quorum` as an unknown outcome.
  */
 export type * from './contract.ts'
-export { createRaftNode, type RaftNodeOptions } from './node.ts'
+export { createRaftNode } from './node.ts'

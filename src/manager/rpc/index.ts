@@ -9,32 +9,13 @@
  *
  * The caller must close its channels and give each call a time limit.
  */
-export {
-  callUnary,
-  serverStream,
-  localTarget,
-  managerChannelCredentials,
-  managerChannelOptions,
-  openLocalChannel,
-  openManagerChannel,
-} from './client.ts'
+export { callUnary, serverStream, openLocalChannel, openManagerChannel } from './client.ts'
 export { mount } from './contract.ts'
-export type {
-  CallContext,
-  Caller,
-  DuplexHandler,
-  Handlers,
-  MessageSink,
-  MountedService,
-  ServerStreamHandler,
-  ServiceDefinitionOf,
-  UnaryHandler,
-} from './contract.ts'
+export type { Caller, Handlers, MessageSink, MountedService, ServiceDefinitionOf } from './contract.ts'
 export { RotatingCredentials, type CredentialSource, type NodeCredentials } from '../../peer/credentials.ts'
 export {
   ChannelManagerCaller,
   LeaderProxy,
-  noLeader,
   type Leadership,
   type LeaderView,
   type ManagerCaller,

@@ -12,6 +12,6 @@
  * Start it only on the leader, after the store has applied all committed entries. Stop it before another manager can
  * lead. The allocator must first move the tasks to PENDING.
  */
-export { SchedulerCore, type Assignment, type Decisions, type Refusal } from './core.ts'
-export { createScheduler, type SchedulerComponents } from './loop.ts'
+export { SchedulerCore, type Decisions } from './core.ts'
+export { createScheduler } from './loop.ts'
 export { strategyNames } from './strategies.ts'

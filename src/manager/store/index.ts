@@ -26,9 +26,8 @@
  * `store-busy`, and all errors of the callback and the proposer.
  */
 export type * from './contract.ts'
-export { batch, type BatchOptions } from './batch.ts'
+export { batch } from './batch.ts'
 export { MAX_TRANSACTION_BYTES, MAX_TRANSACTION_CHANGES } from './limits.ts'
 export { objectsIn } from './restore.ts'
-export { outOfSequence, requireSpecSeen } from './spec-lock.ts'
-export { createStore, type StoreComponents } from './store.ts'
+export { createStore } from './store.ts'
 export { concernedNodes, volumeKeys } from './kinds.ts'

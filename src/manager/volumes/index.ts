@@ -13,5 +13,5 @@ export { hasRemoteDatabase, hasSharedLabel, keepExistingSharing, needsStopFirst,
 export { describeStranding, listDisplaced } from './displaced.ts'
 export { findVolume } from './find.ts'
 export { keepsData, trackedMounts, writableMounts } from './mounts.ts'
-export { abortOperation, newVolume, startOperation, volumesOfOperation } from './operations.ts'
+export { abortOperation } from './operations.ts'
 export { affectsTasks, standingOf, tasksUsing, type VolumeStanding } from './standing.ts'

@@ -37,9 +37,7 @@ export {
   parseCidr6,
   planSubnet6,
   uniqueLocalSubnet,
-  type Cidr6,
-  type SubnetPair,
 } from './ipv6.ts'
 export { familyOf, Prefix, type Family } from './prefix.ts'
 export { DEFAULT_OVERLAY_POOLS, firstFreeSubnet, type AddressPoolDefinition } from './subnets.ts'
-export { AddressSpace, firstHostAddress, type AddressSpaceOptions, type TakeResult } from './addresses.ts'
+export { AddressSpace, firstHostAddress, type TakeResult } from './addresses.ts'

@@ -7,10 +7,10 @@
  *
  * All times that are passed in come from the caller's monotonic clock.
  */
-export { Arbiter, type Hearing } from './arbiter.ts'
-export type { Group, GroupVolume, NodeSummary, Review, Sighting } from './group.ts'
+export { Arbiter } from './arbiter.ts'
+export type { Group, NodeSummary, Review, Sighting } from './group.ts'
 export { isInTime, planFence, renewalPeriodMs } from './lease.ts'
-export { VolumeMember, type PromiseReply, type PromiseRequest, type StoredMember } from './member.ts'
+export { VolumeMember, type StoredMember } from './member.ts'
 export { mergeOptions, parseOptions, REPLICATED, type ReplicationOptions } from './options.ts'
 export { followRestore } from './review.ts'
 export * from './snapshots.ts'

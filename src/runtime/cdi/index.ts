@@ -9,4 +9,3 @@
  */
 export { DeviceCatalog, type DeviceListing } from './catalog.ts'
 export { applyEdits } from './edits.ts'
-export type { ContainerEdits } from './spec-file.ts'

@@ -4,18 +4,11 @@
  * Errors name the line and the allowed values. Callers keep a stage's build arguments (`BuildArguments`) and pass a
  * function that looks up variables. Callers also execute the instructions that create files: RUN, COPY and ADD.
  */
-export { BuildArguments, type ArgumentValues } from './arguments.ts'
-export {
-  commandWords,
-  configure,
-  configures,
-  DEFAULT_SHELL,
-  type ConfigInstruction,
-  type Configured,
-} from './configure.ts'
+export { BuildArguments } from './arguments.ts'
+export { commandWords, configure, configures, DEFAULT_SHELL, type ConfigInstruction } from './configure.ts'
 export { expandWord, instructionAllowance, type VariableLookup } from './expand.ts'
-export { readInstruction, type CopyAction, type Instruction, type Pair } from './instructions.ts'
-export { readLines, type HereDocument } from './lines.ts'
+export { readInstruction, type CopyAction, type Instruction } from './instructions.ts'
+export { readLines } from './lines.ts'
 export { readMount, type RunMount } from './mount.ts'
 export {
   contextPaths,

@@ -27,10 +27,10 @@ import { machinePlatform } from './platform.ts'
 import { ImageRecords } from './records.ts'
 import { Signatures } from './signatures.ts'
 
-export type { ImageService, ImageUser, ResolvedImage, ImageEvent, ProgressSink } from './contract.ts'
+export type { ImageService, ImageUser, ResolvedImage } from './contract.ts'
 export type { BuildImages, BuildStep } from './build-steps.ts'
 export type { ImageTree } from './trees.ts'
-export { parseReference, familiarString, familiarName, withDefaultTag, type ImageReference } from './reference.ts'
+export { parseReference, familiarString, withDefaultTag } from './reference.ts'
 
 export interface ImageOptions {
   readonly dataRoot: string

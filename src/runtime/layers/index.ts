@@ -8,15 +8,12 @@
  * Callers: call `start()` of the layer store before that of the snapshots. Keep the data root on a filesystem that
  * overlayfs accepts. Remove a layer only when neither an image nor `usedChains()` refers to it.
  */
-export type { Rootfs, SnapshotService } from './contract.ts'
-export { entriesTar, entryTar, folderTar } from './archive.ts'
+export { entriesTar, folderTar } from './archive.ts'
 export { treeSize } from './changes.ts'
-export { decompress, detectCompression } from './compression.ts'
+export { decompress } from './compression.ts'
 export { extract } from './extract.ts'
 export { extractInto, type ExtractIntoOptions } from './extract-into.ts'
 export { mountPointsBelow } from './overlay-mount.ts'
 export { resolveWithin } from './resolve.ts'
 export { TarParser } from './tar/parser.ts'
 export { spreadSubfolders } from './linux/spreading.ts'
-export { LayerStore, type Layer, type UnpackOptions } from './layer-store.ts'
-export { Snapshots, type SnapshotOptions } from './snapshots.ts'

@@ -4,10 +4,10 @@
  * Promises: this file is the only source, so a restart of this process neither loses nor duplicates lines. A reader
  * needs one block of memory, whatever the size of the log. Rotation hides no lines from readers.
  */
-export { chosenAttributes, fillTag, logAttributes, type LogSubject } from './attributes.ts'
+export { chosenAttributes, fillTag, logAttributes } from './attributes.ts'
 export { LOG_DRIVERS, planLog, type LogPlan } from './driver.ts'
 export { listLogFiles } from './files.ts'
-export { formatTimestampNs, parseTimestampNs, type LogLine } from './format.ts'
+export { formatTimestampNs, parseTimestampNs } from './format.ts'
 export { LogForwarder } from './forwarder.ts'
 export { joinedLines } from './messages.ts'
 export { readLog, type LogReadOptions } from './read.ts'

@@ -8,11 +8,9 @@
  * anything is removed or pruned. Call `copyUp` only before the container's first start, with its root filesystem
  * mounted.
  */
-export type { CopyUpRequest, VolumeEvent, VolumeFilters, VolumeService } from './contract.ts'
-export { Volumes, type VolumeOptions } from './volume-service.ts'
+export type { VolumeEvent, VolumeService } from './contract.ts'
+export { Volumes } from './volume-service.ts'
 export type { ClusterDisk, DiskVolume, LiveVolume, NewVolume, StagedVolume, VolumeLock } from './contract.ts'
-export { mountPointOf, type VolumeDriver } from './driver.ts'
-export { dataIdOf, type PlacedRecord, type VolumeRecord } from './folders.ts'
 export { changedFiles, markOutdated, markPass, usedSpace, type FolderSurvey, type PassMark } from './changed-files.ts'
 export { copyFolder, receiveFolder, sendFolder } from './rsync.ts'
 export { claimSpace } from './claim-space.ts'

@@ -17,7 +17,7 @@ import { SnapshotWriter } from '../../raft/log/snapshot-file.ts'
 import { objectsIn } from '../../store/index.ts'
 import { backupKeyBytes, openBackup, type OpenedBackup } from './format.ts'
 
-export { backupKeyBytes, openBackup, sealBackup, type BackupMeta, type OpenedBackup } from './format.ts'
+export { backupKeyBytes, openBackup, sealBackup, type BackupMeta } from './format.ts'
 
 /**
  * The new cluster's index starts this far above the backup's. Agents refuse assignments older than those they have

@@ -13,7 +13,6 @@
  */
 export type { Disk, DiskFile } from './disk.ts'
 export { openNodeDisk } from './node-disk.ts'
-export { openRaftLog, type OpenedLog, type RaftLogOptions } from './open.ts'
-export { LogStore, DEFAULT_SEGMENT_BYTES, type LogWrite } from './store.ts'
+export { openRaftLog, type OpenedLog } from './open.ts'
+export { LogStore, DEFAULT_SEGMENT_BYTES } from './store.ts'
 export { SnapshotReader, SnapshotWriter, snapshotIndexes, snapshotName } from './snapshot-file.ts'
-export type { TailCut } from './recovery.ts'

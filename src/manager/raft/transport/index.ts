@@ -13,5 +13,5 @@
  * Messages of one peer arrive in order, or not at all. No member can send in the name of another, and only managers of
  * this cluster can connect. The caller must tolerate lost messages and call `stop`.
  */
-export type { SnapshotSink, Transport, TransportEvents } from './contract.ts'
-export { createTcpTransport, type TcpTransportOptions } from './tcp.ts'
+export type { SnapshotSink, Transport } from './contract.ts'
+export { createTcpTransport } from './tcp.ts'
