@@ -9,7 +9,7 @@ import { readSpecs, toReleaseRequest } from '../../api/routes/releases.ts'
 import { messageOf } from '../../base/errors.ts'
 import type { Followers, GitComponents, StackReleases } from '../../git/index.ts'
 import type { Basics, NodePart } from '../node-part.ts'
-import { LeaderLoop } from '../node/leader-loop.ts'
+import { TermLoop } from '../node/term-loop.ts'
 import { programFile } from '../paths.ts'
 import { createAdminDeps, type RouteParts } from './api-routes.ts'
 
@@ -20,7 +20,7 @@ interface GitNeeds extends Pick<GitComponents, 'control' | 'upload'> {
 const RECONNECT_MS = 1_000
 
 export function createGitPart(basics: Basics, needs: GitNeeds): NodePart {
-  const loop = new LeaderLoop(basics, needs.parts.swarm, {
+  const loop = new TermLoop(basics, needs.parts.swarm, {
     failed: 'cannot follow repositories',
     periodMs: RECONNECT_MS,
     // The call fails whenever the manager stops, so this is no warning.

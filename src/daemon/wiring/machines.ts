@@ -7,7 +7,7 @@ import type { HttpProxy } from '../../ingress/index.ts'
 import type { ThisMachine } from '../../machines/index.ts'
 import type { Peers, StreamContext } from '../../peer/index.ts'
 import type { Basics, NodePart } from '../node-part.ts'
-import { LeaderLoop } from '../node/leader-loop.ts'
+import { TermLoop } from '../node/term-loop.ts'
 import type { SwarmNode } from '../node/swarm.ts'
 import { PRODUCT_ROOT } from '../paths.ts'
 
@@ -41,7 +41,7 @@ export function createMachinesPart(
   const nodeId = (): string => swarm.identity()?.nodeId ?? ''
   const leaderId = (): string => swarm.status().managerState?.leaderNodeId ?? ''
   const failed = 'cannot continue the upgrade or reboot'
-  const loop = new LeaderLoop({ clock, logger }, swarm, { failed, periodMs: IDLE_PERIOD_MS, round })
+  const loop = new TermLoop({ clock, logger }, swarm, { failed, periodMs: IDLE_PERIOD_MS, round })
   async function round(signal: AbortSignal): Promise<void> {
     // The call fails whenever the manager has no majority, so this is no warning.
     const state = (await control.getCluster({ reference: '' }, signal).catch(() => undefined))?.maintenance?.state

@@ -12,7 +12,7 @@ import type { ImageComponents, ReleaseImageWork } from '../../release-images/ind
 import { readKept } from '../../release-images/kept-file.ts'
 import type { DiskCollection } from '../disk/collection.ts'
 import type { Basics, NodePart } from '../node-part.ts'
-import { LeaderLoop } from '../node/leader-loop.ts'
+import { TermLoop } from '../node/term-loop.ts'
 import { createBlobSources } from '../node/node-routes.ts'
 import type { SwarmNode } from '../node/swarm.ts'
 import { otherNodes } from '../serve-api/api-routes.ts'
@@ -112,8 +112,8 @@ function serveCalls(peers: PeerLayer, load: Load): void {
 
 /** Returns the loops that run the coordinator and the keeper while this node is the leader. */
 function createLoops({ clock, logger, control }: ImageComponents, swarm: SwarmNode, load: Load) {
-  const createLoop = (periodMs: number, run: (signal: AbortSignal) => Promise<void>): LeaderLoop =>
-    new LeaderLoop({ clock, logger }, swarm, {
+  const createLoop = (periodMs: number, run: (signal: AbortSignal) => Promise<void>): TermLoop =>
+    new TermLoop({ clock, logger }, swarm, {
       failed: 'cannot work on the images of releases',
       periodMs,
       // The calls fail whenever the manager stops or has no majority, so this is no warning.

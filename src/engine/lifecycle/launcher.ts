@@ -29,7 +29,7 @@ const ROOT = { uid: 0, gid: 0 }
 /** After this time, a launch no longer counts towards the launch limit. It normally takes about 20 ms. */
 const LAUNCH_SLOT_MS = 5_000
 
-export class Launcher {
+export class ContainerLauncher {
   readonly #context: EngineContext
   readonly #health: HealthMonitor
   readonly #forwarding: LogForwarding

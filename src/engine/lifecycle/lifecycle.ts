@@ -17,7 +17,7 @@ import { rememberFolders } from '../files/host-sources.ts'
 import { releaseVolumes } from '../files/volumes.ts'
 import { DatabaseGuard } from './databases.ts'
 import type { HealthMonitor } from './health-monitor.ts'
-import { Launcher } from './launcher.ts'
+import { ContainerLauncher } from './launcher.ts'
 import { releaseRun } from './release.ts'
 import { exitCodeOfFailure, startError } from './start-error.ts'
 
@@ -28,7 +28,7 @@ export class Lifecycle {
   readonly #context: EngineContext
   readonly #health: HealthMonitor
   readonly #forwarding: LogForwarding
-  readonly #launcher: Launcher
+  readonly #launcher: ContainerLauncher
   readonly #databases: DatabaseGuard
   /**
    * True while the machine shuts down. Containers that end now are started at the next boot, if their restart policy
@@ -45,7 +45,7 @@ export class Lifecycle {
     this.#health = health
     this.#forwarding = forwarding
     this.#databases = new DatabaseGuard(context)
-    this.#launcher = new Launcher(context, health, forwarding, this.#databases)
+    this.#launcher = new ContainerLauncher(context, health, forwarding, this.#databases)
   }
 
   /**

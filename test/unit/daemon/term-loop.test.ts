@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { sleep } from '../../../src/base/clock.ts'
 import { silentLogger } from '../../../src/base/logger.ts'
-import { LeaderLoop } from '../../../src/daemon/node/leader-loop.ts'
+import { TermLoop } from '../../../src/daemon/node/term-loop.ts'
 import type { SwarmNode } from '../../../src/daemon/node/swarm.ts'
 import { ManualClock } from '../../kit/manual-clock.ts'
 
@@ -23,7 +23,7 @@ test('a loop has rounds only while its node leads, and the end of a term aborts 
     rounds.push(signal)
     return sleep(clock, 100, signal)
   }
-  const loop = new LeaderLoop({ clock, logger: silentLogger }, swarm, { failed: '', periodMs: 1_000, round })
+  const loop = new TermLoop({ clock, logger: silentLogger }, swarm, { failed: '', periodMs: 1_000, round })
   loop.start()
   await clock.advance(5_000)
   assert.equal(rounds.length, 0)

@@ -10,7 +10,7 @@ const IDLE_MS = 3_600_000
 type Swarm = Pick<SwarmNode, 'status' | 'identity' | 'onManagerState'>
 
 /** Has rounds only while this node is the leader. The signal of a round also aborts when that ends. */
-export class LeaderLoop {
+export class TermLoop {
   readonly #swarm: Swarm
   readonly #loop: ReconcileLoop
   /** Undefined while another node is the leader. */
