@@ -138,7 +138,7 @@ export function warnOfPrivateFiles(
         folder?.kind === 'folder' &&
         folder.names.includes(each) &&
         !rules.excludes(each) &&
-        !upload.without?.includes(resolve(upload.path, each)),
+        !upload.without?.includes(resolvePath(upload.path, each)),
     )
     if (copied.length > 0)
       conversion.warn(
