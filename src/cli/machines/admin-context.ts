@@ -1,11 +1,11 @@
 /** Gives this computer a context for the cluster that it has just created over SSH. */
-import { generateKeyPairSync } from 'node:crypto'
 import { isIPv6 } from 'node:net'
 import { userInfo } from 'node:os'
 import type { ApiStatus, UserCertificateReply, UserJson } from '../../api-types/users.ts'
 import { alreadyExists, messageOf } from '../../base/errors.ts'
 import { createEngineClient, type EngineClient } from '../client.ts'
 import type { Cli } from '../command.ts'
+import { createKeyPair } from '../context/login.ts'
 import { changeConfig, checkContextName, hasContext, readContext, writeContext } from '../context/store.ts'
 import { parseHost } from '../endpoint.ts'
 import type { SshMachine } from './ssh.ts'
@@ -68,11 +68,7 @@ async function certifyAdmin(client: EngineClient): Promise<{ user: string; ca: B
     'first-admin'
   if (!users.some(({ Spec }) => Spec.Name === user))
     await client.json('POST', '/users/create', { body: { Name: user, Role: 'admin' } })
-  const { publicKey, privateKey } = generateKeyPairSync('ec', {
-    namedCurve: 'P-256',
-    publicKeyEncoding: { type: 'spki', format: 'pem' },
-    privateKeyEncoding: { type: 'pkcs8', format: 'pem' },
-  })
+  const { publicKey, privateKey } = createKeyPair()
   const body = { PublicKey: publicKey, KeepOld: true }
   const { CA, Certificate } = await client.json<UserCertificateReply>('POST', `/users/${user}/certificate`, { body })
   return { user, ca: Buffer.from(CA), cert: Buffer.from(Certificate), key: Buffer.from(privateKey) }
