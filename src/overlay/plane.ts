@@ -1,16 +1,11 @@
 /** Implements the data plane. Changes run one after the other, based on the model in memory. */
 import { createHash } from 'node:crypto'
-import { readFileSync } from 'node:fs'
-import { join } from 'node:path'
 import type { Timer } from '../base/clock.ts'
 import { conflict } from '../base/errors.ts'
 import { SerialQueue } from '../base/lifecycle.ts'
-import { AddressBook } from './address-book.ts'
-import { Audit } from './audit.ts'
-import { ClusterProgrammer } from './cluster-programmer.ts'
+import type { Audit } from './audit.ts'
 import type {
   ClusterNetworkState,
-  DnsOptions,
   EndpointRequest,
   EndpointState,
   FenceChange,
@@ -22,22 +17,10 @@ import type {
   SandboxRequest,
   SandboxState,
 } from './contract.ts'
-import { SocketHolder } from './dns/holder.ts'
-import { DnsServer } from './dns/server.ts'
-import {
-  parseResolvConf,
-  resolvConfOfDefaultBridge,
-  resolvConfOfHost,
-  resolvConfWithResolver,
-  upstreamsOf,
-  type ResolvConf,
-} from './dns/resolv-conf.ts'
-import { ConnectionWatch } from './connection-watch.ts'
 import { prepareHost } from './host-settings.ts'
-import { Ipv6Relay } from './ipv6-relay.ts'
 import { addressPart } from './ipam/cidr.ts'
 import { Kernel } from './linux/kernel.ts'
-import { LocalNetworks, subnetsOutsideOverlays } from './local-networks.ts'
+import { subnetsOutsideOverlays } from './local-networks.ts'
 import { largestEcho, reportPathMtu } from './linux/icmp.ts'
 import { answersOnDataPath } from './node-probe.ts'
 import { findOldBridges } from './old-routes.ts'
@@ -48,17 +31,13 @@ import type { NetworkRequest } from './plan/local-network.ts'
 import type { EndpointRecord, SandboxRecord } from './plan/model.ts'
 import { ALIAS_PREFIX } from './model/names.ts'
 import type { KernelStep } from './model/steps.ts'
-import { relayTarget } from './plan/publishing.ts'
+import { composeParts, DEFAULT_MTU, type Parts } from './plane-parts.ts'
 import { PlaneState } from './plane-state.ts'
-import { PortHolder } from './port-holder.ts'
-import { Programmer } from './programmer.ts'
+import { ResolverSettings } from './resolver-settings.ts'
 import { planFenceChange } from './rules/fence.ts'
 import { NEIGHBOUR_TABLE_SIZE } from './rules/limits.ts'
-import { explainKernelError, isNamespace, sourceFor, upstreamsFor } from './sandbox-parts.ts'
-import { recoverSandboxes, type SandboxRecoveryOptions } from './sandbox-recovery.ts'
-import { SandboxResolvers } from './sandbox-resolvers.ts'
-import { SandboxRepair } from './sandbox-repair.ts'
-import { Sandboxes } from './sandboxes.ts'
+import { explainKernelError, isNamespace } from './sandbox-parts.ts'
+import { recoverSandboxes } from './sandbox-recovery.ts'
 import { openPlaneStore } from './store.ts'
 
 /** Interval between audits, which compare the kernel with the wanted state. */
@@ -73,10 +52,6 @@ const RULES_MS = 1_000
  * usually deleted them itself, which is faster because it deletes many at a time.
  */
 const SWEEP_MS = 1_000
-const DEFAULT_MTU = 1500
-/** Containers cannot reach systemd-resolved at this address. They get its upstream servers from this file instead. */
-const RESOLVED_STUB = '127.0.0.53'
-const RESOLVED_UPSTREAMS = '/run/systemd/resolve/resolv.conf'
 
 export class Plane implements NetworkPlane {
   readonly #options: NetworkPlaneOptions
@@ -84,6 +59,7 @@ export class Plane implements NetworkPlane {
   readonly #owner: string
   readonly #state: PlaneState
   readonly #pathMtus: PathMtus
+  readonly #resolverSettings: ResolverSettings
   #parts: Parts | undefined
   #timers: Timer[] = []
   #sweep: Timer | undefined
@@ -91,6 +67,7 @@ export class Plane implements NetworkPlane {
 
   constructor(options: NetworkPlaneOptions) {
     this.#options = options
+    this.#resolverSettings = new ResolverSettings(options)
     const { clock, logger } = options
     this.#pathMtus = new PathMtus({
       clock,
@@ -111,7 +88,14 @@ export class Plane implements NetworkPlane {
     return this.#queue.run(async () => {
       if (this.#parts !== undefined) return
       const kernel = new Kernel(this.#options.threadUrl ?? new URL('./thread.ts', import.meta.url))
-      const parts = this.#compose(kernel)
+      const parts = composeParts(kernel, {
+        options: this.#options,
+        state: this.#state,
+        owner: this.#owner,
+        resolverSettings: this.#resolverSettings,
+        inQueue: (task) => this.#queue.run(task),
+        whileRunning: (task) => this.#run(task),
+      })
       this.#parts = parts
       try {
         await this.#recover(parts)
@@ -144,94 +128,6 @@ export class Plane implements NetworkPlane {
     await parts.cluster.programNow(() => parts.repair.restoreAll())
     await parts.audit.maybeRemoveOldRoutes()
     await parts.audit.watchFirewall()
-  }
-
-  #compose(kernel: Kernel): Parts {
-    const { clock, logger, execRoot } = this.#options
-    const state = this.#state
-    const programmer = new Programmer({
-      kernel,
-      owner: this.#owner,
-      madeLinks: () => state.madeLinks(),
-      ownsRules: this.#options.ownsRules ?? true,
-      filtersPorts: this.#options.filtersPorts ?? false,
-    })
-    const addresses = new AddressBook()
-    const relay = new Ipv6Relay(clock, logger, (port) => relayTarget(state.sandboxes(), port))
-    const ports = new PortHolder(kernel, relay)
-    const dns = this.#dnsServer()
-    const { bridge = {}, defaultPools: pools = [] } = this.#options
-    const mtu = this.#options.mtu ?? DEFAULT_MTU
-    const owner = this.#owner
-    const defaultHostAddress = this.#options.defaultHostAddress ?? '0.0.0.0'
-    const networks = new LocalNetworks({
-      state,
-      kernel,
-      addresses,
-      clock,
-      pools,
-      bridge,
-      hostAddress: defaultHostAddress,
-      mtu,
-      owner,
-    })
-    const holder = new SocketHolder({ kernel, directory: execRoot, logger })
-    const resolvers = new SandboxResolvers({ kernel, dns, holder, logger })
-    const netnsDir = join(execRoot, 'netns')
-    const sandboxes = new Sandboxes({
-      state,
-      kernel,
-      programmer,
-      addresses,
-      ports,
-      resolvers,
-      netnsDir,
-      owner,
-      defaultHostAddress,
-    })
-    const recovery = { state, kernel, addresses, ports, resolvers, logger, netnsDir }
-    const endpointSteps = sandboxes.endpointSteps.bind(sandboxes)
-    const repair = new SandboxRepair({ state, kernel, programmer, logger, owner, endpointSteps })
-    const cluster = new ClusterProgrammer({
-      state,
-      kernel,
-      programmer,
-      ports,
-      clock,
-      logger,
-      inQueue: (task) => this.#queue.run(task),
-    })
-    const tableSize = this.#options.connectionTableSize
-    const connections = new ConnectionWatch({ state, kernel, cluster, clock, logger, tableSize })
-    const audit = new Audit({
-      state,
-      kernel,
-      needsOldRoutes: this.#options.needsOldRoutes,
-      programmer,
-      cluster,
-      repair,
-      connections,
-      clock,
-      logger,
-      inQueue: (task) => this.#run(task),
-    })
-    return { kernel, programmer, relay, ports, dns, networks, sandboxes, recovery, repair, cluster, audit }
-  }
-
-  #dnsServer(): DnsServer {
-    const { clock, logger } = this.#options
-    const state = this.#state
-    return new DnsServer({
-      clock,
-      logger,
-      source: {
-        sandbox: (id) => state.sandbox(id),
-        names: () => state.names(),
-        upstreams: (sandbox) =>
-          upstreamsFor(sandbox, upstreamsOf(this.#hostResolver(), this.#dnsOf(sandbox.dns)), state),
-        sourceFor: (sandbox, server) => sourceFor(sandbox, server, state),
-      },
-    })
   }
 
   async stop(): Promise<void> {
@@ -403,41 +299,13 @@ export class Plane implements NetworkPlane {
     return this.#run(async (parts) => subnetsOutsideOverlays(await parts.kernel.observe('', 'host'), this.#owner))
   }
 
-  #hostResolver(path = this.#options.resolvConfPath ?? '/etc/resolv.conf'): ResolvConf {
-    try {
-      return parseResolvConf(readFileSync(path, 'utf8'))
-    } catch {
-      return { nameservers: [], search: [], options: [] }
-    }
-  }
-
-  /** Returns the container's DNS settings, with the daemon's defaults for missing ones. */
-  #dnsOf(asked: DnsOptions): DnsOptions {
-    const either = (own: readonly string[], common: readonly string[] | undefined): readonly string[] =>
-      own.length > 0 ? own : (common ?? [])
-    return {
-      nameservers: either(asked.nameservers, this.#options.dnsServers),
-      search: either(asked.search, this.#options.dnsSearch),
-      options: either(asked.options, this.#options.dnsOptions),
-    }
-  }
-
-  #resolvConfOf(record: SandboxRecord): string {
-    const dns = this.#dnsOf(record.dns)
-    const host = this.#hostResolver()
-    if (record.netnsPath === '') return resolvConfOfHost(host, dns)
-    if (record.resolver !== undefined) return resolvConfWithResolver(host, dns)
-    const isStub = host.nameservers.join() === RESOLVED_STUB
-    return resolvConfOfDefaultBridge(isStub ? this.#hostResolver(RESOLVED_UPSTREAMS) : host, dns)
-  }
-
   #stateOf(record: SandboxRecord): SandboxState {
     return {
       containerId: record.containerId,
       netnsPath: record.netnsPath,
       endpoints: record.endpoints.map(toEndpointState),
       ports: this.#parts?.ports.withRelayed(record.ports) ?? record.ports,
-      resolvConf: this.#resolvConfOf(record),
+      resolvConf: this.#resolverSettings.resolvConfOf(record),
     }
   }
 
@@ -463,20 +331,6 @@ export class Plane implements NetworkPlane {
       if (this.#parts !== undefined) this.#options.logger.warn({ error }, 'the audit of the network failed')
     }
   }
-}
-
-interface Parts {
-  readonly kernel: Kernel
-  readonly programmer: Programmer
-  readonly relay: Ipv6Relay
-  readonly ports: PortHolder
-  readonly dns: DnsServer
-  readonly networks: LocalNetworks
-  readonly sandboxes: Sandboxes
-  readonly recovery: SandboxRecoveryOptions
-  readonly repair: SandboxRepair
-  readonly cluster: ClusterProgrammer
-  readonly audit: Audit
 }
 
 function toEndpointState(record: EndpointRecord): EndpointState {

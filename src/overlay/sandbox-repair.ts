@@ -45,7 +45,7 @@ export class SandboxRepair {
     const model = this.#o.state.model()
     return this.#attempt(record, async () => {
       const remade = await this.#restore(model, record)
-      await this.#o.programmer.programContainer(model, record)
+      await this.#o.programmer.containers.program(model, record)
       return remade
     })
   }
@@ -55,7 +55,7 @@ export class SandboxRepair {
     try {
       return await action()
     } catch (error) {
-      this.#o.programmer.forgetContainer(record.containerId)
+      this.#o.programmer.containers.forget(record.containerId)
       this.#o.logger.warn({ error, container: record.containerId }, 'cannot repair the network of a container')
       return false
     }
@@ -76,7 +76,7 @@ export class SandboxRepair {
     })
     const steps = this.#steps(model, record, plan)
     await kernel.run(steps)
-    const tableDiffers = programmer.noteContainer(record.containerId, { meshRoutes: plan.meshRoutes, rules })
+    const tableDiffers = programmer.containers.note(record.containerId, { meshRoutes: plan.meshRoutes, rules })
     if (steps.length > 0 || tableDiffers) {
       this.#o.logger.warn(
         { container: record.containerId },

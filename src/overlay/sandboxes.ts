@@ -1,63 +1,28 @@
 /** Manages the network namespaces of containers. Every method must run alone, in the plane's queue. */
 import { mkdirSync } from 'node:fs'
-import { join } from 'node:path'
-import { failedPrecondition, notFound, permissionDenied } from '../base/errors.ts'
-import { newLocalId, systemRandom } from '../base/ids.ts'
-import type { AddressBook } from './address-book.ts'
-import type { EndpointRequest, NetworkDefinition, PluginLink, HostPortBinding, SandboxRequest } from './contract.ts'
+import { notFound, permissionDenied } from '../base/errors.ts'
+import type { EndpointRequest, PluginLink, SandboxRequest } from './contract.ts'
 import { namesOf } from './dns/names.ts'
 import { checkEncryption } from './host-settings.ts'
-import { addressPart, prefixLengthPart } from './ipam/index.ts'
-import type { Kernel } from './linux/kernel.ts'
 import type { KernelStep, StepResult, OpenedSocket } from './model/steps.ts'
 import { bridgeNameOf } from './plan/desired.ts'
-import { interfacePrefix } from './plan/driver-options.ts'
-import {
-  endpointAddresses,
-  mtuOf,
-  OPTION_HOST_BINDING,
-  publishingEndpoint,
-  publishingEndpoint6,
-  hasClusterAddresses,
-  type EndpointRecord,
-  type Model,
-  type SandboxRecord,
-} from './plan/model.ts'
-import { hostInterfaceName, macOfAddress } from './model/names.ts'
-import { returnSteps, withoutGateways } from './plan/plugin-link.ts'
-import { planBinding } from './plan/publishing.ts'
+import { mtuOf, type EndpointRecord, type Model, type SandboxRecord } from './plan/model.ts'
+import { returnSteps } from './plan/plugin-link.ts'
 import { announcementSteps, defaultRouteSteps, endpointSteps, namespaceSteps } from './plan/sandbox.ts'
-import type { PlaneState } from './plane-state.ts'
-import type { PortHolder } from './port-holder.ts'
 import type { Programmer } from './programmer.ts'
+import { SandboxRecords, type SandboxRecordsOptions } from './sandbox-records.ts'
 import type { SandboxResolvers } from './sandbox-resolvers.ts'
-import {
-  explainKernelError,
-  interfaceNameFor,
-  nodeGateway,
-  overlayIpv6,
-  withMessagePrefix,
-  randomResolver,
-  resolverSteps,
-  wantsResolver,
-} from './sandbox-parts.ts'
-import { addressWithin, ownAddresses } from './plan/host-addresses.ts'
+import { explainKernelError, interfaceNameFor, nodeGateway, resolverSteps, wantsResolver } from './sandbox-parts.ts'
 
-export interface SandboxesOptions {
-  readonly state: PlaneState
-  readonly kernel: Kernel
+export interface SandboxesOptions extends SandboxRecordsOptions {
   readonly programmer: Programmer
-  readonly addresses: AddressBook
-  readonly ports: PortHolder
   readonly resolvers: SandboxResolvers
-  /** Folder with the mounted namespaces. */
-  readonly netnsDir: string
   readonly owner: string
-  readonly defaultHostAddress: string
 }
 
 export class Sandboxes {
   readonly #o: SandboxesOptions
+  readonly #records: SandboxRecords
   /**
    * Host ends of veth pairs whose namespace was removed. The kernel deletes them itself, and `sweep` deletes those that
    * remain.
@@ -66,6 +31,7 @@ export class Sandboxes {
 
   constructor(options: SandboxesOptions) {
     this.#o = options
+    this.#records = new SandboxRecords(options)
     mkdirSync(options.netnsDir, { recursive: true, mode: 0o700 })
   }
 
@@ -76,10 +42,10 @@ export class Sandboxes {
       this.#o.kernel,
       request.endpoints.map((endpoint) => this.#o.state.require(endpoint.networkId)),
     )
-    const draft = this.#newRecord(request)
+    const draft = this.#records.create(request)
     let record: SandboxRecord = draft
     try {
-      record = { ...draft, ports: await this.#holdPorts(request, draft) }
+      record = { ...draft, ports: await this.#records.holdPorts(request, draft) }
       this.#o.state.putSandbox(record)
       await this.#build(record, { sysctls: request.sysctls ?? {}, userNamespace: request.userNamespace })
       record = { ...record, ready: true }
@@ -91,151 +57,6 @@ export class Sandboxes {
     }
   }
 
-  /** Returns the record of a new sandbox and assigns its addresses. */
-  #newRecord(request: SandboxRequest): SandboxRecord {
-    const networks = request.endpoints.map((endpoint) => this.#o.state.require(endpoint.networkId))
-    const shared = networks.some((network) => network.driver === 'host')
-    const base: SandboxRecord = {
-      version: 1,
-      containerId: request.containerId,
-      containerName: request.containerName,
-      hostname: request.hostname,
-      ...(request.stack && { stack: request.stack }),
-      taskId: request.taskId ?? '',
-      netnsPath: shared ? '' : join(this.#o.netnsDir, request.containerId),
-      dns: request.dns,
-      endpoints: [],
-      ports: [],
-      withoutIpv6: request.withoutIpv6 ?? false,
-      routes: request.routes ?? false,
-      resolver: undefined,
-      ready: false,
-    }
-    let record = base
-    try {
-      // The ingress network comes last, because programs treat the first interface as the main one.
-      const order = request.endpoints.map((endpoint, index) => ({ endpoint, network: networks[index] }))
-      order.sort((left, right) => Number(left.network?.ingress ?? false) - Number(right.network?.ingress ?? false))
-      for (const { endpoint, network } of order) {
-        if (network === undefined) continue
-        record = {
-          ...record,
-          endpoints: [...record.endpoints, this.#endpoint(record, network, endpoint, request.endpoints)],
-        }
-      }
-    } catch (thrown) {
-      this.#releaseAddresses(record)
-      throw thrown
-    }
-    return wantsResolver(record, this.#o.state) ? { ...record, resolver: randomResolver() } : record
-  }
-
-  #endpoint(
-    record: SandboxRecord,
-    network: NetworkDefinition,
-    request: EndpointRequest,
-    others: readonly EndpointRequest[] = [],
-  ): EndpointRecord {
-    if (network.configOnly === true)
-      throw permissionDenied(
-        'config-only-network',
-        `cannot create endpoint on configuration-only network ${network.name}`,
-      )
-    const bridged = network.driver === 'bridge' || network.driver === 'overlay'
-    const hasInterface = bridged || network.driver === 'macvlan' || network.driver === 'ipvlan'
-    const interfaceName = hasInterface
-      ? interfaceNameFor(request, interfacePrefix(network), record.endpoints, others)
-      : ''
-    const assigned = hasInterface
-      ? this.#assign(record, network, request)
-      : { address: '', prefixLength: 0, gateway: '' }
-    const mac =
-      request.macAddress !== undefined && request.macAddress !== '' && network.driver !== 'overlay'
-        ? request.macAddress.toLowerCase()
-        : undefined
-    return {
-      networkId: network.id,
-      interfaceName,
-      endpointId: request.endpointId ?? newLocalId(),
-      macAddress: hasInterface ? (mac ?? macOfAddress(endpointAddresses(assigned)[0] ?? '')) : '',
-      ...assigned,
-      ...(network.driver === 'plugin' && withoutGateways(this.#assign(record, network, request))),
-      aliases: request.aliases,
-      ...(request.links && { links: request.links }),
-      dnsNames: namesOf(record, request.aliases),
-      driver: network.driver,
-      networkName: network.name,
-      internal: network.internal,
-      ingress: network.ingress,
-      hostInterface: bridged ? hostInterfaceName(systemRandom.bytes(4)) : '',
-      gatewayPriority: request.gatewayPriority ?? 0,
-      driverOptions: request.driverOptions,
-    }
-  }
-
-  #assign(
-    { withoutIpv6 }: SandboxRecord,
-    network: NetworkDefinition,
-    request: EndpointRequest,
-  ): Pick<EndpointRecord, 'address' | 'prefixLength' | 'gateway' | 'ipv6'> {
-    if (!hasClusterAddresses(network)) return this.#o.addresses.assign(network, { ...request, withoutIpv6 })
-    if (request.address === undefined) {
-      throw failedPrecondition('address-missing', `no address was allocated on network ${network.name}`, {
-        retryable: true,
-      })
-    }
-    const [subnet] = network.subnets
-    const ipv6 = overlayIpv6(network, addressPart(request.address))
-    return {
-      ...(ipv6 === undefined ? {} : { ipv6 }),
-      address: addressPart(request.address),
-      prefixLength: prefixLengthPart(request.address, prefixLengthPart(subnet?.subnet ?? '', 24)),
-      gateway: network.internal || network.ingress ? '' : (subnet?.gateway ?? ''),
-    }
-  }
-
-  async #holdPorts(request: SandboxRequest, record: SandboxRecord): Promise<readonly HostPortBinding[]> {
-    if (record.netnsPath === '' || !record.endpoints.some((endpoint) => endpoint.hostInterface !== '')) return []
-    const all = (request.publishAll ?? [])
-      .filter(
-        (port) =>
-          !request.ports.some(
-            (binding) => binding.containerPort === port.containerPort && binding.protocol === port.protocol,
-          ),
-      )
-      .map((port): HostPortBinding => ({ ...port, hostAddress: '', hostPort: 0 }))
-    const network = this.#o.state.find(record.endpoints[0]?.networkId ?? '')
-    const fallback = network?.options[OPTION_HOST_BINDING] ?? this.#o.defaultHostAddress
-    const bindings = [...(await this.#withoutSubnets(request.ports)), ...all].map((port) =>
-      port.hostAddress === '' && fallback !== '0.0.0.0' ? { ...port, hostAddress: fallback } : port,
-    )
-    const networks = {
-      4: this.#o.state.find(publishingEndpoint(record.endpoints)?.networkId ?? ''),
-      6: this.#o.state.find(publishingEndpoint6(record.endpoints)?.networkId ?? ''),
-    }
-    const planned = bindings.flatMap((binding) => planBinding(binding, networks))
-    try {
-      return await this.#o.ports.hold(planned, networks[6] !== undefined)
-    } catch (thrown) {
-      const prefix =
-        'failed to set up container networking: driver failed programming external connectivity on endpoint ' +
-        `${record.containerName} (${record.endpoints[0]?.endpointId ?? ''})`
-      throw withMessagePrefix(thrown, prefix)
-    }
-  }
-
-  /** @throws failed-precondition `address-not-local` if the host has no address in the subnet of a port */
-  async #withoutSubnets(ports: readonly HostPortBinding[]): Promise<readonly HostPortBinding[]> {
-    if (!ports.some(({ hostAddress }) => hostAddress.includes('/'))) return ports
-    const own = ownAddresses(await this.#o.kernel.observe('', 'brief'))
-    return ports.map((port) => {
-      const hostAddress = port.hostAddress.includes('/') ? addressWithin(port.hostAddress, own) : port.hostAddress
-      if (hostAddress !== undefined) return { ...port, hostAddress }
-      const message = `cannot publish port ${port.containerPort}: this node has no address in ${port.hostAddress}`
-      throw failedPrecondition('address-not-local', message)
-    })
-  }
-
   async #build(
     record: SandboxRecord,
     requested: { readonly sysctls: Readonly<Record<string, string>>; readonly userNamespace: string | undefined },
@@ -244,7 +65,7 @@ export class Sandboxes {
     await this.#o.programmer.ensureKnown()
     const model = this.#o.state.model()
     const host = this.#o.programmer.planHost(model, this.#vanishing)
-    const container = this.#o.programmer.planContainer(model, record, true)
+    const container = this.#o.programmer.containers.plan(model, record, true)
     const steps: KernelStep[] = [
       ...host.removals,
       ...host.links,
@@ -310,20 +131,11 @@ export class Sandboxes {
    */
   async #abandon(record: SandboxRecord): Promise<void> {
     await this.#o.resolvers.stop(record.containerId)
-    this.#o.programmer.forgetContainer(record.containerId)
+    this.#o.programmer.containers.forget(record.containerId)
     this.#o.programmer.invalidate()
-    this.#releaseAddresses(record)
+    this.#records.releaseAddresses(record)
     this.#o.state.dropSandbox(record.containerId)
     await this.#o.ports.release(record.ports)
-  }
-
-  #releaseAddresses(record: SandboxRecord): void {
-    for (const endpoint of record.endpoints) this.#releaseAddress(endpoint)
-  }
-
-  #releaseAddress(endpoint: EndpointRecord): void {
-    const network = this.#o.state.networks.get(endpoint.networkId)
-    if (network !== undefined) this.#o.addresses.release(network, endpoint.address, endpoint.ipv6?.address)
   }
 
   async connect(containerId: string, request: EndpointRequest): Promise<EndpointRecord> {
@@ -343,7 +155,7 @@ export class Sandboxes {
       )
     }
     await checkEncryption(this.#o.kernel, [network])
-    const endpoint = this.#endpoint(record, network, request)
+    const endpoint = this.#records.createEndpoint(record, network, request)
     let next: SandboxRecord = { ...record, endpoints: [...record.endpoints, endpoint] }
     try {
       const opened =
@@ -360,7 +172,7 @@ export class Sandboxes {
     } catch (thrown) {
       this.#o.state.putSandbox(record)
       if (record.resolver === undefined) await this.#o.resolvers.stop(containerId)
-      this.#releaseAddress(endpoint)
+      this.#records.releaseAddress(endpoint)
       this.#o.programmer.invalidate()
       throw explainKernelError(thrown)
     }
@@ -395,7 +207,7 @@ export class Sandboxes {
     await this.#o.programmer.ensureKnown()
     const model = this.#o.state.model()
     const host = this.#o.programmer.planHost(model, this.#vanishing)
-    const container = this.#o.programmer.planContainer(model, after)
+    const container = this.#o.programmer.containers.plan(model, after)
     const undo = fresh
       .filter((endpoint) => endpoint.hostInterface !== '')
       .map((endpoint): KernelStep => ({ do: 'link.delete', ns: '', name: endpoint.hostInterface }))
@@ -432,7 +244,7 @@ export class Sandboxes {
       this.#o.programmer.invalidate()
       throw explainKernelError(thrown)
     } finally {
-      this.#releaseAddress(endpoint)
+      this.#records.releaseAddress(endpoint)
     }
   }
 
@@ -457,7 +269,7 @@ export class Sandboxes {
       await this.#takeDown(record)
     } finally {
       // The record is gone in any case, so nothing would release the addresses and ports later.
-      this.#releaseAddresses(record)
+      this.#records.releaseAddresses(record)
       if (!hasLostPorts) await this.#o.ports.release(record.ports)
     }
   }
@@ -467,7 +279,7 @@ export class Sandboxes {
     for (const endpoint of record.endpoints)
       if (endpoint.hostInterface !== '') this.#vanishing.add(endpoint.hostInterface)
     this.#o.state.dropSandbox(record.containerId)
-    this.#o.programmer.forgetContainer(record.containerId)
+    this.#o.programmer.containers.forget(record.containerId)
     if (record.netnsPath === '') return
     const remove: KernelStep = { do: 'namespace.remove', path: record.netnsPath }
     try {

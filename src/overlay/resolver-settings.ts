@@ -1,0 +1,57 @@
+/** Combines the DNS settings of a container with those of the daemon and the host. */
+import { readFileSync } from 'node:fs'
+import type { DnsOptions } from './contract.ts'
+import {
+  parseResolvConf,
+  resolvConfOfDefaultBridge,
+  resolvConfOfHost,
+  resolvConfWithResolver,
+  upstreamsOf,
+  type ResolvConf,
+} from './dns/resolv-conf.ts'
+import type { NetworkPlaneOptions } from './options.ts'
+import type { SandboxRecord } from './plan/model.ts'
+
+/** Containers cannot reach systemd-resolved at this address. They get its upstream servers from this file instead. */
+const RESOLVED_STUB = '127.0.0.53'
+const RESOLVED_UPSTREAMS = '/run/systemd/resolve/resolv.conf'
+
+export class ResolverSettings {
+  readonly #options: NetworkPlaneOptions
+
+  constructor(options: NetworkPlaneOptions) {
+    this.#options = options
+  }
+
+  resolvConfOf(record: SandboxRecord): string {
+    const dns = this.#dnsOf(record.dns)
+    const host = this.#hostResolver()
+    if (record.netnsPath === '') return resolvConfOfHost(host, dns)
+    if (record.resolver !== undefined) return resolvConfWithResolver(host, dns)
+    const isStub = host.nameservers.join() === RESOLVED_STUB
+    return resolvConfOfDefaultBridge(isStub ? this.#hostResolver(RESOLVED_UPSTREAMS) : host, dns)
+  }
+
+  upstreamsOf(asked: DnsOptions): readonly string[] {
+    return upstreamsOf(this.#hostResolver(), this.#dnsOf(asked))
+  }
+
+  #hostResolver(path = this.#options.resolvConfPath ?? '/etc/resolv.conf'): ResolvConf {
+    try {
+      return parseResolvConf(readFileSync(path, 'utf8'))
+    } catch {
+      return { nameservers: [], search: [], options: [] }
+    }
+  }
+
+  /** Returns the container's DNS settings, with the daemon's defaults for missing ones. */
+  #dnsOf(asked: DnsOptions): DnsOptions {
+    const either = (own: readonly string[], common: readonly string[] | undefined): readonly string[] =>
+      own.length > 0 ? own : (common ?? [])
+    return {
+      nameservers: either(asked.nameservers, this.#options.dnsServers),
+      search: either(asked.search, this.#options.dnsSearch),
+      options: either(asked.options, this.#options.dnsOptions),
+    }
+  }
+}
