@@ -150,12 +150,21 @@ function toPorts({ HostConfig, NetworkSettings }: ContainerInspect): readonly Po
       return { Protocol, TargetPort: Number(target), PublishedPort, PublishMode: 'ingress', ...address }
     }),
   )
-  const unique = new Map(ports.map((each) => [`${each.PublishedPort}/${each.Protocol}/${each.TargetPort}`, each]))
+  // A binding for IPv4 and one for IPv6 become the same port.
+  const unique = new Map(ports.map((each) => [JSON.stringify(each), each]))
   return [...unique.values()].sort((a, b) => a.PublishedPort - b.PublishedPort)
 }
 
+/** A service publishes each port on one address, or on all. */
+function listPortsOnSeveralAddresses(container: ContainerInspect): readonly string[] {
+  const ports = toPorts(container).filter(({ PublishedPort }) => PublishedPort !== 0)
+  const groups = Map.groupBy(ports, ({ PublishedPort, Protocol }) => `${PublishedPort}/${Protocol}`)
+  return [...groups].flatMap(([port, bindings]) => (bindings.length > 1 ? port : []))
+}
+
 /** Returns the settings that affect data, isolation or the application, and that a service cannot have. */
-export function listUnsupported({ HostConfig: host, NetworkSettings, State }: ContainerInspect): readonly string[] {
+export function listUnsupported(container: ContainerInspect): readonly string[] {
+  const { HostConfig: host, NetworkSettings, State } = container
   const isShared = (mode: string): boolean => mode.startsWith('container:')
   const keys = {
     network_mode: isShared(host.NetworkMode),
@@ -171,6 +180,9 @@ export function listUnsupported({ HostConfig: host, NetworkSettings, State }: Co
   const used = Object.entries(keys).flatMap(([key, isUsed]) => (isUsed ? key : []))
   return [
     ...used.map((key) => `a service cannot have its ${key}; remove that from the file, and run "docker compose up -d"`),
+    ...listPortsOnSeveralAddresses(container).map(
+      (port) => `a service cannot publish ${port} on several addresses; keep one, and run "docker compose up -d"`,
+    ),
     ...(host.AutoRemove ? ['Docker would remove its container when it stops'] : []),
     ...(State.Paused ? ['its container is paused; unpause it'] : []),
   ]
