@@ -1,5 +1,5 @@
 /** Maps error classes to HTTP statuses. Where dockerd sends another status, an error has it in the fact `status`. */
-import { EssaimError, messageOf, type ErrorClass } from '../base/errors.ts'
+import { EssaimError, explainError, messageOf, type ErrorClass } from '../base/errors.ts'
 import { toPlainLines } from '../base/safe-text.ts'
 
 const STATUS_OF_CLASS: Readonly<Record<ErrorClass, number>> = {
@@ -30,6 +30,5 @@ export interface ErrorReply {
 export function replyOfError(thrown: unknown): ErrorReply {
   if (!(thrown instanceof EssaimError)) return { status: 500, message: toPlainLines(messageOf(thrown)) }
   const status = typeof thrown.facts['status'] === 'number' ? thrown.facts['status'] : STATUS_OF_CLASS[thrown.class]
-  const message = thrown.hint === undefined ? thrown.message : `${thrown.message}: ${thrown.hint}`
-  return { status, message: toPlainLines(message) }
+  return { status, message: toPlainLines(explainError(thrown)) }
 }

@@ -12,6 +12,7 @@ import { restoreVolumes, type RestoreComponents } from './restores.ts'
 import { chooseState, withStateFile, type SavedState } from './saved-states.ts'
 import { IMAGES, STATE, TargetSession } from './session.ts'
 import { hasWrongKey, listStates, locate, toTarget } from './settings.ts'
+import { checkReachable, parseTargetAddress } from './target/index.ts'
 
 export interface RecoveryComponents extends RestoreComponents {
   readonly swarm: { restore(request: RestoreParameters): Promise<string> }
@@ -70,7 +71,9 @@ async function restoreState(
   if (request.URL === undefined || request.RecoveryKey === undefined)
     throw invalidArgument('bad-restore', 'the target and the recovery key are required: --from URL --key-file FILE')
   const recoveryKey = parseRecoveryKey(request.RecoveryKey)
-  await using session = await TargetSession.open({ target: await toTarget(request), recoveryKey, workspace, signal })
+  const target = await toTarget(request)
+  await checkReachable(parseTargetAddress(target.url))
+  await using session = await TargetSession.open({ target, recoveryKey, workspace, signal })
   if (!(await session.exists(STATE))) throw notFound('no-backup', `${request.URL} has no backups of a cluster`)
   const states = await listStates(session).catch((error: unknown) => {
     throw hasWrongKey(error)

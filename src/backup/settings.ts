@@ -9,7 +9,7 @@ import { systemRandom } from '../base/ids.ts'
 import { runProgram } from '../base/program.ts'
 import { createRecoveryKey } from './keys.ts'
 import { STATE, TargetSession } from './session.ts'
-import { parseTargetAddress, scanHostKeys } from './target/index.ts'
+import { checkReachable, parseTargetAddress, scanHostKeys } from './target/index.ts'
 import type { Workspace } from './workspace.ts'
 
 export interface SettingsComponents {
@@ -82,7 +82,7 @@ export async function toTarget(given: BackupTargetRequest, current?: BackupTarge
   if (given.HostKey !== undefined && !key)
     throw invalidArgument('bad-backup-target', 'invalid host key: expected a public key such as "ssh-ed25519 AAAA…"')
   const host = address.port === '22' ? address.host : `[${address.host}]:${address.port}`
-  return { ...target, hostKeys: key ? `${host} ${key}` : kept.hostKeys || (await scanHostKeys(address)) }
+  return { ...target, hostKeys: key ? `${host} ${key}` : kept.hostKeys || (await checkReachable(address).then(() => scanHostKeys(address))) }
 }
 
 /** Notes which manager has the target's folder, and whether the target is on a node of the cluster. */
@@ -96,6 +96,7 @@ export async function locate(
   const own = nodes.find(({ id }) => id === nodeId())?.description?.hostname ?? nodeId()
   if (address.kind === 'folder')
     return { ...target, nodeId: nodeId(), onNode: (await isRemote(address.path)) ? '' : own }
+  await checkReachable(address)
   const addresses = (await lookup(address.host, { all: true }).catch(() => [])).map((found) => found.address)
   // Only this manager would find the same server at a loopback address.
   if (addresses.some((each) => /^(127\.|::1$)/.test(each))) return { ...target, nodeId: nodeId(), onNode: own }

@@ -81,10 +81,43 @@ export const resourceExhausted = maker('resource-exhausted')
 export const dataLoss = maker('data-loss')
 export const internalError = maker('internal')
 
-/** Returns the message of any thrown value. */
+const NETWORK_ERRORS: Readonly<Record<string, string>> = {
+  ECONNREFUSED: 'connection refused',
+  ECONNRESET: 'connection reset by peer',
+  EHOSTUNREACH: 'no route to host',
+  ENETUNREACH: 'network is unreachable',
+  ETIMEDOUT: 'connection timed out',
+  ENOENT: 'no such file or directory',
+  EACCES: 'permission denied',
+  EPERM: 'operation not permitted',
+  ENOTFOUND: 'no such host',
+  EAI_AGAIN: 'the name server does not answer',
+}
+
+/** Returns the message of any thrown value, with Node's texts for system errors in plain words. */
 export function messageOf(thrown: unknown): string {
-  // For an unknown certificate, Node advises one of its own flags, which users of Essaim cannot set.
-  return (thrown instanceof Error ? thrown.message : String(thrown)).replace(/; if the root CA .*--use-system-ca/, '')
+  // Our own messages may quote the output of a user's program.
+  if (thrown instanceof EssaimError) return thrown.message
+  // If all addresses of a host fail, Node's error has no message.
+  if (thrown instanceof AggregateError && thrown.message === '') return messageOf(thrown.errors[0])
+  return (
+    (thrown instanceof Error ? thrown.message : String(thrown))
+      .replace(/(?:Error: )?\bE[A-Z]+: ([a-z /-]+), ([a-z]+)( '[^']*')?(?: -> '[^']*')?/, toFileText)
+      .replace(/(?:Error: )?\b(connect|getaddrinfo) (E[A-Z_]+) (\S+)(?: - Local \(\S*\))?/, toNetworkText)
+      // For an unknown certificate, Node advises one of its own flags, which users of Essaim cannot set.
+      .replace(/; if the root CA .*--use-system-ca/, '')
+  )
+}
+
+const toFileText = (_: string, reason: string, call: string, path = ''): string =>
+  `${call}${path.replaceAll("'", '')}: ${reason}`
+const toNetworkText = (_: string, call: string, code: string, place: string): string =>
+  `cannot ${call === 'connect' ? 'connect to' : 'look up'} ${place}: ${NETWORK_ERRORS[code] ?? code}`
+
+/** Returns the message and the hint, for a text that a user reads. */
+export function explainError(thrown: unknown): string {
+  const hint = thrown instanceof EssaimError ? thrown.hint : undefined
+  return hint === undefined ? messageOf(thrown) : `${messageOf(thrown).replace(/\.$/, '')}: ${hint}`
 }
 
 /** Returns true for an `EssaimError` with this code. */

@@ -3,7 +3,7 @@ import http, { type IncomingHttpHeaders, type IncomingMessage } from 'node:http'
 import https from 'node:https'
 import type { LookupFunction } from 'node:net'
 import { createSecureContext, getCACertificates, type SecureContext } from 'node:tls'
-import { messageOf, systemErrorCode, unavailable } from './errors.ts'
+import { messageOf, unavailable } from './errors.ts'
 import { readAtMost } from './streams.ts'
 
 const TIMEOUT_MS = 30_000
@@ -58,8 +58,7 @@ export async function webRequest(url: URL, request: WebRequest): Promise<WebRepl
       text: (await readAtMost(response, MAX_REPLY_BYTES)).toString(),
     }
   } catch (error) {
-    // The error for a host with several addresses has no message.
-    const why = limit.aborted ? 'no reply in time' : messageOf(error) || String(systemErrorCode(error))
+    const why = limit.aborted ? 'no reply in time' : messageOf(error).replace(/^cannot (connect to|look up) \S+ /, '')
     throw unavailable('web-request-failed', `cannot reach ${url.origin}: ${why}`)
   } finally {
     agent.destroy()

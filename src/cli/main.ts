@@ -28,6 +28,7 @@ interface GlobalOptions {
 }
 
 const LOG_LEVELS = new Set(['debug', 'info', 'warn', 'error', 'fatal', 'warning', 'panic', 'trace'])
+const CONNECTION_LOST = /^(aborted|socket hang up|read ECONNRESET)$/
 const PROGRAM = 'essaim'
 const ABOUT = 'A container engine and cluster that speaks the Docker Engine API'
 
@@ -222,18 +223,10 @@ function failed(error: unknown, signal: AbortSignal, located: Located, debug: bo
   if (debug && error instanceof Error) process.stderr.write(`${error.stack ?? ''}\n`)
   if (hasCode(error, 'flag') && error.message.startsWith('invalid argument'))
     return refuse(`${withShortName(error.message, located)}\n\n${usageHint(located)}`, FLAG_STATUS)
-  const message = withoutErrno(messageOf(error))
+  const message = messageOf(error).replace(CONNECTION_LOST, 'the connection to the engine was lost')
   if (message !== '') process.stderr.write(`${message}\n`)
   const status = error instanceof EssaimError ? error.facts['exitStatus'] : undefined
   return typeof status === 'number' ? status : 1
-}
-
-/** Rewrites Node's `ENOENT: no such file or directory, open 'x'` as `open x: no such file or directory`. */
-function withoutErrno(message: string): string {
-  return message
-    .replace(/(?:Error: )?\bE[A-Z]+: ([a-z /-]+), (\w+) '([^']*)'$/, '$2 $3: $1')
-    .replace(/(?:Error: )?\bE[A-Z]+: ([a-z /-]+), (read|write)$/, '$2: $1')
-    .replace(/^(aborted|socket hang up|read ECONNRESET)$/, 'the connection to the engine was lost')
 }
 
 /** Replaces `"--memory" flag` by `"-m, --memory" flag`. */

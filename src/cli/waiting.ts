@@ -1,4 +1,5 @@
 /** Tells the user at a terminal what a silent command is waiting for. Scripts get no such lines. */
+import { once } from 'node:events'
 import type { ApiCallOptions, EngineClient } from './client.ts'
 
 /** The part of standard error that is needed. */
@@ -23,7 +24,19 @@ const ACTIVITIES: readonly (readonly [path: RegExp, text: string])[] = [
   [/^\/services\/(create|[^/]+\/update)$/, 'Looking up the image, and storing the service'],
   [/^\/containers\/[^/]+\/(stop|restart)$/, 'Waiting for the container to stop'],
   [/\/prune$/, 'Removing what is unused'],
+  [/^\/commit$/, 'Packing the changed files'],
 ]
+/** The streams that show no progress of their own, or none before their first message. */
+const STREAMS: typeof ACTIVITIES = [
+  [/^\/logs$/, 'Searching the logs'],
+  [/^\/images\/load$/, 'Sending the archive'],
+  [/^\/images\/create$/, 'Fetching the image'],
+  [/^\/images\/get$|^\/containers\/[^/]+\/(export|archive)$/, 'Receiving the files'],
+  [/^\/swarm\/snapshot$/, "Saving the swarm's state"],
+  [/^\/backups\/restore-cluster$/, 'Reading the backups'],
+]
+const findText = (table: typeof ACTIVITIES, path: string): string | undefined =>
+  table.find(([pattern]) => pattern.test(path))?.[1]
 /** A container has the terminal meanwhile, or the command shows a better progress. */
 const SILENT = /\/wait$|^\/backups\/(save|verify|test|restore|remove)$/
 
@@ -42,16 +55,35 @@ export async function announceWait<T>(terminal: Terminal, text: string, work: Pr
   }
 }
 
-/** Returns a client that announces each slow call. Streams show their own progress. */
+/** Returns a client that announces each slow call. */
 export function withWaitingLines(client: EngineClient, terminal: Terminal): EngineClient {
   return {
     ...client,
     json<T>(method: string, path: string, options?: ApiCallOptions) {
       const answer = client.json<T>(method, path, options)
-      const activity = method === 'POST' ? ACTIVITIES.find(([pattern]) => pattern.test(path))?.[1] : undefined
+      const activity = method === 'POST' ? findText(ACTIVITIES, path) : undefined
       return SILENT.test(path)
         ? answer
         : announceWait(terminal, activity ?? `Waiting for ${client.endpoint.url}`, answer)
+    },
+    raw(method, path, options) {
+      const [answer, text] = [client.raw(method, path, options), findText(STREAMS, path)]
+      if (text !== undefined && method !== 'HEAD') {
+        const received = answer.then((response) => once(response, 'close'))
+        // The caller gets each error.
+        announceWait(terminal, text, received).catch(() => undefined)
+      }
+      return answer
+    },
+    async *messages<T>(method: string, path: string, options?: ApiCallOptions) {
+      const [messages, text] = [client.messages<T>(method, path, options), findText(STREAMS, path)]
+      try {
+        const first = await (text === undefined ? messages.next() : announceWait(terminal, text, messages.next()))
+        if (first.done !== true) yield first.value
+        yield* messages
+      } finally {
+        await messages.return(undefined)
+      }
     },
   }
 }

@@ -1,6 +1,6 @@
 /** The `essaimd` program. */
 import { writeSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { EssaimError, messageOf, failedPrecondition } from '../base/errors.ts'
+import { explainError, messageOf, failedPrecondition } from '../base/errors.ts'
 import { systemClock } from '../base/clock.ts'
 import { createLogger, type Logger } from '../base/logger.ts'
 import { readCommandLine } from './config/command-line.ts'
@@ -95,8 +95,7 @@ function applyProxies({ http, https, exceptions }: Configuration['proxies'], log
 }
 
 function fail(error: unknown): never {
-  const hint = error instanceof EssaimError && error.hint !== undefined ? `: ${error.hint}` : ''
-  writeSync(2, `essaimd: ${messageOf(error)}${hint}\n`)
+  writeSync(2, `essaimd: ${explainError(error)}\n`)
   process.exit(1)
 }
 

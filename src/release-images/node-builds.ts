@@ -5,7 +5,7 @@
 import type { Socket } from 'node:net'
 import pLimit from 'p-limit'
 import type { Timer } from '../base/clock.ts'
-import { canceled, EssaimError, messageOf, systemErrorCode, unavailable } from '../base/errors.ts'
+import { canceled, EssaimError, explainError, systemErrorCode, unavailable } from '../base/errors.ts'
 import { KeyedQueue, untilAborted } from '../base/lifecycle.ts'
 import { Checkouts } from '../file-trees/index.ts'
 import { BUILD_ORDER, type BuildEvent, type BuildOrder } from '../peer/calls/builds.ts'
@@ -109,8 +109,7 @@ export class NodeBuilds {
     } catch (error) {
       const isOfNode =
         error instanceof EssaimError ? FAULTS_OF_NODE.includes(error.code) : systemErrorCode(error) === 'ENOSPC'
-      const hint = error instanceof EssaimError && error.hint !== undefined ? `; ${error.hint}` : ''
-      return { failure: { message: output.hide(messageOf(error) + hint), isOfNode } }
+      return { failure: { message: output.hide(explainError(error)), isOfNode } }
     } finally {
       output.end()
     }

@@ -161,7 +161,8 @@ export function choice<V>(
   const entries = Object.entries(names)
   const store = (name: string, path: string): V => {
     const found = entries.find(([known]) => known === (options.ignoreCase ? name.toLowerCase() : name))
-    if (found === undefined) throw fieldError(options.code, path, options.message(name))
+    const allowed = (): string => Object.keys(names).filter(Boolean).join(', ')
+    if (found === undefined) throw fieldError(options.code, path, `${options.message(name)} (allowed: ${allowed()})`)
     return found[1]
   }
   return reshaped(text, store, (value) => entries.find(([, known]) => known === value)?.[0] ?? '')

@@ -35,7 +35,7 @@ const MOUNT_TYPE = choice<stored.MountType>(
 const PROPAGATION = checked(
   reshaped(text, (name) => name.toLowerCase(), String),
   'bad-mount',
-  (name) => !/^(r?(private|shared|slave))?$/.test(name) && `invalid MountPropagation: "${name}"`,
+  (name) => !/^(r?(private|shared|slave))?$/.test(name) && `invalid MountPropagation: "${name}" (allowed: private, shared, slave, each also with an "r" before it)`,
 )
 
 const BIND_OPTIONS = table(stored.Mount_BindOptions.create(), [
@@ -146,7 +146,7 @@ function mountProblem({ type, source, target, imageSubpath = '' }: stored.Mount)
   if (isRelative(target)) return `invalid mount target, must be an absolute path: ${target}`
   if (type === BIND && isRelative(source)) return `invalid bind mount source, must be an absolute path: ${source}`
   if (type === VOLUME && source.startsWith('/'))
-    return `invalid volume mount source, must not be an absolute path: ${source}`
+    return `invalid volume mount source, must not be an absolute path: ${source}; for a folder of the node, use type=bind`
   if (type === TMPFS && source !== '') return 'invalid tmpfs source, source must be empty'
   if (type === IMAGE && !IMAGE_REFERENCE.test(source))
     return `invalid image mount source: "${source}" is not a valid repository/tag`

@@ -84,7 +84,7 @@ test('while the authority is unreachable, the nodes present a self-signed certif
   await follow('Use another authority', { 'eab-key.txt': `${BINDING.key}\n` })
   await route('app.example.org')
   await untilServed('app.example.org', ['--insecure'])
-  await untilReason('app.example.org', /ECONNREFUSED/)
+  await untilReason('app.example.org', /connection refused/)
   assert.match(
     await shell('essaim http status'),
     /app.example.org: self-signed; cannot reach https:.*; next attempt at/,

@@ -42,16 +42,16 @@ function nameOf<T>(names: ReadonlyMap<string, T>, value: T): string {
 export function parseAvailability(text: string | undefined): NodeAvailability {
   if (text === undefined || text === '') return NodeAvailability.ACTIVE
   const availability = AVAILABILITIES.get(text.toLowerCase())
-  if (availability === undefined) throw invalidArgument('bad-availability', `invalid Availability: "${text}"`)
+  if (availability === undefined) throw invalidArgument('bad-availability', `invalid Availability: "${text}"; use active, pause or drain`)
   return availability
 }
 
 export function toNodeSpec(spec: ApiNodeSpec): NodeSpec {
   const role = ROLES.get((spec.Role ?? '').toLowerCase())
-  if (role === undefined) throw invalidArgument('bad-role', `invalid Role: "${spec.Role ?? ''}"`)
+  if (role === undefined) throw invalidArgument('bad-role', `invalid Role: "${spec.Role ?? ''}"; use manager or worker`)
   const availability = AVAILABILITIES.get((spec.Availability ?? '').toLowerCase())
   if (availability === undefined)
-    throw invalidArgument('bad-availability', `invalid Availability: "${spec.Availability ?? ''}"`)
+    throw invalidArgument('bad-availability', `invalid Availability: "${spec.Availability ?? ''}"; use active, pause or drain`)
   return NodeSpec.fromPartial({
     annotations: { name: spec.Name ?? '', labels: { ...spec.Labels } },
     desiredRole: role,

@@ -249,7 +249,7 @@ async function connect(ctx: RouteContext, deps: NetworkRouteDeps): Promise<void>
   if (network?.Scope === 'swarm' && !network.Attachable) {
     throw failedPrecondition(
       'not-attachable',
-      `Could not attach to network ${network.Name}: rpc error: code = PermissionDenied desc = network ${network.Name} not manually attachable`,
+      `Could not attach to network ${network.Name}: rpc error: code = PermissionDenied desc = network ${network.Name} not manually attachable: only services can use it; create it with --attachable`,
       {
         facts: { status: 403 },
       },

@@ -17,6 +17,7 @@ import { connectRestServer } from './rest-server.ts'
 export { parseTargetAddress } from './address.ts'
 export type { Target } from './contract.ts'
 export { bodyOf } from './http2-body.ts'
+export { checkReachable } from './reachable.ts'
 export { scanHostKeys } from './rclone.ts'
 
 export const REST_V2 = 'application/vnd.x.restic.rest.v2'

@@ -1,7 +1,7 @@
 /** The commands `essaim secret …` and `essaim config …`, which differ only in their names. */
 import { readFileSync } from 'node:fs'
 import { buffer } from 'node:stream/consumers'
-import { systemErrorCode, invalidArgument } from '../../base/errors.ts'
+import { invalidArgument, messageOf, systemErrorCode } from '../../base/errors.ts'
 import { humanDuration } from '../../base/units.ts'
 import type { CommandSpec, GroupSpec, Cli } from '../command.ts'
 import { forEach } from '../each.ts'
@@ -21,7 +21,7 @@ async function readData(cli: Cli, kind: Kind, file: string): Promise<Buffer> {
     try {
       return readFileSync(file)
     } catch (error) {
-      const why = systemErrorCode(error) === 'ENOENT' ? 'no such file or directory' : String(error)
+      const why = systemErrorCode(error) === 'ENOENT' ? 'no such file or directory' : messageOf(error)
       throw contentError(kind, file, `error reading from ${file}: open ${file}: ${why}`)
     }
   }

@@ -6,7 +6,7 @@ import { readFileSync } from 'node:fs'
 import { isIP } from 'node:net'
 import { resolve } from 'node:path'
 import { isDeviceName } from '../../base/device-requests.ts'
-import { invalidArgument, systemErrorCode } from '../../base/errors.ts'
+import { invalidArgument, messageOf } from '../../base/errors.ts'
 import type { OptionValues } from '../command.ts'
 import { flagError } from '../../syntax/csv.ts'
 import { parseMount } from '../parse/mount.ts'
@@ -163,7 +163,7 @@ function readLabelFile(file: string): readonly string[] {
   } catch (error) {
     throw invalidArgument(
       'label-file',
-      `open ${file}: ${systemErrorCode(error) === 'ENOENT' ? 'no such file or directory' : String(error)}`,
+      messageOf(error),
     )
   }
 }

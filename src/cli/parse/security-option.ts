@@ -1,6 +1,6 @@
 /** Parses `--security-opt`. */
 import { readFileSync } from 'node:fs'
-import { invalidArgument, systemErrorCode } from '../../base/errors.ts'
+import { invalidArgument, messageOf } from '../../base/errors.ts'
 
 /**
  * Returns a security option. Replaces the path of a seccomp profile by its content, because the engine may run on
@@ -18,7 +18,7 @@ export function securityOption(option: string): string {
       throw invalidArgument('security-opt', `compacting json for seccomp profile (${file}) failed: ${error.message}`)
     throw invalidArgument(
       'security-opt',
-      `opening seccomp profile (${file}) failed: open ${file}: ${systemErrorCode(error) === 'ENOENT' ? 'no such file or directory' : String(error)}`,
+      `opening seccomp profile (${file}) failed: ${messageOf(error)}`,
     )
   }
 }

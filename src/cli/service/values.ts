@@ -1,6 +1,6 @@
 /** Parses the values of service flags. `run` uses some of them too. */
 import { readFileSync } from 'node:fs'
-import { invalidArgument, systemErrorCode } from '../../base/errors.ts'
+import { invalidArgument, messageOf } from '../../base/errors.ts'
 import { flagError } from '../../syntax/csv.ts'
 import { hostEntry, parseEnvFile } from '../../syntax/entries.ts'
 import type { ServiceSpecObject } from '../swarm-types.ts'
@@ -20,7 +20,7 @@ export function readEnvFile(file: string, env: NodeJS.ProcessEnv): readonly stri
   } catch (error) {
     throw invalidArgument(
       'env-file',
-      `open ${file}: ${systemErrorCode(error) === 'ENOENT' ? 'no such file or directory' : String(error)}`,
+      messageOf(error),
     )
   }
   return parseEnvFile(text, env)

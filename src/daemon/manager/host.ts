@@ -7,7 +7,7 @@
  */
 import path from 'node:path'
 import type { Clock } from '../../base/clock.ts'
-import { EssaimError, hasCode, messageOf, systemErrorCode, unavailable } from '../../base/errors.ts'
+import { EssaimError, explainError, hasCode, messageOf, systemErrorCode, unavailable } from '../../base/errors.ts'
 import { FEATURE_LEVEL } from '../../base/feature-level.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { Random } from '../../base/random.ts'
@@ -108,12 +108,11 @@ export class ManagerHost {
   #fail(error: unknown): void {
     const errorCode = error instanceof EssaimError ? error.code : (systemErrorCode(error) ?? 'internal')
     this.#components.logger.error({ error }, 'cannot start the manager')
-    const hint = error instanceof EssaimError && error.hint !== undefined ? `: ${error.hint}` : ''
     this.#components.board.update({
       phase: ManagerPhase.FAILED,
       leader: false,
       errorCode,
-      error: `${messageOf(error)}${hint}`,
+      error: explainError(error),
     })
   }
 

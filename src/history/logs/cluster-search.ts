@@ -184,7 +184,7 @@ async function* reversed(batches: AsyncIterable<readonly LogLineJson[]>): AsyncG
     all.push(batch.toReversed())
     for (const { Text } of batch) characters += Text.length
     if (characters > MAX_TAIL_CHARACTERS)
-      throw resourceExhausted('tail-too-large', 'these lines are too long for tail; choose fewer, or use since')
+      throw resourceExhausted('tail-too-large', 'these lines are too long for --tail; choose fewer, or use --since')
   }
   yield* all.reverse()
 }

@@ -216,6 +216,6 @@ function checkCpuTime(): void {
   if (user + system > MAX_CPU_SECONDS * 1e6)
     throw deadlineExceeded(
       'search-too-long',
-      `the search was stopped after ${MAX_CPU_SECONDS} s; choose a shorter time`,
+      `the search was stopped after ${MAX_CPU_SECONDS} s; choose a shorter time with --since and --until`,
     )
 }

@@ -5,7 +5,7 @@ import type { Cluster, ClusterSpec, Node } from '../../../proto/gen/objects.ts'
 import { NodeRole } from '../../../proto/gen/objects.ts'
 import type { Caller } from '../rpc/contract.ts'
 import type { NodeRoleName } from '../../peer/identity.ts'
-import { roleOfToken } from './tokens.ts'
+import { roleOfToken, TOKEN_ADVICE } from './tokens.ts'
 
 export const DEFAULT_CERTIFICATE_LIFE_MS = 90 * 24 * 3_600_000
 /** As in swarm. Renewal starts at half of the lifetime, which leaves time to notice an unavailable CA. */
@@ -26,7 +26,7 @@ export function decideIssuance(
       worker: cluster.rootCa?.joinTokens?.worker ?? '',
       manager: cluster.rootCa?.joinTokens?.manager ?? '',
     })
-    if (!role) throw invalidArgument('join-token-refused', 'A valid join token is necessary to join this cluster')
+    if (!role) throw invalidArgument('join-token-refused', 'A valid join token is necessary to join this cluster', { hint: TOKEN_ADVICE })
     return { kind: 'join', role }
   }
   if (caller.kind !== 'node')

@@ -8,6 +8,7 @@ import type { Random } from '../../base/random.ts'
 const DIGEST_DIGITS = 50
 const SECRET_DIGITS = 25
 const TOKEN = /^SWMTKN-1-([0-9a-z]{50})-([0-9a-z]{25})$/
+export const TOKEN_ADVICE = 'copy the whole line that "docker swarm join-token worker" prints on a manager'
 const UNLOCK_KEY = /^SWMKEY-1-([A-Za-z0-9+/]{43})$/
 
 /** Creates `SWMTKN-1-<digest of the root CA>-<secret>`. */
@@ -27,7 +28,7 @@ export function rootDigest(rootCaPem: string): string {
  */
 export function pinnedDigest(token: string): string {
   const digest = TOKEN.exec(token)?.[1]
-  if (digest === undefined) throw invalidArgument('invalid-join-token', 'invalid join token')
+  if (digest === undefined) throw invalidArgument('invalid-join-token', 'invalid join token', { hint: TOKEN_ADVICE })
   return digest
 }
 

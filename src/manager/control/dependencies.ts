@@ -72,6 +72,7 @@ export function checkPorts(view: ReadView, ports: readonly PortConfig[], service
         `port '${port.publishedPort}' is already in use by ${holder} as ${how} port`,
         {
           facts: { field: 'EndpointSpec.Ports', port: port.publishedPort },
+          hint: 'publish another port',
         },
       )
     }

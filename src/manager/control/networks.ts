@@ -185,9 +185,15 @@ export function checkUnused(view: ReadView, network: Network): void {
     return
   }
   for (const service of view.servicesUsing('network', network.id))
-    throw inUse('network', `network ${network.id} is in use by service ${service.id}`)
+    throw inUse('network', `network ${network.id} is in use by service ${service.id}${nameIfVisible(view, service.id)}`)
   for (const task of view.tasks({ networkId: network.id })) {
     const ends = task.desiredState > TaskState.COMPLETE || (task.status?.state ?? TaskState.NEW) > TaskState.RUNNING
     if (!ends) throw inUse('network', `network ${network.id} is in use by task ${task.id}`)
   }
+}
+
+/** The view of a deployer lists all services, but finds only its own. */
+function nameIfVisible(view: ReadView, serviceId: string): string {
+  const name = view.get('service', serviceId)?.spec?.annotations?.name
+  return name === undefined ? '' : ` (${name})`
 }

@@ -5,8 +5,8 @@ import { ownerOf } from '../../base/stack-labels.ts'
 import type { ReadView } from '../store/contract.ts'
 
 /** Returns an error for an invalid field. `field` is its path in the Engine API's JSON. */
-export function badField(field: string, message: string): Error {
-  return invalidArgument('bad-spec', message, { facts: { field } })
+export function badField(field: string, message: string, hint?: string): Error {
+  return invalidArgument('bad-spec', message, { facts: { field }, ...(hint && { hint }) })
 }
 
 export function missing(kind: string, reference: string): Error {

@@ -72,7 +72,7 @@ export function createStatusHandlers(components: StatusComponents) {
       store.update((view) => {
         const targets = listTargets(view)
         if (request.caPem !== '')
-          requireLevel(view.cluster()?.featureLevel ?? 0, ALERT_CA_LEVEL, 'a target can have an authority')
+          requireLevel(view.cluster()?.featureLevel ?? 0, ALERT_CA_LEVEL, 'an alert target can have --ca-cert')
         const name = chooseName(targets, request)
         const target = { ...request, name, id: newClusterObjectId(random), createdAtMs: clock.wallMs() }
         writeTargets(view, [...targets, target])
@@ -83,7 +83,7 @@ export function createStatusHandlers(components: StatusComponents) {
       store.update((view) => {
         const kept = listTargets(view).filter(({ name }) => name !== reference)
         if (kept.length === listTargets(view).length)
-          throw notFound('no-such-alert-target', `alert target ${reference} not found`)
+          throw notFound('no-such-alert-target', `alert target ${reference} not found; "essaim alert ls" lists them`)
         writeTargets(view, kept)
         return {}
       }),
@@ -105,7 +105,7 @@ function writeTargets(view: WriteView, targets: readonly AlertTarget[]): void {
 
 function chooseName(targets: readonly AlertTarget[], { name, format }: AlertTarget): string {
   const taken = new Set(targets.map((target) => target.name))
-  if (taken.has(name)) throw alreadyExists('alert-target-exists', `alert target ${name} already exists`)
+  if (taken.has(name)) throw alreadyExists('alert-target-exists', `alert target ${name} already exists; remove it, or choose another --name`)
   let chosen = name || format
   for (let number = 2; taken.has(chosen); number += 1) chosen = `${format}${number}`
   return chosen

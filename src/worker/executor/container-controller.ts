@@ -3,7 +3,7 @@ import type { LimitFunction } from 'p-limit'
 import type { LogOptions } from '../../../proto/gen/dispatcher.ts'
 import { TaskState, type PortConfig, type Task, type Volume } from '../../../proto/gen/objects.ts'
 import type { Clock } from '../../base/clock.ts'
-import { EssaimError, hasClass, hasCode, messageOf, notFound, unavailable } from '../../base/errors.ts'
+import { EssaimError, explainError, hasClass, hasCode, notFound, unavailable } from '../../base/errors.ts'
 import { untilAborted } from '../../base/lifecycle.ts'
 import { ownerOf } from '../../base/stack-labels.ts'
 import { listTcpListeners, type TcpListener } from '../../base/tcp-listeners.ts'
@@ -200,7 +200,7 @@ class ContainerController {
     } catch (error) {
       signal.throwIfAborted()
       // The message starts with Docker's text, followed by the reason.
-      const reason = messageOf(error)
+      const reason = explainError(error)
       const message = reason.startsWith('No such image') ? reason : `No such image: ${image} (${reason})`
       throw notFound('no-such-image', message, { cause: error })
     }
@@ -262,7 +262,7 @@ class ContainerController {
       throw new EssaimError({
         class: 'internal',
         code: 'container-start-failed',
-        message: `starting container failed: ${messageOf(error)}`,
+        message: `starting container failed: ${explainError(error)}`,
         cause: error,
       })
     }

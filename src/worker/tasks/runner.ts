@@ -2,7 +2,7 @@
 import { TaskState, type Task, type TaskStatus } from '../../../proto/gen/objects.ts'
 import type { Clock } from '../../base/clock.ts'
 import { sleep } from '../../base/clock.ts'
-import { hasCode, messageOf } from '../../base/errors.ts'
+import { explainError, hasCode, messageOf } from '../../base/errors.ts'
 import { untilAborted } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
 import { isHeldBack } from '../../service-spec/databases.ts'
@@ -159,7 +159,7 @@ export class TaskRunner {
     } catch (error) {
       // The step was interrupted. The desired state decides what follows.
       if (operation.signal.aborted) return
-      outcome = afterFailure(this.#status.state, this.#task.desiredState, messageOf(error))
+      outcome = afterFailure(this.#status.state, this.#task.desiredState, explainError(error))
       this.#components.logger.debug({ taskId: this.#task.id, step: kind, error: messageOf(error) }, 'task failed')
     } finally {
       this.#operation = undefined

@@ -141,7 +141,7 @@ test('a container does not start if its log target is unreachable, and reports w
   })
   const reply = await node.call('POST', `/containers/${id}/start`)
   assert.equal(reply.status, 500)
-  assert.match(reply.json<{ message: string }>().message, /failed to initialize logging driver: .*ENOENT/)
+  assert.match(reply.json<{ message: string }>().message, /failed to initialize logging driver: .*no such file/)
 })
 
 test('the log cannot be read if the local copy is disabled', async () => {

@@ -39,7 +39,7 @@ test('the error of an alert target shows neither the body of its answer nor the 
     { URL: 'http://a:sesame@127.0.0.1:1/sesame' },
     { URL: 'smtp://a:sesame@127.0.0.1:1', To: ['a@b'] },
   ])
-    assert.match(await send(request), /^(?!.*sesame).*ECONNREFUSED/)
+    assert.match(await send(request), /^(?!.*sesame).*connection refused/)
 })
 
 test('a mail server gets the password without TLS only if it is on this machine', async () => {

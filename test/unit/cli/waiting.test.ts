@@ -28,6 +28,24 @@ test('any other slow call names the engine', async (t) => {
   assert.deepEqual(await linesOf(t, '/networks/create', 6), ['Waiting for tcp://far:2376 (5s)'])
 })
 
+test('a search says that it runs, until its first lines arrive', async (t) => {
+  t.mock.timers.enable({ apis: ['setTimeout'] })
+  const [lines, first] = [[] as string[], Promise.withResolvers<string>()]
+  const engine = {
+    async *messages() {
+      yield* [await first.promise, 'second']
+    },
+  } as unknown as EngineClient
+  const client = withWaitingLines(engine, { isTTY: true, write: (text) => lines.push(text.trim()) })
+  const messages = client.messages('GET', '/logs')
+  const found = messages.next()
+  t.mock.timers.tick(6_000)
+  first.resolve('first')
+  assert.equal((await found).value, 'first')
+  t.mock.timers.tick(60_000)
+  assert.deepEqual([(await messages.next()).value, lines], ['second', ['Searching the logs (5s)']])
+})
+
 test('a quick call prints nothing', async (t) => {
   assert.deepEqual(await linesOf(t, '/backups/enable', 4), [])
 })

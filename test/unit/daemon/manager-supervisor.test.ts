@@ -25,7 +25,7 @@ test('a manager process that cannot be launched is retried, and reports why', as
   )
   await supervisor.start({ stateDir } as ManagerConfiguration)
   await eventually('the failure', async () => supervisor.failure !== '')
-  assert.match(supervisor.failure, /ENOENT.*missing\/manager\.log/)
+  assert.match(supervisor.failure, /missing\/manager\.log: no such file/)
   // Stopping rejects all waits for the process. An unhandled rejection would end essaimd.
   await supervisor.stop({ transferLeadership: false })
 })

@@ -69,7 +69,7 @@ test('an owner that cannot write its state says so, and confirms the standby whe
   mkdirSync(file)
   const { enforcedVersion, problem = '' } = await renew()
   assert.equal(enforcedVersion, 0)
-  assert.match(problem, /^its node cannot write .*state: EISDIR/)
+  assert.match(problem, /^its node cannot write .*state: .*illegal operation on a directory/)
   rmSync(file, { recursive: true })
   assert.deepEqual(await renew(), { enforcedVersion: VERSION, problem: '' })
 })

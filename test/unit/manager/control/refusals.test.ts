@@ -105,7 +105,7 @@ const BAD_SPECS: readonly [string, Changes, string, string?][] = [
   [
     'a port twice',
     { endpoint: { ports: [port(80), port(80)] } },
-    'EndpointSpec: duplicate published ports provided',
+    'EndpointSpec: duplicate published ports provided: 80',
     'EndpointSpec.Ports',
   ],
   [
@@ -417,7 +417,7 @@ test('networks: names, overlaps and drivers are checked, and used ones cannot be
   const web = await create(cluster, 'web', withTask({ networks: [{ target: 'back' }] }))
   assert.equal(
     (await failure(cluster.control.removeNetwork({ reference: 'back', force: false }, call))).message,
-    `network ${id} is in use by service ${web.id}`,
+    `network ${id} is in use by service ${web.id} (web)`,
   )
   assert.match(
     (await failure(cluster.control.removeNetwork({ reference: 'host', force: false }, call))).message,

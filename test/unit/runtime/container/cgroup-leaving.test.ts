@@ -92,5 +92,5 @@ test('a failed move is logged unless the process has ended', async () => {
   leaving.add(NOBODY)
   leaving.add(process.pid)
   await leaving.flush()
-  assert.deepEqual(told, [JSON.stringify({ pid: process.pid, reason: 'ENOSPC: no space left on device, write' })])
+  assert.deepEqual(told, [JSON.stringify({ pid: process.pid, reason: 'write: no space left on device' })])
 })
