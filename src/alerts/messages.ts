@@ -7,9 +7,11 @@ const DISCORD_MAX_LENGTH = 2_000
 const LISTED_SERVICES = 10
 const LISTED_PROBLEMS = 10
 
-/** A fault of a machine is the likely cause of what fails at the same time. */
+/** A fault of a machine is the likely cause of what fails at the same time. That of its plain containers is not. */
+const isOfMachine = ({ Subject, Kind }: Problem): boolean =>
+  Subject.Type === 'node' && Kind !== 'crash-loop' && Kind !== 'out-of-memory'
 const rank = ({ alert: { problem } }: DueMessage): number =>
-  (problem.Severity === 'critical' ? 0 : 2) + (['node', 'cluster'].includes(problem.Subject.Type) ? 0 : 1)
+  (problem.Severity === 'critical' ? 0 : 2) + (isOfMachine(problem) || problem.Subject.Type === 'cluster' ? 0 : 1)
 
 /** Returns one message about problems that have all begun, or all ended. */
 export function toMessage(round: readonly DueMessage[], clusterId: string): AlertMessage {
@@ -35,7 +37,7 @@ function formatHeadline(problems: readonly Problem[]): readonly string[] {
     .filter(([text]) => text !== '')
     .sort(([, a], [, b]) => b.length - a.length)
   const title = `${problems[0]?.Severity === 'critical' ? 'Critical' : 'Warning'}: ${problems.length} problems`
-  const machine = problems.find(({ Subject }) => Subject.Type === 'node')
+  const machine = problems.find(isOfMachine)
   if (machine) return [`${title}, among them: ${machine.Message}`, machine.Advice]
   if (sharing.length < 2) return [`${title}.`]
   return [

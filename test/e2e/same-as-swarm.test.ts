@@ -230,3 +230,8 @@ test('info counts the images that the list shows, and a container keeps a variab
   })
   assertIntended(compare('images', theirs, ours))
 })
+
+test('info shows the new name of a machine', async () => {
+  await Promise.all(cluster.hosts.map(({ host }) => host.run(['hostname', 'renamed'])))
+  assert.deepEqual(await onBoth((socket) => docker(socket, 'info', '-f', '{{.Name}}')), ['renamed', 'renamed'])
+})

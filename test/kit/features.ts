@@ -22,7 +22,7 @@ const WORDS = {
   http: 'http(?!2) ingress acme idle-services',
   users: 'user(?!ns) access deployer audit authorisation planted-secrets',
   dashboard: 'dashboard',
-  monitoring: 'history log metrics alert problem incident event status',
+  monitoring: 'history log metrics alert problem incident event status figures',
   containers: 'container engine runtime escape daemon/ unit/api unit/base races device terminal plugin clients',
   images: 'image build registry dockerfile dockerignore',
   cli: 'cli\\b command',

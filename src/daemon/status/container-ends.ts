@@ -8,6 +8,7 @@ import type { ContainerEngine } from '../../engine/index.ts'
 const LOOP_ENDS = 3
 const LOOP_WINDOW_MS = 30 * 60_000
 const MIN_STABLE_MS = 15_000
+const MIN_JOB_MS = 5_000
 /** How long a kill for lack of memory is a problem. It must outlast the delay of alerts. */
 const KILL_SHOWN_MS = 10 * 60_000
 /** Beyond this number, the oldest ends are forgotten. */
@@ -62,7 +63,8 @@ export class ContainerEnds {
 
   async #isLooping(ends: readonly End[]): Promise<boolean> {
     const last = ends[LOOP_ENDS - 1]
-    if (last === undefined || last.exitCode === 0) return false
+    // A server that goes to the background ends at once with 0. A longer run that succeeds is a periodic job.
+    if (last === undefined || (last.exitCode === 0 && last.ranMs >= MIN_JOB_MS)) return false
     const container = await this.#engine.inspect(last.containerId, { size: false }).catch(() => undefined)
     // Only the restart policy raises the count, so restarts by hand are no loop.
     if (container === undefined || container.RestartCount < LOOP_ENDS - 1) return false

@@ -1,5 +1,5 @@
 /** Samples a container's resource usage from its cgroups and its network namespace. */
-import { readFileSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { cpus, freemem, totalmem } from 'node:os'
 import type { BlkioStatEntry, ContainerStats, CpuStats, InterfaceStats } from '../../api-types/containers.ts'
 import { withoutCache, type ResourceCounters } from '../../base/resource-counters.ts'
@@ -256,6 +256,24 @@ export function freeMemory(cgroups = Cgroups.read()): number {
 const sumMatches = (text: string | undefined, pattern: RegExp): number =>
   [...(text ?? '').matchAll(pattern)].reduce((sum, [, value]) => sum + Number(value), 0)
 
+/** By `major:minor`. */
+const stackedDevices = new Map<string, boolean>()
+
+function isStacked(device: string): boolean {
+  const folder = `/sys/dev/block/${device}`
+  const stacked =
+    stackedDevices.get(device) ??
+    (existsSync(`${folder}/loop`) || (existsSync(`${folder}/slaves`) && readdirSync(`${folder}/slaves`).length > 0))
+  stackedDevices.set(device, stacked)
+  return stacked
+}
+
+/** Leaves out the rows of LVM, RAID and loop devices, because the kernel counts their bytes again on the disks below. */
+function withoutStacked(text = ''): string {
+  const rows = [...text.matchAll(/^(\d+:\d+) .*/gm)].filter(([, device = '']) => !isStacked(device))
+  return rows.length === 0 ? text : rows.map(([row]) => row).join('\n')
+}
+
 /**
  * Returns a container's main counters, from fewer files than `sample` reads. Undefined if its cgroup is gone.
  *
@@ -265,7 +283,7 @@ export function readCounters(cgroups: Cgroups, cgroup: string, pid: number | und
   const version2 = cgroups.version === 2
   const cpu = cgroups.read(version2 ? 'cpu' : 'cpuacct', cgroup, version2 ? 'cpu.stat' : 'cpuacct.usage')
   if (cpu === undefined) return undefined
-  const io = cgroups.read('blkio', cgroup, version2 ? 'io.stat' : 'blkio.throttle.io_service_bytes_recursive')
+  const io = withoutStacked(cgroups.read('blkio', cgroup, version2 ? 'io.stat' : 'blkio.throttle.io_service_bytes_recursive'))
   const interfaces = Object.values((pid === undefined ? undefined : readInterfaces(pid)) ?? {})
   return {
     cpuUs: version2 ? sumMatches(cpu, /^usage_usec (\d+)/gm) : Number(cpu) / NS_PER_US,

@@ -1,17 +1,26 @@
-/** The figures of memory, process ids and disks, compared with a known load and with the system's own programs. */
+/**
+ * The figures of memory, process ids, disks and networks, compared with a known load and with the system's own programs.
+ * ESSAIM_TEST_SEED chooses the load. test/long/figures.test.ts follows such figures to the places that show them.
+ */
 import assert from 'node:assert/strict'
-import { execFileSync } from 'node:child_process'
+import { execFileSync, spawn } from 'node:child_process'
 import { mkdirSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { totalmem } from 'node:os'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
+import fc from 'fast-check'
 import { systemClock } from '../../../src/base/clock.ts'
 import { createLogger } from '../../../src/base/logger.ts'
 import { diskSpace } from '../../../src/daemon/disk/watch.ts'
 import { readMachine } from '../../../src/history/metrics/machine.ts'
-import { adoptLeftControllers, Cgroups, machineMemory, readMemoryUse } from '../../../src/runtime/container/index.ts'
+import { adoptLeftControllers, Cgroups, machineMemory, readCounters, readMemoryUse } from '../../../src/runtime/container/index.ts'
+import { COUNT_DISKS } from '../../kit/disk-counters.ts'
 
 const MIB = 2 ** 20
+const SEED = Number(process.env['ESSAIM_TEST_SEED'] ?? 1)
+/** In MiB. */
+const [SMALL = 0, LARGE = 0] = fc.sample(fc.nat(7), { seed: SEED, numRuns: 2 }).map((more, at) => 8 + 16 * at + more)
+const CONTROLLERS = ['memory', 'pids', 'cpuacct', 'blkio']
 adoptLeftControllers(createLogger({ level: 'warn' }))
 const cgroups = Cgroups.read()
 const sh = (script: string): string => execFileSync('sh', ['-ec', script], { encoding: 'utf8' }).trim()
@@ -22,11 +31,11 @@ function temporaryFolder(t: TestContext, parent: string): string {
   return folder
 }
 
-/** Creates a cgroup for memory and process ids, and returns its name. */
+/** Creates a cgroup, and returns its name. */
 function createCgroup(t: TestContext): string {
   const name = `figures-${process.pid}`
-  if (cgroups.version === 2) cgroups.write('memory', '/', 'cgroup.subtree_control', '+memory +pids')
-  for (const controller of ['memory', 'pids']) mkdirSync(cgroups.path(controller, name)!, { recursive: true })
+  if (cgroups.version === 2) cgroups.write('memory', '/', 'cgroup.subtree_control', '+memory +pids +io')
+  for (const controller of CONTROLLERS) mkdirSync(cgroups.path(controller, name)!, { recursive: true })
   t.after(() => cgroups.remove(name, systemClock()))
   return name
 }
@@ -75,4 +84,39 @@ test('the space of a disk with a reserve for root is that of df', async (t) => {
   } finally {
     sh(`umount ${folder}/disk`)
   }
+})
+
+function assertMib(bytes: number | undefined, mib: number): void {
+  assert.ok(bytes !== undefined && bytes >= mib * MIB && bytes < (mib + 3) * MIB, `${bytes} bytes for ${mib} MiB`)
+}
+
+test(`the I/O of a cgroup counts once, also through a device on another device (seed ${SEED})`, (t) => {
+  const [cgroup, folder] = [createCgroup(t), temporaryFolder(t, '/var/tmp')]
+  const device = sh(`truncate -s 64M ${folder}/image; losetup --find --show --direct-io=on ${folder}/image`)
+  t.after(() => sh(`losetup --detach ${device}`))
+  const before = readMachine()
+  sh(`${COUNT_DISKS}
+    echo $$ >${cgroups.path('blkio', cgroup)!}/cgroup.procs
+    dd if=/dev/zero of=${device} bs=1M count=${LARGE} oflag=direct status=none
+    dd if=${device} of=/dev/null bs=1M count=${SMALL} iflag=direct status=none`)
+  const [counters, after] = [readCounters(cgroups, cgroup, undefined), readMachine()]
+  assertMib(counters?.writtenBytes, LARGE)
+  assertMib(counters?.readBytes, SMALL)
+  assert.ok(after.writtenBytes - before.writtenBytes >= LARGE * MIB && after.readBytes - before.readBytes >= SMALL * MIB)
+})
+
+test(`the traffic of a container and of the machine is what ip counts, and a bridge adds nothing (seed ${SEED})`, (t) => {
+  const cgroup = createCgroup(t)
+  t.after(() => sh('ip link delete eth0; ip link delete br0; ip netns delete figures'))
+  sh(`ip netns add figures; ip link add br0 up type bridge; ip link add eth0 master br0 up type veth peer eth1 netns figures
+    ip address add 198.18.9.1/24 dev br0; ip -n figures address add 198.18.9.2/24 dev eth1; ip -n figures link set eth1 up`)
+  const inside = spawn('ip', ['netns', 'exec', 'figures', 'socat', '-t60', 'TCP-LISTEN:80,fork', `SYSTEM:cat >/dev/null; head -c ${SMALL}M /dev/zero`])
+  t.after(() => inside.kill())
+  sh(`head -c ${LARGE}M /dev/zero | socat -t 60 - TCP:198.18.9.2:80,retry=300,interval=0.1 >/dev/null`)
+  const [container, machine] = [readCounters(cgroups, cgroup, inside.pid), readMachine()]
+  const [{ stats64 }] = JSON.parse(sh('ip -s -j link show eth0')) as [{ stats64: Record<'rx' | 'tx', { bytes: number }> }]
+  for (const bytes of [container?.receivedBytes, machine.sentBytes, stats64.tx.bytes]) assertMib(bytes, LARGE)
+  for (const bytes of [container?.sentBytes, machine.receivedBytes, stats64.rx.bytes]) assertMib(bytes, SMALL)
+  // Neighbour discovery goes on meanwhile.
+  assert.ok(stats64.tx.bytes - machine.sentBytes < 10_000 && stats64.rx.bytes - machine.receivedBytes < 10_000)
 })
