@@ -65,7 +65,7 @@ export function parseInstant(text: string | undefined, nowMs: number, since?: st
   if (agoNs !== undefined) return String(Math.floor(nowMs / 1000 - agoNs / 1e9))
   if (TIME_OF_DAY.test(text)) return String(findTimeOfDay(text, nowMs, since) / 1_000)
   const found =
-    /^(\d{4}-\d{2}-\d{2})(?:T(\d{2})(?::?(\d{2}))?(?::?(\d{2}))?(?:\.(\d{1,9}))?)?(Z|[+-]\d{2}:\d{2})?$/.exec(text)
+    /^(\d{4}-\d{2}-\d{2})(?:[T ](\d{2})(?::?(\d{2}))?(?::?(\d{2}))?(?:\.(\d{1,9}))?)?(Z|[+-]\d{2}:\d{2})?$/.exec(text)
   if (found?.[1] === undefined)
     throw invalidArgument('time', `failed to parse value as time or duration: ${JSON.stringify(text)}`)
   const [, date, hours = '00', minutes = '00', seconds = '00', fraction = '', zone = ''] = found

@@ -14,7 +14,7 @@ import { isDeepStrictEqual } from 'node:util'
 import fc from 'fast-check'
 import { writeDemoRootfs } from '../../deploy/quickstart/demo-image.ts'
 import { DOCKER_20_10, eventually, ROOT, runCommand, TestCluster } from '../kit/cluster.ts'
-import { CHANGES, CREATIONS, TEMPLATES } from '../kit/swarm-choices.ts'
+import { ANY_TEMPLATE, CHANGES, CREATIONS, TEMPLATES } from '../kit/swarm-choices.ts'
 
 const SEED = Number(process.env['ESSAIM_TEST_SEED'] ?? 1)
 const SCALE = Number(process.env['SCALE'] ?? 1)
@@ -208,6 +208,33 @@ test(`a generated update replaces the same tasks, and their containers see the s
     differences.push(...found)
   }
   assertIntended(differences)
+})
+
+test(`generated templates are refused as by dockerd, or give the same text (seed ${SEED})`, async () => {
+  const differences: string[] = []
+  const create = (socket: string, Env: readonly string[], Replicas: number) => {
+    const ContainerSpec = { Image: 'demo:1', Command: ['sleep', '9999'], StopSignal: 'KILL', Env }
+    const spec = { Labels: { tier: 'web' }, TaskTemplate: { ContainerSpec }, Mode: { Replicated: { Replicas } } }
+    return call(socket, 'POST', '/services/create?resolveImage=0', { ...spec, Name: 'texts' })
+  }
+  const valid: string[] = []
+  for (const template of fc.sample(ANY_TEMPLATE, { seed: SEED, numRuns: 40 * SCALE })) {
+    const [theirs, ours] = await onBoth(async (socket) => {
+      const { status } = await create(socket, [`T=${template}`], 0)
+      if (status === 201) await call(socket, 'DELETE', '/services/texts')
+      return status
+    })
+    differences.push(...compare(`template ${template}`, theirs, ours))
+    if (theirs === 201 && ours === 201) valid.push(template)
+  }
+  const Env = valid.map((template, index) => `T${index}=${template}`)
+  const [theirs, ours] = await onBoth(async (socket) => {
+    await create(socket, Env, 1)
+    const id = await eventually('the task', async () => (await docker(socket, 'ps', '-qf', 'name=texts')) || false)
+    const seen = JSON.parse(await docker(socket, 'inspect', '-f', '{{json .Config.Env}}', id)) as string[]
+    return Object.fromEntries(valid.map((template, index) => [template, seen.find((each) => each.startsWith(`T${index}=`))]))
+  })
+  assertIntended([...differences, ...compare('text', theirs, ours)])
 })
 
 test('info counts the images that the list shows, and a container keeps a variable without a value', async () => {

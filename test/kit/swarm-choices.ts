@@ -1,4 +1,5 @@
 /** The values from which test/e2e/same-as-swarm.test.ts generates its requests: usual ones, odd ones and wrong ones. */
+import fc from 'fast-check'
 
 const NAMES = ['a', 'A_b', 'a.b', 'a b', '_x', '-x', 'x-', 'x_', 'é', 'a/b', 'host', 'x'.repeat(63), 'x'.repeat(65)]
 const LABELS = [{}, { a: '' }, { 'a b': '{{.Task.Slot}}' }]
@@ -15,6 +16,25 @@ export const TEMPLATES: readonly string[] = [
   '{{- len .Task.ID -}} ',
   '{{.Node.Platform.OS}}/{{.Node.Platform.Architecture}}',
 ]
+
+const words = (text: string): fc.Arbitrary<string> => fc.constantFrom(...text.split(' '))
+const VALUE = fc.oneof(
+  words('.Service.Name .Task.Slot .Service.Labels.tier $.Task.Slot'),
+  words('"" "1" "web" "<é&>" `a\\n` 0 1 -2 0x10 true'),
+)
+const FORMAT = words('"%s" "%d" "%v" "%5s|" "%-5s|" "%03d" "%x" "%.2s" "%t" "%%%s" "%s-%s"')
+const FUNCTION = words('and or not eq ne lt ge len index slice print join html js urlquery')
+const { call: CALL } = fc.letrec<Record<'call' | 'operand', string>>((tie) => ({
+  operand: fc.oneof({ maxDepth: 2 }, VALUE, VALUE, tie('call').map((call) => `(${call})`)),
+  call: fc
+    .tuple(fc.oneof(FUNCTION, FUNCTION, FORMAT.map((format) => `printf ${format}`)), fc.array(tie('operand'), { minLength: 1, maxLength: 2 }))
+    .map(([name, operands]) => [name, ...operands].join(' ')),
+}))
+/** Templates of any kind, many of them wrong. */
+export const ANY_TEMPLATE = fc
+  .tuple(CALL, fc.constantFrom('{{@}}', '{{@}}', 'a {{- @ -}} b', '{{if @}}y{{else}}n{{end}}', '{{with $v := @}}{{$v}}{{.}}{{end}}', '{{@ | print | printf "%q"}}'))
+  .map(([call, frame]) => frame.replace('@', () => call))
+
 const WRONG_TEMPLATES = ['{{.Nothing}}', '{{', '{{upper "a"}}', '{{end}}']
 const MISSING_LABEL = '{{.Service.Labels.missing}}'
 
@@ -89,6 +109,9 @@ export const CREATIONS = {
       Mounts: [
         [{ Type: 'volume', Source: 'v{{.Task.Slot}}', Target: '/a' }],
         [{ Type: 'volume', Source: '{{.Nothing}}', Target: '/a' }],
+        [{ Type: 'volume', Source: 'v', Target: '/{{.Nothing}}' }],
+        [{ Type: 'volume', Source: 'v', Target: '/a', VolumeOptions: { Labels: { a: '{{.Nothing}}' } } }],
+        [{ Type: 'volume', Source: 'v', Target: '/a', VolumeOptions: { DriverConfig: { Options: { o: '{{' } } } }],
         [{ Type: 'tmpfs', Target: '/a', TmpfsOptions: { SizeBytes: 4_096, Mode: 0o700 } }],
         [{ Type: 'bind', Source: '/tmp', Target: '/a', ReadOnly: true, BindOptions: { Propagation: 'rslave' } }],
         [{ Type: 'x', Target: '/a' }],

@@ -147,8 +147,9 @@ function printf(format: unknown, ...values: readonly unknown[]): string {
     if (verb === '') return '%!(NOVERB)'
     if (used >= values.length) return `%!${verb}(MISSING)`
     const value = values[used++]
-    const text = formatVerb(verb, value, precision === undefined ? undefined : Number(precision))
-    if (text === undefined) return `%!${verb}(${typeOf(value)}=${pad(formatText(value), flags, Number(width))})`
+    const formatAs = (letter: string) => formatVerb(letter, value, precision === undefined ? undefined : Number(precision))
+    const text = formatAs(verb)
+    if (text === undefined) return `%!${verb}(${typeOf(value)}=${pad(formatAs('v') ?? '', flags, Number(width))})`
     const sign = flags.includes('+') && verb !== 'v' && typeof value === 'number' && value >= 0 ? '+' : ''
     return pad(sign + (verb === 'X' ? text.toUpperCase() : text), flags, Number(width))
   }
@@ -175,6 +176,9 @@ const ENTITIES: Readonly<Record<string, string>> = {
 const upperHex = (byte: number): string => toHex(byte).toUpperCase()
 const escapeInUrl = (letter: string): string =>
   letter === ' ' ? '+' : Array.from(bytesOf(letter), (byte) => `%${upperHex(byte)}`).join('')
+
+/** These take no more arguments than their `length`. */
+export const FIXED_ARGUMENTS: readonly string[] = ['len', 'not', 'ne', 'lt', 'le', 'gt', 'ge']
 
 /** Without `and` and `or`, which are part of the execution. */
 export const GO_FUNCTIONS: Readonly<Record<string, TemplateFunction>> = {

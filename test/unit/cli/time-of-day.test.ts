@@ -11,6 +11,10 @@ test('a time of day is the last such time on the local clock', () => {
   assert.throws(() => parseInstant('24:00', at(10, 15)), { code: 'time' })
 })
 
+test('a date and a time may have a space between them', () => {
+  assert.equal(Number(parseInstant('2026-06-10 14:30', 0)), at(10, 14, 30) / 1_000)
+})
+
 test('a time of day that ends a period is the first such time after its beginning', () => {
   assert.equal(parseInstant('16:00', at(10, 15), inSeconds(at(10, 14))), inSeconds(at(10, 16)))
   assert.equal(parseInstant('1:00', at(10, 15), inSeconds(at(7, 23))), inSeconds(at(8, 1)))
