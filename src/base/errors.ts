@@ -117,7 +117,7 @@ const toNetworkText = (_: string, call: string, code: string, place: string): st
 /** Returns the message and the hint, for a text that a user reads. */
 export function explainError(thrown: unknown): string {
   const hint = thrown instanceof EssaimError ? thrown.hint : undefined
-  return hint === undefined ? messageOf(thrown) : `${messageOf(thrown).replace(/\.$/, '')}: ${hint}`
+  return hint === undefined ? messageOf(thrown) : `${messageOf(thrown)}: ${hint}`
 }
 
 /** Returns true for an `EssaimError` with this code. */

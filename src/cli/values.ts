@@ -40,6 +40,9 @@ export function parseFilters(filters: readonly string[] | undefined): Record<str
   return parsed
 }
 
+const badTime = (text: string): Error =>
+  invalidArgument('time', `failed to parse value as time or duration: ${JSON.stringify(text)}; use 2h, 3d, 14:30 or 2027-01-31T14:30`)
+
 const TIME_OF_DAY = /^([01]?\d|2[0-3]):[0-5]\d(:[0-5]\d)?$/
 
 /** Returns when the local clock last showed this time, or when it first did after `since` (in seconds). */
@@ -67,11 +70,11 @@ export function parseInstant(text: string | undefined, nowMs: number, since?: st
   const found =
     /^(\d{4}-\d{2}-\d{2})(?:[T ](\d{2})(?::?(\d{2}))?(?::?(\d{2}))?(?:\.(\d{1,9}))?)?(Z|[+-]\d{2}:\d{2})?$/.exec(text)
   if (found?.[1] === undefined)
-    throw invalidArgument('time', `failed to parse value as time or duration: ${JSON.stringify(text)}`)
+    throw badTime(text)
   const [, date, hours = '00', minutes = '00', seconds = '00', fraction = '', zone = ''] = found
   // A time without a zone is in the client's time zone.
   const ms = Date.parse(`${date}T${hours}:${minutes}:${seconds}${zone}`)
   if (Number.isNaN(ms))
-    throw invalidArgument('time', `failed to parse value as time or duration: ${JSON.stringify(text)}`)
+    throw badTime(text)
   return `${Math.floor(ms / 1000)}.${fraction.padEnd(9, '0')}`
 }

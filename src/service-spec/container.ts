@@ -243,7 +243,7 @@ export const CONTAINER = table(stored.ContainerSpec.create(), [
   safeRow('Command', 'command', texts, "replaces the image's entrypoint", { apply: config('Entrypoint') }),
   safeRow('Args', 'args', texts, "replaces the image's command", { apply: config('Cmd') }),
   safeRow('Hostname', 'hostname', text, 'host name; may be a template', {
-    apply: (name, expand) => ({ Hostname: expand(name) }),
+    apply: (name, expand) => ({ Hostname: inPlace('hostname', () => expand(name)) }),
   }),
   safeRow('Env', 'env', texts, 'environment variables; may be templates', {
     apply: (lines, expand) => ({

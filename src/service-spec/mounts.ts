@@ -19,6 +19,7 @@ import {
   zeroAsOmitted,
   type Expand,
 } from './codec.ts'
+import { inPlace } from './templates.ts'
 
 const MOUNT_TYPE = choice<stored.MountType>(
   {
@@ -103,11 +104,11 @@ export const MOUNT = table(stored.Mount.create({ type: stored.MountType.BIND }),
 /** Returns a mount for the container's request, where it has the same fields as in a service. */
 export function containerMount({ source, target, volume, ...mount }: stored.Mount, expand: Expand): Mount {
   const expandValues = (values: Readonly<Record<string, string>>): Record<string, string> =>
-    Object.fromEntries(Object.entries(values).map(([key, value]) => [key, expand(value)]))
+    Object.fromEntries(Object.entries(values).map(([key, value]) => [key, inPlace('options of a mount', () => expand(value))]))
   return MOUNT.write({
     ...mount,
-    source: expand(source),
-    target: expand(target),
+    source: inPlace('source of a mount', () => expand(source)),
+    target: inPlace('target of a mount', () => expand(target)),
     volume: volume && {
       ...volume,
       labels: expandValues(volume.labels),
@@ -141,7 +142,8 @@ export function mountsProblem(mounts: readonly stored.Mount[]): string | false {
 /** A template may become an absolute path later, on the node. */
 const isRelative = (path: string): boolean => !path.startsWith('/') && !path.includes('{{')
 
-function mountProblem({ type, source, target, imageSubpath = '' }: stored.Mount): string | false {
+function mountProblem({ type, source, target, volume, imageSubpath = '' }: stored.Mount): string | false {
+  const subpath = volume?.subpath ?? ''
   const { BIND, VOLUME, TMPFS, IMAGE, NPIPE, CLUSTER } = stored.MountType
   if (isRelative(target)) return `invalid mount target, must be an absolute path: ${target}`
   if (type === BIND && isRelative(source)) return `invalid bind mount source, must be an absolute path: ${source}`
@@ -152,6 +154,9 @@ function mountProblem({ type, source, target, imageSubpath = '' }: stored.Mount)
     return `invalid image mount source: "${source}" is not a valid repository/tag`
   if (imageSubpath.startsWith('/') || imageSubpath.split('/').includes('..'))
     return `invalid image subpath, must be a relative path within the image: ${imageSubpath}`
+  if (subpath.startsWith('/') || /^\.\.(\/|$)/.test(subpath)) return `invalid subpath, must be a relative path within the volume: ${subpath}`
+  // All tasks would share a folder with that name.
+  if (subpath.includes('{{')) return `the subpath ${subpath} cannot be a template; put the template into the volume's name`
   if (type === CLUSTER) {
     const message = 'cluster volumes are not supported: there are no CSI plugins; use a volume with a driver instead'
     throw notImplemented('cluster-volumes', message, { facts: { field: 'TaskTemplate.ContainerSpec.Mounts' } })

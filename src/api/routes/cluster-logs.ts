@@ -77,7 +77,9 @@ async function* readLines(
   const later = archived && last ? { ...options, sinceMs: archived.untilMs } : options
   for await (const { lines, missing } of deps.control.logs({ ...request, options: later }, signal)) {
     last ??= lines[0]
-    yield [...lines, ...takeWarnings(), ...missing.map((task) => toWarning({ ...task, serviceId }, task.reason))]
+    // The log of a container that was pruned is in the archive.
+    const lost = missing.filter(({ reason }) => later === options || !reason.startsWith('No such container'))
+    yield [...lines, ...takeWarnings(), ...lost.map((task) => toWarning({ ...task, serviceId }, task.reason))]
   }
 }
 

@@ -85,7 +85,7 @@ function parsePattern(text: string): string {
     // This only parses the pattern. It runs in other processes.
     new RegExp(text)
   } catch (error) {
-    refuse('grep', messageOf(error))
+    refuse('grep', `${messageOf(error)}; to find one of ()[]*+? itself, put \\ before it`)
   }
   return text
 }

@@ -8,6 +8,7 @@
  *
  * The flags follow docker/cli, cli/command/service/opts.go and update.go.
  */
+import { invalidArgument } from '../../base/errors.ts'
 import type { OptionSpec } from '../command.ts'
 import { taggedImage } from '../../syntax/image-reference.ts'
 import { withCapabilities } from '../../syntax/capabilities.ts'
@@ -56,7 +57,21 @@ const ENV: Items<string> = {
 
 const portKey = (port: PortConfigObject): string => `${port.TargetPort ?? 0}/${port.Protocol ?? 'tcp'}`
 const portKeyWithMode = (port: PortConfigObject): string => `${portKey(port)}/${port.PublishMode ?? 'ingress'}`
-const portKeyInFull = (port: PortConfigObject): string => `${portKeyWithMode(port)}:${port.PublishedPort ?? 0}`
+const portKeyInFull = (port: PortConfigObject): string => `${portKey(port)}:${port.PublishedPort ?? 0}`
+
+/** @throws invalid-argument `port-not-published` for a likely mistake, after which a port would stay open */
+function withoutPorts(ports: readonly PortConfigObject[], key: string): readonly PortConfigObject[] {
+  const kept = ports.filter((port) => portKeyInFull(port) !== key && portKeyWithMode(port) !== key)
+  const number = Number.parseInt(key)
+  const meant = ports.filter((port) => port.TargetPort === number || port.PublishedPort === number)
+  if (kept.length < ports.length || meant.length === 0) return kept
+  const forms = meant.map(({ PublishedPort, TargetPort = 0, Protocol = 'tcp', PublishMode = 'ingress' }) =>
+    PublishedPort
+      ? `${PublishedPort}:${TargetPort}/${Protocol}`
+      : `target=${TargetPort},protocol=${Protocol},mode=${PublishMode}`,
+  )
+  throw invalidArgument('port-not-published', `--publish-rm matches no port of the service; write ${forms.join(' or ')}`)
+}
 
 /**
  * A target port can be published several times. `--publish-rm` accepts `80`, `80/udp` or `target=80,mode=host`, and removes
@@ -66,8 +81,8 @@ const PORTS: Items<PortConfigObject> = {
   parse: parseServicePort,
   parseKey: (text, flag) =>
     parseServicePort(text, flag).map((port) => (port.PublishedPort ? portKeyInFull : portKeyWithMode)(port)),
-  without: (ports, key) => ports.filter((port) => portKeyInFull(port) !== key && portKeyWithMode(port) !== key),
-  addKey: (port) => `${portKey(port)}:${port.PublishedPort ?? 0}`,
+  without: withoutPorts,
+  addKey: portKeyInFull,
 }
 
 const NETWORKS: Items<Json> = {

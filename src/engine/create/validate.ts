@@ -71,7 +71,7 @@ const CHECKS: readonly Check[] = [
     StopTimeout !== undefined && StopTimeout < -1 ? `invalid stop timeout: ${StopTimeout}; use seconds, or -1 for no limit` : undefined,
   (_, { Hostname }) =>
     Hostname.length > 63 || (Hostname !== '' && !/^[a-zA-Z0-9_.-]+$/.test(Hostname))
-      ? `invalid hostname: ${Hostname}`
+      ? `invalid hostname: ${Hostname}; use up to 63 letters, digits, "_", "." and "-"`
       : undefined,
   (_, { MacAddress }) =>
     MacAddress === undefined || /^([0-9a-f]{2}:){5}[0-9a-f]{2}$/i.test(MacAddress)

@@ -6,7 +6,7 @@
  * of the data, so this also works after a move or a failover, and on a file server.
  */
 import { randomUUID } from 'node:crypto'
-import { closeSync, fstatSync, lstatSync, mkdirSync, renameSync } from 'node:fs'
+import { closeSync, fstatSync, lstatSync, mkdirSync, renameSync, statSync } from 'node:fs'
 import { internalError, messageOf, systemErrorCode, unlessErrno } from '../../base/errors.ts'
 import { syncFilesystem } from '../layers/linux/syscalls.ts'
 import {
@@ -131,9 +131,12 @@ function createIfMissing(volume: string, subpath: string): void {
   } catch (error) {
     if (systemErrorCode(error) !== 'ENOENT') return
     try {
-      makeFolderInRoot(volume, subpath)
+      // A service that may write to the volume may also write to its new folder.
+      const owner = statSync(volume)
+      makeFolderInRoot(volume, subpath, owner.uid === 0 ? undefined : owner)
     } catch (cause) {
-      throw internalError('copy-up-failed', `cannot create ${subpath} in the volume: ${messageOf(cause)}`, { cause })
+      const reason = systemErrorCode(cause) === 'ENOENT' ? 'a link on that path leads to nothing' : messageOf(cause)
+      throw internalError('copy-up-failed', `cannot create ${subpath} in the volume: ${reason}`, { cause })
     }
   }
 }

@@ -80,10 +80,12 @@ test('a writable mount creates its subpath, and a read-only one does not', async
     const request = { Image: 'box:1', Cmd: ['ls', '/m'], HostConfig: { Mounts } }
     return docker('start -a', (await daemon.call('POST', '/containers/create', request)).json<{ Id: string }>().Id)
   }
+  await printed('-v fresh:/v', 'chown 33 /v')
   await start('a/b', false)
   await start('c', false, true)
-  await assert.rejects(start('typo', true), /typo/)
+  await assert.rejects(start('typo', true), /typo.*only a writable mount/)
   assert.equal(await printed('-v fresh:/v', 'cd /v; echo * a/*'), 'a c a/b')
+  assert.equal(await printed('-v fresh:/v', 'stat -c %u /v/a/b'), '33')
 })
 
 test('a read-only mount leaves the owner of an empty volume', async () => {

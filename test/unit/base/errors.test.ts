@@ -20,6 +20,6 @@ test('the error for a host with several addresses has a message', async () => {
 })
 
 test("an error keeps the words of a user's program, and its explanation has the hint", () => {
-  const error = unavailable('failed', 'it logged: connect ECONNREFUSED db:5432.', { hint: 'start db' })
+  const error = unavailable('failed', 'it logged: connect ECONNREFUSED db:5432', { hint: 'start db' })
   assert.equal(explainError(error), 'it logged: connect ECONNREFUSED db:5432: start db')
 })

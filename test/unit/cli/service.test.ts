@@ -181,6 +181,13 @@ const UPDATES: readonly [name: string, flags: OptionValues, path: string, before
     [INGRESS],
   ],
   [
+    '--publish-rm with a published port also closes it in host mode',
+    { publishRm: ['9156:80'] },
+    'EndpointSpec.Ports',
+    [INGRESS, { ...HOST_MODE, PublishedPort: 9156 }],
+    [INGRESS],
+  ],
+  [
     '--log-opt keeps the driver and its other options',
     { logOpt: ['max-file=2'] },
     'TaskTemplate.LogDriver',
@@ -188,6 +195,12 @@ const UPDATES: readonly [name: string, flags: OptionValues, path: string, before
     { Name: 'local', Options: { 'max-size': '1m', 'max-file': '2' } },
   ],
 ]
+
+test('service update refuses a --publish-rm that would leave the intended port open', async () => {
+  const spec = { EndpointSpec: { Ports: [{ ...INGRESS, PublishedPort: 9155 }] } }
+  for (const value of ['9155', '9154:80', '9155:80/udp'])
+    await assert.rejects(changedSpec(spec as never, { publishRm: [value] }, AROUND), /write 9155:80\/tcp$/)
+})
 
 for (const [name, flags, path, before, after] of UPDATES) {
   test(`service update: ${name}`, async () => {

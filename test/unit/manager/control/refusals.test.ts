@@ -134,6 +134,11 @@ const BAD_SPECS: readonly [string, Changes, string, string?][] = [
     'invalid bind mount source, must be an absolute path: x',
   ],
   [
+    'a template in a subpath',
+    withContainer({ mounts: [{ type: 1, source: 'v', target: '/t', volume: { subpath: '{{.Task.Slot}}' } }] }),
+    "the subpath {{.Task.Slot}} cannot be a template; put the template into the volume's name",
+  ],
+  [
     'a cluster volume',
     withContainer({ mounts: [{ type: 4, source: 'v', target: '/t' }] }),
     'cluster volumes are not supported: there are no CSI plugins; use a volume with a driver instead',
