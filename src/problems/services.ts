@@ -1,6 +1,7 @@
 /** Finds the problem of a service. It has at most one, whose id stays the same when its kind changes. */
 import { NodeState, TaskState, UpdateState, type Task, type Volume } from '../../proto/gen/objects.ts'
 import type { ProblemKind } from '../api-types/status.ts'
+import { NODE_WENT_DOWN } from '../base/node-down.ts'
 import { isHeldBack } from '../service-spec/databases.ts'
 import type { StatusFacts, CheckedService } from './facts.ts'
 import { createFinding, formatCount, toServiceSubject, type ProblemFinding } from './finding.ts'
@@ -70,7 +71,10 @@ function findFailedJob(facts: StatusFacts, { service, slots }: CheckedService): 
   // A scheduled job stays failed during its next run, until that has a result.
   const run = slots.flat().reduce((last, task) => (hasEnded(task) ? Math.max(last, task.jobIteration ?? 0) : last), 0)
   const ofRun = slots.map((tasks) => tasks.filter((task) => (task.jobIteration ?? 0) === run))
-  const [failed] = ofRun.flatMap((tasks) => (tasks.some(hasCompleted) ? [] : tasks.filter(hasFailed)))
+  // A task that has ended with its machine says nothing about the job, if another one repeats it.
+  const isFailure = (task: Task, _: number, tasks: readonly Task[]): boolean =>
+    hasFailed(task) && !(task.status?.error.endsWith(NODE_WENT_DOWN) && !tasks.every(hasEnded))
+  const [failed] = ofRun.flatMap((tasks) => (tasks.some(hasCompleted) ? [] : tasks.filter(isFailure)))
   if (failed)
     return { kind: 'job-failed', critical: false, text: 'has failed', task: failed, sinceMs: toChangedMs(failed) }
   const slot = slots.find((tasks) => tasks.some(isStuck)) ?? []

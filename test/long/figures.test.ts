@@ -74,8 +74,8 @@ test(`stats shows the bytes that a task has moved, as the kernel counts them (se
   }
 })
 
-test("Prometheus gets the same bytes for the task, and the node's traffic of its interface", () =>
-  eventually('the next sample', async () => {
+test("Prometheus gets the same bytes for the task, and the node's traffic of its interface", async () => {
+  await eventually('the next sample', async () => {
     const text = await cluster.curl(`http://${m1.address}:9323/metrics/cluster`)
     const read = (series: string): number => Number(new RegExp(`^essaim_${series}_bytes_total{.*} (.*)`, 'm').exec(text)?.[1])
     const names = ['network_receive', 'network_transmit', 'disk_read', 'disk_written']
@@ -86,16 +86,18 @@ test("Prometheus gets the same bytes for the task, and the node's traffic of its
     // The node's disks also serve other programs.
     assert.ok(AMOUNTS.every((amount, index) => (node[index] ?? 0) >= amount), node.join())
     return assertNear(task, AMOUNTS) && assertNear(node, [stats64.rx.bytes, stats64.tx.bytes], 0.02)
-  }))
+  })
+})
 
-test("the areas below the dashboard's curves are the same bytes", () =>
-  eventually('the stored samples', async () => {
+test("the areas below the dashboard's curves are the same bytes", async () => {
+  await eventually('the stored samples', async () => {
     const { StepMs, Series } = await get<MetricsHistory>('/metrics/series?service=load&since=20m')
     const area = (metric: MetricName): number =>
       (Series[0]?.Values[metric] ?? []).reduce((sum: number, rate) => sum + ((rate ?? 0) * StepMs) / 1_000, 0)
     // On a busy machine, a sample is not exactly as long as its step.
     return assertNear((['NetworkIn', 'NetworkOut', 'DiskRead', 'DiskWrite'] as const).map(area), AMOUNTS, 0.2)
-  }))
+  })
+})
 
 test('top shows the rate of a steady stream, and the share of the disk that df shows', async (t) => {
   const [program, ...args] = cluster.network.enterOutside(['socat', '-u', '-', `TCP:${m1.address}:8083`])

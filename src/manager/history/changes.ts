@@ -63,11 +63,19 @@ function formatValue(path: string, value: unknown): string {
   // Docker's client sends these lists in random order.
   if (Array.isArray(value) && /(Secrets|Configs|Networks|Ports)$/.test(path))
     return value
-      .map((item) => JSON.stringify(item))
+      .map((item) => (path.endsWith('Ports') ? formatPort(item as PortJson) : JSON.stringify(item)))
       .sort()
       .join(', ')
   if (typeof value !== 'number') return JSON.stringify(value)
   if (path.endsWith('Bytes') && value > 0) return `${Number((value / 2 ** 20).toFixed(1))} MiB`
   if (/(Delay|Monitor|Window)$/.test(path)) return formatDuration(value)
   return path.endsWith('NanoCPUs') ? `${value / 1e9} CPUs` : String(value)
+}
+
+type PortJson = Partial<Record<'Name' | 'HostIP' | 'PublishedPort' | 'TargetPort' | 'Protocol' | 'PublishMode', string | number>>
+
+/** Formats a port as for `--publish`. In JSON, the second port would be cut off. */
+function formatPort({ Name, HostIP, PublishedPort, TargetPort, Protocol = 'tcp', PublishMode }: PortJson): string {
+  const port = `${[HostIP, PublishedPort, TargetPort].filter(Boolean).join(':')}/${Protocol}`
+  return [Name, port, PublishMode === 'host' && '(host)'].filter(Boolean).join(' ')
 }

@@ -48,6 +48,16 @@ const PLAYS: Readonly<Record<string, readonly [string, ...string[]]>> = {
 for (const [name, [rounds, ...expected]] of Object.entries(PLAYS))
   test(name, () => assert.deepEqual(play(rounds), expected))
 
+test('the first alert takes along the problems that began a little later, but not new ones', () => {
+  const problems = ['first', 'later', 'new'].map((ID) => ({ ...PROBLEM, ID }))
+  const begun = (...seconds: number[]): readonly string[] => {
+    const seen = new Map(problems.map(({ ID }, at) => [ID, { presentMs: (seconds[at] ?? 0) * 1_000, absentMs: 0 }]))
+    const observation = { isHidden: () => false, elapsedMs: 0, nowMs: 1e9, delayMs: 60_000, createId: () => 'a' }
+    return observe([], seen, { ...observation, problems }).alerts.map(({ problem }) => problem.ID)
+  }
+  assert.deepEqual([begun(55, 40, 10), begun(60, 45, 15)], [[], ['first', 'later']])
+})
+
 test('a problem that comes and goes for a day sends few alerts', () => {
   assert.ok(play(`${'w'.repeat(8)}${'.'.repeat(8)}`.repeat(360)).length <= 3)
 })

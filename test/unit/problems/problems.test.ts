@@ -147,6 +147,10 @@ const HEALTHY: Readonly<Record<string, Scene>> = {
     services: [service('web', { spec: { mode: { mode: JOB } } })],
     tasks: [failed, { state: TaskState.COMPLETE, jobIteration: 1 }],
   },
+  'a job that runs again after a power cut': {
+    services: [service('web', { spec: { mode: { mode: JOB } } })],
+    tasks: [{ ...failed, error: 'task: non-zero exit (255): its node went down' }, running],
+  },
   'a few errors on a busy route': { request: { reports: [{ nodeId: 'm1', routes: [route(0.2)] }] } },
   'a large disk with 5% free': { request: { reports: [{ nodeId: 'm1', freeBytes: 50e9, totalBytes: 1e12 }] } },
   'a command that is repeated with a long restart delay': {

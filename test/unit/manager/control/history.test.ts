@@ -108,6 +108,14 @@ test('a service with a very large spec can still be updated, and keeps fewer ver
   assert.deepEqual(await versions(), ['11 app:11', '12 app:12'])
 })
 
+test('changed ports are shown as they are published', () => {
+  const withPorts = (...numbers: number[]) => 
+    ServiceSpec.fromPartial({ endpoint: { ports: numbers.map((publishedPort) => ({ publishedPort, targetPort: 80 })) } })
+  assert.deepEqual(listChanges(withPorts(81, 82), withPorts(81)), [
+    { Field: 'EndpointSpec.Ports', Action: 'changed', Old: '81:80/tcp, 82:80/tcp', New: '81:80/tcp' },
+  ])
+})
+
 test('changed fields show no value that may be a password', () => {
   const secret = { env: ['A=hunter2'], args: ['hunter2'], labels: { b: 'hunter2' }, healthCheck: { test: ['hunter2'] } }
   assert.deepEqual(listChanges(specWith({ env: ['A=1', 'B='] }), specWith({ ...secret, image: 'app:2' })), [
