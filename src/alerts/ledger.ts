@@ -68,7 +68,11 @@ export function observe(before: readonly Alert[], seen: Sightings, observation: 
   const open = listOpenProblems(updated)
   const lastedMs = ({ ID }: Problem): number => (open.has(ID) ? -1 : (sightings.get(ID)?.presentMs ?? 0))
   // Services that fail for one cause do so some seconds apart, so the first takes the others along.
-  const isDue = withinQuotas(problems.filter((problem) => lastedMs(problem) >= delayMs), updated).length > 0
+  const isDue =
+    withinQuotas(
+      problems.filter((problem) => lastedMs(problem) >= delayMs),
+      updated,
+    ).length > 0
   const due = isDue ? problems.filter((problem) => lastedMs(problem) >= delayMs / 2) : []
   const begun = withinQuotas(due, updated).map((problem) => ({
     id: observation.createId(),

@@ -82,7 +82,12 @@ export async function toTarget(given: BackupTargetRequest, current?: BackupTarge
   if (given.HostKey !== undefined && !key)
     throw invalidArgument('bad-backup-target', 'invalid host key: expected a public key such as "ssh-ed25519 AAAA…"')
   const host = address.port === '22' ? address.host : `[${address.host}]:${address.port}`
-  return { ...target, hostKeys: key ? `${host} ${key}` : kept.hostKeys || (await checkReachable(address).then(() => scanHostKeys(address))) }
+  return {
+    ...target,
+    hostKeys: key
+      ? `${host} ${key}`
+      : kept.hostKeys || (await checkReachable(address).then(() => scanHostKeys(address))),
+  }
 }
 
 /** Notes which manager has the target's folder, and whether the target is on a node of the cluster. */

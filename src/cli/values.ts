@@ -41,7 +41,10 @@ export function parseFilters(filters: readonly string[] | undefined): Record<str
 }
 
 const badTime = (text: string): Error =>
-  invalidArgument('time', `failed to parse value as time or duration: ${JSON.stringify(text)}; use 2h, 3d, 14:30 or 2027-01-31T14:30`)
+  invalidArgument(
+    'time',
+    `failed to parse value as time or duration: ${JSON.stringify(text)}; use 2h, 3d, 14:30 or 2027-01-31T14:30`,
+  )
 
 const TIME_OF_DAY = /^([01]?\d|2[0-3]):[0-5]\d(:[0-5]\d)?$/
 
@@ -69,12 +72,10 @@ export function parseInstant(text: string | undefined, nowMs: number, since?: st
   if (TIME_OF_DAY.test(text)) return String(findTimeOfDay(text, nowMs, since) / 1_000)
   const found =
     /^(\d{4}-\d{2}-\d{2})(?:[T ](\d{2})(?::?(\d{2}))?(?::?(\d{2}))?(?:\.(\d{1,9}))?)?(Z|[+-]\d{2}:\d{2})?$/.exec(text)
-  if (found?.[1] === undefined)
-    throw badTime(text)
+  if (found?.[1] === undefined) throw badTime(text)
   const [, date, hours = '00', minutes = '00', seconds = '00', fraction = '', zone = ''] = found
   // A time without a zone is in the client's time zone.
   const ms = Date.parse(`${date}T${hours}:${minutes}:${seconds}${zone}`)
-  if (Number.isNaN(ms))
-    throw badTime(text)
+  if (Number.isNaN(ms)) throw badTime(text)
   return `${Math.floor(ms / 1000)}.${fraction.padEnd(9, '0')}`
 }

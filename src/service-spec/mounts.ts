@@ -36,7 +36,9 @@ const MOUNT_TYPE = choice<stored.MountType>(
 const PROPAGATION = checked(
   reshaped(text, (name) => name.toLowerCase(), String),
   'bad-mount',
-  (name) => !/^(r?(private|shared|slave))?$/.test(name) && `invalid MountPropagation: "${name}" (allowed: private, shared, slave, each also with an "r" before it)`,
+  (name) =>
+    !/^(r?(private|shared|slave))?$/.test(name) &&
+    `invalid MountPropagation: "${name}" (allowed: private, shared, slave, each also with an "r" before it)`,
 )
 
 const BIND_OPTIONS = table(stored.Mount_BindOptions.create(), [
@@ -104,7 +106,9 @@ export const MOUNT = table(stored.Mount.create({ type: stored.MountType.BIND }),
 /** Returns a mount for the container's request, where it has the same fields as in a service. */
 export function containerMount({ source, target, volume, ...mount }: stored.Mount, expand: Expand): Mount {
   const expandValues = (values: Readonly<Record<string, string>>): Record<string, string> =>
-    Object.fromEntries(Object.entries(values).map(([key, value]) => [key, inPlace('options of a mount', () => expand(value))]))
+    Object.fromEntries(
+      Object.entries(values).map(([key, value]) => [key, inPlace('options of a mount', () => expand(value))]),
+    )
   return MOUNT.write({
     ...mount,
     source: inPlace('source of a mount', () => expand(source)),
@@ -154,9 +158,11 @@ function mountProblem({ type, source, target, volume, imageSubpath = '' }: store
     return `invalid image mount source: "${source}" is not a valid repository/tag`
   if (imageSubpath.startsWith('/') || imageSubpath.split('/').includes('..'))
     return `invalid image subpath, must be a relative path within the image: ${imageSubpath}`
-  if (subpath.startsWith('/') || /^\.\.(\/|$)/.test(subpath)) return `invalid subpath, must be a relative path within the volume: ${subpath}`
+  if (subpath.startsWith('/') || /^\.\.(\/|$)/.test(subpath))
+    return `invalid subpath, must be a relative path within the volume: ${subpath}`
   // All tasks would share a folder with that name.
-  if (subpath.includes('{{')) return `the subpath ${subpath} cannot be a template; put the template into the volume's name`
+  if (subpath.includes('{{'))
+    return `the subpath ${subpath} cannot be a template; put the template into the volume's name`
   if (type === CLUSTER) {
     const message = 'cluster volumes are not supported: there are no CSI plugins; use a volume with a driver instead'
     throw notImplemented('cluster-volumes', message, { facts: { field: 'TaskTemplate.ContainerSpec.Mounts' } })

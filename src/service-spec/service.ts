@@ -142,10 +142,12 @@ const PORT = table(stored.PortConfig.create(), [
 function portsProblem(ports: readonly stored.PortConfig[]): string | false {
   const published = new Set<string>()
   for (const { protocol, targetPort, publishedPort } of ports) {
-    if (targetPort < 1 || targetPort > LAST_PORT) return `EndpointSpec: invalid target port ${targetPort}; use 1 to 65535`
+    if (targetPort < 1 || targetPort > LAST_PORT)
+      return `EndpointSpec: invalid target port ${targetPort}; use 1 to 65535`
     if (publishedPort > LAST_PORT) return `EndpointSpec: invalid published port ${publishedPort}; use 1 to 65535`
     const key = `${protocol}/${publishedPort}`
-    if (publishedPort !== 0 && published.has(key)) return `EndpointSpec: duplicate published ports provided: ${publishedPort}`
+    if (publishedPort !== 0 && published.has(key))
+      return `EndpointSpec: duplicate published ports provided: ${publishedPort}`
     published.add(key)
   }
   return false

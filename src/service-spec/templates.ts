@@ -136,7 +136,10 @@ function toData({ service, node, task }: TemplateContext): object {
 /** Unlike that of Docker's client, Swarm's `join` takes the separator and then the strings. */
 const join: TemplateFunction = (separator, ...texts) => {
   if ([separator, ...texts].some((each) => typeof each !== 'string'))
-    throw invalidArgument('bad-template', 'template: join takes a separator and strings, as in {{join "-" .Service.Name .Task.Slot}}')
+    throw invalidArgument(
+      'bad-template',
+      'template: join takes a separator and strings, as in {{join "-" .Service.Name .Task.Slot}}',
+    )
   checkLength(formatText(separator).length * texts.length)
   return texts.map(formatText).join(formatText(separator))
 }

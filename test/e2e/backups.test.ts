@@ -77,7 +77,10 @@ test('docker info warns of volumes without backups, and bad settings enable noth
   assert.match(await failure(m1, 'essaim backup now'), /run "essaim backup enable --to URL"/)
   assert.match(await failure(m1, `essaim backup enable --to ${target} --keep 7`), /invalid retention "7"/)
   assert.match(await failure(m1, `essaim backup enable --to ${target} --schedule often`), /invalid schedule "often"/)
-  assert.match(await failure(m1, 'essaim backup enable --to rest:http://127.0.0.1:1/'), /connection refused; check the URL/)
+  assert.match(
+    await failure(m1, 'essaim backup enable --to rest:http://127.0.0.1:1/'),
+    /connection refused; check the URL/,
+  )
   assert.match(await failure(w1, `essaim backup enable --to ${target}`), /not a swarm manager/)
   assert.equal(existsSync(target), false)
 })

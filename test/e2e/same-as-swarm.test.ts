@@ -151,7 +151,7 @@ for (const kind of Object.keys(CREATIONS) as Kind[])
     assertIntended(differences)
   })
 
-const SURVEY = String.raw`tr '\0' '\n' </proc/1/environ | sort; id; pwd; hostname; grep 192.0.2 /etc/hosts; ulimit -c
+const SURVEY = String.raw`tr '\0' '\n' </proc/1/environ | sort; id; pwd; hostname; grep -m1 192.0.2 /etc/hosts; ulimit -c
 grep ^Cap /proc/1/status; cat /config; touch /tmp/a 2>&1`
 
 /** Returns the id of the service's running task, when the last update is complete, and what its container sees. */
@@ -232,7 +232,9 @@ test(`generated templates are refused as by dockerd, or give the same text (seed
     await create(socket, Env, 1)
     const id = await eventually('the task', async () => (await docker(socket, 'ps', '-qf', 'name=texts')) || false)
     const seen = JSON.parse(await docker(socket, 'inspect', '-f', '{{json .Config.Env}}', id)) as string[]
-    return Object.fromEntries(valid.map((template, index) => [template, seen.find((each) => each.startsWith(`T${index}=`))]))
+    return Object.fromEntries(
+      valid.map((template, index) => [template, seen.find((each) => each.startsWith(`T${index}=`))]),
+    )
   })
   assertIntended([...differences, ...compare('text', theirs, ours)])
 })

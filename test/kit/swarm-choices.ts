@@ -19,20 +19,42 @@ export const TEMPLATES: readonly string[] = [
 
 const words = (text: string): fc.Arbitrary<string> => fc.constantFrom(...text.split(' '))
 const VALUE = fc.oneof(
-  words('.Service.Name .Task.Slot .Service.Labels.tier $.Task.Slot'),
+  fc.constantFrom('.Service.Name', '.Task.Slot', '$.Task.Slot', '(index .Service.Labels "tier")'),
   words('"" "1" "web" "<é&>" `a\\n` 0 1 -2 0x10 true'),
 )
 const FORMAT = words('"%s" "%d" "%v" "%5s|" "%-5s|" "%03d" "%x" "%.2s" "%t" "%%%s" "%s-%s"')
 const FUNCTION = words('and or not eq ne lt ge len index slice print join html js urlquery')
 const { call: CALL } = fc.letrec<Record<'call' | 'operand', string>>((tie) => ({
-  operand: fc.oneof({ maxDepth: 2 }, VALUE, VALUE, tie('call').map((call) => `(${call})`)),
+  operand: fc.oneof(
+    { maxDepth: 2 },
+    VALUE,
+    VALUE,
+    tie('call').map((call) => `(${call})`),
+  ),
   call: fc
-    .tuple(fc.oneof(FUNCTION, FUNCTION, FORMAT.map((format) => `printf ${format}`)), fc.array(tie('operand'), { minLength: 1, maxLength: 2 }))
+    .tuple(
+      fc.oneof(
+        FUNCTION,
+        FUNCTION,
+        FORMAT.map((format) => `printf ${format}`),
+      ),
+      fc.array(tie('operand'), { minLength: 1, maxLength: 2 }),
+    )
     .map(([name, operands]) => [name, ...operands].join(' ')),
 }))
 /** Templates of any kind, many of them wrong. */
 export const ANY_TEMPLATE = fc
-  .tuple(CALL, fc.constantFrom('{{@}}', '{{@}}', 'a {{- @ -}} b', '{{if @}}y{{else}}n{{end}}', '{{with $v := @}}{{$v}}{{.}}{{end}}', '{{@ | print | printf "%q"}}'))
+  .tuple(
+    CALL,
+    fc.constantFrom(
+      '{{@}}',
+      '{{@}}',
+      'a {{- @ -}} b',
+      '{{if @}}y{{else}}n{{end}}',
+      '{{with $v := @}}{{$v}}{{.}}{{end}}',
+      '{{@ | print | printf "%q"}}',
+    ),
+  )
   .map(([call, frame]) => frame.replace('@', () => call))
 
 const WRONG_TEMPLATES = ['{{.Nothing}}', '{{', '{{upper "a"}}', '{{end}}']

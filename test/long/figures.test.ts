@@ -48,7 +48,10 @@ before(async () => {
     echo ready; sleep 999`
   await shell.run(COUNT_DISKS)
   // The first reading of a node is only the base of the next ones.
-  await eventually('a sample', async () => (await get<CurrentUsage>('/metrics/current')).Nodes[0]?.Used.Cpu !== undefined)
+  await eventually(
+    'a sample',
+    async () => (await get<CurrentUsage>('/metrics/current')).Nodes[0]?.Used.Cpu !== undefined,
+  )
   await m1.docker(
     ...['service', 'create', '--detach', '--name', 'load', '--no-healthcheck', '--mount', 'src=data,dst=/data'],
     ...['--publish', '8081-8083:81-83', 'demo:1', 'sh', '-c', script],
@@ -69,7 +72,8 @@ test(`stats shows the bytes that a task has moved, as the kernel counts them (se
     const stats = await shell.run(`${client} stats --no-stream --format '{{.NetIO}} {{.BlockIO}}'`)
     assertNear(parseSizes(stats), AMOUNTS)
     const counted = await shell.run(`docker exec load sh -c 'cd /sys/class/net; cat eth*/statistics/[rt]x_bytes'`)
-    const sum = (column: number) => counted.split('\n').reduce((all, each, at) => all + (at % 2 === column ? Number(each) : 0), 0)
+    const sum = (column: number) =>
+      counted.split('\n').reduce((all, each, at) => all + (at % 2 === column ? Number(each) : 0), 0)
     assertNear(parseSizes(stats), [sum(0), sum(1)], 0.01)
   }
 })
@@ -77,14 +81,18 @@ test(`stats shows the bytes that a task has moved, as the kernel counts them (se
 test("Prometheus gets the same bytes for the task, and the node's traffic of its interface", async () => {
   await eventually('the next sample', async () => {
     const text = await cluster.curl(`http://${m1.address}:9323/metrics/cluster`)
-    const read = (series: string): number => Number(new RegExp(`^essaim_${series}_bytes_total{.*} (.*)`, 'm').exec(text)?.[1])
+    const read = (series: string): number =>
+      Number(new RegExp(`^essaim_${series}_bytes_total{.*} (.*)`, 'm').exec(text)?.[1])
     const names = ['network_receive', 'network_transmit', 'disk_read', 'disk_written']
     const [task = [], node = []] = ['task', 'node'].map((kind) => names.map((name) => read(`${kind}_${name}`)))
     const [{ stats64 }] = JSON.parse(await m1.host.run(['ip', '-s', '-j', 'link', 'show', 'eth0'])) as [
       { stats64: Record<'rx' | 'tx', { bytes: number }> },
     ]
     // The node's disks also serve other programs.
-    assert.ok(AMOUNTS.every((amount, index) => (node[index] ?? 0) >= amount), node.join())
+    assert.ok(
+      AMOUNTS.every((amount, index) => (node[index] ?? 0) >= amount),
+      node.join(),
+    )
     return assertNear(task, AMOUNTS) && assertNear(node, [stats64.rx.bytes, stats64.tx.bytes], 0.02)
   })
 })

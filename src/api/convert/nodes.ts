@@ -42,7 +42,8 @@ function nameOf<T>(names: ReadonlyMap<string, T>, value: T): string {
 export function parseAvailability(text: string | undefined): NodeAvailability {
   if (text === undefined || text === '') return NodeAvailability.ACTIVE
   const availability = AVAILABILITIES.get(text.toLowerCase())
-  if (availability === undefined) throw invalidArgument('bad-availability', `invalid Availability: "${text}"; use active, pause or drain`)
+  if (availability === undefined)
+    throw invalidArgument('bad-availability', `invalid Availability: "${text}"; use active, pause or drain`)
   return availability
 }
 
@@ -51,7 +52,10 @@ export function toNodeSpec(spec: ApiNodeSpec): NodeSpec {
   if (role === undefined) throw invalidArgument('bad-role', `invalid Role: "${spec.Role ?? ''}"; use manager or worker`)
   const availability = AVAILABILITIES.get((spec.Availability ?? '').toLowerCase())
   if (availability === undefined)
-    throw invalidArgument('bad-availability', `invalid Availability: "${spec.Availability ?? ''}"; use active, pause or drain`)
+    throw invalidArgument(
+      'bad-availability',
+      `invalid Availability: "${spec.Availability ?? ''}"; use active, pause or drain`,
+    )
   return NodeSpec.fromPartial({
     annotations: { name: spec.Name ?? '', labels: { ...spec.Labels } },
     desiredRole: role,

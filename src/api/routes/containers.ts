@@ -309,7 +309,11 @@ const CONDITIONS: readonly string[] = ['not-running', 'next-exit', 'removed']
 
 async function wait(ctx: RouteContext, engine: ContainerEngine): Promise<void> {
   const condition = ctx.query.text('condition') || 'not-running'
-  if (!CONDITIONS.includes(condition)) throw invalidArgument('bad-condition', `invalid condition: "${condition}" (allowed: ${CONDITIONS.filter(Boolean).join(', ')})`)
+  if (!CONDITIONS.includes(condition))
+    throw invalidArgument(
+      'bad-condition',
+      `invalid condition: "${condition}" (allowed: ${CONDITIONS.filter(Boolean).join(', ')})`,
+    )
   const outcome = engine.wait(id(ctx), condition as WaitCondition, ctx.signal)
   // `docker run` starts the container when it receives these headers. `engine.wait` is already waiting at this point.
   const out = ctx.stream(200, 'application/json')

@@ -78,7 +78,10 @@ async function update(ctx: RouteContext, deps: ServiceRouteDeps): Promise<void> 
   const rollback = ctx.query.text('rollback') ?? ''
   const toVersion = /^\d{1,15}$/.test(rollback) ? Number(rollback) : undefined
   if (toVersion === undefined && !['', 'none', 'previous'].includes(rollback))
-    throw invalidArgument('bad-parameter', `unrecognized rollback option ${rollback} (allowed: previous, none, a version)`)
+    throw invalidArgument(
+      'bad-parameter',
+      `unrecognized rollback option ${rollback} (allowed: previous, none, a version)`,
+    )
   const reference = ctx.params['id'] ?? ''
   const current = async (): Promise<ServiceSpec | undefined> =>
     (await deps.control.getService({ reference }, ctx.signal)).spec

@@ -91,7 +91,8 @@ async function create(ctx: RouteContext, deps: StatusRouteDeps): Promise<void> {
 async function test(ctx: RouteContext, deps: StatusRouteDeps): Promise<void> {
   const { name = '' } = ctx.params
   const target = (await deps.control.getAlertSettings({}, ctx.signal)).targets.find((each) => each.name === name)
-  if (target === undefined) throw notFound('no-such-alert-target', `alert target ${name} not found; "essaim alert ls" lists them`)
+  if (target === undefined)
+    throw notFound('no-such-alert-target', `alert target ${name} not found; "essaim alert ls" lists them`)
   ctx.json(200, { Error: await (await deps.alerts()).test(target, ctx.signal) } satisfies AlertTestReply)
 }
 

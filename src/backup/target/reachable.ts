@@ -25,7 +25,10 @@ export async function checkReachable(address: TargetAddress): Promise<void> {
     await once(socket, 'connect', { signal: AbortSignal.timeout(CONNECT_MS) })
   } catch (error) {
     const reason = systemErrorCode(error) === 'ABORT_ERR' ? silence : messageOf(error)
-    throw unavailable('backup-target', `${reason}; check the URL of the backup target, and that the manager may reach it`)
+    throw unavailable(
+      'backup-target',
+      `${reason}; check the URL of the backup target, and that the manager may reach it`,
+    )
   } finally {
     socket.destroy()
   }

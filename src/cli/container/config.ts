@@ -161,10 +161,7 @@ function readLabelFile(file: string): readonly string[] {
       .map((line) => line.trimStart())
       .filter((line) => line !== '' && !line.startsWith('#'))
   } catch (error) {
-    throw invalidArgument(
-      'label-file',
-      messageOf(error),
-    )
+    throw invalidArgument('label-file', messageOf(error))
   }
 }
 

@@ -16,9 +16,6 @@ export function securityOption(option: string): string {
   } catch (error) {
     if (error instanceof SyntaxError)
       throw invalidArgument('security-opt', `compacting json for seccomp profile (${file}) failed: ${error.message}`)
-    throw invalidArgument(
-      'security-opt',
-      `opening seccomp profile (${file}) failed: ${messageOf(error)}`,
-    )
+    throw invalidArgument('security-opt', `opening seccomp profile (${file}) failed: ${messageOf(error)}`)
   }
 }

@@ -70,7 +70,10 @@ function withoutPorts(ports: readonly PortConfigObject[], key: string): readonly
       ? `${PublishedPort}:${TargetPort}/${Protocol}`
       : `target=${TargetPort},protocol=${Protocol},mode=${PublishMode}`,
   )
-  throw invalidArgument('port-not-published', `--publish-rm matches no port of the service; write ${forms.join(' or ')}`)
+  throw invalidArgument(
+    'port-not-published',
+    `--publish-rm matches no port of the service; write ${forms.join(' or ')}`,
+  )
 }
 
 /**

@@ -18,10 +18,7 @@ export function readEnvFile(file: string, env: NodeJS.ProcessEnv): readonly stri
   try {
     text = readFileSync(file, 'utf8')
   } catch (error) {
-    throw invalidArgument(
-      'env-file',
-      messageOf(error),
-    )
+    throw invalidArgument('env-file', messageOf(error))
   }
   return parseEnvFile(text, env)
 }

@@ -68,7 +68,9 @@ const CHECKS: readonly Check[] = [
     return nameless === undefined ? undefined : `invalid environment variable: ${nameless} (it has no name)`
   },
   (_, { StopTimeout }) =>
-    StopTimeout !== undefined && StopTimeout < -1 ? `invalid stop timeout: ${StopTimeout}; use seconds, or -1 for no limit` : undefined,
+    StopTimeout !== undefined && StopTimeout < -1
+      ? `invalid stop timeout: ${StopTimeout}; use seconds, or -1 for no limit`
+      : undefined,
   (_, { Hostname }) =>
     Hostname.length > 63 || (Hostname !== '' && !/^[a-zA-Z0-9_.-]+$/.test(Hostname))
       ? `invalid hostname: ${Hostname}; use up to 63 letters, digits, "_", "." and "-"`

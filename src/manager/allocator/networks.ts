@@ -102,7 +102,9 @@ function subnetsFor(
   for (const config of wanted.length === 0 ? [{ subnet: '', range: '', gateway: '', reserved: {} }] : wanted) {
     const subnet = config.subnet === '' ? freeSubnet(view, network, [...taken, ...lingering]) : parseCidr(config.subnet)
     if (subnet === undefined)
-      return config.subnet === '' ? 'no free subnet in the default address pools; remove unused networks, or give this one a --subnet' : `invalid subnet ${config.subnet}`
+      return config.subnet === ''
+        ? 'no free subnet in the default address pools; remove unused networks, or give this one a --subnet'
+        : `invalid subnet ${config.subnet}`
     // A node could not distinguish the addresses of the two networks.
     if (lingering.some((other) => overlaps(subnet, other)))
       return `subnet ${config.subnet} is in use until the tasks of a removed network have stopped`

@@ -51,7 +51,8 @@ export function allocateService(
 ): ServiceOutcome {
   const spec = service.spec?.endpoint
   const ports = choosePorts(spec?.ports ?? [], service.endpoint?.ports ?? [], allocations)
-  if (ports === undefined) return { kind: 'failed', reason: 'no free published port between 30000 and 32767; name another port' }
+  if (ports === undefined)
+    return { kind: 'failed', reason: 'no free published port between 30000 and 32767; name another port' }
   const virtualIps = spec?.mode === ResolutionMode.DNSRR ? [] : chooseVirtualIps(service, view, allocations, isLogin)
   if (typeof virtualIps === 'string') return { kind: 'failed', reason: virtualIps }
   const endpoint: Endpoint = { spec, ports, virtualIps, routed: isRouted(service, view, isLogin) || undefined }

@@ -26,7 +26,10 @@ export function decideIssuance(
       worker: cluster.rootCa?.joinTokens?.worker ?? '',
       manager: cluster.rootCa?.joinTokens?.manager ?? '',
     })
-    if (!role) throw invalidArgument('join-token-refused', 'A valid join token is necessary to join this cluster', { hint: TOKEN_ADVICE })
+    if (!role)
+      throw invalidArgument('join-token-refused', 'A valid join token is necessary to join this cluster', {
+        hint: TOKEN_ADVICE,
+      })
     return { kind: 'join', role }
   }
   if (caller.kind !== 'node')

@@ -232,7 +232,9 @@ function checkLabels(view: WriteView, service: Service): readonly string[] {
 
 function requireIngress(view: ReadView, service: Service): void {
   if (needsIngress(service) && findIngress(view) === undefined) {
-    throw failedPrecondition('no-ingress', 'service needs ingress network, but no ingress network is present', { hint: 'run "docker network create --driver overlay --ingress ingress"' })
+    throw failedPrecondition('no-ingress', 'service needs ingress network, but no ingress network is present', {
+      hint: 'run "docker network create --driver overlay --ingress ingress"',
+    })
   }
 }
 
@@ -247,10 +249,16 @@ function withNewSpec(view: ReadView, service: Service, request: ServiceUpdate, n
     request.registryAuthFrom,
   )
   if (service.spec?.mode?.mode?.$case !== spec.mode?.mode?.$case) {
-    throw notImplemented('mode-change', 'service mode change is not allowed', { facts: { field: 'Mode' }, hint: CREATE_AGAIN })
+    throw notImplemented('mode-change', 'service mode change is not allowed', {
+      facts: { field: 'Mode' },
+      hint: CREATE_AGAIN,
+    })
   }
   if (service.spec?.annotations?.name !== spec.annotations?.name) {
-    throw notImplemented('rename', 'renaming services is not supported', { facts: { field: 'Name' }, hint: CREATE_AGAIN })
+    throw notImplemented('rename', 'renaming services is not supported', {
+      facts: { field: 'Name' },
+      hint: CREATE_AGAIN,
+    })
   }
   // Deploying an unchanged stack again must not replace the spec to which a rollback returns.
   const isSame = isSameService(spec, service.spec)
@@ -274,7 +282,9 @@ function toRollbackStatus({ jobStatus }: Service, nowMs: number): Service['updat
 function rolledBack(view: ReadView, service: Service, nowMs: number): Service {
   const { previousSpec } = service
   if (previousSpec?.task === undefined) {
-    throw failedPrecondition('no-previous-spec', `service ${service.id} does not have a previous spec`, { hint: 'it was not updated since it was created or rolled back; see "essaim service history"' })
+    throw failedPrecondition('no-previous-spec', `service ${service.id} does not have a previous spec`, {
+      hint: 'it was not updated since it was created or rolled back; see "essaim service history"',
+    })
   }
   // Objects that the old spec refers to may no longer exist, or its ports may be in use.
   acceptSpec(view, { ...previousSpec, task: previousSpec.task }, service.id)

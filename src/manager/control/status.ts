@@ -105,7 +105,11 @@ function writeTargets(view: WriteView, targets: readonly AlertTarget[]): void {
 
 function chooseName(targets: readonly AlertTarget[], { name, format }: AlertTarget): string {
   const taken = new Set(targets.map((target) => target.name))
-  if (taken.has(name)) throw alreadyExists('alert-target-exists', `alert target ${name} already exists; remove it, or choose another --name`)
+  if (taken.has(name))
+    throw alreadyExists(
+      'alert-target-exists',
+      `alert target ${name} already exists; remove it, or choose another --name`,
+    )
   let chosen = name || format
   for (let number = 2; taken.has(chosen); number += 1) chosen = `${format}${number}`
   return chosen

@@ -104,7 +104,11 @@ export function toDetails(view: ReadView, volume: Volume): VolumeDetails {
 
 export function removeVolume(view: WriteView, volume: Volume, force: boolean): void {
   const { id, name, hostname } = volume
-  if (volume.operation) throw conflict('volume-busy', `volume ${name} is being moved or replaced; try again when "essaim volume ls" no longer says so`)
+  if (volume.operation)
+    throw conflict(
+      'volume-busy',
+      `volume ${name} is being moved or replaced; try again when "essaim volume ls" no longer says so`,
+    )
   const isReachable = (view.get('node', volume.nodeId)?.status?.state ?? NodeState.DOWN) !== NodeState.DOWN
   if (force && (!isReachable || volume.missing)) {
     forgetVolume(view, volume)

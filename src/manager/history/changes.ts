@@ -72,7 +72,9 @@ function formatValue(path: string, value: unknown): string {
   return path.endsWith('NanoCPUs') ? `${value / 1e9} CPUs` : String(value)
 }
 
-type PortJson = Partial<Record<'Name' | 'HostIP' | 'PublishedPort' | 'TargetPort' | 'Protocol' | 'PublishMode', string | number>>
+type PortJson = Partial<
+  Record<'Name' | 'HostIP' | 'PublishedPort' | 'TargetPort' | 'Protocol' | 'PublishMode', string | number>
+>
 
 /** Formats a port as for `--publish`. In JSON, the second port would be cut off. */
 function formatPort({ Name, HostIP, PublishedPort, TargetPort, Protocol = 'tcp', PublishMode }: PortJson): string {

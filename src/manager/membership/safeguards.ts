@@ -24,14 +24,18 @@ export function demotionRefusal(
   const member = memberOfNode(members, node.id)
   const otherVoters = members.filter((other) => other.voter && other.nodeId !== node.id).length
   if (others.length === 0 || (member?.voter === true && otherVoters === 0)) {
-    return failedPrecondition('last-manager', 'attempting to demote the last manager of the swarm', { hint: 'first make another node a manager with "docker node promote"' })
+    return failedPrecondition('last-manager', 'attempting to demote the last manager of the swarm', {
+      hint: 'first make another node a manager with "docker node promote"',
+    })
   }
   if (member?.voter === true && !removalKeepsQuorum(members, member.raftId)) return quorumLoss()
   return undefined
 }
 
 export function quorumLoss(): EssaimError {
-  return failedPrecondition('quorum-loss', "can't remove member from the raft: this would result in a loss of quorum", { hint: 'too few managers would be reachable; first start or demote those that "docker node ls" shows as unreachable' })
+  return failedPrecondition('quorum-loss', "can't remove member from the raft: this would result in a loss of quorum", {
+    hint: 'too few managers would be reachable; first start or demote those that "docker node ls" shows as unreachable',
+  })
 }
 
 /**

@@ -283,7 +283,9 @@ export function readCounters(cgroups: Cgroups, cgroup: string, pid: number | und
   const version2 = cgroups.version === 2
   const cpu = cgroups.read(version2 ? 'cpu' : 'cpuacct', cgroup, version2 ? 'cpu.stat' : 'cpuacct.usage')
   if (cpu === undefined) return undefined
-  const io = withoutStacked(cgroups.read('blkio', cgroup, version2 ? 'io.stat' : 'blkio.throttle.io_service_bytes_recursive'))
+  const io = withoutStacked(
+    cgroups.read('blkio', cgroup, version2 ? 'io.stat' : 'blkio.throttle.io_service_bytes_recursive'),
+  )
   const interfaces = Object.values((pid === undefined ? undefined : readInterfaces(pid)) ?? {})
   return {
     cpuUs: version2 ? sumMatches(cpu, /^usage_usec (\d+)/gm) : Number(cpu) / NS_PER_US,

@@ -131,7 +131,9 @@ export function openPart(volume: string, subpath: string, flags: number, resolve
       const reason =
         systemErrorCode(cause) === 'ELOOP' ? 'too many levels of symbolic links' : 'no such file or directory'
       throw notFound('no-such-subpath', `cannot access path ${join(volume, subpath)}: ${reason}`, {
- cause, ...(systemErrorCode(cause) === 'ENOENT' && { hint: 'only a writable mount of a volume creates its subpath' }) })
+        cause,
+        ...(systemErrorCode(cause) === 'ENOENT' && { hint: 'only a writable mount of a volume creates its subpath' }),
+      })
     }
   })
 }

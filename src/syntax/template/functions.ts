@@ -147,7 +147,8 @@ function printf(format: unknown, ...values: readonly unknown[]): string {
     if (verb === '') return '%!(NOVERB)'
     if (used >= values.length) return `%!${verb}(MISSING)`
     const value = values[used++]
-    const formatAs = (letter: string) => formatVerb(letter, value, precision === undefined ? undefined : Number(precision))
+    const formatAs = (letter: string) =>
+      formatVerb(letter, value, precision === undefined ? undefined : Number(precision))
     const text = formatAs(verb)
     if (text === undefined) return `%!${verb}(${typeOf(value)}=${pad(formatAs('v') ?? '', flags, Number(width))})`
     const sign = flags.includes('+') && verb !== 'v' && typeof value === 'number' && value >= 0 ? '+' : ''

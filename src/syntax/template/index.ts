@@ -4,7 +4,15 @@
  * A template is parsed once and executed for each object. A caller with hostile templates passes a `budget`, and must
  * not show errors to others: they may quote the template. Errors about a limit have the fact `limit`.
  */
-import { FIXED_ARGUMENTS, formatText, GO_FUNCTIONS, isTruthy, listEntries, sizeOf, type TemplateFunction } from './functions.ts'
+import {
+  FIXED_ARGUMENTS,
+  formatText,
+  GO_FUNCTIONS,
+  isTruthy,
+  listEntries,
+  sizeOf,
+  type TemplateFunction,
+} from './functions.ts'
 import { templateError } from './lexer.ts'
 import { MAX_NESTING, parseTemplate, tooDeep, type Operand, type ParsedTemplate, type Pipeline } from './parser.ts'
 import type { TemplateBlock, TemplateCommand, TemplateNode } from './parser.ts'
@@ -156,8 +164,7 @@ class Execution {
     if (head.is !== 'function' && parameters.length === 0) return callee
     if (typeof callee !== 'function') throw templateError("can't give argument to non-function")
     const most = head.is === 'function' && FIXED_ARGUMENTS.includes(head.name) ? callee.length : MAX_NESTING
-    if (parameters.length < callee.length || parameters.length > most)
-      throw templateError('wrong number of args')
+    if (parameters.length < callee.length || parameters.length > most) throw templateError('wrong number of args')
     if (this.#program.budget !== undefined) {
       // `index` does not read its whole first argument.
       for (const each of callee === GO_FUNCTIONS['index'] ? parameters.slice(1) : parameters) this.#chargeFor(each)

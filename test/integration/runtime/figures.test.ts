@@ -13,7 +13,13 @@ import { systemClock } from '../../../src/base/clock.ts'
 import { createLogger } from '../../../src/base/logger.ts'
 import { diskSpace } from '../../../src/daemon/disk/watch.ts'
 import { readMachine } from '../../../src/history/metrics/machine.ts'
-import { adoptLeftControllers, Cgroups, machineMemory, readCounters, readMemoryUse } from '../../../src/runtime/container/index.ts'
+import {
+  adoptLeftControllers,
+  Cgroups,
+  machineMemory,
+  readCounters,
+  readMemoryUse,
+} from '../../../src/runtime/container/index.ts'
 import { COUNT_DISKS } from '../../kit/disk-counters.ts'
 
 const MIB = 2 ** 20
@@ -102,7 +108,9 @@ test(`the I/O of a cgroup counts once, also through a device on another device (
   const [counters, after] = [readCounters(cgroups, cgroup, undefined), readMachine()]
   assertMib(counters?.writtenBytes, LARGE)
   assertMib(counters?.readBytes, SMALL)
-  assert.ok(after.writtenBytes - before.writtenBytes >= LARGE * MIB && after.readBytes - before.readBytes >= SMALL * MIB)
+  assert.ok(
+    after.writtenBytes - before.writtenBytes >= LARGE * MIB && after.readBytes - before.readBytes >= SMALL * MIB,
+  )
 })
 
 test(`the traffic of a container and of the machine is what ip counts, and a bridge adds nothing (seed ${SEED})`, (t) => {
@@ -110,11 +118,21 @@ test(`the traffic of a container and of the machine is what ip counts, and a bri
   t.after(() => sh('ip link delete eth0; ip link delete br0; ip netns delete figures'))
   sh(`ip netns add figures; ip link add br0 up type bridge; ip link add eth0 master br0 up type veth peer eth1 netns figures
     ip address add 198.18.9.1/24 dev br0; ip -n figures address add 198.18.9.2/24 dev eth1; ip -n figures link set eth1 up`)
-  const inside = spawn('ip', ['netns', 'exec', 'figures', 'socat', '-t60', 'TCP-LISTEN:80,fork', `SYSTEM:cat >/dev/null; head -c ${SMALL}M /dev/zero`])
+  const inside = spawn('ip', [
+    'netns',
+    'exec',
+    'figures',
+    'socat',
+    '-t60',
+    'TCP-LISTEN:80,fork',
+    `SYSTEM:cat >/dev/null; head -c ${SMALL}M /dev/zero`,
+  ])
   t.after(() => inside.kill())
   sh(`head -c ${LARGE}M /dev/zero | socat -t 60 - TCP:198.18.9.2:80,retry=300,interval=0.1 >/dev/null`)
   const [container, machine] = [readCounters(cgroups, cgroup, inside.pid), readMachine()]
-  const [{ stats64 }] = JSON.parse(sh('ip -s -j link show eth0')) as [{ stats64: Record<'rx' | 'tx', { bytes: number }> }]
+  const [{ stats64 }] = JSON.parse(sh('ip -s -j link show eth0')) as [
+    { stats64: Record<'rx' | 'tx', { bytes: number }> },
+  ]
   for (const bytes of [container?.receivedBytes, machine.sentBytes, stats64.tx.bytes]) assertMib(bytes, LARGE)
   for (const bytes of [container?.sentBytes, machine.receivedBytes, stats64.rx.bytes]) assertMib(bytes, SMALL)
   // Neighbour discovery goes on meanwhile.

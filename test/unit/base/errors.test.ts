@@ -15,7 +15,11 @@ test("the system's errors are shown in words, without their codes", async () => 
 
 test('the error for a host with several addresses has a message', async () => {
   const addresses = ['127.0.0.1', '127.0.0.2'].map((address) => ({ address, family: 4 }))
-  const failure = await failureOf({ host: 'two.test', port: 1, lookup: (_host, _options, done) => done(null, addresses) })
+  const failure = await failureOf({
+    host: 'two.test',
+    port: 1,
+    lookup: (_host, _options, done) => done(null, addresses),
+  })
   assert.equal(failure, 'cannot connect to 127.0.0.1:1: connection refused')
 })
 

@@ -26,7 +26,10 @@ test('a container that its policy has restarted is in a loop, until it keeps run
 })
 
 test('a container that ends at once with 0 is in a loop, but not one that works for a while', async () => {
-  for (const [execDuration, expected] of [['0', [[true, false]]], ['60', []]] as const) {
+  for (const [execDuration, expected] of [
+    ['0', [[true, false]]],
+    ['60', []],
+  ] as const) {
     const { note, list } = setUp(3, true, { exitCode: '0', execDuration })
     note('die', 'die', 'die')
     assert.deepEqual(await list(), expected)

@@ -17,7 +17,12 @@ export function validateAnnotations(annotations: Annotations | undefined): void 
   const name = annotations?.name ?? ''
   if (name === '') throw badField('Name', 'meta: name must be provided')
   if (name.length > DNS_NAME_LENGTH) throw badField('Name', 'name must be 63 characters or fewer')
-  if (!DNS_NAME.test(name)) throw badField('Name', 'name must be valid as a DNS name component', 'use letters, digits, "-" and "_", with a letter or digit at both ends')
+  if (!DNS_NAME.test(name))
+    throw badField(
+      'Name',
+      'name must be valid as a DNS name component',
+      'use letters, digits, "-" and "_", with a letter or digit at both ends',
+    )
 }
 
 /** Validates the name of a secret or config. */

@@ -36,7 +36,12 @@ export function validateServiceSpec(
   if (task.runtime.$case !== 'container')
     throw notImplemented('runtime-unknown', 'RuntimeSpec: unimplemented runtime in service spec')
   if (mode?.mode === undefined) throw badField('Mode', 'Unrecognized service mode')
-  if (isJobMode(spec) && spec.update !== undefined) throw badField('UpdateConfig', 'Jobs may not have an update config', 'remove update_config, or the --update-* flags')
+  if (isJobMode(spec) && spec.update !== undefined)
+    throw badField(
+      'UpdateConfig',
+      'Jobs may not have an update config',
+      'remove update_config, or the --update-* flags',
+    )
   // A job never uses its rollback config.
   validateFields(isJobMode(spec) ? { ...spec, rollback: undefined } : spec)
   validateTemplates(spec)
@@ -48,7 +53,11 @@ export function validateServiceSpec(
   if (spec.rebalance && mode.mode.$case !== 'replicated')
     throw badField('Rebalance', 'rebalance can only be used with replicated services')
   if (endpoint?.mode === ResolutionMode.DNSRR && endpoint.ports.some((port) => port.mode === PublishMode.INGRESS))
-    throw badField('EndpointSpec.Mode', "EndpointSpec: port published with ingress mode can't be used with dnsrr mode", 'publish it with mode=host, or use the endpoint mode vip')
+    throw badField(
+      'EndpointSpec.Mode',
+      "EndpointSpec: port published with ingress mode can't be used with dnsrr mode",
+      'publish it with mode=host, or use the endpoint mode vip',
+    )
 }
 
 function validateMemory({ limits, reservations, swapBytes }: ResourceRequirements): void {
@@ -61,7 +70,11 @@ function validateMemory({ limits, reservations, swapBytes }: ResourceRequirement
     )
   }
   if (limit === 0 && swapBytes !== undefined)
-    throw badField('TaskTemplate.Resources.SwapBytes', 'memory swap provided, but no memory-limit was set', 'add --limit-memory')
+    throw badField(
+      'TaskTemplate.Resources.SwapBytes',
+      'memory swap provided, but no memory-limit was set',
+      'add --limit-memory',
+    )
 }
 
 function validatePlacement({ constraints, strategy }: Placement): void {

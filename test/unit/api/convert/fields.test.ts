@@ -188,8 +188,16 @@ const BAD: readonly [string, Record<string, unknown>, string][] = [
     'unsupported runtime: "plugin"',
   ],
   ['no container', { TaskTemplate: {} }, 'mismatched Runtime and *Spec fields'],
-  ['a resolution mode that is none', { EndpointSpec: { Mode: 'x' } }, 'invalid resolution mode: "x" (allowed: vip, dnsrr)'],
-  ['a failure action that is none', { UpdateConfig: { FailureAction: 'x' } }, 'unrecognized update failure action x (allowed: pause, continue, rollback)'],
+  [
+    'a resolution mode that is none',
+    { EndpointSpec: { Mode: 'x' } },
+    'invalid resolution mode: "x" (allowed: vip, dnsrr)',
+  ],
+  [
+    'a failure action that is none',
+    { UpdateConfig: { FailureAction: 'x' } },
+    'unrecognized update failure action x (allowed: pause, continue, rollback)',
+  ],
   [
     'a config without target',
     { TaskTemplate: { ContainerSpec: { Image: 'x', Configs: [{ ConfigID: 'i' }] } } },

@@ -134,11 +134,17 @@ test('tasks report an exhausted pool, and continue when a network is removed', a
   await network(cluster, 'c')
   await network(cluster, 'd')
   const full = await network(cluster, 'e')
-  assert.equal(full.allocationError, 'no free subnet in the default address pools; remove unused networks, or give this one a --subnet')
+  assert.equal(
+    full.allocationError,
+    'no free subnet in the default address pools; remove unused networks, or give this one a --subnet',
+  )
   const of = await service(cluster, 'web', onNetworks('e'))
   const waiting = await task(cluster, of)
   assert.equal(waiting.status?.state, TaskState.NEW)
-  assert.equal(waiting.status.error, 'network e cannot be used: no free subnet in the default address pools; remove unused networks, or give this one a --subnet')
+  assert.equal(
+    waiting.status.error,
+    'network e cannot be used: no free subnet in the default address pools; remove unused networks, or give this one a --subnet',
+  )
   await cluster.control.removeNetwork({ reference: 'c', force: false }, call)
   await cluster.settle()
   assert.equal(current(cluster, waiting.id)?.status?.state, TaskState.ASSIGNED)
@@ -164,7 +170,10 @@ test('the subnet and VNI of a removed network are not reused until its tasks hav
   )
   assert.equal(new Set([removed, second, third].map(({ vni }) => vni)).size, 3)
   const waiting = await network(cluster, 'last')
-  assert.equal(waiting.allocationError, 'no free subnet in the default address pools; remove unused networks, or give this one a --subnet')
+  assert.equal(
+    waiting.allocationError,
+    'no free subnet in the default address pools; remove unused networks, or give this one a --subnet',
+  )
   // Simulate a new leader.
   await cluster.allocator.stop()
   await cluster.allocator.start()

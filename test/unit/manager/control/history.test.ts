@@ -109,8 +109,10 @@ test('a service with a very large spec can still be updated, and keeps fewer ver
 })
 
 test('changed ports are shown as they are published', () => {
-  const withPorts = (...numbers: number[]) => 
-    ServiceSpec.fromPartial({ endpoint: { ports: numbers.map((publishedPort) => ({ publishedPort, targetPort: 80 })) } })
+  const withPorts = (...numbers: number[]) =>
+    ServiceSpec.fromPartial({
+      endpoint: { ports: numbers.map((publishedPort) => ({ publishedPort, targetPort: 80 })) },
+    })
   assert.deepEqual(listChanges(withPorts(81, 82), withPorts(81)), [
     { Field: 'EndpointSpec.Ports', Action: 'changed', Old: '81:80/tcp, 82:80/tcp', New: '81:80/tcp' },
   ])
