@@ -9,8 +9,8 @@ import type { ImageParts } from './parts.ts'
 
 /** A node that answers later is left out. Its tasks fetch the image themselves. */
 const FIND_TIMEOUT_MS = 5_000
-/** Half of what one node serves at once. */
-const FETCHES_AT_ONCE = 8
+/** The nodes pass the layers on to each other, so this limits only the leader's open calls. */
+const FETCHES_AT_ONCE = 32
 /** A release waits so long for copies that it can do without. One node that hangs would otherwise fail every release. */
 const SPARE_COPIES_MS = 120_000
 

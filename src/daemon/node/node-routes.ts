@@ -102,12 +102,14 @@ export function createBlobSources(
   return (nodeIds, ticket) =>
     nodeIds.map((nodeId) => {
       const name = `node ${nodeId}`
-      // The suffix keeps an id of digits from being read as an IP address.
       return ticket === ''
         ? { name, open: noTicket }
-        : httpPeer({ name, origin: `https://${nodeId}.node`, ticket, dispatcher })
+        : httpPeer({ name, origin: originOf(nodeId), originOf, ticket, dispatcher })
     })
 }
+
+/** The suffix keeps an id of digits from being read as an IP address. */
+const originOf = (nodeId: string): string => `https://${nodeId}.node`
 
 async function createAgent(peers: Pick<HttpPeers, 'connectHttp'>, clock: Clock): Promise<Dispatcher> {
   // Loaded at first use, because it takes 6 MB and a node that has all its images never needs it.

@@ -14,6 +14,7 @@ import { digestHex, sha256Digest } from '../layers/chain.ts'
 import { syncFolder } from '../../base/durable-file.ts'
 import { countMoved } from '../../base/streams.ts'
 import { FileWriter, startWriteback } from '../tree/index.ts'
+import type { ContentBlob } from './contract.ts'
 import { isDigest } from './reference.ts'
 
 /** Maximum size of manifests and configs, which are read into memory. Larger ones are refused, as in Docker. */
@@ -27,6 +28,7 @@ export class ContentStore {
   readonly #blobs: string
   readonly #ingest: string
   readonly #pins = new Map<string, number>()
+  readonly #offers = new Map<string, ContentBlob>()
   #serial = 0
 
   constructor(dataRoot: string) {
@@ -132,6 +134,18 @@ export class ContentStore {
     return new Ingest(path, await open(path, 'wx+', 0o640), (digest) => this.path(digest))
   }
 
+  /** Lets `offered` return a blob while it arrives for the image with this target digest, until the result is disposed. */
+  offer(target: string, { digest, size }: { digest: string; size: number }, ingest: Ingest): Disposable {
+    const key = `${target} ${digest}`
+    const blob = { size, open: (start = 0) => ingest.follow(undefined, start) }
+    this.#offers.set(key, blob)
+    return { [Symbol.dispose]: () => void (this.#offers.get(key) === blob && this.#offers.delete(key)) }
+  }
+
+  offered(target: string, digest: string): ContentBlob | undefined {
+    return this.#offers.get(`${target} ${digest}`)
+  }
+
   /** Makes the names of finished blobs durable. Call it before a record refers to them. */
   async sync(): Promise<void> {
     await syncFolder(this.#blobs)
@@ -215,19 +229,18 @@ export class Ingest {
   }
 
   /**
-   * Reads the blob from its start while it is still received. A slow reader does not delay the writer. The stream ends
+   * Reads the blob from byte `start` while it is still received. A slow reader does not delay the writer. The stream ends
    * only when the blob is verified, and fails with canceled `blob-aborted` otherwise.
    *
    * @param onBytes called with the length of each chunk
    */
-  follow(onBytes: (count: number) => void = () => undefined): Readable {
-    return Readable.from(counted(this.#chunks(), onBytes), { objectMode: false })
+  follow(onBytes: (count: number) => void = () => undefined, start = 0): Readable {
+    return Readable.from(counted(this.#chunks(start), onBytes), { objectMode: false })
   }
 
-  async *#chunks(): AsyncGenerator<Buffer> {
-    let start = 0
+  async *#chunks(start: number): AsyncGenerator<Buffer> {
     while (!this.#closed) {
-      if (start === this.#written) {
+      if (start >= this.#written) {
         await this.#progress.promise
         continue
       }

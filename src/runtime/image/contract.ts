@@ -276,6 +276,11 @@ export interface ImageService {
    */
   contentBlob(digest: string): ContentBlob
   /**
+   * Returns a layer that a running fetch of this image downloads, or has downloaded. Its bytes may not be verified yet.
+   * Never returns a layer that this node had before, because a manifest can name any digest.
+   */
+  arrivingBlob(targetDigest: string, digest: string): ContentBlob | undefined
+  /**
    * Reads a blob and checks its digest. Deletes a damaged blob and pulls it again from the registry in the background.
    *
    * @returns false when the blob was damaged

@@ -375,6 +375,10 @@ export class Images implements ImageService {
     return { size, open: (start = 0) => this.#store.content.open(digest, start) }
   }
 
+  arrivingBlob(targetDigest: string, digest: string): ContentBlob | undefined {
+    return this.#store.content.offered(targetDigest, digest)
+  }
+
   check(signal: AbortSignal): Promise<ImagesCheckReport> {
     return checkLayers(
       { store: this.#store, blobs: this.#repair, usersOf: this.#usersOf, logger: this.#logger },

@@ -59,6 +59,8 @@ interface LayerFetch {
   readonly parent: string
   readonly diffId: string
   readonly unpacks: LimitFunction
+  /** Ends when the image is stored, or has failed. */
+  readonly offers: DisposableStack
   readonly signal: AbortSignal
 }
 
@@ -83,6 +85,7 @@ export class ImageFetcher {
   async fetch(request: FetchRequest): Promise<StoredImage> {
     const lease = this.#store.lease()
     const search = new AbortController()
+    using offers = new DisposableStack()
     try {
       const { target, manifest } = await this.#manifests(request, lease)
       const { config, layers } = readManifest(JSON.parse(manifest.content.toString('utf8')), manifest.mediaType)
@@ -91,7 +94,7 @@ export class ImageFetcher {
       const document = await this.#config(request, config, lease)
       if (layers.length !== document.rootfs.diff_ids.length)
         throw invalidArgument('bad-manifest', "layers from manifest don't match image configuration")
-      await this.#layers(request, layers, document, lease)
+      await this.#layers(request, layers, document, { lease, offers })
       const plain = { ...located, layers: await describeLayers(this.#store, layers) }
       const form = await this.#withOrigin(request, plain, lease)
       const signature = await this.#storeSignature(found, search, lease)
@@ -215,7 +218,7 @@ export class ImageFetcher {
     request: FetchRequest,
     layers: readonly OciDescriptor[],
     document: ImageDocument,
-    lease: Lease,
+    { lease, offers }: { readonly lease: Lease; readonly offers: DisposableStack },
   ): Promise<void> {
     const chains = computeChains(document.rootfs.diff_ids)
     for (const chainId of chains) lease.chain(chainId)
@@ -223,7 +226,7 @@ export class ImageFetcher {
     const unpacks = pLimit(UNPACKS_AT_ONCE)
     await allOrNone(layers.entries(), request.context.signal, ([index, blob], signal) => {
       const [parent = '', diffId = ''] = [chains[index - 1], document.rootfs.diff_ids[index]]
-      return this.#layer({ request, blob, parent, diffId, unpacks, signal })
+      return this.#layer({ request, blob, parent, diffId, unpacks, offers, signal })
     })
   }
 
@@ -280,7 +283,10 @@ export class ImageFetcher {
           meter: this.#meter(layer, 'Downloading'),
           clock,
           signal,
-          onStart,
+          onStart: (ingest) => {
+            layer.offers.use(content.offer(request.target.digest, blob, ingest))
+            onStart(ingest)
+          },
           onRetry: (seconds) => reportStatus(layer, `Retrying in ${seconds} second${seconds === 1 ? '' : 's'}`),
           onVerifying: () => reportStatus(layer, 'Verifying Checksum'),
         })

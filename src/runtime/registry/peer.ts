@@ -5,6 +5,9 @@
  * target). The server sends only blobs that belong to this target. It supports ranges, so that an interrupted transfer
  * can resume, even at another node. With the header `essaim-verify`, the server first checks the blob and answers 410
  * when it was damaged.
+ *
+ * With the header `essaim-passes-on`, the caller offers to pass the layer on while it arrives, and accepts a referral to
+ * a node that has made the same offer: the status 307 with the header `essaim-node` (`receivers.ts`).
  */
 import type { IncomingHttpHeaders } from 'node:http'
 import type { Readable, Writable } from 'node:stream'
@@ -25,11 +28,16 @@ import type { Logger } from '../../base/logger.ts'
 import type { ContentBlob, ImageService } from '../image/contract.ts'
 import { isDigest } from '../image/reference.ts'
 import { networkError } from './registry-error.ts'
-import type { BlobSource } from './peer-contract.ts'
+import type { BlobRequest, BlobSource, OpenedBlob } from './peer-contract.ts'
+import { Receivers } from './receivers.ts'
 
 export const PEER_PATH = '/v1/blobs/'
 const TICKET_SCHEME = 'Essaim-Ticket '
 const VERIFY_HEADER = 'essaim-verify'
+const PASSES_ON_HEADER = 'essaim-passes-on'
+const NODE_HEADER = 'essaim-node'
+/** The depth of a tree of 65,000 nodes. A further referral counts as a failure. */
+const MOST_REFERRALS = 16
 
 /**
  * Maximum number of concurrent transfers. This fills a network link without slowing down the containers' disk access
@@ -58,7 +66,7 @@ export interface Permit {
 }
 
 export interface PeerServerOptions {
-  readonly images: Pick<ImageService, 'contentBlob' | 'blobsUnder' | 'verifyBlob'>
+  readonly images: Pick<ImageService, 'contentBlob' | 'arrivingBlob' | 'blobsUnder' | 'verifyBlob'>
   /**
    * Returns the node and the target digest that a ticket is valid for. `request` is the server's own request object,
    * whose connection identifies the caller.
@@ -75,14 +83,24 @@ export interface PeerServerOptions {
 export function serveBlobs(options: PeerServerOptions): (request: PeerRequest, response: PeerResponse) => void {
   /** The receiver of each running transfer. */
   const receivers: string[] = []
+  const ofLayers = new Receivers()
   const answer = async (request: PeerRequest, response: PeerResponse): Promise<void> => {
-    const { nodeId, digest } = await permitted(options, request)
+    const { nodeId, targetDigest, digest, arriving } = await permitted(options, request)
+    const other =
+      request.headers[PASSES_ON_HEADER] &&
+      ofLayers.refer(`${targetDigest} ${digest}`, nodeId, options.clock.monotonicMs())
+    if (other) {
+      response.writeHead(307, { [NODE_HEADER]: other, 'content-length': 0 })
+      response.end()
+      return
+    }
     const ofNode = receivers.filter((each) => each === nodeId).length
     if (receivers.length >= MOST_TRANSFERS || ofNode >= MOST_TRANSFERS_PER_NODE)
       throw resourceExhausted('peer-busy', 'too many transfers', { facts: { status: 503 } })
     receivers.push(nodeId)
     try {
-      await sendBlob(options, digest, request, response)
+      const blob = arriving ?? (await wholeBlob(options, digest, request.headers[VERIFY_HEADER] !== undefined))
+      await sendBlob(blob, request, response, options.clock)
     } finally {
       receivers.splice(receivers.indexOf(nodeId), 1)
     }
@@ -99,25 +117,21 @@ export function serveBlobs(options: PeerServerOptions): (request: PeerRequest, r
 async function permitted(
   options: PeerServerOptions,
   request: PeerRequest,
-): Promise<{ readonly nodeId: string; readonly digest: string }> {
+): Promise<Permit & { readonly digest: string; readonly arriving?: ContentBlob }> {
   const path = request.url ?? ''
   const digest = path.startsWith(PEER_PATH) ? path.slice(PEER_PATH.length) : ''
   if (request.method !== 'GET' || !isDigest(digest)) throw notFound('no-such-blob', 'no such blob')
   const authorization = request.headers.authorization ?? ''
   if (!authorization.startsWith(TICKET_SCHEME)) throw permissionDenied('no-ticket', 'a ticket is needed')
   const { nodeId, targetDigest } = await options.authorise(authorization.slice(TICKET_SCHEME.length), request)
+  if (options.images.blobsUnder(targetDigest).includes(digest)) return { nodeId, targetDigest, digest }
+  const arriving = options.images.arrivingBlob(targetDigest, digest)
   // The answer is the same as for a missing blob, so that a ticket reveals nothing about other images.
-  if (!options.images.blobsUnder(targetDigest).includes(digest)) throw notFound('no-such-blob', 'no such blob')
-  return { nodeId, digest }
+  if (arriving === undefined) throw notFound('no-such-blob', 'no such blob')
+  return { nodeId, targetDigest, digest, arriving }
 }
 
-async function sendBlob(
-  options: PeerServerOptions,
-  digest: string,
-  request: PeerRequest,
-  response: PeerResponse,
-): Promise<void> {
-  const blob = await wholeBlob(options, digest, request.headers[VERIFY_HEADER] !== undefined)
+async function sendBlob(blob: ContentBlob, request: PeerRequest, response: PeerResponse, clock: Clock): Promise<void> {
   const start = Number(/^bytes=(\d{1,15})-$/.exec(request.headers.range ?? '')?.[1] ?? 0)
   if (start > 0 && start >= blob.size) {
     response.writeHead(416, { 'content-range': `bytes */${blob.size}` })
@@ -127,7 +141,7 @@ async function sendBlob(
   const headers = { 'content-type': 'application/octet-stream', 'content-length': blob.size - start }
   if (start === 0) response.writeHead(200, headers)
   else response.writeHead(206, { ...headers, 'content-range': `bytes ${start}-${blob.size - 1}/${blob.size}` })
-  await pipeUnlessStalled(blob.open(start), response, options.clock)
+  await pipeUnlessStalled(blob.open(start), response, clock)
 }
 
 async function pipeUnlessStalled(source: Readable, response: PeerResponse, clock: Clock): Promise<void> {
@@ -186,6 +200,8 @@ export interface HttpPeerOptions {
   readonly ticket: string
   /** Returns a dispatcher that uses this node's certificate and trusts only the cluster's root CA. */
   dispatcher(): Promise<Dispatcher>
+  /** Returns the address of a node to which this one refers. Without it, no referral is accepted. */
+  readonly originOf?: (nodeId: string) => string
 }
 
 /** Returns another node as a source of blobs over HTTP. */
@@ -199,12 +215,16 @@ export function httpPeer(options: HttpPeerOptions): BlobSource {
 async function openFromPeer(
   options: HttpPeerOptions,
   digest: string,
-  { start, signal, verify }: Parameters<BlobSource['open']>[1],
-): Promise<{ readonly body: Readable; readonly size: number }> {
+  request: BlobRequest,
+  referrals = 0,
+): Promise<OpenedBlob> {
+  const { start, signal, verify } = request
+  const originOf = request.passesOn === true ? options.originOf : undefined
   const path = `${PEER_PATH}${digest}`
   const headers: Record<string, string> = { authorization: `${TICKET_SCHEME}${options.ticket}` }
   if (start > 0) headers['range'] = `bytes=${start}-`
   if (verify === true) headers[VERIFY_HEADER] = '1'
+  if (originOf) headers[PASSES_ON_HEADER] = '1'
   let answer: Dispatcher.ResponseData
   const dispatcher = await options.dispatcher()
   try {
@@ -220,8 +240,15 @@ async function openFromPeer(
     throw networkError('GET', `${options.origin}${path}`, error)
   }
   if (answer.statusCode === (start > 0 ? 206 : 200))
-    return { body: answer.body, size: start + Number(answer.headers['content-length'] ?? 0) }
+    return { body: answer.body, size: start + Number(answer.headers['content-length'] ?? 0), isPassedOn: referrals > 0 }
   await answer.body.dump()
+  const nodeId = String(answer.headers[NODE_HEADER] ?? '')
+  if (originOf && answer.statusCode === 307 && /^[a-z\d]{1,63}$/.test(nodeId) && referrals < MOST_REFERRALS) {
+    const other = { ...options, name: `node ${nodeId}`, origin: originOf(nodeId) }
+    return await openFromPeer(other, digest, request, referrals + 1).catch((cause: unknown) => {
+      throw unavailable('referral-failed', messageOf(cause), { cause })
+    })
+  }
   throw peerRefusal(options.name, digest, answer.statusCode)
 }
 

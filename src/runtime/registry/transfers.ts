@@ -32,7 +32,7 @@ import { resolveEndpoints, type RegistryOptions } from './endpoints.ts'
 import { ImageFetcher, type ImageSource } from './fetch-image.ts'
 import { fetchSignature, type FetchedSignature } from './fetch-signature.ts'
 import type { BlobSource } from './peer-contract.ts'
-import { damageAt, peerManifest, peerSource } from './peer-source.ts'
+import { damageAt, peerManifest, PeerSource } from './peer-source.ts'
 import { pushHeadline, pushTag } from './push.ts'
 import { pullError } from './registry-error.ts'
 
@@ -160,13 +160,10 @@ export class RegistryTransfers implements ImageTransfers {
     for (const peer of sources) {
       try {
         const target = await peerManifest(peer, digest, context.signal)
-        return await this.#fetcher.fetch({
-          target,
-          platform,
-          source: peerSource(peer, context.signal),
-          context,
-          names: namesFor(reference, digest),
-        })
+        const parts = { clock: this.#store.clock, logger: this.#logger, signal: context.signal }
+        return await new PeerSource(peer, parts).use((source) =>
+          this.#fetcher.fetch({ target, platform, source, context, names: namesFor(reference, digest) }),
+        )
       } catch (error) {
         context.signal?.throwIfAborted()
         // The node has the image, but this node has no room for it. Another source would not help.

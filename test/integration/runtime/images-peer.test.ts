@@ -3,9 +3,10 @@ import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync, mkdirSync, readFileSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
-import { createServer } from 'node:http'
+import { createServer, type RequestListener } from 'node:http'
 import { createServer as createServer2 } from 'node:http2'
 import { join } from 'node:path'
+import { Readable } from 'node:stream'
 import { after, before, describe, test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
 import { Agent } from 'undici'
@@ -52,9 +53,13 @@ describe('images from another node', () => {
       logger: silentLogger,
       authorise: (ticket) =>
         ticket.startsWith('good:')
-          ? Promise.resolve({ nodeId: 'taker', targetDigest: ticket.slice(5) })
+          ? Promise.resolve({ nodeId: ticket.split(' ')[1] ?? 'taker', targetDigest: ticket.slice(5, 76) })
           : Promise.reject(permissionDenied('bad-ticket', 'no')),
     })
+    return await listen(listener)
+  }
+
+  async function listen(listener: RequestListener): Promise<string> {
     const server = createServer(listener)
     server.listen(0, '127.0.0.1')
     await once(server, 'listening')
@@ -115,7 +120,6 @@ describe('images from another node', () => {
         const { body, size } = await honest.open(digest, options)
         const content = Buffer.concat((await body.toArray()) as Buffer[])
         if (content.length > 10_000) content[5_000] = (content[5_000] ?? 0) ^ 1
-        const { Readable } = await import('node:stream')
         return { body: Readable.from([content], { objectMode: false }), size }
       },
     }
@@ -123,6 +127,72 @@ describe('images from another node', () => {
     const image = await taker.images.ensure(`demo/web@${target}`, { policy: 'missing', peers: () => [lying, honest] })
     assert.equal(image.id, imageId)
   })
+
+  const largestBlob = (): string =>
+    giver.images.blobsUnder(target).find((digest) => giver.images.contentBlob(digest).size > 1e5)!
+
+  /** Returns a new server of the giver, as `nodeId` sees it. It has already begun to send the layer to `first` and `second`. */
+  async function referringPeer(nodeId: string, firstOrigin: string): Promise<BlobSource> {
+    const from = await serve(giver)
+    const as = (id: string): BlobSource =>
+      httpPeer({
+        name: 'giver',
+        origin: from,
+        originOf: () => firstOrigin,
+        ticket: `good:${target} ${id}`,
+        dispatcher: async () => dispatcher,
+      })
+    for (const id of ['first', 'second'])
+      await (await as(id).open(largestBlob(), { start: 0, passesOn: true })).body.toArray()
+    return as(nodeId)
+  }
+
+  test('a node passes a layer on while it arrives, but only to holders of a ticket for that image', async () => {
+    const [layer, honest] = [largestBlob(), peer(`good:${target}`)]
+    const [hasAsked, mayContinue] = [Promise.withResolvers<undefined>(), Promise.withResolvers<undefined>()]
+    const paused: BlobSource = {
+      name: 'paused',
+      async open(digest, request) {
+        if (digest === layer) await (hasAsked.resolve(undefined), mayContinue.promise)
+        return honest.open(digest, request)
+      },
+    }
+    const first = await openStore(place, 'first')
+    const fetching = first.images.ensure(`demo/web@${target}`, { policy: 'missing', peers: () => [paused] })
+    await hasAsked.promise
+    const firstOrigin = await serve(first)
+    await assert.rejects(peer(`good:${secret}`, firstOrigin).open(layer, { start: 0 }), /does not have/)
+    await assert.rejects(peer(`good:${target}`, firstOrigin).open(target, { start: 0 }), /does not have/)
+    const arriving = first.images.arrivingBlob(target, layer)?.open(10).toArray()
+    const opening = (await referringPeer('third', firstOrigin)).open(layer, { start: 0, passesOn: true })
+    mayContinue.resolve(undefined)
+    const { body, isPassedOn } = await opening
+    const whole = readFileSync(join(giver.dataRoot, 'content/sha256', layer.slice('sha256:'.length)))
+    assert.ok(isPassedOn)
+    assert.ok(Buffer.concat(await body.toArray()).equals(whole))
+    assert.ok(Buffer.concat((await arriving) ?? []).equals(whole.subarray(10)))
+    await fetching
+    assert.equal(first.images.arrivingBlob(target, layer), undefined)
+  })
+
+  const HOSTILE: Record<string, (size: number) => RequestListener> = {
+    'sends other bytes': (size) => (_, response) => response.writeHead(200, { 'content-length': size }).end(Buffer.alloc(size)),
+    'sends another length': () => (_, response) => response.writeHead(200, { 'content-length': 1 }).end('x'),
+    'breaks off': (size) => (_, response) =>
+      response.writeHead(200, { 'content-length': size }).write('x', () => response.destroy()),
+    refuses: () => (_, response) => response.writeHead(403).end(),
+    'refers in a circle': () => (_, response) => response.writeHead(307, { 'essaim-node': 'first' }).end(),
+  }
+  for (const [index, [what, createListener]] of Object.entries(HOSTILE).entries())
+    test(`a node that should pass a layer on ${what}: the layer comes from the node that has the image`, async () => {
+      let requests = 0
+      const listener = createListener(giver.images.contentBlob(largestBlob()).size)
+      const source = await referringPeer('third', await listen((...asked) => (requests++, listener(...asked))))
+      const taker = await openStore(place, `misled${index}`)
+      const image = await taker.images.ensure(`127.0.0.1:1/web@${target}`, { policy: 'missing', peers: () => [source] })
+      assert.equal(image.id, imageId)
+      assert.ok(requests > 0)
+    })
 
   test('a node whose copy is damaged reports it, and repairs it from the registry', async () => {
     const registry = await startRegistry(place)

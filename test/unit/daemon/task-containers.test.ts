@@ -28,6 +28,7 @@ const BLOB = Buffer.from('a layer')
 /** One image of one blob. */
 const images = {
   blobsUnder: () => [DIGEST],
+  arrivingBlob: () => undefined,
   contentBlob: () => ({ size: BLOB.length, open: () => Readable.from([BLOB]) }),
 } as unknown as ImageService
 

@@ -54,6 +54,7 @@ before(async () => {
     peers: target,
     images: {
       blobsUnder: () => [DIGEST],
+      arrivingBlob: () => undefined,
       verifyBlob: async () => true,
       contentBlob: () => {
         throw notFound('no-such-blob', '')
