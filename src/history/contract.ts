@@ -47,8 +47,12 @@ export interface RecordAnswer {
 }
 
 export interface HistoryStore {
-  /** Stores a record soon. Never throws. Does nothing unless this node is a manager. */
-  add(record: NewRecord): void
+  /**
+   * Stores a record soon. Never throws. Does nothing unless this node is a manager.
+   *
+   * @param options with `mayWait`, it is written and copied up to a minute later, together with others
+   */
+  add(record: NewRecord, options?: { readonly mayWait: boolean }): void
   /**
    * Returns the matching records. They include all that were added on this node.
    *

@@ -47,7 +47,9 @@ export class HistoryWriter {
     const store = (Logs: readonly string[]): void => {
       const data: Stored = { ...event, Count: count, ...(Logs.length > 0 && { Logs }) }
       const kind = isFirst ? KINDS.first : KINDS.repeated
-      historyStore.add({ kind, subject: toSubject(event), stack: Stack, user: User, atMs, data })
+      // Each write changes eight pages of the file, and a crash loop only raises a count.
+      const mayWait = !isFirst && RECURRING.includes(Kind)
+      historyStore.add({ kind, subject: toSubject(event), stack: Stack, user: User, atMs, data }, { mayWait })
     }
     const wantsLogs = isFirst && event.Level !== 'info' && (Kind === 'failure' || Kind === 'exit')
     if (!wantsLogs || Task === undefined || this.#reading.size >= MAX_LOG_READS) store([])

@@ -31,6 +31,8 @@ const DEFAULT_KEEP_MS = 30 * 24 * 3_600_000
 const DEFAULT_MAX_BYTES = 100_000_000
 const DEFAULT_PERIOD_MS = 10_000
 const IDLE_CHECK_MS = 8_000
+/** With the period of the rounds, a record that may wait is written within a minute. */
+const WAIT_MS = 50_000
 const MAX_REMEMBERED = 20
 const EXPIRY_PERIOD_MS = 3_600_000
 /** For each kind, so that a flood of refusals cannot push out a change. Further records are lost until these are written. */
@@ -49,6 +51,8 @@ export class ManagerHistoryStore implements HistoryStore {
   readonly #remembered = new Map<string, unknown>()
   readonly #saves = new SerialQueue()
   #database: DatabaseThread<HistoryDatabase, HistorySettings> | undefined
+  /** When the unsaved records must be written. */
+  #dueMs = Infinity
   #nextExpiryMs = 0
   #nextIdleCheckMs = 0
   #lostRecords = 0
@@ -94,7 +98,7 @@ export class ManagerHistoryStore implements HistoryStore {
     ]
   }
 
-  add(record: NewRecord): void {
+  add(record: NewRecord, { mayWait = false } = {}): void {
     const { clock, manager } = this.#components
     if (manager() === undefined) return
     const full = { stack: '', user: '', atMs: clock.wallMs(), keepMs: DEFAULT_KEEP_MS, ...record }
@@ -103,7 +107,9 @@ export class ManagerHistoryStore implements HistoryStore {
       this.#lostRecords += 1
       this.#lastLossMs = clock.monotonicMs()
     } else this.#unsaved.push({ ...full, data: full.data ?? null })
-    this.#saving.kick()
+    const waits = mayWait && waiting < MAX_UNSAVED_RECORDS / 10
+    this.#dueMs = Math.min(this.#dueMs, clock.monotonicMs() + (waits ? WAIT_MS : 0))
+    if (!waits) this.#saving.kick()
   }
 
   async query(query: RecordQuery): Promise<RecordAnswer> {
@@ -154,6 +160,7 @@ export class ManagerHistoryStore implements HistoryStore {
         .call('add', records)
         .finally(() => this.#remembered.clear())
       this.#unsaved.splice(0, records.length)
+      if (this.#unsaved.length === 0) this.#dueMs = Infinity
     }
     return this.#saves.run(save)
   }
@@ -162,7 +169,7 @@ export class ManagerHistoryStore implements HistoryStore {
     const { clock, peers, manager } = this.#components
     const path = this.#path()
     if (path === undefined) this.#unsaved.length = 0
-    await this.#save()
+    if (clock.monotonicMs() >= this.#dueMs) await this.#save()
     const isUsed = path !== undefined && existsSync(path)
     this.#copyTo(isUsed ? peers.managers().filter((nodeId) => nodeId !== manager()?.nodeId) : [])
     if (path === undefined) await this.#database?.stop()

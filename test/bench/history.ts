@@ -5,11 +5,12 @@
  *   before it is measured. The peer is the previous build, which has no history, so the difference is the cost.
  * - `metrics`: a node gets the files of 30 days with busy tasks, and answers through its API.
  * - `logs`: see kit/log-search.ts.
+ * - `crashes`: see kit/crash-loop.ts. It has a peer only with `--previous`.
  *
- *     npm run bench -- history [--json] [--only cost,metrics,logs] [--tasks 100] [--seconds 120] [--log-mb 1000] [--previous FOLDER]
+ *     npm run bench -- history [--json] [--only cost,metrics,logs,crashes] [--tasks 100] [--seconds 120] [--log-mb 1000] [--previous FOLDER]
  */
 import assert from 'node:assert/strict'
-import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs'
+import { existsSync, readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
@@ -19,14 +20,15 @@ import { NODE, toAmounts, type Sample } from '../../src/history/metrics/samples.
 import { DAY_MS, MINUTE_MS, RETENTION_MS } from '../../src/history/metrics/tiers.ts'
 import { eventually, PRODUCT, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { buildPrevious } from '../kit/previous-build.ts'
+import { measureCrashLoop } from './kit/crash-loop.ts'
 import { measureLogSearch } from './kit/log-search.ts'
-import { memoryOf } from './kit/memory-of.ts'
+import { memoryOf, readSpent } from './kit/memory-of.ts'
 import { median, print, row, type Row } from './kit/rows.ts'
 
 const { values: options } = parseArgs({
   options: {
     json: { type: 'boolean' },
-    only: { type: 'string', default: 'cost,metrics,logs' },
+    only: { type: 'string', default: 'cost,metrics,logs,crashes' },
     previous: { type: 'string' },
     tasks: { type: 'string', default: '100' },
     seconds: { type: 'string', default: '120' },
@@ -35,16 +37,6 @@ const { values: options } = parseArgs({
 })
 const TASKS = Number(options.tasks)
 const SETTLE_MS = 16_000
-const TICKS_PER_SECOND = 100
-
-/** Includes ended threads and child processes. */
-function readSpent(pid: number): { cpuSeconds: number; writtenBytes: number } {
-  const times = readFileSync(`/proc/${pid}/stat`, 'utf8').replace(/.*\) /s, '').split(' ').slice(11, 15)
-  return {
-    cpuSeconds: times.reduce((sum, ticks) => sum + Number(ticks), 0) / TICKS_PER_SECOND,
-    writtenBytes: Number(/^write_bytes: (\d+)/m.exec(readFileSync(`/proc/${pid}/io`, 'utf8'))?.[1]),
-  }
-}
 
 async function measureIdle(host: TestHost, product: string) {
   await host.killDaemon('SIGTERM')
@@ -164,6 +156,7 @@ const PARTS = {
   cost: measureCost,
   metrics: measureMetrics,
   logs: () => measureLogSearch(Number(options['log-mb']) * 1e6),
+  crashes: () => measureCrashLoop(Number(options.seconds), options.previous),
 }
 const rows: Row[] = []
 for (const [name, measure] of Object.entries(PARTS))

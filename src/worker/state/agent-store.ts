@@ -2,8 +2,8 @@
  * Stores what the agent needs after a restart: tasks with their last status, networks, configs, the highest store index
  * seen, and the managers. Never stores secrets or registry credentials.
  *
- * Every write is synced. Writes that arrive during another write share the next one. A failed write, as on a full disk,
- * is repeated with the next write or by `retry`.
+ * A write is synced unless a power failure would make it obsolete. Writes that arrive during another write share the next
+ * one. A failed write, as on a full disk, is repeated with the next write or by `retry`.
  */
 import {
   HttpListeners,
@@ -13,7 +13,7 @@ import {
   ServiceEndpoint,
   TaskEndpoint,
 } from '../../../proto/gen/dispatcher.ts'
-import { Config, Network, Task, TaskStatus, Volume } from '../../../proto/gen/objects.ts'
+import { Config, Network, Task, TaskState, TaskStatus, Volume } from '../../../proto/gen/objects.ts'
 import type { AssignedItems, ItemChange, ItemKind } from './assignment-set.ts'
 import { LevelDatabase, type AgentDatabase, type Operation } from './level-database.ts'
 
@@ -55,6 +55,9 @@ const CODECS: Readonly<Record<KeptKind, Codec>> = {
   httpListeners: codec(HttpListeners),
 }
 
+/** These change whenever a task starts or ends on any node of a network. After a reboot, they are out of date anyway. */
+const UNSYNCED_KINDS: readonly ItemKind[] = ['endpoints', 'services']
+
 const text = (value: string): Uint8Array => new TextEncoder().encode(value)
 
 /** Returns the task without registry credentials, for storing it. */
@@ -72,6 +75,7 @@ export class AgentStore {
   /** The newest operation for each key, so its size is limited by what the agent holds in memory. */
   #queued = new Map<string, Operation>()
   #mustReopen = false
+  #mustSync = false
   #writing: Promise<void> | undefined
   #next: Promise<void> | undefined
 
@@ -129,7 +133,7 @@ export class AgentStore {
     return keptState(this.#db.iterator())
   }
 
-  /** Writes the changes of one assignment frame together. Resolves when they are on the disk. */
+  /** Writes the changes of one assignment frame together. Resolves when they are stored. */
   writeChanges(items: AssignedItems, changes: readonly ItemChange[], seenStoreIndex: number): Promise<void> {
     const operations: Operation[] = [{ type: 'put', key: 'fact:seen', value: text(String(seenStoreIndex)) }]
     for (const { kind, key, removed } of changes) {
@@ -139,7 +143,7 @@ export class AgentStore {
       if (removed || value === undefined) operations.push({ type: 'del', key: `${kind}:${key}` })
       else operations.push({ type: 'put', key: `${kind}:${key}`, value: CODECS[kind].encode(value) })
     }
-    return this.#write(operations)
+    return this.#write(operations, changes.some(({ kind }) => isKept(kind) && !UNSYNCED_KINDS.includes(kind)))
   }
 
   #taskOperations(taskId: string, task: Task | undefined): readonly Operation[] {
@@ -163,6 +167,8 @@ export class AgentStore {
         key: `status:${taskId}`,
         value: TaskStatus.encode(status).finish(),
       })),
+      // A task that has not begun to start can repeat its steps.
+      statuses.values().some(({ state }) => state >= TaskState.STARTING),
     )
   }
 
@@ -185,7 +191,8 @@ export class AgentStore {
     return this.#write(operations)
   }
 
-  #write(operations: readonly Operation[]): Promise<void> {
+  #write(operations: readonly Operation[], sync = true): Promise<void> {
+    this.#mustSync ||= sync
     for (const operation of operations) this.#queued.set(operation.key, operation)
     this.#next ??= (this.#writing ?? Promise.resolve())
       .catch(() => undefined)
@@ -198,13 +205,14 @@ export class AgentStore {
   }
 
   async #flush(): Promise<void> {
-    const batch = this.#queued
+    const [batch, sync] = [this.#queued, this.#mustSync]
     this.#queued = new Map()
+    this.#mustSync = false
     try {
       await this.#reopenAfterFailure()
-      await this.#db.batch([...batch.values()], { sync: true })
+      await this.#db.batch([...batch.values()], { sync })
     } catch (error) {
-      this.#mustReopen = true
+      this.#mustReopen = this.#mustSync = true
       this.#queued = new Map([...batch, ...this.#queued])
       throw error
     }

@@ -1,5 +1,5 @@
 /**
- * Writes task statuses to the agent's database. Each write is synced, and a task has six statuses while it starts. So
+ * Writes task statuses to the agent's database. Most writes are synced, and a task has six statuses while it starts. So
  * the newest status of each task is collected and written later.
  *
  * No task waits for these writes. If a killed process loses a status, the container still shows whether it was created,

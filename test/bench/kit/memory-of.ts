@@ -1,6 +1,7 @@
-/** The memory of a group of processes, as if nothing else ran on the machine. */
+/** What processes use. The memory of a group is counted as if nothing else ran on the machine. */
 import { readFileSync } from 'node:fs'
 
+const TICKS_PER_SECOND = 100
 const MAPPING = /^[0-9a-f]+-[0-9a-f]+ \S+ \S+ (\S+) (\d+) *(.*)$/
 
 /**
@@ -33,6 +34,20 @@ export function pssOf(pids: readonly number[]): number {
   return (
     pids.reduce((sum, pid) => sum + Number(/^Pss: +(\d+)/m.exec(read(`/proc/${pid}/smaps_rollup`))?.[1] ?? 0), 0) / 1024
   )
+}
+
+/** Includes ended threads and child processes. */
+export function readSpent(pid: number): { cpuSeconds: number; writtenBytes: number } {
+  const times = readFileSync(`/proc/${pid}/stat`, 'utf8').replace(/.*\) /s, '').split(' ').slice(11, 15)
+  return {
+    cpuSeconds: times.reduce((sum, ticks) => sum + Number(ticks), 0) / TICKS_PER_SECOND,
+    writtenBytes: Number(/^write_bytes: (\d+)/m.exec(readFileSync(`/proc/${pid}/io`, 'utf8'))?.[1]),
+  }
+}
+
+/** Returns the processes whose first six arguments match. */
+export function findProcesses(pids: readonly number[], pattern: RegExp): readonly number[] {
+  return pids.filter((pid) => pattern.test(read(`/proc/${pid}/cmdline`).split('\0').slice(0, 6).join(' ')))
 }
 
 function mappings(

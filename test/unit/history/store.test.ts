@@ -75,6 +75,23 @@ test('a damaged history store file is set aside and filled again by the other ma
   assert.ok(existsSync(join(root, 'b/c.sqlite.damaged')))
 })
 
+test('a record that may wait is written with the next other one, for a query, and at the stop', async (t) => {
+  const NOTE = { kind: 'note', subject: 'x', data: 1 }
+  const { root, cluster, start } = setUp(t)
+  const first = start('a', await cluster.add('a', 'manager'))
+  const second = start('b', await cluster.add('b', 'manager'))
+  first.add(NOTE, { mayWait: true })
+  await delay(200)
+  assert.equal(existsSync(join(root, 'a')), false)
+  first.add(NOTE)
+  await untilCount(second, 2)
+  first.add(NOTE, { mayWait: true })
+  assert.equal((await first.query({ limit: 10 })).records.length, 3)
+  first.add(NOTE, { mayWait: true })
+  await first.stop()
+  assert.equal(new HistoryDatabase(join(root, 'a/c.sqlite'), 1e6).query({ limit: 10 }).records.length, 4)
+})
+
 test('a worker cannot write to the history store of a manager', async (t) => {
   const { cluster, start } = setUp(t)
   start('a', await cluster.add('a', 'manager'))

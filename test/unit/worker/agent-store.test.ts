@@ -6,7 +6,7 @@ import { test, type TestContext } from 'node:test'
 import type { AssignmentChange } from '../../../proto/gen/dispatcher.ts'
 import { Config, Network, Secret, TaskState, TaskStatus } from '../../../proto/gen/objects.ts'
 import { AgentStore } from '../../../src/worker/state/agent-store.ts'
-import type { AgentDatabase, Operation } from '../../../src/worker/state/level-database.ts'
+import { LevelDatabase, type AgentDatabase, type Operation } from '../../../src/worker/state/level-database.ts'
 import { AssignmentSet } from '../../../src/worker/state/assignment-set.ts'
 import { flipBit } from '../../kit/bit-rot.ts'
 import { assignedTask } from '../../kit/manager-group.ts'
@@ -165,4 +165,21 @@ test('failed writes are retried, and do not prevent leaving', async () => {
   await assert.rejects(store.writeFacts({ clusterId: 'c2' }), /no space left/)
   await store.remove()
   assert.equal(disk.size, 0)
+})
+
+test('only endpoints and the steps before a start are written without a sync', async (context) => {
+  const database = new LevelDatabase(await folder(context))
+  const store = new AgentStore(database)
+  await store.open('w1')
+  const batch = context.mock.method(database, 'batch')
+  const change = (kind: 'endpoints' | 'tasks') =>
+    store.writeChanges(new AssignmentSet().items, [{ kind, key: 't1', removed: true }], 1)
+  const report = (state: TaskState) => store.writeStatuses(new Map([['t1', TaskStatus.fromPartial({ state })]]))
+  await change('endpoints')
+  await report(TaskState.READY)
+  await report(TaskState.STARTING)
+  await Promise.all([change('tasks'), change('endpoints')])
+  await change('endpoints')
+  await store.close()
+  assert.deepEqual(batch.mock.calls.map((call) => call.arguments[1].sync), [false, false, true, true, false])
 })
