@@ -54,6 +54,8 @@ export class HaproxyProcess {
   readonly #routes = new Map<string, Route>()
   /** The number of requests of each server at the previous call of `load`. */
   #counted = new Map<string, number>()
+  /** The backends that were not chosen then. Their earlier requests are no load. */
+  #uncounted = new Set<string>()
 
   constructor(adminSocket: string, layout: Layout, clock: Clock, listener: ProcessListener) {
     this.#layout = layout
@@ -114,29 +116,34 @@ export class HaproxyProcess {
 
   /** Returns the servers that fail their health check, as `<backend>/<address>`. */
   async unhealthy(): Promise<ReadonlySet<string>> {
-    const down = (await this.#api.statistics('-1 4 -1')).filter((row) => row('status').startsWith('DOWN'))
+    const checked = this.#layout.backends.values().filter(({ profile }) => profile.isChecked)
+    const rows = await this.#api.statistics(new Set(checked.map(({ backend }) => backend)))
+    const down = rows.filter((row) => row('status').startsWith('DOWN'))
     return new Set(down.map((row) => `${row('pxname')}/${row('svname')}`))
   }
 
   /** Returns the load of the chosen routes. It is counted at the tasks, so requests that a middleware answers are no load. */
   async load(isChosen: (route: Route) => boolean): Promise<readonly RouteLoad[]> {
-    if (!this.#routes.values().some(isChosen)) return []
+    const chosen = new Map(this.#routes.entries().filter(([, route]) => isChosen(route)))
+    const uncounted = this.#uncounted
+    this.#uncounted = new Set(this.#routes.keys().filter((backend) => !chosen.has(backend)))
+    if (chosen.size === 0) return []
     // Ask for the waiting requests first, and then for the active ones. In the opposite order, a request that gets its
     // task between the two commands would be counted by neither.
     const waiting = Map.groupBy(await this.#waiting(), (backend) => backend)
-    const rows = (await this.#api.statistics('-1 4 -1')).filter((row) => row('svname') !== HANDOVER_SERVER)
+    const rows = (await this.#api.statistics(new Set(chosen.keys()))).filter((row) => row('svname') !== HANDOVER_SERVER)
     const before = this.#counted
     this.#counted = new Map()
     const atTasks = rows.map((row) => {
       const [id, total] = [`${row('pxname')}/${row('svname')}`, Number(row('stot'))]
       this.#counted.set(id, total)
+      const earlier = uncounted.has(row('pxname')) ? total : (before.get(id) ?? 0)
       // A server that was deleted and added again counts from 0.
-      const requests = total < (before.get(id) ?? 0) ? total : total - (before.get(id) ?? 0)
+      const requests = total < earlier ? total : total - earlier
       return { backend: row('pxname'), requests, active: Number(row('scur')) }
     })
     const byBackend = Map.groupBy(atTasks, ({ backend }) => backend)
-    return [...this.#routes].flatMap(([backend, route]) => {
-      if (!isChosen(route)) return []
+    return [...chosen].map(([backend, route]) => {
       const sum = (key: 'requests' | 'active'): number =>
         (byBackend.get(backend) ?? []).reduce((total, server) => total + server[key], 0)
       return { route, requests: sum('requests'), active: sum('active'), waiting: waiting.get(backend)?.length ?? 0 }

@@ -8,6 +8,8 @@ import { SerialQueue } from '../../base/lifecycle.ts'
 const REPLY_TIMEOUT_MS = 15_000
 /** HAProxy faces the internet, so a longer reply closes the connection. Statistics need 400 bytes per task. */
 const REPLY_LIMIT = 64 * 1024 * 1024
+/** Each reply has a header as long as four tasks. For more backends, one command asks for the tasks of the whole cluster. */
+const MAX_SINGLE_BACKENDS = 20
 const PROMPT = '\n> '
 
 export class RuntimeApi {
@@ -52,13 +54,18 @@ export class RuntimeApi {
     })
   }
 
-  /** Runs `show stat`, and returns a function for each row that reads a column by its name. */
-  async statistics(selection: string): Promise<readonly ((column: string) => string)[]> {
-    const [header = '', ...rows] = (await this.ask(`show stat ${selection}`)).split('\n')
-    const columns = header.replace('# ', '').split(',')
-    return rows.map((row) => {
-      const values = row.split(',')
-      return (column) => values[columns.indexOf(column)] ?? ''
+  /** Returns a function for each server of these backends that reads a column of `show stat` by its name. */
+  async statistics(backends: ReadonlySet<string>): Promise<readonly ((column: string) => string)[]> {
+    if (backends.size === 0) return []
+    const selections = backends.size > MAX_SINGLE_BACKENDS ? ['-1'] : [...backends]
+    const replies = await this.askAll(selections.map((backend) => `show stat ${backend} 4 -1`))
+    return replies.flatMap((reply) => {
+      const [header = '', ...rows] = reply.split('\n')
+      const columns = header.replace('# ', '').split(',')
+      return rows.flatMap((row) => {
+        const values = row.split(',')
+        return backends.has(values[0] ?? '') ? (column: string) => values[columns.indexOf(column)] ?? '' : []
+      })
     })
   }
 
