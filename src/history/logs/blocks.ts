@@ -5,12 +5,16 @@
  * (RFC 8878, 3.1.2) with its length and the times of its first and last line. A search decompresses only the blocks of
  * its time, and damage in a frame costs only that block. The frames have whole lines. Only lines that continue in the
  * next file are in a last frame without times.
+ *
+ * A second skippable frame may follow a frame, with the block's filter (`trigrams.ts`) and a checksum. It counts towards
+ * the frame's length, so builds without filters read such files too.
  */
 import { fstatSync, readSync } from 'node:fs'
 import { promisify } from 'node:util'
-import { constants, gunzipSync, zstdCompressSync, zstdDecompress } from 'node:zlib'
+import { constants, crc32, gunzipSync, zstdCompressSync, zstdDecompress } from 'node:zlib'
 import { MAX_LINE_BYTES } from '../../runtime/log/messages.ts'
 import type { Encoding } from './layout.ts'
+import { createFilter, FILTER_BYTES } from './trigrams.ts'
 import { LineJoiner } from './whole-lines.ts'
 
 /** A search holds a few blocks of each task that it merges. */
@@ -26,6 +30,10 @@ const MAX_GZIP_BYTES = 256 * 2 ** 20
 const SKIPPABLE_MAGIC = 0x184d2a5e
 /** Magic number, length of the rest, length of the frame (each 4 bytes), and two times in ms (each a double). */
 const HEADER_BYTES = 28
+/** Magic number, length of the rest, the filter, and the CRC-32 of these. */
+const TRAILER_BYTES = 8 + FILTER_BYTES + 4
+/** A smaller block is read almost as fast as its filter. */
+const MIN_FILTERED_BYTES = 128 * 1_024
 /** Longer than the header of a line. */
 const LINE_HEAD_BYTES = 48
 const NEWLINE = 0x0a
@@ -36,6 +44,8 @@ export interface Block {
   /** The times of the first and the last line, rounded down. NaN for a block that may have parts of lines. */
   readonly firstMs: number
   readonly lastMs: number
+  /** Returns undefined if the block has no filter, or a damaged one. */
+  readFilter?(): Buffer | undefined
   /** @throws if the block is damaged */
   read(): Promise<Buffer>
 }
@@ -69,7 +79,9 @@ export function* compressFile(fd: number, encoding: Encoding): Generator<Buffer>
 }
 
 function toFrame(block: Buffer, firstMs: number, lastMs: number): Buffer {
-  const frame = zstdCompressSync(block, { params: { [constants.ZSTD_c_checksumFlag]: 1 } })
+  const compressed = zstdCompressSync(block, { params: { [constants.ZSTD_c_checksumFlag]: 1 } })
+  const hasFilter = block.length >= MIN_FILTERED_BYTES && !Number.isNaN(firstMs)
+  const frame = hasFilter ? Buffer.concat([compressed, toTrailer(createFilter(block))]) : compressed
   const header = Buffer.alloc(HEADER_BYTES)
   header.writeUInt32LE(SKIPPABLE_MAGIC, 0)
   header.writeUInt32LE(HEADER_BYTES - 8, 4)
@@ -77,6 +89,23 @@ function toFrame(block: Buffer, firstMs: number, lastMs: number): Buffer {
   header.writeDoubleLE(firstMs, 12)
   header.writeDoubleLE(lastMs, 20)
   return Buffer.concat([header, frame])
+}
+
+function toTrailer(filter: Buffer): Buffer {
+  const trailer = Buffer.alloc(TRAILER_BYTES)
+  trailer.writeUInt32LE(SKIPPABLE_MAGIC, 0)
+  trailer.writeUInt32LE(TRAILER_BYTES - 8, 4)
+  filter.copy(trailer, 8)
+  trailer.writeUInt32LE(crc32(trailer.subarray(0, -4)), TRAILER_BYTES - 4)
+  return trailer
+}
+
+function parseTrailer(trailer: Buffer): Buffer | undefined {
+  const isWhole =
+    trailer.length === TRAILER_BYTES &&
+    trailer.readUInt32LE(0) === SKIPPABLE_MAGIC &&
+    trailer.readUInt32LE(TRAILER_BYTES - 4) === crc32(trailer.subarray(0, -4))
+  return isWhole ? trailer.subarray(8, -4) : undefined
 }
 
 /** Frees a block now. The next one then gets memory that is still in the processor's cache, which halves its cost. */
@@ -109,7 +138,9 @@ function listFrames(bytes: Bytes): readonly Block[] {
     if (length === 0 || start + length > bytes.size)
       return [...blocks, { firstMs: NaN, lastMs: NaN, read: () => Promise.reject(new Error('invalid frame')) }]
     const read = async (): Promise<Buffer> => decompress(bytes.read(start, length), options)
-    blocks.push({ firstMs: header.readDoubleLE(12), lastMs: header.readDoubleLE(20), read })
+    const readFilter = () =>
+      length > TRAILER_BYTES ? parseTrailer(bytes.read(start + length - TRAILER_BYTES, TRAILER_BYTES)) : undefined
+    blocks.push({ firstMs: header.readDoubleLE(12), lastMs: header.readDoubleLE(20), read, readFilter })
     offset = start + length
   }
   return blocks

@@ -8,12 +8,13 @@ import { deadlineExceeded, systemErrorCode } from '../../base/errors.ts'
 import type { TaskLog } from '../../engine/contract.ts'
 import { openLogFiles } from '../../runtime/log/files.ts'
 import { LOOK_BACK_BYTES } from '../../runtime/log/messages.ts'
-import { listBlocks, releaseBlock, splitBlock } from './blocks.ts'
+import { listBlocks, releaseBlock, splitBlock, type Block } from './blocks.ts'
 import type { JobReport, LogJob, NodeSearch, StoredLine } from './contract.ts'
 import * as layout from './layout.ts'
 import { formatTime, mergeByTime, takeLines, type LineSource } from './merge.ts'
 import { BlockScanner } from './scan.ts'
 import { withTimeLimit } from './time-limit.ts'
+import { createFilterTest } from './trigrams.ts'
 import { joinBackwards, joinForwards, type BlockText } from './whole-lines.ts'
 
 /** Enough to search tens of gigabytes. */
@@ -121,11 +122,13 @@ async function openFirst(paths: readonly { path: string; encoding: layout.Encodi
 class FileReader {
   readonly #search: NodeSearch
   readonly #scanner: BlockScanner
+  readonly #passes: (filter: Uint8Array) => boolean
   readonly #send: Send
 
   constructor(search: NodeSearch, send: Send) {
     this.#search = search
     this.#scanner = new BlockScanner(search)
+    this.#passes = createFilterTest(search.grep ?? '')
     this.#send = send
   }
 
@@ -151,6 +154,12 @@ class FileReader {
   #covers(firstMs: number, lastMs: number): boolean {
     const { since = '', until = '' } = this.#search
     return !(firstMs <= lastMs && (lastMs < Date.parse(since) || firstMs > Date.parse(until)))
+  }
+
+  #mayMatch(block: Block): boolean {
+    if (!this.#covers(block.firstMs, block.lastMs)) return false
+    const filter = this.#search.grep ? block.readFilter?.() : undefined
+    return filter === undefined || this.#passes(filter)
   }
 
   #inReadingOrder<T>(items: T[]): T[] {
@@ -195,7 +204,7 @@ class FileReader {
         const hasParts = Number.isNaN(block.firstMs)
         // Lines of the neighbouring files may end in the first block, and begin in the last ones.
         const isAtEdge = index === 0 || (hasParts && index >= blocks.length - 2)
-        const isWanted = isAtEdge || (isCovered && this.#covers(block.firstMs, block.lastMs))
+        const isWanted = isAtEdge || (isCovered && this.#mayMatch(block))
         reading.push(
           isWanted ? block.read().then((text) => ({ text, hasParts }), onDamage) : Promise.resolve(undefined),
         )

@@ -15,10 +15,12 @@ function createPattern({ grep = '', ignoreCase }: LineFilter, flags = ''): RegEx
   return new RegExp(grep, `m${ignoreCase ? 'i' : ''}${flags}`)
 }
 
+export const withoutColours = (text: string): string => text.replaceAll(COLOUR_CODE, '')
+
 /** Returns a test for the text of a line. A pattern matches what the user sees, which has no colour codes. */
 export function createMatcher(filter: LineFilter): (text: string) => boolean {
   const pattern = createPattern(filter)
-  return (text) => pattern.test(text) || (text.includes(ESCAPE) && pattern.test(text.replaceAll(COLOUR_CODE, '')))
+  return (text) => pattern.test(text) || (text.includes(ESCAPE) && pattern.test(withoutColours(text)))
 }
 
 export function parseHeader(block: string, start: number): RegExpExecArray | null {

@@ -6,6 +6,7 @@ import { spawnSync } from 'node:child_process'
 import { mkdtempSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { setTimeout as delay } from 'node:timers/promises'
 import { systemClock } from '../../../src/base/clock.ts'
 import { silentLogger } from '../../../src/base/logger.ts'
 import type { JobReport, LineFilter } from '../../../src/history/logs/contract.ts'
@@ -13,12 +14,20 @@ import { LogArchive, LogJobs } from '../../../src/history/logs/index.ts'
 import { readJsonLines } from '../../../src/history/logs/jobs.ts'
 import { formatTime } from '../../../src/history/logs/merge.ts'
 import { tidy } from '../../../src/history/logs/tidy.ts'
-import { median, ratioOf, row, type Row } from './rows.ts'
+import { readSpent } from './memory-of.ts'
+import { rowsOf, type Measured } from './rounds.ts'
+import { row, type Row } from './rows.ts'
 
 const FILE_BYTES = 20e6
 const ROUNDS = 3
 const LIMITS = { maxBytes: 2 ** 40, maxAgeMs: Infinity }
-const PATTERNS = { 'a word': 'timeout', 'a regular expression': 'upstream (timeout|reset) after [0-9]+' }
+/** The rare word is once in each file, and the next two are in every fifth block. No block can be skipped for the number. */
+const PATTERNS = {
+  'a rare word': 'deadlock',
+  'a word': 'timeout',
+  'a regular expression': 'upstream (timeout|reset) after [0-9]+',
+  'a number': '/4711[?]page=1[0-9]+',
+}
 
 const jobs = new LogJobs(join(import.meta.dirname, '../../../dist/log-job.js'))
 
@@ -29,7 +38,7 @@ function createLog(startMs: number): string {
     const request = `10.0.${random(4)}.${random(250)} "GET /products/${random(5_000)}?page=${random(20)} HTTP/1.1"`
     const result = lines.length % 20_000 === 0 ? `upstream timeout after ${random(900)} ms` : `200 ${random(30_000)}`
     lines.push(
-      `${formatTime(startMs + lines.length).slice(0, 23)}${100_000 + random(900_000)}+00:00 stdout F ${request} ${result} "Mozilla/5.0 (X11; Linux x86_64)"\n`,
+      `${formatTime(startMs + lines.length).slice(0, 23)}${100_000 + random(900_000)}+00:00 stdout F ${request} ${lines.length === 77_777 ? 'deadlock' : result} "Mozilla/5.0 (X11; Linux x86_64)"\n`,
     )
   }
   return lines.join('')
@@ -63,9 +72,12 @@ async function countMatches(folder: string, filter: LineFilter): Promise<number>
   return count
 }
 
-async function measure<T>(work: () => T | Promise<T>): Promise<{ readonly result: T; readonly seconds: number }> {
-  const started = performance.now()
-  return { result: await work(), seconds: (performance.now() - started) / 1_000 }
+async function measure<T>(work: () => T | Promise<T>): Promise<Measured & { readonly result: T }> {
+  const [started, before] = [performance.now(), readSpent(process.pid)]
+  const [result, seconds] = [await work(), (performance.now() - started) / 1_000]
+  // A child's time counts once it has been reaped.
+  await delay(200)
+  return { result, seconds, cpuSeconds: readSpent(process.pid).cpuSeconds - before.cpuSeconds }
 }
 
 export async function measureLogSearch(bytes = 1e9): Promise<readonly Row[]> {
@@ -76,7 +88,7 @@ export async function measureLogSearch(bytes = 1e9): Promise<readonly Row[]> {
     const size = `${bytes / 1e9} GB of logs`
     const rows = [row(`disk for ${size}`, files.reduce((sum, file) => sum + statSync(file).size, 0) / 1e6, 'MB')]
     for (const [name, grep] of Object.entries(PATTERNS)) {
-      const [ours, peer] = [[] as number[], [] as number[]]
+      const [ours, peer] = [[] as Measured[], [] as Measured[]]
       for (let round = 0; round < ROUNDS; round += 1) {
         const own = await measure(() => countMatches(folder, { grep }))
         const other = await measure(
@@ -86,12 +98,10 @@ export async function measureLogSearch(bytes = 1e9): Promise<readonly Row[]> {
               .split('\n').length - 1,
         )
         if (own.result !== other.result) throw new Error(`found ${own.result} lines, and zstdgrep ${other.result}`)
-        ours.push(own.seconds)
-        peer.push(other.seconds)
+        ours.push(own)
+        peer.push(other)
       }
-      rows.push(
-        row(`search for ${name} in ${size} (peer: zstdgrep)`, median(ours), 's', median(peer), ratioOf(peer, ours)),
-      )
+      rows.push(...rowsOf(`search for ${name} in ${size}`, { ours, peer }))
     }
     return rows
   } finally {

@@ -246,6 +246,27 @@ test('damage in a compressed file costs only its own block, and the search repor
   assert.deepEqual(problems.sort(), ['a log file of task junk is damaged', 'a log file of task task is damaged'])
 })
 
+test('a search for a rare word reads only the blocks that may have it, and does not trust a damaged filter', async (t) => {
+  const node = new Node(t)
+  const toText = (index: number): string => `request ${index} ${index === 25_000 ? 'Deadlock' : 'served'}`
+  await node.keep('t1', range(30_000).map((index) => toLine(index, toText(index))).join(''))
+  await tidy(node.folder, LIMITS, clock)
+  const [file = ''] = node.files()
+  const content = readFileSync(file)
+  const endOf = (start: number): number => start + 28 + content.readUInt32LE(start + 8)
+  const search = async () => {
+    writeFileSync(file, content)
+    const { texts, problems } = await node.search({ grep: 'deadlock', ignoreCase: true })
+    return [texts, problems.length]
+  }
+  const second = endOf(0)
+  content.fill(0, second + 100, second + 200)
+  assert.deepEqual(await search(), [[toText(25_000)], 0], 'the damaged second block is not read')
+  for (let start = endOf(second); start < content.length; start = endOf(start))
+    content.fill(0, endOf(start) - 4_100, endOf(start) - 4)
+  assert.deepEqual(await search(), [[toText(25_000)], 0])
+})
+
 test('a compression that was killed at any step loses no line and doubles none', async (t) => {
   const node = new Node(t)
   const content = range(1_000)
