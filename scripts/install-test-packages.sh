@@ -38,7 +38,7 @@ from_debian_13() {
 }
 # Debian 12 has no packages for buildx and Compose 2.
 [ "${1:-}" = vagrant ] || for name in docker-buildx docker-compose; do from_debian_13 usr/libexec/docker/cli-plugins/$name cli-plugins/$name $name; done
-# dockerd 26.1 for `npm run bench -- files`.
+# dockerd 26.1 for `npm run bench`.
 [ "${1:-}" != bench ] || from_debian_13 usr dockerd-26/usr docker.io containerd
 # Tests have no network, so their images of real applications are built here. A recipe with `long=true` is only for test/long.
 [ "${1:-long}" != long ] || for recipe in "$(dirname "$0")"/../test/apps/images/*/recipe.sh; do

@@ -1,7 +1,7 @@
 /**
  * Builds and file operations: how long an engine takes to move and pack files.
  *
- * Peers: dockerd 20.10 and 26.1, driven by the same client in the same run. The engines take turns. There are two kinds
+ * Peer: dockerd 26.1, driven by the same client in the same run. The engines take turns. There are two kinds
  * of data: one large file of random bytes, and a folder of small files that compress to about a half. An engine never
  * has the layer that it is asked to commit, import, load or pull.
  *
@@ -13,7 +13,7 @@ import { appendFileSync, existsSync, mkdirSync, rmSync, symlinkSync, writeFileSy
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { DOCKER, eventually, runCommand } from '../kit/cluster.ts'
-import { DOCKERD_26, startPair, type BenchEngine } from './kit/engines.ts'
+import { startPair, type BenchEngine } from './kit/engines.ts'
 import { alternate, rowsOf, timed, type Measured } from './kit/rounds.ts'
 import { print } from './kit/rows.ts'
 
@@ -36,10 +36,8 @@ const FILES_A_FOLDER = 100
 /** Each engine has a registry on its own host. */
 const PUSHED = '127.0.0.1:5000/pushed'
 
-if (!options.alone && !existsSync(DOCKERD_26))
-  throw new Error('dockerd 26.1 is missing: run scripts/install-test-packages.sh bench')
 await using pair = await startPair({ peer: !options.alone })
-const engines = options.alone ? [pair.ours] : [pair.ours, pair.peer, await pair.addDockerd26()]
+const engines = options.alone ? [pair.ours] : [pair.ours, pair.peer]
 const { folder } = pair
 const megabytes = Number(options.megabytes)
 
@@ -196,7 +194,5 @@ for (const [name, actions] of Object.entries(OPERATIONS)) {
     await runCommand('sync', ['--file-system', folder])
   }
   const measure = (engine: BenchEngine): Promise<Measured> => timed(engine, async () => await actions.at(-1)?.(engine))
-  const { ours, peer, secondPeer } = await alternate(engines, Number(options.rounds), measure, prepare)
-  if (secondPeer === undefined) print(rowsOf(name, { ours, peer }))
-  else print([...rowsOf(`${name} (20.10)`, { ours, peer }), ...rowsOf(`${name} (26.1)`, { ours, peer: secondPeer })])
+  print(rowsOf(name, await alternate(engines, Number(options.rounds), measure, prepare)))
 }

@@ -1,18 +1,17 @@
 /**
  * Measures the memory of an idle node: essaimd, manager and conmon, without the containers' own processes.
  *
- * Peer: dockerd 20.10 with its containerd and shims. Each node first starts and removes 50 containers. It then stays
+ * Peer: dockerd 26.1 with its containerd and shims. Each node first starts and removes 50 containers. It then stays
  * idle for longer than the minute in which essaimd's heap may grow (src/daemon/process/heap-growth.ts). `kit/memory-of.ts`
  * explains how pages are counted.
  *
  *     npm run bench -- memory [--json] [--rest 75] [--containers 20]
  */
-import { readFileSync } from 'node:fs'
 import { setTimeout as delay } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { eventually } from '../kit/cluster.ts'
 import { startPair, type BenchEngine } from './kit/engines.ts'
-import { memoryOf, pssOf } from './kit/memory-of.ts'
+import { findProcesses, memoryOf, pssOf } from './kit/memory-of.ts'
 import { print, row, type Row } from './kit/rows.ts'
 
 const { values: options } = parseArgs({
@@ -28,25 +27,13 @@ const WORK = 50
 /** Programs of the engines. The other processes in their cgroup belong to containers or to the simulated host. */
 const OURS = /(essaimd\.js|manager\.js|conmon|dockerd|containerd)/
 
-function engineProcesses(engine: BenchEngine): readonly number[] {
-  return engine.host.pids().filter((pid) => OURS.test(commandOf(pid)))
-}
-
-function commandOf(pid: number): string {
-  try {
-    return readFileSync(`/proc/${pid}/cmdline`, 'utf8').split('\0').slice(0, 6).join(' ')
-  } catch {
-    return ''
-  }
-}
-
 interface Memory {
   readonly alone: number
   readonly pss: number
 }
 
 function measure(engine: BenchEngine): Memory {
-  const pids = engineProcesses(engine)
+  const pids = findProcesses(engine.host.pids(), OURS)
   return { alone: memoryOf(pids), pss: pssOf(pids) }
 }
 

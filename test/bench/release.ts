@@ -67,7 +67,7 @@ async function untilAnswered(nodes: readonly BenchEngine[], answer: string): Pro
 await using pair = await startPair({ peer: false })
 const project = join(pair.folder, 'project')
 const ours = [pair.ours, await pair.addEssaimd(), await pair.addEssaimd()]
-const peers = [await pair.addDockerd26(), await pair.addDockerd26(), await pair.addDockerd26()]
+const peers = [await pair.addDockerd(), await pair.addDockerd(), await pair.addDockerd()]
 writeProject(project, pair.image)
 startRegistries(peers, pair.folder)
 await Promise.all([formSwarm(ours), formSwarm(peers)])

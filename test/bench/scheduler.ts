@@ -232,7 +232,7 @@ function nameOf(shape: Shape): string {
 }
 
 function print(row: Row): void {
-  const peer = row.peer === undefined ? '' : `  swarmkit ${row.peer} s  ratio ${row.ratio?.toFixed(3) ?? ''}`
+  const peer = row.peer === undefined ? '' : `  swarmkit ${row.peer} s  ratio ${row.ratio?.toString() ?? ''}`
   process.stdout.write(
     options.json === true
       ? `${JSON.stringify(row)}\n`
@@ -247,7 +247,7 @@ for (const shape of SHAPES) {
   for (let run = 0; run < Number(options.runs); run += 1) results.push(await measure(shape))
   const seconds = median(results.map(({ allMs }) => allMs)) / 1_000
   const peer = shape.peerSeconds
-  print({ name, value: seconds, unit: 's', ...(peer === undefined ? {} : { peer, ratio: seconds / peer }) })
+  print({ name, value: seconds, unit: 's', ...(peer === undefined ? {} : { peer, ratio: Number((peer / seconds).toFixed(1)) }) })
   print({ name: `${name}: CPU`, value: median(results.map(({ cpuMs }) => cpuMs)) / 1_000, unit: 's' })
   print({ name: `${name}: one more task`, value: median(results.map(({ oneMs }) => oneMs)), unit: 'ms' })
 }

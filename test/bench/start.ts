@@ -1,7 +1,7 @@
 /**
  * Measures how long containers take to start: `service create --replicas N` on one node, and `docker run --rm`.
  *
- * Peer: dockerd 20.10, driven by the same client in the same run. The engines take turns, and both have the image. The
+ * Peer: dockerd 26.1, driven by the same client in the same run. The engines take turns, and both have the image. The
  * time runs from the start of the client until the task list shows N running tasks. The list is polled only after the
  * N-th start event, because polling slows the engine down. The next round waits until the containers are removed and
  * both engines are idle.

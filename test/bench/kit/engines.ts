@@ -29,14 +29,13 @@ const NEWLINE = 10
 /** `scripts/install-test-packages.sh bench` unpacks dockerd 26.1 and containerd of Debian 13 here. */
 export const DOCKERD_26 = '/usr/local/lib/essaim-tests/dockerd-26/usr'
 
-/** Another checkout of Essaim, already built. If it is set, its essaimd is the peer instead of dockerd 20.10. */
+/** Another checkout of Essaim, already built. If it is set, its essaimd is the peer instead of dockerd. */
 const OTHER_BUILD = process.env['ESSAIM_PEER']
 
 const COMMANDS = {
   essaimd: [join(ROOT, 'bin/essaimd')],
   other: [join(OTHER_BUILD ?? '', 'bin/essaimd')],
-  dockerd: ['/usr/sbin/dockerd'],
-  dockerd26: ['env', `PATH=${DOCKERD_26}/sbin:${DOCKERD_26}/bin:${process.env['PATH']}`, 'dockerd'],
+  dockerd: ['env', `PATH=${DOCKERD_26}/sbin:${DOCKERD_26}/bin:${process.env['PATH']}`, 'dockerd'],
 }
 
 export class BenchEngine {
@@ -159,7 +158,7 @@ export interface BenchPair extends AsyncDisposable {
   /** Starts another essaimd on its own host, and imports the image. */
   addEssaimd(): Promise<BenchEngine>
   /** Starts dockerd 26.1 on its own host, and imports the image. */
-  addDockerd26(): Promise<BenchEngine>
+  addDockerd(): Promise<BenchEngine>
 }
 
 /** Starts both engines and imports the image. Disposing the result removes everything. */
@@ -183,6 +182,8 @@ export async function startPair(options: { readonly peer?: boolean } = {}): Prom
     rmSync(folder, { recursive: true, force: true })
   }
   const add = async (kind: BenchEngine['kind'], archive: string): Promise<BenchEngine> => {
+    if (kind === 'dockerd' && !existsSync(DOCKERD_26))
+      throw new Error('dockerd 26.1 is missing: run scripts/install-test-packages.sh bench')
     const name = `${kind}${engines.length}`
     const engine = new BenchEngine(
       kind,
@@ -206,7 +207,7 @@ export async function startPair(options: { readonly peer?: boolean } = {}): Prom
       image: IMAGE,
       folder,
       addEssaimd: () => add('essaimd', archive),
-      addDockerd26: () => add('dockerd26', archive),
+      addDockerd: () => add('dockerd', archive),
       [Symbol.asyncDispose]: dispose,
     }
   } catch (error) {

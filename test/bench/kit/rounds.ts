@@ -12,7 +12,6 @@ export interface Measured {
 export interface Rounds {
   readonly ours: readonly Measured[]
   readonly peer: readonly Measured[]
-  readonly secondPeer?: readonly Measured[] | undefined
 }
 
 const REST_MS = 100
@@ -38,7 +37,7 @@ export async function timed(engine: BenchEngine, task: () => Promise<unknown>): 
   return { seconds: (performance.now() - started) / 1000, cpuSeconds: engine.cpuSeconds() - cpu }
 }
 
-/** @param engines ours first, then up to two peers */
+/** @param engines ours first, then the peer if there is one */
 export async function alternate(
   engines: readonly BenchEngine[],
   rounds: number,
@@ -53,14 +52,14 @@ export async function alternate(
       measured[index]?.push(await measure(engine, round))
     }
   }
-  const [ours = [], peer = [], secondPeer] = measured
-  return { ours, peer, secondPeer }
+  const [ours = [], peer = []] = measured
+  return { ours, peer }
 }
 
 export function rowsOf(name: string, { ours, peer }: Rounds): readonly Row[] {
   return (['seconds', 'cpuSeconds'] as const).map((key) => {
     const [own, other] = [ours.map((each) => each[key]), peer.map((each) => each[key])]
-    const label = key === 'seconds' ? name : `${name}: CPU of the engine and what it starts`
+    const label = key === 'seconds' ? name : `${name}: CPU`
     return other.length === 0
       ? row(label, median(own), 's')
       : row(label, median(own), 's', median(other), ratioOf(other, own))

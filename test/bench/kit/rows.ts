@@ -8,6 +8,8 @@ export interface Row {
   readonly peer: number | null
   /** Above 1, Essaim is better than the peer. With alternating rounds, it is the median of the rounds' ratios. */
   readonly ratio: number | null
+  /** The size of the cluster, if the benchmark measures the same at several sizes. */
+  readonly size?: { readonly share: number; readonly label: string } | undefined
 }
 
 export function row(
@@ -36,11 +38,13 @@ export function print(rows: readonly Row[]): void {
     for (const each of rows) process.stdout.write(`${JSON.stringify(each)}\n`)
     return
   }
-  const width = Math.max(...rows.map(({ name }) => name.length))
+  const nameOf = ({ name, size }: Row): string => (size ? `${size.label}: ${name}` : name)
+  const width = Math.max(...rows.map((each) => nameOf(each).length))
   process.stdout.write(`${''.padEnd(width)} ${'ours'.padStart(10)} ${'peer'.padStart(10)} ${'unit'.padEnd(8)} ratio\n`)
-  for (const { name, value, unit, peer, ratio } of rows) {
+  for (const each of rows) {
+    const { value, unit, peer, ratio } = each
     process.stdout.write(
-      `${name.padEnd(width)} ${String(value).padStart(10)} ${String(peer ?? '').padStart(10)} ${unit.padEnd(8)} ${String(ratio ?? '')}\n`,
+      `${nameOf(each).padEnd(width)} ${String(value).padStart(10)} ${String(peer ?? '').padStart(10)} ${unit.padEnd(8)} ${String(ratio ?? '')}\n`,
     )
   }
 }

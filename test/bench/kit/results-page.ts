@@ -1,0 +1,83 @@
+/**
+ * Writes results into a Markdown page. Pure. Each generated part lies between two comments:
+ *
+ *     <!-- bench: start --rounds 5; peer: dockerd 26.1 -->
+ *     <!-- end -->
+ *
+ * `bench` has the arguments of the benchmark. `peer` names the other column; `beside` does so for one that is no
+ * competitor. The parts `run`, `losses` and `start-times` sum up.
+ */
+import { plotGrowth, plotRatios } from './plots.ts'
+import type { Row } from './rows.ts'
+
+const PART = /^( *<!-- (.+?) -->\n)[^]*?^( *<!-- end -->)/gm
+const BENCH = /^bench: ([^;]+)(?:; (peer|beside): (.+))?$/
+
+export interface Section {
+  /** The text of its first comment. */
+  readonly head: string
+  readonly args: readonly string[]
+  readonly other: string | undefined
+  readonly isPeer: boolean
+}
+
+export function listSections(page: string): readonly Section[] {
+  return [...page.matchAll(PART)].flatMap(([, , head = '']) => {
+    const [, command, kind, other] = BENCH.exec(head) ?? []
+    return command === undefined ? [] : { head, args: command.split(' '), other, isPeer: kind === 'peer' }
+  })
+}
+
+/** Replaces the parts whose first comments are keys of `texts`. */
+export function replaceParts(page: string, texts: ReadonlyMap<string, string>): string {
+  return page.replaceAll(PART, (whole, first: string, head: string, last: string) =>
+    texts.has(head) ? `${first}${texts.get(head) ?? ''}\n${last}` : whole,
+  )
+}
+
+const formatValue = (value: number | null | undefined, unit: string): string =>
+  value == null ? '' : `${value.toLocaleString('en-US', { maximumSignificantDigits: value < 1_000 ? 3 : 4 })} ${unit}`.trim()
+
+function formatTable(head: readonly string[], lines: readonly (readonly string[])[]): string {
+  const format = (cells: readonly string[]): string => `| ${cells.map((cell) => cell.trim()).join(' | ')} |`
+  return ['', format(head), `|${'---|'.repeat(head.length)}`, ...lines.map(format), ''].join('\n')
+}
+
+export function formatRows(rows: readonly Row[], { other, isPeer }: Section): string {
+  const sizes = [...new Set(rows.flatMap(({ size }) => size?.label ?? []))]
+  if (sizes.length > 0) {
+    const series = [...Map.groupBy(rows, ({ name }) => name)]
+    const lines = series.map(([name, points]) => [name, ...points.map(({ value, unit }) => formatValue(value, unit))])
+    return formatTable(['', ...sizes], lines)
+  }
+  const lines = rows.map(({ name, value, unit, peer, ratio }) => {
+    const compared = [formatValue(peer, unit), isPeer && ratio && ratio < 1 ? `**${ratio}**` : String(ratio ?? '')]
+    return [name, formatValue(value, unit), ...(other === undefined ? [] : compared)]
+  })
+  return formatTable(['', 'Essaim', ...(other === undefined ? [] : [other, 'Ratio'])], lines)
+}
+
+/** Returns undefined if the rows have neither sizes nor a peer. */
+export function plotRows(rows: readonly Row[], { other = '', isPeer }: Section): string | undefined {
+  if (rows.some(({ size }) => size)) return plotGrowth(rows)
+  return isPeer && rows.filter(({ ratio }) => ratio).length > 1 ? plotRatios(rows, other) : undefined
+}
+
+export function formatLosses(results: ReadonlyMap<Section, readonly Row[]>): string {
+  const lines = [...results].flatMap(([{ args, other = '', isPeer }, rows]) =>
+    rows
+      .filter(({ ratio }) => isPeer && ratio && ratio < 1)
+      .map(({ name, ratio }) => [`\`${args[0] ?? ''}\``, name, other, String(ratio)]),
+  )
+  return lines.length === 0 ? '\nNo peer won in this run.\n' : formatTable(['Benchmark', 'Row', 'Peer', 'Ratio'], lines)
+}
+
+/** Returns the README's sentences about the benchmark `start`. */
+export function formatStartTimes(rows: readonly Row[], peer: string): string {
+  const [run, fifty] = ['docker run --rm busybox true', 'service create --replicas 50 to all running'].map((wanted) => {
+    const found = rows.find(({ name }) => name === wanted)
+    if (found?.peer == null) throw new Error(`the benchmark start has no row "${wanted}" with a peer`)
+    return `${Number(found.value.toPrecision(2))} s (${peer}: ${Number(found.peer.toPrecision(2))} s)`
+  })
+  return `  \`docker run\` takes ${run ?? ''}. Fifty replicas of a service run after ${fifty ?? ''}.`
+}
