@@ -40,7 +40,9 @@ function describeRun(): string {
     `\nAll figures come from one run of commit ${commit}, on ${date}.`,
     `The machine has ${os.availableParallelism()} cores (${os.cpus()[0]?.model ?? ''}) and ${Math.round(os.totalmem() / 2 ** 30)} GB of memory.`,
     `It runs ${system}, Linux ${os.release()}, Node ${process.versions.node},`,
-    `${Object.entries(programs).map(([name, file]) => `${name} ${findVersion(file)}`).join(', ')}.\n`,
+    `${Object.entries(programs)
+      .map(([name, file]) => `${name} ${findVersion(file)}`)
+      .join(', ')}.\n`,
   ].join('\n')
 }
 
@@ -51,7 +53,13 @@ function measure(section: results.Section): readonly Row[] | undefined {
   const file = join(kept, `${toFileName(section)}.json`)
   if (!existsSync(file)) {
     process.stderr.write(`--> ${section.args.join(' ')}\n`)
-    const command = [`bench-${process.pid}`, process.execPath, join(import.meta.dirname, 'main.ts'), ...section.args, '--json']
+    const command = [
+      `bench-${process.pid}`,
+      process.execPath,
+      join(import.meta.dirname, 'main.ts'),
+      ...section.args,
+      '--json',
+    ]
     const { status, stdout } = spawnSync(join(ROOT, 'test/kit/own-machine.sh'), command, {
       encoding: 'utf8',
       stdio: ['ignore', 'pipe', 'inherit'],

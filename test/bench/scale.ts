@@ -38,7 +38,10 @@ const MANAGERS = ['m1', 'm2', 'm3']
 const SERVICES_PER_STACK = 10
 const LIMIT_MS = 1_800_000
 const SERVICE = {
- image: 'demo:1', command: ['sh', '-c', 'trap "exit 0" TERM; busybox seq 1000; echo listening; busybox httpd -f -p 80 & wait'], healthcheck: { disable: true } }
+  image: 'demo:1',
+  command: ['sh', '-c', 'trap "exit 0" TERM; busybox seq 1000; echo listening; busybox httpd -f -p 80 & wait'],
+  healthcheck: { disable: true },
+}
 
 interface Size {
   readonly nodes: number
@@ -92,7 +95,10 @@ async function untilRunning(hosts: readonly TestHost[], tasks: number): Promise<
 
 function readUse({ host }: TestHost) {
   const pids = findProcesses(host.pids(), /dist\/(essaimd|manager)\.js|^\S*haproxy/)
-  const counters = /eth0:(.*)/.exec(readFileSync(`/proc/${host.pid}/net/dev`, 'utf8'))![1]!.trim().split(/ +/)
+  const counters = /eth0:(.*)/
+    .exec(readFileSync(`/proc/${host.pid}/net/dev`, 'utf8'))![1]!
+    .trim()
+    .split(/ +/)
   const cpuSeconds = pids.reduce((sum, pid) => sum + readSpent(pid).cpuSeconds, 0)
   return { pids, cpuSeconds, bytes: Number(counters[0]) + Number(counters[8]) }
 }
@@ -152,7 +158,11 @@ async function measureRecovery(cluster: TestCluster, tasks: number): Promise<rea
     const powerOn = await FAULTS['power-off']!(cluster, host)
     const result = await time(name, recovered)
     await powerOn()
-    await eventually('all nodes', async () => !/Down|Unknown|Unreach/.test(await managers[0]!.docker('node', 'ls')), LIMIT_MS)
+    await eventually(
+      'all nodes',
+      async () => !/Down|Unknown|Unreach/.test(await managers[0]!.docker('node', 'ls')),
+      LIMIT_MS,
+    )
     return result
   }
   const worker = await loseOne('loss of a worker: all tasks run', hosts.at(-1)!, () =>
@@ -176,7 +186,11 @@ async function measureRecovery(cluster: TestCluster, tasks: number): Promise<rea
 
 async function measure(size: Size): Promise<readonly Row[]> {
   const workers = Array.from({ length: size.nodes - MANAGERS.length }, (_, index) => `w${index + 1}`)
-  await using cluster = await TestCluster.start({ name: 'bscale', prefix: '198.18.172', hosts: [...MANAGERS, ...workers] })
+  await using cluster = await TestCluster.start({
+    name: 'bscale',
+    prefix: '198.18.172',
+    hosts: [...MANAGERS, ...workers],
+  })
   await cluster.formSwarm(MANAGERS)
   const leader = await leaderAmong(cluster.hosts.slice(0, MANAGERS.length))
   await cluster.importDemoImage('demo:1', [leader])

@@ -247,7 +247,12 @@ for (const shape of SHAPES) {
   for (let run = 0; run < Number(options.runs); run += 1) results.push(await measure(shape))
   const seconds = median(results.map(({ allMs }) => allMs)) / 1_000
   const peer = shape.peerSeconds
-  print({ name, value: seconds, unit: 's', ...(peer === undefined ? {} : { peer, ratio: Number((peer / seconds).toFixed(1)) }) })
+  print({
+    name,
+    value: seconds,
+    unit: 's',
+    ...(peer === undefined ? {} : { peer, ratio: Number((peer / seconds).toFixed(1)) }),
+  })
   print({ name: `${name}: CPU`, value: median(results.map(({ cpuMs }) => cpuMs)) / 1_000, unit: 's' })
   print({ name: `${name}: one more task`, value: median(results.map(({ oneMs }) => oneMs)), unit: 'ms' })
 }

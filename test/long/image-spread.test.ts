@@ -66,7 +66,16 @@ test('the tasks of a new service fetch their image: no node sends it more than 2
   writeProject()
   await manager.docker('build', '--quiet', '--tag', 'large:1', folder)
   const copies = await countCopies('web', () =>
-    manager.docker('service', 'create', '--detach', '--name=web', '--mode=global', '-p=8080:80', '--no-healthcheck', 'large:1'),
+    manager.docker(
+      'service',
+      'create',
+      '--detach',
+      '--name=web',
+      '--mode=global',
+      '-p=8080:80',
+      '--no-healthcheck',
+      'large:1',
+    ),
   )
   t.diagnostic(copies.join(', '))
   assertSpread(copies)

@@ -143,7 +143,10 @@ export class AgentStore {
       if (removed || value === undefined) operations.push({ type: 'del', key: `${kind}:${key}` })
       else operations.push({ type: 'put', key: `${kind}:${key}`, value: CODECS[kind].encode(value) })
     }
-    return this.#write(operations, changes.some(({ kind }) => isKept(kind) && !UNSYNCED_KINDS.includes(kind)))
+    return this.#write(
+      operations,
+      changes.some(({ kind }) => isKept(kind) && !UNSYNCED_KINDS.includes(kind)),
+    )
   }
 
   #taskOperations(taskId: string, task: Task | undefined): readonly Operation[] {

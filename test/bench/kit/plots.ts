@@ -33,11 +33,24 @@ export function plotRatios(all: readonly Row[], peer: string): string {
       const y = top + (index + 0.5) * step
       return [
         text(left - 10, y + 4, name.trim(), 'end'),
-        line([[toX(1), y], [toX(ratio), y]], ratio < 1 ? BAD : GOOD, 'stroke-width="14"'),
+        line(
+          [
+            [toX(1), y],
+            [toX(ratio), y],
+          ],
+          ratio < 1 ? BAD : GOOD,
+          'stroke-width="14"',
+        ),
         text(toX(Math.max(1, ratio)) + 5, y + 4, String(ratio)),
       ]
     }),
-    line([[toX(1), top], [toX(1), height - 10]], GREY),
+    line(
+      [
+        [toX(1), top],
+        [toX(1), height - 10],
+      ],
+      GREY,
+    ),
   ])
 }
 
@@ -56,16 +69,30 @@ export function plotGrowth(rows: readonly Row[]): string {
     const last = toPoint(points.at(-1)!)
     return [
       text(left, bottom - height + 45, `${name} (${points[0]!.unit})`),
-      line([[left, bottom - height + 65], [left, bottom], [left + width - 50, bottom]], GREY),
+      line(
+        [
+          [left, bottom - height + 65],
+          [left, bottom],
+          [left + width - 50, bottom],
+        ],
+        GREY,
+      ),
       line([[left, bottom], last], GREY, 'stroke-dasharray="3"'),
       line(points.map(toPoint), GOOD, 'stroke-width="2"'),
       ...points.flatMap((point) => {
         const [x, y] = toPoint(point)
-        return [text(x, y - 6, String(point.value), 'middle'), text(x, bottom + 14, `${(point.size?.share ?? 0) * 100} %`, 'middle')]
+        return [
+          text(x, y - 6, String(point.value), 'middle'),
+          text(x, bottom + 14, `${(point.size?.share ?? 0) * 100} %`, 'middle'),
+        ]
       }),
     ]
   })
   const { share = 1, label = '' } = rows.at(-1)?.size ?? {}
-  const title = text(20, 25, `${share * 100} % is ${label}. A cost in proportion to the size would follow the dashed line.`)
+  const title = text(
+    20,
+    25,
+    `${share * 100} % is ${label}. A cost in proportion to the size would follow the dashed line.`,
+  )
   return toSvg(top + Math.ceil(series.length / columns) * height, [title, ...panels])
 }

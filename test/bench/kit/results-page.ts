@@ -36,7 +36,9 @@ export function replaceParts(page: string, texts: ReadonlyMap<string, string>): 
 }
 
 const formatValue = (value: number | null | undefined, unit: string): string =>
-  value == null ? '' : `${value.toLocaleString('en-US', { maximumSignificantDigits: value < 1_000 ? 3 : 4 })} ${unit}`.trim()
+  value == null
+    ? ''
+    : `${value.toLocaleString('en-US', { maximumSignificantDigits: value < 1_000 ? 3 : 4 })} ${unit}`.trim()
 
 function formatTable(head: readonly string[], lines: readonly (readonly string[])[]): string {
   const format = (cells: readonly string[]): string => `| ${cells.map((cell) => cell.trim()).join(' | ')} |`

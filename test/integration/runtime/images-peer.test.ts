@@ -176,7 +176,8 @@ describe('images from another node', () => {
   })
 
   const HOSTILE: Record<string, (size: number) => RequestListener> = {
-    'sends other bytes': (size) => (_, response) => response.writeHead(200, { 'content-length': size }).end(Buffer.alloc(size)),
+    'sends other bytes': (size) => (_, response) =>
+      response.writeHead(200, { 'content-length': size }).end(Buffer.alloc(size)),
     'sends another length': () => (_, response) => response.writeHead(200, { 'content-length': 1 }).end('x'),
     'breaks off': (size) => (_, response) =>
       response.writeHead(200, { 'content-length': size }).write('x', () => response.destroy()),

@@ -249,7 +249,12 @@ test('damage in a compressed file costs only its own block, and the search repor
 test('a search for a rare word reads only the blocks that may have it, and does not trust a damaged filter', async (t) => {
   const node = new Node(t)
   const toText = (index: number): string => `request ${index} ${index === 25_000 ? 'Deadlock' : 'served'}`
-  await node.keep('t1', range(30_000).map((index) => toLine(index, toText(index))).join(''))
+  await node.keep(
+    't1',
+    range(30_000)
+      .map((index) => toLine(index, toText(index)))
+      .join(''),
+  )
   await tidy(node.folder, LIMITS, clock)
   const [file = ''] = node.files()
   const content = readFileSync(file)

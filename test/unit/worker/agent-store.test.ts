@@ -181,5 +181,8 @@ test('only endpoints and the steps before a start are written without a sync', a
   await Promise.all([change('tasks'), change('endpoints')])
   await change('endpoints')
   await store.close()
-  assert.deepEqual(batch.mock.calls.map((call) => call.arguments[1].sync), [false, false, true, true, false])
+  assert.deepEqual(
+    batch.mock.calls.map((call) => call.arguments[1].sync),
+    [false, false, true, true, false],
+  )
 })

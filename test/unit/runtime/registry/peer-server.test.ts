@@ -28,7 +28,12 @@ test('a node with stalled transfers does not take the places of others, and lose
     serveBlobs({
       clock,
       logger: silentLogger,
-      images: { blobsUnder: () => [DIGEST], arrivingBlob: () => undefined, contentBlob: () => BLOB, verifyBlob: () => Promise.resolve(true) },
+      images: {
+        blobsUnder: () => [DIGEST],
+        arrivingBlob: () => undefined,
+        contentBlob: () => BLOB,
+        verifyBlob: () => Promise.resolve(true),
+      },
       authorise: (nodeId) => Promise.resolve({ nodeId, targetDigest: DIGEST }),
     }),
   ).listen(0, '127.0.0.1')
