@@ -17,7 +17,7 @@ export type MemberState =
   'pending' | 'prepared' | 'installing' | 'emptying' | 'rebooting' | 'returning' | 'done' | 'undone' | 'skipped'
 
 /** What the leader tells a node. Each order may be repeated, and may arrive late. */
-export const ORDERS = ['report', 'prepare', 'install', 'keep', 'undo', 'clean', 'reboot'] as const
+export const ORDERS = ['report', 'prepare', 'install', 'keep', 'seal', 'undo', 'clean', 'reboot'] as const
 export type Order = (typeof ORDERS)[number]
 
 /** The answer of `GET /swarm/maintenance`, `POST /swarm/upgrade` and `POST /swarm/maintenance/{finish,undo,cancel}`. */

@@ -26,14 +26,14 @@ const PROBE_TIMEOUT_MS = 5_000
 /** Some may be lost. */
 const DATAGRAMS = 3
 
-/** Works until the maintenance has ended or is on trial. It keeps no state, so it can stop at any time. */
+/** Works until the maintenance has ended. In a trial, it asks the nodes once. It keeps no state, so it can stop at any time. */
 export async function coordinate(components: CoordinatorComponents, signal: AbortSignal): Promise<void> {
   const { clock, control, peers } = components
   let reports: readonly MachineReport[] = []
-  for (;;) {
+  for (let round = 0; ; round += 1) {
     const { id, orders } = await control.advanceMaintenance({ reports }, signal)
     const { maintenance } = await control.getCluster({ reference: '' }, signal)
-    if (maintenance?.id !== id || maintenance.state === 'trial') return
+    if (maintenance?.id !== id || (maintenance.state === 'trial' && round > 0)) return
     reports = await Promise.all(
       Object.entries(orders).map(([nodeId, order]) => tell(peers, maintenance, nodeId, order as Order, signal)),
     )

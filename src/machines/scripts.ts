@@ -85,7 +85,10 @@ echo "$new" $([ "$new" != "$old" ] || echo same)
 /**
  * The program of the unit that installs new.deb, and puts old.deb back unless the upgrade is kept within the seconds in
  * the file `limit`. The name of one empty file is the state, so a rename decides between this script and the daemon.
- * systemd starts it again after a failure or a power cut, and a second start always goes back.
+ * systemd starts it again after a failure or a power cut, and a second start goes back unless the upgrade was kept.
+ *
+ * Then it watches essaimd, and goes back if that has not run for 20 s in a row within the same limit. A daemon that runs
+ * longer can take the order to go back. One that is `inactive` was stopped on purpose.
  */
 export const SWITCH = `${START}
 cd "$(dirname "$0")"
@@ -103,6 +106,17 @@ if step ordered installing; then
   kill $!
 fi
 step installing undoing || step waiting undoing || true
+failing=0 before=
+while [ -e kept ]; do
+  now=$(systemctl show --value --property MainPID,ActiveState essaimd | sort | xargs)
+  case $now in *inactive) failing=0 ;; *active) [ "$now" != "$before" ] || failing=0 ;; esac
+  if [ $failing -gt "$(cat limit)" ]; then
+    echo 'the new essaimd keeps failing; see "journalctl -u essaimd" there' >reason
+    step kept undoing || true
+  fi
+  failing=$((failing + 20)) before=$now
+  for _ in $(seq 10); do [ ! -e kept ] || sleep 2; done
+done
 [ -e undoing ] || exit 0
 put old.deb
 step undoing undone

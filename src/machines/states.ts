@@ -2,14 +2,18 @@
 import type { Order } from '../api-types/maintenance.ts'
 
 /** The states on the disk. They only move forward, so a search in this order cannot miss a rename. */
-export const STORED = ['unneeded', 'prepared', 'ordered', 'installing', 'waiting', 'kept', 'undoing', 'undone'] as const
+export const STORED = ['unneeded', 'prepared', 'ordered', 'installing', 'waiting', 'kept', 'sealed', 'undoing', 'undone'] as const
 
-/** `waiting`: the new daemon runs, and the old package returns unless the leader says `keep`. */
+/**
+ * `waiting`: the new daemon runs, and the old package returns unless the leader says `keep`. `kept`: it returns if the
+ * daemon keeps failing. `sealed`: it returns only by an order, so the feature level may rise.
+ */
 export type UpgradeState = (typeof STORED)[number] | 'none' | 'preparing' | 'failed'
 
 /** An order has no effect in any other state. So an `install` that arrives after `undo` does nothing. */
 export const TRANSITIONS: Readonly<Partial<Record<Order, Partial<Record<UpgradeState, UpgradeState>>>>> = {
   install: { prepared: 'ordered' },
   keep: { waiting: 'kept' },
-  undo: { prepared: 'undone', ordered: 'undone', waiting: 'undoing', kept: 'undoing' },
+  seal: { kept: 'sealed' },
+  undo: { prepared: 'undone', ordered: 'undone', waiting: 'undoing', kept: 'undoing', sealed: 'undoing' },
 }

@@ -35,7 +35,9 @@ mount -t proc proc proc
 mount -t sysfs sysfs sys
 mount -t tmpfs -o mode=755 run run
 mount -t tmpfs -o mode=755 dev dev
-for each in null zero full random urandom tty fuse; do [ ! -e /dev/$each ] || cp -a /dev/$each dev/; done
+for each in null zero full random urandom tty fuse loop-control btrfs-control; do [ ! -e /dev/$each ] || cp -a /dev/$each dev/; done
+# For the pools of replicated volumes. The kernel does not add its new devices here.
+for each in $(seq 0 127); do mknod dev/loop$each b 7 $each; done
 mkdir dev/pts dev/shm
 mount -t devpts -o newinstance,ptmxmode=0666,mode=620,gid=5 devpts dev/pts
 ln -s pts/ptmx dev/ptmx

@@ -1,6 +1,6 @@
 /**
  * Takes three machines with only systemd and sshd to a cluster, from a laptop with the packed client. Then upgrades and
- * reboots them under load. The cases build on each other.
+ * reboots them under load, and adds a fourth one as a worker. The cases build on each other.
  */
 import assert from 'node:assert/strict'
 import { spawn, type ChildProcess } from 'node:child_process'
@@ -13,19 +13,22 @@ import { NEXT_VERSION } from '../kit/next-release.ts'
 import { commandsOf } from '../kit/page.ts'
 import { startLoad } from '../kit/steady-load.ts'
 import { SystemdMachines, TIMEOUT_MS, type SystemdMachine } from '../kit/systemd-machine.ts'
-import { TestRelease } from '../kit/test-release.ts'
+import { changePackage, TestRelease } from '../kit/test-release.ts'
 
 const REPOSITORY = 'http://192.0.2.1:8000'
 const [INIT = '', ADD = ''] = (commandsOf(join(ROOT, 'README.md')).get('Install it') ?? []).filter((line) =>
   line.includes('root@'),
 )
 const REQUESTS_PER_SECOND = 20
+const KEEPER = 'trap "echo stopped >>/data/log; exit" TERM; echo started >>/data/log; /busybox sleep 1d & wait'
 
 let all: SystemdMachines
 let release: TestRelease
 let server: ChildProcess
 let next: string
-let [m1, m2, m3] = [] as unknown as [SystemdMachine, SystemdMachine, SystemdMachine]
+let m1: SystemdMachine, m2: SystemdMachine, m3: SystemdMachine, m4: SystemdMachine
+/** The machines that are in the cluster, or are about to join. */
+const nodes: SystemdMachine[] = []
 
 /** Runs a command on the laptop, shows its output, and asserts its exit status. */
 async function laptop(line: string, status = 0): Promise<string> {
@@ -42,24 +45,29 @@ const until = (line: string, expected: RegExp): Promise<boolean> =>
     async () => expected.test((await all.try(`sleep 2; ${line}`)).stdout),
     TIMEOUT_MS,
   )
-const onEach = (script: string): Promise<string[]> => Promise.all(all.machines.map((machine) => machine.run(script)))
+const onEach = (script: string): Promise<string[]> => Promise.all(nodes.map((machine) => machine.run(script)))
 const listPids = (): Promise<string[]> => onEach('pgrep --full "^/node/bin/node|^/busybox sleep" | sort')
 const assertBare = (machine: SystemdMachine): Promise<string> =>
   machine.run('! ls -d /usr/lib/essaim 2>/dev/null && ! ls -d /var/cache/essaim* 2>/dev/null')
 
 async function assertVersion(version: string): Promise<void> {
   const installed = await onEach("dpkg-query --show --showformat '${db:Status-Status} ${Version}' essaim")
-  assert.deepEqual(installed, Array(3).fill(`installed ${version}`))
-  await until("essaim node ls --format '{{.Status}} {{.EngineVersion}}'", new RegExp(`^(Ready ${version}\n){3}$`))
+  assert.deepEqual(installed, Array(nodes.length).fill(`installed ${version}`))
+  await until("essaim node ls --format '{{.Status}} {{.EngineVersion}}'", new RegExp(`^(Ready ${version}\n){${nodes.length}}$`))
 }
 
-/** Asserts that no container restarts, unless this machine is so busy that a daemon has stayed away for more than 60 s. */
+/** Asserts that no container restarts, and that `history` reports no outage. */
 async function keepingContainers(work: () => Promise<unknown>): Promise<void> {
-  const countOutages = async () => (await all.run('essaim history')).split('went down').length
-  const [pids, outages] = [await listPids(), await countOutages()]
+  const pids = await listPids()
+  await withoutOutage(work)
+  assert.deepEqual(await listPids(), pids)
+}
+
+async function withoutOutage(work: () => Promise<unknown>): Promise<void> {
+  const listOutages = async () => (await all.run('essaim history')).match(/\w+ went down.*/g) ?? []
+  const before = await listOutages()
   await work()
-  if ((await countOutages()) === outages) assert.deepEqual(await listPids(), pids)
-  else console.log('a node has counted as down, so its tasks were replaced')
+  assert.ok((await listOutages()).length <= before.length, await all.run('essaim history'))
 }
 
 /** Asserts that the service answers every request that enters at these machines. */
@@ -77,8 +85,9 @@ async function underLoad(entrances: readonly SystemdMachine[], work: () => Promi
 }
 
 before(async () => {
-  all = await SystemdMachines.start('machines', 3)
-  ;[m1, m2, m3] = all.machines as [SystemdMachine, SystemdMachine, SystemdMachine]
+  all = await SystemdMachines.start('machines', 4)
+  ;[m1, m2, m3, m4] = all.machines as [SystemdMachine, SystemdMachine, SystemdMachine, SystemdMachine]
+  nodes.push(m1, m2, m3)
   release = new TestRelease(all.folder)
   release.publish(release.current)
   const [file, ...args] = all.network.enterOutside([
@@ -152,8 +161,7 @@ test('services are deployed from the laptop', async () => {
   const create = (flags: string, ...rest: readonly string[]) =>
     docker('service', 'create', '--quiet', ...flags.split(' '), ...rest)
   await create('--name web --replicas 2 --publish 8080:80', ...mounts, ...SERVER_HEALTH, 'web:1')
-  const keeper = 'trap "echo stopped >>/data/log; exit" TERM; echo started >>/data/log; /busybox sleep 1d & wait'
-  await create('--name db --mount source=db,target=/data', 'web:1', '/busybox', 'sh', '-c', keeper)
+  await create('--name db --mount source=db,target=/data', 'web:1', '/busybox', 'sh', '-c', KEEPER)
   await create('--name agent --mode global --stop-grace-period 1s', 'web:1', '/busybox', 'sleep', '1d')
 })
 
@@ -161,7 +169,7 @@ test('a package that does not start on one node ends with the old version everyw
   const leader = await laptop("essaim node ls --format '{{.Hostname}} {{.ManagerStatus}}' | sed -n 's/ Leader//p'")
   const broken = release.change('98.0.0', `sed -i '1a [ $(uname -n) != ${leader} ] || exit 1' bin/essaimd`)
   await keepingContainers(() =>
-    underLoad(all.machines, async () => {
+    underLoad(nodes, async () => {
       const output = await laptop(`essaim swarm upgrade --package ${broken}`, 1)
       assert.match(output, /2 of 3 nodes done[^]*the new essaimd did not start.*All nodes have their old packages.$/)
     }),
@@ -188,7 +196,7 @@ test('a node goes back by itself if its new daemon never joins, and also after a
       const found = await onEach(
         'sleep 0.2; ls /var/lib/essaim-packages/*/installing /var/lib/essaim-packages/*/waiting 2>/dev/null || true',
       )
-      return all.machines[found.findIndex(Boolean)]
+      return nodes[found.findIndex(Boolean)]
     },
     TIMEOUT_MS,
   )
@@ -217,9 +225,9 @@ test('the cluster upgrades from its repository without the laptop, and loses no 
   assert.match(await laptop('essaim swarm upgrade'), /All nodes have version .* already/)
   release.publish(next)
   await keepingContainers(() =>
-    underLoad(all.machines, async () => {
+    underLoad(nodes, async () => {
       await laptop('essaim swarm upgrade --detach')
-      for (const machine of all.machines)
+      for (const machine of nodes)
         await machine.run(
           'until dpkg-query --show essaim | grep -q 99 && [ ! -e /etc/systemd/system/essaim-upgrade.service ]; do sleep 2; done',
         )
@@ -235,28 +243,59 @@ test('the cluster upgrades from its repository without the laptop, and loses no 
   await laptop('essaim swarm upgrade --undo')
 })
 
+test('a worker is added with a package file, and can also join with a token from its input', async () => {
+  changePackage(next, join(all.folder, 'older.deb'), { version: '98.5.0', script: 'true', compression: 'none' })
+  assert.match(await laptop('essaim node add --package older.deb root@192.0.2.14'), /from older.deb[^]*is the worker m4/)
+  nodes.push(m4)
+  await laptop(`ssh root@192.0.2.14 essaim swarm leave; essaim node rm --force m4
+    essaim swarm join-token --quiet worker | ssh root@192.0.2.14 essaim swarm join --token - 192.0.2.11:2377`)
+  await until('essaim service ls --format {{.Replicas}}', /^4\/4\n1\/1\n2\/2\n$/)
+})
+
+test('a worker whose new daemon keeps crashing during a trial goes back by itself', async () => {
+  await laptop('essaim swarm upgrade --trial --timeout 90s')
+  await m4.run("sed -i '1a exit 1' /usr/lib/essaim/bin/essaimd; systemctl kill --kill-who main --signal KILL essaimd")
+  await until('essaim status', /The upgrade has failed.*on m4, the new essaimd keeps failing/)
+  await until("essaim swarm upgrade --undo; essaim node ls --format '{{.Status}}'", /(Ready\n){4}$/)
+  assert.equal(await m4.run('dpkg-query --show essaim'), 'essaim\t98.5.0')
+})
+
+test('a trial that is finished keeps the new version, and leaves nothing behind', async () => {
+  await laptop('essaim swarm upgrade --trial')
+  assert.match(await laptop('essaim swarm upgrade --finish'), /is complete.$/)
+  await assertVersion(NEXT_VERSION)
+  await until('ssh root@192.0.2.14 "ls /var/lib/essaim-packages; systemctl is-active essaim-upgrade"', /^inactive\n$/)
+})
+
 test('a reboot names the services that it interrupts, and asks first', async () => {
+  const mount = 'source=ledger,target=/data,volume-driver=replicated'
+  await laptop(`essaim service create --quiet --name ledger --mount ${mount} web:1 /busybox sh -c '${KEEPER}'`)
+  await until("essaim volume ls --all-nodes --filter name=ledger --format '{{.Name}}:{{.Status}}'", /^ledger:\n$/)
   assert.match(await laptop('essaim node reboot --all --if-needed'), /No node needs a reboot/)
   const output = await laptop('essaim node reboot --all', 1)
-  assert.deepEqual(output.match(/service \w+ is .*/g), ['service db is down until the node is back: its data is there'])
+  assert.deepEqual(output.match(/service \w+ is .*/g)?.sort(), ['service db is down until the node is back: its data is there', 'service ledger is down until the node is back, or a copy of its data takes over'])
   assert.match(output, /No node was rebooted/)
 })
 
-test('the machines reboot one at a time, and a service with two replicas loses no request', async () => {
-  const boots = all.machines.map((machine) => machine.boots)
+test('the machines reboot one at a time, a service with two replicas loses no request, and volumes lose no write', async () => {
+  const boots = nodes.map((machine) => machine.boots)
   const node = await laptop('essaim service ps --filter desired-state=running --format {{.Node}} db')
-  const readLog = (): Promise<string> => laptop('essaim exec db.1 /busybox tail -n 2 /data/log')
-  for (const machine of [m2, m3]) await machine.run('touch /run/reboot-required')
+  for (const machine of [m2, m3, m4]) await machine.run('touch /run/reboot-required')
   // A machine that is off answers nobody, so the requests enter at one that stays.
-  await underLoad([m1], () => laptop('essaim node reboot --all --if-needed --force'))
-  await underLoad([m2, m3], () => laptop('essaim node reboot --force m1'))
+  await withoutOutage(async () => {
+    await underLoad([m1], async () =>
+      assert.match(await laptop('essaim node reboot --all --if-needed --force'), /0 of 3 nodes done; m4 /),
+    )
+    await underLoad([m2, m3, m4], () => laptop('essaim node reboot --force m1'))
+  })
   assert.deepEqual(
-    all.machines.map((machine, at) => machine.boots - boots[at]!),
-    [1, 1, 1],
+    nodes.map((machine, at) => machine.boots - boots[at]!),
+    [1, 1, 1, 1],
   )
   assert.equal(await laptop('essaim service ps --filter desired-state=running --format {{.Node}} db'), node)
-  assert.equal(await readLog(), 'stopped\nstarted')
-  assert.equal(await laptop('essaim service ls --format {{.Replicas}}'), '3/3\n1/1\n2/2')
+  assert.equal(await laptop('essaim exec db.1 /busybox tail -n 2 /data/log'), 'stopped\nstarted')
+  assert.match(await laptop('essaim exec ledger.1 /busybox cat /data/log'), /^(started\nstopped\n)+started$/)
+  assert.equal(await laptop('essaim service ls --format {{.Replicas}}'), '4/4\n1/1\n1/1\n2/2')
 })
 
 test("a reboot leaves the user's drain as it is, and no other node drained", async () => {
@@ -266,6 +305,6 @@ test("a reboot leaves the user's drain as it is, and no other node drained", asy
   const states = await laptop("essaim node ls --format '{{.Hostname}} {{.Status}} {{.Availability}}'")
   assert.equal(
     states,
-    all.machines.map(({ name }) => `${name} Ready ${name === drained ? 'Drain' : 'Active'}`).join('\n'),
+    nodes.map(({ name }) => `${name} Ready ${name === drained ? 'Drain' : 'Active'}`).join('\n'),
   )
 })

@@ -74,6 +74,7 @@ function pinTo({ destination, note }: Context, name: string, holders: readonly s
   const [inside, outside] = [true, false].map((wanted) =>
     destination.nodes.filter(({ id }) => holders.includes(id) === wanted),
   )
+  if (holders.length > 1 && outside?.length === 0) return []
   const names = (nodes: readonly NamedMachine[] = []): readonly string[] => nodes.map(({ hostname }) => hostname)
   note(`${name} gets a constraint that keeps it with its data, on ${names(inside).join(' and ')}`)
   // By id, because the constraints that name Docker's hosts are rewritten later.

@@ -18,7 +18,7 @@ interface MachineNeeds {
   readonly proxy: HttpProxy
 }
 
-/** The leader looks for work at this interval, in case the call that should wake it is lost. */
+/** The leader looks for work at this interval, during a trial, and in case the call that should wake it is lost. */
 const IDLE_PERIOD_MS = 30_000
 
 /** A pipeline adds so many listeners to those of the peer layer that Node would warn of a leak. */
@@ -45,7 +45,7 @@ export function createMachinesPart(
   async function round(signal: AbortSignal): Promise<void> {
     // The call fails whenever the manager has no majority, so this is no warning.
     const state = (await control.getCluster({ reference: '' }, signal).catch(() => undefined))?.maintenance?.state
-    if (!isOpen(state) || state === 'trial') return
+    if (!isOpen(state)) return
     await (await code()).coordinate({ clock, control, peers }, signal)
   }
   peers.onCall('machine.order', async (order) => (await machine()).obey(order))

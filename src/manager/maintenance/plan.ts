@@ -53,7 +53,13 @@ export function planMaintenance(record: Maintenance, facts: MaintenanceFacts): M
   const { state, turn, upgrade } = record
   if (state === 'preparing') return prepare(record, facts)
   if (state === 'undoing') return undo(record, facts, current)
-  if (state !== 'running') return { record, orders: {} }
+  if (state !== 'running' && state !== 'trial') return { record, orders: {} }
+  const done = having(record, 'done')
+  for (const { nodeId, hostname } of done) {
+    const report = facts.reports.get(nodeId)
+    if (report && hasGoneBack(report)) return fail(record, facts, `on ${hostname}, ${report.error}`)
+  }
+  if (state === 'trial') return { record, orders: orderAll(done, 'report') }
   if (current === undefined || turn === undefined) return beginNext(record, facts)
   return (upgrade ? install : reboot)(record, facts, current, turn)
 }
@@ -81,15 +87,23 @@ function beginNext(record: Maintenance, facts: MaintenanceFacts): MaintenanceSte
   const { upgrade, members } = record
   const [next] = having(record, upgrade ? 'prepared' : 'pending').sort((a, b) => rank(facts, a) - rank(facts, b))
   const watched = members.filter((member) => member === next || member.state === 'done')
-  const absence = watched.map(({ nodeId }) => findAbsence(facts, nodeId)).find(Boolean)
-  if (absence) return wait(record, absence)
-  if (next === undefined)
-    return upgrade?.trial ? advance({ ...record, state: 'trial' }, facts) : end(record, facts, 'done')
-  const obstacle = findObstacle(record, facts, next)
-  if (obstacle) return wait(record, obstacle)
-  const report = facts.reports.get(next.nodeId)
-  if (report === undefined) return { record, orders: { [next.nodeId]: 'report' } }
-  if (report.state === 'silent') return wait(record, `${next.hostname} does not answer`, next, 'report')
+  const ask = (waiting: string, order: Order = 'report'): MaintenanceStep => ({
+    record: { ...record, waiting },
+    orders: orderAll(watched, order),
+  })
+  const reports = watched.flatMap(({ nodeId }) => facts.reports.get(nodeId) ?? [])
+  const silent = watched.find(({ nodeId }) => facts.reports.get(nodeId)?.state === 'silent')
+  const obstacle =
+    watched.map(({ nodeId }) => findAbsence(facts, nodeId)).find(Boolean) ?? (next && findObstacle(record, facts, next))
+  if (obstacle) return ask(obstacle)
+  if (silent) return ask(`${silent.hostname} does not answer`)
+  if (reports.length < watched.length) return ask(record.waiting)
+  const report = facts.reports.get(next?.nodeId ?? '')
+  if (next === undefined || report === undefined) {
+    if (upgrade?.trial) return advance({ ...record, state: 'trial' }, facts)
+    // The end raises the feature level, so no node may be able to go back by itself.
+    return reports.some(({ state }) => state === 'kept') ? ask('', 'seal') : end(record, facts, 'done')
+  }
   const turn = { ...facts.beginTurn(report), eviction: upgrade ? undefined : { taskIds: [], global: false } }
   return advance(mark({ ...record, turn }, next, upgrade ? 'installing' : 'emptying'), facts)
 }
@@ -101,7 +115,7 @@ function install(record: Maintenance, facts: MaintenanceFacts, member: Member, t
   const { state, error } = report
   if (state === 'kept') return advance(leave(record, member, 'done'), facts)
   const seen = record.waiting && ` (${record.waiting})`
-  if (state === 'undoing' || state === 'undone') return fail(record, facts, `on ${hostname}, ${error}${seen}`)
+  if (hasGoneBack(report)) return fail(record, facts, `on ${hostname}, ${error}${seen}`)
   if (state === 'none') return fail(record, facts, `${hostname} has lost its packages`)
   if (facts.nowMs > turn.sinceMs + record.timeoutMs + NODE_FIRST_MS)
     return fail(record, facts, `${hostname} has not become healthy in time${seen}`)
@@ -188,6 +202,8 @@ function rank({ nodes }: MaintenanceFacts, { nodeId }: Member): number {
   const { manager } = nodes.get(nodeId) ?? {}
   return manager === undefined ? 0 : 1 + Number(manager.isLeader)
 }
+
+const hasGoneBack = ({ state }: MachineReport): boolean => state === 'undoing' || state === 'undone'
 
 const having = ({ members }: Maintenance, ...states: readonly MemberState[]): Member[] =>
   members.filter(({ state }) => states.includes(state as MemberState))

@@ -240,6 +240,17 @@ test('a global service does not start on further nodes with empty volumes', () =
   assert.deepEqual(constraintsOn(1), [])
 })
 
+test('a second run gives a global service the same constraints as the first', () => {
+  const old = mounting('db', ['old1', 'old2'], volume('a'))
+  const services = [{ ...old, spec: { ...old.spec, Mode: { Global: {} } } }]
+  const volumes = ['new1', 'new2'].map((NodeID) => ({ Name: 'a', NodeID }) as SwarmVolume)
+  for (const nodes of [2, 3]) {
+    const second = plan(services, { nodes, volumes, owned: ['a@new1', 'a@new2'] })
+    assert.deepEqual([second.problems, second.services], [[], plan(services, { nodes }).services])
+    assert.equal(second.notes.join().includes('gets a constraint'), nodes === 3)
+  }
+})
+
 test("a folder among Docker's volumes is data", () =>
   assert.equal(plan([mounting('db', ['old1'], folder('/var/lib/docker/volumes/db/_data'))]).data.length, 1))
 

@@ -36,7 +36,7 @@ class Machine {
   readonly id: string
   readonly isManager: boolean
   /** The new daemon does not run here. */
-  readonly isBroken: boolean
+  isBroken: boolean
 
   constructor(id: string, isManager: boolean, isBroken: boolean) {
     ;[this.id, this.isManager, this.isBroken] = [id, isManager, isBroken]
@@ -61,6 +61,11 @@ class Machine {
     if (this.state === 'installing' || this.state === 'waiting') this.state = 'undoing'
   }
 
+  /** The new daemon has passed its check, and does not run from now on. */
+  relapse(): void {
+    if (this.state === 'kept') [this.isBroken, this.#triedMs] = [true, 0]
+  }
+
   /** Does what the script `SWITCH` does. */
   tick(): void {
     this.uptimeMs += TICK_MS
@@ -70,7 +75,7 @@ class Machine {
     else if (this.state === 'ordered') [this.state, this.#triedMs] = ['installing', 0]
     else if (this.state === 'installing')
       [this.state, this.version, this.awayFor, this.uptimeMs] = ['waiting', 'new', 1, 0]
-    else if (this.state === 'waiting' && this.#triedMs > TIMEOUT_MS) this.state = 'undoing'
+    else if ((this.state === 'waiting' || (this.state === 'kept' && this.isBroken)) && this.#triedMs > TIMEOUT_MS) this.state = 'undoing'
     else if (this.state === 'undoing') [this.state, this.version, this.awayFor] = ['undone', 'old', 1]
   }
 }
@@ -129,6 +134,7 @@ class Simulation {
     this.clock.advance(TICK_MS)
     for (const machine of this.machines) machine.tick()
     if (fault === 'power cut') this.machines[at % this.machines.length]!.cutPower()
+    if (fault === 'crash loop') this.machines[at % this.machines.length]!.relapse()
     if (fault === 'late order arrives') this.late.splice(at % this.late.length, 1)[0]?.()
     if (fault === 'election' || !this.leader?.isUp) {
       const up = this.managers.filter(({ isUp }) => isUp)
@@ -175,7 +181,7 @@ class Simulation {
 }
 
 const OF_LEADER = ['election', 'order is lost', 'answer is lost', 'order is late', 'late order arrives'] as const
-type Fault = (typeof OF_LEADER)[number] | 'none' | 'power cut' | 'undo' | 'finish' | 'cancel'
+type Fault = (typeof OF_LEADER)[number] | 'none' | 'power cut' | 'crash loop' | 'undo' | 'finish' | 'cancel'
 
 /** @param rare happen about once in a run */
 const faultsWith = (...rare: readonly Fault[]) =>
@@ -194,13 +200,14 @@ const SIZES = fc.tuple(fc.constantFrom(1, 2, 3, 5), fc.nat(2))
 
 test('after any faults, an upgrade ends with one version on all nodes, and holds the feature level until then', async () => {
   const ends = new Set<string>()
-  const cases = [SIZES, fc.nat(14), fc.boolean(), faultsWith('power cut', 'undo', 'finish')] as const
+  const cases = [SIZES, fc.nat(14), fc.boolean(), faultsWith('power cut', 'crash loop', 'undo', 'finish')] as const
   const property = fc.asyncProperty(...cases, async ([managers, workers], broken, trial, faults) => {
     const sim = new Simulation(managers, workers, broken)
     await sim.start({ trial })
     const { state } = await sim.run(faults, () => {
       const isSettled = sim.machines.every((each) => each.version === sim.machines[0]?.version)
       assert.ok(isSettled || holdsLevel(sim.cluster), 'the level is free while the versions differ')
+      assert.ok(holdsLevel(sim.cluster) || sim.machines.every((each) => each.state !== 'kept'), 'a node can still go back')
     })
     for (const deliver of sim.late) deliver()
     for (let tick = 0; tick < 30; tick += 1) await sim.tick()
@@ -228,6 +235,21 @@ test('whenever the leader dies, an upgrade and its undoing restart one node at a
     },
   )
   await fc.assert(property, RUNS)
+})
+
+test('if a daemon keeps failing after its check, all nodes go back without the user, also in a trial', async () => {
+  const property = fc.asyncProperty(SIZES, fc.nat(9), fc.nat(80), fc.boolean(), async (sizes, at, delay, trial) => {
+    const sim = new Simulation(...sizes)
+    const victim = sim.machines[at % sim.machines.length]!
+    await sim.start({ trial })
+    for (let tick = 0, left = delay; tick < MAX_TICKS / 2; tick += 1) {
+      await sim.tick(victim.state === 'kept' && left-- === 0 ? 'crash loop' : 'none', at)
+    }
+    fc.pre(victim.isBroken)
+    assert.deepEqual([sim.cluster.maintenance?.state, sim.cluster.maintenance?.error], ['stopped', `on ${victim.id}, why`])
+    assert.ok(sim.machines.every(({ version }) => version === 'old'))
+  })
+  await fc.assert(property, { ...RUNS, numRuns: RUNS.numRuns / 5 })
 })
 
 test('an upgrade takes the workers, then the managers, and the leader last', async () => {
