@@ -61,7 +61,7 @@ let m1: TestHost, beside: TestHost, old: TestHost
 
 async function composeUp(engine: TestHost, project: string, text: string): Promise<void> {
   const folder = join(engine.host.stateDir, project)
-  mkdirSync(folder)
+  mkdirSync(folder, { recursive: true })
   writeFileSync(join(folder, 'compose.yaml'), text)
   writeFileSync(join(folder, 'password'), '{{hush}}')
   const { status, stderr } = await runCommand(COMPOSE, ['-f', join(folder, 'compose.yaml'), 'up', '-d'], {
@@ -193,6 +193,22 @@ test('a Compose host moves with its folders, and with the settings and certifica
   assert.equal(await m1.host.run(['cat', '/mnt/site/motd']), 'welcome\n')
   assert.equal(await old.docker('ps', '-q'), '')
   assert.match(await laptop.succeed('essaim http status'), /site.example.org: until .* from secret traefik-certificate/)
+})
+
+test('a project that was started in Docker again by hand moves again after an undo', async () => {
+  const project = `{ volumes: { data: {} }, services: { app: { image: box:1, entrypoint: [sh, -c, 'echo start >>/data/log; sleep 1d'], stop_signal: SIGKILL, volumes: ['data:/data'] } } }`
+  await composeUp(old, 'notes', project)
+  const move = 'essaim migrate --from old notes'
+  await laptop.succeed(move)
+  await m1.docker('stack', 'rm', 'notes')
+  assert.match((await laptop.run(move)).stderr, /but was removed from this cluster.*--undo/)
+  await old.docker('rm', 'notes-app-1')
+  await composeUp(old, 'notes', project)
+  const { status, stderr } = await laptop.run(move)
+  assert.deepEqual([status, /but notes_app runs in Docker again.*--undo/.test(stderr)], [1, true])
+  assert.match(await laptop.succeed(`${move} --undo --yes`), /notes_app was started in Docker again/)
+  await laptop.succeed(move)
+  assert.equal(await m1.docker('exec', 'notes_app.1', 'cat', '/data/log'), 'start\nstart\nstart')
 })
 
 test('WordPress moves from a Compose host on the same machine with its port, and goes back', async () => {

@@ -158,6 +158,7 @@ async function addNode(cli: Cli, machine: SshMachine, addition: Addition): Promi
       query: { version: node.Version.Index },
       body: { ...node.Spec, Role: 'manager' },
     })
+  report(cli, machine, 'waiting until it is ready')
   const untilMs = cli.now() + READY_TIMEOUT_MS
   for (;;) {
     const { Spec, Status, ManagerStatus, Description } = await read()

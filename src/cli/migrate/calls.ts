@@ -6,6 +6,7 @@ import { parseText, tree } from '../../compose/values.ts'
 import type { EngineClient } from '../client.ts'
 
 const POLL_MS = 200
+const [FIRST_REMINDER_MS, REMINDER_MS] = [5_000, 30_000]
 /** An update is refused if the orchestrator has written the service meanwhile. */
 const UPDATE_ATTEMPTS = 5
 
@@ -13,6 +14,8 @@ export interface Waiting {
   readonly timeoutMs: number
   readonly signal: AbortSignal
   now(): number
+  /** Tells the user what a long wait is for. */
+  remind(obstacle: string): void
 }
 
 /**
@@ -22,10 +25,15 @@ export interface Waiting {
  */
 export async function waitFor(waiting: Waiting, obstacle: () => Promise<string | undefined>): Promise<void> {
   const endMs = waiting.now() + waiting.timeoutMs
+  let reminderMs = waiting.now() + FIRST_REMINDER_MS
   for (;;) {
     const found = await obstacle()
     if (found === undefined) return
     if (waiting.now() > endMs) throw deadlineExceeded('migrate-timeout', `the time is up: ${found}`)
+    if (waiting.now() > reminderMs) {
+      waiting.remind(found)
+      reminderMs = waiting.now() + REMINDER_MS
+    }
     await delay(POLL_MS, undefined, { signal: waiting.signal })
   }
 }

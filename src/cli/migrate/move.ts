@@ -16,14 +16,14 @@ import {
   withNewIds,
   writeServices,
 } from './new-side.ts'
-import { findRunning, stopOld } from './old-side.ts'
+import { findRunning, listRestarted, stopOld } from './old-side.ts'
 import type { Destination } from './plan-input.ts'
 import { planMigration } from './plan.ts'
 import { formatPreparation, prepare, type PreparedMigration } from './prepare.ts'
 import type { MigrationSession } from './session.ts'
 import { takeSurvey } from './survey.ts'
 import { importTraefik } from './traefik.ts'
-import { goBack, listUnnamed, mayHaveClients, undoCommand } from './undo.ts'
+import { goBack, listUnnamed, mayHaveClients, ownOf, undoCommand } from './undo.ts'
 
 /** As for a move between nodes: the copy is repeated until it is this quick. */
 const QUICK_PASS_MS = 3_000
@@ -66,8 +66,10 @@ async function continueEarlier(
   for (const migration of journal.entries.migrations) {
     const [{ phase }, names] = [migration, migration.names.join(', ')]
     if (wanted.length > 0 && !wanted.some((name) => migration.names.includes(name))) continue
-    if (phase === 'moved') say(`${names} has moved already.`)
-    else if (options.isDryRun)
+    if (phase === 'moved') {
+      if (wanted.length > 0) await requireStillMoved(session, migration)
+      say(`${names} has moved already.`)
+    } else if (options.isDryRun)
       throw failedPrecondition(
         'migrate-unfinished',
         `the move of ${names} was interrupted; run the command without --dry-run`,
@@ -93,6 +95,19 @@ async function continueEarlier(
   const all = wanted.length > 0 ? wanted : (await takeSurvey(session.source)).services.map(({ stack }) => stack)
   const left = all.filter((name) => !moved.includes(name))
   return left.length === 0 ? undefined : left
+}
+
+/** Users try a move, return to Docker by hand, and want to move again. */
+async function requireStillMoved(session: MigrationSession, migration: Migration): Promise<void> {
+  const { names, originals, services } = migration
+  const [restarted] = await listRestarted(session.source, originals)
+  const isRemoved = services.length > 0 && ownOf(migration, await listServices(session.target)).length === 0
+  if (restarted === undefined && !isRemoved) return
+  const what = restarted ? `${restarted.name} runs in Docker again` : 'was removed from this cluster'
+  throw failedPrecondition(
+    'migrate-changed',
+    `${names.join(', ')} has moved already, but ${what}. To move it again, first give up the copy: ${undoCommand(session, names)}`,
+  )
 }
 
 /** Brings everything over while the old tasks run. */
@@ -176,7 +191,7 @@ async function switchOver(
   await journal.record(names, migration)
   const stoppedMs = waiting.now()
   const clocks = await startClosed(session, migration, copier, input.destination).catch(async (cause: unknown) => {
-    say(...`The move has failed: ${messageOf(cause)}`.split('\n'))
+    say(...`The move ${waiting.signal.aborted ? 'was interrupted' : `has failed: ${messageOf(cause)}`}`.split('\n'))
     say('No client has reached the new tasks, so the old ones start again')
     await goBack(session, migration)
     const result = `${names.join(', ')} ${listUnnamed(migration).length > 0 ? WITHOUT_UNNAMED : 'runs in Docker again, and nothing is lost.'}`

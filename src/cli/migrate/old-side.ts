@@ -5,7 +5,7 @@ import { allEnded, isLive, isUp, listTasks, unlessMissing, updateService, waitFo
 import { belongsTo, mountsOf, withConstraints, type DataItem, type Original } from './model.ts'
 import { writesTo } from './plan-data.ts'
 import type { DockerSource } from './source.ts'
-import { listRunning } from './survey.ts'
+import { listRunning, takeSurvey } from './survey.ts'
 
 /** No node meets it. Unlike scaling, it works for global services, and keeps the containers with their logs. */
 const STOPPED = 'node.id == moved-to-essaim'
@@ -59,6 +59,12 @@ export async function findRunning(
   }
   const task = tasks.find(isLive)
   return task && `Docker's task ${task.ID} is ${task.Status.State} on ${source.hostname(task.NodeID ?? '')}`
+}
+
+/** Returns those that run, also if a deployment has replaced them with others of the same name. */
+export async function listRestarted(source: DockerSource, originals: readonly Original[]): Promise<readonly Original[]> {
+  const { services } = await takeSurvey(source)
+  return originals.filter(({ name }) => services.some(({ original }) => original.name === name && original.running > 0))
 }
 
 /** @throws failed-precondition `migrate-removed` if Docker no longer has a service, a container or a volume */

@@ -37,7 +37,8 @@ export async function withSession(
 ): Promise<number> {
   const [source, { endpoint }] = [new DockerSource(options.from), cli.client()]
   const target = endpoint.kind === 'ssh' ? source.reuseLogins(endpoint) : cli.client()
-  const waiting = { timeoutMs: options.timeoutMs, signal: cli.signal, now: () => cli.now() }
+  const remind = (obstacle: string): void => void cli.stderr.write(toLines([`  waiting: ${obstacle}`]))
+  const waiting = { timeoutMs: options.timeoutMs, signal: cli.signal, now: () => cli.now(), remind }
   const helpers = new Helpers(source, target, waiting)
   try {
     const info = await target.json<SystemInfo>('GET', '/info')

@@ -10,7 +10,7 @@ import { describeWrites } from './copy.ts'
 import type { Migration } from './journal.ts'
 import { mountsOf, networksOf, targetKey, type DataItem } from './model.ts'
 import { listServices, removeServices } from './new-side.ts'
-import { requireOld, startOld } from './old-side.ts'
+import { listRestarted, requireOld, startOld } from './old-side.ts'
 import type { MigrationSession } from './session.ts'
 
 /** A short time limit for the new tasks must not cut the way back short. */
@@ -25,7 +25,7 @@ export const undoCommand = ({ options }: MigrationSession, names: readonly strin
   ].join(' ')
 
 /** That includes the services which a stack has got since. */
-const ownOf = ({ names, services }: Migration, all: readonly Service[]): readonly Service[] =>
+export const ownOf = ({ names, services }: Migration, all: readonly Service[]): readonly Service[] =>
   all.filter(
     ({ Spec }) =>
       names.includes(Spec.Labels?.[STACK_LABEL] ?? '') || services.some(({ spec }) => spec.Name === Spec.Name),
@@ -65,8 +65,10 @@ export async function undo(session: MigrationSession, wanted: readonly string[])
   const losses: string[] = []
   const present = await listServices(session.target)
   for (const migration of chosen.filter((each) => mayHaveClients(each, present))) {
-    await requireOld(source, migration.originals, migration.data)
+    const restarted = await listRestarted(source, migration.originals)
+    await requireOld(source, migration.originals.filter((each) => !restarted.includes(each)), migration.data)
     losses.push(...(await listLosses(session, migration)))
+    losses.push(...restarted.map(({ name }) => `${name} was started in Docker again: check that it has its data there`))
     losses.push(...listUnnamed(migration).map((item) => describeUnnamed(session, item)))
   }
   const title = 'Docker has the data as it was before the move. These writes would be lost:'
