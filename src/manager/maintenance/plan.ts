@@ -100,7 +100,7 @@ function beginNext(record: Maintenance, facts: MaintenanceFacts): MaintenanceSte
   if (reports.length < watched.length) return ask(record.waiting)
   const report = facts.reports.get(next?.nodeId ?? '')
   if (next === undefined || report === undefined) {
-    if (upgrade?.trial) return advance({ ...record, state: 'trial' }, facts)
+    if (upgrade?.trial && watched.length > 0) return advance({ ...record, state: 'trial' }, facts)
     // The end raises the feature level, so no node may be able to go back by itself.
     return reports.some(({ state }) => state === 'kept') ? ask('', 'seal') : end(record, facts, 'done')
   }
