@@ -2,7 +2,17 @@
 import type { Order } from '../api-types/maintenance.ts'
 
 /** The states on the disk. They only move forward, so a search in this order cannot miss a rename. */
-export const STORED = ['unneeded', 'prepared', 'ordered', 'installing', 'waiting', 'kept', 'sealed', 'undoing', 'undone'] as const
+export const STORED = [
+  'unneeded',
+  'prepared',
+  'ordered',
+  'installing',
+  'waiting',
+  'kept',
+  'sealed',
+  'undoing',
+  'undone',
+] as const
 
 /**
  * `waiting`: the new daemon runs, and the old package returns unless the leader says `keep`. `kept`: it returns if the

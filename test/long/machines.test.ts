@@ -53,7 +53,10 @@ const assertBare = (machine: SystemdMachine): Promise<string> =>
 async function assertVersion(version: string): Promise<void> {
   const installed = await onEach("dpkg-query --show --showformat '${db:Status-Status} ${Version}' essaim")
   assert.deepEqual(installed, Array(nodes.length).fill(`installed ${version}`))
-  await until("essaim node ls --format '{{.Status}} {{.EngineVersion}}'", new RegExp(`^(Ready ${version}\n){${nodes.length}}$`))
+  await until(
+    "essaim node ls --format '{{.Status}} {{.EngineVersion}}'",
+    new RegExp(`^(Ready ${version}\n){${nodes.length}}$`),
+  )
 }
 
 /** Asserts that no container restarts, and that `history` reports no outage. */
@@ -245,7 +248,10 @@ test('the cluster upgrades from its repository without the laptop, and loses no 
 
 test('a worker is added with a package file, and can also join with a token from its input', async () => {
   changePackage(next, join(all.folder, 'older.deb'), { version: '98.5.0', script: 'true', compression: 'none' })
-  assert.match(await laptop('essaim node add --package older.deb root@192.0.2.14'), /from older.deb[^]*is the worker m4/)
+  assert.match(
+    await laptop('essaim node add --package older.deb root@192.0.2.14'),
+    /from older.deb[^]*is the worker m4/,
+  )
   nodes.push(m4)
   await laptop(`ssh root@192.0.2.14 essaim swarm leave; essaim node rm --force m4
     essaim swarm join-token --quiet worker | ssh root@192.0.2.14 essaim swarm join --token - 192.0.2.11:2377`)
@@ -273,7 +279,10 @@ test('a reboot names the services that it interrupts, and asks first', async () 
   await until("essaim volume ls --all-nodes --filter name=ledger --format '{{.Name}}:{{.Status}}'", /^ledger:\n$/)
   assert.match(await laptop('essaim node reboot --all --if-needed'), /No node needs a reboot/)
   const output = await laptop('essaim node reboot --all', 1)
-  assert.deepEqual(output.match(/service \w+ is .*/g)?.sort(), ['service db is down until the node is back: its data is there', 'service ledger is down until the node is back, or a copy of its data takes over'])
+  assert.deepEqual(output.match(/service \w+ is .*/g)?.sort(), [
+    'service db is down until the node is back: its data is there',
+    'service ledger is down until the node is back, or a copy of its data takes over',
+  ])
   assert.match(output, /No node was rebooted/)
 })
 
@@ -303,8 +312,5 @@ test("a reboot leaves the user's drain as it is, and no other node drained", asy
   const drained = node === 'm3' ? 'm2' : 'm3'
   await laptop(`essaim node drain ${drained}; essaim node reboot ${drained}`)
   const states = await laptop("essaim node ls --format '{{.Hostname}} {{.Status}} {{.Availability}}'")
-  assert.equal(
-    states,
-    nodes.map(({ name }) => `${name} Ready ${name === drained ? 'Drain' : 'Active'}`).join('\n'),
-  )
+  assert.equal(states, nodes.map(({ name }) => `${name} Ready ${name === drained ? 'Drain' : 'Active'}`).join('\n'))
 })

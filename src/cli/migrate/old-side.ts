@@ -62,7 +62,10 @@ export async function findRunning(
 }
 
 /** Returns those that run, also if a deployment has replaced them with others of the same name. */
-export async function listRestarted(source: DockerSource, originals: readonly Original[]): Promise<readonly Original[]> {
+export async function listRestarted(
+  source: DockerSource,
+  originals: readonly Original[],
+): Promise<readonly Original[]> {
   const { services } = await takeSurvey(source)
   return originals.filter(({ name }) => services.some(({ original }) => original.name === name && original.running > 0))
 }

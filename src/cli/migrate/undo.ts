@@ -66,7 +66,11 @@ export async function undo(session: MigrationSession, wanted: readonly string[])
   const present = await listServices(session.target)
   for (const migration of chosen.filter((each) => mayHaveClients(each, present))) {
     const restarted = await listRestarted(source, migration.originals)
-    await requireOld(source, migration.originals.filter((each) => !restarted.includes(each)), migration.data)
+    await requireOld(
+      source,
+      migration.originals.filter((each) => !restarted.includes(each)),
+      migration.data,
+    )
     losses.push(...(await listLosses(session, migration)))
     losses.push(...restarted.map(({ name }) => `${name} was started in Docker again: check that it has its data there`))
     losses.push(...listUnnamed(migration).map((item) => describeUnnamed(session, item)))

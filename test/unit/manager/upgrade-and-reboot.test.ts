@@ -75,7 +75,8 @@ class Machine {
     else if (this.state === 'ordered') [this.state, this.#triedMs] = ['installing', 0]
     else if (this.state === 'installing')
       [this.state, this.version, this.awayFor, this.uptimeMs] = ['waiting', 'new', 1, 0]
-    else if ((this.state === 'waiting' || (this.state === 'kept' && this.isBroken)) && this.#triedMs > TIMEOUT_MS) this.state = 'undoing'
+    else if ((this.state === 'waiting' || (this.state === 'kept' && this.isBroken)) && this.#triedMs > TIMEOUT_MS)
+      this.state = 'undoing'
     else if (this.state === 'undoing') [this.state, this.version, this.awayFor] = ['undone', 'old', 1]
   }
 }
@@ -207,7 +208,10 @@ test('after any faults, an upgrade ends with one version on all nodes, and holds
     const { state } = await sim.run(faults, () => {
       const isSettled = sim.machines.every((each) => each.version === sim.machines[0]?.version)
       assert.ok(isSettled || holdsLevel(sim.cluster), 'the level is free while the versions differ')
-      assert.ok(holdsLevel(sim.cluster) || sim.machines.every((each) => each.state !== 'kept'), 'a node can still go back')
+      assert.ok(
+        holdsLevel(sim.cluster) || sim.machines.every((each) => each.state !== 'kept'),
+        'a node can still go back',
+      )
     })
     for (const deliver of sim.late) deliver()
     for (let tick = 0; tick < 30; tick += 1) await sim.tick()
@@ -246,7 +250,10 @@ test('if a daemon keeps failing after its check, all nodes go back without the u
       await sim.tick(victim.state === 'kept' && left-- === 0 ? 'crash loop' : 'none', at)
     }
     fc.pre(victim.isBroken)
-    assert.deepEqual([sim.cluster.maintenance?.state, sim.cluster.maintenance?.error], ['stopped', `on ${victim.id}, why`])
+    assert.deepEqual(
+      [sim.cluster.maintenance?.state, sim.cluster.maintenance?.error],
+      ['stopped', `on ${victim.id}, why`],
+    )
     assert.ok(sim.machines.every(({ version }) => version === 'old'))
   })
   await fc.assert(property, { ...RUNS, numRuns: RUNS.numRuns / 5 })
