@@ -63,8 +63,14 @@ export async function askWhoHas(
   return new Map(answers.flatMap(({ nodeId, reply }) => (reply ? [[nodeId, reply.image !== undefined]] : [])))
 }
 
-export const holdersIn = (answers: ReadonlyMap<string, boolean>): readonly string[] =>
+const holdersIn = (answers: ReadonlyMap<string, boolean>): readonly string[] =>
   [...answers].flatMap(([nodeId, has]) => (has ? [nodeId] : []))
+
+/** Returns the nodes to fetch from. If none says that it has the image, one that was too busy to answer may have it. */
+export function chooseSources(asked: readonly string[], answers: ReadonlyMap<string, boolean>): readonly string[] {
+  const holders = holdersIn(answers)
+  return holders.length > 0 ? holders : [...new Set(asked)].filter((nodeId) => !answers.has(nodeId))
+}
 
 /**
  * Brings the new images of a release to the nodes that are likely to run them. A node that fails or is slow is left out, because the
@@ -79,7 +85,7 @@ export async function deliver(parts: ImageParts, { images }: DeliveryStep, signa
   const deliverOne = async ({ reference, registryAuth, nodeIds, count }: DeliveryStep_Image): Promise<void> => {
     const answers = await askWhoHas(parts, reference, [...nodeIds, ...parts.peers.managers()], signal)
     const holders = holdersIn(answers)
-    const source = { reference, registryAuth, nodeIds: holders }
+    const source = { reference, registryAuth, nodeIds: chooseSources(parts.peers.managers(), answers) }
     const targets = nodeIds
       .filter((id) => answers.has(id))
       .slice(0, count)

@@ -155,6 +155,18 @@ test('an image from a registry is protected where it was pulled, and is copied o
   assert.deepEqual(planKeepers('web:1@D', nodes, ['m1', 'w1', 'w2'], ['w1', 'w2']).newKeeperIds, ['w2'])
 })
 
+test('a manager that is too busy to answer is still a source, if no other node has the image', async () => {
+  const sources: unknown[] = []
+  const peers = {
+    managers: () => ['busy', 'm2'],
+    askEach: async () => [{ nodeId: 'busy' }, { nodeId: 'm2', reply: {} }],
+    call: async (_node: string, _call: string, { nodeIds }: { nodeIds: unknown }) => sources.push(nodeIds),
+  }
+  const images = [{ reference: 'app:1', registryAuth: '', nodeIds: ['m2'], count: 1 }]
+  await deliver({ clock: new SimClock(), peers } as unknown as ImageParts, { images }, new AbortController().signal)
+  assert.deepEqual(sources, [['busy']])
+})
+
 test('a worker that never finishes its fetch does not hold up a release', async () => {
   const [clock, nodeIds, fetched] = [new SimClock(), ['hung', 'w2'], [] as string[]]
   const peers = {
