@@ -1,5 +1,5 @@
 /** Finds the services that sleep and wake together (`essaim.scale.with-stack`), as those of a preview do. Pure. */
-import { TaskState, type Service } from '../../../proto/gen/objects.ts'
+import { TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
 import { ownerOf } from '../../base/stack-labels.ts'
 import { hasRoutes } from '../http-services.ts'
 import { isBeingReleased } from '../service-state.ts'
@@ -15,8 +15,12 @@ export interface SleepGroup {
   readonly isStarting: boolean
 }
 
-/** A worker that cannot start must not keep the site down. The proxy holds a request for a minute. */
-const START_LIMIT_MS = 20_000
+/** A worker that never starts must not keep the site down. The proxy holds a request for a minute. */
+const START_LIMIT_MS = 40_000
+
+/** One that has failed is not waited for. The tasks from before the sleep are all being removed. */
+const hasStarted = ({ desiredState, status }: Task): boolean =>
+  desiredState !== TaskState.REMOVE && (status?.state ?? 0) >= TaskState.RUNNING
 
 /** Returns the group of each of these services that has one, by the service's id. */
 export function findSleepGroups(
@@ -30,10 +34,7 @@ export function findSleepGroups(
   const isUp = ({ id, scaling }: Service): boolean =>
     scaling !== undefined &&
     scaling.replicas > 0 &&
-    (nowMs - scaling.decidedAtMs > START_LIMIT_MS ||
-      [...view.tasks({ serviceId: id, desiredState: TaskState.RUNNING })].some(
-        ({ status }) => status?.state === TaskState.RUNNING,
-      ))
+    (nowMs - scaling.decidedAtMs > START_LIMIT_MS || [...view.tasks({ serviceId: id })].some(hasStarted))
   const stacks = Map.groupBy(members, ({ spec }) => ownerOf(spec?.annotations?.labels))
   return new Map(
     [...stacks.values()].flatMap((services) => {

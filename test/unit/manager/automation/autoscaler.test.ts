@@ -72,6 +72,20 @@ test('a waiting request starts a task without delay, and an open connection keep
   assert.equal(leader.running.length, 1)
 })
 
+for (const [what, changes, seconds] of [
+  ['waits for a service of its stack that starts slowly', { task: { placement: { constraints: ['node.id==none'] } } }, 35],
+  ['does not wait for a service of its stack that fails', withImage(image(BROKEN)), 0],
+] as const)
+  test(`a request ${what}`, async () => {
+    const sleep = { 'essaim.scale.min': '0', 'essaim.scale.quiet': '10s', 'essaim.scale.with-stack': 'true' }
+    const labels = { ...sleep, 'com.docker.stack.namespace': 'shop' }
+    const leader = await Leader.with({ ...ROUTE, ...labels })
+    await leader.control.createService({ spec: specOf({}, { ...changes, annotations: { name: 'db', labels } }) })
+    assert.equal(await under(leader, 0, 30), 0)
+    assert.equal(await under(leader, 1, seconds), 0)
+    assert.equal(await under(leader, 1, 7), 1)
+  })
+
 test('a sleeping service starts again when its scaling labels are removed, and the update says so', async () => {
   const leader = await Leader.with({ ...ROUTE, 'essaim.scale.min': '0', 'essaim.scale.quiet': '10s' }, replicated(2))
   assert.equal(await under(leader, 0, 20), 0)
