@@ -1048,6 +1048,8 @@ export interface GitSource {
   readonly statusError: string;
   /** The stack's own branch, and those that match the pattern of the previews. */
   readonly branches: readonly GitBranch[];
+  /** The branches were listed since the address and the pattern have changed. So a further branch is a new one. */
+  readonly listed: boolean;
 }
 
 export interface GitSource_RegistryAuthEntry {
@@ -1063,6 +1065,8 @@ export interface PreviewSettings {
   readonly sleepMs: number;
   readonly expireMs: number;
   readonly dataFrom: string;
+  /** The most that a task may use. */
+  readonly memoryBytes: number;
 }
 
 export interface GitBranch {
@@ -1092,6 +1096,8 @@ export interface GitBranch {
   readonly reported: string;
   /** The questions to which a user has said yes, for the next commit only. */
   readonly confirmed: readonly string[];
+  /** It was pushed while the cluster followed the repository. So it may take the place of an unused preview. */
+  readonly pushed: boolean;
 }
 
 export interface ContainerStatus {
@@ -2104,7 +2110,7 @@ export interface StoredUser {
   readonly meta:
     | Meta
     | undefined;
-  /** Stored only for the account of a stack: the stack's name, by the names of its previews. */
+  /** Stored only for the account of a stack: the stack's name, by the names of its previews. A preview's account has its own entry. */
   readonly previews: { [key: string]: string };
   readonly spec:
     | UserSpec
@@ -8818,6 +8824,7 @@ function createBaseGitSource(): GitSource {
     error: "",
     statusError: "",
     branches: [],
+    listed: false,
   };
 }
 
@@ -8888,6 +8895,9 @@ export const GitSource = {
     }
     for (const v of message.branches) {
       GitBranch.encode(v!, writer.uint32(186).fork()).ldelim();
+    }
+    if (message.listed !== false) {
+      writer.uint32(192).bool(message.listed);
     }
     return writer;
   },
@@ -9056,6 +9066,13 @@ export const GitSource = {
 
           message.branches.push(GitBranch.decode(reader, reader.uint32()));
           continue;
+        case 24:
+          if (tag !== 192) {
+            break;
+          }
+
+          message.listed = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -9102,6 +9119,7 @@ export const GitSource = {
     message.error = object.error ?? "";
     message.statusError = object.statusError ?? "";
     message.branches = object.branches?.map((e) => GitBranch.fromPartial(e)) || [];
+    message.listed = object.listed ?? false;
     return message;
   },
 };
@@ -9163,7 +9181,7 @@ export const GitSource_RegistryAuthEntry = {
 };
 
 function createBasePreviewSettings(): PreviewSettings {
-  return { pattern: "", domain: "", limit: 0, sleepMs: 0, expireMs: 0, dataFrom: "" };
+  return { pattern: "", domain: "", limit: 0, sleepMs: 0, expireMs: 0, dataFrom: "", memoryBytes: 0 };
 }
 
 export const PreviewSettings = {
@@ -9185,6 +9203,9 @@ export const PreviewSettings = {
     }
     if (message.dataFrom !== "") {
       writer.uint32(50).string(message.dataFrom);
+    }
+    if (message.memoryBytes !== 0) {
+      writer.uint32(56).int64(message.memoryBytes);
     }
     return writer;
   },
@@ -9238,6 +9259,13 @@ export const PreviewSettings = {
 
           message.dataFrom = reader.string();
           continue;
+        case 7:
+          if (tag !== 56) {
+            break;
+          }
+
+          message.memoryBytes = safeInteger(reader.int64() as unknown as number);
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -9258,6 +9286,7 @@ export const PreviewSettings = {
     message.sleepMs = object.sleepMs ?? 0;
     message.expireMs = object.expireMs ?? 0;
     message.dataFrom = object.dataFrom ?? "";
+    message.memoryBytes = object.memoryBytes ?? 0;
     return message;
   },
 };
@@ -9280,6 +9309,7 @@ function createBaseGitBranch(): GitBranch {
     url: "",
     reported: "",
     confirmed: [],
+    pushed: false,
   };
 }
 
@@ -9332,6 +9362,9 @@ export const GitBranch = {
     }
     for (const v of message.confirmed) {
       writer.uint32(130).string(v!);
+    }
+    if (message.pushed !== false) {
+      writer.uint32(136).bool(message.pushed);
     }
     return writer;
   },
@@ -9455,6 +9488,13 @@ export const GitBranch = {
 
           message.confirmed.push(reader.string());
           continue;
+        case 17:
+          if (tag !== 136) {
+            break;
+          }
+
+          message.pushed = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -9485,6 +9525,7 @@ export const GitBranch = {
     message.url = object.url ?? "";
     message.reported = object.reported ?? "";
     message.confirmed = object.confirmed?.map((e) => e) || [];
+    message.pushed = object.pushed ?? false;
     return message;
   },
 };

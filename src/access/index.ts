@@ -31,6 +31,7 @@ export {
   mayDeploy,
   maySee,
   nameOf,
+  PREVIEW_GRANTS,
   refusal,
   roleOf,
   validateUserSpec,

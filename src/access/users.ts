@@ -115,17 +115,28 @@ type Remedy = readonly [grant: GrantName, value: string] | { readonly option: st
  */
 export function refusal(user: StoredUser, field: string, action: string, remedy?: Remedy): EssaimError {
   const stack = isStackAccount(user) ? grantsOf(user, 'Stacks')[0] : undefined
-  const command = stack === undefined ? `user update ${nameOf(user)}` : `stack grant ${stack}`
-  const allow = (option: string): string => `an admin can allow it with "essaim ${command} ${option}"`
-  const advice =
-    remedy === undefined || (stack !== undefined && 0 in remedy && remedy[0] === 'Stacks')
-      ? 'only an admin may'
-      : 'advice' in remedy
-        ? remedy.advice
-        : allow('option' in remedy ? remedy.option : `--${GRANTS[remedy[0]].flag}${stack ? '' : '-add'} ${remedy[1]}`)
+  const advice = remedy === undefined ? ONLY_ADMINS : 'advice' in remedy ? remedy.advice : advise(user, stack, remedy)
   const who = stack === undefined ? `user ${nameOf(user)}` : `stack ${stack}`
   const message = `${who} may not ${action}${field === '' ? '' : ` (${field})`}; ${advice}`
   return permissionDenied('not-granted', message, { facts: { field } })
+}
+
+const ONLY_ADMINS = 'only an admin may'
+
+/** A preview has these grants of its stack, and no others. They lead to none of the stack's data. */
+export const PREVIEW_GRANTS: readonly string[] = ['Registries', 'Images', 'Middlewares']
+
+/** @param stack whose account the user is */
+function advise(user: StoredUser, stack: string | undefined, remedy: Exclude<Remedy, { advice: string }>): string {
+  const ownerOfPreview = (name = ''): string | undefined => new Map(Object.entries(user.previews)).get(name)
+  const command = stack === undefined ? `user update ${nameOf(user)}` : `stack grant ${ownerOfPreview(stack) ?? stack}`
+  const allow = (option: string): string => `an admin can allow it with "essaim ${command} ${option}"`
+  if ('option' in remedy) return allow(remedy.option)
+  const [grant, value] = remedy
+  if (ownerOfPreview(stack) !== undefined && !PREVIEW_GRANTS.includes(grant)) return 'no preview may'
+  if (grant === 'Stacks' && stack !== undefined) return ONLY_ADMINS
+  if (grant === 'Stacks' && ownerOfPreview(value) !== undefined) return 'it is a preview, which follows its branch'
+  return allow(`--${GRANTS[grant].flag}${stack ? '' : '-add'} ${value}`)
 }
 
 const NAME = [/^[a-zA-Z\d][\w.-]*$/, 'names'] as const

@@ -3,7 +3,7 @@
  *
  *     GET    /stacks/{name}/git → StackGit; for a preview, that of its stack
  *     POST   /stacks/{name}/git StackGitUpdate → StackGit
- *     DELETE /stacks/{name}/git stops following, and removes the previews
+ *     DELETE /stacks/{name}/git stops following, and removes the previews; for a preview, removes it until its next commit
  */
 
 /** A field that is absent keeps its value. An empty text removes it. */
@@ -44,6 +44,8 @@ export interface PreviewOptions {
   readonly ExpireMs: number
   /** A stack whose volumes each new preview gets a copy of. */
   readonly DataFrom: string
+  /** The most that each task of a preview may use. */
+  readonly MemoryBytes: number
 }
 
 export interface StackGit {
@@ -93,6 +95,9 @@ export interface FollowedBranch {
 
 /** A commit that is `refused` or `unchanged` has not become a release. */
 export type CommitOutcome = 'running' | 'complete' | 'failed' | 'refused' | 'unchanged'
+
+/** A stack ignores further branches, so that its record stays small. */
+export const MAX_BRANCHES = 200
 
 /** The user of releases from git. */
 export const GIT_USER = 'git'

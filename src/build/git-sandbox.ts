@@ -44,6 +44,8 @@ const GIT_AS_NOBODY = [
   'umask 022 && mount -n --bind "$0" /tmp && mount -n -t tmpfs -o mode=755 none /run && cd /tmp',
   `printf %s "$TUNNEL_SCRIPT" >${TUNNEL} && chmod 755 ${TUNNEL}`,
   'printf %s "$SSH_KEY" >/run/key && printf %s "$CA_PEM" >/run/ca && unset TUNNEL_SCRIPT SSH_KEY CA_PEM',
+  // If the machine's memory runs out, the kernel kills git first.
+  'echo 1000 >/proc/self/oom_score_adj',
   `ulimit -d ${GIT_MEMORY_KIB} && ulimit -f "$FILE_BLOCKS" && ulimit -c 0`,
   `exec setpriv --reuid=${NOBODY} --regid=${NOBODY} --clear-groups --bounding-set=-all --inh-caps=-all ` +
     `--no-new-privs --pdeathsig=KILL -- git -c "http.extraHeader=${DOWNLOAD_HEADER}: 1" "$@"`,

@@ -70,6 +70,7 @@ export async function deployBranch(
     await releases.create(request, { stack: source.id, revision: source.revision, branch: { ...handled, digest, url } })
     return undefined
   } catch (error) {
+    signal.throwIfAborted()
     if (!isFinal(error, isPreview)) throw error
     const lines = explain(error)
       .split('\n')
@@ -83,16 +84,16 @@ export async function deployBranch(
   }
 }
 
-/** The repository has just answered. If a preview's commit cannot be fetched, that must not be a problem of its stack. */
+/** The repository has just answered. If a preview's commit fails for any reason, that must not be a problem of its stack. */
 function isFinal(error: unknown, isPreview: boolean): error is EssaimError {
   if (!(error instanceof EssaimError) || PASSING_CODES.includes(error.code)) return false
-  return !PASSING.includes(error.class) || (isPreview && error.code === 'git-failed')
+  return isPreview || !PASSING.includes(error.class)
 }
 
 /** The advice in an error is for somebody who deploys by hand. */
 function explain({ message, code }: EssaimError): string {
   if (code === 'not-confirmed') return `${message}; if that is what you want, add --confirm with this id to --redeploy`
-  return message.replace(/add --with-registry-auth(, or send it with "docker load")?/, 'add --git-registry DOMAIN')
+  return message.replace(/add --with-registry-auth.*/, 'add --git-registry DOMAIN')
 }
 
 export function toText(text: string, length: number, secrets: readonly string[]): string {

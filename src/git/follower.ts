@@ -10,13 +10,16 @@ import { ReconcileLoop } from '../base/reconcile-loop.ts'
 import { deleteTree } from '../runtime/tree/index.ts'
 import type { GitComponents } from './contract.ts'
 import { deployBranch, toText } from './deploy.ts'
-import { listBranches, parseToken, readHostKey, type RepositoryCall } from './repository.ts'
+import { askForBranches, listBranches, readHostKey, type RepositoryCall } from './repository.ts'
+import { parseToken } from './request.ts'
 import { sendStatus } from './statuses.ts'
 
 const POLL_MS = 60_000
-/** A look starts git and a TLS connection. So each repository beyond this number makes all of them wait longer. */
-const POLLED_EACH_MINUTE = 10
-const POLL_SPACING_MS = 25_000
+/** Many repositories share this time between two looks, so that they need less than 1 % of a core. */
+const HTTPS_SPACING_MS = 1_500
+/** A look over SSH starts git and ssh. So each repository beyond the first ones makes all of them wait much longer. */
+const SSH_SPACING_MS = 25_000
+const SSH_EACH_MINUTE = 10
 /** While a release that somebody else has started is in progress, and after a failed call to the manager. */
 const RETRY_MS = 2_000
 /** Each checkout may take 2 GiB of the disk, and as much memory. Further ones wait. */
@@ -30,7 +33,10 @@ export class Followers {
   readonly #stopping = new Set<Promise<void>>()
 
   private constructor(parts: GitComponents) {
-    const pollMs = (): number => POLL_MS + Math.max(0, this.#followers.size - POLLED_EACH_MINUTE) * POLL_SPACING_MS
+    const pollMs = (isSsh: boolean): number => {
+      const count = [...this.#followers.values()].filter((each) => each.isSsh === isSsh).length
+      return Math.max(POLL_MS, isSsh ? POLL_MS + (count - SSH_EACH_MINUTE) * SSH_SPACING_MS : count * HTTPS_SPACING_MS)
+    }
     this.#shared = { ...parts, pollMs, looks: new Lanes(LOOKS_AT_ONCE), checkouts: new Lanes(CHECKOUTS_AT_ONCE) }
   }
 
@@ -78,8 +84,10 @@ class Lanes {
 interface Shared extends GitComponents {
   readonly looks: Lanes
   readonly checkouts: Lanes
-  pollMs(): number
+  pollMs(isSsh: boolean): number
 }
+
+type Found = Pick<GitResult, 'result' | 'hostKey'>
 
 const toReported = ({ commit, outcome }: GitBranch): string => `${commit} ${outcome}`
 
@@ -112,6 +120,10 @@ class Follower {
         round: (signal) => this.#round(signal),
       },
     )
+  }
+
+  get isSsh(): boolean {
+    return this.#source.privateKey !== ''
   }
 
   /** The watch and the replies to calls both bring the source, in any order. */
@@ -150,21 +162,27 @@ class Follower {
   }
 
   async #look(source: GitSource, signal: AbortSignal): Promise<void> {
-    const { clock, looks, pollMs } = this.#parts
-    const found = await this.#inFolder(looks, { source, signal }, async (call) => {
+    const { clock, pollMs } = this.#parts
+    const found = await this.#list(source, signal)
+    await this.#record(source, found, signal)
+    this.#isReadable = found.result?.$case === 'listing'
+    this.#looks = source.looks
+    this.#revision = source.revision
+    this.#nextLookMs = clock.monotonicMs() + pollMs(this.isSsh)
+    this.#postponed.clear()
+    this.#isForgeDown = false
+  }
+
+  async #list(source: GitSource, signal: AbortSignal): Promise<Found> {
+    const listing = await askForBranches(source, signal)
+    if (listing !== undefined) return { result: { $case: 'listing', value: listing }, hostKey: '' }
+    return await this.#inFolder(this.#parts.looks, { source, signal }, async (call) => {
       const result = await listBranches(call).then(
         (value) => ({ $case: 'listing', value }) as const,
         (error: unknown) => toFailure(source, error),
       )
       return { result, hostKey: readHostKey(call.folder) }
     })
-    await this.#record(source, found, signal)
-    this.#isReadable = found.result.$case === 'listing'
-    this.#looks = source.looks
-    this.#revision = source.revision
-    this.#nextLookMs = clock.monotonicMs() + pollMs()
-    this.#postponed.clear()
-    this.#isForgeDown = false
   }
 
   async #deploy(source: GitSource, branch: GitBranch, signal: AbortSignal): Promise<void> {
@@ -194,7 +212,7 @@ class Follower {
     await this.#record(source, { result: { $case: 'report', value }, hostKey: '' }, signal)
   }
 
-  async #record({ id, revision }: GitSource, found: Pick<GitResult, 'result' | 'hostKey'>, signal: AbortSignal) {
+  async #record({ id, revision }: GitSource, found: Found, signal: AbortSignal) {
     this.update((await this.#parts.control.recordGitResult({ stack: id, revision, ...found }, signal)).source)
   }
 

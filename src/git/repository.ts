@@ -4,14 +4,14 @@ import { join } from 'node:path'
 import type { GitListing } from '../../proto/gen/git.ts'
 import type { GitSource } from '../../proto/gen/objects.ts'
 import { Allowance } from '../base/allowance.ts'
-import { hasCode, invalidArgument, notFound, unavailable } from '../base/errors.ts'
+import { EssaimError, hasCode, invalidArgument, notFound, unavailable } from '../base/errors.ts'
 import { Glob } from '../base/glob.ts'
 import { NOBODY, TUNNEL, withGit, type Git, type GitSandbox } from '../build/git-sandbox.ts'
 import { resolveWithin } from '../runtime/layers/index.ts'
-import type { LoopbackAccess } from '../runtime/registry/index.ts'
 import { readTextInRoot } from '../runtime/tree/index.ts'
 import { isBranchName, parseGitAddress } from '../syntax/git-address.ts'
 import { WORK_TREE } from './project/contract.ts'
+import { accessOf, parseToken, post } from './request.ts'
 
 export interface RepositoryCall {
   readonly source: GitSource
@@ -54,14 +54,10 @@ const CREDENTIAL_HELPER = `!f() { printf 'username=%s\\npassword=%s\\n' "$GIT_US
 /** These attributes could make the files far larger than their objects. */
 const ATTRIBUTES = '* -ident -filter -working-tree-encoding\n'
 
-/** A deployer must not reach inner servers through the cluster. */
-export const accessOf = ({ deployerId }: GitSource): LoopbackAccess => (deployerId === '' ? 'if-named' : 'only-public')
-
-/** Forges ignore the user's name if the password is a token. */
-export function parseToken(text: string): { readonly user: string; readonly token: string } {
-  const [, user = 'x-access-token', token = ''] = /^(?:([^:]+):)?(.*)$/s.exec(text) ?? []
-  return { user, token }
-}
+/** Asks for all branches: see `ls-refs` in git's manual gitprotocol-v2. */
+const LS_REFS = '0014command=ls-refs\n0001001bref-prefix refs/heads/\n0000'
+/** A line of `git ls-remote`, or of the reply to `LS_REFS`, which starts with its length. */
+const HEAD_LINE = /^(?:[a-f\d]{4})?([a-f\d]{40})[ \t]refs\/heads\/(.{1,200})$/gm
 
 function toEnvironment(source: GitSource): Readonly<Record<string, string>> {
   const GIT_SSH_COMMAND = `${SSH} -o StrictHostKeyChecking=${source.hostKey === '' ? 'accept-new' : 'yes'}`
@@ -97,21 +93,50 @@ function withRepository<T>(
 /** Returns the key that an SSH server has shown during a call, or ''. */
 export const readHostKey = (folder: string): string => readTextInRoot(folder, KNOWN_HOSTS, 4_096).split('\n')[0] ?? ''
 
+/**
+ * Lists the branches with one HTTPS request, which takes a small part of the processor time that git needs.
+ *
+ * Returns undefined for SSH, and for anything but a complete list. git then follows the redirect, or explains the error.
+ */
+export async function askForBranches(source: GitSource, signal: AbortSignal): Promise<GitListing | undefined> {
+  if (source.branch === '' || parseGitAddress(source.url).isSsh) return undefined
+  const { user, token } = parseToken(source.token)
+  const headers = {
+    'content-type': 'application/x-git-upload-pack-request',
+    accept: 'application/x-git-upload-pack-result',
+    'git-protocol': 'version=2',
+    ...(token && { authorization: `Basic ${btoa(`${user}:${token}`)}` }),
+  }
+  try {
+    const url = new URL(source.url.replace(/\/?$/, '/git-upload-pack'))
+    const { status, text } = await post(source, url, { headers, text: LS_REFS, signal })
+    return status === 200 && text.endsWith('\n0000') ? toListing(source, source.branch, text) : undefined
+  } catch (error) {
+    if (error instanceof EssaimError) return undefined
+    throw error
+  }
+}
+
 /** @throws not-found `no-such-branch`; see `withGit` */
 export function listBranches(call: RepositoryCall): Promise<GitListing> {
-  const { url, previews } = call.source
+  const { source } = call
   return withRepository(call, { timeoutMs: LIST_TIMEOUT_MS, maxFileBytes: BLOCK_BYTES }, async (git) => {
     const branch =
-      call.source.branch ||
-      (/^ref: refs\/heads\/(.+)\tHEAD$/m.exec(await git('ls-remote', '--symref', '--', url, 'HEAD'))?.[1] ?? '')
-    const lines = (await git('ls-remote', '--heads', '--', url)).matchAll(/^([a-f\d]{40})\trefs\/heads\/(.{1,200})$/gm)
-    const all = new Map([...lines].map(([, commit = '', name = '']) => [name, commit]))
-    const head = isBranchName(branch) ? all.get(branch) : undefined
-    if (head === undefined)
-      throw notFound('no-such-branch', branch ? `it has no branch ${branch}` : 'it has no default branch; add #BRANCH')
+      source.branch ||
+      (/^ref: refs\/heads\/(.+)\tHEAD$/m.exec(await git('ls-remote', '--symref', '--', source.url, 'HEAD'))?.[1] ?? '')
+    return toListing(source, branch, await git('ls-remote', '--heads', '--', source.url))
+  })
+}
+
+function toListing({ previews }: GitSource, branch: string, lines: string): GitListing {
+  const all = new Map([...lines.matchAll(HEAD_LINE)].map(([, commit = '', name = '']) => [name, commit]))
+  const head = isBranchName(branch) ? all.get(branch) : undefined
+  if (head !== undefined) {
     const others = previews ? selectHeads(all, previews.pattern) : []
     return { branch, heads: Object.fromEntries([[branch, head], ...others]) }
-  })
+  }
+  if (all.size === 0) throw notFound('no-such-branch', 'it is empty; push a commit')
+  throw notFound('no-such-branch', branch ? `it has no branch ${branch}` : 'it has no default branch; add #BRANCH')
 }
 
 /**

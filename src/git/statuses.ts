@@ -2,15 +2,11 @@
  * Gives commits their status on a forge. The formats are those of GitHub's "Create a commit status", which Gitea and
  * Forgejo share, and of GitLab's "Set the pipeline status of a commit".
  */
-import { lookup as lookupAny } from 'node:dns'
-import type { LookupFunction } from 'node:net'
 import type { GitBranch, GitSource } from '../../proto/gen/objects.ts'
 import type { CommitOutcome } from '../api-types/git.ts'
 import { unavailable } from '../base/errors.ts'
-import { webRequest } from '../base/web-request.ts'
-import { DOWNLOAD_HEADER, DownloadPolicy } from '../runtime/registry/index.ts'
 import { parseGitAddress } from '../syntax/git-address.ts'
-import { accessOf, parseToken } from './repository.ts'
+import { parseToken, post } from './request.ts'
 
 export interface StatusRequest {
   readonly url: URL
@@ -52,18 +48,10 @@ export function listStatusRequests(source: GitSource, branch: GitBranch): readon
  * @throws unavailable if a later attempt may succeed; permission-denied for a forbidden address
  */
 export async function sendStatus(source: GitSource, branch: GitBranch, signal: AbortSignal): Promise<string> {
-  const headers = {
-    authorization: `Bearer ${parseToken(source.token).token}`,
-    'content-type': 'application/json',
-    [DOWNLOAD_HEADER]: '1',
-  }
+  const headers = { authorization: `Bearer ${parseToken(source.token).token}`, 'content-type': 'application/json' }
   const answers: number[] = []
   for (const { url, json } of listStatusRequests(source, branch)) {
-    const policy = new DownloadPolicy(url.hostname, accessOf(source))
-    policy.check(url.hostname)
-    // Another name is that of the machine's proxy.
-    const lookup: LookupFunction = (host, ...rest) => (host === url.hostname ? policy.lookup : lookupAny)(host, ...rest)
-    const { status } = await webRequest(url, { method: 'POST', headers, json, caPem: source.caPem, lookup, signal })
+    const { status } = await post(source, url, { headers, json, signal })
     if (status < 300) return ''
     if (status >= 500 || status === 429) throw unavailable('forge-busy', `${url.origin} answers with ${status}`)
     answers.push(status)

@@ -2,91 +2,102 @@
  * Deploying from git, on one manager: the time from a webhook to the new page, the first request to a sleeping preview
  * with PostgreSQL, and the processor time of repositories without changes. The server is git's `http-backend`, over HTTPS.
  *
- *     npm run bench -- git [STACKS [PREVIEWS [SECONDS]]] [--json]     default: 100 stacks, 20 previews, 2400 s
+ *     npm run bench -- git [STACKS [PREVIEWS [SECONDS]]] [--json]     default: 100 stacks, 20 previews, 150 s
+ *
+ * SECONDS should be the pause between two looks at a repository. A second cluster builds the previews meanwhile.
  */
 import { readFileSync } from 'node:fs'
 import { setTimeout as delay } from 'node:timers/promises'
 import { loadImages } from '../apps/images.ts'
 import { eventually } from '../kit/cluster.ts'
 import { databaseFiles, GitScene } from '../kit/git.ts'
-import { median, print, row } from './kit/rows.ts'
+import { median, print, row, type Row } from './kit/rows.ts'
 
-const [stacks = 100, previews = 20, seconds = 2_400] = process.argv
+const [stacks = 100, previews = 20, seconds = 150] = process.argv
   .slice(2)
   .filter((word) => /^\d+$/.test(word))
   .map(Number)
 const ROUNDS = 3
 const TICKS_PER_SECOND = 100
+const HOST = 'shop.example.org'
+
+/** Of a process, its children that have ended, such as git, and those that run, such as the manager. */
+function readCpuSeconds(pid: number): number {
+  const ticks = readFileSync(`/proc/${pid}/stat`, 'utf8').replace(/.*\) /, '').split(' ').slice(11, 15).map(Number)
+  const children = readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8').match(/\d+/g) ?? []
+  const sum = (numbers: readonly number[]): number => numbers.reduce((a, b) => a + b, 0)
+  return sum(ticks) / TICKS_PER_SECOND + sum(children.map(Number).map(readCpuSeconds))
+}
+
+async function measureIdleStacks(): Promise<readonly Row[]> {
+  await using scene = await GitScene.start('bgitidle')
+  const pid = await scene.host.daemonPid()
+  const measureShare = async (duration: number): Promise<number> => {
+    const before = readCpuSeconds(pid)
+    await delay(duration * 1_000)
+    return (readCpuSeconds(pid) - before) / duration
+  }
+  const CA = readFileSync(`${scene.users.folder}/ca.pem`, 'utf8')
+  const names = Array.from({ length: stacks }, (_, at) => `idle${at}`)
+  for (const name of names) {
+    scene.commit(`public-${name}`, { 'compose.yaml': 'services: { app: { image: "base:1", deploy: { replicas: 0 } } }' })
+    const URL = `https://${scene.address}:8443/public-${name}.git#main`
+    await scene.host.api('POST', `/stacks/${name}/git`, { URL, CA, AdminRights: true })
+  }
+  for (const name of names) await scene.until(name, 'main', ({ State }) => State === 'complete')
+  await delay(5_000)
+  const seen = scene.requests.length
+  const share = await measureShare(seconds)
+  const looks = scene.requests.length - seen
+  for (const name of names) await scene.host.api('DELETE', `/stacks/${name}/git`)
+  await delay(2_000)
+  const added = share - (await measureShare(30))
+  return [
+    row(`${stacks} stacks without changes, above the same node without repositories`, added * 100, '% of a core'),
+    row(`processor time of each of the ${looks} looks in ${seconds} s`, ((added * seconds) / looks) * 1_000, 'ms'),
+  ]
+}
+
+async function createPreviews(scene: GitScene): Promise<void> {
+  await loadImages([scene.host], 'postgres')
+  scene.commit('shop', databaseFiles(HOST))
+  await scene.run(`essaim stack grant shop --image base --image postgres --domain ${HOST}
+    essaim stack env set shop PASSWORD=a; essaim stack env set --previews shop PASSWORD=b
+    essaim stack deploy ${scene.flags('shop')} shop
+    essaim stack update --previews 'p*' --preview-domain '*.test.example.org' --preview-sleep 2s --preview-limit ${previews} shop`)
+  for (let at = 0; at < previews; at += 1) {
+    const { State, Error } = await scene.push('shop', {}, `p${at}`)
+    if (!['complete', 'sleeping'].includes(State)) throw new RangeError(`the preview p${at} is ${State}: ${Error}`)
+  }
+}
+
+/** Returns seconds. */
+async function measurePush(scene: GitScene, page: string): Promise<number> {
+  const [commit, startMs] = [scene.commit('shop', { 'site/index.html': page }), performance.now()]
+  await scene.callWebhook('shop')
+  await eventually('the page', async () => (await scene.visit(HOST)) === page, 120_000)
+  const tookMs = performance.now() - startMs
+  await scene.until('shop', 'main', ({ Commit, State }) => Commit === commit && State === 'complete')
+  return tookMs / 1_000
+}
+
+/** Waits until no preview has a container. Returns seconds. */
+async function measureWake(scene: GitScene, preview: number): Promise<number> {
+  const isAsleep = async () => !(await scene.host.docker('ps', '--format', '{{.Names}}')).includes('-preview-')
+  await eventually('all previews to sleep', isAsleep, 60_000)
+  const answer = await scene.visit(`p${preview}.test.example.org`, '/cgi-bin/sql?select+42', '-w', '%{time_total}')
+  if (!answer.startsWith('42\n')) throw new Error(answer)
+  return Number(answer.slice(3))
+}
 
 await using scene = await GitScene.start('bgit')
-
-/** Of essaimd, and of its children that have ended, such as git. */
-async function readCpuSeconds(): Promise<number> {
-  const stat = await scene.host.host.run(['cat', `/proc/${await scene.host.daemonPid()}/stat`])
-  return (
-    stat
-      .replace(/.*\) /, '')
-      .split(' ')
-      .slice(11, 15)
-      .reduce((sum, ticks) => sum + Number(ticks), 0) / TICKS_PER_SECOND
-  )
-}
-
-async function timed(work: () => Promise<unknown>): Promise<number> {
-  const startMs = performance.now()
-  await work()
-  return (performance.now() - startMs) / 1_000
-}
-
-const ca = readFileSync(`${scene.users.folder}/ca.pem`, 'utf8')
-const countLooks = (): number => scene.requests.filter(({ url }) => url.includes('/info/refs')).length
-scene.commit('public', { 'compose.yaml': 'services: { app: { image: "base:1", deploy: { replicas: 0 } } }' })
-for (let at = 0; at < stacks; at += 1) {
-  const body = { URL: `https://${scene.address}:8443/public.git#main`, CA: ca, AdminRights: true }
-  await scene.host.api('POST', `/stacks/idle${at}/git`, body)
-  await scene.until(`idle${at}`, 'main', ({ State }) => State === 'complete')
-}
-await delay(5_000)
-const [cpuBefore, looksBefore] = [await readCpuSeconds(), countLooks()]
-await delay(seconds * 1_000)
-const [cpu, looks] = [(await readCpuSeconds()) - cpuBefore, countLooks() - looksBefore]
-for (let at = 0; at < stacks; at += 1) await scene.host.api('DELETE', `/stacks/idle${at}/git`)
-const cpuAfter = await readCpuSeconds()
-await delay(seconds * 250)
-const idleShare = ((await readCpuSeconds()) - cpuAfter) / (seconds / 4)
-
-await loadImages([scene.host], 'postgres')
-scene.commit('shop', databaseFiles('shop.example.org'))
-await scene.run(`essaim stack grant shop --image base --image postgres --domain shop.example.org
-  essaim stack env set shop PASSWORD=a; essaim stack env set --previews shop PASSWORD=b
-  essaim stack deploy ${scene.flags('shop')} shop
-  essaim stack update --previews 'p*' --preview-domain '*.test.example.org' --preview-sleep 2s --preview-limit ${previews} shop`)
+const [idle] = await Promise.all([stacks > 0 ? measureIdleStacks() : [], previews > 0 && createPreviews(scene)])
 const [pushes, wakes]: [number[], number[]] = [[], []]
-for (let round = 0; round < ROUNDS; round += 1) {
-  const commit = scene.commit('shop', { 'site/index.html': `page ${round}` })
-  const isLive = async (): Promise<boolean> => (await scene.visit('shop.example.org')) === `page ${round}`
-  pushes.push(await timed(() => scene.callWebhook('shop').then(() => eventually('the page', isLive, 120_000))))
-  await scene.until('shop', 'main', ({ Commit, State }) => Commit === commit && State === 'complete')
-}
-for (let at = 0; at < previews; at += 1) await scene.push('shop', {}, `p${at}`)
-const countContainers = async (): Promise<number> =>
-  (await scene.host.docker('ps', '--format', '{{.Names}}')).split('\n').filter((name) => name.includes('-preview-'))
-    .length
-for (let round = 0; round < ROUNDS; round += 1) {
-  await eventually('all previews to sleep', async () => (await countContainers()) === 0, 60_000)
-  const answer = await scene.visit(
-    `p${round % previews}.test.example.org`,
-    '/cgi-bin/sql?select+42',
-    '-w',
-    '%{time_total}',
-  )
-  if (!answer.startsWith('42\n')) throw new Error(answer)
-  wakes.push(Number(answer.slice(3)))
-}
+for (let round = 0; round < ROUNDS && previews > 0; round += 1) pushes.push(await measurePush(scene, `page ${round}`))
+for (let round = 0; round < ROUNDS && previews > 0; round += 1) wakes.push(await measureWake(scene, round % previews))
 
-print([
+const timed = () => [
   row('webhook to new page, median', median(pushes), 's'),
-  row(`first response of one of ${previews} previews with PostgreSQL, median`, median(wakes), 's'),
-  row(`${stacks} stacks without changes, above an idle essaimd`, (cpu / seconds - idleShare) * 100, '% of a core'),
-  row('processor time of one look', ((cpu - idleShare * seconds) / looks) * 1_000, 'ms'),
-])
+  row(`first response of one of ${previews} sleeping previews with PostgreSQL, median`, median(wakes), 's'),
+]
+print([...(previews > 0 ? timed() : []), ...idle])

@@ -5,6 +5,7 @@
  *
  * Port 8443 asks for the token, unless the name starts with `public`, and takes commit statuses in Gitea's format. It
  * redirects `/moved/…` to port 8444, which asks for a password too, and `/metadata/…` to the address of a cloud's secrets.
+ * `/renamed/NAME` redirects to `/NAME`.
  */
 import { spawn } from 'node:child_process'
 import { readFileSync } from 'node:fs'
@@ -24,7 +25,8 @@ async function serve(port: number, request: IncomingMessage, response: ServerRes
     JSON.stringify({ port, url, password, ...(isStatus && { status: JSON.parse(await text(request)) as unknown }) }),
   )
   const target = { moved: `https://${address}:8444`, metadata: 'https://169.254.169.254' }[url.split('/')[1] ?? '']
-  if (port === 8443 && target !== undefined) response.writeHead(302, { location: target + url }).end()
+  if (url.startsWith('/renamed/')) response.writeHead(301, { location: url.replace('/renamed', '') }).end()
+  else if (port === 8443 && target !== undefined) response.writeHead(302, { location: target + url }).end()
   else if ((port !== 8443 || password !== token) && !url.startsWith('/public'))
     response.writeHead(401, { 'www-authenticate': 'Basic realm="git"' }).end()
   else if (isStatus) response.writeHead(201).end('{}')
@@ -53,6 +55,5 @@ async function runBackend(request: IncomingMessage, response: ServerResponse): P
 for (const port of [8443, 8444])
   createServer({ key: pem, cert: pem }, (request, response) => void serve(port, request, response)).listen(
     port,
-    address,
     () => console.log(JSON.stringify({ port, url: '', password: '' })),
   )

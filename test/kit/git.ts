@@ -10,6 +10,8 @@ import { selfSigned } from './pebble.ts'
 import { TestUsers } from './users.ts'
 
 export const GIT_TOKEN = 'token-of-the-repository-4711'
+/** A second address of the git server, which counts as public. It exists only in the test's own namespaces. */
+export const PUBLIC_ADDRESS = '11.0.0.1'
 
 /** A text, a link, a submodule, or null to delete the path. */
 export type CommitFiles = Readonly<Record<string, string | Buffer | { link: string } | { submodule: true } | null>>
@@ -84,7 +86,8 @@ export class GitScene implements AsyncDisposable {
   static async start(name: string, hosts: readonly string[] = ['m1']): Promise<GitScene> {
     const scene = new GitScene(await TestCluster.start({ name, hosts }))
     const { cluster, users } = scene
-    const pem = selfSigned(`IP:${scene.address}`)
+    const pem = selfSigned(`IP:${scene.address},IP:${PUBLIC_ADDRESS}`)
+    await cluster.network.runOutside(['ip', 'address', 'add', PUBLIC_ADDRESS, 'dev', cluster.network.bridgeName])
     users.write('tls.pem', pem)
     users.write('ca.pem', pem.slice(pem.indexOf('-----BEGIN CERTIFICATE')))
     users.write('token', `${GIT_TOKEN}\n`)

@@ -15,7 +15,7 @@ const UPDATE = z.partial(
   z.strictObject({
     ...{ URL: TEXT, Files: TEXTS, Token: TEXT, RegistryAuth: z.record(TEXT, TEXT), HostKey: TEXT, CA: TEXT },
     ...{ WebURL: TEXT, AdminRights: FLAG, Redeploy: FLAG, Confirmed: IDS, RotateWebhook: FLAG },
-    Previews: z.partial(z.strictObject(PREVIEWS)),
+    Previews: z.partial(z.strictObject({ ...PREVIEWS, MemoryBytes: INTEGER })),
   }),
 )
 

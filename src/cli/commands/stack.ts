@@ -136,7 +136,10 @@ const rm: CommandSpec = {
 async function removeStack(cli: Cli, namespace: string, detach: boolean): Promise<boolean> {
   const client = cli.client()
   // Otherwise the next push would bring the stack back.
-  if (await disconnect(cli, namespace)) cli.stdout.write(`Disconnecting the repository of ${namespace}\n`)
+  if ((await disconnect(cli, namespace)) === 'preview') {
+    if (!detach) await announceWait(cli.stderr, 'Waiting for the tasks to stop', untilGone(cli, namespace))
+    return true
+  }
   const query = { filters: ofStack(namespace) }
   const [found, networks, secrets, configs] = await Promise.all([
     client.json<ServiceObject[]>('GET', '/services', { query }),

@@ -1,10 +1,10 @@
 /** The commands for stacks that follow a repository: `essaim stack deploy --git`, `stack update` and `stack git`. */
 import { text as readStream } from 'node:stream/consumers'
 import { setTimeout as delay } from 'node:timers/promises'
-import { shortCommit, type FollowedBranch, type StackGit, type StackGitUpdate } from '../../api-types/git.ts'
+import { MAX_BRANCHES, shortCommit, type FollowedBranch, type StackGit, type StackGitUpdate } from '../../api-types/git.ts'
 import type { Release } from '../../api-types/releases.ts'
 import { EssaimError, failedPrecondition, invalidArgument } from '../../base/errors.ts'
-import { ageNs } from '../../base/units.ts'
+import { ageNs, sizeBytes } from '../../base/units.ts'
 import { readText } from '../../compose/files.ts'
 import type { Cli, CommandSpec, OptionSpec, OptionValues } from '../command.ts'
 import { toLines } from '../output/releases.ts'
@@ -35,6 +35,7 @@ const PREVIEW_OPTIONS: readonly OptionSpec[] = [
   { flags: '--preview-domain <domain>', help: "The domain of the previews, such as '*.test.example.org'" },
   { flags: '--preview-expire <duration>', help: 'Remove a preview after this time without use (default 7d)' },
   { flags: '--preview-limit <uint>', help: 'Number of previews (default 10)' },
+  { flags: '--preview-memory <bytes>', help: 'Memory limit of each task of a preview (default 1G)' },
   { flags: '--preview-sleep <duration>', help: 'Stop a preview after this time without a request (default 15m)' },
 ]
 
@@ -57,9 +58,10 @@ async function readUpdate(cli: Cli, options: OptionValues): Promise<StackGitUpda
     Pattern: text('previews'),
     Domain: text('previewDomain'),
     DataFrom: text('previewDataFrom'),
-    Limit: parse('--preview-limit', text('previewLimit'), (each) => (/^\d{1,9}$/.test(each) ? Number(each) : NaN)),
-    SleepMs: parse('--preview-sleep', text('previewSleep'), toMs),
-    ExpireMs: parse('--preview-expire', text('previewExpire'), toMs),
+    Limit: parse('--preview-limit', text('previewLimit'), NUMBER),
+    SleepMs: parse('--preview-sleep', text('previewSleep'), DURATION),
+    ExpireMs: parse('--preview-expire', text('previewExpire'), DURATION),
+    MemoryBytes: parse('--preview-memory', text('previewMemory'), SIZE),
   })
   const logins = list('gitRegistry')?.map((domain) => [domain, readLogin(cli, domain)] as const)
   return given<StackGitUpdate>({
@@ -77,12 +79,14 @@ async function readUpdate(cli: Cli, options: OptionValues): Promise<StackGitUpda
   })
 }
 
-const toMs = (text: string): number => Math.round((ageNs(text) ?? NaN) / 1e6)
+type Unit = readonly [example: string, toNumber: (text: string) => number | undefined]
+const NUMBER: Unit = ['a number', (text) => (/^\d{1,9}$/.test(text) ? Number(text) : undefined)]
+const DURATION: Unit = ['a duration such as 30m or 7d', (text) => Math.round((ageNs(text) ?? NaN) / 1e6)]
+const SIZE: Unit = ['a size such as 512M or 2G', sizeBytes]
 
-function parse(flag: string, text: string | undefined, toNumber: (text: string) => number): number | undefined {
-  const value = text === undefined ? undefined : toNumber(text)
+function parse(flag: string, text: string | undefined, [example, toNumber]: Unit): number | undefined {
+  const value = text === undefined ? undefined : (toNumber(text) ?? NaN)
   if (!Number.isNaN(value)) return value
-  const example = toNumber === toMs ? 'a duration such as 30m or 7d' : 'a number'
   throw invalidArgument('flag', `invalid argument "${text ?? ''}" for "${flag}": use ${example}`)
 }
 
@@ -167,6 +171,7 @@ function formatSettings(git: StackGit): string {
       git.WebhookPath && `${findBranch(git, git.Stack)?.URL ?? 'https://ANY-DOMAIN-OF-THE-CLUSTER'}${git.WebhookPath}`,
     'Commit statuses': git.StatusError ?? (git.HasToken ? '' : 'none, because there is no token'),
     Previews: previews && `${previews.Pattern} at ${previews.Domain}, at most ${previews.Limit}`,
+    Ignored: git.Branches.length < MAX_BRANCHES ? '' : `all but ${MAX_BRANCHES} branches; delete the merged ones`,
     'Previews copy': previews?.DataFrom,
     'Changed by hand': git.Drift.join(', '),
   }
@@ -187,17 +192,19 @@ function formatBranches(branches: readonly FollowedBranch[]): string {
   return `\n${renderTable([['BRANCH', 'STACK', 'COMMIT', 'STATE', 'URL'], ...rows])}${notes.length > 0 ? '\n' : ''}${toLines(notes)}`
 }
 
-/** Makes a stack stop following its repository. Returns false if it follows none. */
-export async function disconnect(cli: Cli, stack: string): Promise<boolean> {
+/** Makes a stack stop following its repository, or removes a preview. Returns undefined if it is neither. */
+export async function disconnect(cli: Cli, stack: string): Promise<'stack' | 'preview' | undefined> {
   try {
     // A removal that finds nothing would be a failure in the audit log.
-    if ((await cli.client().json<StackGit>('GET', gitPath(stack))).Stack !== stack) return false
+    const { Stack } = await cli.client().json<StackGit>('GET', gitPath(stack))
     await cli.client().json('DELETE', gitPath(stack))
-    return true
+    const preview = `Removing the preview ${stack} with its volumes; it returns with the next commit`
+    cli.stdout.write(toLines([Stack === stack ? `Disconnecting the repository of ${stack}` : preview]))
+    return Stack === stack ? 'stack' : 'preview'
   } catch (error) {
     // Docker's engine does not know the route, and neither does a leader of an earlier version.
     if (error instanceof EssaimError && ['not-found', 'not-implemented', 'invalid-argument'].includes(error.class))
-      return false
+      return undefined
     throw error
   }
 }
@@ -221,6 +228,8 @@ export const stackUpdate: CommandSpec = {
     const body = { ...(await readUpdate(cli, options)), ...(options['redeploy'] === true && { Redeploy: true }) }
     if (options['disconnect'] !== true) return await change(cli, stack, body, options)
     if (Object.keys(body).length > 0) throw invalidArgument('flag', '--disconnect cannot be combined with other flags')
+    const { Stack } = await cli.client().json<StackGit>('GET', gitPath(stack))
+    if (Stack !== stack) throw invalidArgument('flag', `${stack} is a preview of ${Stack}; "stack rm" removes it`)
     await cli.client().json('DELETE', gitPath(stack))
     cli.stdout.write(`${stack} no longer follows a repository.\n`)
     return 0

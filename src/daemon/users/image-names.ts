@@ -1,6 +1,6 @@
 /** Finds the base images of a release's builds. A deployer may build on the images that it may run (`images.ts`). */
 import type { StoredUser } from '../../../proto/gen/objects.ts'
-import { isSharedImage, judgeRegistry, loadedName } from '../../access/index.ts'
+import { isSharedImage, isStackAccount, judgeRegistry, loadedName } from '../../access/index.ts'
 import type { DistributionInspect } from '../../api-types/images.ts'
 import { parseRegistryAuth } from '../../api-types/registry-auth.ts'
 import { dataLoss, EssaimError, failedPrecondition, messageOf } from '../../base/errors.ts'
@@ -10,6 +10,10 @@ import { familiarName, parseReference } from '../../runtime/image/reference.ts'
 import { createImageResolver, type OtherManagers } from '../serve-api/image-resolver.ts'
 
 const FIELD = 'FROM'
+
+/** Only releases from git are made by the account of a stack. */
+export const adviseLogin = (deployer: StoredUser | undefined): string =>
+  `check its name; for a private image, log in and add ${deployer && isStackAccount(deployer) ? '--git-registry DOMAIN' : '--with-registry-auth'}`
 
 /** Nodes find an image by its digest alone. So a digest in the name must be what the name leads to. */
 function toPinned(
@@ -49,7 +53,7 @@ export function createImageNames(images: ImageService, { peers, remoteEngine }: 
         .distribution(name, { auth: parseRegistryAuth(login), signal })
         .catch((error: unknown) => {
           if (!(error instanceof EssaimError)) throw error
-          const advice = 'check its name; for a private image, log in and add --with-registry-auth'
+          const advice = adviseLogin(deployer)
           throw failedPrecondition('no-base-image', `cannot find the image ${name}: ${messageOf(error)}; ${advice}`, {
             cause: error,
           })

@@ -8,6 +8,7 @@ import {
   imagesIn,
   isScaling,
   isSharedImage,
+  isStackAccount,
   judgeRegistry,
   limitsOf,
   loadedName,
@@ -34,6 +35,7 @@ import { QUOTA_BYTES_PER_NAME, type ImageService } from '../../runtime/image/con
 import { familiarName, parseReference } from '../../runtime/image/reference.ts'
 import { otherNodes, type RouteParts } from '../serve-api/api-routes.ts'
 import { createImageResolver, type ImageResolver } from '../serve-api/image-resolver.ts'
+import { adviseLogin } from './image-names.ts'
 
 export interface ImageCall {
   readonly user: StoredUser
@@ -149,7 +151,9 @@ export class UserImages {
     } else judgeRegistry(user, FIELD, domain)
     const found = await this.#images.distribution(image, options).catch((error: unknown) => {
       if (!(error instanceof EssaimError)) throw error
-      const advice = `log in and add --with-registry-auth, or send it with "docker load", or ask an admin for --image-add ${repository}`
+      const advice = isStackAccount(user)
+        ? adviseLogin(user)
+        : `log in and add --with-registry-auth, or send it with "docker load", or ask an admin for --image-add ${repository}`
       throw refusal(user, FIELD, `use the image ${name}, which its registry does not show (${messageOf(error)})`, {
         advice,
       })

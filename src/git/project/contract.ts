@@ -26,6 +26,8 @@ export interface PreviewOrder {
   /** With its `*.`. */
   readonly domain: string
   readonly sleepMs: number
+  /** For each task. */
+  readonly memoryBytes: number
 }
 
 export interface ReadProject {

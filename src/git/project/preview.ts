@@ -1,7 +1,7 @@
 /**
  * Turns a project into a preview, which shares nothing with the stack that the file was written for. Pure.
  *
- * This makes an ordinary file work. It protects nothing but hosts: the leader judges the result by the preview's grants.
+ * This makes an ordinary file work. It protects only hosts and memory: the leader judges the result by the preview's grants.
  */
 import type { ReleaseRequest, ReleaseService } from '../../api-types/releases.ts'
 import { invalidArgument } from '../../base/errors.ts'
@@ -26,6 +26,8 @@ const NO_BACKUP = { 'essaim.backup': 'false' }
 /** The first request waits for the first successful health check of each service. A deployer may ask for no less. */
 const START_INTERVAL_NS = 500e6
 const START_PERIOD_NS = 60e9
+/** If a node's memory runs out, the kernel kills a preview first. */
+const OOM_SCORE_ADJ = 1_000
 
 export const toPreviewVariables = (stack: string, { label, domain }: PreviewOrder): Variables => ({
   COMPOSE_PROJECT_NAME: stack,
@@ -86,7 +88,7 @@ function runsOnlyBySchedule(service: ReleaseService): boolean {
   return ends && Object.keys(labelsOf(service)).some((key) => SCHEDULE_LABEL.test(key))
 }
 
-function toPreviewSpec(spec: Tree, { stack, sleepMs }: Preview, hosts: PreviewHosts): Tree {
+function toPreviewSpec(spec: Tree, { stack, sleepMs, memoryBytes }: Preview, hosts: PreviewHosts): Tree {
   const [task, { Ports, ...EndpointSpec }] = [tree(spec['TaskTemplate']), tree(spec['EndpointSpec'])]
   const container = tree(task['ContainerSpec'])
   const ports = listed(Ports).flatMap((port) =>
@@ -111,8 +113,18 @@ function toPreviewSpec(spec: Tree, { stack, sleepMs }: Preview, hosts: PreviewHo
     },
     ...(sleeps && { Mode: { Replicated: { Replicas: 1 } } }),
     EndpointSpec,
-    TaskTemplate: { ...task, ContainerSpec: { ...container, Mounts, Healthcheck } },
+    TaskTemplate: {
+      ...task,
+      Resources: toResources(tree(tree(task['Resources'])['Limits']), memoryBytes),
+      ContainerSpec: { ...container, Mounts, Healthcheck, OomScoreAdj: OOM_SCORE_ADJ },
+    },
   }
+}
+
+/** A preview reserves nothing, because production's tasks might then find no node. */
+function toResources(limits: Tree, maxBytes: number): Tree {
+  const wanted = Number(limits['MemoryBytes'])
+  return { Limits: { ...limits, MemoryBytes: wanted > 0 ? Math.min(wanted, maxBytes) : maxBytes } }
 }
 
 /** A writable folder of the node becomes an empty volume. A read-only one is left out. */

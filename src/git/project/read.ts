@@ -64,6 +64,7 @@ async function convert(root: string, order: ProjectOrder): Promise<ReadProject> 
     Object.entries(stackVariables).sort(),
     preview?.domain,
     preview?.sleepMs,
+    preview?.memoryBytes,
   ]
   return {
     request: whole,

@@ -80,9 +80,12 @@ async function grantToStack(parts: ControlParts, { reference, version, spec }: P
   if (reference !== id) throw badField('Name', `names that start with "${STACK_ACCOUNT}" are for the grants of stacks`)
   await parts.store.update((view) => {
     requireLevel(view.cluster()?.featureLevel ?? 0, STACK_GRANTS_LEVEL, 'stacks can have grants')
+    const stack = id.slice(STACK_ACCOUNT.length)
+    const [source] = view.byName('gitSource', stack)
+    if (source) throw badField('Name', `${stack} is a preview; it has the registries, images and limits of ${source.id}`)
     const stored = view.get('user', id)
     if (stored !== undefined || version !== 0) requireSpecSeen(stored?.meta, version)
-    putStackAccount(view, id.slice(STACK_ACCOUNT.length), spec)
+    putStackAccount(view, stack, spec)
   })
   const account = parts.store.view((view) => findDeployer(view, id)) ?? StoredUser.create()
   await moveOffManagers(parts, account)

@@ -4,20 +4,21 @@ import type { GitListing, GitResult } from '../../../proto/gen/git.ts'
 import { GitBranch, type GitSource, type Release } from '../../../proto/gen/objects.ts'
 import type { GitCommit } from '../../../proto/gen/releases.ts'
 import { findDeployer, listKnownStacks, mayDeploy } from '../../access/index.ts'
+import { MAX_BRANCHES } from '../../api-types/git.ts'
 import { conflict, permissionDenied } from '../../base/errors.ts'
 import { Glob } from '../../base/glob.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
 import { writeAccounts } from './previews.ts'
 import { parseHostKey } from './settings.ts'
 
-/** Further branches are ignored, so that the object stays small. */
-const MAX_BRANCHES = 200
 const MAX_LABEL_LENGTH = 20
 /** Of a release's plan. */
 const MAX_WARNINGS = 3
 const MAX_WARNING_LENGTH = 300
 
 export const isPreview = ({ id }: GitSource, { stack }: GitBranch): boolean => stack !== id && stack !== ''
+
+export const isWaiting = ({ stack, head, commit }: GitBranch): boolean => stack === '' && head !== commit
 
 /** Gives free places to the branches that wait, and stores the source if it has changed. */
 export function writeSource(view: WriteView, source: GitSource): void {
@@ -44,10 +45,10 @@ function withPreviews(view: ReadView, source: GitSource): GitSource {
       ? []
       : { ...branch, name: `:${branch.stack}`, head: '', removing: true, error: '', warnings: [] }
   })
-  for (const [index, branch] of branches.entries()) {
-    const count = branches.filter((each) => isPreview(source, each) && !each.removing).length
-    if (branch.stack !== '' || branch.head === branch.commit || count >= (previews?.limit ?? 0)) continue
-    branches[index] = {
+  const count = branches.filter((each) => isPreview(source, each) && !each.removing).length
+  const waiting = branches.filter(isWaiting).sort((a, b) => Number(b.pushed) - Number(a.pushed))
+  for (const branch of waiting.slice(0, Math.max(0, (previews?.limit ?? 0) - count))) {
+    branches[branches.indexOf(branch)] = {
       ...GitBranch.create({ name: branch.name, head: branch.head }),
       ...chooseNames(view, source, branch, branches),
     }
@@ -87,12 +88,16 @@ export function recordResult(view: WriteView, { stack, revision, result, hostKey
 
 function withListing(source: GitSource, listing: GitListing): GitSource {
   const heads = new Map(Object.entries(listing.heads))
-  const known = source.branches.map((each) => ({ ...each, head: heads.get(each.name) ?? '' }))
+  const known = source.branches.map((each) => {
+    const head = heads.get(each.name) ?? ''
+    return { ...each, head, pushed: each.pushed || (source.listed && head !== each.head) }
+  })
   const added = [...heads]
     .filter(([name]) => known.every((each) => each.name !== name))
-    .map(([name, head]) => GitBranch.create({ name, head, stack: name === listing.branch ? source.id : '' }))
+    .map(([name, head]) => GitBranch.create({ name, head, stack: name === listing.branch ? source.id : '', pushed: source.listed }))
   const all = [...known, ...added].sort((a, b) => Number(b.stack === source.id) - Number(a.stack === source.id))
-  return { ...source, branch: listing.branch, error: '', branches: all.slice(0, Math.max(MAX_BRANCHES, known.length)) }
+  const branches = all.slice(0, Math.max(MAX_BRANCHES, known.length))
+  return { ...source, branch: listing.branch, error: '', listed: true, branches }
 }
 
 function withCommit(source: GitSource, handled: GitBranch, handledAtMs: number): GitSource {

@@ -32,6 +32,7 @@ export function toGitJson(view: ReadView, source: GitSource, deploys: boolean): 
       Previews: {
         ...{ Pattern: previews.pattern, Domain: previews.domain, Limit: previews.limit },
         ...{ SleepMs: previews.sleepMs, ExpireMs: previews.expireMs, DataFrom: previews.dataFrom },
+        MemoryBytes: previews.memoryBytes,
       },
     }),
     Branches: source.branches.map((branch) => toBranchJson(branch, stateOf(view, source, branch), deploys)),

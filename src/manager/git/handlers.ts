@@ -46,10 +46,13 @@ export function gitHandlers({ store, clock, random }: GitHandlerParts) {
     async removeStackGit({ stack }: GitRequest, call: CallContext): Promise<Empty> {
       await store.update((view) => {
         const user = userOf(view, call)
-        const { id, meta, revision, branches } = findSource(view, user, stack)
-        if (id !== stack) throw noRepository(stack)
+        const source = findSource(view, user, stack)
+        const { id, meta, revision, branches } = source
         requireDeployer(user, id)
-        writeSource(view, { ...GitSource.create({ id, revision: revision + 1 }), meta, branches })
+        if (id === stack) return writeSource(view, { ...GitSource.create({ id, revision: revision + 1 }), meta, branches })
+        const expire = (branch: GitBranch): GitBranch =>
+          branch.stack === stack ? { ...branch, commit: branch.head, removing: true } : branch
+        writeSource(view, { ...source, branches: branches.map(expire) })
       })
       return {}
     },
@@ -117,7 +120,7 @@ function update(
     throw resourceExhausted('bad-repository', 'the settings of a repository may have 64 KiB')
   const differs = (...keys: readonly (keyof GitSource)[]): boolean =>
     keys.some((key) => !isDeepStrictEqual(current[key], next[key]))
-  const shapesPreviews = (['domain', 'sleepMs'] as const).some(
+  const shapesPreviews = (['domain', 'sleepMs', 'memoryBytes'] as const).some(
     (key) => current.previews?.[key] !== next.previews?.[key],
   )
   const isOutdated = (branch: GitBranch): boolean =>
@@ -130,5 +133,6 @@ function update(
     return isOutdated(branch) && !branch.removing ? { ...branch, commit: '', confirmed: [] } : branch
   })
   const counts = { revision: current.revision + 1, looks: current.looks + 1 }
-  writeSource(view, { ...next, ...counts, branches, error: '', statusError: '' })
+  const listed = next.listed && current.previews?.pattern === next.previews?.pattern
+  writeSource(view, { ...next, ...counts, listed, branches, error: '', statusError: '' })
 }

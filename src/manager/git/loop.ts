@@ -6,7 +6,7 @@ import type { Logger } from '../../base/logger.ts'
 import { isInProgress, listServices, releaseId } from '../releases/records.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import type { ReadView, Store, WriteView } from '../store/index.ts'
-import { isPreview, writeSource } from './branches.ts'
+import { isPreview, isWaiting, writeSource } from './branches.ts'
 import { removeSome } from './previews.ts'
 
 interface GitLoopComponents {
@@ -43,7 +43,9 @@ export class GitLoop extends RoundLoop {
     )
     for (const { branches, previews } of busy) {
       if (branches.some(({ removing }) => removing)) this.wakeWithin(REMOVAL_PERIOD_MS)
-      if (previews !== undefined) this.wakeWithin(Math.min(EXPIRY_PERIOD_MS, previews.expireMs))
+      if (previews === undefined) continue
+      this.wakeWithin(Math.min(EXPIRY_PERIOD_MS, previews.expireMs))
+      if (branches.some(needsPlace)) this.wakeWithin(previews.sleepMs)
     }
     const results = await Promise.allSettled(
       busy.map(({ id }) => store.update((view) => step(view, id, clock.wallMs()), signal)),
@@ -62,10 +64,11 @@ function step(view: WriteView, id: string, nowMs: number): void {
     if (result === 'gone') removed.add(branch)
     return result === 'wrote'
   })
+  const expired = findExpired(view, source, nowMs)
   const branches = source.branches.map((branch) => {
     if (removed.has(branch))
       return { ...branch, stack: '', url: '', release: 0, error: '', warnings: [], removing: false }
-    return hasExpired(view, source, branch, nowMs) ? { ...branch, removing: true } : withOutcome(view, branch)
+    return expired.includes(branch) ? { ...branch, removing: true } : withOutcome(view, branch)
   })
   writeSource(view, isDeepStrictEqual(branches, source.branches) ? source : { ...source, branches })
 }
@@ -78,13 +81,26 @@ function withOutcome(view: ReadView, branch: GitBranch): GitBranch {
   return { ...branch, outcome: 'failed', error: release?.error ?? '', digest: '' }
 }
 
-/** A preview is in use while requests keep it awake. One that no request can wake is not. */
-function hasExpired(view: ReadView, source: GitSource, branch: GitBranch, nowMs: number): boolean {
-  const { head, commit, outcome, handledAtMs, stack } = branch
-  const sinceMs = nowMs - (source.previews?.expireMs ?? Infinity)
-  if (!isPreview(source, branch) || head !== commit || outcome === 'running' || handledAtMs > sinceMs) return false
-  return listServices(view, stack).every(
-    ({ scaling, endpoint }) =>
-      scaling === undefined || endpoint?.routed !== true || (scaling.replicas === 0 && scaling.decidedAtMs <= sinceMs),
-  )
+const needsPlace = (branch: GitBranch): boolean => isWaiting(branch) && branch.pushed
+
+/** Returns the previews that were unused for too long. If a pushed branch needs a place, the least recently used one is. */
+function findExpired(view: ReadView, source: GitSource, nowMs: number): readonly GitBranch[] {
+  const unused = source.branches
+    .filter((branch) => isPreview(source, branch) && !branch.removing)
+    .map((branch) => ({ branch, sinceMs: findLastUse(view, branch) }))
+    .filter(({ sinceMs }) => sinceMs < Infinity)
+    .sort((a, b) => a.sinceMs - b.sinceMs)
+  const displaced = source.branches.some(needsPlace) ? unused[0] : undefined
+  const limitMs = nowMs - (source.previews?.expireMs ?? Infinity)
+  return unused.filter((each) => each === displaced || each.sinceMs <= limitMs).map(({ branch }) => branch)
+}
+
+/** Returns Infinity while a commit is deployed, or requests keep the preview awake. One without routes has only commits. */
+function findLastUse(view: ReadView, { head, commit, outcome, handledAtMs, stack }: GitBranch): number {
+  if (head !== commit || outcome === 'running') return Infinity
+  const times = listServices(view, stack).flatMap(({ scaling, endpoint }) => {
+    if (scaling === undefined || endpoint?.routed !== true) return []
+    return scaling.replicas === 0 ? scaling.decidedAtMs : Infinity
+  })
+  return Math.max(handledAtMs, ...times)
 }

@@ -1,7 +1,7 @@
 /** The rights of previews, and their removal. */
 import { isDeepStrictEqual } from 'node:util'
 import { TaskState, UserSpec, type GitSource } from '../../../proto/gen/objects.ts'
-import { findDeployer, stackAccountId } from '../../access/index.ts'
+import { findDeployer, PREVIEW_GRANTS, stackAccountId } from '../../access/index.ts'
 import { EssaimError } from '../../base/errors.ts'
 import { ownerOf } from '../../base/stack-labels.ts'
 import { checkUnused } from '../control/networks.ts'
@@ -11,8 +11,6 @@ import { listReleases, removeRelease } from '../releases/records.ts'
 import { removeService } from '../service-versions.ts'
 import type { WriteView } from '../store/index.ts'
 
-/** These grants of a stack lead to none of its data. */
-const INHERITED_GRANTS = ['Registries', 'Images', 'Middlewares']
 const MAX_TASKS = 20
 /** Each takes up to three of a transaction's 200 changes. */
 const REMOVALS_AT_ONCE = 25
@@ -23,7 +21,7 @@ export function writeAccounts(view: WriteView, { id, previews, branches }: GitSo
   const stacks = branches.filter(({ stack }) => stack !== id && stack !== '')
   const names = Object.fromEntries(stacks.map(({ stack }) => [stack, id]))
   if (!isDeepStrictEqual({ ...stored?.previews }, names)) putStackAccount(view, id, own, names)
-  const inherited = Object.entries(own?.grants ?? {}).filter(([grant]) => INHERITED_GRANTS.includes(grant))
+  const inherited = Object.entries(own?.grants ?? {}).filter(([grant]) => PREVIEW_GRANTS.includes(grant))
   for (const { stack, removing } of stacks) {
     if (removing || previews === undefined) continue
     const grants = {
@@ -34,7 +32,7 @@ export function writeAccounts(view: WriteView, { id, previews, branches }: GitSo
     const tasks = Math.min(own?.tasks || MAX_TASKS, MAX_TASKS)
     const spec = UserSpec.fromPartial({ ...own, annotations: { name: stackAccountId(stack) }, grants, tasks })
     const current = view.get('user', stackAccountId(stack))?.spec
-    if (!isDeepStrictEqual(current && UserSpec.fromPartial(current), spec)) putStackAccount(view, stack, spec)
+    if (!isDeepStrictEqual(current && UserSpec.fromPartial(current), spec)) putStackAccount(view, stack, spec, { [stack]: id })
   }
 }
 

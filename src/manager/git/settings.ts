@@ -1,6 +1,6 @@
 /** Applies a user's change to the settings of a repository. */
 import { X509Certificate } from 'node:crypto'
-import { GitSource, type PreviewSettings, type StoredUser } from '../../../proto/gen/objects.ts'
+import { GitSource, PreviewSettings, type StoredUser } from '../../../proto/gen/objects.ts'
 import { findDeployer, grantsOf, inStack, limitsOf, refusal, stackAccountId } from '../../access/index.ts'
 import type { StackGitUpdate } from '../../api-types/git.ts'
 import { invalidArgument } from '../../base/errors.ts'
@@ -21,7 +21,8 @@ export interface SettingsContext {
 type Rights = Pick<SettingsContext, 'view' | 'user'>
 
 const DAY_MS = 24 * 3_600_000
-const DEFAULT_PREVIEWS = { pattern: '', domain: '', limit: 10, sleepMs: 900_000, expireMs: 7 * DAY_MS, dataFrom: '' }
+const DEFAULT_PREVIEWS = PreviewSettings.fromPartial({ limit: 10, sleepMs: 900_000, expireMs: 7 * DAY_MS, memoryBytes: 2 ** 30 })
+const MIN_MEMORY_BYTES = 16 << 20
 const MAX_PREVIEWS = 50
 /** Each change of the source matches its branches again, in a transaction. */
 const MAX_PATTERN_LENGTH = 64
@@ -136,7 +137,7 @@ function toPreviews(
   if (sent.Pattern === '') return undefined
   const { Pattern: pattern = current.pattern, Domain = current.domain, Limit: limit = current.limit } = sent
   const { SleepMs: sleepMs = current.sleepMs, ExpireMs: expireMs = current.expireMs } = sent
-  const { DataFrom: dataFrom = current.dataFrom } = sent
+  const { DataFrom: dataFrom = current.dataFrom, MemoryBytes: memoryBytes = current.memoryBytes } = sent
   const domain = Domain.toLowerCase()
   if (pattern === '' || !/^\*(\.[a-z\d][a-z\d-]{0,62}){1,8}$/.test(domain) || domain.length > 180)
     throw bad(
@@ -152,8 +153,9 @@ function toPreviews(
   if (limit < 1 || limit > MAX_PREVIEWS) throw bad('Previews.Limit', `a stack can have 1 to ${MAX_PREVIEWS} previews`)
   if ([sleepMs, expireMs].some((ms) => ms < 1_000 || ms > 365 * DAY_MS))
     throw bad('Previews', 'a preview sleeps or expires after 1 s to 365 days')
+  if (memoryBytes < MIN_MEMORY_BYTES) throw bad('Previews.MemoryBytes', 'the tasks of previews need at least 16M')
   if (!/^([a-zA-Z\d][\w-]*)?$/.test(dataFrom)) throw bad('Previews.DataFrom', 'DataFrom must be the name of a stack')
-  const next = { pattern, domain, limit, sleepMs, expireMs, dataFrom }
+  const next = { pattern, domain, limit, sleepMs, expireMs, dataFrom, memoryBytes }
   judgePreviews(context, id, current, next)
   return next
 }
@@ -169,5 +171,7 @@ function judgePreviews({ view, user }: Rights, stack: string, old: PreviewSettin
   const allowed = memoryBytes + nanoCpus + tasks > 0 ? 0 : DEFAULT_PREVIEWS.limit
   if (next.limit > Math.max(allowed, old.pattern === '' ? 0 : old.limit))
     throw refusal(user, 'Previews.Limit', `have ${next.limit} previews`)
+  if (next.memoryBytes > Math.max(old.memoryBytes, DEFAULT_PREVIEWS.memoryBytes))
+    throw refusal(user, 'Previews.MemoryBytes', 'give previews more memory')
   if (old.pattern === '') judgeLimits({ view, user }, stack)
 }
