@@ -1,6 +1,7 @@
 /** Follows the repositories of all stacks. It keeps only timers, so the next leader continues from the store. */
 import { mkdirSync, mkdtempSync } from 'node:fs'
 import { join } from 'node:path'
+import { isDeepStrictEqual } from 'node:util'
 import type { GitResult, GitSourceChange } from '../../proto/gen/git.ts'
 import type { GitBranch, GitSource } from '../../proto/gen/objects.ts'
 import { isInProgress, type Release } from '../api-types/releases.ts'
@@ -99,6 +100,7 @@ class Follower {
   #looks = -1
   #revision = -1
   #nextLookMs = 0
+  #lastLook: object | undefined
   #isReadable = false
   /** After a failure, these branches and the commit statuses wait for the next look. */
   readonly #postponed = new Set<string>()
@@ -164,7 +166,10 @@ class Follower {
   async #look(source: GitSource, signal: AbortSignal): Promise<void> {
     const { clock, pollMs } = this.#parts
     const found = await this.#list(source, signal)
-    await this.#record(source, found, signal)
+    // Most looks find nothing, and then need not wake the manager.
+    const look = { found, version: source.meta?.version }
+    if (!isDeepStrictEqual(look, this.#lastLook)) await this.#record(source, found, signal)
+    this.#lastLook = look
     this.#isReadable = found.result?.$case === 'listing'
     this.#looks = source.looks
     this.#revision = source.revision
