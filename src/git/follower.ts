@@ -17,7 +17,7 @@ import { sendStatus } from './statuses.ts'
 
 const POLL_MS = 60_000
 /** Many repositories share this time between two looks, so that they need less than 1 % of a core. */
-const HTTPS_SPACING_MS = 1_500
+const HTTPS_SPACING_MS = 2_400
 /** A look over SSH starts git and ssh. So each repository beyond the first ones makes all of them wait much longer. */
 const SSH_SPACING_MS = 25_000
 const SSH_EACH_MINUTE = 10

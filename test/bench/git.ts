@@ -2,9 +2,9 @@
  * Deploying from git, on one manager: the time from a webhook to the new page, the first request to a sleeping preview
  * with PostgreSQL, and the processor time of repositories without changes. The server is git's `http-backend`, over HTTPS.
  *
- *     npm run bench -- git [STACKS [PREVIEWS [SECONDS]]] [--json]     default: 100 stacks, 20 previews, 150 s
+ *     npm run bench -- git [STACKS [PREVIEWS [SECONDS]]] [--json]     default: 100 stacks, 20 previews, 240 s
  *
- * SECONDS should be the pause between two looks at a repository. A second cluster builds the previews meanwhile.
+ * SECONDS should be the pause between two looks at a repository. A second cluster runs the other measurements meanwhile.
  */
 import { readFileSync } from 'node:fs'
 import { setTimeout as delay } from 'node:timers/promises'
@@ -13,7 +13,7 @@ import { eventually } from '../kit/cluster.ts'
 import { databaseFiles, GitScene } from '../kit/git.ts'
 import { median, print, row, type Row } from './kit/rows.ts'
 
-const [stacks = 100, previews = 20, seconds = 150] = process.argv
+const [stacks = 100, previews = 20, seconds = 240] = process.argv
   .slice(2)
   .filter((word) => /^\d+$/.test(word))
   .map(Number)
@@ -29,7 +29,8 @@ function readCpuSeconds(pid: number): number {
   return sum(ticks) / TICKS_PER_SECOND + sum(children.map(Number).map(readCpuSeconds))
 }
 
-async function measureIdleStacks(): Promise<readonly Row[]> {
+/** @param onIdle is called when all stacks are deployed */
+async function measureIdleStacks(onIdle: () => void): Promise<readonly Row[]> {
   await using scene = await GitScene.start('bgitidle')
   const pid = await scene.host.daemonPid()
   const measureShare = async (duration: number): Promise<number> => {
@@ -40,11 +41,14 @@ async function measureIdleStacks(): Promise<readonly Row[]> {
   const CA = readFileSync(`${scene.users.folder}/ca.pem`, 'utf8')
   const names = Array.from({ length: stacks }, (_, at) => `idle${at}`)
   for (const name of names) {
-    scene.commit(`public-${name}`, { 'compose.yaml': 'services: { app: { image: "base:1", deploy: { replicas: 0 } } }' })
+    scene.commit(`public-${name}`, {
+      'compose.yaml': 'services: { app: { image: "base:1", deploy: { replicas: 0 } } }',
+    })
     const URL = `https://${scene.address}:8443/public-${name}.git#main`
     await scene.host.api('POST', `/stacks/${name}/git`, { URL, CA, AdminRights: true })
   }
   for (const name of names) await scene.until(name, 'main', ({ State }) => State === 'complete')
+  onIdle()
   await delay(5_000)
   const seen = scene.requests.length
   const share = await measureShare(seconds)
@@ -90,14 +94,21 @@ async function measureWake(scene: GitScene, preview: number): Promise<number> {
   return Number(answer.slice(3))
 }
 
-await using scene = await GitScene.start('bgit')
-const [idle] = await Promise.all([stacks > 0 ? measureIdleStacks() : [], previews > 0 && createPreviews(scene)])
-const [pushes, wakes]: [number[], number[]] = [[], []]
-for (let round = 0; round < ROUNDS && previews > 0; round += 1) pushes.push(await measurePush(scene, `page ${round}`))
-for (let round = 0; round < ROUNDS && previews > 0; round += 1) wakes.push(await measureWake(scene, round % previews))
+async function measureSite(quiet: Promise<void>): Promise<readonly Row[]> {
+  await using scene = await GitScene.start('bgit')
+  await createPreviews(scene)
+  await quiet
+  const [pushes, wakes]: [number[], number[]] = [[], []]
+  for (let round = 0; round < ROUNDS; round += 1) pushes.push(await measurePush(scene, `page ${round}`))
+  for (let round = 0; round < ROUNDS; round += 1) wakes.push(await measureWake(scene, round % previews))
+  return [
+    row('webhook to new page, median', median(pushes), 's'),
+    row(`first response of one of ${previews} sleeping previews with PostgreSQL, median`, median(wakes), 's'),
+  ]
+}
 
-const timed = () => [
-  row('webhook to new page, median', median(pushes), 's'),
-  row(`first response of one of ${previews} sleeping previews with PostgreSQL, median`, median(wakes), 's'),
-]
-print([...(previews > 0 ? timed() : []), ...idle])
+let idle: Promise<readonly Row[]> = Promise.resolve([])
+const quiet = new Promise<void>((resolve) => {
+  idle = measureIdleStacks(resolve).finally(resolve)
+})
+print((await Promise.all([previews > 0 ? measureSite(quiet) : Promise.resolve([]), idle])).flat())

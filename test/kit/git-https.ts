@@ -53,7 +53,6 @@ async function runBackend(request: IncomingMessage, response: ServerResponse): P
 }
 
 for (const port of [8443, 8444])
-  createServer({ key: pem, cert: pem }, (request, response) => void serve(port, request, response)).listen(
-    port,
-    () => console.log(JSON.stringify({ port, url: '', password: '' })),
+  createServer({ key: pem, cert: pem }, (request, response) => void serve(port, request, response)).listen(port, () =>
+    console.log(JSON.stringify({ port, url: '', password: '' })),
   )

@@ -1,7 +1,13 @@
 /** The commands for stacks that follow a repository: `essaim stack deploy --git`, `stack update` and `stack git`. */
 import { text as readStream } from 'node:stream/consumers'
 import { setTimeout as delay } from 'node:timers/promises'
-import { MAX_BRANCHES, shortCommit, type FollowedBranch, type StackGit, type StackGitUpdate } from '../../api-types/git.ts'
+import {
+  MAX_BRANCHES,
+  shortCommit,
+  type FollowedBranch,
+  type StackGit,
+  type StackGitUpdate,
+} from '../../api-types/git.ts'
 import type { Release } from '../../api-types/releases.ts'
 import { EssaimError, failedPrecondition, invalidArgument } from '../../base/errors.ts'
 import { ageNs, sizeBytes } from '../../base/units.ts'

@@ -30,7 +30,10 @@ export function variableHandlers({ store }: ControlParts) {
         requireLevel(view.cluster()?.featureLevel ?? 0, STACK_VARIABLES_LEVEL, 'a stack can have variables')
         const [source] = view.byName('gitSource', request.stack)
         if (source !== undefined)
-          throw invalidArgument('stack-name', `${request.stack} is a preview; use "stack env set --previews ${source.id}"`)
+          throw invalidArgument(
+            'stack-name',
+            `${request.stack} is a preview; use "stack env set --previews ${source.id}"`,
+          )
         const current = view.get('stackVariables', request.stack)
         const next = apply(current ?? StackVariables.create({ id: request.stack }), request, caller.kind === 'user')
         if (StackVariables.encode(next).finish().length > MAX_BYTES)

@@ -94,7 +94,9 @@ function withListing(source: GitSource, listing: GitListing): GitSource {
   })
   const added = [...heads]
     .filter(([name]) => known.every((each) => each.name !== name))
-    .map(([name, head]) => GitBranch.create({ name, head, stack: name === listing.branch ? source.id : '', pushed: source.listed }))
+    .map(([name, head]) =>
+      GitBranch.create({ name, head, stack: name === listing.branch ? source.id : '', pushed: source.listed }),
+    )
   const all = [...known, ...added].sort((a, b) => Number(b.stack === source.id) - Number(a.stack === source.id))
   const branches = all.slice(0, Math.max(MAX_BRANCHES, known.length))
   return { ...source, branch: listing.branch, error: '', listed: true, branches }

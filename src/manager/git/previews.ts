@@ -32,7 +32,8 @@ export function writeAccounts(view: WriteView, { id, previews, branches }: GitSo
     const tasks = Math.min(own?.tasks || MAX_TASKS, MAX_TASKS)
     const spec = UserSpec.fromPartial({ ...own, annotations: { name: stackAccountId(stack) }, grants, tasks })
     const current = view.get('user', stackAccountId(stack))?.spec
-    if (!isDeepStrictEqual(current && UserSpec.fromPartial(current), spec)) putStackAccount(view, stack, spec, { [stack]: id })
+    if (!isDeepStrictEqual(current && UserSpec.fromPartial(current), spec))
+      putStackAccount(view, stack, spec, { [stack]: id })
   }
 }
 

@@ -21,7 +21,12 @@ export interface SettingsContext {
 type Rights = Pick<SettingsContext, 'view' | 'user'>
 
 const DAY_MS = 24 * 3_600_000
-const DEFAULT_PREVIEWS = PreviewSettings.fromPartial({ limit: 10, sleepMs: 900_000, expireMs: 7 * DAY_MS, memoryBytes: 2 ** 30 })
+const DEFAULT_PREVIEWS = PreviewSettings.fromPartial({
+  limit: 10,
+  sleepMs: 900_000,
+  expireMs: 7 * DAY_MS,
+  memoryBytes: 2 ** 30,
+})
 const MIN_MEMORY_BYTES = 16 << 20
 const MAX_PREVIEWS = 50
 /** Each change of the source matches its branches again, in a transaction. */

@@ -73,7 +73,11 @@ test('a waiting request starts a task without delay, and an open connection keep
 })
 
 for (const [what, changes, seconds] of [
-  ['waits for a service of its stack that starts slowly', { task: { placement: { constraints: ['node.id==none'] } } }, 35],
+  [
+    'waits for a service of its stack that starts slowly',
+    { task: { placement: { constraints: ['node.id==none'] } } },
+    35,
+  ],
   ['does not wait for a service of its stack that fails', withImage(image(BROKEN)), 0],
 ] as const)
   test(`a request ${what}`, async () => {
