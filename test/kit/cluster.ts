@@ -305,10 +305,11 @@ export class TestCluster implements AsyncDisposable {
     }
   }
 
-  /** Copies the hosts' logs to the folder in ESSAIM_TEST_LOGS, for debugging. */
+  /** Copies the hosts' logs to a folder with the cluster's name below ESSAIM_TEST_LOGS, for debugging. */
   #keepLogs(): void {
-    const target = process.env['ESSAIM_TEST_LOGS']
-    if (target === undefined) return
+    const logs = process.env['ESSAIM_TEST_LOGS']
+    if (logs === undefined) return
+    const target = join(logs, this.network.options.name)
     mkdirSync(target, { recursive: true })
     for (const host of this.hosts) {
       for (const file of [host.logFile, join(host.dataRoot, 'manager.log')]) {

@@ -29,15 +29,17 @@ after(async () => {
 })
 
 test('--workers-only moves the running tasks of a deployer off the managers', async () => {
-  const runsOn = (nodes: string) =>
-    eventually(`the tasks on ${nodes}`, async () => {
+  const runsOn = (nodes: RegExp) =>
+    eventually(`the tasks on ${nodes.source}`, async () => {
       const states = await admin(`docker service ps --format '{{.Node}} {{.CurrentState}}' shop_web | sort`)
-      return [...states.matchAll(/(\w+) Running/g)].map(([, node]) => node).join() === nodes
+      assert.match([...states.matchAll(/(\w+) Running/g)].map(([, node]) => node).join(), nodes, states)
+      return true
     })
   await users.run('mallory', `${CREATE} --name shop_web --network shop_default --replicas 3 demo:1`)
-  await runsOn('m1,m2,w1')
+  // A node that is late with a heartbeat gets no task, so not every node must have one.
+  await runsOn(/^m\d,\w+,\w+$/)
   await admin('essaim user update mallory --workers-only')
-  await runsOn('w1,w1,w1')
+  await runsOn(/^w1,w1,w1$/)
 })
 
 test("the dashboard takes its domain from a deployer's wildcard grant, and status says so", async () => {
