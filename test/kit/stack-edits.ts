@@ -93,8 +93,9 @@ export class EditedStack {
     const flags = ['--detach=true', '--resolve-image=never', ...(mode === 'prune' ? ['--prune'] : [])]
     await eventually(`the deployment of ${JSON.stringify(this.file)}`, async () => {
       const { status, stderr } = await run('stack', 'deploy', ...flags, '--compose-file', path, STACK)
-      // `essaim` refuses to strand the volume, and `docker` warns. Both name this cure for a service that has left the file.
-      const mustPrune = stderr.includes('deploy with --prune') && !flags.includes('--prune')
+      // `essaim` refuses to strand the volume. `docker` only warns, and a warning about the sidecar needs no cure.
+      const subject = status === 0 ? `${STACK}_${this.file.name}: ` : ''
+      const mustPrune = RegExp(`${subject}.*deploy with --prune`).test(stderr) && !flags.includes('--prune')
       if (mustPrune) flags.push('--prune')
       if (status === 0 && !mustPrune) return true
       const cure = /"essaim ((?:volume update|stack cancel) [^"]+)"/.exec(stderr)?.[1]
