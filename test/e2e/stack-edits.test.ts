@@ -62,6 +62,11 @@ scenario('a renamed service waits until the old one is removed, also with anothe
   await taskSays(m1, 'shop_postgres', /^database in use by shop_db\.1: .*"docker service rm shop_db"/)
   await runningTask(cluster, m1, 'shop_backup')
   await stack.check(database)
+  // Its earlier version cannot start either, so going back does not wait for it.
+  await stack.apply({ changes: ['args'], client: 'essaim', mode: 'deploy' })
+  await eventually('the update', async () => /by release/.test((await tryEssaim(m1, 'history')).stdout))
+  const { stdout } = await tryEssaim(m1, 'stack', 'cancel', 'shop')
+  assert.match(stdout, /shop_postgres has not gone back completely: database in use by shop_db/)
   await m1.docker('service', 'rm', 'shop_db')
   await runningTask(cluster, m1, 'shop_postgres')
   assert.deepEqual(await stack.check(database), [])

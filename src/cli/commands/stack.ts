@@ -66,7 +66,9 @@ const ls: CommandSpec = {
       Name: ['NAME', ([name]) => name],
       Services: ['SERVICES', ([, count]) => String(count)],
       // Without such a stack, the output is that of Docker.
-      ...(empty.length > 0 && { Status: ['STATUS', ([name]) => notes.get(name) ?? ''] }),
+      ...((empty.length > 0 || String(options['format']).includes('.Status')) && {
+        Status: ['STATUS', ([name]) => notes.get(name) ?? ''],
+      }),
     }
     const rows = [...counts].sort(([a], [b]) => a.localeCompare(b, 'en', { numeric: true }))
     const columns = `{{.Name}}\t{{.Services}}${empty.length > 0 ? '\t{{.Status}}' : ''}`

@@ -2,6 +2,7 @@
 import { FailureAction, ReleaseState, StepKind, StepState, TaskState } from '../../../proto/gen/objects.ts'
 import type { ReleaseStep, Service, Task } from '../../../proto/gen/objects.ts'
 import { EssaimError } from '../../base/errors.ts'
+import { isHeldBack } from '../../service-spec/databases.ts'
 import { dropCopies } from '../backup/index.ts'
 import { endImages } from '../builds/index.ts'
 import { checkUnused } from '../control/networks.ts'
@@ -206,15 +207,24 @@ function follow(run: Run, step: ReleaseStep, isLate: boolean): void {
     service?.schedule !== undefined || findLiveTask(run.view, step.serviceId, false) === undefined
   const crashes = service && isPaused(service) ? 1 : CRASHES_AT_FIRST_START
   const failure = observation && findFailure(run, observation, { sinceMs: step.startedAtMs, crashes })
-  const surplus =
-    service && [...run.view.tasks({ serviceId: service.id })].find((task) => isWanted(task) && isSurplusReplica(task))
+  const blocked =
+    service && [...run.view.tasks({ serviceId: service.id })].find((task) => isWanted(task) && waitsForGood(run, task))
   if (observation ? isSettled(observation) : hasStopped()) {
     // Until then, the failed version may still work on a queue, and `exec` may enter it.
     if (isLate || ![...run.view.tasks({ serviceId: step.serviceId })].some((task) => isStopping(run, task)))
       run.end(step)
   } else if (failure !== undefined) fail(run, step, failure.error)
-  else if (surplus !== undefined) fail(run, step, surplus.status?.error ?? '')
+  else if (blocked !== undefined) fail(run, step, blocked.status?.error ?? '')
   else if (isLate) fail(run, step, 'its tasks were not replaced in time')
+}
+
+/** Returns true if the task waits for a database server that going back will not stop. */
+function waitsForGood({ view, release }: Run, task: Task): boolean {
+  const [, other] = (isHeldBack(task.status) && /"docker service rm (\S+)"/.exec(task.status?.error ?? '')) || []
+  if (other === undefined) return isSurplusReplica(task)
+  return (
+    view.byName('service', other).length > 0 && release.steps.every((step) => step.name !== other || hasEnded(step))
+  )
 }
 
 const isStopping = ({ view, nowMs }: Run, task: Task): boolean =>
