@@ -24,7 +24,8 @@ command_of() {
     seeded) echo "$seeded npm test -- $(grep -rlE --include='*.test.ts' "env\['(ESSAIM_TEST_)?SEED'\]" test/{unit,integration,e2e} | sort | xargs)" ;;
     traefik) echo "npm run -s test:traefik -- $((10 * minutes)) $seed" ;;
     haproxy-3) echo "$seeded SCALE=$minutes npm run -s test:haproxy-3" ;;
-    escape-runc | apps | slowest | long) echo "$seeded npm test -- $1" ;;
+    escape-runc | apps | slowest) echo "$seeded npm test -- $1" ;;
+    long) echo "$seeded ROUNDS=$minutes ESSAIM_TEST_ROUNDS=$((2 * minutes)) npm test -- long" ;;
     *) echo "unknown step '$1': ${STEPS[*]}" >&2; return 1 ;;
   esac
 }

@@ -14,9 +14,11 @@ REPEATS=4
 
 # Runs the given test files. $1: number of files to run in parallel.
 run() {
-  local concurrency=$1
+  local concurrency=$1 limit_ms=600000
   shift
-  "$node" --import "$PWD/test/kit/compile-cache.ts" --test --test-concurrency="$concurrency" --test-timeout=600000 \
+  # One case of these repeats a fault many times.
+  [[ ${*: -1} != test/long/* ]] || limit_ms=3600000
+  "$node" --import "$PWD/test/kit/compile-cache.ts" --test --test-concurrency="$concurrency" --test-timeout=$limit_ms \
     --test-reporter=spec --test-reporter-destination=stdout \
     --test-reporter=./test/kit/skip-reporter.ts --test-reporter-destination=stderr "$@"
 }
