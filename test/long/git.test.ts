@@ -87,14 +87,19 @@ test('a commit that has failed is not tried again, also not by the next leader, 
 })
 
 test('previews are limited, and an unused one expires and returns only with a new commit', async () => {
-  const times = '--preview-limit 1 --preview-sleep 1s'
-  await scene.run(`essaim stack update --previews 'preview/*' --preview-domain '*.test.example.org' ${times} shop`)
+  await scene.run(
+    `essaim stack update --previews 'preview/*' --preview-domain '*.test.example.org' --preview-limit 1 shop`,
+  )
   await scene.push('shop', { 'deploy/site/index.html': 'a' }, 'preview/a')
   scene.commit('shop', { 'deploy/site/index.html': 'b' }, 'preview/b')
   await scene.callWebhook('shop')
   await scene.until('shop', 'preview/b', ({ State }) => State === 'waiting')
+  // Once the first preview sleeps, the waiting branch takes its place.
+  await scene.run('essaim stack update --preview-sleep 1s shop')
+  await scene.until('shop', 'preview/a', ({ State }) => State === 'expired')
+  await scene.until('shop', 'preview/b', ({ State }) => State === 'sleeping')
   await scene.run('essaim stack update --preview-expire 2s shop')
-  for (const branch of ['preview/a', 'preview/b']) await scene.until('shop', branch, ({ State }) => State === 'expired')
+  await scene.until('shop', 'preview/b', ({ State }) => State === 'expired')
   await looksAgain()
   assert.deepEqual(await scene.listObjects('shop-preview'), [])
   await scene.run('essaim stack update --preview-expire 1h shop')
