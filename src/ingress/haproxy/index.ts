@@ -169,9 +169,8 @@ export class Haproxy {
       const layout = planStart(wanted)
       const launch = await this.#launcher.start(layout)
       if ('adminSocket' in launch) {
-        // The launcher has sent SIGUSR1 to the previous process. A reply to any command shows that it has handled the
-        // signal, and no longer uses its old routes.
-        await this.#current?.connections().catch(() => undefined)
+        // Until the previous process has handled the launcher's signal, it gives new clients its old routes.
+        await this.#current?.untilStoppedAccepting().catch(() => undefined)
         if (this.#current !== undefined) this.#replaced.add(this.#current)
         logger.debug({ routes: layout.backends.size }, 'a new HAProxy process runs')
         this.#current = new HaproxyProcess(launch.adminSocket, layout, clock, listener)

@@ -1,6 +1,6 @@
 /** One running HAProxy process: changes its routes, and reads its counters and its log. */
 import type { Socket } from 'node:net'
-import type { Clock } from '../../base/clock.ts'
+import { sleep, type Clock } from '../../base/clock.ts'
 import { internalError } from '../../base/errors.ts'
 import type { Route } from '../routes/index.ts'
 import { commandsFor, serversOnlyIn, type Layout } from './layout.ts'
@@ -44,10 +44,15 @@ export interface RouteLoad {
 /** A line in the `log-format` of frontends.ts. */
 const LOG_LINE = /^(\S+) (\S+) (-?\d+) (-?\d+) (-?\d+) (\d+) (\S+) (\S+) (\S+) (https?):([^:]*):([^?]*)/
 
+/** A process that was told to stop closes its listeners within milliseconds. If it does not, new routes do not wait for it. */
+const STOP_TIMEOUT_MS = 2_000
+const STOP_POLL_MS = 2
+
 export class HaproxyProcess {
   #layout: Layout
   readonly #api: RuntimeApi
   readonly #log: Socket
+  readonly #clock: Clock
   /** Disabled servers. They can be deleted when their last connection has ended. */
   readonly #disabled = new Set<string>()
   /** The route of each backend. A removed route stays here, because its open requests still count. */
@@ -59,6 +64,7 @@ export class HaproxyProcess {
 
   constructor(adminSocket: string, layout: Layout, clock: Clock, listener: ProcessListener) {
     this.#layout = layout
+    this.#clock = clock
     for (const { backend, route } of layout.backends.values()) this.#routes.set(backend, route)
     this.#log = followLog(adminSocket, (line) => this.#logged(line, listener))
     this.#api = new RuntimeApi(adminSocket, clock, () => {
@@ -111,7 +117,14 @@ export class HaproxyProcess {
 
   /** Returns the number of connections from clients. */
   async connections(): Promise<number> {
-    return Number(/^CurrConns: (\d+)/m.exec(await this.#api.ask('show info'))?.[1])
+    return this.#readInfo('CurrConns')
+  }
+
+  /** Waits until the process has closed its listeners. Any reply would not do: another thread may handle the signal. */
+  async untilStoppedAccepting(): Promise<void> {
+    const endMs = this.#clock.monotonicMs() + STOP_TIMEOUT_MS
+    while ((await this.#readInfo('Listeners')) > 0 && this.#clock.monotonicMs() < endMs)
+      await sleep(this.#clock, STOP_POLL_MS)
   }
 
   /** Returns the servers that fail their health check, as `<backend>/<address>`. */
@@ -148,6 +161,10 @@ export class HaproxyProcess {
         (byBackend.get(backend) ?? []).reduce((total, server) => total + server[key], 0)
       return { route, requests: sum('requests'), active: sum('active'), waiting: waiting.get(backend)?.length ?? 0 }
     })
+  }
+
+  async #readInfo(field: string): Promise<number> {
+    return Number(new RegExp(`^${field}: (\\d+)`, 'm').exec(await this.#api.ask('show info'))?.[1])
   }
 
   /** Returns the backend of each request that waits for a task. */

@@ -103,8 +103,8 @@ test('a search gives up on a node that falls silent', async () => {
   assert.deepEqual(await searching, ['silent! the node has not answered for 15 s'])
 })
 
-test('docker service logs reads the archives up to their end', async () => {
-  assert.equal((await createCluster({ a: [DONE] }).cluster.archived('web', {}, signal))?.untilMs, 5_000)
+test('docker service logs searches the archives up to the present, so that no line is cut at their end', async () => {
+  assert.equal((await createCluster({ a: [DONE] }).cluster.archived('web', {}, signal))?.untilMs, INVENTORY.nowMs)
 })
 
 test('the reason for missing lines does not repeat the id of their node', () => {
