@@ -208,6 +208,10 @@ function knownDifference({ url }: Request, traefik: Outcome, essaim: Outcome): s
     received?.headers['x-forwarded-prefix'] === '/api' || headers.location?.includes('/;x') === true
   if (url.includes('api;x') && isStripped(traefik) && traefik.received?.task === essaim.received?.task)
     return 'strips only whole segments'
+  const prefixOf = ({ received }: Outcome): string => String(received?.headers['x-forwarded-prefix'])
+  const isCutAtEscape = /\/a\/?$/.test(prefixOf(traefik)) && prefixOf(traefik) !== prefixOf(essaim)
+  if (url.includes('a%2Fb') && isCutAtEscape && traefik.received?.task === essaim.received?.task)
+    return '`%2F` ends no segment'
   const rest = differences(respelled(traefik), respelled(essaim))
   if (rest.length === 0) return 'byte for byte'
   const trimmed = (outcome: Outcome): Outcome =>

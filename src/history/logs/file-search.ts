@@ -50,7 +50,10 @@ export async function searchFiles({ folder, live, search }: LogJob & { kind: 'se
   const sources = [...Map.groupBy(inOrder, ({ taskId }) => taskId)]
     .filter(([taskId]) => taskId.startsWith(search.task ?? ''))
     .flatMap(([, ofTask]) => reader.toSource(ofTask) ?? [])
-  for (const { batches } of sources) opened.defer(async () => void (await batches.return?.()))
+  for (const { batches } of sources)
+    opened.adopt(batches, async (each) => {
+      await each.return?.()
+    })
   for await (const lines of takeLines(mergeByTime(sources, newestFirst), search.tail ?? Infinity)) await send({ lines })
 }
 

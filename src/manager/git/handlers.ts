@@ -49,8 +49,10 @@ export function gitHandlers({ store, clock, random }: GitHandlerParts) {
         const source = findSource(view, user, stack)
         const { id, meta, revision, branches } = source
         requireDeployer(user, id)
-        if (id === stack)
-          return writeSource(view, { ...GitSource.create({ id, revision: revision + 1 }), meta, branches })
+        if (id === stack) {
+          writeSource(view, { ...GitSource.create({ id, revision: revision + 1 }), meta, branches })
+          return
+        }
         const expire = (branch: GitBranch): GitBranch =>
           branch.stack === stack ? { ...branch, commit: branch.head, removing: true } : branch
         writeSource(view, { ...source, branches: branches.map(expire) })

@@ -139,7 +139,11 @@ export class ContentStore {
     const key = `${target} ${digest}`
     const blob = { size, open: (start = 0) => ingest.follow(undefined, start) }
     this.#offers.set(key, blob)
-    return { [Symbol.dispose]: () => void (this.#offers.get(key) === blob && this.#offers.delete(key)) }
+    return {
+      [Symbol.dispose]: () => {
+        if (this.#offers.get(key) === blob) this.#offers.delete(key)
+      },
+    }
   }
 
   offered(target: string, digest: string): ContentBlob | undefined {

@@ -123,3 +123,6 @@ export function referenceKey(reference: ImageReference): string {
 
 /** Returns true for a whole id, with or without `sha256:`. */
 export const isIdReference = (text: string): boolean => isImageId(text.replace(/^sha256:/, ''))
+
+/** Returns whether the text is a host name or an address, with an optional port. */
+export const isRegistryDomain = (text: string): boolean => DOMAIN.test(text)

@@ -4,7 +4,7 @@ import { BlockList, isIP } from 'node:net'
 import { readFile, readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { invalidArgument, systemErrorCode } from '../../base/errors.ts'
-import { DEFAULT_DOMAIN } from '../image/reference.ts'
+import { DEFAULT_DOMAIN, isRegistryDomain } from '../image/reference.ts'
 
 export interface RegistryOptions {
   /**
@@ -57,12 +57,20 @@ const DOCKER_HUB_HOST = 'registry-1.docker.io'
 /**
  * Returns the endpoints in the order in which they are tried. Mirrors come first. Plain HTTP comes last, and only for
  * insecure registries.
+ *
+ * @throws invalid-argument `bad-registry`
  */
 export async function resolveEndpoints(
   domain: string,
   options: RegistryOptions,
   purpose: 'pull' | 'push',
 ): Promise<readonly RegistryEndpoint[]> {
+  // A login and a search name their registry freely, and it becomes a part of a URL and of a path in `certs.d`.
+  if (!isRegistryDomain(domain))
+    throw invalidArgument(
+      'bad-registry',
+      `invalid registry ${JSON.stringify(domain)}: use a host name or an address, with an optional port`,
+    )
   if (domain === DEFAULT_DOMAIN) {
     const mirrors = purpose === 'pull' ? options.mirrors.map((url) => mirrorEndpoint(url, options)) : []
     const hub = { url: `https://${DOCKER_HUB_HOST}`, host: DEFAULT_DOMAIN, verify: true, isMirror: false }

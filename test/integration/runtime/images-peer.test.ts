@@ -188,7 +188,11 @@ describe('images from another node', () => {
     test(`a node that should pass a layer on ${what}: the layer comes from the node that has the image`, async () => {
       let requests = 0
       const listener = createListener(giver.images.contentBlob(largestBlob()).size)
-      const source = await referringPeer('third', await listen((...asked) => (requests++, listener(...asked))))
+      const counting: RequestListener = (...asked) => {
+        requests += 1
+        listener(...asked)
+      }
+      const source = await referringPeer('third', await listen(counting))
       const taker = await openStore(place, `misled${index}`)
       const image = await taker.images.ensure(`127.0.0.1:1/web@${target}`, { policy: 'missing', peers: () => [source] })
       assert.equal(image.id, imageId)

@@ -329,6 +329,8 @@ describe('a registry with a password over TLS', () => {
       store.images.login({ username: 'tester', password: 'wrong', serveraddress: registry.host }),
       (error) => hasCode(error, 'registry-refused-login'),
     )
+    for (const serveraddress of ['\0', '..', 'user@host', 'host:port'])
+      await assert.rejects(store.images.login({ ...auth, serveraddress }), (error) => hasCode(error, 'bad-registry'))
   })
 })
 
