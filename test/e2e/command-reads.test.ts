@@ -15,3 +15,9 @@ for (const line of linesOf('reads.txt', 'FOLDER')) {
     assert.deepEqual(essaim, docker)
   })
 }
+
+test("a bad time gets docker's message, followed by the allowed forms", async () => {
+  const { docker, essaim } = await compareAtOnce(fixture.pair, 'logs --since nosuch off')
+  const stderr = `${docker.stderr.trimEnd()}; use 2h, 3d, 14:30 or 2027-01-31T14:30\n`
+  assert.deepEqual(essaim, { ...docker, stderr })
+})
