@@ -81,6 +81,15 @@ run_apart() {
   exit 1
 }
 
+# One file sends a fixed number of requests a second. Two processors cannot do that beside other clusters, so it runs alone.
+run_long() {
+  local alone=test/long/http-under-load.test.ts status=0
+  mapfile -t files < <(find test/long -name '*.test.ts' ! -path $alone | sort)
+  (run_apart) || status=1
+  files=("$alone")
+  (run_apart) && return $status
+}
+
 # Runs the given files of any level. Without root, it leaves out those that need it.
 run_files() {
   local plain=() status=0
@@ -118,7 +127,8 @@ part() {
     build) "$node" scripts/build.ts ;;
     quick) mapfile -t files < <(find "${ROOT_FOLDERS[@]}" -name '*.test.ts' | sort | grep -vxFf <(listed_in "${SLOW_LISTS[@]}")); run_apart ;;
     slow | slowest) mapfile -t files < <(listed_in "test/$1.txt"); run_apart ;;
-    integration | e2e | apps | chaos | escape | long) find_files "test/$1"; run_apart ;;
+    integration | e2e | apps | chaos | escape) find_files "test/$1"; run_apart ;;
+    long) run_long ;;
     escape-runc) export ESSAIM_TEST_RUNTIME=runc; find_files test/escape; run_apart ;;
     # The other parts include these files. These pages name them.
     attacks) mapfile -t files < <(grep -ohP '\| `\K(unit|integration|e2e)/\S+\.test\.ts' docs/reference/{security,advisories}.md | sed 's|^|test/|' | sort -u); run_apart ;;
