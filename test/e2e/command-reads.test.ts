@@ -18,6 +18,7 @@ for (const line of linesOf('reads.txt', 'FOLDER')) {
 
 test("a bad time gets docker's message, followed by the allowed forms", async () => {
   const { docker, essaim } = await compareAtOnce(fixture.pair, 'logs --since nosuch off')
-  const stderr = `${docker.stderr.trimEnd()}; use 2h, 3d, 14:30 or 2027-01-31T14:30\n`
-  assert.deepEqual(essaim, { ...docker, stderr })
+  const message = 'invalid value for "since": failed to parse value as time or duration: "nosuch"'
+  assert.deepEqual(docker, { status: 1, stdout: '', stderr: `${message}\n` })
+  assert.deepEqual(essaim, { status: 1, stdout: '', stderr: `${message}; use 2h, 3d, 14:30 or 2027-01-31T14:30\n` })
 })
