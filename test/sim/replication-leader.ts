@@ -11,6 +11,9 @@ import { SimProcess, type SimMachine, type SimWorld } from './replication-world.
 /** The task uses these volumes. */
 export const VOLUME_IDS = ['data', 'log']
 
+/** Why no copy can take over from a manager that the others need for their majority. */
+export const NO_MAJORITY = 'there is no majority'
+
 /** The managers' store. */
 export interface SimStore {
   readonly ownerId: string
@@ -177,7 +180,7 @@ export class SimLeader extends SimProcess {
       isRemoved: () => false,
       lacks: () => '',
       hasFailed: () => false,
-      obstacle: managers.length < 3 && managers.some(({ id }) => id === ownerId) ? 'there is no majority' : '',
+      obstacle: managers.length < 3 && managers.some(({ id }) => id === ownerId) ? NO_MAJORITY : '',
       operation: operation && { nodeId: operation.nodeId, isTakeover: operation.origin !== undefined },
     }
   }

@@ -21,6 +21,8 @@ export const REPLICATION_PLANTS: Readonly<Record<string, readonly SourceEdit[]>>
   ],
   /** A new standby may take over before the owner knows it. */
   'unacknowledged-standby': [inProtocol('takeover', 'copy.acknowledged', 'copy.standbySince > 0')],
+  /** The owner's confirmation of a new standby does not count. */
+  'stalled-standby': [inProtocol('review', '?? 0) >= standbySince', '?? 0) > standbySince')],
   /** A leader grants leases without a majority. */
   'deposed-leader': [
     { file: 'test/sim/replication-leader.ts', find: 'if (this.hasMajority()) this.after', put: 'this.after' },

@@ -2,13 +2,13 @@
  * Simulates a database on two replicated volumes, with the product's protocol (src/replication/protocol).
  *
  * It checks that two nodes never serve the volumes, that a task starts on older data only after a takeover and lacks
- * no more than was reported, and that the task serves again when the faults have ended. Every fifth seed has only faults
- * that must cause no pause at all.
+ * no more than was reported, and that the task serves and has a standby again when the faults have ended. Every fifth seed has
+ * only faults that must cause no pause at all.
  */
 import { seededRandom } from '../../src/base/random.ts'
-import { parseOptions, type ReplicationOptions } from '../../src/replication/protocol/index.ts'
+import { isReady, parseOptions, type ReplicationOptions } from '../../src/replication/protocol/index.ts'
 import type { RunResult } from './raft-run.ts'
-import { SimLeader, type SimStore } from './replication-leader.ts'
+import { NO_MAJORITY, SimLeader, type SimStore } from './replication-leader.ts'
 import { SimNode, type SimScene } from './replication-node.ts'
 import { SimUsers } from './replication-users.ts'
 import { SimWorld, type SimProcess } from './replication-world.ts'
@@ -235,16 +235,23 @@ class ReplicationRun implements SimScene {
     const { world } = this
     world.slowPercent = 0
     world.cuts.clear()
-    const isServed = (): boolean => this.machines.some((node) => node.isServing())
-    const timer = world.clock.every(TICK_MS, () => this.machines.forEach((node) => node.start()))
-    this.#runFor(HEALING_MS, isServed)
-    timer.clear()
+    world.clock.every(TICK_MS, () => this.machines.forEach((node) => node.start()))
+    this.#expect('a node serves the volume', () => this.machines.some((node) => node.isServing()))
+    // Transfers that began before the healing, and slow ones, may take this long.
+    this.#runFor(HEALING_MS)
+    this.#expect('each volume has a standby', () =>
+      [...this.store.records.values()].every(
+        ({ copies, notice }) => copies.some(isReady) || notice.includes(NO_MAJORITY),
+      ),
+    )
+  }
+
+  #expect(what: string, holds: () => boolean): void {
+    this.#runFor(HEALING_MS, holds)
     // A recovered cluster that has missed a takeover waits for the user.
     const isWaiting = [...this.store.records.values()].some(({ notice }) => notice.includes('was recovered'))
-    if (world.violations.length === 0)
-      world.check(
-        isServed() || isWaiting,
-        () => `no node serves the volume: ${JSON.stringify({ ...this.store, records: [...this.store.records] })}`,
-      )
+    if (this.world.violations.length > 0 || isWaiting) return
+    const state = (): string => JSON.stringify({ ...this.store, records: [...this.store.records] })
+    this.world.check(holds(), () => `it never happens that ${what}: ${state()}`)
   }
 }
