@@ -112,7 +112,6 @@ export class ThisMachine {
   }
 
   async #prepare({ id, upgrade }: MachineOrder): Promise<void> {
-    const { peers, signal } = this.#components
     if (listUpgrades().some((other) => other > Number(id)))
       throw failedPrecondition('late-order', 'a later upgrade has begun')
     await clean(Number(id), false)
@@ -122,14 +121,8 @@ export class ThisMachine {
     const file = files.find(({ architecture }) => architecture === ARCHITECTURE)
     if (repository) await this.#run(folder, DOWNLOAD, repository.url, repository.key, version)
     else if (file === undefined) throw failedPrecondition('no-package', `there is no package for ${ARCHITECTURE}`)
-    else {
-      const limit = AbortSignal.any([signal, AbortSignal.timeout(SCRIPT_TIMEOUT_MS)])
-      const request = { architecture: ARCHITECTURE as 'amd64' }
-      const source = await peers.stream(file.nodeId, 'machine.upload', request, { signal: limit })
-      const digest = await save(source, join(folder, 'new.deb')).finally(() => source.destroy())
-      if (digest !== file.digest)
-        throw failedPrecondition('bad-package', 'the package has arrived incomplete or changed')
-    }
+    else if ((await this.#fetch(file.nodeId, join(folder, 'new.deb'))) !== file.digest)
+      throw failedPrecondition('bad-package', 'the package has arrived incomplete or changed')
     const [found = '', same] = (await this.#run(folder, PREPARE)).trim().split(' ')
     await writeDurably(join(folder, 'version'), found)
     // Builds of a checkout have the same version, so a file is installed in any case.
@@ -139,6 +132,20 @@ export class ThisMachine {
     await writeDurably(UNIT_FILE, formatUnit(join(folder, 'switch.sh')), 0o644)
     await systemctl('enable', UNIT)
     await writeDurably(join(folder, 'prepared'), '')
+  }
+
+  /** Copies the package that a user has sent to a node, and returns its digest. */
+  async #fetch(nodeId: string, target: string): Promise<string> {
+    const limit = AbortSignal.timeout(SCRIPT_TIMEOUT_MS)
+    const signal = AbortSignal.any([this.#components.signal, limit])
+    try {
+      const request = { architecture: ARCHITECTURE as 'amd64' }
+      const source = await this.#components.peers.stream(nodeId, 'machine.upload', request, { signal })
+      return await save(source, target).finally(() => source.destroy())
+    } catch (cause) {
+      const why = limit.aborted ? `it took more than ${SCRIPT_TIMEOUT_MS / 60_000} minutes` : messageOf(cause)
+      throw failedPrecondition('no-package', `the package could not be copied from the manager: ${why}`, { cause })
+    }
   }
 
   async #reboot({ bootId }: MachineOrder): Promise<void> {
