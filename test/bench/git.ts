@@ -19,6 +19,8 @@ const [stacks = 100, previews = 20, seconds = 240] = process.argv
   .map(Number)
 const ROUNDS = 3
 const TICKS_PER_SECOND = 100
+/** The heaps shrink within a minute after the last work. That must not count. */
+const SETTLE_MS = 75_000
 const HOST = 'shop.example.org'
 
 /** Of a process, its children that have ended, such as git, and those that run, such as the manager. */
@@ -49,15 +51,16 @@ async function measureIdleStacks(onIdle: () => void): Promise<readonly Row[]> {
   }
   for (const name of names) await scene.until(name, 'main', ({ State }) => State === 'complete')
   onIdle()
-  await delay(5_000)
+  await delay(SETTLE_MS)
   const seen = scene.requests.length
   const share = await measureShare(seconds)
   const looks = scene.requests.length - seen
   for (const name of names) await scene.host.api('DELETE', `/stacks/${name}/git`)
-  await delay(2_000)
-  const added = share - (await measureShare(30))
+  await delay(SETTLE_MS)
+  const added = share - (await measureShare(seconds / 2))
   return [
-    row(`${stacks} stacks without changes, above the same node without repositories`, added * 100, '% of a core'),
+    row(`the whole node with ${stacks} stacks without changes`, share * 100, '% of a core'),
+    row('of that, above the same node without repositories', added * 100, '% of a core'),
     row(`processor time of each of the ${looks} looks in ${seconds} s`, ((added * seconds) / looks) * 1_000, 'ms'),
   ]
 }
