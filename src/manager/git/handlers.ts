@@ -38,7 +38,9 @@ export function gitHandlers({ store, clock, random }: GitHandlerParts) {
     getStackGit: async ({ stack }: GitRequest, call: CallContext): Promise<ReleaseReply> => show(stack, call),
 
     async updateStackGit({ stack, json }: GitRequest, call: CallContext): Promise<ReleaseReply> {
-      const change = JSON.parse(json) as StackGitUpdate
+      // Only this call needs the schema library in the manager's process.
+      const { parseUpdate } = await import('./update.ts')
+      const change = parseUpdate(json)
       await store.update((view) => update(view, { random, user: userOf(view, call) }, stack, change))
       return show(stack, call)
     },

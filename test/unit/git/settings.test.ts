@@ -88,3 +88,15 @@ test('a preview is found among any number of branches, and no pattern holds up t
   const Previews = { Pattern: '*a'.repeat(33), Domain: '*.test.org' }
   await assert.rejects(change('', { URL, Previews }), /may have 64 characters/)
 })
+
+test('the leader refuses a malformed change, and does not quote it', async (t) => {
+  const { handlers } = await startScene(t)
+  const refusals = {
+    'secret-token': 'the body is not JSON',
+    null: 'the body must have the type object',
+    '{"Files":"a"}': 'Files must have the type array',
+    '{"Previews":{"Size":1}}': 'Previews.Size is unknown or invalid',
+  }
+  for (const [json, message] of Object.entries(refusals))
+    await assert.rejects(handlers.updateStackGit({ stack: 'shop', json }, call), { code: 'bad-repository', message })
+})
