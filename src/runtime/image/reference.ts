@@ -124,5 +124,5 @@ export function referenceKey(reference: ImageReference): string {
 /** Returns true for a whole id, with or without `sha256:`. */
 export const isIdReference = (text: string): boolean => isImageId(text.replace(/^sha256:/, ''))
 
-/** Returns whether the text is a host name or an address, with an optional port. */
-export const isRegistryDomain = (text: string): boolean => DOMAIN.test(text)
+/** Returns whether the text is a host name or an address, with an optional port. It is then a valid file name too. */
+export const isRegistryDomain = (text: string): boolean => text.length <= 255 && DOMAIN.test(text)

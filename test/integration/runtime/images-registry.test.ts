@@ -329,7 +329,7 @@ describe('a registry with a password over TLS', () => {
       store.images.login({ username: 'tester', password: 'wrong', serveraddress: registry.host }),
       (error) => hasCode(error, 'registry-refused-login'),
     )
-    for (const serveraddress of ['\0', '..', 'user@host', 'host:port'])
+    for (const serveraddress of ['\0', '..', 'user@host', 'host:port', 'x'.repeat(256)])
       await assert.rejects(store.images.login({ ...auth, serveraddress }), (error) => hasCode(error, 'bad-registry'))
   })
 })
