@@ -179,7 +179,13 @@ test(`a generated update replaces the same tasks, and their containers see the s
   })
   let last = await onBoth(survey)
   const differences = [...compare('container', last[0].seen, last[1].seen)]
-  for (const choice of fc.sample(fc.constantFrom(...listChoices(CHANGES)), { seed: SEED, numRuns: 6 * SCALE })) {
+  // Only a new container sees new labels. Without a forced update, they would appear when only dockerd replaces its task.
+  const choices = fc
+    .sample(fc.constantFrom(...listChoices(CHANGES)), { seed: SEED, numRuns: 6 * SCALE })
+    .flatMap((choice, at): Choice[] =>
+      choice[0] === 'Labels' ? [choice, ['TaskTemplate.ForceUpdate', at + 2]] : [choice],
+    )
+  for (const choice of choices) {
     await onBoth((socket) =>
       eventually('the update to be accepted', async () => {
         const { Spec, Version } = (await call(socket, 'GET', '/services/app')).body as {
