@@ -4,7 +4,7 @@
  * States are numbered by a generation that only grows. Assignment sequences cannot be used, because they start again
  * with each session.
  */
-import type { Clock } from '../../base/clock.ts'
+import type { Clock, Timer } from '../../base/clock.ts'
 import { Waiters } from '../../base/waiters.ts'
 import type { ClusterNetworkState, NetworkPlane } from '../../overlay/contract.ts'
 import type { AssignedItems } from '../state/assignment-set.ts'
@@ -13,6 +13,16 @@ import { PeerWatch } from './peer-watch.ts'
 
 export type ClusterPlane = Pick<NetworkPlane, 'applyCluster' | 'onProgrammed' | 'reaches'>
 
+/**
+ * A state costs about 0.05 ms for each endpoint, however little has changed, and each start of a task changes it on all
+ * nodes. So a pause follows each state, and the changes in it are merged. They then take about a tenth of a core.
+ */
+const PAUSE_PER_ENDPOINT_MS = 0.5
+/** The data plane merges changes for this long by itself. */
+const SHORTEST_PAUSE_MS = 50
+/** Well below the 2 s for which the drain of a task waits for this node. */
+const LONGEST_PAUSE_MS = 500
+
 interface Outstanding {
   readonly generation: number
   sequence: number
@@ -20,10 +30,14 @@ interface Outstanding {
 
 export class NetworkSync {
   readonly #plane: ClusterPlane
+  readonly #clock: Clock
   readonly #onProgrammed: (sequence: number) => void
   readonly #watch: PeerWatch
   /** The state that the managers have assigned. */
   #state: ClusterNetworkState | undefined
+  /** Assignments that are newer than `#state`, and wait for the end of `#pause`. */
+  #pending: { readonly items: AssignedItems; readonly facts: NodeNetworkFacts } | undefined
+  #pause: Timer | undefined
   #closed = false
   readonly #waiters = new Waiters()
   #generation: number
@@ -44,11 +58,15 @@ export class NetworkSync {
     onSilentChanged?: () => void,
   ) {
     this.#plane = plane
+    this.#clock = clock
     this.#watch = new PeerWatch(
       clock,
       (address) => plane.reaches(address),
       () => {
-        this.#handOver(0)
+        if (this.#state !== undefined) {
+          this.#addGeneration(0)
+          this.#handOver()
+        }
         onSilentChanged?.()
       },
     )
@@ -90,9 +108,9 @@ export class NetworkSync {
    */
   apply(items: AssignedItems, facts: NodeNetworkFacts, sequence: number, changed: boolean): void {
     if (changed) {
-      this.#state = clusterState(items, facts)
-      this.#watch.follow(watchedPeers(this.#state))
-      this.#handOver(sequence)
+      this.#pending = { items, facts }
+      this.#addGeneration(sequence)
+      if (this.#pause === undefined) this.#handOver()
       return
     }
     const last = this.#outstanding.at(-1)
@@ -107,28 +125,50 @@ export class NetworkSync {
     this.#watch.setHasLeader(hasLeader)
   }
 
-  #handOver(sequence: number): void {
-    if (this.#state === undefined) return
+  #addGeneration(sequence: number): void {
     this.#generation += 1
     this.#outstanding.push({ generation: this.#generation, sequence })
+  }
+
+  #handOver(): void {
+    if (this.#pending !== undefined) {
+      this.#state = clusterState(this.#pending.items, this.#pending.facts)
+      this.#pending = undefined
+      this.#watch.follow(watchedPeers(this.#state))
+    }
+    if (this.#state === undefined) return
+    this.#startPause(Math.min(this.#state.endpoints.length * PAUSE_PER_ENDPOINT_MS, LONGEST_PAUSE_MS))
     this.#plane.applyCluster({ ...withoutNodes(this.#state, this.#watch.silent), sequence: this.#generation })
   }
 
-  /** Resolves when the kernel has all states that were applied so far. */
+  #startPause(pauseMs: number): void {
+    this.#pause?.clear()
+    this.#pause = undefined
+    if (pauseMs < SHORTEST_PAUSE_MS) return
+    this.#pause = this.#clock.after(pauseMs, () => {
+      this.#pause = undefined
+      if (this.#pending !== undefined) this.#handOver()
+    })
+  }
+
+  /** Resolves when the kernel has all states that were applied so far. A task of this node waits for no pause. */
   settled(signal: AbortSignal): Promise<void> {
+    if (this.#pending !== undefined) this.#handOver()
     const generation = this.#generation
     return this.#waiters.until(() => this.#programmedGeneration >= generation, signal)
   }
 
   /** Removes the cluster's networks, because the node leaves the cluster. */
   leave(): void {
-    this.#state = undefined
+    this.#state = this.#pending = undefined
     this.#watch.close()
     this.#plane.applyCluster(undefined)
   }
 
   close(): void {
     this.#closed = true
+    this.#pending = undefined
+    this.#pause?.clear()
     this.#watch.close()
   }
 

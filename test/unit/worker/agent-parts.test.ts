@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { StatusBatch } from '../../../proto/gen/dispatcher.ts'
+import { TaskEndpoint, type StatusBatch } from '../../../proto/gen/dispatcher.ts'
 import { Secret, TaskState, TaskStatus } from '../../../proto/gen/objects.ts'
 import { seededRandom } from '../../../src/base/random.ts'
 import { ManagerPicker } from '../../../src/worker/agent/managers.ts'
@@ -160,6 +160,30 @@ test('a sequence counts as programmed when the kernel has its last state', async
   assert.deepEqual([seen, settled], [[2, 3], true])
   driver.apply(items, facts, 4, false)
   assert.deepEqual(seen, [2, 3, 4])
+})
+
+test('changes of a large network are merged, unless a task of the node waits for them', async () => {
+  const [plane, clock] = [new FakePlane(), new ManualClock()]
+  const seen: number[] = []
+  const driver = new NetworkSync(plane, clock, 0, (sequence) => void seen.push(sequence))
+  const facts = { nodeId: 'w1', dataPathPort: 4789, dataPathAddress: '' }
+  const change = (sequence: number): void => {
+    const endpoints = new Map(Array.from({ length: 2_000 + sequence }, (_, at) => [`${at}`, TaskEndpoint.create()]))
+    driver.apply({ ...new AssignmentSet().items, endpoints }, facts, sequence, true)
+  }
+  for (const sequence of [1, 2, 3]) change(sequence)
+  await settle()
+  assert.deepEqual([seen, plane.state?.endpoints.length], [[1], 2_001])
+  await clock.advance(500)
+  await settle()
+  assert.deepEqual([seen, plane.state?.endpoints.length], [[1, 3], 2_003])
+  change(4)
+  await driver.settled(new AbortController().signal)
+  assert.deepEqual([seen, plane.state?.endpoints.length], [[1, 3, 4], 2_004])
+  change(5)
+  driver.leave()
+  await clock.advance(500)
+  assert.deepEqual([plane.applied, plane.state], [4, undefined])
 })
 
 test('sequences of an earlier session are not reported to the next', () => {
