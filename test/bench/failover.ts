@@ -10,8 +10,6 @@
  *
  * With `--quiet-minutes` there are no faults. The benchmark counts elections, nodes declared down and broken sessions.
  * All three should be 0.
- *
- * Docker 20.10 took 17.5 s after a kill on a machine of this kind.
  */
 import { loadavg } from 'node:os'
 import { setTimeout as delay } from 'node:timers/promises'
@@ -33,7 +31,6 @@ const { values: options } = parseArgs({
     'quiet-minutes': { type: 'string' },
   },
 })
-const PEER_MS = 17_500
 const PREFIX = '198.18.66'
 /** A host needs many seconds to restart while the others pull images. */
 const RECOVERY_TIMEOUT_MS = 120_000
@@ -60,10 +57,9 @@ async function allFaults(): Promise<readonly Row[]> {
         `${name} ${round}: ${Math.round(times.at(-1) ?? 0)} ms, load ${loadavg()[0]?.toFixed(1) ?? ''}, ${pulls?.count ?? 0} pulls\n`,
       )
     }
-    const peer = name === 'kill' ? PEER_MS : null
     rows.push(
-      row(`${name}: to a write, median`, median(times), 'ms', peer),
-      row(`${name}: to a write, slowest`, Math.max(...times), 'ms', peer),
+      row(`${name}: to a write, median`, median(times), 'ms'),
+      row(`${name}: to a write, slowest`, Math.max(...times), 'ms'),
     )
   }
   return rows

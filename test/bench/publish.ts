@@ -103,4 +103,5 @@ rewrite(pageFile, [
   ...[...measured].map(([section, rows]) => [section.head, publish(section, rows)] as const),
 ])
 for (const [{ args, other = '' }, rows] of isTrial ? [] : measured)
-  if (args[0] === 'start') rewrite(join(ROOT, 'README.md'), [['start-times', results.formatStartTimes(rows, other)]])
+  if (args[0] === 'start' && other.startsWith('dockerd'))
+    rewrite(join(ROOT, 'README.md'), [['start-times', results.formatStartTimes(rows, other)]])

@@ -13,6 +13,7 @@ import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
+import pLimit from 'p-limit'
 import { LocalDashboard, TestBrowser } from '../kit/browser.ts'
 import { eventually, PRODUCT, ROOT, runCommand, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { leaderAmong } from '../kit/manager-state.ts'
@@ -36,6 +37,7 @@ const { values: options } = parseArgs({
 const SECONDS = Number(options.seconds)
 const MANAGERS = ['m1', 'm2', 'm3']
 const SERVICES_PER_STACK = 10
+const RELEASES_AT_ONCE = 8
 const LIMIT_MS = 1_800_000
 const SERVICE = {
   image: 'demo:1',
@@ -77,9 +79,9 @@ function createServices({ services, tasks }: Size): readonly object[] {
   })
 }
 
-function deploy(host: TestHost, stack: string, services: readonly object[], ...flags: readonly string[]) {
+function deploy(host: TestHost, stack: string, services: readonly object[]) {
   const file = { services: Object.fromEntries(services.map((each, at) => [`s${at}`, each])), volumes: { data: {} } }
-  return essaim(host, ['stack', 'deploy', ...flags, '-c', '-', stack], JSON.stringify(file))
+  return essaim(host, ['stack', 'deploy', '-c', '-', stack], JSON.stringify(file))
 }
 
 /** Asks the nodes themselves. The managers still list the tasks of a lost node as running. */
@@ -138,14 +140,16 @@ async function measureCommands(manager: TestHost, tasks: number): Promise<readon
     assert.ok(lines.split('listening').length > tasks, lines.slice(0, 2_000))
   }
   const release = (round: number) =>
-    deploy(manager, 'probe', [{ ...SERVICE, environment: { round }, deploy: { replicas: 2 } }])
+    deploy(manager, 'probe', [
+      { ...SERVICE, environment: { round }, deploy: { replicas: 2, update_config: { monitor: '1s' } } },
+    ])
   const rows = [
     await time('service ls', () => essaim(manager, ['service', 'ls']), rounds),
     await time('status', () => essaim(manager, ['status']), rounds),
     await time('search in all logs', search, rounds),
   ]
   await release(-1)
-  rows.push(await time('release of a service with two tasks', release, rounds))
+  rows.push(await time('release of two tasks, watched for 1 s', release, rounds))
   await essaim(manager, ['stack', 'rm', 'probe'])
   return rows
 }
@@ -196,8 +200,10 @@ async function measure(size: Size): Promise<readonly Row[]> {
   await cluster.importDemoImage('demo:1', [leader])
   const services = createServices(size)
   const start = await time('deploy all stacks', async () => {
-    for (let at = 0; at < services.length; at += SERVICES_PER_STACK)
-      await deploy(leader, `app${at}`, services.slice(at, at + SERVICES_PER_STACK))
+    const firsts = [...services.keys()].filter((at) => at % SERVICES_PER_STACK === 0)
+    await pLimit(RELEASES_AT_ONCE).map(firsts, (at) =>
+      deploy(leader, `app${at}`, services.slice(at, at + SERVICES_PER_STACK)),
+    )
     await untilRunning(cluster.hosts, size.tasks)
   })
   await using browser = await TestBrowser.start()

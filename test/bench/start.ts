@@ -6,14 +6,17 @@
  * N-th start event, because polling slows the engine down. The next round waits until the containers are removed and
  * both engines are idle.
  *
- *     npm run bench -- start [--json] [--rounds 5] [--replicas 1,10,50] [--runs 15] [--alone]
+ *     npm run bench -- start [--json] [--rounds 5] [--replicas 1,10,50] [--runs 15] [--peer dockerd|podman|shell|none]
+ *
+ * podman (kit/podman.ts) and the shell (kit/floor.ts) run after Essaim's rounds. podman must be on the PATH.
  */
 import { setTimeout as delay } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { startPair, type BenchEngine, type BenchPair } from './kit/engines.ts'
 import { measureFloor } from './kit/floor.ts'
+import { measurePodman } from './kit/podman.ts'
 import { alternate, rowsOf, timed, type Measured } from './kit/rounds.ts'
-import { median, print, row, type Row } from './kit/rows.ts'
+import { print, type Row } from './kit/rows.ts'
 
 interface ListedTask {
   readonly Status: { readonly State: string }
@@ -22,8 +25,7 @@ interface ListedTask {
 const { values: options } = parseArgs({
   options: {
     json: { type: 'boolean' },
-    /** Measures only essaimd. */
-    alone: { type: 'boolean' },
+    peer: { type: 'string', default: 'dockerd' },
     rounds: { type: 'string', default: '5' },
     runs: { type: 'string', default: '15' },
     replicas: { type: 'string', default: '1,10,50' },
@@ -84,30 +86,26 @@ async function benchServices(pair: BenchPair): Promise<readonly Row[]> {
       await removeService(engine, name)
       return result
     })
-    rows.push(...rowsOf(`service create --replicas ${replicas} to all running`, measured))
-    if (replicas >= 10) rows.push(...(await floorRows(pair, replicas, measured.ours)))
+    const peer = (await OTHER_PEERS[options.peer]?.(pair, replicas, Number(options.rounds))) ?? measured.peer
+    rows.push(...rowsOf(`service create --replicas ${replicas} to all running`, { ...measured, peer }))
   }
   return rows
 }
 
-/** Compares with the lower bound: a shell starts the same bundles at once, with mounts and networks prepared. */
-async function floorRows(pair: BenchPair, count: number, ours: readonly Measured[]): Promise<readonly Row[]> {
+/** The lower bound: a shell starts the same bundles at once, with mounts and networks prepared. */
+async function measureShell(pair: BenchPair, count: number, rounds: number): Promise<readonly Measured[]> {
   await createService(pair.ours, pair.image, 1, 'pattern')
-  const floor = await measureFloor(pair.ours, count, Number(options.rounds))
+  const floor = await measureFloor(pair.ours, count, rounds)
   await removeService(pair.ours, 'pattern')
-  return [
-    row(
-      `  floor: ${count} conmon + crun create + start from a shell`,
-      median(ours.map((each) => each.seconds)),
-      's',
-      median(floor.map((each) => each.seconds)),
-    ),
-    row(`  floor: CPU`, median(ours.map((each) => each.cpuSeconds)), 's', median(floor.map((each) => each.cpuSeconds))),
-  ]
+  return floor
 }
 
-await using pair = await startPair({ peer: !options.alone })
-const engines = options.alone ? [pair.ours] : [pair.ours, pair.peer]
+const OTHER_PEERS: Readonly<Record<string, typeof measureShell>> = { podman: measurePodman, shell: measureShell }
+if (!['dockerd', 'none', ...Object.keys(OTHER_PEERS)].includes(options.peer))
+  throw new Error('--peer is one of: dockerd, podman, shell, none')
+const isDockerd = options.peer === 'dockerd'
+await using pair = await startPair({ peer: isDockerd })
+const engines = isDockerd ? [pair.ours, pair.peer] : [pair.ours]
 for (const engine of engines) await runOnce(engine, pair.image)
 const runs = Number(options.runs)
 const rows: Row[] =
