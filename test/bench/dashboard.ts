@@ -36,8 +36,8 @@ await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage('demo:1')]
 await using browser = await TestBrowser.start()
 using dashboard = await LocalDashboard.start(['-H', `unix://${manager.socket}`])
 
-async function createService(Name: string, Replicas: number, constraint: string): Promise<void> {
-  const TaskTemplate = { ContainerSpec: { Image: 'demo:1' }, Placement: { Constraints: [constraint] } }
+async function createService(Name: string, Replicas: number, role: string): Promise<void> {
+  const TaskTemplate = { ContainerSpec: { Image: 'demo:1' }, Placement: { Constraints: [`node.role==${role}`] } }
   const spec = { Name, Mode: { Replicated: { Replicas } }, TaskTemplate }
   const { status, body } = await manager.api('POST', '/services/create', spec)
   if (status !== 201) throw new Error(JSON.stringify(body))
@@ -76,7 +76,7 @@ async function measureFrames(page: Page, name: string, role: string): Promise<re
   await page.evaluate(
     `times = []; void (function note() { requestAnimationFrame((at) => { times.push(at); note() }) })()`,
   )
-  await createService(name, role === 'worker' ? 50 : 2, `node.role==${role}`)
+  await createService(name, role === 'worker' ? 50 : 2, role)
   for (let step = 0; step < 50; step += 1) await Promise.all([page.mouse.move(300 + step * 20, 450), sleep(100)])
   return page.evaluate('times.slice(1).map((at, index) => at - times[index]).sort((a, b) => a - b)')
 }
@@ -84,12 +84,10 @@ async function measureFrames(page: Page, name: string, role: string): Promise<re
 async function measure(size: string, role: string): Promise<readonly Row[]> {
   const closed = await measureLoad()
   const [shown, changed] = [[] as number[], [] as number[]]
-  // The first node is in the window.
-  const [nodeId] = (await manager.docker('node', 'ls', '--quiet', `--filter=role=${role}`)).split('\n')
   for (let round = 0; round < ROUNDS; round += 1) {
     const { page, shownMs } = await visit()
     const startedMs = performance.now()
-    await createService(`${role}${round}`, 1, `node.id==${nodeId}`)
+    await createService(`${role}${round}`, 1, role)
     await untilShown(page, `[data-service="${role}${round}"]`)
     changed.push(performance.now() - startedMs)
     shown.push(shownMs)
@@ -98,9 +96,6 @@ async function measure(size: string, role: string): Promise<readonly Row[]> {
   const { page, bytes } = await visit()
   const open = await measureLoad()
   const frames = await measureFrames(page, `${role}-moving`, role)
-  const last = page.locator('.map-node').last()
-  await last.scrollIntoViewIfNeeded()
-  await last.locator('.cell').first().waitFor()
   await page.context().close()
   return [
     row(`${size}: files of the first page, compressed (goal 150)`, bytes / 1_000, 'kB'),
@@ -115,7 +110,7 @@ async function measure(size: string, role: string): Promise<readonly Row[]> {
   ]
 }
 
-await createService('web', 3, 'node.role==manager')
+await createService('web', 3, 'manager')
 const small = await measure('1 node', 'manager')
 const token = await manager.docker('swarm', 'join-token', '--quiet', 'worker')
 const agents = new AgentProcesses(token, nodes, ['127.0.0.1:2377'], manager.host.enter([process.execPath]))
@@ -123,7 +118,7 @@ try {
   await agents.joined()
   await agents.connect()
   const replicas = Math.ceil(tasks / SERVICES)
-  for (let index = 0; index < SERVICES; index += 1) await createService(`app${index}`, replicas, 'node.role==worker')
+  for (let index = 0; index < SERVICES; index += 1) await createService(`app${index}`, replicas, 'worker')
   await agents.running(replicas * SERVICES)
   print([...small, ...(await measure(`${nodes} nodes, ${tasks} tasks`, 'worker'))])
 } finally {

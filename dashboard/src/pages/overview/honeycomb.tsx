@@ -1,4 +1,4 @@
-import { Component, createRef } from 'preact'
+import { Component } from 'preact'
 import { formatCount, formatList } from '../../ui/index.ts'
 import { LABELLED_COLUMNS, layOutComb, type Cell, type CombSize } from './comb.ts'
 
@@ -13,50 +13,29 @@ const MAX_LABEL = 7
 interface HoneycombProps extends CombSize {
   /** A hole is an empty cell. */
   readonly cells: readonly (Cell | undefined)[]
-  /** The cells are drawn only when the comb first comes into the window. */
-  readonly isLazy?: boolean
-}
-
-interface HoneycombState {
-  readonly wasSeen?: boolean
 }
 
 /** Draws the tasks of one node. Cells stay in the document when their task ends, so CSS can fill and empty them. */
-export class Honeycomb extends Component<HoneycombProps, HoneycombState> {
-  readonly #element = createRef<SVGSVGElement>()
-  readonly #observer = new IntersectionObserver((entries) => {
-    if (entries.some(({ isIntersecting }) => isIntersecting)) this.setState({ wasSeen: true })
-  })
-
-  override componentDidMount(): void {
-    if (this.#element.current) this.#observer.observe(this.#element.current)
-  }
-
-  override componentWillUnmount(): void {
-    this.#observer.disconnect()
-  }
-
+export class Honeycomb extends Component<HoneycombProps> {
   /** With thousands of tasks, only the combs that have changed are drawn again. */
-  override shouldComponentUpdate(next: HoneycombProps, { wasSeen }: HoneycombState): boolean {
-    return (
-      (next.isLazy === true && wasSeen !== this.state.wasSeen) || JSON.stringify(next) !== JSON.stringify(this.props)
-    )
+  override shouldComponentUpdate(next: HoneycombProps): boolean {
+    return JSON.stringify(next) !== JSON.stringify(this.props)
   }
 
-  override render({ cells, columns, rows, isLazy }: HoneycombProps, { wasSeen }: HoneycombState) {
-    const places = isLazy && !wasSeen ? [] : layOutComb({ columns, rows })
+  override render({ cells, columns, rows }: HoneycombProps) {
     const tasks = cells.filter((cell) => cell !== undefined)
     const names = formatList([...new Set(tasks.map(({ service }) => service))], 12)
     const [width, height] = [columns * WIDTH, (0.75 * rows + 0.25) * HEIGHT]
     return (
       <svg
-        ref={this.#element}
         class="comb"
         viewBox={`${-width / 2} ${-height / 2} ${width} ${height}`}
         role="img"
         aria-label={`${formatCount(tasks.length, 'task')}${names && ` of ${names}`}`}
       >
-        {places.map(({ x, y }, place) => drawCell(cells[place], x, y, columns <= LABELLED_COLUMNS))}
+        {layOutComb({ columns, rows }).map(({ x, y }, place) =>
+          drawCell(cells[place], x, y, columns <= LABELLED_COLUMNS),
+        )}
       </svg>
     )
   }

@@ -10,7 +10,7 @@ import { toCells, type MapFacts } from './cells.ts'
 import { assignPlaces, planCombSize, type Cell } from './comb.ts'
 import { Honeycomb } from './honeycomb.tsx'
 
-/** Above this number, nodes are drawn smaller, and the further ones only when they come into the window. */
+/** Above this number, nodes are drawn smaller. */
 const MANY_NODES = 12
 
 type Combs = ReadonlyMap<string, readonly (Cell | undefined)[]>
@@ -49,10 +49,10 @@ export function ClusterMap(facts: MapFacts) {
       onPointerLeave={() => pointed.set(null)}
       onClick={onClick}
     >
-      {nodes.map((node, index) => (
+      {nodes.map((node) => (
         <div key={node.ID} class={`card map-node tone-${describeNode(node).tone}`}>
           <NodeHead node={node} />
-          <Honeycomb cells={combs.get(node.ID) ?? []} isLazy={index >= MANY_NODES} {...size} />
+          <Honeycomb cells={combs.get(node.ID) ?? []} {...size} />
           <NodeMeters node={node} usage={usage.get(node.ID)} />
         </div>
       ))}
