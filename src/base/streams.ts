@@ -48,18 +48,13 @@ export function countMoved(bytes: number): void {
   movedBytes += bytes
   if (movedBytes < BULK_BYTES) return
   movedBytes = 0
-  noteBulkWork()
-}
-
-/** Tells the listeners that this process creates much short-lived data at the moment. */
-export function noteBulkWork(): void {
   for (const listener of bulkListeners) listener()
 }
 
 /**
- * Registers a listener that is called repeatedly while this process handles large amounts of data.
- * `daemon/process/heap-growth.ts` uses it to tune the garbage collector.
+ * Registers a listener that is called repeatedly while this process transfers large amounts of data.
+ * `daemon/heap-growth.ts` uses it to tune the garbage collector.
  */
-export function onBulkWork(listener: () => void): void {
+export function onBulkTransfer(listener: () => void): void {
   bulkListeners.add(listener)
 }

@@ -21,7 +21,7 @@
 import { flushCompileCache } from 'node:module'
 import { setFlagsFromString } from 'node:v8'
 import type { Clock } from '../../base/clock.ts'
-import { onBulkWork } from '../../base/streams.ts'
+import { onBulkTransfer } from '../../base/streams.ts'
 import type { StateMachine } from '../../manager/raft/contract.ts'
 import type { Store } from '../../manager/store/index.ts'
 
@@ -47,19 +47,19 @@ const STARTED_MS = 60_000
  * when they reach twice the capacity set here. Until then they count as growth of the heap, so a full collection waits
  * until the heap is four times as large. Sending 100 MB took 0.1 s of CPU time, and 0.45 s with SMALL.
  */
-const BULK = '--no-optimize-for-size --heap-growing-percent=300 --scavenger-max-new-space-capacity-mb=4'
+const TRANSFER = '--no-optimize-for-size --heap-growing-percent=300 --scavenger-max-new-space-capacity-mb=4'
 
-/** Saves memory in a process that has little to do after its start, except while it transfers files or a large network changes. */
+/** Saves memory in a process that has little to do after its start, except while it transfers files. */
 export function keepSmallOnceStarted(clock: Clock): void {
-  let isBusy = false
+  let isTransferring = false
   const rest = (): void => {
-    isBusy = false
+    isTransferring = false
     setFlag(SMALL)
   }
   let timer = clock.after(STARTED_MS, rest)
-  onBulkWork(() => {
-    if (!isBusy) setFlag(BULK)
-    isBusy = true
+  onBulkTransfer(() => {
+    if (!isTransferring) setFlag(TRANSFER)
+    isTransferring = true
     timer.clear()
     timer = clock.after(STARTED_MS, rest)
   })

@@ -5,7 +5,6 @@
  * with each session.
  */
 import type { Clock, Timer } from '../../base/clock.ts'
-import { noteBulkWork } from '../../base/streams.ts'
 import { Waiters } from '../../base/waiters.ts'
 import type { ClusterNetworkState, NetworkPlane } from '../../overlay/contract.ts'
 import type { AssignedItems } from '../state/assignment-set.ts'
@@ -112,8 +111,6 @@ export class NetworkSync {
       this.#pending = { items, facts }
       this.#addGeneration(sequence)
       if (this.#pause === undefined) this.#handOver()
-      // Each state leaves megabytes of garbage. With a small heap, collecting it took a third of the time.
-      else noteBulkWork()
       return
     }
     const last = this.#outstanding.at(-1)
