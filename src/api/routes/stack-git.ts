@@ -1,4 +1,5 @@
 /** The routes `/stacks/{name}/git` (Essaim only): see `api-types/git.ts`. */
+import { parseUpdate } from '../../api-types/git-update.ts'
 import type { ControlClient } from '../control-client.ts'
 import type { ApiRoute, RouteContext } from '../route.ts'
 import { requiredBody } from './cluster-requests.ts'
@@ -30,5 +31,5 @@ export function stackGitRoutes({ control }: { readonly control: ControlClient })
 
 async function read(ctx: RouteContext): Promise<string> {
   checkStackName(ctx.params['name'] ?? '')
-  return JSON.stringify(await requiredBody(ctx))
+  return JSON.stringify(parseUpdate(JSON.stringify(await requiredBody(ctx))))
 }

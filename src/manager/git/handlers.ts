@@ -39,7 +39,7 @@ export function gitHandlers({ store, clock, random }: GitHandlerParts) {
 
     async updateStackGit({ stack, json }: GitRequest, call: CallContext): Promise<ReleaseReply> {
       // Only this call needs the schema library in the manager's process.
-      const { parseUpdate } = await import('./update.ts')
+      const { parseUpdate } = await import('../../api-types/git-update.ts')
       const change = parseUpdate(json)
       await store.update((view) => update(view, { random, user: userOf(view, call) }, stack, change))
       return show(stack, call)

@@ -1,7 +1,7 @@
-/** Reads a change of a repository's settings. The leader checks it, because the leader stores it. */
+/** Reads a change of a repository's settings. The leader checks it, and so does the route, because an older leader does not. */
 import * as z from 'zod/mini'
-import type { StackGitUpdate } from '../../api-types/git.ts'
-import { invalidArgument } from '../../base/errors.ts'
+import type { StackGitUpdate } from './git.ts'
+import { invalidArgument } from '../base/errors.ts'
 
 const [TEXT, TEXTS, FLAG, INTEGER] = [z.string(), z.array(z.string()), z.boolean(), z.int()]
 /** They are stored with a branch. */
