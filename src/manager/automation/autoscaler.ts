@@ -64,7 +64,9 @@ export class Autoscaler extends PolicyLoop {
         return service
       }
       const canWake = seesRequests && (group?.isRouted ?? isRouted)
-      return this.#decide(service, view, measurements, { canWake, isNeeded: group?.isNeeded === true })
+      const next = this.#decide(service, view, measurements, { canWake, isNeeded: group?.isNeeded === true })
+      // So must the last one.
+      return group?.isServing === true && !isRouted && next.scaling?.replicas === 0 ? service : next
     }
   }
 

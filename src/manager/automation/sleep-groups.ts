@@ -13,14 +13,21 @@ export interface SleepGroup {
   readonly isNeeded: boolean
   /** It is needed, and the services without routes do not run yet. */
   readonly isStarting: boolean
+  /** A service with a route may still get a request. */
+  readonly isServing: boolean
 }
 
-/** A worker that never starts must not keep the site down. The proxy holds a request for a minute. */
-const START_LIMIT_MS = 40_000
+/**
+ * A task that never starts must not keep the site down, and one that never stops must not keep the others awake. The proxy holds
+ * a request for a minute.
+ */
+const WAIT_LIMIT_MS = 40_000
 
 /** One that has failed is not waited for. The tasks from before the sleep are all being removed. */
 const hasStarted = ({ desiredState, status }: Task): boolean =>
   desiredState !== TaskState.REMOVE && (status?.state ?? 0) >= TaskState.RUNNING
+
+const isRunning = ({ status }: Task): boolean => status?.state === TaskState.RUNNING
 
 /** Returns the group of each of these services that has one, by the service's id. */
 export function findSleepGroups(
@@ -34,13 +41,22 @@ export function findSleepGroups(
   const isUp = ({ id, scaling }: Service): boolean =>
     scaling !== undefined &&
     scaling.replicas > 0 &&
-    (nowMs - scaling.decidedAtMs > START_LIMIT_MS || [...view.tasks({ serviceId: id })].some(hasStarted))
+    (nowMs - scaling.decidedAtMs > WAIT_LIMIT_MS || [...view.tasks({ serviceId: id })].some(hasStarted))
+  const isDown = ({ id, scaling }: Service): boolean =>
+    scaling?.replicas === 0 &&
+    (nowMs - scaling.decidedAtMs > WAIT_LIMIT_MS || ![...view.tasks({ serviceId: id })].some(isRunning))
   const stacks = Map.groupBy(members, ({ spec }) => ownerOf(spec?.annotations?.labels))
   return new Map(
     [...stacks.values()].flatMap((services) => {
-      const others = services.filter((service) => !hasRoutes(service, view))
+      const routed = services.filter((service) => hasRoutes(service, view))
+      const others = services.filter((service) => !routed.includes(service))
       const isNeeded = services.some((service) => isRequested(service) || isBeingReleased(view, service))
-      const group = { isRouted: others.length < services.length, isNeeded, isStarting: isNeeded && !others.every(isUp) }
+      const group = {
+        isRouted: routed.length > 0,
+        isNeeded,
+        isStarting: isNeeded && !others.every(isUp),
+        isServing: !routed.every(isDown),
+      }
       return services.map(({ id }) => [id, group] as const)
     }),
   )

@@ -90,6 +90,15 @@ for (const [what, changes, seconds] of [
     assert.equal(await under(leader, 1, 7), 1)
   })
 
+test('the database of a stack stops only after the service with the route', async () => {
+  const labels = { 'essaim.scale.min': '0', 'essaim.scale.with-stack': 'true', 'com.docker.stack.namespace': 'shop' }
+  const leader = await Leader.with({ ...ROUTE, ...labels, 'essaim.scale.quiet': '30s' })
+  const annotations = { name: 'db', labels: { ...labels, 'essaim.scale.quiet': '10s' } }
+  await leader.control.createService({ spec: specOf({}, { annotations }) })
+  assert.equal(await under(leader, 0, 25), 2)
+  assert.equal(await under(leader, 0, 20), 0)
+})
+
 test('a sleeping service starts again when its scaling labels are removed, and the update says so', async () => {
   const leader = await Leader.with({ ...ROUTE, 'essaim.scale.min': '0', 'essaim.scale.quiet': '10s' }, replicated(2))
   assert.equal(await under(leader, 0, 20), 0)
