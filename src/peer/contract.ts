@@ -71,7 +71,10 @@ export interface Peers {
     request: RequestOf<Name>,
     options?: PeerCallOptions,
   ): Promise<Socket>
-  /** Calls all nodes, and returns an answer for each within the time limit. Works only on a manager. */
+  /**
+   * Calls all nodes, and returns an answer for each within the time limit. Works only on a manager.
+   * @throws unavailable `leader-late` if the time limit ends before the nodes are known
+   */
   askAll<Name extends CallName>(
     name: Name,
     request: RequestOf<Name>,

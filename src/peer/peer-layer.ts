@@ -166,7 +166,14 @@ export class PeerLayer implements Peers, HttpPeers {
   ): Promise<readonly NodeAnswer<Reply>[]> {
     const signal = withTimeLimit(options)
     // The caller's own signal says whether the list may be stale.
-    const nodes = await untilAborted(this.#components.membership.list(options.signal), signal)
+    const nodes = await untilAborted(this.#components.membership.list(options.signal), signal).catch(
+      (error: unknown) => {
+        if (!signal.aborted || options.signal?.aborted === true) throw error
+        throw unavailable('leader-late', 'the leader has not listed the nodes in time', {
+          hint: 'it may be overloaded; try again',
+        })
+      },
+    )
     const limit = pLimit(NODES_AT_ONCE)
     const chosen = nodes.filter(({ nodeId }) => options.onlyManagers !== true || this.managers().includes(nodeId))
     const answers = chosen.map(async ({ nodeId, hostname, isDown }): Promise<NodeAnswer<Reply>> => {

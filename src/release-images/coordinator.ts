@@ -95,7 +95,8 @@ export class ImageCoordinator {
         signal.throwIfAborted()
         const code = error instanceof EssaimError ? error.code : ''
         if (code === 'no-other-node') attempts.failedNodeIds = []
-        else {
+        // A slow leader says nothing about the release, which has its own time limit.
+        else if (code !== 'leader-late') {
           reason = describeFailure(attempts.build, error)
           attempts.failures += 1
           if (attempts.build !== undefined) logs.append(work.key, `${reason}\n`)

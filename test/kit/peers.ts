@@ -12,6 +12,8 @@ const HOUR_MS = 3_600_000
 export class TestPeers {
   /** The cluster's store. Change it, and then call `announce`. */
   readonly store = new Map<string, NodeContact & { readonly role: NodeRoleName; readonly isDown: boolean }>()
+  /** Makes the list of nodes hang. */
+  isLeaderSilent = false
   #skippedMs = 0
   readonly #clock = { ...systemClock(), monotonicMs: () => performance.now() + this.#skippedMs }
   readonly #clusterId: string
@@ -77,6 +79,6 @@ export class TestPeers {
   readonly #membership: Membership = {
     assigned: (nodeId) => [this.store.get(nodeId)].find((node) => node?.role === 'manager'),
     find: async (nodeId) => this.store.get(nodeId),
-    list: async () => [...this.store.values()],
+    list: () => (this.isLeaderSilent ? new Promise(() => undefined) : Promise.resolve([...this.store.values()])),
   }
 }

@@ -186,6 +186,12 @@ describe('calls between nodes', () => {
     assert.equal((await m1.askAll(ANY, {}, { onlyManagers: true })).length, 2)
   })
 
+  test('asking all nodes names the leader if that does not list them', async (t) => {
+    const { cluster, m1 } = await start(t)
+    cluster.isLeaderSilent = true
+    await assert.rejects(m1.askAll(ANY, {}, { timeoutMs: 10 }), { class: 'unavailable', code: 'leader-late' })
+  })
+
   test('a node whose port is taken uses another one, and logs that', async (t) => {
     const { cluster, w1 } = await start(t)
     const warnings: object[] = []
