@@ -62,6 +62,8 @@ export interface SwarmVolume {
   readonly Unmovable: string
   /** The move or other operation that is in progress. */
   readonly Operation: { readonly ID: string; readonly NodeID: string } | null
+  /** An operation has succeeded, and the node has not yet reported the new data. No other operation can start. */
+  readonly Arriving: boolean
   /** Operations that have ended without a change since the last successful one. */
   readonly Failures: readonly { readonly OperationID: string; readonly Reason: string }[]
   /** Only for the driver `replicated`. */

@@ -74,12 +74,12 @@ function createReporter(cli: Cli): (key: string, text: string) => void {
   }
 }
 
-/** Waits until the move has ended. @throws failed-precondition `move-failed` */
+/** Waits until the move has ended, and the new node has the volume. @throws failed-precondition `move-failed` */
 export async function awaitMove(cli: Cli, started: SwarmVolume): Promise<void> {
   const report = createReporter(cli)
   const { Operation: move } = started
   let volume = started
-  while (move !== null && volume.Operation?.ID === move.ID) {
+  while (move !== null && (volume.Operation?.ID === move.ID || volume.Arriving)) {
     report(volume.Name, volume.Status)
     await delay(POLL_MS, undefined, { signal: cli.signal })
     volume = await cli.client().json<SwarmVolume>('GET', swarmVolumePath(started.ID))

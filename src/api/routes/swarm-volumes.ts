@@ -183,6 +183,7 @@ function toJson({ volume = Volume.create(), ...details }: VolumeDetails): SwarmV
     MustMove: details.mustMove,
     Unmovable: volume.unmovable,
     Operation: operation ? { ID: operation.id, NodeID: operation.nodeId } : null,
+    Arriving: volume.former.some(({ released }) => !released),
     Failures: volume.failures.map(({ operationId, reason }) => ({ OperationID: operationId, Reason: reason })),
     ...(volume.driver?.name === 'replicated' && { Replication: replicationToJson(volume, details) }),
   }
