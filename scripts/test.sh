@@ -81,13 +81,17 @@ run_apart() {
   exit 1
 }
 
-# One file sends a fixed number of requests a second. Two processors cannot do that beside other clusters, so it runs alone.
+# Two files need the processors for themselves. One sends a fixed number of requests a second. In the other, each node must
+# find another manager within the 3 s after which it counts as down.
 run_long() {
-  local alone=test/long/http-under-load.test.ts status=0
-  mapfile -t files < <(find test/long -name '*.test.ts' ! -path $alone | sort)
+  local alone=(test/long/{five-managers,http-under-load}.test.ts) file status=0
+  mapfile -t files < <(find test/long -name '*.test.ts' | sort | grep -vxFf <(printf '%s\n' "${alone[@]}"))
   (run_apart) || status=1
-  files=("$alone")
-  (run_apart) && return $status
+  for file in "${alone[@]}"; do
+    files=("$file")
+    (run_apart) || status=1
+  done
+  return $status
 }
 
 # Runs the given files of any level. Without root, it leaves out those that need it.
