@@ -86,3 +86,19 @@ test("without any manager, nodes remove a lost node's tasks from their load bala
   await settledTasks(manager, 'web', cluster.hosts.length)
   await answerEverywhere(cluster.hosts, ['m1', 'w1', 'w2'])
 })
+
+test('a node that finds the returned manager later than the others keeps its task', async () => {
+  const late = cluster.host('w2')
+  const container = await late.docker('ps', '--quiet')
+  await manager.host.kill()
+  await late.host.setLink(false)
+  await cluster.startAgain(manager)
+  const listStates = (): Promise<string> => manager.docker('node', 'ls', '--format', '{{.Hostname}} {{.Status}}')
+  await eventually('the manager to miss w2', async () => (await listStates()).includes('w2 Unknown'))
+  // A silent node is usually down by then.
+  await manager.host.run(['sleep', '3'])
+  await late.host.setLink(true)
+  await eventually('w2 to return', async () => (await listStates()).includes('w2 Ready'))
+  await settledTasks(manager, 'web', cluster.hosts.length)
+  assert.equal(await late.docker('ps', '--quiet'), container)
+})

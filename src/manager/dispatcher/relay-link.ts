@@ -25,6 +25,8 @@ export class RelayLink {
   #retry: Timer | undefined
   #failures = 0
   #leaderlessSinceMs: number | undefined
+  /** A manager that has just started cannot know how long the cluster has been without a leader. */
+  #hasKnownLeader = false
 
   constructor(
     components: DispatcherComponents,
@@ -60,7 +62,9 @@ export class RelayLink {
     this.#leader = leader
     this.#failures = 0
     if (leader?.here === true) {
-      this.#hub = new LeaderHub(this.#components, this.#timings())
+      const timings = this.#timings()
+      const isAfterOutage = !this.#hasKnownLeader || this.leaderlessMs() > timings.downAfterMs
+      this.#hub = new LeaderHub(this.#components, timings, isAfterOutage)
       this.#onHub(this.#hub)
     }
     this.#open()
@@ -83,6 +87,7 @@ export class RelayLink {
             heard = true
             this.#failures = 0
             this.#leaderlessSinceMs = undefined
+            this.#hasKnownLeader = true
           }
           listener(frame)
         }),

@@ -2,9 +2,12 @@
 import type { ManagerAddress } from '../../../proto/gen/dispatcher.ts'
 import type { Random } from '../../base/random.ts'
 
-/** Pause after every manager was tried once. It doubles up to the maximum. */
+/**
+ * Pause after every manager was tried once. It doubles up to the maximum. After an outage, the leader waits 15 s for
+ * this node. That must cover the longest pause, and one attempt with a manager that is still away.
+ */
 const FIRST_PAUSE_MS = 100
-const LAST_PAUSE_MS = 8_000
+const LAST_PAUSE_MS = 4_000
 const FIRST_TIMEOUT_MS = 1_000
 const LAST_TIMEOUT_MS = 8_000
 

@@ -29,8 +29,8 @@ test('an agent tries every manager once, and then backs off', () => {
   }
   assert.equal(pauses[0], 0)
   assert.ok((pauses[1] ?? 0) >= 50 && (pauses[1] ?? 0) <= 100)
-  assert.ok(pauses.every((pause) => pause <= 8_000))
-  assert.ok((pauses.at(-1) ?? 0) >= 4_000)
+  assert.ok(pauses.every((pause) => pause <= 4_000))
+  assert.ok((pauses.at(-1) ?? 0) >= 2_000)
 })
 
 test('after an answer the search begins again, with the others first', () => {

@@ -78,9 +78,11 @@ export class LeaderHub implements ProgrammedTracker {
   /** Undefined means that it must be counted again. */
   #withoutSession: number | undefined
 
+  /** @param isAfterOutage the cluster may have had no leader for longer than an election takes */
   constructor(
     components: { readonly store: Store; readonly clock: Clock; readonly logger: Logger },
     timings: HeartbeatTimings,
+    isAfterOutage = false,
   ) {
     this.#components = components
     this.#timings = timings
@@ -95,7 +97,7 @@ export class LeaderHub implements ProgrammedTracker {
         if ((status?.restartGraceMs ?? 0) > 0)
           this.#liveness.restarts(id, grantedGraceMs(view, id, status?.restartGraceMs ?? 0))
         // Nodes that were alive under the previous leader get a full detection period to reach this one.
-        else this.#liveness.restartDetection(id)
+        else this.#liveness.restartDetection(id, isAfterOutage)
       }
     })
     this.#timer = components.clock.every(TICK_MS, () => this.#tick())

@@ -21,6 +21,8 @@ interface Tracked {
   /** No message since this leader was elected, or the connection broke. The node then becomes UNKNOWN earlier. */
   doubtful: boolean
   unknown: boolean
+  /** The cause of the silence is probably on the managers' side, so the node has the time limit `massDownAfterMs`. */
+  excused: boolean
 }
 
 /** If more than a third of at least three nodes are silent together, the cause is probably on the manager's side. */
@@ -73,7 +75,7 @@ export class Liveness {
     const before = this.#nodes.get(nodeId)
     this.#away.delete(nodeId)
     this.#nodes.delete(nodeId)
-    this.#nodes.set(nodeId, { heardMs: this.#nowMs, doubtful: false, unknown: false })
+    this.#nodes.set(nodeId, { heardMs: this.#nowMs, doubtful: false, unknown: false, excused: false })
     return before === undefined || before.unknown
   }
 
@@ -101,11 +103,13 @@ export class Liveness {
 
   /**
    * Starts a new detection period for a doubtful node: the leader is new, or the node's connection or manager was lost.
+   *
+   * @param isAfterOutage the node may have looked for a manager for long, and now pauses between its attempts
    */
-  restartDetection(nodeId: string): void {
-    const before = this.#nodes.get(nodeId)
+  restartDetection(nodeId: string, isAfterOutage = false): void {
+    const { unknown = false } = this.#nodes.get(nodeId) ?? {}
     this.#nodes.delete(nodeId)
-    this.#nodes.set(nodeId, { heardMs: this.#nowMs, doubtful: true, unknown: before?.unknown ?? false })
+    this.#nodes.set(nodeId, { heardMs: this.#nowMs, doubtful: true, unknown, excused: isAfterOutage })
   }
 
   /** The time without the leader's pauses, on the clock of `advance`. */
@@ -156,14 +160,16 @@ export class Liveness {
       silent.push([nodeId, node, silenceMs - this.#allowanceMs(nodeId)])
     }
     const mass = this.#nodes.size >= MASS_MINIMUM && silent.length * MASS_SHARE > this.#nodes.size
-    const limitMs = mass ? massDownAfterMs : downAfterMs
-    const down = silent.filter(([, , silenceMs]) => silenceMs >= limitMs).map(([nodeId]) => nodeId)
+    // The nodes return one by one. The last ones stay excused, although they are no longer many.
+    if (mass) for (const [, node, silenceMs] of silent) node.excused ||= silenceMs >= downAfterMs
+    const limitOf = ({ excused }: Tracked): number => (excused ? massDownAfterMs : downAfterMs)
+    const down = silent.filter(([, node, silenceMs]) => silenceMs >= limitOf(node)).map(([nodeId]) => nodeId)
     for (const nodeId of down) this.#nodes.delete(nodeId)
     for (const [nodeId, untilMs] of this.#away) if (this.#nowMs >= untilMs) down.push(nodeId)
     for (const nodeId of down) this.#away.delete(nodeId)
     const unknown: string[] = []
     for (const [nodeId, node, silenceMs] of silent) {
-      if (silenceMs >= limitMs || silenceMs < unknownAfterMs || node.unknown) continue
+      if (silenceMs >= limitOf(node) || silenceMs < unknownAfterMs || node.unknown) continue
       if (!node.doubtful && silenceMs < downAfterMs) continue
       node.unknown = true
       unknown.push(nodeId)

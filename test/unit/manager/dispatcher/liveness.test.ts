@@ -87,6 +87,22 @@ test('when more than a third fall silent together, they have fifteen seconds', (
   assert.deepEqual(run(liveness, 15_000, 200, nodes.slice(2)).down.sort(), ['n0', 'n1'])
 })
 
+test('the last node of those that fell silent together keeps its fifteen seconds, until it reports', () => {
+  const { liveness, nodes } = alive(5)
+  run(liveness, 0, 8_000, [])
+  assert.deepEqual(run(liveness, 8_100, 6_800, nodes.slice(1)).down, [])
+  liveness.heard('n0')
+  assert.deepEqual(run(liveness, 14_900, 5_000, nodes.slice(1)).downAtMs, [3_000])
+})
+
+test('after an outage of the managers, even a single silent node has fifteen seconds', () => {
+  const liveness = new Liveness(TIMINGS)
+  liveness.advance(0)
+  for (const node of ['a', 'b']) liveness.restartDetection(node, true)
+  const seen = run(liveness, 0, 16_000, ['b'])
+  assert.deepEqual([seen.unknown, seen.down, seen.downAtMs], [['a'], ['a'], [15_000]])
+})
+
 test('two silent nodes of two are both down after the ordinary time', () => {
   const { liveness } = alive(2)
   assert.deepEqual(run(liveness, 0, 3_100, []).down.sort(), ['n0', 'n1'])
