@@ -47,6 +47,9 @@ const PLACES: readonly (readonly [v8: RegExp, go: string])[] = [
 
 /** Describes a syntax error in Go's words. Rare errors keep V8's message. */
 function describeProblem(text: string, message: string): string {
+  // With this error, V8 quotes a part of the body, which may be a secret.
+  const token = /^Unexpected token '(.)'/su.exec(message)?.[1]
+  if (token !== undefined) return `invalid character '${token}' looking for beginning of value`
   const position = Number(/at position (\d+)/.exec(message)?.[1])
   const [character, place] = [text[position], PLACES.find(([start]) => start.test(message))?.[1]]
   return character && place ? `invalid character '${character}' ${place}, at position ${position}` : message

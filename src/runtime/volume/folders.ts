@@ -185,6 +185,11 @@ export function checkName(name: string): void {
       'bad-volume-name',
       'volume name is too short, names should be at least two alphanumeric characters',
     )
+  if (name.length > LONGEST_NAME)
+    throw invalidArgument(
+      'bad-volume-name',
+      `volume name is too long, names may have at most ${LONGEST_NAME} characters`,
+    )
   throw invalidArgument(
     'bad-volume-name',
     `create ${name}: "${name}" includes invalid characters for a local volume name, ` +

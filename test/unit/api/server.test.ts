@@ -137,6 +137,7 @@ describe('versions', () => {
 describe('bodies', () => {
   for (const [body, message] of [
     ['{"a":', /invalid JSON: Unexpected end/],
+    ['{"a": secret}', /invalid JSON: invalid character 's' looking for beginning of value/],
     ['{a', /invalid character 'a' looking for beginning of object key string, at position 1/],
     ['{"a":1,b', /'b' looking for beginning of object key string/],
     ['{"a"=1}', /'=' after object key,/],
