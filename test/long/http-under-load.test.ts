@@ -4,10 +4,8 @@ import { test } from 'node:test'
 import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { importServers, NODE_MOUNTS, SERVER_HEALTH } from '../kit/graceful-server.ts'
 import { settledTasks } from '../kit/service-tasks.ts'
-import { startLoad } from '../kit/steady-load.ts'
+import { REQUESTS_PER_SECOND, startLoad } from '../kit/steady-load.ts'
 
-/** Twice this rate takes most of two slow cores. Requests then queue at all proxies alike while a daemon starts. */
-const REQUESTS_PER_SECOND = 250
 const REPLICAS = 3
 const UPDATES = 5
 const ROUTE_CHANGES = 100
