@@ -19,3 +19,10 @@ export function balanceRules(backends: readonly string[], port?: number): readon
   const choices = backends.map((backend, index) => `${index} : ${backend}`).join(', ')
   return [`${guard}dnat to numgen random mod ${backends.length} map { ${choices} }${suffix}`, plain]
 }
+
+/**
+ * Returns the verdict for a packet to a balanced address that NAT has not translated. Without backends, it is refused at
+ * once. With backends, it has met a change of the table (see `planWhole`), or connection tracking has found it invalid.
+ * A reset would then end a healthy connection, while a dropped packet is sent again.
+ */
+export const untranslatedVerdict = (hasBackends: boolean): string => (hasBackends ? 'drop' : 'goto e_reset')

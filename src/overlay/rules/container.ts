@@ -1,6 +1,7 @@
 /**
  * Creates the tables of a container's namespace: DNS, the VIPs of its networks, and the return path through the mesh.
  */
+import { untranslatedVerdict } from './balance.ts'
 import { limitOwnNeighbours } from './limits.ts'
 import { RulesetBuilder, type RuleChain, type Ruleset } from '../model/ruleset.ts'
 import { IPV4, IPV6, type FamilyWords } from './words.ts'
@@ -106,10 +107,10 @@ function balancing(vips: readonly RulesVip[], { family, address }: FamilyWords):
     `type ${address} : verdict`,
     served.map((vip) => [vip.address, `goto ${vipChainName(vip.address)}`]),
   )
-  builder.set(
+  builder.map(
     'e_vip_addresses',
-    `type ${address}`,
-    vips.map((vip) => vip.address),
+    `type ${address} : verdict`,
+    vips.map((vip) => [vip.address, untranslatedVerdict(vip.chain.rules.length > 0)]),
   )
   for (const vip of served) builder.sharedChain(vipChainName(vip.address), vip.chain)
   balancingOf.set(vips, builder)
@@ -124,8 +125,8 @@ function addBalancing(
   const { family: ip, address, refusal } = words
   builder.include(balancing(input.vips, words).build())
   builder.set('e_dead', `type ${address}`, input.dead)
-  // A packet that still has a VIP as its destination here has found no backend.
-  const reject = [`${ip} daddr @e_dead goto e_reset`, `${ip} daddr @e_vip_addresses goto e_reset`]
+  // A packet that still has a VIP as its destination here has not been translated.
+  const reject = [`${ip} daddr @e_dead goto e_reset`, `${ip} daddr vmap @e_vip_addresses`]
   builder.chain('e_reset', ['meta l4proto tcp reject with tcp reset', refusal])
   builder.chain('e_reject', reject, 'type filter hook output priority 0')
   builder.chain('e_reject_forward', reject, 'type filter hook forward priority 0')
@@ -156,6 +157,13 @@ function addIngress(builder: RulesetBuilder, ingress: RulesIngress | undefined):
       `${from} meta mark set ct mark`,
     ],
     'type filter hook prerouting priority -150',
+  )
+  // While the table is replaced, a packet can miss its zone or mark (see `planWhole`). It would start a second entry for
+  // its connection, and get it reset. A chain of its own runs after the change, so these rules cannot be missed as well.
+  builder.chain(
+    'e_unmarked',
+    ['ct zone 0', 'ct mark 0'].map((isMissing) => `${from} ct state new ${isMissing} drop`),
+    'type filter hook prerouting priority -140',
   )
   // This chain is empty, but without it, incoming connections of different zones collide.
   builder.chain('e_zone_nat', [], 'type nat hook input priority 100')

@@ -175,12 +175,9 @@ function inputRules(
     // Broadcast and multicast addresses are not local, but UDP servers of the host receive such datagrams.
     `iifname @e_internal meta l4proto udp iifname . ${ip} daddr != @e_internal_gateways drop`,
     'iifname @e_internal meta l4proto . th dport @e_relayed drop',
-    // Ports of the mesh without a backend are refused at once. Otherwise the connection would wait in the socket's
-    // queue.
-    'meta l4proto . th dport @e_mesh_ports goto e_reset',
-    ...(mesh.some((port) => port.hostAddress)
-      ? ['meta l4proto . ip daddr . th dport @e_mesh_ports_addr goto e_reset']
-      : []),
+    // Otherwise a connection to a port of the mesh would wait in the queue of the socket that holds the port.
+    'meta l4proto . th dport vmap @e_mesh_ports',
+    ...(mesh.some((port) => port.hostAddress) ? ['meta l4proto . ip daddr . th dport vmap @e_mesh_ports_addr'] : []),
   ]
 }
 

@@ -1,6 +1,6 @@
 /** Creates the host's rules that lead from published ports to containers. */
 import type { RulesetBuilder } from '../model/ruleset.ts'
-import { balanceRules } from './balance.ts'
+import { balanceRules, untranslatedVerdict } from './balance.ts'
 import { INTO_OVERLAY, toGateway } from './steering.ts'
 import type { FamilyWords } from './words.ts'
 
@@ -115,5 +115,9 @@ function addMeshSets(builder: RulesetBuilder, ports: readonly RulesMeshPort[], s
       .filter((port) => port.backends.length > 0)
       .map((port) => [keyOf(port), `goto ${meshChainName(port.protocol, port.publishedPort)}`]),
   )
-  builder.set(`e_mesh_ports${suffix}`, `type ${type}`, ports.map(keyOf))
+  builder.map(
+    `e_mesh_ports${suffix}`,
+    `type ${type} : verdict`,
+    ports.map((port) => [keyOf(port), untranslatedVerdict(port.backends.length > 0)]),
+  )
 }

@@ -6,7 +6,7 @@ import { planWhole, type RuleCommand, type Ruleset, type TableChange } from '../
 
 /**
  * Returns undefined when there is no difference. If only rules in the plane's own chains differ, these chains are
- * written again. Otherwise the whole table is. Both are a single transaction and do not affect connections.
+ * written again. Otherwise the whole table is. Both are a single transaction.
  */
 export function planTableRepair(ruleset: Ruleset, expected: string, found: string): TableChange | undefined {
   if (expected === found) return undefined

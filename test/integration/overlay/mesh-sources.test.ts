@@ -1,75 +1,8 @@
 /** The source addresses that a task sees on its published port. It drops those of its own overlays as forged. */
 import assert from 'node:assert/strict'
-import { it, type TestContext } from 'node:test'
-import type { ClusterNetworkState, NetworkDefinition } from '../../../src/overlay/index.ts'
-import { Lab, sandboxRequest, sh, type Host, type LineProcess } from './hosts.ts'
-
-const NODE = '198.18.0.11'
-const CLIENT = '10.0.1.12'
-
-const overlay = (id: string, vni: number, prefix: string): NetworkDefinition => ({
-  id,
-  name: id,
-  driver: 'overlay',
-  scope: 'swarm',
-  subnets: [{ subnet: `${prefix}.0/24`, gateway: `${prefix}.1` }],
-  internal: false,
-  attachable: false,
-  ingress: id === 'ingress',
-  ipv6: false,
-  labels: {},
-  options: {},
-  vni,
-  createdAtMs: 0,
-})
-
-const ENDPOINTS = [
-  { taskId: 'web', networkId: 'shop', address: '10.0.1.11/24', aliases: [] },
-  { taskId: 'web', networkId: 'ingress', address: '10.255.0.11/24', aliases: [] },
-  { taskId: 'client', networkId: 'shop', address: `${CLIENT}/24`, aliases: [] },
-]
-const PORTS = (['tcp', 'udp'] as const).map((protocol) => ({ protocol, publishedPort: 8080, targetPort: 80 }))
-
-const stateWith = (dataPathAddress: string): ClusterNetworkState => ({
-  sequence: 1,
-  nodeId: 'n1',
-  dataPathPort: 4789,
-  dataPathAddress,
-  networks: [overlay('ingress', 4096, '10.255.0'), overlay('shop', 4097, '10.0.1')],
-  peers: [{ nodeId: 'n1', vtepAddress: dataPathAddress, ordinal: 1, ingressAddress: '10.255.0.1/24' }],
-  services: [{ serviceId: 'web', name: 'web', aliases: [], mode: 'vip', networkId: 'ingress', ports: PORTS }],
-  endpoints: ENDPOINTS.map((each) => ({
-    ...each,
-    serviceId: each.taskId,
-    nodeId: 'n1',
-    name: each.taskId,
-    serving: true,
-  })),
-})
-
-interface Started {
-  readonly lab: Lab
-  readonly host: Host
-  /** Namespaces of the tasks. */
-  readonly web: string
-  readonly client: string
-  readonly server: LineProcess
-}
-
-/** Starts a cluster of one node with both tasks. */
-async function started(t: TestContext, dataPathAddress: string): Promise<Started> {
-  const lab = new Lab(1)
-  t.after(() => lab.close())
-  const host = lab.hosts[0]!
-  await host.start()
-  await host.call('program', [stateWith(dataPathAddress)])
-  const task = async (taskId: string): Promise<string> => {
-    const endpoints = ENDPOINTS.filter((each) => each.taskId === taskId).map((each) => ({ ...each, driverOptions: {} }))
-    return (await host.plane.createSandbox(sandboxRequest(taskId, [], { endpoints, taskId }))).netnsPath
-  }
-  const [web, client] = [await task('web'), await task('client')]
-  return { lab, host, web, client, server: await lab.server(web, 'web') }
-}
+import { it } from 'node:test'
+import { sh } from './hosts.ts'
+import { CLIENT, NODE, started, stateWith } from './one-node.ts'
 
 for (const [advertised, seen] of [
   [NODE, NODE],

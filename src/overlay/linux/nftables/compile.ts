@@ -87,6 +87,7 @@ const SELECTORS: Readonly<Record<string, Selector>> = {
   'ct status': connection(x.CT.status, TYPES.ct_status, true),
   'ct direction': connection(x.CT.direction, TYPES.ct_dir, false),
   'ct mark': connection(x.CT.mark, TYPES.mark, false),
+  'ct zone': connection(x.CT.zone, TYPES.ct_zone, false),
   'rt ip nexthop': { type: TYPES.ipv4_addr, load: (slot) => x.loadRoute(x.RT.nexthop4, slot) },
   'rt ip6 nexthop': { type: TYPES.ipv6_addr, load: (slot) => x.loadRoute(x.RT.nexthop6, slot) },
   'fib daddr type': { type: TYPES.fib_addrtype, load: x.loadAddressKind },
