@@ -1,5 +1,6 @@
 /** Runs load-client.ts beside the hosts of a test cluster. */
 import { spawn } from 'node:child_process'
+import { constants, setPriority } from 'node:os'
 import { join } from 'node:path'
 import { ROOT, type TestCluster } from './cluster.ts'
 import type { LoadResult } from './load-client.ts'
@@ -25,6 +26,8 @@ export function startLoad(
     ...urls,
   ])
   const client = spawn(file, args, { stdio: ['pipe', 'pipe', 'inherit'] })
+  // Real clients have their own machines. This one must keep up its rate while the cluster takes all cores.
+  setPriority(client.pid!, constants.priority.PRIORITY_HIGH)
   let output = ''
   client.stdout.on('data', (chunk: Buffer) => (output += chunk.toString()))
   const ended = new Promise<void>((resolve) => client.on('close', () => resolve()))
