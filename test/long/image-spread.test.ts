@@ -4,19 +4,16 @@
  * On a machine so busy that a TLS handshake takes 5 s, the nodes give up on each other. The failure then lists why.
  */
 import assert from 'node:assert/strict'
-import { randomBytes } from 'node:crypto'
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { eventually, PRODUCT, runCommand, TestCluster, type TestHost } from '../kit/cluster.ts'
+import { countCopies, RandomProject } from '../kit/image-spread.ts'
 
 const WORKERS = ['w1', 'w2', 'w3', 'w4', 'w5', 'w6']
-const LAYERS = [4e6, 3e6, 1e6]
-const IMAGE_BYTES = LAYERS.reduce((sum, bytes) => sum + bytes)
 const TIMEOUT_MS = 240_000
 
-const folder = mkdtempSync(join(tmpdir(), 'essaim-spread-'))
+const project = new RandomProject(8e6)
 let cluster: TestCluster
 let manager: TestHost
 
@@ -27,33 +24,16 @@ before(async () => {
 })
 after(async () => {
   await cluster[Symbol.asyncDispose]()
-  rmSync(folder, { recursive: true })
+  project[Symbol.dispose]()
 })
 
-/** Writes a Dockerfile with new layers that cannot be compressed. */
-function writeProject(): void {
-  for (const [index, bytes] of LAYERS.entries()) writeFileSync(join(folder, `part${index}`), randomBytes(bytes))
-  writeFileSync(join(folder, 'Dockerfile'), `FROM base:1\n${LAYERS.map((_, at) => `COPY part${at} /\n`).join('')}`)
-}
-
-async function sentBytes({ host }: TestHost): Promise<number> {
-  const [link] = JSON.parse(await host.run(['ip', '-json', '-stats', 'link', 'show', 'eth0'])) as [
-    { stats64: { tx: { bytes: number } } },
-  ]
-  return link.stats64.tx.bytes
-}
-
 /** Returns how many times each machine has sent the image when the service runs on all of them. */
-async function countCopies(service: string, deploy: () => Promise<unknown>): Promise<readonly number[]> {
-  const earlier = await Promise.all(cluster.hosts.map(sentBytes))
-  await deploy()
-  await eventually(
-    `${service} to run on all nodes`,
-    async () => (await manager.docker('service', 'ls', '-f', `name=${service}`, '--format={{.Replicas}}')) === '7/7',
-    TIMEOUT_MS,
-  )
-  const later = await Promise.all(cluster.hosts.map(sentBytes))
-  return later.map((bytes, index) => Number(((bytes - earlier[index]!) / IMAGE_BYTES).toFixed(2)))
+function deployEverywhere(service: string, deploy: () => Promise<unknown>): Promise<readonly number[]> {
+  const replicas = () => manager.docker('service', 'ls', '-f', `name=${service}`, '--format={{.Replicas}}')
+  return countCopies(cluster, project.bytes, async () => {
+    await deploy()
+    await eventually(`${service} to run on all nodes`, async () => (await replicas()) === '7/7', TIMEOUT_MS)
+  })
 }
 
 function assertSpread(copies: readonly number[]): void {
@@ -63,9 +43,9 @@ function assertSpread(copies: readonly number[]): void {
 }
 
 test('the tasks of a new service fetch their image: no node sends it more than 2.5 times', async (t) => {
-  writeProject()
-  await manager.docker('build', '--quiet', '--tag', 'large:1', folder)
-  const copies = await countCopies('web', () =>
+  project.write()
+  await manager.docker('build', '--quiet', '--tag', 'large:1', project.folder)
+  const copies = await deployEverywhere('web', () =>
     manager.docker(
       'service',
       'create',
@@ -82,10 +62,10 @@ test('the tasks of a new service fetch their image: no node sends it more than 2
 })
 
 test('a release builds an image and delivers it: no node sends it more than 2.5 times', async (t) => {
-  writeProject()
-  const file = join(folder, 'compose.yaml')
+  project.write()
+  const file = join(project.folder, 'compose.yaml')
   writeFileSync(file, 'services:\n  app: { build: ., deploy: { mode: global }, healthcheck: { disable: true } }\n')
-  const copies = await countCopies('shop_app', async () => {
+  const copies = await deployEverywhere('shop_app', async () => {
     const command = ['-H', `unix://${manager.socket}`, 'stack', 'deploy', '--detach', '-c', file, 'shop']
     const { status, stderr } = await runCommand(join(PRODUCT, 'bin/essaim'), command, { timeoutMs: TIMEOUT_MS })
     assert.equal(status, 0, stderr)

@@ -8,6 +8,8 @@ export interface BlobRequest {
   readonly verify?: boolean
   /** The caller offers the blob to other nodes while it arrives, and accepts it from a node that does the same. */
   readonly passesOn?: boolean
+  /** The node refuses while it sends to as many others as it would by itself. */
+  readonly unlessBusy?: boolean
 }
 
 export interface OpenedBlob {

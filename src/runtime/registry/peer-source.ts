@@ -2,22 +2,23 @@
 import { Readable } from 'node:stream'
 import type { OciDescriptor } from '../../api-types/images.ts'
 import type { Clock } from '../../base/clock.ts'
-import { dataLoss, hasCode, messageOf, unavailable } from '../../base/errors.ts'
+import { dataLoss, hasCode, messageOf } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
 import { readAtMost } from '../../base/streams.ts'
 import { sha256Digest } from '../layers/chain.ts'
 import type { FetchedManifest } from './client.ts'
 import type { BlobOpener } from './download.ts'
 import type { ImageSource } from './fetch-image.ts'
-import type { BlobSource } from './peer-contract.ts'
+import type { BlobSource, OpenedBlob } from './peer-contract.ts'
 
 /** Size limit for manifests and configs. Real ones are much smaller. */
 const LONGEST_DOCUMENT = 4 << 20
 /** A smaller layer arrives sooner than a connection to another node is made. */
 const LEAST_PASSED_ON_BYTES = 256 << 10
-/** A node that passes on less than 1 MB per second may have a worse link than the one that has the image. */
+/** How often the pace of a node that passes a layer on is checked. It may have a worse link than the source. */
 const PERIOD_MS = 10_000
-const LEAST_BYTES_PER_PERIOD = 10e6
+/** The pace is too slow if the rest of the layer would take longer than this. */
+const LONGEST_REST_MS = 30_000
 /** The source refers to its two receivers in turn, so the second attempt may avoid a lost node. */
 const ATTEMPTS_PER_LAYER = 2
 /** After so many failures in one fetch, the remaining layers come from the source itself. */
@@ -80,8 +81,9 @@ export class PeerSource implements ImageSource {
     }
   }
 
-  async #open({ digest, size }: OciDescriptor, start: number, passesOn: boolean): ReturnType<BlobOpener> {
-    const { clock, signal } = this.#context
+  async #open(layer: OciDescriptor, start: number, passesOn: boolean): ReturnType<BlobOpener> {
+    const { digest, size } = layer
+    const { signal } = this.#context
     const { body, ...opened } = await this.#peer.open(digest, { start, signal, passesOn })
     this.#hasUsedOthers ||= opened.isPassedOn === true
     if (opened.size !== size) {
@@ -89,25 +91,41 @@ export class PeerSource implements ImageSource {
       throw wrongBlob(this.#peer, digest)
     }
     if (opened.isPassedOn !== true) return { body, start }
-    const watched = Readable.from(unlessSlow(body, clock), { objectMode: false })
+    const watched = Readable.from(this.#switchIfSlow(layer, start, body), { objectMode: false })
     return { body: watched.on('error', () => (this.#failures += 1)), start }
+  }
+
+  /**
+   * Yields a layer that another node passes on. If it comes slowly, the rest comes from the source, once that is not
+   * busy. Where all links are slow it stays busy, and would only get slower with each node that returns.
+   */
+  async *#switchIfSlow(
+    { digest, size }: OciDescriptor,
+    start: number,
+    body: AsyncIterable<Buffer>,
+  ): AsyncGenerator<Buffer> {
+    const { clock, signal } = this.#context
+    let position = start
+    let period = { startMs: clock.monotonicMs(), position }
+    let direct: OpenedBlob | undefined
+    for await (const chunk of body) {
+      yield chunk
+      position += chunk.length
+      const elapsedMs = clock.monotonicMs() - period.startMs
+      if (elapsedMs < PERIOD_MS) continue
+      const bytesPerMs = (position - period.position) / elapsedMs
+      if (size - position > bytesPerMs * LONGEST_REST_MS)
+        direct = await this.#peer.open(digest, { start: position, signal, unlessBusy: true }).catch(() => undefined)
+      if (direct !== undefined) break
+      period = { startMs: clock.monotonicMs(), position }
+    }
+    if (direct !== undefined) yield* direct.body
   }
 
   #noteFailure(error: unknown): void {
     this.#context.signal?.throwIfAborted()
     this.#failures += 1
     this.#context.logger.info({ peer: this.#peer.name, reason: messageOf(error) }, 'a layer has not been passed on')
-  }
-}
-
-async function* unlessSlow(body: AsyncIterable<Buffer>, clock: Clock): AsyncGenerator<Buffer> {
-  let [sinceMs, bytes] = [clock.monotonicMs(), 0]
-  for await (const chunk of body) {
-    yield chunk
-    bytes += chunk.length
-    if (clock.monotonicMs() - sinceMs < PERIOD_MS) continue
-    if (bytes < LEAST_BYTES_PER_PERIOD) throw unavailable('transfer-too-slow', 'a node passes the layer on too slowly')
-    ;[sinceMs, bytes] = [clock.monotonicMs(), 0]
   }
 }
 

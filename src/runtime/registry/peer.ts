@@ -7,7 +7,8 @@
  * when it was damaged.
  *
  * With the header `essaim-passes-on`, the caller offers to pass the layer on while it arrives, and accepts a referral to
- * a node that has made the same offer: the status 307 with the header `essaim-node` (`receivers.ts`).
+ * a node that has made the same offer: the status 307 with the header `essaim-node` (`receivers.ts`). With the header
+ * `essaim-unless-busy`, a caller that has been referred asks to come back. It gets 503 while two other nodes are served.
  */
 import type { IncomingHttpHeaders } from 'node:http'
 import type { Readable, Writable } from 'node:stream'
@@ -29,15 +30,21 @@ import type { ContentBlob, ImageService } from '../image/contract.ts'
 import { isDigest } from '../image/reference.ts'
 import { networkError } from './registry-error.ts'
 import type { BlobRequest, BlobSource, OpenedBlob } from './peer-contract.ts'
-import { Receivers } from './receivers.ts'
+import { RECEIVERS, Receivers } from './receivers.ts'
 
 export const PEER_PATH = '/v1/blobs/'
 const TICKET_SCHEME = 'Essaim-Ticket '
 const VERIFY_HEADER = 'essaim-verify'
 const PASSES_ON_HEADER = 'essaim-passes-on'
+const UNLESS_BUSY_HEADER = 'essaim-unless-busy'
 const NODE_HEADER = 'essaim-node'
 /** The depth of a tree of 65,000 nodes. A further referral counts as a failure. */
 const MOST_REFERRALS = 16
+/**
+ * How long a node that passes a layer on may be silent. It waits for all nodes above it in the tree, and each caller that
+ * gives up adds to the load on the source.
+ */
+const PASSED_ON_TIMEOUT_MS = 30_000
 
 /**
  * Maximum number of concurrent transfers. This fills a network link without slowing down the containers' disk access
@@ -94,8 +101,7 @@ export function serveBlobs(options: PeerServerOptions): (request: PeerRequest, r
       response.end()
       return
     }
-    const ofNode = receivers.filter((each) => each === nodeId).length
-    if (receivers.length >= MOST_TRANSFERS || ofNode >= MOST_TRANSFERS_PER_NODE)
+    if (isFull(receivers, nodeId, request))
       throw resourceExhausted('peer-busy', 'too many transfers', { facts: { status: 503 } })
     receivers.push(nodeId)
     try {
@@ -111,6 +117,13 @@ export function serveBlobs(options: PeerServerOptions): (request: PeerRequest, r
       refuse(response, error)
     })
   }
+}
+
+/** Returns whether a transfer to `nodeId` would be one too many. `receivers` has the node of each running transfer. */
+function isFull(receivers: readonly string[], nodeId: string, { headers }: PeerRequest): boolean {
+  const others = receivers.filter((each) => each !== nodeId)
+  if (headers[UNLESS_BUSY_HEADER] !== undefined && new Set(others).size >= RECEIVERS) return true
+  return receivers.length >= MOST_TRANSFERS || receivers.length - others.length >= MOST_TRANSFERS_PER_NODE
 }
 
 /** Returns the calling node and the blob that it asks for. Throws unless its ticket covers that blob. */
@@ -218,12 +231,13 @@ async function openFromPeer(
   request: BlobRequest,
   referrals = 0,
 ): Promise<OpenedBlob> {
-  const { start, signal, verify } = request
+  const { start, signal, verify, unlessBusy } = request
   const originOf = request.passesOn === true ? options.originOf : undefined
   const path = `${PEER_PATH}${digest}`
   const headers: Record<string, string> = { authorization: `${TICKET_SCHEME}${options.ticket}` }
   if (start > 0) headers['range'] = `bytes=${start}-`
   if (verify === true) headers[VERIFY_HEADER] = '1'
+  if (unlessBusy === true) headers[UNLESS_BUSY_HEADER] = '1'
   if (originOf) headers[PASSES_ON_HEADER] = '1'
   let answer: Dispatcher.ResponseData
   const dispatcher = await options.dispatcher()
@@ -234,6 +248,7 @@ async function openFromPeer(
       method: 'GET',
       headers,
       ...(signal === undefined ? {} : { signal }),
+      ...(referrals > 0 && { headersTimeout: PASSED_ON_TIMEOUT_MS, bodyTimeout: PASSED_ON_TIMEOUT_MS }),
     })
   } catch (error) {
     signal?.throwIfAborted()

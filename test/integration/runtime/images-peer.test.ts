@@ -3,17 +3,21 @@ import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync, mkdirSync, readFileSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
-import { createServer, type RequestListener } from 'node:http'
+import { createServer, type RequestListener, type ServerResponse } from 'node:http'
 import { createServer as createServer2 } from 'node:http2'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { after, before, describe, test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
 import { Agent } from 'undici'
-import { hasCode, permissionDenied, unavailable } from '../../../src/base/errors.ts'
+import { hasCode, messageOf, permissionDenied, unavailable } from '../../../src/base/errors.ts'
 import { systemClock } from '../../../src/base/clock.ts'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { httpPeer, serveBlobs, type BlobSource } from '../../../src/runtime/registry/index.ts'
+import { PeerSource } from '../../../src/runtime/registry/peer-source.ts'
+import type { ContentBlob } from '../../../src/runtime/image/contract.ts'
+import { eventually } from '../../kit/cluster.ts'
+import { ManualClock } from '../../kit/manual-clock.ts'
 import {
   createScratchArea,
   importBusybox,
@@ -22,6 +26,11 @@ import {
   type Store,
   type ScratchArea,
 } from './images-fixture.ts'
+
+async function* stallAfterOneByte(): AsyncGenerator<Buffer> {
+  yield Buffer.of(0)
+  await new Promise(() => undefined)
+}
 
 describe('images from another node', () => {
   let place: ScratchArea
@@ -45,11 +54,16 @@ describe('images from another node', () => {
   })
   after(() => place.leave())
 
-  /** Serves the store's images, and returns the server's origin. */
-  async function serve({ images }: Store): Promise<string> {
+  /** Serves the store's images, and returns the server's origin. `content` replaces that of every blob. */
+  async function serve({ images }: Store, content?: ContentBlob): Promise<string> {
     const listener = serveBlobs({
-      images,
-      clock: systemClock(),
+      images: {
+        contentBlob: (digest) => content ?? images.contentBlob(digest),
+        arrivingBlob: (targetDigest, digest) => images.arrivingBlob(targetDigest, digest),
+        blobsUnder: (targetDigest) => images.blobsUnder(targetDigest),
+        verifyBlob: (digest) => images.verifyBlob(digest),
+      },
+      clock: systemClock({ keepAlive: false }),
       logger: silentLogger,
       authorise: (ticket) =>
         ticket.startsWith('good:')
@@ -131,9 +145,15 @@ describe('images from another node', () => {
   const largestBlob = (): string =>
     giver.images.blobsUnder(target).find((digest) => giver.images.contentBlob(digest).size > 1e5)!
 
-  /** Returns a new server of the giver, as `nodeId` sees it. It has already begun to send the layer to `first` and `second`. */
-  async function referringPeer(nodeId: string, firstOrigin: string): Promise<BlobSource> {
-    const from = await serve(giver)
+  /**
+   * Returns a new server of the giver, as `nodeId` sees it. It has sent the layer to `first` and `second`.
+   *
+   * @param isBusy these two transfers never end
+   */
+  async function referringPeer(nodeId: string, firstOrigin: string, isBusy = false): Promise<BlobSource> {
+    const { size } = giver.images.contentBlob(largestBlob())
+    const stalled: ContentBlob = { size, open: () => Readable.from(stallAfterOneByte()) }
+    const from = await serve(giver, isBusy ? stalled : undefined)
     const as = (id: string): BlobSource =>
       httpPeer({
         name: 'giver',
@@ -142,8 +162,11 @@ describe('images from another node', () => {
         ticket: `good:${target} ${id}`,
         dispatcher: async () => dispatcher,
       })
-    for (const id of ['first', 'second'])
-      await (await as(id).open(largestBlob(), { start: 0, passesOn: true })).body.toArray()
+    for (const id of ['first', 'second']) {
+      const { body } = await as(id).open(largestBlob(), { start: 0, passesOn: true })
+      if (isBusy) body.on('error', () => undefined)
+      else await body.toArray()
+    }
     return as(nodeId)
   }
 
@@ -197,6 +220,44 @@ describe('images from another node', () => {
       const image = await taker.images.ensure(`127.0.0.1:1/web@${target}`, { policy: 'missing', peers: () => [source] })
       assert.equal(image.id, imageId)
       assert.ok(requests > 0)
+    })
+
+  for (const isBusy of [false, true])
+    test(`the rest of a slow layer comes from ${isBusy ? 'the same node while the source is busy' : 'the source'}`, async () => {
+      const { size, open } = giver.images.contentBlob(largestBlob())
+      const whole = Buffer.concat(await open(0).toArray())
+      const clock = new ManualClock()
+      const slowAnswer = Promise.withResolvers<ServerResponse>()
+      const slowOrigin = await listen((_, response) => {
+        response.writeHead(200, { 'content-length': size }).write(whole.subarray(0, 10))
+        slowAnswer.resolve(response)
+      })
+      const source = await referringPeer('third', slowOrigin, isBusy)
+      const layer = { digest: largestBlob(), size, mediaType: '' }
+      const asked: Promise<unknown>[] = []
+      const watched: BlobSource = {
+        name: source.name,
+        open(digest, request) {
+          const opening = source.open(digest, request)
+          if (request.start > 0) asked.push(opening.catch(messageOf))
+          return opening
+        },
+      }
+      const { body } = await new PeerSource(watched, { clock, logger: silentLogger, signal: undefined }).blob(layer)(0)
+      const chunks: Buffer[] = []
+      body.on('data', (chunk: Buffer) => chunks.push(chunk))
+      const ended = once(body, 'end')
+      await once(body, 'data')
+      await clock.advance(10_000)
+      const response = await slowAnswer.promise
+      response.write(whole.subarray(10, 20))
+      const answer = await eventually('the caller to ask the source', async () => await asked[0])
+      if (isBusy) {
+        assert.match(String(answer), /answered 503/)
+        response.end(whole.subarray(20))
+      }
+      await ended
+      assert.ok(Buffer.concat(chunks).equals(whole))
     })
 
   test('a node whose copy is damaged reports it, and repairs it from the registry', async () => {
