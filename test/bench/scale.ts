@@ -7,6 +7,9 @@
  * Each size is a new cluster with three managers and at least one worker. Each stack has ten services and a network. Every
  * third service has a route, and every tenth a volume. A dashboard is open on the leader. The idle figures cover essaimd, the
  * manager process and HAProxy. They leave out conmon and the containers. The full size needs about 10 GB of memory.
+ *
+ * All nodes share the cores of this machine, so the time to start all tasks shows the sum of their work. The CPU time of one
+ * node shows what a machine of its own would have to do.
  */
 import assert from 'node:assert/strict'
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
@@ -38,6 +41,7 @@ const SECONDS = Number(options.seconds)
 const MANAGERS = ['m1', 'm2', 'm3']
 const SERVICES_PER_STACK = 10
 const RELEASES_AT_ONCE = 8
+const POLL_PER_TASK_MS = 2.5
 const LIMIT_MS = 1_800_000
 const SERVICE = {
   image: 'demo:1',
@@ -84,13 +88,14 @@ function deploy(host: TestHost, stack: string, services: readonly object[]) {
   return essaim(host, ['stack', 'deploy', '-c', '-', stack], JSON.stringify(file))
 }
 
-/** Asks the nodes themselves. The managers still list the tasks of a lost node as running. */
+/**
+ * Counts the tasks' processes. The managers still list the tasks of a lost node as running, and asking each daemon
+ * would add to the work that is measured.
+ */
 async function untilRunning(hosts: readonly TestHost[], tasks: number): Promise<void> {
-  const count = async (host: TestHost): Promise<number> =>
-    ((await host.api('GET', '/info')).body as { ContainersRunning: number }).ContainersRunning
   const hasAll = async (): Promise<boolean> => {
-    await delay(250)
-    return (await Promise.all(hosts.map(count))).reduce((sum, each) => sum + each) === tasks
+    await delay(tasks * POLL_PER_TASK_MS)
+    return hosts.flatMap(({ host }) => findProcesses(host.pids(), /^busybox httpd/)).length === tasks
   }
   await eventually(`${tasks} containers`, hasAll, LIMIT_MS)
 }
@@ -131,6 +136,15 @@ async function time(name: string, work: (round: number) => Promise<unknown>, rou
   }
   process.stderr.write(`${name}: ${median(seconds).toFixed(1)} s\n`)
   return row(name, median(seconds), 's')
+}
+
+/** Returns the CPU time that the nodes have used since `before`, or since their start. */
+function describeWork(name: string, hosts: readonly TestHost[], before: readonly number[] = []): readonly Row[] {
+  const seconds = hosts.map((host, at) => readUse(host).cpuSeconds - (before[at] ?? 0))
+  return [
+    row(`${name}: CPU of a worker`, median(seconds.slice(MANAGERS.length)), 's'),
+    row(`${name}: CPU of the busiest manager`, Math.max(...seconds.slice(0, MANAGERS.length)), 's'),
+  ]
 }
 
 async function measureCommands(manager: TestHost, tasks: number): Promise<readonly Row[]> {
@@ -185,7 +199,7 @@ async function measureRecovery(cluster: TestCluster, tasks: number): Promise<rea
     await Promise.all(hosts.map((host) => cluster.startAgain(host)))
     await untilRunning(hosts, tasks)
   })
-  return [worker, election, powerCut]
+  return [worker, election, powerCut, ...describeWork('power cut', hosts)]
 }
 
 async function measure(size: Size): Promise<readonly Row[]> {
@@ -199,6 +213,7 @@ async function measure(size: Size): Promise<readonly Row[]> {
   const leader = await leaderAmong(cluster.hosts.slice(0, MANAGERS.length))
   await cluster.importDemoImage('demo:1', [leader])
   const services = createServices(size)
+  const cpuBefore = cluster.hosts.map((host) => readUse(host).cpuSeconds)
   const start = await time('deploy all stacks', async () => {
     const firsts = [...services.keys()].filter((at) => at % SERVICES_PER_STACK === 0)
     await pLimit(RELEASES_AT_ONCE).map(firsts, (at) =>
@@ -206,13 +221,14 @@ async function measure(size: Size): Promise<readonly Row[]> {
     )
     await untilRunning(cluster.hosts, size.tasks)
   })
+  const work = describeWork('deploy', cluster.hosts, cpuBefore)
   await using browser = await TestBrowser.start()
   using dashboard = await LocalDashboard.start(['-H', `unix://${leader.socket}`])
   const page = await browser.open(await dashboard.link())
   await page.locator('[data-task]').first().waitFor()
   const idle = await measureIdle({ leader: [leader], worker: cluster.hosts.slice(MANAGERS.length) })
   const commands = await measureCommands(leader, size.tasks)
-  return [...idle, start, ...commands, ...(await measureRecovery(cluster, size.tasks))]
+  return [...idle, start, ...work, ...commands, ...(await measureRecovery(cluster, size.tasks))]
 }
 
 const rows: Row[] = []
