@@ -82,15 +82,25 @@ export async function deliver(parts: ImageParts, { images }: DeliveryStep, signa
   const limit = pLimit(FETCHES_AT_ONCE)
   // A node that hangs must not take all places.
   const byNode = new KeyedQueue()
-  const deliverOne = async ({ reference, registryAuth, nodeIds, count }: DeliveryStep_Image): Promise<void> => {
-    const answers = await askWhoHas(parts, reference, [...nodeIds, ...parts.peers.managers()], signal)
+  // Services often share an image. Each call is a new connection, so they also share the calls for it.
+  const begun = new Map<string, Promise<void>>()
+  const copyOnce = (id: string, source: Omit<FetchOrder, 'ticket'>): Promise<void> => {
+    const key = JSON.stringify([id, source.reference, source.registryAuth])
+    const copy = begun.get(key) ?? byNode.run(id, () => limit(() => copyImage(parts, id, source, signal)))
+    begun.set(key, copy)
+    return copy
+  }
+  const deliverOne = async (
+    { reference, registryAuth, nodeIds, count }: DeliveryStep_Image,
+    answers: ReadonlyMap<string, boolean>,
+  ): Promise<void> => {
     const holders = holdersIn(answers)
     const source = { reference, registryAuth, nodeIds: chooseSources(parts.peers.managers(), answers) }
     const targets = nodeIds
       .filter((id) => answers.has(id))
       .slice(0, count)
       .filter((id) => !holders.includes(id))
-    const copies = targets.map((id) => byNode.run(id, () => limit(() => copyImage(parts, id, source, signal))))
+    const copies = targets.map((id) => copyOnce(id, source))
     const all = Promise.allSettled(copies)
     const hasOne =
       nodeIds.some((id) => holders.includes(id)) ||
@@ -108,5 +118,10 @@ export async function deliver(parts: ImageParts, { images }: DeliveryStep, signa
         `no node can get the image ${reference.split('@')[0] ?? ''}: ${messageOf(cause)}`,
       )
   }
-  await Promise.all(images.map(deliverOne))
+  const deliveries = [...Map.groupBy(images, ({ reference }) => reference)].map(async ([reference, uses]) => {
+    const asked = new Set([...uses.flatMap(({ nodeIds }) => nodeIds), ...parts.peers.managers()])
+    const answers = await askWhoHas(parts, reference, [...asked], signal)
+    await Promise.all(uses.map((use) => deliverOne(use, answers)))
+  })
+  await Promise.all(deliveries)
 }

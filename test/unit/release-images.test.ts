@@ -186,6 +186,27 @@ test('a worker that never finishes its fetch does not hold up a release', async 
   assert.equal(fetched.length, 20)
 })
 
+test('services that share an image ask each node once, and fetch it once for each login', async () => {
+  const [nodeIds, calls] = [['w1', 'w2', 'w3'], [] as string[]]
+  const peers = {
+    managers: () => [],
+    askEach: (ask: (nodeId: string) => Promise<unknown>) =>
+      Promise.all(nodeIds.map(async (nodeId) => ({ nodeId, reply: await ask(nodeId) }))),
+    async call(nodeId: string, name: string, { registryAuth = '' }) {
+      calls.push(`${name} ${nodeId} ${registryAuth}`.trim())
+      return {}
+    },
+  }
+  const images = [
+    { reference: 'app:1', registryAuth: '', nodeIds: ['w1', 'w2'], count: 1 },
+    { reference: 'app:1', registryAuth: '', nodeIds: ['w1', 'w3'], count: 2 },
+    { reference: 'app:1', registryAuth: 'login', nodeIds: ['w3'], count: 1 },
+  ]
+  await deliver({ clock: new SimClock(), peers } as unknown as ImageParts, { images }, new AbortController().signal)
+  const fetches = ['w1', 'w3', 'w3 login'].map((each) => `images.fetch ${each}`)
+  assert.deepEqual(calls.sort(), [...fetches, ...nodeIds.map((id) => `images.find ${id}`)])
+})
+
 test('a built image goes with its last release, and the cache with the last image of its service', () => {
   const [web, old, next] = ['web', 'old', 'next'].map((name) => `build.invalid/shop/${name}`)
   const [a, b] = ['a', 'b'].map((digit) => `sha256:${digit.repeat(64)}`)
