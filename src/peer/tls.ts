@@ -2,8 +2,10 @@
 import { constants, X509Certificate } from 'node:crypto'
 import {
   connect,
+  createSecureContext,
   type ConnectionOptions,
   type PeerCertificate,
+  type SecureContext,
   type SecureContextOptions,
   type TLSSocket,
 } from 'node:tls'
@@ -22,6 +24,15 @@ export function toSecureOptions({ ca, certificate, privateKey }: NodeCredentials
   }
 }
 
+/** A context takes as long to create as a handshake, and a manager connects to every node for one question. */
+const contexts = new WeakMap<NodeCredentials, SecureContext>()
+
+function toSecureContext(credentials: NodeCredentials): SecureContext {
+  const context = contexts.get(credentials) ?? createSecureContext(toSecureOptions(credentials))
+  contexts.set(credentials, context)
+  return context
+}
+
 /**
  * Returns a client's check of the server. It ignores host names, because nodes change their addresses. Unless
  * `expected` names a cluster, the server must be in the cluster of the client's own certificate.
@@ -30,9 +41,10 @@ export function createServerCheck(
   { certificate }: NodeCredentials,
   expected: ExpectedIdentity,
 ): (host: string, found: PeerCertificate) => Error | undefined {
+  const parseOwn = () =>
+    certificate === '' ? undefined : parseIdentity(new X509Certificate(certificate).toLegacyObject())
   return (_host, found) => {
-    const own = certificate === '' ? undefined : parseIdentity(new X509Certificate(certificate).toLegacyObject())
-    const mismatch = identityMismatch(found, { ...expected, clusterId: expected.clusterId ?? own?.clusterId })
+    const mismatch = identityMismatch(found, { ...expected, clusterId: expected.clusterId ?? parseOwn()?.clusterId })
     return mismatch === undefined ? undefined : new Error(mismatch)
   }
 }
@@ -45,7 +57,7 @@ export function connectTls(
 ): TLSSocket {
   return connect({
     ...to,
-    ...toSecureOptions(credentials),
+    secureContext: toSecureContext(credentials),
     // Stated, so that NODE_TLS_REJECT_UNAUTHORIZED cannot turn it off.
     rejectUnauthorized: true,
     checkServerIdentity: createServerCheck(credentials, expected),

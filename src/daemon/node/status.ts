@@ -1,6 +1,7 @@
 /** Describes the node's state in the swarm for `docker info`, in Docker's terms. */
 import { ManagerPhase, type ManagerState } from '../../../proto/gen/local.ts'
 import { lifeOf } from '../../manager/ca/index.ts'
+import type { NodeCredentials } from '../../manager/rpc/index.ts'
 import type { NodeIdentityStore } from './identity-store.ts'
 import type { LocalNodeState, SwarmStatus } from './contract.ts'
 import type { SwarmRecord } from './record.ts'
@@ -36,7 +37,7 @@ export function swarmStatus(
   const { record, credentials } = membership
   const managerState = manager.state
   const copied = record?.twin === undefined ? '' : copiedNode(record.twin).message
-  const fatal = copied || problems.removal || (credentials ? certificateError(credentials.certificate, nowMs) : '')
+  const fatal = copied || problems.removal || (credentials ? certificateError(credentials, nowMs) : '')
   return {
     state: localNodeState(record, fatal, manager),
     nodeId: record?.nodeId ?? '',
@@ -69,9 +70,13 @@ function addressError({ advertise }: SwarmRecord, { lostAddress, membership }: N
   )
 }
 
+/** The status is read at each change of the manager's state, and parsing a certificate is slow. */
+const lives = new WeakMap<NodeCredentials, ReturnType<typeof lifeOf>>()
+
 /** Returns why managers refuse this node's certificate because of its dates. '' if the dates are valid. */
-function certificateError(certificatePem: string, nowMs: number): string {
-  const { fromMs, toMs } = lifeOf(certificatePem)
+function certificateError(credentials: NodeCredentials, nowMs: number): string {
+  const { fromMs, toMs } = lives.get(credentials) ?? lifeOf(credentials.certificate)
+  lives.set(credentials, { fromMs, toMs })
   const clock = `(the clock of this machine says ${new Date(nowMs).toISOString()})`
   if (nowMs < fromMs)
     return `the certificate of this node is not valid before ${new Date(fromMs).toISOString()} ${clock}: set the clock`
