@@ -8,14 +8,15 @@ export interface Cidr {
   readonly prefixLength: number
 }
 
+const ADDRESS = /^(0|[1-9]\d{0,2})\.(0|[1-9]\d{0,2})\.(0|[1-9]\d{0,2})\.(0|[1-9]\d{0,2})$/
+
 /** Parses four decimal numbers without leading zeros. Returns undefined for anything else. */
 export function parseAddress(text: string): number | undefined {
-  const parts = text.split('.')
-  if (parts.length !== 4) return undefined
+  const parts = ADDRESS.exec(text)
+  if (parts === null) return undefined
   let value = 0
-  for (const part of parts) {
-    if (!/^(0|[1-9]\d{0,2})$/.test(part)) return undefined
-    const octet = Number(part)
+  for (let at = 1; at < parts.length; at += 1) {
+    const octet = Number(parts[at])
     if (octet > 255) return undefined
     value = value * 256 + octet
   }

@@ -47,8 +47,8 @@ export function macOfAddress(address: string): string {
   const value6 = address.includes(':') ? parseAddress6(address) : undefined
   if (value6 !== undefined) return `06${(value6 % MAC_MODULUS).toString(16).padStart(10, '0').replaceAll(/../g, ':$&')}`
   const value = parseAddress(address) ?? 0
-  const octets = [0x02, 0x42, value >>> 24, (value >>> 16) & 255, (value >>> 8) & 255, value & 255]
-  return octets.map((octet) => octet.toString(16).padStart(2, '0')).join(':')
+  const hex = value.toString(16).padStart(8, '0')
+  return `02:42:${hex.slice(0, 2)}:${hex.slice(2, 4)}:${hex.slice(4, 6)}:${hex.slice(6)}`
 }
 
 /**

@@ -203,11 +203,12 @@ function remoteEntries(cluster: ClusterNetworkState, network: NetworkDefinition,
   if (cached !== undefined) return cached
   const tunnel = tunnelName(network.vni ?? 0)
   const pair = network.ipv6 ? pairOf(network.subnets) : undefined
-  const vteps = new Map(cluster.peers.map((peer) => [peer.nodeId, peer.vtepAddress]))
+  const others = cluster.peers.filter((peer) => peer.nodeId !== cluster.nodeId && isIpv4Text(peer.vtepAddress))
+  const vteps = new Map(others.map((peer) => [peer.nodeId, peer.vtepAddress]))
   const entries: RemoteEntries = { forwards: [], tunnelForwards: [], neighbours: [] }
   const add = (address: string, nodeId: string): void => {
     const vtep = vteps.get(nodeId)
-    if (nodeId === cluster.nodeId || vtep === undefined || !isIpv4Text(vtep)) return
+    if (vtep === undefined) return
     const macAddress = macOfAddress(address)
     entries.forwards.push({ link: tunnel, macAddress })
     entries.tunnelForwards.push({
