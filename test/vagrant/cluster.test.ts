@@ -198,6 +198,8 @@ test('everything comes back by itself when machines restart', async () => {
 })
 
 test('an upgrade ends no container', async () => {
+  // A node must be back within 30 s, or three heartbeats. An emulated worker needs up to 90 s, and a manager three minutes.
+  await machines.run('manager1', 'essaim swarm update --dispatcher-heartbeat 1m')
   const pids = 'essaim ps --quiet | sort | xargs --no-run-if-empty essaim inspect --format "{{.Id}} {{.State.Pid}}"'
   const before = await Promise.all(ALL.map((machine) => machines.run(machine, pids)))
   assert.match(before.join(), /\w{64} \d+/)
