@@ -208,8 +208,13 @@ export class HostNetwork {
 
   /** Connects the host's eth0 to the bridge. */
   async #plug(host: Host): Promise<void> {
-    const port = `${this.options.name}-${host.address.split('.')[3] ?? ''}`
-    await this.#onSwitch(['ip', 'link', 'add', port, 'type', 'veth', 'peer', 'name', 'eth0', 'netns', String(host.pid)])
+    const lastOctet = Number(host.address.split('.')[3])
+    const port = `${this.options.name}-${lastOctet}`
+    // A machine keeps its hardware address across a reboot. With a new one, its neighbours would send to the old one
+    // until their ARP entries expire, which takes up to a minute.
+    const mac = `02:00:00:00:01:${lastOctet.toString(16).padStart(2, '0')}`
+    const peer = ['name', 'eth0', 'address', mac, 'netns', String(host.pid)]
+    await this.#onSwitch(['ip', 'link', 'add', port, 'type', 'veth', 'peer', ...peer])
     await this.#onSwitch(['ip', 'link', 'set', port, 'master', this.bridgeName, 'up'])
     await host.run(['ip', 'address', 'add', `${host.address}/24`, 'dev', 'eth0'])
     await host.run(['ip', 'link', 'set', 'eth0', 'up'])

@@ -91,10 +91,8 @@ export class Machine extends TestHost {
     await this.#configureNetwork()
   }
 
-  /** Also restores the MAC address of earlier boots, which the other machines have in their caches. */
   async #configureNetwork(): Promise<void> {
     const commands = [
-      `ip link set eth0 address 02:00:00:00:00:${this.#number.toString(16)}`,
       'ip -4 address flush dev eth0',
       `ip address add ${this.address}/24 dev eth0`,
       `ip route replace default via ${this.#network.gateway}`,

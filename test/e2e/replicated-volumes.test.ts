@@ -154,6 +154,8 @@ scenario('without a leader, a task serves while its node reaches the copy, and p
   await copy.host.setLink(true)
   await eventually('the task to resume', answers)
   await cluster.startAgain(m1)
+  // Until the new leader has heard the task's node, it shows the state from before the outage, and knows no lag.
+  await volumeWhere(m1, 'first', ({ Replication }) => (Replication?.Copies[0]?.LagSeconds ?? -1) >= 0)
   assert.equal((await protectedTask()).container, task.container)
 })
 

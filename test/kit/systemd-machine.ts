@@ -34,8 +34,6 @@ export class SystemdMachine {
   async boot(): Promise<void> {
     const { network, system } = this.#all
     const host = (this.#host = await network.addHost(this.name, this.#octet))
-    // The neighbours remember the hardware address.
-    await host.run(['ip', 'link', 'set', 'eth0', 'address', `02:00:00:00:01:${this.#octet}`])
     const script = [join(ROOT, 'test/kit/boot-system.sh'), system, host.stateDir, host.cgroup]
     const init = (this.#init = host.spawn(script, { logFile: join(host.stateDir, 'boot.log') }))
     this.boots += 1
