@@ -155,7 +155,11 @@ test('managers that were all off until their certificates had expired come back 
   )
   for (const host of managers) assert.ok(lifeOf(certificateOf(host)).toMs > Date.now())
   await settledTasks(m1, 'web', 3, 90_000)
-  assert.equal(await m1.docker('info', '--format', '{{.Swarm.LocalNodeState}}{{.Swarm.Error}}'), 'active')
+  // The node learns of the leader only from the answer to its next heartbeat.
+  await eventually('the node to report no error', async () => {
+    assert.equal(await m1.docker('info', '--format', '{{.Swarm.LocalNodeState}}{{.Swarm.Error}}'), 'active')
+    return true
+  })
 })
 
 const statusOf = (name: string): Promise<string> =>
