@@ -66,19 +66,26 @@ export async function extract(request: ExtractRequest): Promise<void> {
   const { tar, input } = startTar(request)
   const outcome = tarOutcome(tar, request.errorPrefix)
   const rewriter = new TarRewriter(request.onEntry)
+  const send = async (parts: readonly Buffer[]): Promise<void> => {
+    // If tar has failed, `outcome` throws here.
+    if (!input.writable) await outcome
+    input.cork()
+    for (const part of parts) input.write(part)
+    input.uncork()
+    if (input.writableNeedDrain && input.writableLength > 0) await drained(input)
+  }
   try {
     for await (const chunk of stream as AsyncIterable<Buffer>) {
       request.signal?.throwIfAborted()
       const parts = rewriter.feed(chunk)
       await request.tap?.(chunk)
-      // If tar has failed, `outcome` throws here.
-      if (!input.writable) await outcome
-      input.cork()
-      for (const part of parts) input.write(part)
-      input.uncork()
-      if (input.writableNeedDrain && input.writableLength > 0) await drained(input)
+      await send(parts)
     }
-    input.end(rewriter.finish())
+    for (const part of rewriter.finish()) {
+      request.signal?.throwIfAborted()
+      await send([part])
+    }
+    input.end()
     await outcome
   } catch (error) {
     tar.kill('SIGKILL')

@@ -12,6 +12,7 @@ import {
   mkdtempSync,
   readdirSync,
   readFileSync,
+  readlinkSync,
   rmSync,
   writeFileSync,
 } from 'node:fs'
@@ -23,7 +24,7 @@ import { seededRandom } from '../../../src/base/random.ts'
 import { unpackLayer } from '../../../src/runtime/layers/unpack.ts'
 import { createScratchArea, openStore } from './images-fixture.ts'
 import { eventually } from '../../kit/cluster.ts'
-import { mutated, paxRecords, rawTar, type RawMember } from '../../kit/raw-tar.ts'
+import { mutated, paxRecords, rawMember, rawTar, type RawMember } from '../../kit/raw-tar.ts'
 
 const SEED = Number(process.env['ESSAIM_TEST_SEED'] ?? 5)
 /** Each mutation needs a process, so their number is small. */
@@ -115,7 +116,7 @@ describe('a layer that tries to write outside its folder', () => {
     [
       'by the mode and owner of a link that becomes a folder',
       [link('d', out.absolute), folder('d'), file('d/victim')],
-      'bad-archive',
+      'unpacked',
     ],
     ['by a whiteout through a link', [link('l', out.absolute), file('l/.wh.victim')], 'bad-whiteout'],
     ['by an opaque mark through a link', [link('l', out.absolute), file('l/.wh..wh..opq')], 'bad-whiteout'],
@@ -128,6 +129,42 @@ describe('a layer that tries to write outside its folder', () => {
       assertUntouched(name)
     })
   }
+})
+
+test('of several entries with one name, the last one counts, as in Docker', async () => {
+  const kinds: readonly (readonly [string, (name: string) => RawMember])[] = [
+    ['file', file],
+    ['folder', folder],
+    ['file', (name) => hard(name, 'plain')],
+    [out.absolute, (name) => hard(name, './outward')],
+    ...['plain', out.absolute, out.relative].map((target) => [target, (name: string) => link(name, target)] as const),
+  ]
+  const cases = kinds.flatMap((first) => kinds.flatMap((second) => kinds.map((last) => ({ first, second, last }))))
+  const members = cases.flatMap(({ first, second, last }, at) => [
+    first[1](`${at}`),
+    second[1](`./${at}`),
+    last[1](`/${at}`),
+  ])
+  const target = join(root, 'repeated')
+  const archive = rawTar(file('plain'), link('outward', out.absolute), ...members, file('outward'))
+  assert.equal(await unpackInto(target, archive), 'unpacked')
+  const kindOf = (path: string): string =>
+    lstatSync(path).isSymbolicLink() ? readlinkSync(path) : lstatSync(path).isFile() ? 'file' : 'folder'
+  assert.deepEqual(
+    cases.map((_, at) => kindOf(join(target, `${at}`))),
+    cases.map(({ last }) => last[0]),
+  )
+  assertUntouched('repeated names')
+})
+
+test('a layer with endless links is refused before they fill the memory', async () => {
+  function* links(): Generator<Buffer> {
+    for (let at = 0; ; at += 1) yield rawMember({ ...link(`${at}`, '/'), pax: { linkpath: '/x'.repeat(2_000) } })
+  }
+  await assert.rejects(
+    unpackLayer({ archive: Readable.from(links()), folder: mkdtempSync(join(root, 'links-')), diffId: undefined }),
+    { code: 'bad-archive', message: /too many symbolic links/ },
+  )
 })
 
 for (const format of ['--format=gnu', '--format=pax --sparse-version=0.1', '--format=pax --sparse-version=1.0']) {

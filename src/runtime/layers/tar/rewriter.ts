@@ -6,6 +6,7 @@
  */
 import { invalidArgument } from '../../../base/errors.ts'
 import { KEPT_ATTRIBUTE, toText } from '../../tree/index.ts'
+import { OutwardLinks } from './outward-links.ts'
 import { badArchive, decimal, LONGEST_MAP, TarParser, type SparseDetails, type TarHeader } from './parser.ts'
 import { TAR_END, tarHeader, tarPadding, type TarMember } from './writer.ts'
 
@@ -14,6 +15,7 @@ const OTHER_TYPES: Readonly<Record<string, TarMember['type']>> = { 3: 'character
 
 export class TarRewriter {
   readonly #parser = new TarParser(undefined, 'latin1')
+  readonly #links = new OutwardLinks()
   readonly #onEntry: ((header: TarHeader) => void) | undefined
   /** The entry whose content is being read. */
   #member: TarMember | undefined
@@ -37,11 +39,12 @@ export class TarRewriter {
     })
   }
 
-  /** Returns the end of the new archive. @throws invalid-argument `bad-archive` */
-  finish(): Buffer {
+  /** Yields the last parts of the new archive. @throws invalid-argument `bad-archive` */
+  *finish(): Generator<Buffer> {
     if (!this.#parser.complete && this.#parser.missingPadding === 0)
       throw invalidArgument('bad-archive', 'unexpected EOF: the archive ends within a file')
-    return TAR_END
+    yield* this.#links.headers()
+    yield TAR_END
   }
 
   #begin(header: TarHeader): Buffer[] {
@@ -63,7 +66,7 @@ export class TarRewriter {
       attributes: [...attributes].filter(([name]) => KEPT_ATTRIBUTE.test(name) && !name.includes('\0')),
     }
     this.#sparse = type === 'file' && sparse !== undefined ? new SparseStart(this.#member, sparse) : undefined
-    return this.#sparse === undefined ? [tarHeader(this.#member)] : []
+    return this.#links.hold(this.#member) || this.#sparse !== undefined ? [] : [tarHeader(this.#member)]
   }
 
   #content(chunk: Buffer): Buffer[] {
