@@ -4,7 +4,10 @@ export interface HeartbeatTimings {
   readonly heartbeatMs: number
   /** Time without a heartbeat after which a node is down. */
   readonly downAfterMs: number
-  /** The same limit after an outage of the managers, or if more than a third of at least three nodes are silent. */
+  /**
+   * The same limit after an outage of the managers, for a node that loses its connection while a manager restarts, or if
+   * more than a third of at least three nodes are silent.
+   */
   readonly massDownAfterMs: number
   /**
    * Time without a heartbeat after which a node becomes UNKNOWN. Applies if its connection broke or it has sent nothing

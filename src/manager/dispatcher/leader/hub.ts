@@ -6,7 +6,7 @@
  * comes from the store and the relays.
  */
 import type { RelayDown, RelayLiveness, RelaySession, RelayUp } from '../../../../proto/gen/dispatcher.ts'
-import { NodeState } from '../../../../proto/gen/objects.ts'
+import { NodeRole, NodeState } from '../../../../proto/gen/objects.ts'
 import type { UsageReport } from '../../../../proto/gen/usage.ts'
 import type { Clock, Timer } from '../../../base/clock.ts'
 import type { Logger } from '../../../base/logger.ts'
@@ -71,6 +71,8 @@ export class LeaderHub implements ProgrammedTracker {
   readonly #sessions = new Map<string, NumberedSession>()
   /** When each node's last heartbeat came. Unlike in `Liveness`, no allowance moves these times. */
   readonly #beatsMs = new Map<string, number>()
+  /** Managers that have announced a restart and are still away. Their nodes must move to another manager. */
+  readonly #restartingManagers = new Set<string>()
   readonly #programmedListeners = new Set<() => void>()
   readonly #timer: Timer
   #usageListener: ((nodeId: string, report: UsageReport) => void) | undefined
@@ -94,8 +96,7 @@ export class LeaderHub implements ProgrammedTracker {
     components.store.view((view) => {
       for (const { id, status } of view.list('node')) {
         if (status?.state === NodeState.DOWN) continue
-        if ((status?.restartGraceMs ?? 0) > 0)
-          this.#liveness.restarts(id, grantedGraceMs(view, id, status?.restartGraceMs ?? 0))
+        if ((status?.restartGraceMs ?? 0) > 0) this.#awaitReturn(view, id, status?.restartGraceMs ?? 0)
         // Nodes that were alive under the previous leader get a full detection period to reach this one.
         else this.#liveness.restartDetection(id, isAfterOutage)
       }
@@ -236,9 +237,16 @@ export class LeaderHub implements ProgrammedTracker {
 
   /** Writes an announced restart to the store. Another manager may be the leader when the node returns. */
   #restarts(nodeId: string, askedMs: number): void {
-    const graceMs = this.#components.store.view((view) => grantedGraceMs(view, nodeId, askedMs))
-    this.#liveness.restarts(nodeId, graceMs)
+    const graceMs = this.#components.store.view((view) => this.#awaitReturn(view, nodeId, askedMs))
     this.#writes.addNode(nodeId, { state: NodeState.UNKNOWN, message: 'restarting', restartGraceMs: graceMs })
+  }
+
+  /** Starts the grace period of a restarting node, and returns its length in ms. */
+  #awaitReturn(view: ReadView, nodeId: string, askedMs: number): number {
+    const graceMs = grantedGraceMs(view, nodeId, askedMs)
+    this.#liveness.restarts(nodeId, graceMs)
+    if (view.get('node', nodeId)?.role === NodeRole.MANAGER) this.#restartingManagers.add(nodeId)
+    return graceMs
   }
 
   #heard(relay: Relay, liveness: RelayLiveness): void {
@@ -265,7 +273,8 @@ export class LeaderHub implements ProgrammedTracker {
       this.#suspectSessions(relay)
       this.#programmedChanged()
     }
-    const { unknown, down } = this.#liveness.verdicts()
+    for (const id of this.#restartingManagers) if (!this.#liveness.isAway(id)) this.#restartingManagers.delete(id)
+    const { unknown, down } = this.#liveness.verdicts(this.#restartingManagers.size > 0)
     for (const nodeId of unknown) {
       // A node that has not connected since a recovery stays DISCONNECTED, because it is unknown whether its tasks run.
       if (this.#stateOf(nodeId) === NodeState.DISCONNECTED) continue

@@ -149,8 +149,12 @@ export class Liveness {
     this.#away.delete(nodeId)
   }
 
-  /** Returns the nodes that have become unknown or down. Nodes that are down are no longer tracked. */
-  verdicts(): LivenessVerdicts {
+  /**
+   * Returns the nodes that have become unknown or down. Nodes that are down are no longer tracked.
+   *
+   * @param isManagerRestarting a doubtful node is then probably looking for another manager
+   */
+  verdicts(isManagerRestarting = false): LivenessVerdicts {
     const { downAfterMs, massDownAfterMs, unknownAfterMs } = this.#timings
     const silent: [string, Tracked, number][] = []
     const silentFromMs = Math.min(unknownAfterMs, downAfterMs / 2)
@@ -162,6 +166,7 @@ export class Liveness {
     const mass = this.#nodes.size >= MASS_MINIMUM && silent.length * MASS_SHARE > this.#nodes.size
     // The nodes return one by one. The last ones stay excused, although they are no longer many.
     if (mass) for (const [, node, silenceMs] of silent) node.excused ||= silenceMs >= downAfterMs
+    if (isManagerRestarting) for (const [, node] of silent) node.excused ||= node.doubtful
     const limitOf = ({ excused }: Tracked): number => (excused ? massDownAfterMs : downAfterMs)
     const down = silent.filter(([, node, silenceMs]) => silenceMs >= limitOf(node)).map(([nodeId]) => nodeId)
     for (const nodeId of down) this.#nodes.delete(nodeId)

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { RelayDown, RelayUp } from '../../../../proto/gen/dispatcher.ts'
-import { Cluster, Node, NodeState, Volume } from '../../../../proto/gen/objects.ts'
+import { Cluster, Node, NodeRole, NodeState, Volume } from '../../../../proto/gen/objects.ts'
 import { silentLogger } from '../../../../src/base/logger.ts'
 import { channelPair } from '../../../../src/manager/dispatcher/channel.ts'
 import { LeaderHub } from '../../../../src/manager/dispatcher/leader/hub.ts'
@@ -134,3 +134,46 @@ for (const [what, hasElection, driver] of [
     assert.deepEqual(await listDownAfter(4_000), ids)
     hub.stop()
   })
+
+for (const loss of ['its manager disconnects', 'its session ends', 'another manager leads'] as const)
+  for (const [who, role, limitMs] of [
+    ['manager', NodeRole.MANAGER, 15_000],
+    ['worker', NodeRole.WORKER, 3_000],
+  ] as const)
+    test(`while a ${who} restarts, a node has ${limitMs / 1_000} s to reconnect after ${loss}`, async () => {
+      const clock = new ManualClock()
+      const proposer = new MemoryProposer()
+      const store = createStore({ proposer, clock })
+      proposer.attach(store)
+      const status = { state: NodeState.READY }
+      await store.update((view) => {
+        view.create('node', Node.fromPartial({ id: 'restarting', role, status }))
+        view.create('node', Node.fromPartial({ id: 'late', role: NodeRole.WORKER, status }))
+      })
+      const lead = () =>
+        new LeaderHub({ store, clock, logger: silentLogger }, heartbeatTimings({ periodNs: 0, nodes: 2 }, {}))
+      const isDownAfter = async (forMs: number): Promise<boolean> => {
+        for (let at = 0; at < forMs; at += RELAY_MS) await clock.advance(RELAY_MS)
+        return store.view((view) => view.get('node', 'late')?.status?.state === NodeState.DOWN)
+      }
+      let hub = lead()
+      const { near, far } = channelPair<RelayDown, RelayUp>()
+      hub.attach('follower', far)
+      const report = (nodeId: string, closed: boolean, graceMs = 0): void => {
+        const value = { nodeId, sessionId: nodeId, address: '', description: undefined, closed, graceMs }
+        near.send({ frame: { $case: 'session', value } })
+      }
+      report('late', false)
+      report('restarting', false)
+      report('restarting', true, 30_000)
+      assert.equal(await isDownAfter(RELAY_MS), false)
+      if (loss === 'its manager disconnects') near.close()
+      else if (loss === 'its session ends') report('late', true)
+      else {
+        hub.stop()
+        hub = lead()
+      }
+      assert.equal(await isDownAfter(limitMs - 600), false)
+      assert.equal(await isDownAfter(1_000), true)
+      hub.stop()
+    })
