@@ -6,10 +6,17 @@ import { spawn, type ChildProcessByStdio } from 'node:child_process'
 import { closeSync } from 'node:fs'
 import { Socket } from 'node:net'
 import type { Readable, Writable } from 'node:stream'
-import { failedPrecondition, invalidArgument, messageOf, resourceExhausted } from '../../base/errors.ts'
+import {
+  failedPrecondition,
+  invalidArgument,
+  messageOf,
+  resourceExhausted,
+  systemErrorCode,
+} from '../../base/errors.ts'
 import { drained } from '../../base/streams.ts'
 import { decompress } from './compression.ts'
 import { openSocketPair } from './linux/syscalls.ts'
+import { OutwardLinks } from './outward-links.ts'
 import type { TarHeader } from './tar/parser.ts'
 import { TarRewriter } from './tar/rewriter.ts'
 
@@ -43,7 +50,7 @@ const RECORDS = ['--record-size=256K', '--read-full-records']
  */
 const QUEUED_BYTES = 2 << 20
 /**
- * tar keeps every folder and link in memory until the end, with its name and attributes. This is enough for about half a
+ * tar keeps every folder in memory until the end, with its name and attributes. This is enough for about half a
  * million of them.
  */
 const MAX_MEMORY_BYTES = 256 << 20
@@ -55,37 +62,40 @@ const HARMLESS_WARNING = /: Removing leading `/
 const MAX_ERROR_LENGTH = 2_000
 
 /**
- * Extracts an archive. Nothing is written outside the folder: GNU tar refuses `..` in names, and it creates links that
- * point outside the folder only after all other files. When this function returns or throws, tar has ended.
+ * Extracts an archive. Nothing is written outside the folder: GNU tar refuses `..` in names, and links that
+ * point outside the folder are created only after it has ended. When this function returns or throws, tar has ended.
  *
  * @throws invalid-argument `bad-archive`; resource-exhausted `no-space`; the signal's reason; errors of `tap` and
  * `onEntry`
  */
 export async function extract(request: ExtractRequest): Promise<void> {
+  const links = new OutwardLinks()
+  await runTar(request, new TarRewriter((target) => links.confine(target), request.onEntry))
+  try {
+    await links.restore(request.folder, request.signal)
+  } catch (error) {
+    if (!['ENOSPC', 'EDQUOT'].includes(systemErrorCode(error) ?? '')) throw error
+    throw resourceExhausted('no-space', `${request.errorPrefix}no space left on device`, { cause: error })
+  }
+}
+
+async function runTar(request: ExtractRequest, rewriter: TarRewriter): Promise<void> {
   const { stream } = await decompress(request.archive)
   const { tar, input } = startTar(request)
   const outcome = tarOutcome(tar, request.errorPrefix)
-  const rewriter = new TarRewriter(request.onEntry)
-  const send = async (parts: readonly Buffer[]): Promise<void> => {
-    // If tar has failed, `outcome` throws here.
-    if (!input.writable) await outcome
-    input.cork()
-    for (const part of parts) input.write(part)
-    input.uncork()
-    if (input.writableNeedDrain && input.writableLength > 0) await drained(input)
-  }
   try {
     for await (const chunk of stream as AsyncIterable<Buffer>) {
       request.signal?.throwIfAborted()
       const parts = rewriter.feed(chunk)
       await request.tap?.(chunk)
-      await send(parts)
+      // If tar has failed, `outcome` throws here.
+      if (!input.writable) await outcome
+      input.cork()
+      for (const part of parts) input.write(part)
+      input.uncork()
+      if (input.writableNeedDrain && input.writableLength > 0) await drained(input)
     }
-    for (const part of rewriter.finish()) {
-      request.signal?.throwIfAborted()
-      await send([part])
-    }
-    input.end()
+    input.end(rewriter.finish())
     await outcome
   } catch (error) {
     tar.kill('SIGKILL')

@@ -24,7 +24,7 @@ import { seededRandom } from '../../../src/base/random.ts'
 import { unpackLayer } from '../../../src/runtime/layers/unpack.ts'
 import { createScratchArea, openStore } from './images-fixture.ts'
 import { eventually } from '../../kit/cluster.ts'
-import { mutated, paxRecords, rawMember, rawTar, type RawMember } from '../../kit/raw-tar.ts'
+import { mutated, paxRecords, rawTar, type RawMember } from '../../kit/raw-tar.ts'
 
 const SEED = Number(process.env['ESSAIM_TEST_SEED'] ?? 5)
 /** Each mutation needs a process, so their number is small. */
@@ -157,14 +157,28 @@ test('of several entries with one name, the last one counts, as in Docker', asyn
   assertUntouched('repeated names')
 })
 
-test('a layer with endless links is refused before they fill the memory', async () => {
-  function* links(): Generator<Buffer> {
-    for (let at = 0; ; at += 1) yield rawMember({ ...link(`${at}`, '/'), pax: { linkpath: '/x'.repeat(2_000) } })
-  }
-  await assert.rejects(
-    unpackLayer({ archive: Readable.from(links()), folder: mkdtempSync(join(root, 'links-')), diffId: undefined }),
-    { code: 'bad-archive', message: /too many symbolic links/ },
-  )
+test('the mode of a replaced folder does not reach the target of a link, however the name is spelled', async () => {
+  const names = ['a/d', 'a//d', 'a/./d', 'alias/d']
+  for (const target of [out.absolute, `${out.absolute}/victim`, `../${out.relative}/victim`])
+    for (const [first, second] of names.flatMap((first) => names.map((second) => [first, second] as const))) {
+      // The setuid bit and the last link make tar set the folder's mode only after it has created all links.
+      const replaced = { ...folder(first), mode: 0o4777 }
+      const members = [folder('a'), link('alias', 'a'), replaced, folder('e'), link(second, target)]
+      const result = await unpackInto(join(root, 'stale'), rawTar(...members, link('e/z', '/nowhere')))
+      assertUntouched(`${first}, then ${second} to ${target}: ${result}`)
+      rmSync(join(root, 'stale'), { recursive: true })
+    }
+})
+
+test('links that point outside keep their targets, owners and times, and so do their folders', async () => {
+  const [from, to] = [mkdtempSync(join(root, 'from-')), mkdtempSync(join(root, 'to-'))]
+  const script = `cd ${from} && mkdir -p a/b && n=0 && for target in / .. ../.. /... /%. /%%.. a/../%/ ./..a "$(printf '/\\377')"; do
+      n=$((n + 1)) && ln -s "$target" $n && ln -s "$target" "a/b/$(printf '\\376')$n"; done &&
+    chown -hR 12:34 a && find . -exec touch -h -d 1960-01-01 {} + && tar -cf - .`
+  await unpackLayer({ archive: Readable.from([execFileSync('sh', ['-c', script])]), folder: to, diffId: undefined })
+  const list = (cwd: string): readonly string[] =>
+    execFileSync('find', ['-printf', '%p %y %l %U %G %T@\n'], { cwd, encoding: 'latin1' }).split('\n').sort()
+  assert.deepEqual(list(to), list(from))
 })
 
 for (const format of ['--format=gnu', '--format=pax --sparse-version=0.1', '--format=pax --sparse-version=1.0']) {

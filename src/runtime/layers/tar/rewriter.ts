@@ -6,7 +6,6 @@
  */
 import { invalidArgument } from '../../../base/errors.ts'
 import { KEPT_ATTRIBUTE, toText } from '../../tree/index.ts'
-import { OutwardLinks } from './outward-links.ts'
 import { badArchive, decimal, LONGEST_MAP, TarParser, type SparseDetails, type TarHeader } from './parser.ts'
 import { TAR_END, tarHeader, tarPadding, type TarMember } from './writer.ts'
 
@@ -15,15 +14,19 @@ const OTHER_TYPES: Readonly<Record<string, TarMember['type']>> = { 3: 'character
 
 export class TarRewriter {
   readonly #parser = new TarParser(undefined, 'latin1')
-  readonly #links = new OutwardLinks()
+  readonly #confine: (target: string) => string
   readonly #onEntry: ((header: TarHeader) => void) | undefined
   /** The entry whose content is being read. */
   #member: TarMember | undefined
   /** Present until the map of a sparse file is known. */
   #sparse: SparseStart | undefined
 
-  /** @param onEntry called for each entry, with names as byte strings */
-  constructor(onEntry?: (header: TarHeader) => void) {
+  /**
+   * @param confine returns the target that a symbolic link gets in the new archive
+   * @param onEntry called for each entry, with names as byte strings
+   */
+  constructor(confine: (target: string) => string, onEntry?: (header: TarHeader) => void) {
+    this.#confine = confine
     this.#onEntry = onEntry
   }
 
@@ -39,12 +42,11 @@ export class TarRewriter {
     })
   }
 
-  /** Yields the last parts of the new archive. @throws invalid-argument `bad-archive` */
-  *finish(): Generator<Buffer> {
+  /** Returns the end of the new archive. @throws invalid-argument `bad-archive` */
+  finish(): Buffer {
     if (!this.#parser.complete && this.#parser.missingPadding === 0)
       throw invalidArgument('bad-archive', 'unexpected EOF: the archive ends within a file')
-    yield* this.#links.headers()
-    yield TAR_END
+    return TAR_END
   }
 
   #begin(header: TarHeader): Buffer[] {
@@ -60,13 +62,13 @@ export class TarRewriter {
       mode: header.mode & 0o7777,
       mtimeSeconds: mtime,
       owner: { uid, gid },
-      linkPath: type === 'symlink' || type === 'hardlink' ? header.linkPath : '',
+      linkPath: type === 'symlink' ? this.#confine(header.linkPath) : type === 'hardlink' ? header.linkPath : '',
       device,
       // tar would read a name only up to a zero byte.
       attributes: [...attributes].filter(([name]) => KEPT_ATTRIBUTE.test(name) && !name.includes('\0')),
     }
     this.#sparse = type === 'file' && sparse !== undefined ? new SparseStart(this.#member, sparse) : undefined
-    return this.#links.hold(this.#member) || this.#sparse !== undefined ? [] : [tarHeader(this.#member)]
+    return this.#sparse === undefined ? [tarHeader(this.#member)] : []
   }
 
   #content(chunk: Buffer): Buffer[] {
