@@ -107,9 +107,9 @@ export class Liveness {
    * @param isAfterOutage the node may have looked for a manager for long, and now pauses between its attempts
    */
   restartDetection(nodeId: string, isAfterOutage = false): void {
-    const { unknown = false } = this.#nodes.get(nodeId) ?? {}
+    const { unknown = false, excused = false } = this.#nodes.get(nodeId) ?? {}
     this.#nodes.delete(nodeId)
-    this.#nodes.set(nodeId, { heardMs: this.#nowMs, doubtful: true, unknown, excused: isAfterOutage })
+    this.#nodes.set(nodeId, { heardMs: this.#nowMs, doubtful: true, unknown, excused: excused || isAfterOutage })
   }
 
   /** The time without the leader's pauses, on the clock of `advance`. */

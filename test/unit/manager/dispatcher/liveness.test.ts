@@ -103,6 +103,13 @@ test('after an outage of the managers, even a single silent node has fifteen sec
   assert.deepEqual([seen.unknown, seen.down, seen.downAtMs], [['a'], ['a'], [15_000]])
 })
 
+test('a node keeps its fifteen seconds when the loss of its manager is noticed a second time', () => {
+  const { liveness, nodes } = alive(5)
+  liveness.restartDetection('n0', true)
+  liveness.restartDetection('n0')
+  assert.deepEqual(run(liveness, 0, 16_000, nodes.slice(1)).downAtMs, [15_000])
+})
+
 test('two silent nodes of two are both down after the ordinary time', () => {
   const { liveness } = alive(2)
   assert.deepEqual(run(liveness, 0, 3_100, []).down.sort(), ['n0', 'n1'])
