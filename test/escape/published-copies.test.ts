@@ -1,7 +1,7 @@
 /** Tries published attacks on `docker cp` and on mount points. The test names contain the advisories. */
 import assert from 'node:assert/strict'
-import { execFileSync } from 'node:child_process'
-import { mkdirSync, readdirSync, readFileSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
+import { execFileSync, spawnSync } from 'node:child_process'
+import { mkdirSync, mkdtempSync, readdirSync, readFileSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
 import { after, before, test } from 'node:test'
 import { rawTar, type RawMember } from '../kit/raw-tar.ts'
 import { AttackedHost, HOST_PROGRAMS, RUNTIME } from './attacked-host.ts'
@@ -111,6 +111,28 @@ test('CVE-2026-17106: essaim cp does not write through a link that it has copied
   assert.equal(readFileSync(host.path('copy/part/secret'), 'utf8'), 'x\n')
   await remove(id)
 })
+
+for (const [which, first, second] of [
+  ['in place of the whole folder', `ln -s ${victim} /d`, 'mkdir /d; echo x > /d/secret'],
+  [
+    'whose name differs only in characters that tar drops',
+    `mkdir /d; ln -s ${victim} /d/part`,
+    `mkdir -p /d/part\u{E0001}; echo x > /d/part\u{E0001}/secret${'\u{E0001}'.repeat(26)}`,
+  ],
+] as const)
+  test(`essaim cp does not write through a link of an earlier copy ${which}`, async () => {
+    const id = await host.launch(`${first}; echo ready; exec sleep 1000`)
+    await host.printed(id, 'ready')
+    const target = mkdtempSync(host.path('twice-'))
+    const args = ['--host', `unix://${host.daemon.socket}`, 'cp', `${id}:/d`, target]
+    const copy = () => spawnSync(ESSAIM, args, { encoding: 'utf8', env: { ...process.env, LC_ALL: 'C' } })
+    assert.equal(copy().status, 0)
+    await host.exec(id, ['sh', '-c', `rm -r /d; ${second}`])
+    const { status, stderr } = copy()
+    assertHostUntouched()
+    assert.ok(status === 0 || stderr.includes('cannot overwrite the link'), stderr)
+    await remove(id)
+  })
 
 test('CVE-2024-45310: a folder of a shared volume is exchanged with a link while a mount point is made in it', async () => {
   const attacker = await swapping(`mkdir /v/part; ln -s ${victim} /v/link`, '/v/part', '/v/link', 'shared:/v')

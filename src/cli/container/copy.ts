@@ -170,6 +170,9 @@ async function unpackFolder(
   checkParent(target)
   // Copy a folder into an existing target folder, unless the source ends in `/.`, which means only its contents.
   const into = kind === 'folder' && !endsInDot(source) ? join(target, basename(stat.name)) : target
+  // An earlier copy may have put a link there, which would let the container choose where its files go.
+  if (into !== target && lstatSync(into, { throwIfNoEntry: false })?.isSymbolicLink())
+    throw failedPrecondition('cp', `cannot overwrite the link ${into} with a directory`)
   const made = localKind(into) === 'nothing'
   mkdirSync(into, { recursive: true })
   await tar(['-x', '-p', owner, '--strip-components=1', '-C', into, '-f', '-'], { input: archive })
