@@ -39,7 +39,7 @@ export const PROGRAMS: readonly Check[] = [
   program('prlimit', 'limiting the memory of tar', 'util-linux'),
   program('haproxy', 'the HTTP ingress', 'haproxy', limited, '-v'),
   program('rsync', 'moving volumes to other nodes', 'rsync', limited),
-  program('bwrap', 'confining the programs that copy volumes', 'bubblewrap', limited),
+  program('bwrap', 'confining the programs that unpack layers and copy volumes', 'bubblewrap'),
   program('restic', 'backups', 'restic', limited, 'version'),
   program('rclone', 'backups to S3, SFTP and folders', 'rclone', limited, 'version'),
   program('xz', 'layers compressed with xz', 'xz-utils', limited),

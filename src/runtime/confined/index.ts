@@ -1,5 +1,5 @@
 /**
- * Runs a program of the host, such as rsync, restic or btrfs, on files or data that are hostile.
+ * Runs a program of the host, such as tar, rsync, restic or btrfs, on files or data that are hostile.
  *
  * Promises: the program sees the host's programs and libraries, read-only, and the folders that the caller names. It
  * sees no other file, process or network. Device files in those folders cannot be opened. It ends when essaimd ends.
@@ -69,10 +69,15 @@ export function runConfined(request: ConfinedRequest): ConfinedProgram {
 }
 
 /**
+ * Returns the options of `bwrap`. A caller that starts it itself spawns it `detached`, and ends it with `killGroup`.
+ *
  * bubblewrap mounts everything with `nodev` and `nosuid`, and sets `no_new_privs`. There is no /dev and no /proc: through
  * both, a link in a volume could make the program change the mode of a file of the host.
  */
-function sandboxArguments({ mounts, capabilities }: ConfinedRequest): readonly string[] {
+export function sandboxArguments({
+  mounts,
+  capabilities,
+}: Pick<ConfinedRequest, 'mounts' | 'capabilities'>): readonly string[] {
   const system = SYSTEM_FOLDERS.filter((path) => existsSync(path)).flatMap((path) =>
     lstatSync(path).isSymbolicLink() ? ['--symlink', readlinkSync(path), path] : ['--ro-bind', path, path],
   )

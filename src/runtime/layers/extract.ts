@@ -1,22 +1,21 @@
 /**
  * Unpacks an archive with GNU tar into a private folder. tar never sees the archive itself, only a rewritten one
  * (tar/rewriter.ts). It is stopped as soon as the disk is full.
+ *
+ * tar runs in a sandbox in which only this folder is writable, because its own protection is not enough. It creates links
+ * that point outside last, and recognises files by their inode numbers, which ext4 reuses. So an archive could make it set
+ * the mode of a replaced folder through a link, on any file of the host.
  */
 import { spawn, type ChildProcessByStdio } from 'node:child_process'
 import { closeSync } from 'node:fs'
 import { Socket } from 'node:net'
 import type { Readable, Writable } from 'node:stream'
-import {
-  failedPrecondition,
-  invalidArgument,
-  messageOf,
-  resourceExhausted,
-  systemErrorCode,
-} from '../../base/errors.ts'
+import { failedPrecondition, invalidArgument, messageOf, resourceExhausted } from '../../base/errors.ts'
+import { killGroup } from '../../base/process-group.ts'
 import { drained } from '../../base/streams.ts'
+import { sandboxArguments, WRITE_FILES } from '../confined/index.ts'
 import { decompress } from './compression.ts'
 import { openSocketPair } from './linux/syscalls.ts'
-import { OutwardLinks } from './outward-links.ts'
 import type { TarHeader } from './tar/parser.ts'
 import { TarRewriter } from './tar/rewriter.ts'
 
@@ -56,33 +55,27 @@ const QUEUED_BYTES = 2 << 20
 const MAX_MEMORY_BYTES = 256 << 20
 /** prlimit's exit codes for a program that it cannot run. */
 const NOT_STARTED = [126, 127]
-/** tar prints this warning and continues. It never explains a failure. */
-const HARMLESS_WARNING = /: Removing leading `/
+/** The folder's path in the sandbox. */
+const TARGET = '/essaim-target'
+const TAR_OPTIONS = [
+  ...['--extract', '--file=-', `--directory=${TARGET}`, '--numeric-owner', '--preserve-permissions'],
+  // Creates all links at once, so that the last entry of a name counts, as in Docker.
+  '--absolute-names',
+]
 /** Only this many characters of tar's messages are kept. */
 const MAX_ERROR_LENGTH = 2_000
 
 /**
- * Extracts an archive. Nothing is written outside the folder: GNU tar refuses `..` in names, and links that
- * point outside the folder are created only after it has ended. When this function returns or throws, tar has ended.
+ * Extracts an archive. Nothing outside the folder is changed. When this function returns or throws, tar has ended.
  *
- * @throws invalid-argument `bad-archive`; resource-exhausted `no-space`; the signal's reason; errors of `tap` and
- * `onEntry`
+ * @throws invalid-argument `bad-archive`; resource-exhausted `no-space`; failed-precondition `tar-missing`; the signal's
+ * reason; errors of `tap` and `onEntry`
  */
 export async function extract(request: ExtractRequest): Promise<void> {
-  const links = new OutwardLinks()
-  await runTar(request, new TarRewriter((target) => links.confine(target), request.onEntry))
-  try {
-    await links.restore(request.folder, request.signal)
-  } catch (error) {
-    if (!['ENOSPC', 'EDQUOT'].includes(systemErrorCode(error) ?? '')) throw error
-    throw resourceExhausted('no-space', `${request.errorPrefix}no space left on device`, { cause: error })
-  }
-}
-
-async function runTar(request: ExtractRequest, rewriter: TarRewriter): Promise<void> {
   const { stream } = await decompress(request.archive)
   const { tar, input } = startTar(request)
   const outcome = tarOutcome(tar, request.errorPrefix)
+  const rewriter = new TarRewriter(request.onEntry)
   try {
     for await (const chunk of stream as AsyncIterable<Buffer>) {
       request.signal?.throwIfAborted()
@@ -98,7 +91,7 @@ async function runTar(request: ExtractRequest, rewriter: TarRewriter): Promise<v
     input.end(rewriter.finish())
     await outcome
   } catch (error) {
-    tar.kill('SIGKILL')
+    kill(tar)
     stream.destroy()
     // A full disk makes tar exit, which breaks the pipe. Report tar's own error instead of the broken pipe.
     await outcome.catch((tarError: unknown) => {
@@ -112,9 +105,12 @@ async function runTar(request: ExtractRequest, rewriter: TarRewriter): Promise<v
 function startTar({ folder, options }: ExtractRequest): { readonly tar: TarProcess; readonly input: Writable } {
   const { reader, writer } = openSocketPair(QUEUED_BYTES)
   const input = new Socket({ fd: writer, readable: false }).on('error', () => undefined)
-  const fixed = ['--extract', '--file=-', `--directory=${folder}`, '--numeric-owner', '--preserve-permissions']
   try {
-    const tar = spawn('prlimit', [`--data=${MAX_MEMORY_BYTES}`, 'tar', ...fixed, ...RECORDS, ...options], {
+    const mounts = [{ source: folder, target: TARGET, writable: true }]
+    const sandbox = ['bwrap', ...sandboxArguments({ mounts, capabilities: WRITE_FILES }), '--']
+    const command = ['tar', ...TAR_OPTIONS, ...RECORDS, ...options]
+    const tar = spawn('prlimit', [`--data=${MAX_MEMORY_BYTES}`, ...sandbox, ...command], {
+      detached: true,
       stdio: [reader, 'ignore', 'pipe'],
       // Ignore the user's TAR_OPTIONS, and make tar print English messages, which are searched for known errors.
       env: { PATH: process.env['PATH'] ?? '/usr/bin:/bin', LC_ALL: 'C' },
@@ -129,12 +125,17 @@ function startTar({ folder, options }: ExtractRequest): { readonly tar: TarProce
   }
 }
 
+/** After the exit, the group's id may belong to other processes. */
+function kill(tar: TarProcess): void {
+  if (tar.exitCode === null && tar.signalCode === null) killGroup(tar)
+}
+
 /** Rejects with tar's error message when tar fails. */
 function tarOutcome(tar: TarProcess, errorPrefix: string): Promise<void> {
   let errorText = ''
   tar.stderr.on('data', (chunk: Buffer) => {
     if (errorText.length < MAX_ERROR_LENGTH) errorText += chunk.toString()
-    if (FULL.test(errorText)) tar.kill('SIGKILL')
+    if (FULL.test(errorText)) kill(tar)
   })
   const outcome = new Promise<void>((resolve, reject) => {
     tar.once('error', (cause) => reject(tarMissing(messageOf(cause))))
@@ -143,9 +144,9 @@ function tarOutcome(tar: TarProcess, errorPrefix: string): Promise<void> {
       if (full !== undefined)
         reject(resourceExhausted('no-space', `${errorPrefix}${withoutName(full)}: no space left on device`))
       else if (code === 0) resolve()
-      else if (NOT_STARTED.includes(code ?? 0)) reject(tarMissing(errorText.trim()))
+      else if (NOT_STARTED.includes(code ?? 0) || errorText.startsWith('bwrap: ')) reject(tarMissing(errorText.trim()))
       else {
-        const problem = errorText.split('\n').find((line) => line !== '' && !HARMLESS_WARNING.test(line)) ?? ''
+        const problem = errorText.split('\n').find((line) => line !== '') ?? ''
         reject(invalidArgument('bad-archive', errorPrefix + (withoutName(problem) || `tar ended with ${String(code)}`)))
       }
     })
@@ -155,7 +156,7 @@ function tarOutcome(tar: TarProcess, errorPrefix: string): Promise<void> {
 }
 
 const tarMissing = (why: string): Error =>
-  failedPrecondition('tar-missing', `cannot run tar: ${why}`, { hint: 'install GNU tar and util-linux' })
+  failedPrecondition('tar-missing', `cannot run tar: ${why}`, { hint: 'install GNU tar, bubblewrap and util-linux' })
 
 const withoutName = (line: string): string =>
   line.replace(/^tar: /, '').replace(/: (No space left on device|Disk quota exceeded)$/, '')

@@ -29,7 +29,6 @@ export {
   RESOLVE_BENEATH,
   RESOLVE_NO_SYMLINKS,
   setAttribute,
-  setTimes,
   startWriteback,
 } from './syscalls.ts'
 export { entriesBelow, openEntry, walk, type TreeEntry } from './walk.ts'

@@ -24,7 +24,7 @@ import { seededRandom } from '../../../src/base/random.ts'
 import { unpackLayer } from '../../../src/runtime/layers/unpack.ts'
 import { createScratchArea, openStore } from './images-fixture.ts'
 import { eventually } from '../../kit/cluster.ts'
-import { mutated, paxRecords, rawTar, type RawMember } from '../../kit/raw-tar.ts'
+import { mutated, paxRecords, rawMember, rawTar, type RawMember } from '../../kit/raw-tar.ts'
 
 const SEED = Number(process.env['ESSAIM_TEST_SEED'] ?? 5)
 /** Each mutation needs a process, so their number is small. */
@@ -33,6 +33,8 @@ const MUTATIONS = Number(process.env['ESSAIM_FUZZ_RUNS'] ?? 60)
 const root = mkdtempSync('/tmp/essaim-hostile-')
 const outside = join(root, 'outside')
 const evil = 'evil'
+/** GNU tar drops these characters from the names in pax headers. They are too many for a ustar header. */
+const TAGS = '\u{E0001}'.repeat(26)
 
 before(() => {
   mkdirSync(outside)
@@ -121,7 +123,7 @@ describe('a layer that tries to write outside its folder', () => {
     ['by a whiteout through a link', [link('l', out.absolute), file('l/.wh.victim')], 'bad-whiteout'],
     ['by an opaque mark through a link', [link('l', out.absolute), file('l/.wh..wh..opq')], 'bad-whiteout'],
     ['by a whiteout of the folder above', [file('.wh...')], 'bad-whiteout'],
-    ['by a whiteout in the folder above', [file('../outside/.wh.victim')], 'bad-whiteout'],
+    ['by a whiteout in the folder above', [file('../outside/.wh.victim')], 'bad-archive'],
   ]
   for (const [name, members, code] of attacks) {
     test(name, async () => {
@@ -160,19 +162,31 @@ test('of several entries with one name, the last one counts, as in Docker', asyn
 test('the mode of a replaced folder does not reach the target of a link, however the name is spelled', async () => {
   const names = ['a/d', 'a//d', 'a/./d', 'alias/d']
   for (const target of [out.absolute, `${out.absolute}/victim`, `../${out.relative}/victim`])
-    for (const [first, second] of names.flatMap((first) => names.map((second) => [first, second] as const))) {
-      // The setuid bit and the last link make tar set the folder's mode only after it has created all links.
-      const replaced = { ...folder(first), mode: 0o4777 }
-      const members = [folder('a'), link('alias', 'a'), replaced, folder('e'), link(second, target)]
-      const result = await unpackInto(join(root, 'stale'), rawTar(...members, link('e/z', '/nowhere')))
-      assertUntouched(`${first}, then ${second} to ${target}: ${result}`)
-      rmSync(join(root, 'stale'), { recursive: true })
-    }
+    for (const [first, second] of names.flatMap((first) => names.map((second) => [first, second] as const)))
+      for (const prefix of ['', TAGS]) {
+        const outward = (name: string, to: string): RawMember => ({ ...link(name, ''), pax: { linkpath: prefix + to } })
+        // The setuid bit and the last link make tar set the folder's mode only after it has created all links.
+        const replaced = { ...folder(first), mode: 0o4777 }
+        const members = [folder('a'), link('alias', 'a'), replaced, folder('e'), outward(second, target)]
+        const result = await unpackInto(join(root, 'stale'), rawTar(...members, outward('e/z', '/nowhere')))
+        assertUntouched(`${first}, then ${second} to ${prefix}${target}: ${result}`)
+        rmSync(join(root, 'stale'), { recursive: true })
+      }
+})
+
+test('tar unpacks long names with exactly the characters that were checked', async () => {
+  const target = join(root, 'tags')
+  const smuggler = { name: 'x', pax: { path: `f/${TAGS}` }, data: rawMember(file('smuggled')) }
+  const long = { ...link('x', ''), pax: { path: `l${TAGS}`, linkpath: `${TAGS}/x`, mtime: '1.5' } }
+  assert.equal(await unpackInto(target, rawTar(smuggler, long)), 'unpacked')
+  assert.deepEqual(readdirSync(target, { recursive: true }).sort(), ['f', `f/${TAGS}`, `l${TAGS}`])
+  assert.equal(readlinkSync(join(target, `l${TAGS}`)), `${TAGS}/x`)
+  assert.equal(lstatSync(join(target, `l${TAGS}`)).mtimeMs, 1_500)
 })
 
 test('links that point outside keep their targets, owners and times, and so do their folders', async () => {
   const [from, to] = [mkdtempSync(join(root, 'from-')), mkdtempSync(join(root, 'to-'))]
-  const script = `cd ${from} && mkdir -p a/b && n=0 && for target in / .. ../.. /... /%. /%%.. a/../%/ ./..a "$(printf '/\\377')"; do
+  const script = `cd ${from} && mkdir -p a/b && n=0 && for target in / .. ../.. /... a/../b/ ./..a "$(printf '/\\377')"; do
       n=$((n + 1)) && ln -s "$target" $n && ln -s "$target" "a/b/$(printf '\\376')$n"; done &&
     chown -hR 12:34 a && find . -exec touch -h -d 1960-01-01 {} + && tar -cf - .`
   await unpackLayer({ archive: Readable.from([execFileSync('sh', ['-c', script])]), folder: to, diffId: undefined })
@@ -184,7 +198,7 @@ test('links that point outside keep their targets, owners and times, and so do t
 for (const format of ['--format=gnu', '--format=pax --sparse-version=0.1', '--format=pax --sparse-version=1.0']) {
   test(`sparse files, long names and odd times are unpacked from an archive of tar ${format}`, async () => {
     const [from, to] = [mkdtempSync(join(root, 'from-')), mkdtempSync(join(root, 'to-'))]
-    const script = `cd ${from} && truncate -s 1M empty holes && echo x >${'n'.repeat(200)} && touch -d 1960-01-01 old &&
+    const script = `cd ${from} && truncate -s 1M empty holes ${'é'.repeat(60)} && echo x >${'n'.repeat(200)} && touch -d 1960-01-01 old &&
       for at in $(seq 40); do echo $at | dd of=holes bs=64K seek=$at conv=notrunc status=none; done &&
       tar --sparse ${format} -cf - .`
     const archive = execFileSync('sh', ['-c', script])

@@ -14,19 +14,14 @@ const OTHER_TYPES: Readonly<Record<string, TarMember['type']>> = { 3: 'character
 
 export class TarRewriter {
   readonly #parser = new TarParser(undefined, 'latin1')
-  readonly #confine: (target: string) => string
   readonly #onEntry: ((header: TarHeader) => void) | undefined
   /** The entry whose content is being read. */
   #member: TarMember | undefined
   /** Present until the map of a sparse file is known. */
   #sparse: SparseStart | undefined
 
-  /**
-   * @param confine returns the target that a symbolic link gets in the new archive
-   * @param onEntry called for each entry, with names as byte strings
-   */
-  constructor(confine: (target: string) => string, onEntry?: (header: TarHeader) => void) {
-    this.#confine = confine
+  /** @param onEntry called for each entry, with names as byte strings */
+  constructor(onEntry?: (header: TarHeader) => void) {
     this.#onEntry = onEntry
   }
 
@@ -56,13 +51,13 @@ export class TarRewriter {
     if (type === undefined)
       throw badArchive(`${JSON.stringify(toText(header.path))} has the unknown type ${JSON.stringify(typeFlag)}`)
     this.#member = {
-      path: header.path || '.',
+      path: innerPath(header.path),
       type,
       size: type === 'file' ? header.size : 0,
       mode: header.mode & 0o7777,
       mtimeSeconds: mtime,
       owner: { uid, gid },
-      linkPath: type === 'symlink' ? this.#confine(header.linkPath) : type === 'hardlink' ? header.linkPath : '',
+      linkPath: type === 'symlink' ? header.linkPath : type === 'hardlink' ? innerPath(header.linkPath) : '',
       device,
       // tar would read a name only up to a zero byte.
       attributes: [...attributes].filter(([name]) => KEPT_ATTRIBUTE.test(name) && !name.includes('\0')),
@@ -84,6 +79,13 @@ export class TarRewriter {
     // A map takes whole blocks, so replacing it does not change the padding.
     return [...rest, tarPadding(this.#member?.size ?? 0)]
   }
+}
+
+/** Returns a path relative to the folder, because tar takes all names as they are. */
+function innerPath(path: string): string {
+  if (path.split('/').includes('..'))
+    throw invalidArgument('bad-archive', `cannot unpack ${JSON.stringify(toText(path))}: it leads out of the folder`)
+  return path.replace(/^\/+/, '') || '.'
 }
 
 /** Reads the map of a sparse file in any format, and writes it in GNU's format 1.0. */

@@ -2,7 +2,10 @@
  * Creates tar headers. As in Docker, an entry has a pax header only when ustar cannot
  * describe it. So does an entry whose name, such as `BZh`, would make the archive look compressed.
  *
- * Source: POSIX.1-2017 "pax".
+ * A long name that is not ASCII gets GNU's long-name record instead. GNU tar converts the names in pax headers to its
+ * locale, and drops some characters. It would then unpack other names than those that were checked.
+ *
+ * Source: POSIX.1-2017 "pax", GNU tar manual "Basic Tar Format".
  */
 import { detectCompression } from '../compression.ts'
 import { ATTRIBUTE_PREFIX } from './parser.ts'
@@ -16,6 +19,8 @@ const TYPE_FLAGS = {
   folder: '5',
   pipe: '6',
   pax: 'x',
+  'long-path': 'L',
+  'long-linkpath': 'K',
 } as const
 
 /** An entry of an archive. All texts are byte strings. */
@@ -48,7 +53,7 @@ export function tarPadding(size: number): Buffer {
   return TAR_END.subarray(0, (BLOCK - (size % BLOCK)) % BLOCK)
 }
 
-/** Returns a member's header, after a pax header if it needs one. */
+/** Returns a member's header, after the extended headers that it needs. */
 export function tarHeader(member: TarMember): Buffer {
   const { type, owner, device = 0 } = member
   const header = new Header()
@@ -71,15 +76,18 @@ export function tarHeader(member: TarMember): Buffer {
   return header.finish(TYPE_FLAGS[type])
 }
 
-/** A ustar block, and pax records for the values that do not fit into it. */
+/** A ustar block, and extended headers for the values that do not fit into it. */
 class Header {
   readonly #block = Buffer.allocUnsafe(BLOCK).fill(0)
   #records = ''
+  readonly #longNames: Buffer[] = []
 
-  text(key: string, start: number, value: string): void {
+  text(key: 'path' | 'linkpath', start: number, value: string): void {
     this.#block.write(value, start, NAME_BYTES, 'latin1')
     const looksCompressed = start === 0 && detectCompression(this.#block) !== 'none'
-    if (value.length > NAME_BYTES || looksCompressed) this.record(key, value)
+    if (value.length <= NAME_BYTES && !looksCompressed) return
+    if (/[\x80-\xff]/.test(value)) this.#longNames.push(extension('././@LongLink', `long-${key}`, `${value}\0`))
+    else this.record(key, value)
   }
 
   number(key: string, start: number, length: number, value: number): void {
@@ -110,9 +118,15 @@ class Header {
     for (let at = 0; at < BLOCK; at += 1) sum += block[at] ?? 0
     this.octal(148, 7, sum)
     block[154] = 0
-    const size = this.#records.length
-    if (size === 0) return block
-    const pax = tarHeader({ path: 'PaxHeaders/entry', type: 'pax', size, mode: 0o644, mtimeSeconds: 0 })
-    return Buffer.concat([pax, Buffer.from(this.#records, 'latin1'), tarPadding(size), block])
+    const pax = this.#records === '' ? [] : [extension('PaxHeaders/entry', 'pax', this.#records)]
+    const parts = [...pax, ...this.#longNames, block]
+    return parts.length === 1 ? block : Buffer.concat(parts)
   }
+}
+
+/** Returns an entry whose content describes the next member. */
+function extension(path: string, type: TarMember['type'], content: string): Buffer {
+  const size = content.length
+  const header = tarHeader({ path, type, size, mode: 0o644, mtimeSeconds: 0 })
+  return Buffer.concat([header, Buffer.from(content, 'latin1'), tarPadding(size)])
 }
