@@ -9,6 +9,7 @@
 import { spawn, type ChildProcessByStdio } from 'node:child_process'
 import { closeSync } from 'node:fs'
 import { Socket } from 'node:net'
+import { createInterface } from 'node:readline'
 import type { Readable, Writable } from 'node:stream'
 import { failedPrecondition, invalidArgument, messageOf, resourceExhausted } from '../../base/errors.ts'
 import { killGroup } from '../../base/process-group.ts'
@@ -133,14 +134,16 @@ function kill(tar: TarProcess): void {
 /** Rejects with tar's error message when tar fails. */
 function tarOutcome(tar: TarProcess, errorPrefix: string): Promise<void> {
   let errorText = ''
-  tar.stderr.on('data', (chunk: Buffer) => {
-    if (errorText.length < MAX_ERROR_LENGTH) errorText += chunk.toString()
-    if (FULL.test(errorText)) kill(tar)
+  let full: string | undefined
+  createInterface({ input: tar.stderr }).on('line', (line) => {
+    if (errorText.length < MAX_ERROR_LENGTH) errorText += `${line}\n`
+    if (full !== undefined || !FULL.test(line)) return
+    full = line
+    kill(tar)
   })
   const outcome = new Promise<void>((resolve, reject) => {
     tar.once('error', (cause) => reject(tarMissing(messageOf(cause))))
     tar.once('close', (code) => {
-      const full = errorText.split('\n').find((line) => FULL.test(line))
       if (full !== undefined)
         reject(resourceExhausted('no-space', `${errorPrefix}${withoutName(full)}: no space left on device`))
       else if (code === 0) resolve()

@@ -248,6 +248,8 @@ test('a layer larger than the disk fails as soon as the disk is full', async () 
   execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=4m', 'small', small])
   let given = 0
   async function* bomb(): AsyncGenerator<Buffer> {
+    // Many other errors of tar must not hide the one about the disk.
+    for (let at = 0; at < 100; at += 1) yield rawMember(hard(`h${at}`, 'missing'))
     // The header claims 8 GiB, and the content never ends.
     yield rawTar({ name: 'bomb', size: '77777777777\0' }).subarray(0, 512)
     const chunk = Buffer.alloc(1 << 20)
