@@ -1,161 +1,24 @@
 // Checks the direction of imports, the purity of decision code, and safe access to files of containers.
-import { globSync, readdirSync } from 'node:fs'
-import { join } from 'node:path'
+import { globSync } from 'node:fs'
 import tseslint from 'typescript-eslint'
-
-/** What each folder may import, in addition to itself, proto/ and base. */
-const ALLOWED = {
-  base: [],
-  peer: ['api-types'],
-  history: ['peer', 'api-types', 'engine/contract.ts', 'runtime/log'],
-  'api-types': [],
-  'service-spec': ['api-types', 'syntax'],
-  access: ['api-types', 'ingress/routes', 'service-spec', 'syntax'],
-  problems: ['api-types', 'overlay/ipam', 'service-spec/databases.ts'],
-  alerts: ['api-types', 'peer', 'problems'],
-  manager: [
-    'access',
-    'api-types',
-    'compose/spec-changes.ts',
-    'problems',
-    'peer',
-    'overlay/ipam',
-    'ingress/routes',
-    'replication/protocol',
-    'service-spec',
-    'syntax',
-  ],
-  overlay: [],
-  ingress: ['api-types', 'engine/contract.ts'],
-  runtime: ['api-types'],
-  engine: ['runtime', 'overlay', 'api-types', 'service-spec/databases.ts'],
-  worker: ['peer', 'engine', 'api-types', 'ingress/contract.ts', 'overlay/contract.ts', 'runtime', 'service-spec'],
-  build: ['engine', 'api-types', 'runtime'],
-  plugins: ['engine', 'api-types', 'overlay/contract.ts', 'overlay/ipam', 'runtime'],
-  api: [
-    'access',
-    'problems',
-    'backup/contract.ts',
-    'history',
-    'peer',
-    'plugins',
-    'build',
-    'file-trees',
-    'engine',
-    'api-types',
-    'ingress',
-    'overlay/contract.ts',
-    'overlay/ipam',
-    'overlay/plan',
-    'runtime',
-    'service-spec',
-  ],
-  backup: ['api-types', 'engine', 'peer', 'runtime', 'service-spec', 'worker'],
-  replication: ['overlay/contract.ts', 'peer', 'runtime', 'worker/volumes'],
-  syntax: [],
-  compose: ['api-types', 'syntax'],
-  dashboard: ['api-types', 'api/status.ts', 'api/web-socket.ts'],
-  'file-trees': ['api-types'],
-  git: ['api-types', 'build', 'compose', 'file-trees', 'ingress/routes', 'peer', 'runtime', 'syntax'],
-  'release-images': ['access', 'api-types', 'build', 'file-trees', 'peer', 'runtime'],
-  machines: ['api-types', 'peer'],
-  cli: ['machines/scripts.ts', 'api-types', 'compose', 'dashboard', 'file-trees', 'preflight', 'syntax'],
-  preflight: [],
-}
-const FOLDERS = Object.keys(ALLOWED)
-
-/** The same within the manager. Loops never import each other: they communicate through the store. */
-const MANAGER_ALLOWED = {
-  raft: [],
-  store: [],
-  placement: ['store', 'constraint'],
-  volumes: ['store', 'placement', 'rpc'],
-  orchestrator: ['store', 'constraint', 'placement', 'volumes'],
-  scheduler: ['store', 'constraint', 'placement', 'volumes'],
-  automation: ['store', 'rpc'],
-  allocator: ['store'],
-  acme: ['store'],
-  history: ['store', 'rpc'],
-  dispatcher: ['store', 'rpc', 'acme'],
-  logs: ['store', 'dispatcher', 'rpc'],
-  ca: ['store', 'rpc'],
-  rpc: [],
-  constraint: [],
-  backup: ['store', 'automation', 'placement', 'raft', 'volumes'],
-  builds: ['store', 'orchestrator', 'placement', 'rpc'],
-  git: ['store', 'control', 'releases', 'rpc'],
-  forecast: ['store', 'orchestrator', 'placement', 'scheduler', 'volumes'],
-  maintenance: ['store', 'forecast', 'orchestrator', 'raft'],
-  releases: [
-    'store',
-    'acme',
-    'automation',
-    'backup',
-    'builds',
-    'control',
-    'history',
-    'orchestrator',
-    'placement',
-    'rpc',
-    'volumes',
-  ],
-  membership: ['store', 'ca', 'dispatcher', 'raft', 'rpc', 'volumes'],
-  replication: ['store', 'control', 'placement', 'raft', 'rpc', 'volumes'],
-  control: [
-    'store',
-    'acme',
-    'allocator',
-    'automation',
-    'backup',
-    'builds',
-    'ca',
-    'constraint',
-    'forecast',
-    'history',
-    'orchestrator',
-    'placement',
-    'raft',
-    'rpc',
-    'scheduler',
-    'volumes',
-  ],
-}
-
-/** The layers of src/overlay, with the layers that each may import. */
-const OVERLAY_ALLOWED = {
-  ipam: [],
-  model: ['ipam'],
-  rules: ['ipam', 'model'],
-  plan: ['ipam', 'model', 'rules'],
-  linux: ['ipam', 'model'],
-}
-
-// Without a row, a folder could import anything. Only the daemon may.
-for (const [parent, rows] of [
-  ['src', [...FOLDERS, 'daemon']],
-  ['src/manager', Object.keys(MANAGER_ALLOWED)],
-]) {
-  for (const entry of readdirSync(join(import.meta.dirname, parent), { withFileTypes: true }))
-    if (entry.isDirectory() && !rows.includes(entry.name))
-      throw new Error(`${parent}/${entry.name} needs a row in eslint.config.js that says what it may import`)
-}
+import { importDirection } from './scripts/import-rules.js'
 
 /** Code without clock, randomness or I/O. */
 const PURE = [
-  'src/{access,compose,syntax}/*.ts',
-  'src/syntax/template/*.ts',
-  'src/alerts/{ledger,messages,targets}.ts',
-  'src/problems/*.ts',
-  'src/ingress/routes/**/*.ts',
+  'src/shared/{access,compose,ipam,syntax}/*.ts',
+  'src/shared/syntax/template/*.ts',
+  'src/monitoring/alerts/{ledger,messages,targets}.ts',
+  'src/shared/problems/*.ts',
+  'src/shared/http-routes/**/*.ts',
   'src/manager/{constraint,placement}/*.ts',
   'src/manager/history/!(recorder).ts',
-  'src/manager/maintenance/!(index).ts',
+  'src/manager/machines/!(index).ts',
   'src/manager/raft/core/**/*.ts',
   'src/manager/scheduler/!(loop).ts',
-  'src/replication/protocol/*.ts',
-  'src/service-spec/*.ts',
+  'src/shared/replication/*.ts',
+  'src/shared/service-spec/*.ts',
   'src/worker/tasks/transitions.ts',
-  'src/overlay/{ipam,model,plan,rules}/**/*.ts',
+  'src/overlay/{model,plan,rules}/**/*.ts',
   'src/runtime/{spec,dockerfile}/**/*.ts',
 ]
 
@@ -165,7 +28,7 @@ for (const pattern of PURE)
 
 /** This code handles files that containers, images or builds write. A symbolic link among them can point to the host. */
 const HOSTILE_TREES = {
-  files: ['src/{engine,build,runtime}/**/*.ts'],
+  files: ['src/{engine,runtime}/**/*.ts'],
   // These implement the safe access, or extract into folders that no other process can write.
   ignores: ['src/runtime/{layers,tree}/**', 'src/engine/files/running-root.ts'],
   rules: {
@@ -194,10 +57,10 @@ const HOSTILE_TREES = {
   },
 }
 
-/** This uses the rule of typescript-eslint, because the folders' rows below would replace that of ESLint. */
+/** This uses the rule of typescript-eslint, because `IMPORTS` would replace that of ESLint. */
 const ONE_RUNNER = {
   files: ['src/**/*.ts'],
-  ignores: ['src/base/program.ts'],
+  ignores: ['src/shared/base/program.ts'],
   rules: {
     '@typescript-eslint/no-restricted-imports': [
       'error',
@@ -205,7 +68,7 @@ const ONE_RUNNER = {
         name,
         allowImportNames: ['spawn', 'fork'],
         allowTypeImports: true,
-        message: 'Use runProgram (src/base/program.ts). Only daemons and streams use spawn.',
+        message: 'Use runProgram (src/shared/base/program.ts). Only daemons and streams use spawn.',
       })),
     ],
   },
@@ -220,8 +83,9 @@ const PAGE = {
       {
         patterns: [
           {
-            regex: '\\.\\./(proto/|src/(?!(api-types|base|compose|syntax)/))',
-            message: 'The page may import src/api-types, src/base, src/compose and src/syntax.',
+            regex: '\\.\\./(proto/|src/(?!shared/(api-types|base|compose|syntax)/))',
+            message:
+              'The page may import src/shared/api-types, src/shared/base, src/shared/compose and src/shared/syntax.',
           },
         ],
       },
@@ -236,84 +100,22 @@ const PAGE = {
   },
 }
 
-/** @param src the way from the importing file to src/ */
-function restrictImports(folder, src = '**/../') {
-  const allowed = ALLOWED[folder]
-  const group = FOLDERS.filter((other) => other !== folder && other !== 'base')
-    .flatMap((other) => {
-      if (allowed.includes(other)) return []
-      const inside = allowed
-        .filter((each) => each.startsWith(`${other}/`))
-        // As in .gitignore, a folder must be allowed before its files can be.
-        .flatMap((each) => (each.endsWith('.ts') ? [`!**/${each}`] : [`!**/${each}`, `!**/${each}/**`]))
-      return [`${src}${other}/**`, ...inside]
-    })
-    .concat(['**/../daemon/**'])
-  return {
-    files: [`src/${folder}/**/*.ts`],
-    rules: {
-      'no-restricted-imports': [
-        'error',
-        {
-          patterns: [
-            { group: ['koffi'], message: 'Declare functions of the C library in src/base/libc.ts.' },
-            {
-              group,
-              message: `src/${folder} may import src/base, proto/ and: ${allowed.join(', ') || 'nothing else'}. Compose in src/daemon.`,
-            },
-          ],
-        },
-      ],
-    },
-  }
-}
-
-function restrictOverlay(layer) {
-  const allowed = OVERLAY_ALLOWED[layer]
-  const group = Object.keys(OVERLAY_ALLOWED)
-    .filter((other) => other !== layer && !allowed.includes(other))
-    .map((other) => `**/../${other}/**`)
-  const message = `src/overlay/${layer} may import these layers: ${allowed.join(', ') || 'none'}. Shared types go in model/.`
-  // A later rule replaces an earlier one, so the patterns of the whole folder are repeated.
-  const [level, { patterns }] = restrictImports('overlay').rules['no-restricted-imports']
-  return {
-    files: [`src/overlay/${layer}/**/*.ts`],
-    rules: { 'no-restricted-imports': [level, { patterns: [...patterns, { group, message }] }] },
-  }
-}
-
-/** `backup`, `history` and `replication` are folders of src/ and of the manager, so the number of `../` counts. */
-function restrictManager(folder, depth) {
-  const manager = '../'.repeat(depth + 1)
-  const allowed = MANAGER_ALLOWED[folder]
-  const group = Object.keys(MANAGER_ALLOWED)
-    .filter((other) => other !== folder && !allowed.includes(other))
-    .map((other) => `${manager}${other}/**`)
-  // A later rule replaces an earlier one, so the patterns of the whole folder are repeated.
-  const [, { patterns }] = restrictImports('manager', `${manager}../`).rules['no-restricted-imports']
-  return {
-    files: [`src/manager/${folder}/${'*/'.repeat(depth)}*.ts`],
-    rules: {
-      'no-restricted-imports': [
-        'error',
-        {
-          patterns: [
-            ...patterns,
-            {
-              group,
-              message: `src/manager/${folder} may import within the manager: ${allowed.join(', ') || 'nothing else'}. Loops communicate through the store.`,
-            },
-          ],
-        },
-      ],
-    },
-  }
+const IMPORTS = {
+  files: ['src/**/*.ts'],
+  rules: {
+    'essaim/import-direction': 'error',
+    'no-restricted-imports': [
+      'error',
+      { name: 'koffi', message: 'Declare functions of the C library in src/shared/base/libc.ts.' },
+    ],
+  },
 }
 
 export default tseslint.config(
   { ignores: ['proto/gen/**', 'dist/**', 'node_modules/**'] },
   {
     files: ['**/*.{ts,tsx}'],
+    plugins: { essaim: { rules: { 'import-direction': importDirection } } },
     extends: [tseslint.configs.strictTypeChecked],
     languageOptions: { parserOptions: { projectService: true, tsconfigRootDir: import.meta.dirname } },
     linterOptions: { reportUnusedDisableDirectives: 'error' },
@@ -336,10 +138,8 @@ export default tseslint.config(
       'no-console': 'error',
     },
   },
-  ...FOLDERS.map((folder) => restrictImports(folder)),
-  { files: ['src/base/libc.ts'], rules: { 'no-restricted-imports': 'off' } },
-  ...Object.keys(MANAGER_ALLOWED).flatMap((folder) => [0, 1, 2].map((depth) => restrictManager(folder, depth))),
-  ...Object.keys(OVERLAY_ALLOWED).map(restrictOverlay),
+  IMPORTS,
+  { files: ['src/shared/base/libc.ts'], rules: { 'no-restricted-imports': 'off' } },
   ONE_RUNNER,
   HOSTILE_TREES,
   PAGE,

@@ -1,4 +1,4 @@
-/** Bundles dashboard/ for browsers. `src/dashboard/files.ts` serves the result. */
+/** Bundles dashboard/ for browsers. `src/api/dashboard/files.ts` serves the result. */
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { gzipSync } from 'node:zlib'

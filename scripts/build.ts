@@ -20,11 +20,11 @@ const ENTRIES: Readonly<Record<string, string>> = {
   manager: 'src/daemon/manager/process.ts',
   'raft-thread': 'src/manager/raft/thread.ts',
   'overlay-thread': 'src/overlay/thread.ts',
-  'metrics-thread': 'src/history/metrics/thread.ts',
+  'metrics-thread': 'src/monitoring/history/metrics/thread.ts',
   'heartbeat-thread': 'src/worker/agent/heartbeat-thread.ts',
-  'history-thread': 'src/history/thread.ts',
-  'log-job': 'src/history/logs/process.ts',
-  'git-job': 'src/git/project/process.ts',
+  'history-thread': 'src/monitoring/history/thread.ts',
+  'log-job': 'src/monitoring/history/logs/process.ts',
+  'git-job': 'src/stacks/git/project/process.ts',
   'file-job': 'src/runtime/file-jobs/process.ts',
 }
 

@@ -4,7 +4,7 @@
  * Paths have no version: `api.get('/services')`. Pass every name that is part of a path through `encodeURIComponent`.
  * A browser opens only six connections to `essaim dashboard`, for all tabs together, so end streams in a hidden tab.
  */
-import { ALLOW_STALE_HEADER } from '../../src/api-types/dashboard.ts'
+import { ALLOW_STALE_HEADER } from '../../src/shared/api-types/dashboard.ts'
 import { endSession, readToken } from './login/session.ts'
 
 const PREFIX = '/v1.55'

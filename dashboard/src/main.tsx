@@ -1,7 +1,7 @@
 /** Logs in with the code of a link, and then shows the dashboard. */
 import { render } from 'preact'
-import { LOGIN_FRAGMENT } from '../../src/api-types/dashboard.ts'
-import { messageOf } from '../../src/base/errors.ts'
+import { LOGIN_FRAGMENT } from '../../src/shared/api-types/dashboard.ts'
+import { messageOf } from '../../src/shared/base/errors.ts'
 import { api } from './api.ts'
 import { App } from './app/app.tsx'
 import { LoggedOut } from './login/logged-out.tsx'

@@ -13,7 +13,7 @@ import { existsSync, mkdirSync, readdirSync, readFileSync, rmdirSync, writeFileS
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { promisify } from 'node:util'
-import { deadlineExceeded, internalError } from '../../src/base/errors.ts'
+import { deadlineExceeded, internalError } from '../../src/shared/base/errors.ts'
 
 const run = promisify(execFile)
 

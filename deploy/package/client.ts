@@ -10,7 +10,7 @@ import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
 import { create } from 'tar'
-import { checkRepository } from '../../src/api-types/maintenance.ts'
+import { checkRepository } from '../../src/shared/api-types/maintenance.ts'
 
 const ROOT = join(import.meta.dirname, '../..')
 const OLDEST_NODE = 24

@@ -199,7 +199,7 @@ export interface TestedService {
   readonly reader:
     | DumpReader
     | undefined;
-  /** See src/service-spec/databases.ts. "" for other programs. */
+  /** See src/shared/service-spec/databases.ts. "" for other programs. */
   readonly database: string;
   readonly dataFolders: readonly string[];
   /** The names of the tested volumes, by the targets of their mounts. */

@@ -12,7 +12,7 @@ export const protobufPackage = "moby.filesync.v1";
 export interface Packet {
   readonly type: Packet_Type;
   /**
-   * A `Stat` of fsutil. src/build/buildkit/file-sync.ts decodes it, because its times in nanoseconds need more than 53
+   * A `Stat` of fsutil. src/engine/build/buildkit/file-sync.ts decodes it, because its times in nanoseconds need more than 53
    * bits.
    */
   readonly stat: Buffer;

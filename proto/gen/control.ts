@@ -227,7 +227,7 @@ export interface UpdateServiceRequest {
 
 /** Without the specs, so that viewers may see it. */
 export interface VersionSummaries {
-  /** `ServiceVersion[]` of src/api-types/history.ts. */
+  /** `ServiceVersion[]` of src/shared/api-types/history.ts. */
   readonly json: string;
 }
 
@@ -239,7 +239,7 @@ export interface HistoryEvents_Item {
   readonly atMs: number;
   /** How often it happened at once. */
   readonly count: number;
-  /** `HistoryEvent` of src/api-types/history.ts. */
+  /** `HistoryEvent` of src/shared/api-types/history.ts. */
   readonly json: string;
 }
 
@@ -6074,7 +6074,7 @@ export const RegistryLogin = {
   },
 };
 
-/** The headings are the features of `CONTROL_CALLS` in src/peer/authorisation.ts. */
+/** The headings are the features of `CONTROL_CALLS` in src/shared/peer/authorisation.ts. */
 export type ControlService = typeof ControlService;
 export const ControlService = {
   getCluster: {

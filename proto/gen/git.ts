@@ -10,11 +10,11 @@ import { GitBranch, GitSource } from "./objects.ts";
 
 export const protobufPackage = "essaim.v1";
 
-/** Stacks that follow a repository. See src/manager/git and docs/design/git.md. */
+/** Stacks that follow a repository. See src/manager/stacks/git and docs/design/git.md. */
 
 export interface GitRequest {
   readonly stack: string;
-  /** For an update: `StackGitUpdate` of src/api-types/git.ts. */
+  /** For an update: `StackGitUpdate` of src/shared/api-types/git.ts. */
   readonly json: string;
 }
 

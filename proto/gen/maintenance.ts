@@ -11,7 +11,7 @@ export const protobufPackage = "essaim.v1";
 
 /** Upgrades and reboots. See docs/design/machines.md. */
 
-/** What a node answers to each order. src/peer/calls/machines.ts describes the fields. */
+/** What a node answers to each order. src/shared/peer/calls/machines.ts describes the fields. */
 export interface MachineReport {
   readonly nodeId: string;
   readonly id: string;
@@ -30,7 +30,7 @@ export interface MachineReports {
 export interface MachineOrders {
   /** Of the maintenance. */
   readonly id: string;
-  /** An `Order` of src/api-types/maintenance.ts, by node id. */
+  /** An `Order` of src/shared/api-types/maintenance.ts, by node id. */
   readonly orders: { [key: string]: string };
 }
 

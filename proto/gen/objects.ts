@@ -356,7 +356,7 @@ export interface ResourceRequirements {
   readonly devices: readonly DeviceRequest[];
 }
 
-/** GPUs or other CDI devices for a task. src/base/device-requests.ts describes the fields. */
+/** GPUs or other CDI devices for a task. src/shared/base/device-requests.ts describes the fields. */
 export interface DeviceRequest {
   readonly driver: string;
   readonly count: number;
@@ -860,13 +860,13 @@ export interface ReleaseContent {
   /** The networks that these services use, by id. A rollback creates the stack's own ones again. */
   readonly networks: { [key: string]: NetworkSpec };
   readonly sources: readonly ReleaseContent_Source[];
-  /** `ReleaseChange[]` of src/api-types/releases.ts. */
+  /** `ReleaseChange[]` of src/shared/api-types/releases.ts. */
   readonly changesJson: string;
   /** Networks, secrets and configs that were created for the release. They are removed if it fails. */
   readonly created: readonly ReleaseContent_Reference[];
   /** Those that are removed if it succeeds. */
   readonly obsolete: readonly ReleaseContent_Reference[];
-  /** `ReleaseContent.Inputs` of src/api-types/releases.ts; "" if there are none. */
+  /** `ReleaseContent.Inputs` of src/shared/api-types/releases.ts; "" if there are none. */
   readonly inputsJson: string;
 }
 
@@ -912,7 +912,7 @@ export interface ReleaseService {
 
 /** How the cluster makes an image from files of a project. See docs/design/builds.md. */
 export interface BuildSpec {
-  /** The placeholder in the specs of services, which the result replaces (src/base/built-images.ts). */
+  /** The placeholder in the specs of services, which the result replaces (src/shared/base/built-images.ts). */
   readonly name: string;
   /** The first service that uses the image. */
   readonly service: string;
@@ -1108,7 +1108,7 @@ export interface ContainerStatus {
   readonly imageVolumes?:
     | string
     | undefined;
-  /** The kind of database server that the node has recognised (src/service-spec/databases.ts). */
+  /** The kind of database server that the node has recognised (src/shared/service-spec/databases.ts). */
   readonly database?: string | undefined;
 }
 
@@ -1616,7 +1616,7 @@ export interface Backup {
   readonly extra?: boolean | undefined;
 }
 
-/** See `StrayData` in src/base/volume-notices.ts. */
+/** See `StrayData` in src/shared/base/volume-notices.ts. */
 export interface Backup_Stray {
   readonly path: string;
   readonly mount: string;
@@ -1976,7 +1976,7 @@ export interface PackageRepository {
 export interface Maintenance {
   /** Later ones sort after earlier ones. */
   readonly id: string;
-  /** A `MaintenanceState` of src/api-types/maintenance.ts. */
+  /** A `MaintenanceState` of src/shared/api-types/maintenance.ts. */
   readonly state: string;
   /** Absent for a reboot. */
   readonly upgrade?: Upgrade | undefined;
@@ -1996,7 +1996,7 @@ export interface Maintenance {
 export interface Maintenance_Member {
   readonly nodeId: string;
   readonly hostname: string;
-  /** A `MemberState` of src/api-types/maintenance.ts. */
+  /** A `MemberState` of src/shared/api-types/maintenance.ts. */
   readonly state: string;
   /** Of the machine, at the start. */
   readonly bootId: string;
@@ -2045,7 +2045,7 @@ export interface Eviction {
   readonly global: boolean;
 }
 
-/** What `essaim alert add` sets. The alerts themselves are not in the store: see src/alerts. */
+/** What `essaim alert add` sets. The alerts themselves are not in the store: see src/monitoring/alerts. */
 export interface AlertSettings {
   readonly targets: readonly AlertTarget[];
 }
@@ -2053,7 +2053,7 @@ export interface AlertSettings {
 export interface AlertTarget {
   readonly id: string;
   readonly name: string;
-  /** One of ALERT_FORMATS (src/api-types/status.ts). */
+  /** One of ALERT_FORMATS (src/shared/api-types/status.ts). */
   readonly format: string;
   /** It is a secret. */
   readonly url: string;
@@ -2085,7 +2085,7 @@ export interface UserSpec {
     | undefined;
   /** "viewer", "deployer" or "admin". */
   readonly role: string;
-  /** By the names in GRANTS (src/api-types/users.ts). */
+  /** By the names in GRANTS (src/shared/api-types/users.ts). */
   readonly grants: { [key: string]: UserSpec_Grant };
   /** Limits; 0 for the default. */
   readonly memoryBytes: number;

@@ -18,7 +18,7 @@ import {
 
 export const protobufPackage = "essaim.v1";
 
-/** Plans and starts the releases of stacks. See src/manager/releases and src/api-types/releases.ts. */
+/** Plans and starts the releases of stacks. See src/manager/stacks/releases and src/shared/api-types/releases.ts. */
 
 export interface ReleaseRequest {
   readonly stack: string;
@@ -83,7 +83,7 @@ export interface ReleaseSelector {
   readonly user: string;
 }
 
-/** One of the types of src/api-types/releases.ts. */
+/** One of the types of src/shared/api-types/releases.ts. */
 export interface ReleaseReply {
   readonly json: string;
 }

@@ -9,7 +9,7 @@ import _m0 from "protobufjs/minimal.js";
 
 export const protobufPackage = "essaim.v1";
 
-/** What `essaim status` and alerts need from a manager. See src/problems. */
+/** What `essaim status` and alerts need from a manager. See src/shared/problems. */
 
 /** The facts that the store does not have. essaimd collects them. */
 export interface ProblemsRequest {
@@ -71,7 +71,7 @@ export interface VolumeGrowth {
   readonly files: number;
 }
 
-/** See `StrayData` in src/base/volume-notices.ts. */
+/** See `StrayData` in src/shared/base/volume-notices.ts. */
 export interface StrayReport {
   readonly taskId: string;
   readonly path: string;
@@ -101,7 +101,7 @@ export interface ProblemList {
   readonly maintenance?: string | undefined;
 }
 
-/** src/api-types/status.ts describes the fields that have no comment. */
+/** src/shared/api-types/status.ts describes the fields that have no comment. */
 export interface Problem {
   readonly id: string;
   readonly kind: string;

@@ -5,7 +5,7 @@
  */
 import type { IncomingMessage } from 'node:http'
 import { TLSSocket } from 'node:tls'
-import { invalidArgument } from '../base/errors.ts'
+import { invalidArgument } from '../shared/base/errors.ts'
 import type { Exchange } from './exchange.ts'
 import { isJson } from './json-body.ts'
 

@@ -11,8 +11,8 @@
 import type { IncomingMessage, Server, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 import { TLSSocket } from 'node:tls'
-import type { Clock } from '../base/clock.ts'
-import type { Logger } from '../base/logger.ts'
+import type { Clock } from '../shared/base/clock.ts'
+import type { Logger } from '../shared/base/logger.ts'
 
 interface Connection {
   readonly socket: Socket

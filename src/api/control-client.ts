@@ -7,10 +7,10 @@
  */
 import { Metadata, type Client, type ServiceError } from '@grpc/grpc-js'
 import { ControlService } from '../../proto/gen/control.ts'
-import type { Clock } from '../base/clock.ts'
-import { EssaimError, type ErrorClass } from '../base/errors.ts'
-import { ALLOW_STALE_KEY, FORWARDED_CALLER_KEY } from '../peer/authorisation.ts'
-import type { ControlClient } from '../peer/control-client.ts'
+import type { Clock } from '../shared/base/clock.ts'
+import { EssaimError, type ErrorClass } from '../shared/base/errors.ts'
+import { ALLOW_STALE_KEY, FORWARDED_CALLER_KEY } from '../shared/peer/authorisation.ts'
+import type { ControlClient } from '../shared/peer/control-client.ts'
 
 export type { ControlClient }
 

@@ -3,9 +3,15 @@ import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 import { Duplex, pipeline, Readable, type Writable } from 'node:stream'
 import type { StoredUser } from '../../proto/gen/objects.ts'
-import type { Clock, Timer } from '../base/clock.ts'
-import { deadlineExceeded, EssaimError, invalidArgument, resourceExhausted, unavailable } from '../base/errors.ts'
-import { countMoved, drained } from '../base/streams.ts'
+import type { Clock, Timer } from '../shared/base/clock.ts'
+import {
+  deadlineExceeded,
+  EssaimError,
+  invalidArgument,
+  resourceExhausted,
+  unavailable,
+} from '../shared/base/errors.ts'
+import { countMoved, drained } from '../shared/base/streams.ts'
 import { parseJsonBody } from './json-body.ts'
 import { JSON_SEQUENCE, Query, type ApiVersion, type JsonStream, type Method, type RouteContext } from './route.ts'
 import { replyOfError } from './status.ts'

@@ -1,5 +1,5 @@
 /** Parses the JSON body of a request. Errors have the words of dockerd, which name the character that is wrong. */
-import { invalidArgument, messageOf } from '../base/errors.ts'
+import { invalidArgument, messageOf } from '../shared/base/errors.ts'
 
 const parseMediaType = (contentType = ''): string | undefined => contentType.split(';', 1)[0]?.trim().toLowerCase()
 

@@ -9,8 +9,8 @@
 import type { Duplex, Readable, Writable } from 'node:stream'
 import type { IncomingHttpHeaders } from 'node:http'
 import type { StoredUser } from '../../proto/gen/objects.ts'
-import type { UserRole } from '../api-types/users.ts'
-import { invalidArgument } from '../base/errors.ts'
+import type { UserRole } from '../shared/api-types/users.ts'
+import { invalidArgument } from '../shared/base/errors.ts'
 
 export type Method = 'GET' | 'HEAD' | 'POST' | 'PUT' | 'DELETE'
 
@@ -30,7 +30,7 @@ export interface RouteContext {
   readonly headers: IncomingHttpHeaders
   /** The version in the path, or the newest one. `ctx.version < 44` means "before API 1.44". */
   readonly version: ApiVersion
-  /** Undefined on the sockets of `--host`, whose clients are admins. See `src/access`. */
+  /** Undefined on the sockets of `--host`, whose clients are admins. See `src/shared/access`. */
   readonly user: StoredUser | undefined
   /** What the user has shown: see `UserCaller`. */
   readonly proof?: string

@@ -8,10 +8,17 @@
 import { IncomingMessage, ServerResponse, type Server, type ServerOptions } from 'node:http'
 import { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
-import { ALLOW_STALE_HEADER } from '../api-types/dashboard.ts'
-import { systemClock, type Clock } from '../base/clock.ts'
-import { EssaimError, invalidArgument, notFound, systemErrorCode, unavailable, notImplemented } from '../base/errors.ts'
-import type { Logger } from '../base/logger.ts'
+import { ALLOW_STALE_HEADER } from '../shared/api-types/dashboard.ts'
+import { systemClock, type Clock } from '../shared/base/clock.ts'
+import {
+  EssaimError,
+  invalidArgument,
+  notFound,
+  systemErrorCode,
+  unavailable,
+  notImplemented,
+} from '../shared/base/errors.ts'
+import type { Logger } from '../shared/base/logger.ts'
 import { authorize, type Authorization } from './authorization.ts'
 import { ConnectionLimit } from './connections.ts'
 import { allowStaleReads } from './control-client.ts'

@@ -1,6 +1,6 @@
 /** Maps error classes to HTTP statuses. Where dockerd sends another status, an error has it in the fact `status`. */
-import { EssaimError, explainError, messageOf, type ErrorClass } from '../base/errors.ts'
-import { toPlainLines } from '../base/safe-text.ts'
+import { EssaimError, explainError, messageOf, type ErrorClass } from '../shared/base/errors.ts'
+import { toPlainLines } from '../shared/base/safe-text.ts'
 
 const STATUS_OF_CLASS: Readonly<Record<ErrorClass, number>> = {
   'invalid-argument': 400,

@@ -3,7 +3,7 @@ import type { IncomingMessage } from 'node:http'
 import type { Socket } from 'node:net'
 import { PassThrough, type Duplex } from 'node:stream'
 import { createWebSocketStream, WebSocketServer, type WebSocket } from 'ws'
-import { internalError, invalidArgument } from '../base/errors.ts'
+import { internalError, invalidArgument } from '../shared/base/errors.ts'
 
 /** Maximum size of a message, which is enough for pasted text. A larger message closes the connection. */
 const MAX_MESSAGE_BYTES = 1024 * 1024

@@ -1,6 +1,6 @@
 /** Shows what the cluster does while a command for backups waits. */
 import { setTimeout as delay } from 'node:timers/promises'
-import type { BackupActivity, BackupStatus } from '../api-types/backups.ts'
+import type { BackupActivity, BackupStatus } from '../shared/api-types/backups.ts'
 import type { Cli } from './command.ts'
 import { humanSize } from './output/units.ts'
 

@@ -2,9 +2,9 @@
 import { X509Certificate } from 'node:crypto'
 import type { IncomingHttpHeaders, IncomingMessage } from 'node:http'
 import { text as readText } from 'node:stream/consumers'
-import { KEY_WARNING_MS } from '../api-types/keys.ts'
-import { EssaimError, failedPrecondition, messageOf, systemErrorCode, unavailable } from '../base/errors.ts'
-import type { ErrorClass } from '../base/errors.ts'
+import { KEY_WARNING_MS } from '../shared/api-types/keys.ts'
+import { EssaimError, failedPrecondition, messageOf, systemErrorCode, unavailable } from '../shared/base/errors.ts'
+import type { ErrorClass } from '../shared/base/errors.ts'
 import type { EngineEndpoint } from './endpoint.ts'
 import { VERSION } from './version.ts'
 

@@ -1,7 +1,7 @@
 /** Reads and writes Docker's config.json: registry logins, the current context, and the user's default formats. */
 import { existsSync, mkdirSync, readFileSync, realpathSync, renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { failedPrecondition, systemErrorCode } from '../base/errors.ts'
+import { failedPrecondition, systemErrorCode } from '../shared/base/errors.ts'
 
 /** Keys with the user's default formats for lists. */
 export type ConfiguredFormat =

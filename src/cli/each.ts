@@ -1,5 +1,5 @@
 /** Runs a command for several objects. An error for one object does not stop the others. */
-import { messageOf } from '../base/errors.ts'
+import { messageOf } from '../shared/base/errors.ts'
 import type { ExitStatus, Cli } from './command.ts'
 
 /**

@@ -6,7 +6,7 @@ import type { Agent } from 'node:http'
 import { homedir } from 'node:os'
 import { join } from 'node:path'
 import type { Duplex } from 'node:stream'
-import { invalidArgument, systemErrorCode } from '../base/errors.ts'
+import { invalidArgument, systemErrorCode } from '../shared/base/errors.ts'
 import { contextInUse, readContext, DEFAULT_CONTEXT, tlsFolder } from './context/store.ts'
 
 export interface TlsFiles {

@@ -1,7 +1,7 @@
 /** The options and the output of `essaim http` that concern certificates. */
 import { readFileSync } from 'node:fs'
-import { invalidArgument, messageOf } from '../base/errors.ts'
-import type { DomainCertificate, HttpRoute, HttpStatus } from '../api-types/http.ts'
+import { invalidArgument, messageOf } from '../shared/base/errors.ts'
+import type { DomainCertificate, HttpRoute, HttpStatus } from '../shared/api-types/http.ts'
 import type { OptionValues } from './command.ts'
 
 export const CERTIFICATE_OPTIONS = [

@@ -1,6 +1,6 @@
 /** The commands that store Traefik's configuration in the cluster, list it, and remove it. */
-import type { HttpImportReply, ImportedItem } from '../api-types/http.ts'
-import { invalidArgument } from '../base/errors.ts'
+import type { HttpImportReply, ImportedItem } from '../shared/api-types/http.ts'
+import { invalidArgument } from '../shared/base/errors.ts'
 import type { Cli, CommandSpec, GroupSpec } from './command.ts'
 import { renderTable } from './output/table.ts'
 import type { ServiceObject } from './swarm-types.ts'

@@ -2,7 +2,7 @@
  * Prints objects of any kind for the `inspect` commands, as JSON, with a template, or as text. Follows docker/cli,
  * cli/command/inspect.
  */
-import { EssaimError, messageOf } from '../base/errors.ts'
+import { EssaimError, messageOf } from '../shared/base/errors.ts'
 import { toOutputText } from './output/terminal-text.ts'
 import type { ExitStatus, Cli } from './command.ts'
 import { compileTemplate } from './output/template.ts'

@@ -3,16 +3,16 @@ import { once } from 'node:events'
 import type { AddressInfo, Socket } from 'node:net'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
-import { LOGIN_FRAGMENT, type LoginRequest } from '../api-types/dashboard.ts'
-import type { SystemInfo } from '../api-types/system.ts'
-import { failedPrecondition, messageOf, unauthenticated } from '../base/errors.ts'
+import { LOGIN_FRAGMENT, type LoginRequest } from '../shared/api-types/dashboard.ts'
+import type { SystemInfo } from '../shared/api-types/system.ts'
+import { failedPrecondition, messageOf, unauthenticated } from '../shared/base/errors.ts'
 import {
   createDashboardServer,
   createCode,
   createToken,
   hashSecret,
   type DashboardBackend,
-} from '../dashboard/index.ts'
+} from '../api/dashboard/index.ts'
 import type { Cli } from './command.ts'
 import type { EngineEndpoint } from './endpoint.ts'
 import { dialForReuse } from './transport.ts'

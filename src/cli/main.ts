@@ -1,7 +1,7 @@
 /**
  * The `essaim` command. It has the same commands as Docker's client, and works with the engines of Essaim and Docker.
  */
-import { EssaimError, hasCode, invalidArgument, messageOf } from '../base/errors.ts'
+import { EssaimError, hasCode, invalidArgument, messageOf } from '../shared/base/errors.ts'
 import { createEngineClient, type EngineClient } from './client.ts'
 import { warnOfExpiry } from './client-errors.ts'
 import type { CommandSpec, OptionSpec, OptionValues, Cli } from './command.ts'

@@ -1,6 +1,6 @@
 /** Shows what a drain or a failure of a node would do. */
-import type { NodeEvent, NodeForecast, TaskForecast, VolumeForecast } from '../api-types/forecast.ts'
-import { formatSize } from '../base/units.ts'
+import type { NodeEvent, NodeForecast, TaskForecast, VolumeForecast } from '../shared/api-types/forecast.ts'
+import { formatSize } from '../shared/base/units.ts'
 import type { Cli } from './command.ts'
 import { renderTable } from './output/table.ts'
 import { toTerminalLine } from './output/terminal-text.ts'

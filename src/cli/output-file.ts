@@ -4,7 +4,7 @@ import { rename, rm } from 'node:fs/promises'
 import type { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { getSystemErrorMessage } from 'node:util'
-import { failedPrecondition } from '../base/errors.ts'
+import { failedPrecondition } from '../shared/base/errors.ts'
 
 /**
  * Writes a file atomically: to a temporary file, which is synced and renamed. Until then, an existing file remains

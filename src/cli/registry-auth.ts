@@ -2,8 +2,8 @@
  * Reads and writes registry credentials in Docker's config.json and in credential helpers. Encodes them for the header
  * X-Registry-Auth.
  */
-import { failedPrecondition, messageOf, hasCode } from '../base/errors.ts'
-import { runProgramSync } from '../base/program.ts'
+import { failedPrecondition, messageOf, hasCode } from '../shared/base/errors.ts'
+import { runProgramSync } from '../shared/base/program.ts'
 import { configPath, readConfigFile, writeConfigFile, type ConfigFile } from './config-file.ts'
 
 /** Docker Hub's credentials are stored under this name. */

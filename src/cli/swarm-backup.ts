@@ -6,7 +6,7 @@ import { randomBytes } from 'node:crypto'
 import { createReadStream, readFileSync, statSync } from 'node:fs'
 import type { Writable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
-import { invalidArgument, messageOf } from '../base/errors.ts'
+import { invalidArgument, messageOf } from '../shared/base/errors.ts'
 import type { CommandSpec, OptionValues } from './command.ts'
 import { writeOutput } from './output-file.ts'
 

@@ -3,7 +3,7 @@
  * new certificates.
  */
 import { setTimeout as pause } from 'node:timers/promises'
-import { invalidArgument } from '../base/errors.ts'
+import { invalidArgument } from '../shared/base/errors.ts'
 import type { CommandSpec, OptionValues, Cli } from './command.ts'
 import { pemFile, specWithFlags, type SwarmObject, type SwarmSpecObject, type TlsInfoObject } from './swarm-spec.ts'
 

@@ -1,6 +1,6 @@
 /** The flags with which commands create, join and change a swarm, and the requests that follow from them. */
 import { readFileSync } from 'node:fs'
-import { failedPrecondition, invalidArgument, messageOf, systemErrorCode } from '../base/errors.ts'
+import { failedPrecondition, invalidArgument, messageOf, systemErrorCode } from '../shared/base/errors.ts'
 import type { EngineClient } from './client.ts'
 import type { OptionSpec, OptionValues } from './command.ts'
 import { parseDuration } from './values.ts'

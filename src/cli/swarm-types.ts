@@ -1,6 +1,6 @@
 /** The fields of the Engine API's swarm objects that the client reads. An older engine may omit any of them. */
-import type { ServiceAutomation } from '../api-types/swarm.ts'
-import type { PortConfigObject } from '../syntax/ports.ts'
+import type { ServiceAutomation } from '../shared/api-types/swarm.ts'
+import type { PortConfigObject } from '../shared/syntax/ports.ts'
 
 export interface Versioned {
   readonly ID: string

@@ -1,7 +1,7 @@
 /** What `essaim volume …` and `essaim node drain` do with the volumes of the whole swarm. */
 import { setTimeout as delay } from 'node:timers/promises'
-import type { SwarmVolume } from '../api-types/volumes.ts'
-import { EssaimError, failedPrecondition } from '../base/errors.ts'
+import type { SwarmVolume } from '../shared/api-types/volumes.ts'
+import { EssaimError, failedPrecondition } from '../shared/base/errors.ts'
 import type { Cli } from './command.ts'
 import { labelFields } from './output/labels.ts'
 import { renderListing, type Fields } from './output/listing.ts'

@@ -4,7 +4,7 @@ import { join, sep } from 'node:path'
 import { Readable } from 'node:stream'
 import { Header, type HeaderData } from 'tar/header'
 import { Pax } from 'tar/pax'
-import { failedPrecondition, messageOf, systemErrorCode } from '../base/errors.ts'
+import { failedPrecondition, messageOf, systemErrorCode } from '../shared/base/errors.ts'
 
 /** A file of this machine, or content in memory. Its name in the archive has slashes on every system. */
 export type PackedFile =

@@ -5,12 +5,12 @@
 import { readFileSync } from 'node:fs'
 import { parse as parseToml } from 'smol-toml'
 import { parse as parseYaml } from 'yaml'
-import { invalidArgument, messageOf } from '../base/errors.ts'
-import type { Environment } from '../compose/interpolate.ts'
-import { loadComposeFiles } from '../compose/load.ts'
-import { isRecord } from '../compose/schema.ts'
-import { parseLabels, parseList, parseText, tree } from '../compose/values.ts'
-import { splitWords } from '../syntax/words.ts'
+import { invalidArgument, messageOf } from '../shared/base/errors.ts'
+import type { Environment } from '../shared/compose/interpolate.ts'
+import { loadComposeFiles } from '../shared/compose/load.ts'
+import { isRecord } from '../shared/compose/schema.ts'
+import { parseLabels, parseList, parseText, tree } from '../shared/compose/values.ts'
+import { splitWords } from '../shared/syntax/words.ts'
 import { currentFolder } from './stack/folder.ts'
 
 export type Values = Readonly<Record<string, string>>

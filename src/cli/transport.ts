@@ -5,7 +5,7 @@
 import { request as httpRequest, type ClientRequest, type RequestOptions } from 'node:http'
 import { connect, isIP, type Socket } from 'node:net'
 import { Duplex } from 'node:stream'
-import { failedPrecondition, unavailable } from '../base/errors.ts'
+import { failedPrecondition, unavailable } from '../shared/base/errors.ts'
 import type { EngineEndpoint, SshDestination, TlsFiles } from './endpoint.ts'
 
 /** Creates a request. Its headers are not sent yet. */

@@ -1,6 +1,6 @@
 /** Parses and formats values of flags like Docker. */
-import { invalidArgument } from '../base/errors.ts'
-import { ageNs, durationNs, sizeBytes } from '../base/units.ts'
+import { invalidArgument } from '../shared/base/errors.ts'
+import { ageNs, durationNs, sizeBytes } from '../shared/base/units.ts'
 
 /** Parses a duration of Go's form `1m30s`. Returns nanoseconds. */
 export function parseDuration(flag: string, text: string): number {

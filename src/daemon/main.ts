@@ -1,14 +1,14 @@
 /** The `essaimd` program. */
 import { writeSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { explainError, messageOf, failedPrecondition } from '../base/errors.ts'
-import { systemClock } from '../base/clock.ts'
-import { createLogger, type Logger } from '../base/logger.ts'
+import { explainError, messageOf, failedPrecondition } from '../shared/base/errors.ts'
+import { systemClock } from '../shared/base/clock.ts'
+import { createLogger, type Logger } from '../shared/base/logger.ts'
 import { readCommandLine } from './config/command-line.ts'
 import type { Configuration } from './config/configuration.ts'
 import { createEssaimd } from './essaimd.ts'
 import { keepSmallOnceStarted } from './process/heap-growth.ts'
 import { productVersion } from './serve-api/info.ts'
-import { LAST_CHANGES_LIMIT_MS } from '../replication/index.ts'
+import { LAST_CHANGES_LIMIT_MS } from '../data/replication/index.ts'
 import { PRODUCT_ROOT } from './paths.ts'
 import { isMachineShuttingDown, notifySystemd } from './process/systemd.ts'
 

@@ -1,7 +1,7 @@
 /** What a part of the node daemon can contribute, and how the list of parts is started and stopped. */
 import type { ApiRoute } from '../api/route.ts'
-import type { Clock } from '../base/clock.ts'
-import type { Logger } from '../base/logger.ts'
+import type { Clock } from '../shared/base/clock.ts'
+import type { Logger } from '../shared/base/logger.ts'
 import type { CreateWorkerFeature } from '../worker/index.ts'
 import type { VolumeExtension } from '../worker/volumes/index.ts'
 import type { Configuration } from './config/configuration.ts'

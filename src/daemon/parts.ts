@@ -5,8 +5,8 @@
  * receives a function, which it must not call before its start.
  */
 import { join } from 'node:path'
-import { createBuilder } from '../build/index.ts'
-import { EventLog } from '../history/event-log.ts'
+import { createBuilder } from '../engine/build/index.ts'
+import { EventLog } from '../monitoring/history/event-log.ts'
 import { DeviceCatalog } from '../runtime/cdi/index.ts'
 import { httpRoutes, taskLogs, usageReports } from '../worker/index.ts'
 import { remappingOf } from './config/part-settings.ts'

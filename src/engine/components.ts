@@ -1,6 +1,6 @@
 /** The engine's options with their defaults, and the interface through which it reaches the cluster's networks. */
-import type { Clock } from '../base/clock.ts'
-import type { Logger } from '../base/logger.ts'
+import type { Clock } from '../shared/base/clock.ts'
+import type { Logger } from '../shared/base/logger.ts'
 import type { NetworkPlane } from '../overlay/contract.ts'
 import type { DeviceCatalog } from '../runtime/cdi/index.ts'
 import type { ImageService } from '../runtime/image/contract.ts'

@@ -1,6 +1,6 @@
 /** Holds a container in memory: its record, its streams and the callers that wait for it. */
-import { SerialQueue } from '../base/lifecycle.ts'
-import { Waiters } from '../base/waiters.ts'
+import { SerialQueue } from '../shared/base/lifecycle.ts'
+import { Waiters } from '../shared/base/waiters.ts'
 import { StreamHub } from '../runtime/container/index.ts'
 import type { MemoryFile, WaitCondition, WaitResult } from './contract.ts'
 import type { ContainerFacts, ContainerProgress, ContainerRecord, MountRecord } from './record.ts'

@@ -16,10 +16,10 @@ import type {
   ExecCreateRequest,
   ExecInspect,
   FilesystemChange,
-} from '../api-types/containers.ts'
-import type { EngineEvent } from '../api-types/events.ts'
-import type { ResourceCounters } from '../base/resource-counters.ts'
-import type { StrayData } from '../base/volume-notices.ts'
+} from '../shared/api-types/containers.ts'
+import type { EngineEvent } from '../shared/api-types/events.ts'
+import type { ResourceCounters } from '../shared/base/resource-counters.ts'
+import type { StrayData } from '../shared/base/volume-notices.ts'
 import type { OciRuntime } from '../runtime/container/index.ts'
 import type { ImageUser } from '../runtime/image/index.ts'
 import type { KernelFeatures } from '../runtime/spec/index.ts'

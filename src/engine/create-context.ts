@@ -1,6 +1,6 @@
 /** Creates the objects that the engine's parts share, and prepares the cgroups of this machine. */
 import { basename, join } from 'node:path'
-import { invalidArgument } from '../base/errors.ts'
+import { invalidArgument } from '../shared/base/errors.ts'
 import { adoptLeftControllers, CgroupLeaving, Cgroups, ExitWatch, OciRuntime } from '../runtime/container/index.ts'
 import { planLog } from '../runtime/log/index.ts'
 import {

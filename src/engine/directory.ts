@@ -1,5 +1,5 @@
 /** Holds all containers of the node. They are found by id, the beginning of an id, or name. */
-import { alreadyExists, conflict, invalidArgument, notFound } from '../base/errors.ts'
+import { alreadyExists, conflict, invalidArgument, notFound } from '../shared/base/errors.ts'
 import type { Container } from './container.ts'
 
 const NAME = /^\/?[a-zA-Z0-9][a-zA-Z0-9_.-]+$/

@@ -2,8 +2,8 @@
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Readable } from 'node:stream'
-import { endsWithin, type Timer } from '../base/clock.ts'
-import { conflict, invalidArgument } from '../base/errors.ts'
+import { endsWithin, type Timer } from '../shared/base/clock.ts'
+import { conflict, invalidArgument } from '../shared/base/errors.ts'
 import type {
   ContainerInspect,
   ContainerStats,
@@ -14,10 +14,10 @@ import type {
   ExecCreateRequest,
   ExecInspect,
   FilesystemChange,
-} from '../api-types/containers.ts'
-import type { EngineEvent } from '../api-types/events.ts'
+} from '../shared/api-types/containers.ts'
+import type { EngineEvent } from '../shared/api-types/events.ts'
 import { resizeTerminal } from '../runtime/container/index.ts'
-import type { ResourceCounters } from '../base/resource-counters.ts'
+import type { ResourceCounters } from '../shared/base/resource-counters.ts'
 import type { ImageUser } from '../runtime/image/index.ts'
 import { createContext } from './create-context.ts'
 import { rename } from './create/rename.ts'

@@ -1,6 +1,6 @@
 /** Sends this node's events to all listeners, in Docker's format. */
-import type { Clock } from '../base/clock.ts'
-import { EVENT_STACK, type EngineEvent } from '../api-types/events.ts'
+import type { Clock } from '../shared/base/clock.ts'
+import { EVENT_STACK, type EngineEvent } from '../shared/api-types/events.ts'
 import type { Container } from './container.ts'
 
 export class EventHub {

@@ -1,10 +1,10 @@
 /** The access logs of a node: one file of JSON lines for each service or container that asks for one. */
 import { appendFile, mkdir, readdir, readFile, rename, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
-import { ignoreErrno, messageOf } from '../base/errors.ts'
-import { SerialQueue } from '../base/lifecycle.ts'
-import type { Logger } from '../base/logger.ts'
-import type { AccessLogEntry } from '../api-types/http.ts'
+import { ignoreErrno, messageOf } from '../shared/base/errors.ts'
+import { SerialQueue } from '../shared/base/lifecycle.ts'
+import type { Logger } from '../shared/base/logger.ts'
+import type { AccessLogEntry } from '../shared/api-types/http.ts'
 
 /** A larger file is renamed to `<name>.log.1`, which replaces the previous one. */
 const FILE_LIMIT_BYTES = 10 * 1024 * 1024

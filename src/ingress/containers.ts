@@ -1,11 +1,11 @@
 /** Reads the routes of containers that belong to no service. Only the proxy of their own node serves them. */
-import type { ContainerSummary } from '../api-types/containers.ts'
-import { messageOf } from '../base/errors.ts'
-import type { Logger } from '../base/logger.ts'
+import type { ContainerSummary } from '../shared/api-types/containers.ts'
+import { messageOf } from '../shared/base/errors.ts'
+import type { Logger } from '../shared/base/logger.ts'
 import type { ContainerEngine } from '../engine/contract.ts'
 import type { HttpEndpoint } from './contract.ts'
-import { loginHosts, loginMembers, parseRoutes, wantsRoutes } from './routes/index.ts'
-import type { Labels, RouteSource, StackMember, TraefikSettings } from './routes/index.ts'
+import { loginHosts, loginMembers, parseRoutes, wantsRoutes } from '../shared/http-routes/index.ts'
+import type { Labels, RouteSource, StackMember, TraefikSettings } from '../shared/http-routes/index.ts'
 
 export interface RoutedContainer {
   readonly id: string

@@ -12,12 +12,12 @@ import { existsSync, rmSync } from 'node:fs'
 import type { Server } from 'node:http'
 import { join } from 'node:path'
 import type { ServiceTraffic, TaskAnswers } from '../../proto/gen/usage.ts'
-import type { Clock } from '../base/clock.ts'
-import { failedPrecondition, unavailable } from '../base/errors.ts'
-import type { Logger } from '../base/logger.ts'
-import { ReconcileLoop } from '../base/reconcile-loop.ts'
+import type { Clock } from '../shared/base/clock.ts'
+import { failedPrecondition, unavailable } from '../shared/base/errors.ts'
+import type { Logger } from '../shared/base/logger.ts'
+import { ReconcileLoop } from '../shared/base/reconcile-loop.ts'
 import type { ContainerEngine } from '../engine/contract.ts'
-import type { NodeHttpReport, TraceStep } from '../api-types/http.ts'
+import type { NodeHttpReport, TraceStep } from '../shared/api-types/http.ts'
 import { AccessLog } from './access-log.ts'
 import { mayHaveRoutes, readContainers, type RoutedContainer } from './containers.ts'
 import type { AssignedProxy, HttpAssignment, HttpEndpoint } from './contract.ts'
@@ -33,8 +33,8 @@ import {
   sourcesOfServices,
   trustedBy,
   warningsOf,
-} from './routes/index.ts'
-import type { Labels, Route, RouteSource } from './routes/index.ts'
+} from '../shared/http-routes/index.ts'
+import type { Labels, Route, RouteSource } from '../shared/http-routes/index.ts'
 import { trace, type TraceRequest } from './trace.ts'
 import { WebhookServer, type WebhookComponents } from './webhooks.ts'
 

@@ -1,6 +1,6 @@
 /** Turns HAProxy's log and counters into rates and latencies, for `essaim http ls`, the autoscaler and releases. */
 import type { ServiceTraffic, TaskAnswers } from '../../proto/gen/usage.ts'
-import type { RouteFigures } from '../api-types/http.ts'
+import type { RouteFigures } from '../shared/api-types/http.ts'
 import type { HttpEndpoint } from './contract.ts'
 import { CONNECT_TIMEOUT_MS } from './haproxy/files.ts'
 import type { LoggedRequest, RouteLoad } from './haproxy/index.ts'

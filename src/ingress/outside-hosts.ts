@@ -1,10 +1,10 @@
 /** Keeps the addresses of the servers outside the cluster to which imported routers lead. */
 import { lookup } from 'node:dns/promises'
 import { isIPv4 } from 'node:net'
-import type { Clock } from '../base/clock.ts'
-import { messageOf } from '../base/errors.ts'
-import type { Logger } from '../base/logger.ts'
-import { ReconcileLoop } from '../base/reconcile-loop.ts'
+import type { Clock } from '../shared/base/clock.ts'
+import { messageOf } from '../shared/base/errors.ts'
+import type { Logger } from '../shared/base/logger.ts'
+import { ReconcileLoop } from '../shared/base/reconcile-loop.ts'
 
 /** getaddrinfo(3) does not tell how long an answer is valid. */
 const LOOKUP_PERIOD_MS = 30_000

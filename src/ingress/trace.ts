@@ -1,10 +1,10 @@
 /** Explains step by step how this node's proxy would handle a request. No application gets the request. */
 import { connect, type TcpNetConnectOpts } from 'node:net'
-import type { TraceStep } from '../api-types/http.ts'
-import { OVERLAY_SOURCE } from '../base/overlay-source.ts'
+import type { TraceStep } from '../shared/api-types/http.ts'
+import { OVERLAY_SOURCE } from '../shared/base/overlay-source.ts'
 import type { HttpAssignment, HttpEndpoint } from './contract.ts'
 import type { Haproxy, Probe } from './haproxy/index.ts'
-import { hostsOf, mayRedirect, type Middleware, type Route } from './routes/index.ts'
+import { hostsOf, mayRedirect, type Middleware, type Route } from '../shared/http-routes/index.ts'
 
 export interface TraceRequest extends Pick<Probe, 'method' | 'headers' | 'client'> {
   readonly url: URL

@@ -1,11 +1,11 @@
 /** Answers the webhooks of image updates and repositories, which HAProxy passes to essaimd. Only the leader can check their tokens. */
 import { createServer, type IncomingMessage, type Server } from 'node:http'
 import type { Webhook } from '../../proto/gen/control.ts'
-import type { Clock } from '../base/clock.ts'
-import { hasCode, messageOf } from '../base/errors.ts'
-import type { Logger } from '../base/logger.ts'
-import { RateLimit } from '../base/rate-limit.ts'
-import { WEBHOOK_PATH } from '../api-types/swarm.ts'
+import type { Clock } from '../shared/base/clock.ts'
+import { hasCode, messageOf } from '../shared/base/errors.ts'
+import type { Logger } from '../shared/base/logger.ts'
+import { RateLimit } from '../shared/base/rate-limit.ts'
+import { WEBHOOK_PATH } from '../shared/api-types/swarm.ts'
 
 export interface WebhookComponents {
   readonly clock: Clock

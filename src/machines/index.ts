@@ -1,5 +1,5 @@
 /**
- * Upgrades and reboots the cluster's machines. src/manager/maintenance decides. Here the leader's essaimd carries its
+ * Upgrades and reboots the cluster's machines. src/manager/machines decides. Here the leader's essaimd carries its
  * orders to the nodes, and each node carries them out. See docs/design/machines.md.
  */
 import { createSocket } from 'node:dgram'
@@ -7,11 +7,11 @@ import { once } from 'node:events'
 import { connect, isIPv6 } from 'node:net'
 import { MachineReport } from '../../proto/gen/maintenance.ts'
 import type { Maintenance } from '../../proto/gen/objects.ts'
-import type { Order } from '../api-types/maintenance.ts'
-import { sleep, type Clock } from '../base/clock.ts'
-import { toPlainText } from '../base/safe-text.ts'
-import type { ControlClient } from '../peer/control-client.ts'
-import type { Peers } from '../peer/index.ts'
+import type { Order } from '../shared/api-types/maintenance.ts'
+import { sleep, type Clock } from '../shared/base/clock.ts'
+import { toPlainText } from '../shared/base/safe-text.ts'
+import type { ControlClient } from '../shared/peer/control-client.ts'
+import type { Peers } from '../shared/peer/index.ts'
 
 export { ThisMachine } from './this-machine.ts'
 

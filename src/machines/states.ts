@@ -1,5 +1,5 @@
 /** The states of a node in an upgrade, and how the leader's orders change them. The script `SWITCH` makes the other changes. */
-import type { Order } from '../api-types/maintenance.ts'
+import type { Order } from '../shared/api-types/maintenance.ts'
 
 /** The states on the disk. They only move forward, so a search in this order cannot miss a rename. */
 export const STORED = [

@@ -2,7 +2,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { HttpListeners, HttpService } from '../../proto/gen/dispatcher.ts'
 import { PortProtocol, type Secret, type Service } from '../../proto/gen/objects.ts'
-import { listDomainGrants } from '../access/index.ts'
+import { listDomainGrants } from '../shared/access/index.ts'
 import {
   certificateRequests,
   importedService,
@@ -16,10 +16,10 @@ import {
   trustedBy,
   wantsRoutes,
   type Labels,
-} from '../ingress/routes/index.ts'
-import { CONFINED_LABEL } from '../ingress/routes/index.ts'
+} from '../shared/http-routes/index.ts'
+import { CONFINED_LABEL } from '../shared/http-routes/index.ts'
 import type { ReadView } from './store/contract.ts'
-import { ownerOf, STACK_LABEL } from '../base/stack-labels.ts'
+import { ownerOf, STACK_LABEL } from '../shared/base/stack-labels.ts'
 
 const labelsOf = (service: Service): Labels => service.spec?.annotations?.labels ?? {}
 

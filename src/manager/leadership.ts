@@ -1,8 +1,8 @@
 /** Follows Raft's leadership: reports the current leader, and runs the leader's loops while this manager leads. */
-import { sleep, type Clock } from '../base/clock.ts'
-import { messageOf } from '../base/errors.ts'
-import { SerialQueue } from '../base/lifecycle.ts'
-import type { Logger } from '../base/logger.ts'
+import { sleep, type Clock } from '../shared/base/clock.ts'
+import { messageOf } from '../shared/base/errors.ts'
+import { SerialQueue } from '../shared/base/lifecycle.ts'
+import type { Logger } from '../shared/base/logger.ts'
 import type { RaftNode, RaftStatus } from './raft/contract.ts'
 import type { Leadership, LeaderView } from './rpc/index.ts'
 import type { LeaderLoop } from './store/index.ts'

@@ -5,13 +5,13 @@ import type { ManagerList } from '../../proto/gen/dispatcher.ts'
 import { MembershipService } from '../../proto/gen/membership.ts'
 import { NodeRole, NodeState, type Cluster, type Node, type NodeStatus } from '../../proto/gen/objects.ts'
 import { VolumesService } from '../../proto/gen/volumes.ts'
-import type { Clock } from '../base/clock.ts'
-import { messageOf } from '../base/errors.ts'
-import type { Startable } from '../base/lifecycle.ts'
-import type { Logger } from '../base/logger.ts'
-import type { Random } from '../base/random.ts'
+import type { Clock } from '../shared/base/clock.ts'
+import { messageOf } from '../shared/base/errors.ts'
+import type { Startable } from '../shared/base/lifecycle.ts'
+import type { Logger } from '../shared/base/logger.ts'
+import type { Random } from '../shared/base/random.ts'
 import { createAcmeLoop } from './acme/index.ts'
-import { createBuildHandlers } from './builds/index.ts'
+import { createBuildHandlers } from './stacks/images/index.ts'
 import { roleName } from './ca/issuance.ts'
 import { createRootRotation } from './ca/root-rotation.ts'
 import { createCaHandlers } from './ca/service.ts'
@@ -33,11 +33,11 @@ import {
   withUsers,
 } from './control/index.ts'
 import { linearizable } from './control/linearizable.ts'
-import { gitHandlers, GitLoop, listGitFacts, recordRelease } from './git/index.ts'
+import { gitHandlers, GitLoop, listGitFacts, recordRelease } from './stacks/git/index.ts'
 import { HistoryRecorder } from './history/index.ts'
 import { LeaderLoops, createLeadership } from './leadership.ts'
 import { createLogBroker, logRelayService, type LogBroker, type LogBrokerComponents } from './logs/index.ts'
-import { createMaintenanceHandlers } from './maintenance/index.ts'
+import { createMaintenanceHandlers } from './machines/index.ts'
 import {
   createClusterHandlers,
   createMembershipHandlers,
@@ -47,7 +47,7 @@ import {
 } from './membership/index.ts'
 import { createOrchestration } from './orchestrator/index.ts'
 import type { RaftEvents, RaftNode, StateMachine } from './raft/contract.ts'
-import { releaseHandlers, ReleaseLoop } from './releases/index.ts'
+import { releaseHandlers, ReleaseLoop } from './stacks/releases/index.ts'
 import { createReplicationHandlers, leasesService, ReplicationLoop } from './replication/index.ts'
 import {
   LeaderProxy,
@@ -57,7 +57,7 @@ import {
   type ManagerCaller,
   type MountedService,
 } from './rpc/index.ts'
-import type { NodeRoleName } from '../peer/identity.ts'
+import type { NodeRoleName } from '../shared/peer/identity.ts'
 import { createScheduler } from './scheduler/index.ts'
 import { createStore, type LeaderLoop, type Store, type WriteView } from './store/index.ts'
 import { abortOperation } from './volumes/index.ts'

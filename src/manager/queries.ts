@@ -1,8 +1,8 @@
 /** Sends queries from the manager to this machine's essaimd. essaimd reads them from a stream, and answers each with a call. */
 import type { Empty } from '../../proto/gen/control.ts'
-import type { Clock } from '../base/clock.ts'
-import { deadlineExceeded } from '../base/errors.ts'
-import { untilAborted } from '../base/lifecycle.ts'
+import type { Clock } from '../shared/base/clock.ts'
+import { deadlineExceeded } from '../shared/base/errors.ts'
+import { untilAborted } from '../shared/base/lifecycle.ts'
 import type { CallContext, MessageSink } from './rpc/contract.ts'
 
 /** Longer than essaimd's own time limits, so that the user gets essaimd's more precise error. */

@@ -5,9 +5,9 @@
  * overlap. All calls of `wake` during a round cause one more round. A round that throws is repeated after a pause, for
  * as long as this manager is the leader.
  */
-import { sleep, type Clock, type Timer } from '../base/clock.ts'
-import { EssaimError } from '../base/errors.ts'
-import type { Logger } from '../base/logger.ts'
+import { sleep, type Clock, type Timer } from '../shared/base/clock.ts'
+import { EssaimError } from '../shared/base/errors.ts'
+import type { Logger } from '../shared/base/logger.ts'
 import type { LeaderLoop } from './store/contract.ts'
 
 /** Default pause after a failed round. Short enough not to be noticed, and long enough to cause no load. */

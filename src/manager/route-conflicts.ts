@@ -1,8 +1,8 @@
 /** Finds services of different stacks that compete for the same requests. Pure. */
 import type { Service } from '../../proto/gen/objects.ts'
-import { HostClaims, hostsOf, sourcesOfServices } from '../ingress/routes/index.ts'
-import type { Router, RouteSource, Term } from '../ingress/routes/index.ts'
-import type { Competitor, RouteConflict } from '../problems/index.ts'
+import { HostClaims, hostsOf, sourcesOfServices } from '../shared/http-routes/index.ts'
+import type { Router, RouteSource, Term } from '../shared/http-routes/index.ts'
+import type { Competitor, RouteConflict } from '../shared/problems/index.ts'
 import { httpServices } from './http-services.ts'
 import type { ReadView } from './store/contract.ts'
 

@@ -6,7 +6,7 @@ import {
   type ServiceMode,
   type ServiceSpec,
 } from '../../proto/gen/objects.ts'
-import { STACK_LABEL } from '../base/stack-labels.ts'
+import { STACK_LABEL } from '../shared/base/stack-labels.ts'
 import type { ReadView } from './store/contract.ts'
 
 /**

@@ -1,8 +1,8 @@
 /**
  * Assigns the addresses of local networks. Has one address space for each subnet, filled from the existing sandboxes.
  */
-import { conflict, invalidArgument, resourceExhausted } from '../base/errors.ts'
-import { shortId } from '../base/ids.ts'
+import { conflict, invalidArgument, resourceExhausted } from '../shared/base/errors.ts'
+import { shortId } from '../shared/base/ids.ts'
 import type { Ipv6State, NetworkDefinition } from './contract.ts'
 import {
   addressPart,
@@ -18,7 +18,7 @@ import {
   Prefix,
   prefixSize,
   type Family,
-} from './ipam/index.ts'
+} from '../shared/ipam/index.ts'
 import { OTHER_GATEWAY } from './plan/model.ts'
 
 interface Assigned {

@@ -1,6 +1,6 @@
 /** Compares the kernel with the programmed state and repairs differences. Runs at start and every half minute. */
-import type { Clock } from '../base/clock.ts'
-import type { Logger } from '../base/logger.ts'
+import type { Clock } from '../shared/base/clock.ts'
+import type { Logger } from '../shared/base/logger.ts'
 import type { ClusterProgrammer } from './cluster-programmer.ts'
 import type { ConnectionWatch } from './connection-watch.ts'
 import type { Kernel } from './linux/kernel.ts'

@@ -1,7 +1,7 @@
 /** Programs the cluster's state into the kernel. Changes within 50 ms are merged. */
-import type { Clock, Timer } from '../base/clock.ts'
-import { EssaimError, messageOf } from '../base/errors.ts'
-import type { Logger } from '../base/logger.ts'
+import type { Clock, Timer } from '../shared/base/clock.ts'
+import { EssaimError, messageOf } from '../shared/base/errors.ts'
+import type { Logger } from '../shared/base/logger.ts'
 import type { ContainerFailures } from './container-programmer.ts'
 import type { ClusterNetworkState, HostPortBinding } from './contract.ts'
 import type { Kernel } from './linux/kernel.ts'

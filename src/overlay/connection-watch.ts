@@ -1,6 +1,6 @@
 /** Finds a container that fills the host's connection table, deletes some of its entries, and throttles it. */
-import type { Clock } from '../base/clock.ts'
-import type { Logger } from '../base/logger.ts'
+import type { Clock } from '../shared/base/clock.ts'
+import type { Logger } from '../shared/base/logger.ts'
 import type { ClusterProgrammer } from './cluster-programmer.ts'
 import type { Kernel } from './linux/kernel.ts'
 import { connectionTableSize, isConnectionTableCrowded } from './linux/shared-tables.ts'

@@ -1,5 +1,5 @@
 /** Remembers the tables and mesh routes that were last programmed into each container, and plans the difference. */
-import type { EssaimError } from '../base/errors.ts'
+import type { EssaimError } from '../shared/base/errors.ts'
 import type { Kernel } from './linux/kernel.ts'
 import type { KernelStep } from './model/steps.ts'
 import { ingressGateways } from './plan/desired.ts'

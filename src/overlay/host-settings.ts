@@ -1,6 +1,6 @@
 /** Prepares the host's kernel for containers, and checks whether it can encrypt overlays. */
 import { existsSync, readFileSync } from 'node:fs'
-import { failedPrecondition, hasCode } from '../base/errors.ts'
+import { failedPrecondition, hasCode } from '../shared/base/errors.ts'
 import type { NetworkDefinition } from './contract.ts'
 import type { Kernel } from './linux/kernel.ts'
 import { isEncrypted } from './plan/model.ts'

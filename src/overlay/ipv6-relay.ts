@@ -5,9 +5,9 @@
  */
 import { createSocket, type RemoteInfo, type Socket as DatagramSocket } from 'node:dgram'
 import { connect, createServer, type Socket } from 'node:net'
-import type { Clock } from '../base/clock.ts'
-import type { Logger } from '../base/logger.ts'
-import { PendingConnections } from '../base/pending-connections.ts'
+import type { Clock } from '../shared/base/clock.ts'
+import type { Logger } from '../shared/base/logger.ts'
+import { PendingConnections } from '../shared/base/pending-connections.ts'
 import type { HostPort, RelayTarget } from './plan/publishing.ts'
 
 /**

@@ -6,7 +6,7 @@
  * before a host firewall can drop it (`rules/steering.ts`). A refusal proves that the node answers.
  */
 import { connect } from 'node:net'
-import { OVERLAY_SOURCE } from '../base/overlay-source.ts'
+import { OVERLAY_SOURCE } from '../shared/base/overlay-source.ts'
 
 const TIMEOUT_MS = 1_000
 

@@ -1,6 +1,6 @@
 /** Options for creating the data plane. */
-import type { Clock } from '../base/clock.ts'
-import type { Logger } from '../base/logger.ts'
+import type { Clock } from '../shared/base/clock.ts'
+import type { Logger } from '../shared/base/logger.ts'
 import type { BridgeSettings } from './plan/default-bridge.ts'
 import type { LocalPool } from './plan/subnets.ts'
 

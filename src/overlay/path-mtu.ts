@@ -4,10 +4,10 @@
  * VXLAN then reports that MTU to the containers which send to such a node, and their connections use smaller packets.
  * So no interface changes, the nodes need not agree on a value, and the other paths keep their large packets.
  */
-import type { Clock } from '../base/clock.ts'
-import type { Logger } from '../base/logger.ts'
+import type { Clock } from '../shared/base/clock.ts'
+import type { Logger } from '../shared/base/logger.ts'
 import type { ClusterNetworkState } from './contract.ts'
-import { addressPart, isIpv4Text } from './ipam/cidr.ts'
+import { addressPart, isIpv4Text } from '../shared/ipam/cidr.ts'
 import { isEncrypted, mtuOf, VXLAN_OVERHEAD } from './plan/model.ts'
 
 /** Pause between two measurements of a path. The kernel keeps a reported MTU for ten minutes. */

@@ -1,8 +1,8 @@
 /** Holds the plane's data in memory: networks, sandboxes, the cluster's state, and recently ended endpoints. */
-import { invalidArgument, notFound } from '../base/errors.ts'
+import { invalidArgument, notFound } from '../shared/base/errors.ts'
 import type { ClusterNetworkState, NetworkDefinition, PlaneNotice } from './contract.ts'
 import { NameTable } from './dns/names.ts'
-import { addressPart } from './ipam/index.ts'
+import { addressPart } from '../shared/ipam/index.ts'
 import { addressesOf, clusterAddresses, type NetworkAddress, bridgeNameOf } from './plan/desired.ts'
 import type { Model, SandboxRecord, TunnelKeys, UnroutedLinks } from './plan/model.ts'
 import { DEFAULT_BRIDGE } from './model/names.ts'

@@ -1,8 +1,8 @@
 /** Implements the data plane. Changes run one after the other, based on the model in memory. */
 import { createHash } from 'node:crypto'
-import type { Timer } from '../base/clock.ts'
-import { conflict } from '../base/errors.ts'
-import { SerialQueue } from '../base/lifecycle.ts'
+import type { Timer } from '../shared/base/clock.ts'
+import { conflict } from '../shared/base/errors.ts'
+import { SerialQueue } from '../shared/base/lifecycle.ts'
 import type { Audit } from './audit.ts'
 import type {
   ClusterNetworkState,
@@ -18,7 +18,7 @@ import type {
   SandboxState,
 } from './contract.ts'
 import { prepareHost } from './host-settings.ts'
-import { addressPart } from './ipam/cidr.ts'
+import { addressPart } from '../shared/ipam/cidr.ts'
 import { Kernel } from './linux/kernel.ts'
 import { subnetsOutsideOverlays } from './local-networks.ts'
 import { largestEcho, reportPathMtu } from './linux/icmp.ts'

@@ -4,7 +4,7 @@
  * redirect the packets before. Only the sockets for IPv6 clients receive data (ipv6-relay.ts).
  */
 import type { OpenedSocket } from './model/steps.ts'
-import { conflict, EssaimError, hasClass, invalidArgument } from '../base/errors.ts'
+import { conflict, EssaimError, hasClass, invalidArgument } from '../shared/base/errors.ts'
 import type { Ipv6Relay } from './ipv6-relay.ts'
 import type { Kernel } from './linux/kernel.ts'
 import type { HostPortBinding, PortProtocol } from './contract.ts'

@@ -1,11 +1,11 @@
 /** Makes the records of sandboxes and endpoints, and reserves their addresses and ports. Changes no namespace. */
 import { join } from 'node:path'
-import { failedPrecondition, permissionDenied } from '../base/errors.ts'
-import { newLocalId, systemRandom } from '../base/ids.ts'
+import { failedPrecondition, permissionDenied } from '../shared/base/errors.ts'
+import { newLocalId, systemRandom } from '../shared/base/ids.ts'
 import type { AddressBook } from './address-book.ts'
 import type { EndpointRequest, NetworkDefinition, HostPortBinding, SandboxRequest } from './contract.ts'
 import { namesOf } from './dns/names.ts'
-import { addressPart, prefixLengthPart } from './ipam/index.ts'
+import { addressPart, prefixLengthPart } from '../shared/ipam/index.ts'
 import type { Kernel } from './linux/kernel.ts'
 import { interfacePrefix } from './plan/driver-options.ts'
 import {

@@ -1,5 +1,5 @@
 /** Checks the namespaces of containers and restores what is missing. Runs in the plane's queue. */
-import type { Logger } from '../base/logger.ts'
+import type { Logger } from '../shared/base/logger.ts'
 import type { Kernel } from './linux/kernel.ts'
 import type { Observation, KernelStep } from './model/steps.ts'
 import type { EndpointRecord, Model, SandboxRecord } from './plan/model.ts'

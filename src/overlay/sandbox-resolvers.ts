@@ -2,7 +2,7 @@
  * Manages the two DNS sockets of each sandbox that has a DNS server. They are created in its namespace and served by
  * this process. A separate process keeps them open when this one ends.
  */
-import type { Logger } from '../base/logger.ts'
+import type { Logger } from '../shared/base/logger.ts'
 import type { SocketHolder } from './dns/holder.ts'
 import type { DnsServer } from './dns/server.ts'
 import type { Kernel } from './linux/kernel.ts'

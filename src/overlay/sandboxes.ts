@@ -1,6 +1,6 @@
 /** Manages the network namespaces of containers. Every method must run alone, in the plane's queue. */
 import { mkdirSync } from 'node:fs'
-import { notFound, permissionDenied } from '../base/errors.ts'
+import { notFound, permissionDenied } from '../shared/base/errors.ts'
 import type { EndpointRequest, PluginLink, SandboxRequest } from './contract.ts'
 import { namesOf } from './dns/names.ts'
 import { checkEncryption } from './host-settings.ts'

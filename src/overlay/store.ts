@@ -8,9 +8,9 @@
 import { generateKeyPairSync } from 'node:crypto'
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
-import { readWithSpare, writeWithSpareSync } from '../base/checked-file.ts'
-import { removeUnfinishedSync, writeDurablySync } from '../base/durable-file.ts'
-import { systemErrorCode, dataLoss } from '../base/errors.ts'
+import { readWithSpare, writeWithSpareSync } from '../shared/base/checked-file.ts'
+import { removeUnfinishedSync, writeDurablySync } from '../shared/base/durable-file.ts'
+import { systemErrorCode, dataLoss } from '../shared/base/errors.ts'
 import type { ClusterNetworkState, NetworkDefinition } from './contract.ts'
 import type { SandboxRecord, TunnelKeys, UnroutedLinks } from './plan/model.ts'
 

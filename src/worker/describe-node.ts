@@ -1,6 +1,6 @@
 /** Describes this node to the cluster. */
 import { arch, cpus, hostname, platform } from 'node:os'
-import { FEATURE_LEVEL } from '../base/feature-level.ts'
+import { FEATURE_LEVEL } from '../shared/base/feature-level.ts'
 import type {
   EngineDescription_Plugin,
   GenericResource,

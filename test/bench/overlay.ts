@@ -14,8 +14,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { monitorEventLoopDelay } from 'node:perf_hooks'
 import { parseArgs } from 'node:util'
-import { systemClock } from '../../src/base/clock.ts'
-import { createLogger } from '../../src/base/logger.ts'
+import { systemClock } from '../../src/shared/base/clock.ts'
+import { createLogger } from '../../src/shared/base/logger.ts'
 import {
   createNetworkPlane,
   type ClusterNetworkState,

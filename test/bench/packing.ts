@@ -15,7 +15,7 @@
  * For `spread`, the result is the largest difference between a service's task counts on two eligible nodes.
  */
 import { parseArgs } from 'node:util'
-import { seededRandom, type Random } from '../../src/base/random.ts'
+import { seededRandom, type Random } from '../../src/shared/base/random.ts'
 import { SchedulerCore } from '../../src/manager/scheduler/index.ts'
 import { makeNode, makeService, makeTask } from '../unit/manager/scheduler/builders.ts'
 import { median, print, row, type Row } from './kit/rows.ts'

@@ -8,9 +8,9 @@ import fs from 'node:fs/promises'
 import os from 'node:os'
 import path from 'node:path'
 import { parseArgs } from 'node:util'
-import { createLogger } from '../../src/base/logger.ts'
+import { createLogger } from '../../src/shared/base/logger.ts'
 import { createRaftNode, type Member, type RaftNode, type StateMachine } from '../../src/manager/raft/index.ts'
-import { newTestCa } from '../unit/raft/test-ca.ts'
+import { newTestCa } from '../unit/manager/raft/test-ca.ts'
 
 const { values } = parseArgs({
   options: {

@@ -8,9 +8,9 @@
  * machine of this kind. `--large` adds 1,000,000 tasks on 10,000 nodes.
  */
 import { parseArgs } from 'node:util'
-import { silentLogger } from '../../src/base/logger.ts'
-import { systemClock } from '../../src/base/clock.ts'
-import { seededRandom } from '../../src/base/random.ts'
+import { silentLogger } from '../../src/shared/base/logger.ts'
+import { systemClock } from '../../src/shared/base/clock.ts'
+import { seededRandom } from '../../src/shared/base/random.ts'
 import { newTask } from '../../src/manager/orchestrator/task-factory.ts'
 import { createScheduler } from '../../src/manager/scheduler/index.ts'
 import { batch, createStore, type ReadView, type Store } from '../../src/manager/store/index.ts'

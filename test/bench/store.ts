@@ -6,8 +6,8 @@
  * decoding and checking it as a follower does.
  */
 import { Node, Service, Task } from '../../proto/gen/objects.ts'
-import { systemClock } from '../../src/base/clock.ts'
-import { newClusterObjectId } from '../../src/base/ids.ts'
+import { systemClock } from '../../src/shared/base/clock.ts'
+import { newClusterObjectId } from '../../src/shared/base/ids.ts'
 import { batch, createStore, type Store } from '../../src/manager/store/index.ts'
 import { MemoryProposer } from '../kit/memory-proposer.ts'
 

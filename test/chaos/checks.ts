@@ -1,7 +1,7 @@
 /** What must be true at every moment, and what must be true again soon after the faults have ended. */
 import assert from 'node:assert/strict'
 import { setTimeout as delay } from 'node:timers/promises'
-import { messageOf } from '../../src/base/errors.ts'
+import { messageOf } from '../../src/shared/base/errors.ts'
 import { addressOn } from '../kit/service-tasks.ts'
 import { checkOwners } from './leaks.ts'
 import type { Machine } from './machine.ts'

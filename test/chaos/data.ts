@@ -3,7 +3,7 @@
  * failover may lose files, and only those of the time that it has reported.
  */
 import assert from 'node:assert/strict'
-import type { SwarmVolume } from '../../src/api-types/volumes.ts'
+import type { SwarmVolume } from '../../src/shared/api-types/volumes.ts'
 import { eventually } from '../kit/cluster.ts'
 import { replicated } from '../kit/replicated.ts'
 import type { Machine } from './machine.ts'

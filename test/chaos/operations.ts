@@ -1,6 +1,6 @@
 /** What users do during the faults. Any command may fail. The ledgers record which ones were acknowledged. */
 import { DEMO_IMAGE_CHANGES } from '../../deploy/quickstart/demo-image.ts'
-import type { Random } from '../../src/base/random.ts'
+import type { Random } from '../../src/shared/base/random.ts'
 import { DATA } from './data.ts'
 import { ABSENT, PRESENT } from './ledger.ts'
 import type { Machine } from './machine.ts'

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { after, before, test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
-import { isInProgress, type Release, type ReleaseStep } from '../../src/api-types/releases.ts'
+import { isInProgress, type Release, type ReleaseStep } from '../../src/shared/api-types/releases.ts'
 import { eventually, PRODUCT, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { Machine, MANAGER, signal } from './machine.ts'
 

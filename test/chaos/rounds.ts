@@ -1,8 +1,8 @@
 /** Forms the cluster and disturbs it in rounds. From time to time, removes all services to look for leaks. */
 import assert from 'node:assert/strict'
 import { setTimeout as delay } from 'node:timers/promises'
-import { seededRandom, type Random } from '../../src/base/random.ts'
-import type { DistributionInspect } from '../../src/api-types/images.ts'
+import { seededRandom, type Random } from '../../src/shared/base/random.ts'
+import type { DistributionInspect } from '../../src/shared/api-types/images.ts'
 import { recovered, soon } from './checks.ts'
 import { DATA, toDataFlags } from './data.ts'
 import { OWNER_FAULTS, PASSING_FAULTS, SINGLE_FAULTS } from './faults.ts'

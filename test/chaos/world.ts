@@ -1,7 +1,7 @@
 /** The cluster under test, and what its users know about it. */
 import assert from 'node:assert/strict'
 import type { HostNetwork } from '../../deploy/hosts/index.ts'
-import type { Random } from '../../src/base/random.ts'
+import type { Random } from '../../src/shared/base/random.ts'
 import { DataLedger, type DriverName } from './data.ts'
 import { Ledger, type Facts } from './ledger.ts'
 import type { Machine } from './machine.ts'

@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
-import { systemRandom } from '../../src/base/ids.ts'
+import { systemRandom } from '../../src/shared/base/ids.ts'
 import { createRoot, type RootMaterial } from '../../src/manager/ca/authority.ts'
 import { identityOfPem, lifeOf } from '../../src/manager/ca/index.ts'
 import { eventually, ROOT, TestCluster, type TestHost } from '../kit/cluster.ts'

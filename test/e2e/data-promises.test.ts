@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { after, before } from 'node:test'
-import type { ClusterStatus } from '../../src/api-types/status.ts'
+import type { ClusterStatus } from '../../src/shared/api-types/status.ts'
 import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { statusSays } from '../kit/monitoring.ts'
 import { createScenario, protectedVolume, replicated, volumeWhere } from '../kit/replicated.ts'

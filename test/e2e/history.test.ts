@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
-import type { History } from '../../src/api-types/history.ts'
+import type { History } from '../../src/shared/api-types/history.ts'
 import { eventually, ROOT, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { commandsOf } from '../kit/page.ts'
 import { TestUsers } from '../kit/users.ts'

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
-import { isInProgress, type Release, type ReleasePlan } from '../../src/api-types/releases.ts'
+import { isInProgress, type Release, type ReleasePlan } from '../../src/shared/api-types/releases.ts'
 import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { TestUsers } from '../kit/users.ts'
 

@@ -5,7 +5,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
-import type { Release, ReleaseContent } from '../../src/api-types/releases.ts'
+import type { Release, ReleaseContent } from '../../src/shared/api-types/releases.ts'
 import { eventually, runCommand, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { BuiltProject, clientOf, type BuiltStack } from '../kit/release-builds.ts'
 

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { dirname, join } from 'node:path'
 import { after, before, test } from 'node:test'
-import type { Service, Task } from '../../src/api-types/swarm.ts'
+import type { Service, Task } from '../../src/shared/api-types/swarm.ts'
 import {
   DOCKER,
   eventually,

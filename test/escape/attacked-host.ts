@@ -10,7 +10,7 @@
  */
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
-import type { ContainerInspect } from '../../src/api-types/containers.ts'
+import type { ContainerInspect } from '../../src/shared/api-types/containers.ts'
 import { eventually } from '../kit/cluster.ts'
 import { Machine, type Daemon, type Reply } from '../kit/daemon-under-test.ts'
 import { unframe } from '../kit/unframe.ts'

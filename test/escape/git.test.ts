@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { existsSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
-import type { ReleaseContent } from '../../src/api-types/releases.ts'
+import type { ReleaseContent } from '../../src/shared/api-types/releases.ts'
 import { eventually } from '../kit/cluster.ts'
 import { GIT_TOKEN, GitScene, type CommitFiles } from '../kit/git.ts'
 

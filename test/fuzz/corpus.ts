@@ -6,7 +6,7 @@ import { SnapshotFrame } from '../../proto/gen/raft.ts'
 import { message, type Message } from '../../src/manager/raft/core/index.ts'
 import { encodeHello } from '../../src/manager/raft/transport/link.ts'
 import { encodeFrames, framed, toWire } from '../../src/manager/raft/transport/wire.ts'
-import { ruledPaths } from '../../src/peer/authorisation.ts'
+import { ruledPaths } from '../../src/shared/peer/authorisation.ts'
 import type { Json } from './mutations.ts'
 
 /**

@@ -7,7 +7,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { eventually, ROOT, type TestCluster, type TestHost } from '../kit/cluster.ts'
 import { logLines, managerLogFile, managerState } from '../kit/manager-state.ts'
-import { seededRandom } from '../../src/base/random.ts'
+import { seededRandom } from '../../src/shared/base/random.ts'
 import type { Outcome, Place, Round } from './attacker.ts'
 import { PORTS, type PortName } from './ports.ts'
 

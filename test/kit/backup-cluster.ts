@@ -1,7 +1,7 @@
 /** Runs the commands of the guides about backups on a test cluster. */
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
-import type { BackupStatus, BackupSubject } from '../../src/api-types/backups.ts'
+import type { BackupStatus, BackupSubject } from '../../src/shared/api-types/backups.ts'
 import { eventually, ROOT, type CommandResult, type TestHost } from './cluster.ts'
 import { commandsOf } from './page.ts'
 import { Shell } from './shell.ts'

@@ -23,7 +23,7 @@ const WORDS = {
   users: 'user(?!ns) access deployer audit authorisation planted-secrets',
   dashboard: 'dashboard',
   monitoring: 'history log metrics alert problem incident event status figures',
-  containers: 'container engine runtime escape daemon/ unit/api unit/base races device terminal plugin clients',
+  containers: 'container engine runtime escape daemon/ unit/api unit/shared/base races device terminal plugin clients',
   images: 'image build registry dockerfile dockerignore',
   cli: 'cli\\b command',
   install: 'install package quickstart preflight machine previous-build versions releases upgrade migrate',

@@ -1,8 +1,8 @@
 /** Services that scale to zero, for the long test and the benchmark. */
 import assert from 'node:assert/strict'
 import { setTimeout as delay } from 'node:timers/promises'
-import type { DistributionInspect } from '../../src/api-types/images.ts'
-import type { Service } from '../../src/api-types/swarm.ts'
+import type { DistributionInspect } from '../../src/shared/api-types/images.ts'
+import type { Service } from '../../src/shared/api-types/swarm.ts'
 import { eventually, PRODUCT, runCommand, type TestCluster, type TestHost } from './cluster.ts'
 
 const IMAGE = 'idle:1'

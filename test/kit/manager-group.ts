@@ -4,10 +4,10 @@
  */
 import { ticketIssuer } from '../../src/manager/ca/tickets.ts'
 import { Cluster, Node, Task, TaskState, type NodeRole } from '../../proto/gen/objects.ts'
-import { systemClock, type Clock } from '../../src/base/clock.ts'
-import { unavailable } from '../../src/base/errors.ts'
-import { systemRandom } from '../../src/base/ids.ts'
-import { silentLogger } from '../../src/base/logger.ts'
+import { systemClock, type Clock } from '../../src/shared/base/clock.ts'
+import { unavailable } from '../../src/shared/base/errors.ts'
+import { systemRandom } from '../../src/shared/base/ids.ts'
+import { silentLogger } from '../../src/shared/base/logger.ts'
 import { createRequest, createRoot, rootSigner, type Signer } from '../../src/manager/ca/authority.ts'
 import {
   createDispatcher,

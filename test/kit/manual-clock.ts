@@ -1,5 +1,5 @@
 /** A clock that only the test advances. */
-import type { Clock, Timer } from '../../src/base/clock.ts'
+import type { Clock, Timer } from '../../src/shared/base/clock.ts'
 
 interface Alarm {
   readonly dueMs: number

@@ -1,5 +1,5 @@
 /** A network for Raft inside one process. `Conditions` decide what happens to each message. */
-import type { Clock } from '../../src/base/clock.ts'
+import type { Clock } from '../../src/shared/base/clock.ts'
 import type { Member } from '../../src/manager/raft/contract.ts'
 import type { Message } from '../../src/manager/raft/core/index.ts'
 import type { SnapshotSink, Transport, TransportEvents } from '../../src/manager/raft/transport/contract.ts'

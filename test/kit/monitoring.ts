@@ -1,7 +1,7 @@
 /** Waits until a cluster tells about a situation, in `essaim history` or in `essaim status`. */
 import assert from 'node:assert/strict'
-import type { History } from '../../src/api-types/history.ts'
-import type { ClusterStatus, Problem } from '../../src/api-types/status.ts'
+import type { History } from '../../src/shared/api-types/history.ts'
+import type { ClusterStatus, Problem } from '../../src/shared/api-types/status.ts'
 import { eventually, type TestHost } from './cluster.ts'
 
 /** Waits until the sentences of the history, one on each line, match all patterns. */

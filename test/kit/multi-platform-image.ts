@@ -4,7 +4,7 @@ import { createHash } from 'node:crypto'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { gzipSync } from 'node:zlib'
-import type { OciDescriptor } from '../../src/api-types/images.ts'
+import type { OciDescriptor } from '../../src/shared/api-types/images.ts'
 import { MEDIA } from '../../src/runtime/image/manifest.ts'
 import { machinePlatform } from '../../src/runtime/image/platform.ts'
 

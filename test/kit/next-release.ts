@@ -7,6 +7,6 @@ export const NEXT_VERSION = '99.0.0'
 export function buildNextRelease(folder: string): void {
   buildEdited(folder, [
     { file: 'package.json', find: /"version": "[^"]+"/, put: `"version": "${NEXT_VERSION}"` },
-    { file: 'src/base/feature-level.ts', find: /FEATURE_LEVEL = \d+/, put: '$& + 1' },
+    { file: 'src/shared/base/feature-level.ts', find: /FEATURE_LEVEL = \d+/, put: '$& + 1' },
   ])
 }

@@ -1,10 +1,10 @@
 /** Creates node certificates with chosen dates, for swarms whose root CA the test has created. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { systemRandom } from '../../src/base/ids.ts'
+import { systemRandom } from '../../src/shared/base/ids.ts'
 import { createRequest, rootSigner, type LeafSubject, type RootMaterial } from '../../src/manager/ca/authority.ts'
 import { CertificateFiles, identityOfPem } from '../../src/manager/ca/index.ts'
-import type { NodeCredentials } from '../../src/peer/credentials.ts'
+import type { NodeCredentials } from '../../src/shared/peer/credentials.ts'
 import type { TestHost } from './cluster.ts'
 
 /** The CA backdates certificates by this time. */

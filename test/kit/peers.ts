@@ -1,10 +1,10 @@
 /** Real peer layers on the loopback interface, with the certificates of one cluster. No manager or agent runs. */
-import { systemClock } from '../../src/base/clock.ts'
-import { systemRandom } from '../../src/base/ids.ts'
-import { silentLogger, type Logger } from '../../src/base/logger.ts'
+import { systemClock } from '../../src/shared/base/clock.ts'
+import { systemRandom } from '../../src/shared/base/ids.ts'
+import { silentLogger, type Logger } from '../../src/shared/base/logger.ts'
 import { createRoot, type RootMaterial } from '../../src/manager/ca/authority.ts'
-import type { NodeRoleName } from '../../src/peer/identity.ts'
-import { PeerLayer, type NodeContact, type Membership, type OwnNode } from '../../src/peer/index.ts'
+import type { NodeRoleName } from '../../src/shared/peer/identity.ts'
+import { PeerLayer, type NodeContact, type Membership, type OwnNode } from '../../src/shared/peer/index.ts'
 import { issueFor } from './node-certificates.ts'
 
 const HOUR_MS = 3_600_000

@@ -1,7 +1,7 @@
 /** Random Engine API calls on a few containers, with the statuses that Docker documents. Used to find races. */
 import { randomUUID } from 'node:crypto'
 import { request } from 'node:http'
-import type { Random } from '../../src/base/random.ts'
+import type { Random } from '../../src/shared/base/random.ts'
 import { TAR_END, tarHeader, tarPadding } from '../../src/runtime/layers/tar/writer.ts'
 
 export const RACE_IMAGE = 'box:1'

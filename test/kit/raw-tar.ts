@@ -1,5 +1,5 @@
 /** Writes malicious tar archives: arbitrary header fields, and seeded mutations of a whole archive. */
-import type { Random } from '../../src/base/random.ts'
+import type { Random } from '../../src/shared/base/random.ts'
 
 export interface RawMember {
   readonly name: string | Buffer

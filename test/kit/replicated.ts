@@ -2,7 +2,7 @@
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import type { SwarmVolume } from '../../src/api-types/volumes.ts'
+import type { SwarmVolume } from '../../src/shared/api-types/volumes.ts'
 import { eventually, type TestCluster, type TestHost } from './cluster.ts'
 import { volumesNamed } from './volumes.ts'
 

@@ -1,7 +1,7 @@
 /** A private Sigstore installation in memory, and images that it has signed as Docker's GitHub Builder does. */
 import { createHash, generateKeyPairSync, sign, X509Certificate, type KeyPairKeyObjectResult } from 'node:crypto'
 import { initializeCA, initializeCTLog, initializeTLog, initializeTSA } from '@sigstore/mock'
-import type { OciDescriptor } from '../../src/api-types/images.ts'
+import type { OciDescriptor } from '../../src/shared/api-types/images.ts'
 import { MEDIA } from '../../src/runtime/image/manifest.ts'
 import { BUNDLE_TYPE } from '../../src/runtime/image/signatures.ts'
 import { OWN_PLATFORM } from './multi-platform-image.ts'

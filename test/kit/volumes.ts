@@ -1,6 +1,6 @@
 /** Reads and moves the volumes of a test cluster. */
 import { join } from 'node:path'
-import type { SwarmVolume } from '../../src/api-types/volumes.ts'
+import type { SwarmVolume } from '../../src/shared/api-types/volumes.ts'
 import { eventually, PRODUCT, runCommand, type CommandResult, type TestCluster, type TestHost } from './cluster.ts'
 
 /** Runs the essaim command against a host. Does not reject for a non-zero status. */

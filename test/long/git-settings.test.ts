@@ -1,7 +1,7 @@
 /** The flags of a stack that follows a repository, who may use them, and what its previews may take. One node. */
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
-import type { ReleaseContent } from '../../src/api-types/releases.ts'
+import type { ReleaseContent } from '../../src/shared/api-types/releases.ts'
 import { htpasswd } from '../integration/runtime/images-fixture.ts'
 import { eventually } from '../kit/cluster.ts'
 import { GIT_TOKEN, GitScene, PUBLIC_ADDRESS, siteCompose, siteFiles } from '../kit/git.ts'

@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { basename } from 'node:path'
 import { test } from 'node:test'
-import { FILE_KEYS, type ComposeShape } from '../../src/compose/schema.ts'
+import { FILE_KEYS, type ComposeShape } from '../../src/shared/compose/schema.ts'
 import { assertSameAsCompose, composeIsMissing } from '../kit/docker-compose.ts'
 import { convertProject, listProjects } from '../kit/public-projects.ts'
 

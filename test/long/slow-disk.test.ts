@@ -8,7 +8,7 @@ import fs from 'node:fs'
 import os from 'node:os'
 import path from 'node:path'
 import { after, before, test } from 'node:test'
-import { silentLogger } from '../../src/base/logger.ts'
+import { silentLogger } from '../../src/shared/base/logger.ts'
 import {
   createRaftNode,
   type Member,

@@ -1,8 +1,8 @@
 /** The cluster in the pictures: a shop, a blog and some tools on four machines. */
 import { spawn } from 'node:child_process'
 import { join } from 'node:path'
-import type { ClusterStatus } from '../../src/api-types/status.ts'
-import type { Service } from '../../src/api-types/swarm.ts'
+import type { ClusterStatus } from '../../src/shared/api-types/status.ts'
+import type { Service } from '../../src/shared/api-types/swarm.ts'
 import { loadImages } from '../apps/images.ts'
 import { shell } from '../kit/backup-cluster.ts'
 import { eventually, type TestCluster } from '../kit/cluster.ts'

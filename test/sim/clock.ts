@@ -1,5 +1,5 @@
 /** A simulated clock. Events run in the order of their time, and then of their creation. */
-import type { Clock, Timer } from '../../src/base/clock.ts'
+import type { Clock, Timer } from '../../src/shared/base/clock.ts'
 
 interface Event {
   readonly atMs: number

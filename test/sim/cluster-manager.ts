@@ -1,8 +1,8 @@
 /** A complete manager on a simulated machine, which can be killed, paused, disconnected and powered off. */
 import { generateKeyPairSync } from 'node:crypto'
-import { silentLogger } from '../../src/base/logger.ts'
-import { seededRandom, type Random } from '../../src/base/random.ts'
-import { unavailable, type EssaimError } from '../../src/base/errors.ts'
+import { silentLogger } from '../../src/shared/base/logger.ts'
+import { seededRandom, type Random } from '../../src/shared/base/random.ts'
+import { unavailable, type EssaimError } from '../../src/shared/base/errors.ts'
 import { NodeRole } from '../../proto/gen/objects.ts'
 import { createManager, type Manager, type ManagerOptions } from '../../src/manager/index.ts'
 import type { RelayConnector } from '../../src/manager/dispatcher/index.ts'

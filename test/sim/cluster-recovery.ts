@@ -1,7 +1,7 @@
 /** Recovers a cluster that has lost its managers, from the data of one manager or from a backup. */
 import { NodeAvailability } from '../../proto/gen/objects.ts'
-import { FEATURE_LEVEL } from '../../src/base/feature-level.ts'
-import type { Random } from '../../src/base/random.ts'
+import { FEATURE_LEVEL } from '../../src/shared/base/feature-level.ts'
+import type { Random } from '../../src/shared/base/random.ts'
 import { openBackup, sealBackup, writeRestoredSnapshot } from '../../src/manager/backup/state/index.ts'
 import { newFirstNode } from '../../src/manager/membership/index.ts'
 import { KEY, SimManager, type ManagerOverrides } from './cluster-manager.ts'

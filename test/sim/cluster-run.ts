@@ -1,6 +1,6 @@
 /** One run of a whole cluster under faults: managers with their store and loops, agents with their tasks, and users. */
 import { NodeAvailability } from '../../proto/gen/objects.ts'
-import { seededRandom } from '../../src/base/random.ts'
+import { seededRandom } from '../../src/shared/base/random.ts'
 import { ClusterCheckers } from './cluster-checkers.ts'
 import { ClusterFaults } from './cluster-faults.ts'
 import { recoverFrom, restoreFrom } from './cluster-recovery.ts'

@@ -4,9 +4,9 @@
  */
 import { ControlService, type ServiceReply } from '../../proto/gen/control.ts'
 import { ServiceSpec, FailureAction, type Service } from '../../proto/gen/objects.ts'
-import { hasCode } from '../../src/base/errors.ts'
-import { sleep, type Clock } from '../../src/base/clock.ts'
-import type { Random } from '../../src/base/random.ts'
+import { hasCode } from '../../src/shared/base/errors.ts'
+import { sleep, type Clock } from '../../src/shared/base/clock.ts'
+import type { Random } from '../../src/shared/base/random.ts'
 import type { ReadView } from '../../src/manager/store/index.ts'
 import type { Method, SimManager } from './cluster-manager.ts'
 

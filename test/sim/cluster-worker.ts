@@ -4,11 +4,11 @@
  */
 import { EventEmitter } from 'node:events'
 import { NodeDescription, NodeRole, type Task } from '../../proto/gen/objects.ts'
-import { sleep, type Clock } from '../../src/base/clock.ts'
-import { FEATURE_LEVEL } from '../../src/base/feature-level.ts'
-import { silentLogger } from '../../src/base/logger.ts'
-import { NODE_WENT_DOWN } from '../../src/base/node-down.ts'
-import { seededRandom, type Random } from '../../src/base/random.ts'
+import { sleep, type Clock } from '../../src/shared/base/clock.ts'
+import { FEATURE_LEVEL } from '../../src/shared/base/feature-level.ts'
+import { silentLogger } from '../../src/shared/base/logger.ts'
+import { NODE_WENT_DOWN } from '../../src/shared/base/node-down.ts'
+import { seededRandom, type Random } from '../../src/shared/base/random.ts'
 import {
   createWorker,
   taskLogs,

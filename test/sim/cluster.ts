@@ -2,8 +2,8 @@
  * Complete Raft nodes with the production core, driver and log. They share a fake clock and network, and each has a
  * fake disk.
  */
-import { seededRandom, type Random } from '../../src/base/random.ts'
-import { silentLogger } from '../../src/base/logger.ts'
+import { seededRandom, type Random } from '../../src/shared/base/random.ts'
+import { silentLogger } from '../../src/shared/base/logger.ts'
 import type {
   AppliedEntry,
   Member,

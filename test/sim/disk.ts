@@ -2,8 +2,8 @@
  * A simulated disk. Writes stay in a cache until they are synced. A crash keeps a random part of the unsynced writes,
  * torn at 512-byte sectors. Durable writes and syncs take `latencyMs`. Tests can flip bits and fill the disk.
  */
-import type { Clock } from '../../src/base/clock.ts'
-import type { Random } from '../../src/base/random.ts'
+import type { Clock } from '../../src/shared/base/clock.ts'
+import type { Random } from '../../src/shared/base/random.ts'
 import type { Disk, DiskFile } from '../../src/manager/raft/log/index.ts'
 
 const SECTOR = 512

@@ -1,5 +1,5 @@
 /** The network and disks of the members: cut, slow or lossy links, and slow disks. */
-import type { Random } from '../../src/base/random.ts'
+import type { Random } from '../../src/shared/base/random.ts'
 
 export class Environment {
   /** Blocked links, as `from>to`. */

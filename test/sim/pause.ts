@@ -1,5 +1,5 @@
 /** Pauses a machine, as SIGSTOP does. Its events wait, and all run when it resumes. Its wall clock can be set. */
-import type { Clock } from '../../src/base/clock.ts'
+import type { Clock } from '../../src/shared/base/clock.ts'
 import type { Transport } from '../../src/manager/raft/transport/index.ts'
 
 export class Stoppable {

@@ -1,7 +1,7 @@
 /** Clients that append to one list and read it, through members that may crash at any time. They record a history. */
-import { sleep } from '../../src/base/clock.ts'
-import { hasCode } from '../../src/base/errors.ts'
-import { seededRandom } from '../../src/base/random.ts'
+import { sleep } from '../../src/shared/base/clock.ts'
+import { hasCode } from '../../src/shared/base/errors.ts'
+import { seededRandom } from '../../src/shared/base/random.ts'
 import type { SimCluster, SimNode } from './cluster.ts'
 import { History } from './history.ts'
 

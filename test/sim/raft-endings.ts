@@ -1,5 +1,5 @@
 /** Two scenarios in which members crash at a critical moment. */
-import type { Random } from '../../src/base/random.ts'
+import type { Random } from '../../src/shared/base/random.ts'
 import { snapshotIndexes } from '../../src/manager/raft/log/index.ts'
 import type { SimCluster } from './cluster.ts'
 

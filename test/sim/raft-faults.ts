@@ -1,5 +1,5 @@
 /** The faults of the Raft simulation, applied one at a time. Each returns its name if it had an effect. */
-import type { Random } from '../../src/base/random.ts'
+import type { Random } from '../../src/shared/base/random.ts'
 import { memberNumber, type SimCluster, type SimNode } from './cluster.ts'
 import type { RaftClients } from './raft-clients.ts'
 import { endInSnapshot } from './raft-endings.ts'

@@ -1,6 +1,6 @@
 /** Tracks the intended members of a run: which were added, removed or damaged, and which must be replaced. */
-import { hasCode, systemErrorCode } from '../../src/base/errors.ts'
-import type { Random } from '../../src/base/random.ts'
+import { hasCode, systemErrorCode } from '../../src/shared/base/errors.ts'
+import type { Random } from '../../src/shared/base/random.ts'
 import { memberNumber, type SimCluster } from './cluster.ts'
 
 export class Membership {

@@ -1,5 +1,5 @@
 /** One run of a Raft cluster under faults, from a seed. */
-import { seededRandom, type Random } from '../../src/base/random.ts'
+import { seededRandom, type Random } from '../../src/shared/base/random.ts'
 import { SafetyCheckers } from './checkers.ts'
 import { SimCluster } from './cluster.ts'
 import type { Plant } from './plants.ts'

@@ -4,7 +4,7 @@
  */
 import type { Replication } from '../../proto/gen/objects.ts'
 import type { RenewRequest, Renewal } from '../../proto/gen/replication.ts'
-import { Arbiter, type Group, type ReplicationOptions } from '../../src/replication/protocol/index.ts'
+import { Arbiter, type Group, type ReplicationOptions } from '../../src/shared/replication/index.ts'
 import type { Origin } from './replication-users.ts'
 import { SimProcess, type SimMachine, type SimWorld } from './replication-world.ts'
 

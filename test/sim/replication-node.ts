@@ -1,8 +1,8 @@
 /**
  * A node in the simulation of replicated volumes: its disk, its kernel, its container and essaimd. essaimd calls the
- * protocol in the same order as src/replication does, and can be stopped or killed between any two steps.
+ * protocol in the same order as src/data/replication does, and can be stopped or killed between any two steps.
  */
-import * as protocol from '../../src/replication/protocol/index.ts'
+import * as protocol from '../../src/shared/replication/index.ts'
 import { VOLUME_IDS, type Answer, type SimCluster, type SimOperation, type SimStore } from './replication-leader.ts'
 import type { Origin, SimUsers, Write } from './replication-users.ts'
 import { SimMachine, SimProcess } from './replication-world.ts'

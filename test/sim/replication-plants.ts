@@ -2,7 +2,7 @@
 import type { SourceEdit } from '../kit/edited-source.ts'
 
 const inProtocol = (name: string, find: string | RegExp, put: string): SourceEdit => ({
-  file: `src/replication/protocol/${name}.ts`,
+  file: `src/shared/replication/${name}.ts`,
   find,
   put,
 })

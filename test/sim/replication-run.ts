@@ -1,12 +1,12 @@
 /**
- * Simulates a database on two replicated volumes, with the product's protocol (src/replication/protocol).
+ * Simulates a database on two replicated volumes, with the product's protocol (src/shared/replication).
  *
  * It checks that two nodes never serve the volumes, that a task starts on older data only after a takeover and lacks
  * no more than was reported, and that the task serves and has a standby again when the faults have ended. Every fifth seed has
  * only faults that must cause no pause at all.
  */
-import { seededRandom } from '../../src/base/random.ts'
-import { isReady, parseOptions, type ReplicationOptions } from '../../src/replication/protocol/index.ts'
+import { seededRandom } from '../../src/shared/base/random.ts'
+import { isReady, parseOptions, type ReplicationOptions } from '../../src/shared/replication/index.ts'
 import type { RunResult } from './raft-run.ts'
 import { NO_MAJORITY, SimLeader, type SimStore } from './replication-leader.ts'
 import { SimNode, type SimScene } from './replication-node.ts'

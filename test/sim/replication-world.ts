@@ -3,7 +3,7 @@
  *
  * Everything here runs on callbacks, without promises, so that a seed takes only milliseconds.
  */
-import type { Random } from '../../src/base/random.ts'
+import type { Random } from '../../src/shared/base/random.ts'
 import { SimClock } from './clock.ts'
 
 /** Clocks run up to this much too fast or too slow. Real ones are a thousand times better. */

@@ -1,7 +1,7 @@
 /** The certificates of a simulated cluster. They are made once, because nothing is signed during a simulation. */
-import { seededRandom } from '../../src/base/random.ts'
+import { seededRandom } from '../../src/shared/base/random.ts'
 import { createRequest, createRoot, rootSigner } from '../../src/manager/ca/authority.ts'
-import type { NodeRoleName } from '../../src/peer/identity.ts'
+import type { NodeRoleName } from '../../src/shared/peer/identity.ts'
 import type { NodeCredentials } from '../../src/manager/rpc/index.ts'
 import { SimClock } from './clock.ts'
 

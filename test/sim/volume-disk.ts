@@ -1,7 +1,7 @@
 /** The volumes on the disk of a simulated machine. Each change takes time, and a crash comes before it or after it. */
 import { hash } from 'node:crypto'
-import { conflict, failedPrecondition, notFound } from '../../src/base/errors.ts'
-import type { Random } from '../../src/base/random.ts'
+import { conflict, failedPrecondition, notFound } from '../../src/shared/base/errors.ts'
+import type { Random } from '../../src/shared/base/random.ts'
 import type { ClusterDisk, DiskVolume, LiveVolume, NewVolume, VolumeLock } from '../../src/runtime/volume/index.ts'
 
 /** The content of a volume: for each slot, the number of its last write. */

@@ -2,8 +2,8 @@
  * Simulated connections for sessions, relays and calls. Like TCP with keepalive, they deliver in order and without loss
  * until they break. Raft has its own network, which loses and reorders messages (kit/memory-network.ts).
  */
-import type { Clock } from '../../src/base/clock.ts'
-import type { EssaimError } from '../../src/base/errors.ts'
+import type { Clock } from '../../src/shared/base/clock.ts'
+import type { EssaimError } from '../../src/shared/base/errors.ts'
 import type { Channel } from '../../src/manager/dispatcher/index.ts'
 import { Stoppable } from './pause.ts'
 

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import type { Labels } from '../../src/ingress/routes/index.ts'
+import type { Labels } from '../../src/shared/http-routes/index.ts'
 import { startApplication } from '../integration/ingress/application.ts'
 import { compare, differences, type Outcome, type Request } from './proxies.ts'
 

@@ -11,7 +11,7 @@ import { networkInterfaces, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { stringify } from 'yaml'
 import { readTraefikFile } from '../../src/cli/traefik-files.ts'
-import { addImport, importedService, type Labels } from '../../src/ingress/routes/index.ts'
+import { addImport, importedService, type Labels } from '../../src/shared/http-routes/index.ts'
 import { eventually } from '../kit/cluster.ts'
 import { routed, TestProxy, visit, type Answer, type TestService } from '../kit/http-proxy.ts'
 

@@ -1,6 +1,6 @@
 /** The dialog of Ctrl+K. It follows the combobox pattern of WAI-ARIA. */
 import { useEffect, useState } from 'preact/hooks'
-import type { UserRole } from '../../../src/api-types/users.ts'
+import type { UserRole } from '../../../src/shared/api-types/users.ts'
 import { useNodes, useServices, useTasks, useVolumes } from '../data/cluster.ts'
 import { useLive } from '../data/live.ts'
 import { hasRole, useMay, useUser } from '../data/user.ts'

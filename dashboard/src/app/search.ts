@@ -1,8 +1,8 @@
 /** What Ctrl+K can find. */
-import type { Node } from '../../../src/api-types/cluster.ts'
-import type { Service, Task } from '../../../src/api-types/swarm.ts'
-import type { UserRole } from '../../../src/api-types/users.ts'
-import type { SwarmVolume } from '../../../src/api-types/volumes.ts'
+import type { Node } from '../../../src/shared/api-types/cluster.ts'
+import type { Service, Task } from '../../../src/shared/api-types/swarm.ts'
+import type { UserRole } from '../../../src/shared/api-types/users.ts'
+import type { SwarmVolume } from '../../../src/shared/api-types/volumes.ts'
 import { compareNames, hasEnded, nodeNameOf, serviceNameOf, serviceStackOf, type IconName } from '../ui/index.ts'
 import { PAGES } from './pages.ts'
 import { href } from './router.ts'

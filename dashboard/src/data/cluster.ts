@@ -1,9 +1,9 @@
 /** The objects that most pages need. They are loaded once for the whole page. */
-import type { Node } from '../../../src/api-types/cluster.ts'
-import type { CurrentUsage } from '../../../src/api-types/metrics.ts'
-import type { ClusterStatus } from '../../../src/api-types/status.ts'
-import type { Service, Task } from '../../../src/api-types/swarm.ts'
-import type { SwarmVolume } from '../../../src/api-types/volumes.ts'
+import type { Node } from '../../../src/shared/api-types/cluster.ts'
+import type { CurrentUsage } from '../../../src/shared/api-types/metrics.ts'
+import type { ClusterStatus } from '../../../src/shared/api-types/status.ts'
+import type { Service, Task } from '../../../src/shared/api-types/swarm.ts'
+import type { SwarmVolume } from '../../../src/shared/api-types/volumes.ts'
 import { api } from '../api.ts'
 import { useLive, useLoader, type Live, type Loader } from './live.ts'
 

@@ -1,7 +1,7 @@
 /** Who has logged in. The page only hides what the user may not do: the cluster decides. */
 import { createContext } from 'preact'
 import { useContext } from 'preact/hooks'
-import { ROLES, type UserJson, type UserRole, type UserSpecJson } from '../../../src/api-types/users.ts'
+import { ROLES, type UserJson, type UserRole, type UserSpecJson } from '../../../src/shared/api-types/users.ts'
 import { useLive } from './live.ts'
 
 /** Returns undefined until the answer has come. */

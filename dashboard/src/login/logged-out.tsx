@@ -1,5 +1,5 @@
 import { useState } from 'preact/hooks'
-import { messageOf } from '../../../src/base/errors.ts'
+import { messageOf } from '../../../src/shared/base/errors.ts'
 import { Command, formatSentence, Notice, Toast } from '../ui/index.ts'
 import { hasPasskeys, logInWithPasskey } from './session.ts'
 import './login.css'

@@ -1,5 +1,5 @@
 /** The session's token. It is in `localStorage`, which, unlike cookies, other ports of this host do not share. */
-import type { LoginReply, LoginRequest } from '../../../src/api-types/dashboard.ts'
+import type { LoginReply, LoginRequest } from '../../../src/shared/api-types/dashboard.ts'
 
 const KEY = 'essaim-session'
 const listeners = new Set<(reason: string) => void>()

@@ -1,8 +1,8 @@
 /** The section of the settings for the team's dashboard: its address, links and sessions. */
 import { useState } from 'preact/hooks'
 import { encode } from 'uqr'
-import type { DashboardLink, DashboardSession, DashboardStatus } from '../../../src/api-types/dashboard.ts'
-import type { UserJson } from '../../../src/api-types/users.ts'
+import type { DashboardLink, DashboardSession, DashboardStatus } from '../../../src/shared/api-types/dashboard.ts'
+import type { UserJson } from '../../../src/shared/api-types/users.ts'
 import { api } from '../api.ts'
 import { setParams, useParam } from '../app/router.ts'
 import { useLive } from '../data/live.ts'

@@ -1,5 +1,5 @@
 /** Chooses the plots for a series of the API. */
-import type { MetricName, ResourceAmounts, Series } from '../../../src/api-types/metrics.ts'
+import type { MetricName, ResourceAmounts, Series } from '../../../src/shared/api-types/metrics.ts'
 import { formatBytes, formatCores } from '../ui/index.ts'
 import type { Line, Panel } from './chart.ts'
 

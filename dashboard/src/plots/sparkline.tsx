@@ -1,4 +1,4 @@
-import type { MetricsHistory, Series, Usage } from '../../../src/api-types/metrics.ts'
+import type { MetricsHistory, Series, Usage } from '../../../src/shared/api-types/metrics.ts'
 import { useLive } from '../data/live.ts'
 import { formatBytes, formatCores, type Column } from '../ui/index.ts'
 import './plots.css'

@@ -1,6 +1,6 @@
 import { useMemo, useState } from 'preact/hooks'
-import type { History, HistoryEntry } from '../../../src/api-types/history.ts'
-import type { MetricsHistory, Series } from '../../../src/api-types/metrics.ts'
+import type { History, HistoryEntry } from '../../../src/shared/api-types/history.ts'
+import type { MetricsHistory, Series } from '../../../src/shared/api-types/metrics.ts'
 import { useParam } from '../app/router.ts'
 import { useLive } from '../data/live.ts'
 import { Empty, formatSentence, formatSpan, formatTime, Loaded, Section, State } from '../ui/index.ts'

@@ -1,8 +1,8 @@
 /** Says in a few words how services, nodes and tasks are doing, the same way on every page. */
-import type { Node } from '../../../src/api-types/cluster.ts'
-import type { Problem } from '../../../src/api-types/status.ts'
-import type { Service, Task } from '../../../src/api-types/swarm.ts'
-import { stackOf } from '../../../src/base/stack-labels.ts'
+import type { Node } from '../../../src/shared/api-types/cluster.ts'
+import type { Problem } from '../../../src/shared/api-types/status.ts'
+import type { Service, Task } from '../../../src/shared/api-types/swarm.ts'
+import { stackOf } from '../../../src/shared/base/stack-labels.ts'
 
 /** `idle` is off on purpose, and `busy` is a change in progress. Only `warning` and `danger` mean trouble. */
 export type Tone = 'ok' | 'idle' | 'busy' | 'warning' | 'danger'

@@ -1,8 +1,8 @@
 /** Dialogs. The parameter `action` of the URL says which one is open, so that links and Ctrl+K can open them. */
 import type { ComponentChildren } from 'preact'
 import { useLayoutEffect, useRef, useState } from 'preact/hooks'
-import type { UserRole } from '../../../src/api-types/users.ts'
-import { messageOf } from '../../../src/base/errors.ts'
+import type { UserRole } from '../../../src/shared/api-types/users.ts'
+import { messageOf } from '../../../src/shared/base/errors.ts'
 import { setParams } from '../app/router.ts'
 import { refresh } from '../data/live.ts'
 import { useMay } from '../data/user.ts'

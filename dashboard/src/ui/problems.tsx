@@ -1,5 +1,5 @@
 import { useState } from 'preact/hooks'
-import type { ClusterStatus, Problem } from '../../../src/api-types/status.ts'
+import type { ClusterStatus, Problem } from '../../../src/shared/api-types/status.ts'
 import { href, useRoute } from '../app/router.ts'
 import { useMay } from '../data/user.ts'
 import { Words } from './command.tsx'

@@ -1,8 +1,8 @@
 /** Converts the manager's overview of backups to JSON. It leaves out credentials and the recovery key. */
 import type { BackupItem, BackupOverview } from '../../../proto/gen/backup.ts'
 import type { Backup } from '../../../proto/gen/objects.ts'
-import type { BackupActivity, BackupStatus, BackupSubject } from '../../api-types/backups.ts'
-import { invalidArgument, notFound } from '../../base/errors.ts'
+import type { BackupActivity, BackupStatus, BackupSubject } from '../../shared/api-types/backups.ts'
+import { invalidArgument, notFound } from '../../shared/base/errors.ts'
 
 const toTime = (ms: number): string | null => (ms === 0 ? null : new Date(ms).toISOString())
 

@@ -1,9 +1,9 @@
 /** Converts the parameters of `POST /build` to a request for the builder. */
-import { invalidArgument } from '../../base/errors.ts'
-import type { BuildRequest } from '../../build/contract.ts'
-import type { HostConfig } from '../../api-types/containers.ts'
-import type { AuthConfig } from '../../api-types/images.ts'
-import type { Field } from '../../api-types/field.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
+import type { BuildRequest } from '../../engine/build/contract.ts'
+import type { HostConfig } from '../../shared/api-types/containers.ts'
+import type { AuthConfig } from '../../shared/api-types/images.ts'
+import type { Field } from '../../shared/api-types/field.ts'
 import type { Query } from '../route.ts'
 
 /**

@@ -1,7 +1,7 @@
 /** Conversions that all objects share. */
 import type { Annotations, Driver, Meta } from '../../../proto/gen/objects.ts'
-import { isEmpty } from '../../api-types/field.ts'
-import type { Driver as DriverJson, ObjectMeta } from '../../api-types/swarm.ts'
+import { isEmpty } from '../../shared/api-types/field.ts'
+import type { Driver as DriverJson, ObjectMeta } from '../../shared/api-types/swarm.ts'
 
 /** Removes the values that Go's `omitempty` omits: undefined, '', 0, false, and empty lists and maps. */
 export function omitEmpty<T extends object>(value: T): T {

@@ -1,11 +1,11 @@
 /** Converts networks between the Engine API, the node's data plane and the cluster's objects. */
-import { EssaimError, hasClass, hasCode, invalidArgument } from '../../base/errors.ts'
+import { EssaimError, hasClass, hasCode, invalidArgument } from '../../shared/base/errors.ts'
 import type {
   NetworkContainer,
   NetworkCreateRequest,
   NetworkIpamConfig,
   NetworkResource,
-} from '../../api-types/networks.ts'
+} from '../../shared/api-types/networks.ts'
 import type {
   NetworkDefinition,
   NetworkDriver,
@@ -23,7 +23,7 @@ import type {
   RemoveRequest,
 } from '../../../proto/gen/control.ts'
 import { NetworkSpec, type IpamConfig, type Network } from '../../../proto/gen/objects.ts'
-import { addressPart, pairedAddress, pairOf, Prefix } from '../../overlay/ipam/index.ts'
+import { addressPart, pairedAddress, pairOf, Prefix } from '../../shared/ipam/index.ts'
 import { timeToJson } from './json.ts'
 
 export type SwarmNetworkRequest = NetworkCreateRequest & Pick<NetworkSpec, 'globalPlugin'>

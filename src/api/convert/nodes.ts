@@ -1,7 +1,7 @@
 /** Converts nodes between the Engine API and the cluster's objects. */
-import { invalidArgument } from '../../base/errors.ts'
-import type { Node as ApiNode, NodeSpec as ApiNodeSpec, TlsInfo } from '../../api-types/cluster.ts'
-import type { GenericResource as ApiGenericResource } from '../../api-types/swarm.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
+import type { Node as ApiNode, NodeSpec as ApiNodeSpec, TlsInfo } from '../../shared/api-types/cluster.ts'
+import type { GenericResource as ApiGenericResource } from '../../shared/api-types/swarm.ts'
 import {
   NodeAvailability,
   NodeRole,

@@ -1,13 +1,13 @@
 /** Converts secrets and configs between the Engine API's JSON and the cluster's objects. */
 import type { Config, ConfigSpec, Secret, SecretSpec } from '../../../proto/gen/objects.ts'
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import type {
   Config as ConfigJson,
   ConfigSpec as ConfigSpecJson,
   Secret as SecretJson,
   SecretSpec as SecretSpecJson,
-} from '../../api-types/swarm.ts'
-import type { Field } from '../../api-types/field.ts'
+} from '../../shared/api-types/swarm.ts'
+import type { Field } from '../../shared/api-types/field.ts'
 import { annotationsToJson, driverFromJson, driverToJson, metaToJson, omitUndefined } from './json.ts'
 import { FieldTree } from './read.ts'
 

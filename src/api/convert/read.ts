@@ -2,8 +2,8 @@
  * Parses a request's JSON with a table of fields. Like Go's decoder, it ignores the case of names, and checks types
  * strictly.
  */
-import { invalidArgument } from '../../base/errors.ts'
-import type { Field, FieldKind } from '../../api-types/field.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
+import type { Field, FieldKind } from '../../shared/api-types/field.ts'
 
 interface Node {
   readonly field: Field | undefined

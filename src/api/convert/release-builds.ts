@@ -1,9 +1,9 @@
 /** Converts the `Build` and the `Shipped` paths of a release's service into builds, and placeholders in its specs. */
 import * as z from 'zod/mini'
 import { BuildSpec } from '../../../proto/gen/objects.ts'
-import type { ReleaseContent, ReleaseService } from '../../api-types/releases.ts'
-import { SHIPPED_DOCKERFILE, toPlaceholder } from '../../base/built-images.ts'
-import { invalidArgument } from '../../base/errors.ts'
+import type { ReleaseContent, ReleaseService } from '../../shared/api-types/releases.ts'
+import { SHIPPED_DOCKERFILE, toPlaceholder } from '../../shared/base/built-images.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 
 type Json = ReleaseService['Spec']
 

@@ -1,9 +1,9 @@
 /** Converts the request for a release to the leader's call. */
 import { DependencyCondition, ReleaseService, type ServiceSpec } from '../../../proto/gen/objects.ts'
 import { WantedStack } from '../../../proto/gen/releases.ts'
-import type * as Json from '../../api-types/releases.ts'
-import { MAX_RELEASE_SERVICES } from '../../api-types/releases.ts'
-import { invalidArgument, naming } from '../../base/errors.ts'
+import type * as Json from '../../shared/api-types/releases.ts'
+import { MAX_RELEASE_SERVICES } from '../../shared/api-types/releases.ts'
+import { invalidArgument, naming } from '../../shared/base/errors.ts'
 import { readFields } from '../fields/index.ts'
 import { configSpecFromJson, secretSpecFromJson } from './payloads.ts'
 import { toBuilds } from './release-builds.ts'

@@ -7,12 +7,16 @@ import {
   type ServiceSpec,
   type UpdateStatus,
 } from '../../../proto/gen/objects.ts'
-import type { Service as ServiceJson, ServiceAutomation, ServiceSpec as SpecJson } from '../../api-types/swarm.ts'
-import { fieldError } from '../../service-spec/codec.ts'
+import type {
+  Service as ServiceJson,
+  ServiceAutomation,
+  ServiceSpec as SpecJson,
+} from '../../shared/api-types/swarm.ts'
+import { fieldError } from '../../shared/service-spec/codec.ts'
 import { metaToJson, omitEmpty, omitUndefined, timeToJson } from './json.ts'
 import { FieldTree } from './read.ts'
-import { endpointSpecToJson, portToJson, SERVICE, SERVICE_FIELDS } from '../../service-spec/service.ts'
-import { toSafeText } from '../../base/safe-text.ts'
+import { endpointSpecToJson, portToJson, SERVICE, SERVICE_FIELDS } from '../../shared/service-spec/service.ts'
+import { toSafeText } from '../../shared/base/safe-text.ts'
 
 const TREE = new FieldTree(SERVICE_FIELDS)
 const UPDATE_STATES = [

@@ -1,8 +1,8 @@
 /** Converts the swarm between the Engine API and the cluster object. */
 import { X509Certificate } from 'node:crypto'
-import { DEFAULT_HISTORY_LIMIT } from '../../base/cluster-defaults.ts'
-import { invalidArgument } from '../../base/errors.ts'
-import type { ClusterInfo, Swarm, SwarmSpec } from '../../api-types/cluster.ts'
+import { DEFAULT_HISTORY_LIMIT } from '../../shared/base/cluster-defaults.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
+import type { ClusterInfo, Swarm, SwarmSpec } from '../../shared/api-types/cluster.ts'
 import {
   ClusterSpec,
   type Cluster,
@@ -10,7 +10,7 @@ import {
   type ExternalCa,
   type PackageRepository,
 } from '../../../proto/gen/objects.ts'
-import { checkRepository } from '../../api-types/maintenance.ts'
+import { checkRepository } from '../../shared/api-types/maintenance.ts'
 import { instant } from './nodes.ts'
 import { toTlsInfo } from './tls-info.ts'
 

@@ -5,11 +5,11 @@ import type {
   Task as TaskJson,
   TaskSpec as TaskSpecJson,
   TaskStatus as StatusJson,
-} from '../../api-types/swarm.ts'
-import { portToJson } from '../../service-spec/service.ts'
+} from '../../shared/api-types/swarm.ts'
+import { portToJson } from '../../shared/service-spec/service.ts'
 import { annotationsToJson, driverToJson, metaToJson, omitEmpty, timeToJson } from './json.ts'
-import { genericsToJson } from '../../service-spec/task.ts'
-import { toSafeText } from '../../base/safe-text.ts'
+import { genericsToJson } from '../../shared/service-spec/task.ts'
+import { toSafeText } from '../../shared/base/safe-text.ts'
 
 const STATE_NAMES = new Map(Object.entries(TaskState).map(([name, state]) => [state, name.toLowerCase()]))
 

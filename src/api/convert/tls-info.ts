@@ -1,6 +1,6 @@
 /** Converts a root certificate to the API's `TLSInfo`. */
 import { X509Certificate } from 'node:crypto'
-import type { TlsInfo } from '../../api-types/cluster.ts'
+import type { TlsInfo } from '../../shared/api-types/cluster.ts'
 
 /** Returns the trusted root and the CA that issues certificates. The two differ during a root rotation. */
 export function toTlsInfo(rootPem: string, issuer?: X509Certificate): TlsInfo {

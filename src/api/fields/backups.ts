@@ -1,7 +1,7 @@
 /** The fields of the requests for backups. */
-import { fieldsUnder, type Field } from '../../api-types/field.ts'
+import { fieldsUnder, type Field } from '../../shared/api-types/field.ts'
 
-const TARGETS = { test: 'test/integration/backup/targets.test.ts' }
+const TARGETS = { test: 'test/integration/data/backup/targets.test.ts' }
 const RESTORE_TESTS = { test: 'test/e2e/backup-tests.test.ts' }
 const S3 = { test: 'test/long/backup-s3.test.ts' }
 

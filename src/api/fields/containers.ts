@@ -4,8 +4,8 @@
  */
 import { CONFIG_FIELDS, HOST_CONFIG_FIELDS, type FieldRule } from '../../engine/create/fields.ts'
 import { DEVICE_LIMITS, CHANGEABLE_LIMITS } from '../../engine/create/update.ts'
-import { fieldsUnder, type Field, type FieldKind } from '../../api-types/field.ts'
-import { DEVICE_REQUEST } from '../../service-spec/task.ts'
+import { fieldsUnder, type Field, type FieldKind } from '../../shared/api-types/field.ts'
+import { DEVICE_REQUEST } from '../../shared/service-spec/task.ts'
 
 const EXEC = 'test/integration/daemon/fields.test.ts: exec'
 

@@ -5,9 +5,9 @@
  * does. It refuses unsupported fields with an error that names them. `docs/reference/engine-api.md` lists the tables, and a test
  * checks them.
  */
-import { invalidArgument } from '../../base/errors.ts'
-import { fieldsUnder, type Field } from '../../api-types/field.ts'
-import { SERVICE_FIELDS } from '../../service-spec/service.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
+import { fieldsUnder, type Field } from '../../shared/api-types/field.ts'
+import { SERVICE_FIELDS } from '../../shared/service-spec/service.ts'
 import { CONFIG_FIELDS, SECRET_FIELDS } from '../convert/payloads.ts'
 import { FieldTree } from '../convert/read.ts'
 import type { RouteContext } from '../route.ts'

@@ -1,5 +1,5 @@
 /** The fields of `/networks` requests. */
-import { fieldsUnder, type Field } from '../../api-types/field.ts'
+import { fieldsUnder, type Field } from '../../shared/api-types/field.ts'
 
 const REFUSALS = 'test/unit/api/networks.test.ts: refuses'
 const PLUGINS = 'test/integration/daemon/network-plugins.test.ts: an IPAM plugin'

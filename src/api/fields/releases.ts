@@ -1,5 +1,5 @@
 /** The fields of the requests that plan and start a release. */
-import { fieldsUnder, type Field, type FieldLine } from '../../api-types/field.ts'
+import { fieldsUnder, type Field, type FieldLine } from '../../shared/api-types/field.ts'
 
 const FILE: readonly FieldLine[] = [
   ['Name', 'text', 'name of its first version'],

@@ -1,5 +1,5 @@
 /** The fields of `/swarm` and `/nodes` requests. */
-import { fieldsUnder, type Field } from '../../api-types/field.ts'
+import { fieldsUnder, type Field } from '../../shared/api-types/field.ts'
 
 const STORED = { test: 'test/unit/api/request-fields.test.ts: the key of a repository' }
 const REPOSITORY = [

@@ -1,6 +1,6 @@
 /** The fields of the requests for users. */
-import { fieldsUnder, type Field } from '../../api-types/field.ts'
-import { GRANTS } from '../../api-types/users.ts'
+import { fieldsUnder, type Field } from '../../shared/api-types/field.ts'
+import { GRANTS } from '../../shared/api-types/users.ts'
 
 /** A field that is absent keeps its value. */
 export const API_ENABLE_FIELDS: readonly Field[] = fieldsUnder('', [

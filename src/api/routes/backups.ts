@@ -1,19 +1,19 @@
 /** The routes `/backups`, which Docker does not have. */
 import { UpdateBackupsRequest, type BackupOverview, type VolumeSource } from '../../../proto/gen/backup.ts'
-import { hasRole, mayDeploy } from '../../access/index.ts'
+import { hasRole, mayDeploy } from '../../shared/access/index.ts'
 import type {
   BackupOutcome,
   BackupSubject,
   ClusterRestoreRequest,
   VolumeRestoreRequest,
-} from '../../api-types/backups.ts'
-import { failedPrecondition, invalidArgument } from '../../base/errors.ts'
-import { OWN_KEYS_LEVEL, requireLevel } from '../../base/feature-level.ts'
-import { KeyedQueue } from '../../base/lifecycle.ts'
-import { ownerOf } from '../../base/stack-labels.ts'
-import { instantMs } from '../../base/units.ts'
-import type { BackupCommands } from '../../backup/contract.ts'
-import type { BackupCommand } from '../../peer/calls/backup.ts'
+} from '../../shared/api-types/backups.ts'
+import { failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
+import { OWN_KEYS_LEVEL, requireLevel } from '../../shared/base/feature-level.ts'
+import { KeyedQueue } from '../../shared/base/lifecycle.ts'
+import { ownerOf } from '../../shared/base/stack-labels.ts'
+import { instantMs } from '../../shared/base/units.ts'
+import type { BackupCommands } from '../../data/backup/contract.ts'
+import type { BackupCommand } from '../../shared/peer/calls/backup.ts'
 import type { ControlClient } from '../control-client.ts'
 import { findSubject, toBackupStatus, type CoordinatorJob } from '../convert/backups.ts'
 import { readBody } from '../fields/index.ts'

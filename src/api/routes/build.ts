@@ -3,12 +3,12 @@
  * BuildKit's. Source: Engine API 1.24 to 1.55.
  */
 import { Duplex } from 'node:stream'
-import { invalidArgument } from '../../base/errors.ts'
-import type { Builder } from '../../build/contract.ts'
-import type { Buildkit } from '../../build/buildkit/index.ts'
-import { Printer, type BuildOutput } from '../../build/printer.ts'
-import { usageTotals } from '../../api-types/disk-usage.ts'
-import type { ProgressMessage } from '../../api-types/images.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
+import type { Builder } from '../../engine/build/contract.ts'
+import type { Buildkit } from '../../engine/build/buildkit/index.ts'
+import { Printer, type BuildOutput } from '../../engine/build/printer.ts'
+import { usageTotals } from '../../shared/api-types/disk-usage.ts'
+import type { ProgressMessage } from '../../shared/api-types/images.ts'
 import { untilMs } from '../../runtime/image/filters.ts'
 import { toBuildRequest, parametersOf, parseRegistryConfig } from '../convert/build.ts'
 import { readFields, REQUESTS } from '../fields/index.ts'

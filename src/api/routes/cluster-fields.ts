@@ -4,10 +4,10 @@
  * The client first asks for a container of that name, and Essaim finds containers by their task or service, too.
  * `docker exec` starts with the same request. So the answer has the fields of both objects.
  */
-import { EssaimError, hasCode, notFound } from '../../base/errors.ts'
+import { EssaimError, hasCode, notFound } from '../../shared/base/errors.ts'
 import type { ControlClient } from '../control-client.ts'
 import { serviceToJson } from '../convert/services.ts'
-import { withDefaults } from '../../service-spec/defaults.ts'
+import { withDefaults } from '../../shared/service-spec/defaults.ts'
 import type { ApiRoute, RouteContext } from '../route.ts'
 import { fetchTaskJson } from './tasks.ts'
 

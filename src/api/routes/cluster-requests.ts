@@ -1,6 +1,6 @@
 /** Functions that the routes for cluster objects share. */
 import type { ListRequest } from '../../../proto/gen/control.ts'
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import type { RouteContext } from '../route.ts'
 
 export function listRequest(filters: ReadonlyMap<string, readonly string[]>): ListRequest {

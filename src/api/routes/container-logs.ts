@@ -1,5 +1,5 @@
 /** The response of `/containers/{id}/logs`. Lines are encoded and sent in batches, as fast as the client reads. */
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import type { ContainerEngine, LogEntry, LogOptions } from '../../engine/contract.ts'
 import type { RouteContext } from '../route.ts'
 import { flushed, HEAD_BYTES, streamType, writeHead } from './stdio-stream.ts'

@@ -1,6 +1,6 @@
 /** The routes `/containers/*`. */
-import { invalidArgument, messageOf } from '../../base/errors.ts'
-import type { ContainerStats } from '../../api-types/containers.ts'
+import { invalidArgument, messageOf } from '../../shared/base/errors.ts'
+import type { ContainerStats } from '../../shared/api-types/containers.ts'
 import type { ContainerEngine, PathStat, WaitCondition } from '../../engine/contract.ts'
 import { readBody } from '../fields/index.ts'
 import { follows, type ApiRoute, type RouteContext } from '../route.ts'

@@ -1,6 +1,6 @@
 /** The keys that detach a client from a terminal session without ending it. The default is `ctrl-p,ctrl-q`. */
 import { Transform, type TransformCallback } from 'node:stream'
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 
 const DEFAULT_DETACH_KEYS: readonly number[] = [0x10, 0x11]
 

@@ -1,5 +1,5 @@
 /** Filters for `GET /events`. */
-import type { EngineEvent } from '../../api-types/events.ts'
+import type { EngineEvent } from '../../shared/api-types/events.ts'
 
 /** Source: Engine API, SystemEvents, `filters`. */
 export const EVENT_FILTERS: readonly string[] = [

@@ -1,6 +1,6 @@
 /** The routes `/containers/{id}/exec` and `/exec/*`. */
-import { messageOf } from '../../base/errors.ts'
-import type { ExecCreateRequest, ExecStartRequest } from '../../api-types/containers.ts'
+import { messageOf } from '../../shared/base/errors.ts'
+import type { ExecCreateRequest, ExecStartRequest } from '../../shared/api-types/containers.ts'
 import type { ContainerEngine } from '../../engine/contract.ts'
 import { readBody, readFields } from '../fields/index.ts'
 import type { ApiRoute, RouteContext } from '../route.ts'

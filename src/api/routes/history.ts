@@ -1,10 +1,10 @@
 /** The route `/history`, which Docker does not have. See `api-types/history.ts`. */
-import { hasRole, visibleStacks } from '../../access/index.ts'
-import { HISTORY_LEVELS } from '../../api-types/history.ts'
-import { invalidArgument } from '../../base/errors.ts'
-import { MAX_QUERY_RECORDS } from '../../history/contract.ts'
-import { readHistory, type HistoryQuery } from '../../history/entries.ts'
-import type { HistoryStore } from '../../history/index.ts'
+import { hasRole, visibleStacks } from '../../shared/access/index.ts'
+import { HISTORY_LEVELS } from '../../shared/api-types/history.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
+import { MAX_QUERY_RECORDS } from '../../monitoring/history/contract.ts'
+import { readHistory, type HistoryQuery } from '../../monitoring/history/entries.ts'
+import type { HistoryStore } from '../../monitoring/history/index.ts'
 import type { ApiRoute, Query, RouteContext } from '../route.ts'
 import { parseInstant } from './system.ts'
 

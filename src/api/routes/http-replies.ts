@@ -1,8 +1,8 @@
 /** Checks what other nodes say about their proxies, because a worker may be hostile. Loaded on demand. */
 import * as z from 'zod/mini'
-import { unavailable } from '../../base/errors.ts'
-import { toPlainText } from '../../base/safe-text.ts'
-import type { AccessLogEntry, NodeHttpReport } from '../../api-types/http.ts'
+import { unavailable } from '../../shared/base/errors.ts'
+import { toPlainText } from '../../shared/base/safe-text.ts'
+import type { AccessLogEntry, NodeHttpReport } from '../../shared/api-types/http.ts'
 
 /** Texts end up on a terminal, where control characters are commands. */
 const text = z.string().check(z.overwrite(toPlainText))

@@ -5,8 +5,8 @@
 import { isIP } from 'node:net'
 import { AcmeSettings, type CertificateState } from '../../../proto/gen/objects.ts'
 import { UpdateHttpRequest, type HttpImports_Item } from '../../../proto/gen/control.ts'
-import { invalidArgument } from '../../base/errors.ts'
-import { hasRole, mayDeploy } from '../../access/index.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
+import { hasRole, mayDeploy } from '../../shared/access/index.ts'
 import type {
   AccessLogReply,
   DomainCertificate,
@@ -18,10 +18,10 @@ import type {
   ImportedItem,
   NodeHttpReport,
   NodeRoute,
-} from '../../api-types/http.ts'
+} from '../../shared/api-types/http.ts'
 import { percentile, type HttpProxy } from '../../ingress/index.ts'
-import type { NodeAnswer, Peers } from '../../peer/index.ts'
-import { concernsHttp, formatProblem, parseNodeReport, toRouteReports } from '../../problems/index.ts'
+import type { NodeAnswer, Peers } from '../../shared/peer/index.ts'
+import { concernsHttp, formatProblem, parseNodeReport, toRouteReports } from '../../shared/problems/index.ts'
 import type { ControlClient } from '../control-client.ts'
 import { readBody } from '../fields/index.ts'
 import type { ApiRoute, RouteContext } from '../route.ts'

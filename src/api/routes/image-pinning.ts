@@ -1,8 +1,8 @@
 /** Replaces the image names in a service's spec with digests, so that all nodes run the same version. */
 import { MountType, Placement, type Mount, type ServiceSpec } from '../../../proto/gen/objects.ts'
-import { isPlaceholder } from '../../base/built-images.ts'
-import { permissionDenied } from '../../base/errors.ts'
-import { IMAGE_LABEL } from '../../base/stack-labels.ts'
+import { isPlaceholder } from '../../shared/base/built-images.ts'
+import { permissionDenied } from '../../shared/base/errors.ts'
+import { IMAGE_LABEL } from '../../shared/base/stack-labels.ts'
 import type { ControlClient } from '../control-client.ts'
 import type { RouteContext } from '../route.ts'
 

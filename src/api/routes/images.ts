@@ -1,7 +1,7 @@
 /** The routes `/images/…`, `/distribution/…` and `/commit`. Source: Engine API 1.24 to 1.55. */
-import { invalidArgument, notFound } from '../../base/errors.ts'
-import type { AuthConfig, DistributionInspect, ImageConfig, ImageDeleteItem } from '../../api-types/images.ts'
-import { parseRegistryAuth } from '../../api-types/registry-auth.ts'
+import { invalidArgument, notFound } from '../../shared/base/errors.ts'
+import type { AuthConfig, DistributionInspect, ImageConfig, ImageDeleteItem } from '../../shared/api-types/images.ts'
+import { parseRegistryAuth } from '../../shared/api-types/registry-auth.ts'
 import type { ImageService, ProgressSink } from '../../runtime/image/contract.ts'
 import { checkFilterKeys, type ApiRoute, type ApiVersion, type JsonStream, type RouteContext } from '../route.ts'
 import { imageFor, imageSummaryFor, LAST_WITH_CONTAINER_CONFIG } from '../versions/images.ts'

@@ -1,9 +1,9 @@
-/** The routes `/logs`, which Docker does not have. `src/api-types/logs.ts` describes them. */
-import { visibleStacks } from '../../access/index.ts'
-import { MAX_LOG_TAIL } from '../../api-types/logs.ts'
-import { invalidArgument, messageOf } from '../../base/errors.ts'
-import { instantMs } from '../../base/units.ts'
-import type { ClusterLogs, LogSearch } from '../../history/logs/index.ts'
+/** The routes `/logs`, which Docker does not have. `src/shared/api-types/logs.ts` describes them. */
+import { visibleStacks } from '../../shared/access/index.ts'
+import { MAX_LOG_TAIL } from '../../shared/api-types/logs.ts'
+import { invalidArgument, messageOf } from '../../shared/base/errors.ts'
+import { instantMs } from '../../shared/base/units.ts'
+import type { ClusterLogs, LogSearch } from '../../monitoring/history/logs/index.ts'
 import { formatTimestampNs, parseTimestampNs } from '../../runtime/log/index.ts'
 import type { ApiRoute, Query, RouteContext } from '../route.ts'
 

@@ -4,13 +4,25 @@ import { hostname } from 'node:os'
 import type { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { Maintenance, NodeAvailability, NodeState, type Node, type Upgrade } from '../../../proto/gen/objects.ts'
-import type { SwarmSpec } from '../../api-types/cluster.ts'
-import { isOpen, PACKAGE_VERSION, type MaintenanceState, type MaintenanceStatus } from '../../api-types/maintenance.ts'
-import type { MemberState, PackageFile, ProbeReply, RebootReply } from '../../api-types/maintenance.ts'
-import { conflict, failedPrecondition, hasCode, invalidArgument, messageOf, notFound } from '../../base/errors.ts'
-import { toPlainText } from '../../base/safe-text.ts'
-import type { Peers } from '../../peer/index.ts'
-import { describeMaintenance } from '../../problems/index.ts'
+import type { SwarmSpec } from '../../shared/api-types/cluster.ts'
+import {
+  isOpen,
+  PACKAGE_VERSION,
+  type MaintenanceState,
+  type MaintenanceStatus,
+} from '../../shared/api-types/maintenance.ts'
+import type { MemberState, PackageFile, ProbeReply, RebootReply } from '../../shared/api-types/maintenance.ts'
+import {
+  conflict,
+  failedPrecondition,
+  hasCode,
+  invalidArgument,
+  messageOf,
+  notFound,
+} from '../../shared/base/errors.ts'
+import { toPlainText } from '../../shared/base/safe-text.ts'
+import type { Peers } from '../../shared/peer/index.ts'
+import { describeMaintenance } from '../../shared/problems/index.ts'
 import type { ControlClient } from '../control-client.ts'
 import { toRepository } from '../convert/swarm.ts'
 import { readBody } from '../fields/index.ts'

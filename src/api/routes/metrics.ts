@@ -1,20 +1,20 @@
-/** Answers the routes `/metrics` on a manager, by asking the nodes. Loaded on demand. src/api-types/metrics.ts has the API. */
+/** Answers the routes `/metrics` on a manager, by asking the nodes. Loaded on demand. src/shared/api-types/metrics.ts has the API. */
 import type { Node, StoredUser } from '../../../proto/gen/objects.ts'
-import { maySee, visibleStacks } from '../../access/index.ts'
-import { METRIC_NAMES, SERIES_KINDS, type MetricsHistory } from '../../api-types/metrics.ts'
-import type { Clock } from '../../base/clock.ts'
-import { hasClass, invalidArgument, messageOf, notFound } from '../../base/errors.ts'
-import { ownerOf } from '../../base/stack-labels.ts'
-import { instantMs } from '../../base/units.ts'
-import { toCurrentUsage, type ClusterView } from '../../history/metrics/current.ts'
-import type { MetricsRecorder } from '../../history/metrics/index.ts'
-import { combineSeries, countPoints, MAX_VALUES, planRange } from '../../history/metrics/series.ts'
-import type { SeriesQuery, TimeRange } from '../../history/metrics/tiers.ts'
-import { toShareMs, type NodeAnswer, type Peers } from '../../peer/index.ts'
+import { maySee, visibleStacks } from '../../shared/access/index.ts'
+import { METRIC_NAMES, SERIES_KINDS, type MetricsHistory } from '../../shared/api-types/metrics.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { hasClass, invalidArgument, messageOf, notFound } from '../../shared/base/errors.ts'
+import { ownerOf } from '../../shared/base/stack-labels.ts'
+import { instantMs } from '../../shared/base/units.ts'
+import { toCurrentUsage, type ClusterView } from '../../monitoring/history/metrics/current.ts'
+import type { MetricsRecorder } from '../../monitoring/history/metrics/index.ts'
+import { combineSeries, countPoints, MAX_VALUES, planRange } from '../../monitoring/history/metrics/series.ts'
+import type { SeriesQuery, TimeRange } from '../../monitoring/history/metrics/tiers.ts'
+import { toShareMs, type NodeAnswer, type Peers } from '../../shared/peer/index.ts'
 import { allowStaleReads, type ControlClient } from '../control-client.ts'
 import type { Query, RouteContext } from '../route.ts'
 
-const loadPrometheus = () => import('../../history/metrics/prometheus.ts')
+const loadPrometheus = () => import('../../monitoring/history/metrics/prometheus.ts')
 
 export interface MetricsRouteDeps {
   readonly clock: Clock

@@ -2,7 +2,7 @@
  * `GET /migration/programs` (Essaim only): a compressed archive with some programs of this node and their libraries.
  * `essaim migrate` makes the image of its helpers from it, so it needs no registry, and no programs on the client.
  */
-import { runProgram } from '../../base/program.ts'
+import { runProgram } from '../../shared/base/program.ts'
 import type { ApiRoute } from '../route.ts'
 
 const PROGRAMS = 'bash cat chroot comm cut date du find rsync sed sleep sort stat sync touch xargs'.split(' ')

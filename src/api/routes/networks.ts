@@ -10,17 +10,17 @@ import {
   invalidArgument,
   messageOf,
   notFound,
-} from '../../base/errors.ts'
-import { matchesLabel } from '../../base/label-filter.ts'
+} from '../../shared/base/errors.ts'
+import { matchesLabel } from '../../shared/base/label-filter.ts'
 import { untilMs } from '../../runtime/image/filters.ts'
-import { ipamPluginOf, networkPluginOf } from '../../base/plugin-names.ts'
-import type { EngineEvent } from '../../api-types/events.ts'
+import { ipamPluginOf, networkPluginOf } from '../../shared/base/plugin-names.ts'
+import type { EngineEvent } from '../../shared/api-types/events.ts'
 import type {
   NetworkConnectRequest,
   NetworkCreateRequest,
   NetworkDisconnectRequest,
   NetworkResource,
-} from '../../api-types/networks.ts'
+} from '../../shared/api-types/networks.ts'
 import type { ContainerEngine, Filters, NetworkName } from '../../engine/contract.ts'
 import type { NetworkPlane } from '../../overlay/contract.ts'
 import {

@@ -1,6 +1,6 @@
 /** The routes `/plugins`. Source: Engine API 1.25 and later. */
-import { invalidArgument } from '../../base/errors.ts'
-import type { ManagedPlugins } from '../../plugins/index.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
+import type { ManagedPlugins } from '../../engine/plugins/index.ts'
 import type { TransferContext } from '../../runtime/image/transfers.ts'
 import { checkFilterKeys, type Method, type ApiRoute, type RouteContext } from '../route.ts'
 import { progressTo, registryAuth } from './images.ts'

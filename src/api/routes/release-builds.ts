@@ -1,11 +1,11 @@
-/** The routes for the files and the build log of releases. src/api-types/releases.ts lists them. */
+/** The routes for the files and the build log of releases. src/shared/api-types/releases.ts lists them. */
 import type { Readable } from 'node:stream'
-import { mayDeploy, hasRole, refusal } from '../../access/index.ts'
-import type { MissingFiles } from '../../api-types/releases.ts'
-import { invalidArgument, notFound } from '../../base/errors.ts'
-import { RELEASES_LEVEL, requireLevel } from '../../base/feature-level.ts'
-import { TREE_DIGEST } from '../../file-trees/format.ts'
-import type { ControlClient } from '../../peer/control-client.ts'
+import { mayDeploy, hasRole, refusal } from '../../shared/access/index.ts'
+import type { MissingFiles } from '../../shared/api-types/releases.ts'
+import { invalidArgument, notFound } from '../../shared/base/errors.ts'
+import { RELEASES_LEVEL, requireLevel } from '../../shared/base/feature-level.ts'
+import { TREE_DIGEST } from '../../stacks/file-trees/format.ts'
+import type { ControlClient } from '../../shared/peer/control-client.ts'
 import type { ApiRoute, RouteContext } from '../route.ts'
 
 export interface ReleaseBuildDeps {

@@ -6,12 +6,12 @@ import {
   type ReleaseRequest,
   type ReleaseSelector,
 } from '../../../proto/gen/releases.ts'
-import { imagesIn, nameOf } from '../../access/index.ts'
-import { isPlaceholder } from '../../base/built-images.ts'
-import type { Release, ReleaseContent, StackSpecs } from '../../api-types/releases.ts'
-import { EssaimError, failedPrecondition, invalidArgument, naming, withSubject } from '../../base/errors.ts'
-import { RELEASES_LEVEL, requireLevel } from '../../base/feature-level.ts'
-import { IMAGE_LABEL, STACK_LABEL } from '../../base/stack-labels.ts'
+import { imagesIn, nameOf } from '../../shared/access/index.ts'
+import { isPlaceholder } from '../../shared/base/built-images.ts'
+import type { Release, ReleaseContent, StackSpecs } from '../../shared/api-types/releases.ts'
+import { EssaimError, failedPrecondition, invalidArgument, naming, withSubject } from '../../shared/base/errors.ts'
+import { RELEASES_LEVEL, requireLevel } from '../../shared/base/feature-level.ts'
+import { IMAGE_LABEL, STACK_LABEL } from '../../shared/base/stack-labels.ts'
 import { clusterNetworks } from '../convert/networks.ts'
 import { serviceSpecToJson } from '../convert/services.ts'
 import { badRelease, wantedStackFromJson, type SentRelease } from '../convert/releases.ts'

@@ -10,9 +10,9 @@
  */
 import type { IncomingHttpHeaders } from 'node:http'
 import type { Duplex, Readable } from 'node:stream'
-import { hasClass, hasCode, notFound, unavailable } from '../../base/errors.ts'
-import type { ContainerSummary } from '../../api-types/containers.ts'
-import { readAtMost } from '../../base/streams.ts'
+import { hasClass, hasCode, notFound, unavailable } from '../../shared/base/errors.ts'
+import type { ContainerSummary } from '../../shared/api-types/containers.ts'
+import { readAtMost } from '../../shared/base/streams.ts'
 import type { ContainerEngine } from '../../engine/contract.ts'
 import type { ApiRoute, RouteContext } from '../route.ts'
 import { sendStream } from './streamed-answer.ts'

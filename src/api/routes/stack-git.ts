@@ -1,5 +1,5 @@
 /** The routes `/stacks/{name}/git` (Essaim only): see `api-types/git.ts`. */
-import { parseUpdate } from '../../api-types/git-update.ts'
+import { parseUpdate } from '../../shared/api-types/git-update.ts'
 import type { ControlClient } from '../control-client.ts'
 import type { ApiRoute, RouteContext } from '../route.ts'
 import { requiredBody } from './cluster-requests.ts'

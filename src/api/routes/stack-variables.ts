@@ -1,7 +1,7 @@
 /** The routes `/stacks/{name}/variables` (Essaim only). */
 import * as z from 'zod/mini'
-import type { StackVariablesBody } from '../../api-types/stack-variables.ts'
-import { invalidArgument } from '../../base/errors.ts'
+import type { StackVariablesBody } from '../../shared/api-types/stack-variables.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import type { ControlClient } from '../control-client.ts'
 import type { ApiRoute, RouteContext } from '../route.ts'
 import { requiredBody } from './cluster-requests.ts'

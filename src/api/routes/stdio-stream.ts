@@ -4,7 +4,7 @@
  */
 import { finished, type Duplex, type Writable } from 'node:stream'
 import { once } from 'node:events'
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import type { AttachedStreams } from '../../engine/contract.ts'
 import type { ApiVersion, RouteContext } from '../route.ts'
 import { DetachFilter } from './detach-keys.ts'

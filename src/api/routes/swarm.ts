@@ -1,8 +1,8 @@
 /** The routes `/swarm`: inspect, init, join, leave, update, unlockkey, unlock, snapshot, restore. */
 import { pipeline } from 'node:stream/promises'
-import type { RestoreParameters } from '../../backup/contract.ts'
-import { invalidArgument } from '../../base/errors.ts'
-import type { SwarmInitRequest, SwarmJoinRequest, SwarmSpec } from '../../api-types/cluster.ts'
+import type { RestoreParameters } from '../../data/backup/contract.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
+import type { SwarmInitRequest, SwarmJoinRequest, SwarmSpec } from '../../shared/api-types/cluster.ts'
 import type { UpdateClusterRequest } from '../../../proto/gen/control.ts'
 import { ClusterSpec, type Cluster, type NodeAvailability } from '../../../proto/gen/objects.ts'
 import { parseAvailability } from '../convert/nodes.ts'

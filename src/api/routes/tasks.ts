@@ -1,8 +1,8 @@
 /** The routes `/tasks`: list, inspect, logs. */
 import { Task, TaskState, type Network } from '../../../proto/gen/objects.ts'
-import { hasClass } from '../../base/errors.ts'
+import { hasClass } from '../../shared/base/errors.ts'
 import type { ControlClient } from '../control-client.ts'
-import { taskSpecToJson } from '../../service-spec/task.ts'
+import { taskSpecToJson } from '../../shared/service-spec/task.ts'
 import { taskToJson } from '../convert/tasks.ts'
 import { checkFilterKeys, follows, type ApiRoute, type RouteContext } from '../route.ts'
 import { writeClusterLogs, type ClusterLogDeps } from './cluster-logs.ts'

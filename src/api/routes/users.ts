@@ -10,19 +10,24 @@ import {
   isStackAccount,
   nameOf,
   refusal,
-} from '../../access/index.ts'
+} from '../../shared/access/index.ts'
 import {
   GRANT_NAMES,
   type ApiStatus,
   type AuditEntry,
   type UserJson,
   type UserSpecJson,
-} from '../../api-types/users.ts'
-import type { OwnUser, UserCertificateReply, UserCertificateRequest, UserRemoval } from '../../api-types/users.ts'
-import { invalidArgument, notFound } from '../../base/errors.ts'
-import { requireLevel, USER_LIMITS_LEVEL } from '../../base/feature-level.ts'
-import { MAX_QUERY_RECORDS } from '../../history/contract.ts'
-import type { HistoryStore } from '../../history/index.ts'
+} from '../../shared/api-types/users.ts'
+import type {
+  OwnUser,
+  UserCertificateReply,
+  UserCertificateRequest,
+  UserRemoval,
+} from '../../shared/api-types/users.ts'
+import { invalidArgument, notFound } from '../../shared/base/errors.ts'
+import { requireLevel, USER_LIMITS_LEVEL } from '../../shared/base/feature-level.ts'
+import { MAX_QUERY_RECORDS } from '../../monitoring/history/contract.ts'
+import type { HistoryStore } from '../../monitoring/history/index.ts'
 import type { ControlClient } from '../control-client.ts'
 import { readBody } from '../fields/index.ts'
 import type { ApiRoute, RouteContext } from '../route.ts'

@@ -1,5 +1,5 @@
 /** The routes `/volumes`. Source: Engine API 1.24 to 1.55. */
-import type { Volume, VolumeCreateRequest, VolumesPruneReport } from '../../api-types/volumes.ts'
+import type { Volume, VolumeCreateRequest, VolumesPruneReport } from '../../shared/api-types/volumes.ts'
 import type { Filters } from '../../engine/contract.ts'
 import { readFields } from '../fields/index.ts'
 import { checkFilterKeys, type ApiRoute, type RouteContext } from '../route.ts'

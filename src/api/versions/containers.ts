@@ -1,12 +1,12 @@
 /** Converts requests and responses for containers between API versions. */
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import type {
   ContainerCreateRequest,
   ContainerInspect,
   ContainerSummary,
   ContainerUpdateRequest,
   Mount,
-} from '../../api-types/containers.ts'
+} from '../../shared/api-types/containers.ts'
 import type { ApiVersion } from '../route.ts'
 import { fieldsIn, type FieldVersions } from './fields.ts'
 

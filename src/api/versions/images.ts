@@ -1,5 +1,5 @@
 /** Converts the responses for images to the client's API version. */
-import type { ImageConfig, ImageInspect, ImageSummary } from '../../api-types/images.ts'
+import type { ImageConfig, ImageInspect, ImageSummary } from '../../shared/api-types/images.ts'
 import { omitEmpty } from '../convert/json.ts'
 import type { ApiVersion } from '../route.ts'
 import { fieldsIn, type FieldVersions } from './fields.ts'

@@ -1,7 +1,7 @@
 /** Converts the responses of `/info`, `/events` and `/system/df` to the client's API version. */
-import { usageTotals, type UsageTotals } from '../../api-types/disk-usage.ts'
-import type { EngineEvent } from '../../api-types/events.ts'
-import type { DiskUsage, SystemInfo } from '../../api-types/system.ts'
+import { usageTotals, type UsageTotals } from '../../shared/api-types/disk-usage.ts'
+import type { EngineEvent } from '../../shared/api-types/events.ts'
+import type { DiskUsage, SystemInfo } from '../../shared/api-types/system.ts'
 import { JSON_SEQUENCE, type ApiVersion } from '../route.ts'
 import { containerSummaryFor } from './containers.ts'
 import { fieldsIn, type FieldVersions } from './fields.ts'

@@ -8,9 +8,9 @@ import type {
   BackupTargetRequest,
   RecoveryMessage,
   RestoredVolume,
-} from '../../api-types/backups.ts'
-import { internalError, invalidArgument, messageOf, notFound } from '../../base/errors.ts'
-import { humanDuration } from '../../base/units.ts'
+} from '../../shared/api-types/backups.ts'
+import { internalError, invalidArgument, messageOf, notFound } from '../../shared/base/errors.ts'
+import { humanDuration } from '../../shared/base/units.ts'
 import { describeJob, readStatus, titleOf, withProgress } from '../backup-progress.ts'
 import type { Cli, CommandSpec, GroupSpec, OptionSpec, OptionValues } from '../command.ts'
 import { confirmed } from '../confirm.ts'

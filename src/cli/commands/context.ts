@@ -8,7 +8,7 @@ import {
   messageOf,
   notFound,
   systemErrorCode,
-} from '../../base/errors.ts'
+} from '../../shared/base/errors.ts'
 import type { CommandSpec, GroupSpec, OptionSpec, OptionValues, Cli } from '../command.ts'
 import { packContext, unpackContext } from '../context/archive.ts'
 import {
@@ -30,7 +30,7 @@ import {
 import { resolveEndpoint, parseHost } from '../endpoint.ts'
 import { forEach } from '../each.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
-import { splitCsv } from '../../syntax/csv.ts'
+import { splitCsv } from '../../shared/syntax/csv.ts'
 import { readConfigFile } from '../config-file.ts'
 import { compileTemplate } from '../output/template.ts'
 import { LIST_FORMAT } from '../shared-options.ts'

@@ -1,6 +1,6 @@
 /** The command `essaim dashboard`, which docker does not have. */
-import type { DashboardLink, DashboardSession, DashboardStatus } from '../../api-types/dashboard.ts'
-import { invalidArgument } from '../../base/errors.ts'
+import type { DashboardLink, DashboardSession, DashboardStatus } from '../../shared/api-types/dashboard.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import type { Cli, CommandSpec, GroupSpec } from '../command.ts'
 import { forEach } from '../each.ts'
 import { renderListing, type Fields } from '../output/listing.ts'

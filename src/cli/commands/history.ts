@@ -1,6 +1,6 @@
 /** The command `essaim history`. For the name of an image, it is `docker history`. */
-import { HISTORY_LEVELS, type History, type HistoryEntry } from '../../api-types/history.ts'
-import { hasClass, notFound } from '../../base/errors.ts'
+import { HISTORY_LEVELS, type History, type HistoryEntry } from '../../shared/api-types/history.ts'
+import { hasClass, notFound } from '../../shared/base/errors.ts'
 import type { Cli, CommandSpec } from '../command.ts'
 import { history as imageHistory } from '../image/list.ts'
 import { formatChange, formatLocalTime } from '../output/history.ts'

@@ -1,7 +1,7 @@
 /** The commands `essaim http …`, which docker does not have. */
-import { sleep, systemClock } from '../../base/clock.ts'
-import { failedPrecondition, invalidArgument } from '../../base/errors.ts'
-import type { AccessLogReply, HttpRoute, HttpStatus, TraceStep } from '../../api-types/http.ts'
+import { sleep, systemClock } from '../../shared/base/clock.ts'
+import { failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
+import type { AccessLogReply, HttpRoute, HttpStatus, TraceStep } from '../../shared/api-types/http.ts'
 import type { Cli, CommandSpec, GroupSpec, OptionValues } from '../command.ts'
 import { CERTIFICATE_OPTIONS, certificateLines, certificateSettings, expiryIn } from '../http-certificates.ts'
 import { importCommand, importedCommands } from '../http-import.ts'

@@ -2,7 +2,7 @@
  * The command `essaim inspect`, which finds an object of any kind by its name. It follows docker/cli,
  * cli/command/system/inspect.go.
  */
-import { EssaimError, invalidArgument, notFound } from '../../base/errors.ts'
+import { EssaimError, invalidArgument, notFound } from '../../shared/base/errors.ts'
 import type { EngineClient } from '../client.ts'
 import type { CommandSpec } from '../command.ts'
 import { inspectObjects } from '../inspect.ts'

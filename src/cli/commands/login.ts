@@ -1,8 +1,8 @@
 /** The commands `login`, `logout` and `search`. They follow docker/cli, cli/command/registry. */
 import { text as textOf } from 'node:stream/consumers'
-import { LOGIN_FRAGMENT } from '../../api-types/dashboard.ts'
-import { KEY_LINK_SCHEME } from '../../api-types/keys.ts'
-import { EssaimError, failedPrecondition, invalidArgument, messageOf } from '../../base/errors.ts'
+import { LOGIN_FRAGMENT } from '../../shared/api-types/dashboard.ts'
+import { KEY_LINK_SCHEME } from '../../shared/api-types/keys.ts'
+import { EssaimError, failedPrecondition, invalidArgument, messageOf } from '../../shared/base/errors.ts'
 import type { CommandSpec, Cli, OptionValues } from '../command.ts'
 import { ask } from '../confirm.ts'
 import { eraseCredentials, HUB, registryAuthOf, storeCredentials, storedCredentials } from '../registry-auth.ts'

@@ -1,6 +1,6 @@
 /** The command `essaim migrate`. */
-import { invalidArgument, messageOf } from '../../base/errors.ts'
-import { toPlainLines } from '../../base/safe-text.ts'
+import { invalidArgument, messageOf } from '../../shared/base/errors.ts'
+import { toPlainLines } from '../../shared/base/safe-text.ts'
 import type { CommandSpec } from '../command.ts'
 import { parseDuration } from '../values.ts'
 

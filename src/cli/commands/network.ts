@@ -1,6 +1,6 @@
 /** The commands `essaim network …`. */
 import ipaddr from 'ipaddr.js'
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import type { CommandSpec, GroupSpec, OptionValues } from '../command.ts'
 import { confirmed } from '../confirm.ts'
 import { forEach } from '../each.ts'

@@ -1,5 +1,5 @@
 /** The commands `essaim node …`. */
-import { failedPrecondition, invalidArgument } from '../../base/errors.ts'
+import { failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
 import type { EngineClient } from '../client.ts'
 import type { CommandSpec, GroupSpec, OptionSpec, Cli } from '../command.ts'
 import { renderListing, type Fields } from '../output/listing.ts'

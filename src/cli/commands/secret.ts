@@ -1,8 +1,8 @@
 /** The commands `essaim secret …` and `essaim config …`, which differ only in their names. */
 import { readFileSync } from 'node:fs'
 import { buffer } from 'node:stream/consumers'
-import { invalidArgument, messageOf, systemErrorCode } from '../../base/errors.ts'
-import { humanDuration } from '../../base/units.ts'
+import { invalidArgument, messageOf, systemErrorCode } from '../../shared/base/errors.ts'
+import { humanDuration } from '../../shared/base/units.ts'
 import type { CommandSpec, GroupSpec, Cli } from '../command.ts'
 import { forEach } from '../each.ts'
 import { inspectObjects } from '../inspect.ts'

@@ -1,5 +1,5 @@
 /** The commands `essaim service …`. */
-import { invalidArgument, messageOf, notFound } from '../../base/errors.ts'
+import { invalidArgument, messageOf, notFound } from '../../shared/base/errors.ts'
 import type { EngineClient } from '../client.ts'
 import type { CommandSpec, GroupSpec, OptionValues, Cli } from '../command.ts'
 import { forEach } from '../each.ts'
@@ -18,7 +18,7 @@ import { historyCommand } from '../service/versions.ts'
 import type { Json } from '../parse/given-flags.ts'
 import { INSPECT_FORMAT } from '../shared-options.ts'
 import type { NamedObject, ServiceObject, ServiceSpecObject, TaskObject } from '../swarm-types.ts'
-import type { PortConfigObject } from '../../syntax/ports.ts'
+import type { PortConfigObject } from '../../shared/syntax/ports.ts'
 import { parseFilters } from '../values.ts'
 import { LIST_OPTIONS, nodeReference, TASK_LIST_OPTIONS, tasksText } from './node.ts'
 

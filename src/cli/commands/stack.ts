@@ -1,9 +1,9 @@
 /** The commands `essaim stack …`. */
 import { text as readText } from 'node:stream/consumers'
 import { setTimeout as delay } from 'node:timers/promises'
-import { describeUnfinishedStack } from '../../api-types/release-texts.ts'
-import { isUnfinished, type NewestRelease } from '../../api-types/releases.ts'
-import { EssaimError, messageOf, notFound } from '../../base/errors.ts'
+import { describeUnfinishedStack } from '../../shared/api-types/release-texts.ts'
+import { isUnfinished, type NewestRelease } from '../../shared/api-types/releases.ts'
+import { EssaimError, messageOf, notFound } from '../../shared/base/errors.ts'
 import type { CommandSpec, GroupSpec, Cli } from '../command.ts'
 import { stackLogsCommand } from '../service/log-search.ts'
 import { LIST_FORMAT } from '../shared-options.ts'
@@ -12,8 +12,8 @@ import { stackExportCommand } from '../stack/export.ts'
 import { currentFolder, toComposePath } from '../stack/folder.ts'
 import { releasePath } from '../stack/follow.ts'
 import { disconnect, stackGit, stackUpdate } from '../stack/git.ts'
-import { loadComposeFiles } from '../../compose/load.ts'
-import { NAMESPACE_LABEL } from '../../compose/names.ts'
+import { loadComposeFiles } from '../../shared/compose/load.ts'
+import { NAMESPACE_LABEL } from '../../shared/compose/names.ts'
 import { printListing, renderListing, type Fields } from '../output/listing.ts'
 import { checkName, COMPOSE_FILE } from '../stack/options.ts'
 import { RELEASE_COMMANDS } from '../stack/release-commands.ts'
@@ -204,7 +204,10 @@ const config: CommandSpec = {
   help: 'Outputs the final config file, after doing merges and interpolations',
   options: [COMPOSE_FILE, { flags: '--skip-interpolation', help: 'Skip interpolation and output only merged config' }],
   async run(cli, _args, options) {
-    const [{ stringify }, { longForm }] = await Promise.all([import('yaml'), import('../../compose/long-form.ts')])
+    const [{ stringify }, { longForm }] = await Promise.all([
+      import('yaml'),
+      import('../../shared/compose/long-form.ts'),
+    ])
     const files = (options['composeFile'] as string[] | undefined) ?? []
     const loaded = loadComposeFiles(
       files.map((path) => toComposePath(path)),

@@ -1,9 +1,9 @@
 /** The commands `essaim status` and `essaim alert …`, which docker does not have. */
 import { readFileSync } from 'node:fs'
 import { text } from 'node:stream/consumers'
-import { ALERT_FORMATS, type AlertTarget, type AlertTestReply } from '../../api-types/status.ts'
-import type { ClusterStatus, Problem } from '../../api-types/status.ts'
-import { failedPrecondition, unavailable } from '../../base/errors.ts'
+import { ALERT_FORMATS, type AlertTarget, type AlertTestReply } from '../../shared/api-types/status.ts'
+import type { ClusterStatus, Problem } from '../../shared/api-types/status.ts'
+import { failedPrecondition, unavailable } from '../../shared/base/errors.ts'
 import type { Cli, CommandSpec, GroupSpec } from '../command.ts'
 import { forEach } from '../each.ts'
 import { renderListing, type Fields } from '../output/listing.ts'

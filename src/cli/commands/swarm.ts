@@ -1,6 +1,6 @@
 /** The commands `essaim swarm …`. */
 import { text } from 'node:stream/consumers'
-import { failedPrecondition, invalidArgument } from '../../base/errors.ts'
+import { failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
 import { restore, snapshot } from '../swarm-backup.ts'
 import { ca } from '../swarm-ca.ts'
 import { ADDRESS_OPTIONS, checkAvailability, initSwarm, joinSwarm, PACKAGE_OPTIONS } from '../swarm-spec.ts'

@@ -1,9 +1,9 @@
 /** The commands `essaim system …`, and `info`, `version`, `events`. */
 import { once } from 'node:events'
-import { failedPrecondition, messageOf } from '../../base/errors.ts'
-import type { DiskUsageReply } from '../../api-types/disk-usage.ts'
-import type { SystemInfo, VersionReply } from '../../api-types/system.ts'
-import type { Finding, Verdict } from '../../preflight/index.ts'
+import { failedPrecondition, messageOf } from '../../shared/base/errors.ts'
+import type { DiskUsageReply } from '../../shared/api-types/disk-usage.ts'
+import type { SystemInfo, VersionReply } from '../../shared/api-types/system.ts'
+import type { Finding, Verdict } from '../../machines/preflight/index.ts'
 import { NEWEST_API_VERSION } from '../client.ts'
 import type { CommandSpec, GroupSpec, Cli } from '../command.ts'
 import { contextInUse } from '../context/store.ts'
@@ -168,7 +168,7 @@ const check: CommandSpec = {
     if (process.platform !== 'linux')
       throw failedPrecondition('not-linux', 'a node needs Linux: run "essaim system check" on the server')
     const { stdout } = cli
-    const { examine, thisMachine } = await import('../../preflight/index.ts')
+    const { examine, thisMachine } = await import('../../machines/preflight/index.ts')
     const findings = await examine(thisMachine)
     const unfit = findings.filter(({ verdict }) => verdict === 'unfit')
     if (options['format'] === 'json') stdout.write(`${formatJson(findings)}\n`)

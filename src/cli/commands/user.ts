@@ -2,7 +2,7 @@
 import { accessSync, constants } from 'node:fs'
 import { dirname } from 'node:path'
 import { Readable } from 'node:stream'
-import { ALL_STACKS, GRANT_NAMES, GRANTS, ROLES, STACK_GRANT_NAMES } from '../../api-types/users.ts'
+import { ALL_STACKS, GRANT_NAMES, GRANTS, ROLES, STACK_GRANT_NAMES } from '../../shared/api-types/users.ts'
 import type {
   ApiStatus,
   AuditEntry,
@@ -10,9 +10,9 @@ import type {
   UserCertificateReply,
   UserJson,
   UserRemoval,
-} from '../../api-types/users.ts'
-import { failedPrecondition, invalidArgument, systemErrorCode } from '../../base/errors.ts'
-import { instantMs } from '../../base/units.ts'
+} from '../../shared/api-types/users.ts'
+import { failedPrecondition, invalidArgument, systemErrorCode } from '../../shared/base/errors.ts'
+import { instantMs } from '../../shared/base/units.ts'
 import type { Cli, CommandSpec, GroupSpec, OptionSpec, OptionValues } from '../command.ts'
 import { packContext } from '../context/archive.ts'
 import { createKeyPair, describeLife, toContextMeta, toTlsMaterial } from '../context/login.ts'

@@ -1,7 +1,7 @@
 /** The commands `essaim volume update` and `essaim volume failover`. */
 import { setTimeout as delay } from 'node:timers/promises'
-import type { SwarmVolume } from '../../api-types/volumes.ts'
-import { failedPrecondition, invalidArgument } from '../../base/errors.ts'
+import type { SwarmVolume } from '../../shared/api-types/volumes.ts'
+import { failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
 import type { Cli, CommandSpec } from '../command.ts'
 import { confirmed } from '../confirm.ts'
 import { NO_PROMPT } from '../shared-options.ts'

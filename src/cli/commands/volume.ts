@@ -2,9 +2,9 @@
  * The commands `essaim volume …`. On a manager, they see the volumes of all nodes. The forms that scripts use to remove
  * many volumes (`ls --quiet`, `ls --format`, `prune`) stay on this node, as in Docker, unless `--all-nodes` is given.
  */
-import type { BackupStatus } from '../../api-types/backups.ts'
-import type { SwarmVolume } from '../../api-types/volumes.ts'
-import { invalidArgument } from '../../base/errors.ts'
+import type { BackupStatus } from '../../shared/api-types/backups.ts'
+import type { SwarmVolume } from '../../shared/api-types/volumes.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import type { Cli, CommandSpec, ExitStatus, GroupSpec } from '../command.ts'
 import { confirmed } from '../confirm.ts'
 import { forEach } from '../each.ts'

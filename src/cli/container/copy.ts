@@ -8,7 +8,7 @@ import { chmodSync, lstatSync, mkdirSync, mkdtempSync, realpathSync, renameSync,
 import { basename, dirname, isAbsolute, join, posix, resolve, sep } from 'node:path'
 import type { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
-import { failedPrecondition, hasClass, ignoreErrno, invalidArgument } from '../../base/errors.ts'
+import { failedPrecondition, hasClass, ignoreErrno, invalidArgument } from '../../shared/base/errors.ts'
 import type { EngineClient } from '../client.ts'
 import type { CommandSpec, ExitStatus, Cli } from '../command.ts'
 import { humanSize } from '../output/units.ts'

@@ -1,9 +1,9 @@
 /** Creates a container, and pulls its image if it is missing. Follows docker/cli, cli/command/container/create.go. */
 import { existsSync, writeFileSync } from 'node:fs'
-import { EssaimError, failedPrecondition, invalidArgument } from '../../base/errors.ts'
-import type { ContainerCreateResponse } from '../../api-types/containers.ts'
+import { EssaimError, failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
+import type { ContainerCreateResponse } from '../../shared/api-types/containers.ts'
 import type { OptionValues, Cli } from '../command.ts'
-import { checkReference, splitReference } from '../../syntax/image-reference.ts'
+import { checkReference, splitReference } from '../../shared/syntax/image-reference.ts'
 import { pullImage } from '../image/transfer.ts'
 import type { Json } from '../parse/given-flags.ts'
 

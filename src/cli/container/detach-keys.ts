@@ -1,5 +1,5 @@
 /** The key sequence that detaches the terminal from a running container. The default is Ctrl-P Ctrl-Q. */
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 
 const DEFAULT_KEYS = 'ctrl-p,ctrl-q'
 

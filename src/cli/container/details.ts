@@ -1,9 +1,9 @@
 /** The commands `inspect`, `top`, `port`, `diff`, `commit` and `export`. */
 import { pipeline } from 'node:stream/promises'
-import { failedPrecondition, invalidArgument } from '../../base/errors.ts'
-import type { ContainerInspect, ContainerTop, FilesystemChange } from '../../api-types/containers.ts'
+import { failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
+import type { ContainerInspect, ContainerTop, FilesystemChange } from '../../shared/api-types/containers.ts'
 import type { CommandSpec } from '../command.ts'
-import { checkReference, splitReference } from '../../syntax/image-reference.ts'
+import { checkReference, splitReference } from '../../shared/syntax/image-reference.ts'
 import { writeOutput } from '../output-file.ts'
 import { renderTable } from '../output/table.ts'
 import { inspectObjects } from '../inspect.ts'

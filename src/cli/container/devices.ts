@@ -2,9 +2,9 @@
  * Parses `--device`, `--gpus` and the limits for single devices. Follows docker/cli, opts/throttledevice.go and
  * opts/gpus.go.
  */
-import { isDeviceName } from '../../base/device-requests.ts'
-import { invalidArgument } from '../../base/errors.ts'
-import { csvFields, flagError, splitCsv } from '../../syntax/csv.ts'
+import { isDeviceName } from '../../shared/base/device-requests.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
+import { csvFields, flagError, splitCsv } from '../../shared/syntax/csv.ts'
 import { parseSize } from '../values.ts'
 
 export interface Device {

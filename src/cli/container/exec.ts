@@ -1,8 +1,8 @@
 /** The command `exec`. Follows docker/cli, cli/command/container/exec.go. */
-import type { ExecInspect } from '../../api-types/containers.ts'
+import type { ExecInspect } from '../../shared/api-types/containers.ts'
 import type { CommandSpec, OptionValues } from '../command.ts'
 import { readEnvFile } from '../service/values.ts'
-import { envEntry } from '../../syntax/entries.ts'
+import { envEntry } from '../../shared/syntax/entries.ts'
 import { given, Flags, type Json } from '../parse/given-flags.ts'
 import { checkTty, consoleSize, copyStreams, followWindowSize } from './terminal.ts'
 import { parseDetachKeys } from './detach-keys.ts'

@@ -2,13 +2,13 @@
  * Commands that change containers and print their names: start, stop, kill, rm and others. They follow docker/cli,
  * cli/command/container.
  */
-import { EssaimError, failedPrecondition, hasClass, invalidArgument, messageOf } from '../../base/errors.ts'
+import { EssaimError, failedPrecondition, hasClass, invalidArgument, messageOf } from '../../shared/base/errors.ts'
 import type {
   ContainerInspect,
   ContainerPruneResponse,
   ContainerUpdateResponse,
   ContainerWaitResponse,
-} from '../../api-types/containers.ts'
+} from '../../shared/api-types/containers.ts'
 import type { QueryValue } from '../client.ts'
 import { confirmed } from '../confirm.ts'
 import type { CommandSpec, ExitStatus, OptionSpec, OptionValues, Cli } from '../command.ts'

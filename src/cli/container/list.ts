@@ -1,5 +1,5 @@
 /** The command `ps`. */
-import type { ContainerSummary } from '../../api-types/containers.ts'
+import type { ContainerSummary } from '../../shared/api-types/containers.ts'
 import type { CommandSpec } from '../command.ts'
 import { renderContainers } from '../output/container-rows.ts'
 import { readConfigFile } from '../config-file.ts'

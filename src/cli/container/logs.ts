@@ -1,7 +1,7 @@
 /** The command `logs` for containers. */
 import { once } from 'node:events'
-import { invalidArgument, messageOf } from '../../base/errors.ts'
-import type { ContainerInspect } from '../../api-types/containers.ts'
+import { invalidArgument, messageOf } from '../../shared/base/errors.ts'
+import type { ContainerInspect } from '../../shared/api-types/containers.ts'
 import type { CommandSpec, OptionValues } from '../command.ts'
 import { demultiplex } from '../streams.ts'
 import { parseInstant } from '../values.ts'

@@ -2,8 +2,8 @@
  * Parses `--network` of containers in its short and long form, and the flags that apply to the first network. Follows
  * docker/cli, opts/network.go.
  */
-import { invalidArgument } from '../../base/errors.ts'
-import { csvFields, flagError } from '../../syntax/csv.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
+import { csvFields, flagError } from '../../shared/syntax/csv.ts'
 import { givenOrNone, given, Flags, type Json } from '../parse/given-flags.ts'
 
 interface Attachment {

@@ -3,8 +3,8 @@
  * container's status.
  */
 import { json as jsonOf } from 'node:stream/consumers'
-import { EssaimError, invalidArgument, messageOf, systemErrorCode } from '../../base/errors.ts'
-import type { ContainerInspect, ContainerWaitResponse } from '../../api-types/containers.ts'
+import { EssaimError, invalidArgument, messageOf, systemErrorCode } from '../../shared/base/errors.ts'
+import type { ContainerInspect, ContainerWaitResponse } from '../../shared/api-types/containers.ts'
 import type { EngineClient } from '../client.ts'
 import type { ExitStatus, OptionValues, Cli } from '../command.ts'
 import { readConfigFile } from '../config-file.ts'

@@ -3,9 +3,9 @@
  * cli/command/container/stats.go.
  */
 import { setTimeout as delay } from 'node:timers/promises'
-import { EssaimError, messageOf } from '../../base/errors.ts'
-import type { ContainerStats, ContainerSummary } from '../../api-types/containers.ts'
-import type { EngineEvent } from '../../api-types/events.ts'
+import { EssaimError, messageOf } from '../../shared/base/errors.ts'
+import type { ContainerStats, ContainerSummary } from '../../shared/api-types/containers.ts'
+import type { EngineEvent } from '../../shared/api-types/events.ts'
 import type { CommandSpec, ExitStatus, OptionValues, Cli } from '../command.ts'
 import { cutId } from '../output/container-rows.ts'
 import { renderListing } from '../output/listing.ts'

@@ -4,8 +4,8 @@
  */
 import { once } from 'node:events'
 import type { Duplex } from 'node:stream'
-import { failedPrecondition } from '../../base/errors.ts'
-import { SerialQueue } from '../../base/lifecycle.ts'
+import { failedPrecondition } from '../../shared/base/errors.ts'
+import { SerialQueue } from '../../shared/base/lifecycle.ts'
 import type { EngineClient } from '../client.ts'
 import type { Cli } from '../command.ts'
 import { demultiplex } from '../streams.ts'
@@ -56,7 +56,7 @@ export async function copyStreams(
  * not do this too, but Node's raw mode leaves it enabled, so `stty` disables it.
  */
 async function makeRaw(stdin: NodeJS.ReadStream): Promise<void> {
-  const { runProgramSync } = await import('../../base/program.ts')
+  const { runProgramSync } = await import('../../shared/base/program.ts')
   stdin.setRawMode(true)
   try {
     runProgramSync('stty', ['-opost'], { timeoutMs: 10_000, inherit: 'stdin' })

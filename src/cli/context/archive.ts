@@ -1,7 +1,7 @@
 /** Exports and imports a context as a tar file with meta.json and tls/docker/*.pem. Docker uses the same format. */
 import { buffer } from 'node:stream/consumers'
 import { Parser } from 'tar/parse'
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import { packTar } from '../tar.ts'
 import type { ContextMeta, TlsMaterial } from './store.ts'
 

@@ -1,8 +1,8 @@
 /** Keeps the managers of a context in its metadata, which Docker's client leaves alone. */
 import type { IncomingHttpHeaders } from 'node:http'
 import { isDeepStrictEqual } from 'node:util'
-import { CLUSTER_HEADER, MANAGERS_HEADER, NAMES_HEADER } from '../../api-types/system.ts'
-import { systemErrorCode } from '../../base/errors.ts'
+import { CLUSTER_HEADER, MANAGERS_HEADER, NAMES_HEADER } from '../../shared/api-types/system.ts'
+import { systemErrorCode } from '../../shared/base/errors.ts'
 import { parseHost, type EngineEndpoint } from '../endpoint.ts'
 import type { KnownManagers } from '../failover.ts'
 import { readContext, writeContext } from './store.ts'

@@ -5,7 +5,7 @@
 import { createHash } from 'node:crypto'
 import { mkdirSync, readFileSync, readdirSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { invalidArgument, notFound, systemErrorCode } from '../../base/errors.ts'
+import { invalidArgument, notFound, systemErrorCode } from '../../shared/base/errors.ts'
 import { readConfigFile, writeConfigFile } from '../config-file.ts'
 
 export interface ContextMeta {

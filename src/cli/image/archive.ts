@@ -3,11 +3,11 @@ import { createReadStream, existsSync } from 'node:fs'
 import { dirname } from 'node:path'
 import type { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
-import { failedPrecondition, invalidArgument, messageOf, systemErrorCode } from '../../base/errors.ts'
+import { failedPrecondition, invalidArgument, messageOf, systemErrorCode } from '../../shared/base/errors.ts'
 import type { CommandSpec, OptionValues } from '../command.ts'
 import { writeOutput } from '../output-file.ts'
 import { showProgress, type ProgressLine } from '../output/progress.ts'
-import { platformQuery, splitReference } from '../../syntax/image-reference.ts'
+import { platformQuery, splitReference } from '../../shared/syntax/image-reference.ts'
 
 function fileStream(file: string): Readable {
   const stream = createReadStream(file)

@@ -4,8 +4,8 @@ import { existsSync, lstatSync, readdirSync, readFileSync, realpathSync, statSyn
 import { basename, dirname, isAbsolute, join, relative, resolve, sep } from 'node:path'
 import { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
-import { IgnoreRules } from '../../api-types/dockerignore.ts'
-import { invalidArgument } from '../../base/errors.ts'
+import { IgnoreRules } from '../../shared/api-types/dockerignore.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import { packTar, type PackedFile } from '../tar.ts'
 
 export interface PackedContext {

@@ -5,18 +5,18 @@
 import { existsSync, rmSync, writeFileSync } from 'node:fs'
 import { pipeline, Transform, type Readable } from 'node:stream'
 import { createGzip } from 'node:zlib'
-import { EssaimError, invalidArgument, messageOf } from '../../base/errors.ts'
+import { EssaimError, invalidArgument, messageOf } from '../../shared/base/errors.ts'
 import type { CommandSpec, Cli } from '../command.ts'
 import { extraHost } from '../container/config.ts'
 import { showProgress, type ProgressLine } from '../output/progress.ts'
 import { humanSize } from '../output/units.ts'
-import { splitCsv } from '../../syntax/csv.ts'
+import { splitCsv } from '../../shared/syntax/csv.ts'
 import { parseUlimit } from '../parse/references.ts'
 import { registryConfigOf } from '../registry-auth.ts'
 import { Flags } from '../parse/given-flags.ts'
 import { parsePairs } from '../values.ts'
 import { contextOfFolder, contextOfInput, type PackedContext } from './build-context.ts'
-import { checkReference } from '../../syntax/image-reference.ts'
+import { checkReference } from '../../shared/syntax/image-reference.ts'
 
 export const build: CommandSpec = {
   name: 'build',

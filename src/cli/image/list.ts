@@ -1,12 +1,12 @@
 /** The commands `images` and `history`. */
-import { humanDuration } from '../../base/units.ts'
+import { humanDuration } from '../../shared/base/units.ts'
 import type { CommandSpec } from '../command.ts'
 import { goTime } from '../output/container-rows.ts'
 import { printListing, renderListing, type Fields } from '../output/listing.ts'
 import { humanSize } from '../output/units.ts'
 import { LIST_FORMAT } from '../shared-options.ts'
 import { parseFilters } from '../values.ts'
-import { imagePath, platformQuery, splitReference } from '../../syntax/image-reference.ts'
+import { imagePath, platformQuery, splitReference } from '../../shared/syntax/image-reference.ts'
 
 interface ImageSummary {
   readonly Id: string

@@ -1,9 +1,15 @@
 /** The commands `pull` and `push`. */
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import type { CommandSpec, Cli } from '../command.ts'
 import { showProgress, type ProgressLine } from '../output/progress.ts'
 import { registryAuthOf } from '../registry-auth.ts'
-import { canonical, checkReference, imagePath, platformQuery, splitReference } from '../../syntax/image-reference.ts'
+import {
+  canonical,
+  checkReference,
+  imagePath,
+  platformQuery,
+  splitReference,
+} from '../../shared/syntax/image-reference.ts'
 import { CONTENT_TRUST } from '../shared-options.ts'
 
 export const pull: CommandSpec = {

@@ -1,8 +1,8 @@
 /** Gives this computer a context for the cluster that it has just created over SSH. */
 import { isIPv6 } from 'node:net'
 import { userInfo } from 'node:os'
-import type { ApiStatus, UserCertificateReply, UserJson } from '../../api-types/users.ts'
-import { alreadyExists, messageOf } from '../../base/errors.ts'
+import type { ApiStatus, UserCertificateReply, UserJson } from '../../shared/api-types/users.ts'
+import { alreadyExists, messageOf } from '../../shared/base/errors.ts'
 import { createEngineClient, type EngineClient } from '../client.ts'
 import type { Cli } from '../command.ts'
 import { createKeyPair } from '../context/login.ts'

@@ -1,9 +1,9 @@
 /** Checks a machine with the package's own checks, and then installs the package. */
 import type { Readable } from 'node:stream'
-import { failedPrecondition } from '../../base/errors.ts'
-import { toPlainText } from '../../base/safe-text.ts'
+import { failedPrecondition } from '../../shared/base/errors.ts'
+import { toPlainText } from '../../shared/base/safe-text.ts'
 import { DOWNLOAD, INSTALL, INSTALL_DEPENDENCIES, UNPACK } from '../../machines/scripts.ts'
-import type { Finding } from '../../preflight/index.ts'
+import type { Finding } from '../../machines/preflight/index.ts'
 import type { Cli } from '../command.ts'
 import type { Repository } from './packages.ts'
 import type { SshMachine } from './ssh.ts'

@@ -1,8 +1,13 @@
 /** `swarm upgrade` and `node reboot`. The cluster does the work, and these commands only start and follow it. */
 import { createReadStream } from 'node:fs'
 import { setTimeout as delay } from 'node:timers/promises'
-import { isOpen, type MaintenanceStatus, type PackageFile, type RebootReply } from '../../api-types/maintenance.ts'
-import { canceled, conflict, EssaimError, invalidArgument, withSubject } from '../../base/errors.ts'
+import {
+  isOpen,
+  type MaintenanceStatus,
+  type PackageFile,
+  type RebootReply,
+} from '../../shared/api-types/maintenance.ts'
+import { canceled, conflict, EssaimError, invalidArgument, withSubject } from '../../shared/base/errors.ts'
 import type { Cli, ExitStatus, OptionValues } from '../command.ts'
 import { confirmed } from '../confirm.ts'
 import { toTerminalLine } from '../output/terminal-text.ts'

@@ -1,8 +1,8 @@
 /** Finds out where the packages for machines come from. */
 import { existsSync, readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
-import { checkRepository } from '../../api-types/maintenance.ts'
-import { invalidArgument, messageOf, unavailable } from '../../base/errors.ts'
+import { checkRepository } from '../../shared/api-types/maintenance.ts'
+import { invalidArgument, messageOf, unavailable } from '../../shared/base/errors.ts'
 import type { Cli, OptionValues } from '../command.ts'
 import { pemFile } from '../swarm-spec.ts'
 import { VERSION } from '../version.ts'

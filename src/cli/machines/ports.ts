@@ -1,9 +1,9 @@
 /** Tries the cluster's ports between a new machine and the nodes, before anything is installed. */
 import { once } from 'node:events'
 import { isIP } from 'node:net'
-import type { ProbeReply } from '../../api-types/maintenance.ts'
-import { raftPortFor } from '../../base/cluster-defaults.ts'
-import { failedPrecondition } from '../../base/errors.ts'
+import type { ProbeReply } from '../../shared/api-types/maintenance.ts'
+import { raftPortFor } from '../../shared/base/cluster-defaults.ts'
+import { failedPrecondition } from '../../shared/base/errors.ts'
 import type { Cli } from '../command.ts'
 import type { NodeObject } from '../swarm-types.ts'
 import type { SshMachine } from './ssh.ts'

@@ -1,8 +1,8 @@
 /** Calls that the steps of a migration share. They work with dockerd and with essaimd. */
 import { setTimeout as delay } from 'node:timers/promises'
-import type { Service, ServiceSpec, Task } from '../../api-types/swarm.ts'
-import { deadlineExceeded, EssaimError, failedPrecondition } from '../../base/errors.ts'
-import { parseText, tree } from '../../compose/values.ts'
+import type { Service, ServiceSpec, Task } from '../../shared/api-types/swarm.ts'
+import { deadlineExceeded, EssaimError, failedPrecondition } from '../../shared/base/errors.ts'
+import { parseText, tree } from '../../shared/compose/values.ts'
 import type { EngineClient } from '../client.ts'
 
 const POLL_MS = 200

@@ -1,8 +1,8 @@
 /** Measures and copies volumes and host folders, with rsync in a helper on each side. */
 import { posix } from 'node:path'
-import type { Mount } from '../../api-types/containers.ts'
-import { failedPrecondition, messageOf } from '../../base/errors.ts'
-import { formatSize } from '../../base/units.ts'
+import type { Mount } from '../../shared/api-types/containers.ts'
+import { failedPrecondition, messageOf } from '../../shared/base/errors.ts'
+import { formatSize } from '../../shared/base/units.ts'
 import { allEnded, type Waiting } from './calls.ts'
 import { bash, execute, run, type Execution, type Helpers, type Shell } from './helper-containers.ts'
 import { sourceKey, type DataItem, type DataMeasurement } from './model.ts'

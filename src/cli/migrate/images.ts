@@ -1,7 +1,7 @@
 /** Gives each new service the very image that its old tasks run: from its registry if possible, and else as a copy. */
-import type { ImageInspect } from '../../api-types/images.ts'
-import { failedPrecondition } from '../../base/errors.ts'
-import { taggedImage } from '../../syntax/image-reference.ts'
+import type { ImageInspect } from '../../shared/api-types/images.ts'
+import { failedPrecondition } from '../../shared/base/errors.ts'
+import { taggedImage } from '../../shared/syntax/image-reference.ts'
 import type { EngineClient } from '../client.ts'
 import { allEnded, finish, isLive, listTasks, unlessMissing, waitFor, type Waiting } from './calls.ts'
 import { createHelperService } from './helper-containers.ts'

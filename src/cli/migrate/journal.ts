@@ -4,8 +4,8 @@
  */
 import { hash } from 'node:crypto'
 import { gunzipSync, gzipSync } from 'node:zlib'
-import type { HttpEnableRequest } from '../../api-types/http.ts'
-import type { Config } from '../../api-types/swarm.ts'
+import type { HttpEnableRequest } from '../../shared/api-types/http.ts'
+import type { Config } from '../../shared/api-types/swarm.ts'
 import type { EngineClient } from '../client.ts'
 import { unlessMissing } from './calls.ts'
 import type { DataItem, NewService, Original } from './model.ts'

@@ -1,8 +1,8 @@
 /** What a migration knows about Docker's side, and what it plans. See docs/design/migration.md. */
-import type { ContainerInspect, ContainerSummary, Mount, RestartPolicy } from '../../api-types/containers.ts'
-import type { ContainerSpec, SecretSpec, ServiceSpec } from '../../api-types/swarm.ts'
-import type { Volume } from '../../api-types/volumes.ts'
-import type { Tree } from '../../compose/values.ts'
+import type { ContainerInspect, ContainerSummary, Mount, RestartPolicy } from '../../shared/api-types/containers.ts'
+import type { ContainerSpec, SecretSpec, ServiceSpec } from '../../shared/api-types/swarm.ts'
+import type { Volume } from '../../shared/api-types/volumes.ts'
+import type { Tree } from '../../shared/compose/values.ts'
 
 type Labels = Readonly<Record<string, string>>
 

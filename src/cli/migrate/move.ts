@@ -1,6 +1,6 @@
 /** The steps of a migration, in their order. docs/design/migration.md says why each is safe to interrupt. */
-import { failedPrecondition, messageOf } from '../../base/errors.ts'
-import { formatSize } from '../../base/units.ts'
+import { failedPrecondition, messageOf } from '../../shared/base/errors.ts'
+import { formatSize } from '../../shared/base/units.ts'
 import { confirmed } from '../confirm.ts'
 import { startCopier, type Copier } from './copy.ts'
 import { copyImage, spreadImages } from './images.ts'

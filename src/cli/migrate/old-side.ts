@@ -1,6 +1,6 @@
 /** Stops services in Docker so that they stay stopped, and starts them again as they were. Removes nothing. */
-import type { Service, ServiceSpec } from '../../api-types/swarm.ts'
-import { failedPrecondition } from '../../base/errors.ts'
+import type { Service, ServiceSpec } from '../../shared/api-types/swarm.ts'
+import { failedPrecondition } from '../../shared/base/errors.ts'
 import { allEnded, isLive, isUp, listTasks, unlessMissing, updateService, waitFor, type Waiting } from './calls.ts'
 import { belongsTo, mountsOf, withConstraints, type DataItem, type Original } from './model.ts'
 import { writesTo } from './plan-data.ts'

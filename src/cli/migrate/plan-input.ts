@@ -1,6 +1,6 @@
 /** What a plan is made from. */
-import type { Service } from '../../api-types/swarm.ts'
-import type { SwarmVolume } from '../../api-types/volumes.ts'
+import type { Service } from '../../shared/api-types/swarm.ts'
+import type { SwarmVolume } from '../../shared/api-types/volumes.ts'
 import type { NamedMachine, DataMeasurement, OldService, DockerSurvey } from './model.ts'
 
 /** What the new cluster has. */

@@ -1,7 +1,7 @@
 /** Looks at both sides, and says what a migration would do. */
-import type { HttpEnableRequest, HttpStatus } from '../../api-types/http.ts'
-import { EssaimError, messageOf } from '../../base/errors.ts'
-import { formatSize } from '../../base/units.ts'
+import type { HttpEnableRequest, HttpStatus } from '../../shared/api-types/http.ts'
+import { EssaimError, messageOf } from '../../shared/base/errors.ts'
+import { formatSize } from '../../shared/base/units.ts'
 import { toLines } from '../output/releases.ts'
 import { renderTable } from '../output/table.ts'
 import { measure } from './copy.ts'

@@ -1,6 +1,6 @@
 /** Opens both sides for one run of `essaim migrate`. */
-import type { SystemInfo } from '../../api-types/system.ts'
-import { failedPrecondition } from '../../base/errors.ts'
+import type { SystemInfo } from '../../shared/api-types/system.ts'
+import { failedPrecondition } from '../../shared/base/errors.ts'
 import type { Cli } from '../command.ts'
 import { toLines } from '../output/releases.ts'
 import { registryAuthOf } from '../registry-auth.ts'

@@ -1,8 +1,8 @@
 /** Rows of `ps`. They follow docker/cli, cli/command/formatter/container.go. */
-import type { ContainerSummary, Port } from '../../api-types/containers.ts'
-import type { OciPlatform } from '../../api-types/images.ts'
-import { humanDuration } from '../../base/units.ts'
-import { Stringer } from '../../syntax/template/functions.ts'
+import type { ContainerSummary, Port } from '../../shared/api-types/containers.ts'
+import type { OciPlatform } from '../../shared/api-types/images.ts'
+import { humanDuration } from '../../shared/base/units.ts'
+import { Stringer } from '../../shared/syntax/template/functions.ts'
 import { labelFields } from './labels.ts'
 import { renderListing, type Fields } from './listing.ts'
 import { humanSize } from './units.ts'

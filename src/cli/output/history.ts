@@ -1,5 +1,5 @@
 /** Formats the parts that `history` and `service history` share. */
-import type { FieldChange } from '../../api-types/history.ts'
+import type { FieldChange } from '../../shared/api-types/history.ts'
 
 export function formatChange({ Field, Action, Old, New }: FieldChange): string {
   if (Old === undefined && New === undefined) return `${Field} ${Action}`

@@ -2,7 +2,7 @@
  * Formats lists for `--format`: `table`, `table TEMPLATE`, `json`, or a template for each row. Follows docker/cli,
  * cli/command/formatter.
  */
-import type { Stringer } from '../../syntax/template/functions.ts'
+import type { Stringer } from '../../shared/syntax/template/functions.ts'
 import type { Cli, OptionValues } from '../command.ts'
 import { compileTemplate, formatJson } from './template.ts'
 import { renderTable } from './table.ts'

@@ -2,7 +2,7 @@
  * Shows the progress of pull, push and load: one line per layer, updated in place on a terminal. Follows Docker's
  * pkg/jsonmessage.
  */
-import { EssaimError } from '../../base/errors.ts'
+import { EssaimError } from '../../shared/base/errors.ts'
 import { humanSize } from './units.ts'
 
 export interface ProgressLine {

@@ -1,9 +1,9 @@
 /** Formats plans and releases. Other users and containers have written their texts, so each line is made harmless. */
-import { describeStep, formatUser, summarizeChanges } from '../../api-types/release-texts.ts'
-import type { Release, ReleaseChange, ReleaseFieldChange, ReleaseStep } from '../../api-types/releases.ts'
+import { describeStep, formatUser, summarizeChanges } from '../../shared/api-types/release-texts.ts'
+import type { Release, ReleaseChange, ReleaseFieldChange, ReleaseStep } from '../../shared/api-types/releases.ts'
 import { formatLocalTime } from './history.ts'
 import type { Fields } from './listing.ts'
-import { toPlainText } from '../../base/safe-text.ts'
+import { toPlainText } from '../../shared/base/safe-text.ts'
 
 export const toLines = (lines: readonly string[]): string => lines.map((line) => `${toPlainText(line)}\n`).join('')
 

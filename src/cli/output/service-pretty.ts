@@ -1,7 +1,7 @@
 /** Output of `service inspect --pretty`. Follows docker/cli, cli/command/service/formatter.go. */
 import type { ServiceObject } from '../swarm-types.ts'
-import { formatDuration, humanDuration } from '../../base/units.ts'
-import { toPlainLines } from '../../base/safe-text.ts'
+import { formatDuration, humanDuration } from '../../shared/base/units.ts'
+import { toPlainLines } from '../../shared/base/safe-text.ts'
 import { binarySize } from './units.ts'
 
 type Json = Readonly<Record<string, unknown>>

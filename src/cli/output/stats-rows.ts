@@ -2,7 +2,7 @@
  * Rows of `stats`, computed from the engine's samples. They follow docker/cli,
  * cli/command/container/formatter_stats.go.
  */
-import { memoryUsed, type ContainerStats } from '../../api-types/containers.ts'
+import { memoryUsed, type ContainerStats } from '../../shared/api-types/containers.ts'
 import { cutId } from './container-rows.ts'
 import type { Fields } from './listing.ts'
 import { binarySize, humanSize } from './units.ts'

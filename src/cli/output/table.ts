@@ -1,5 +1,5 @@
 /** Formats tables like Docker: each column has the width of its widest cell plus three spaces. */
-import { toPlainLines } from '../../base/safe-text.ts'
+import { toPlainLines } from '../../shared/base/safe-text.ts'
 
 /** Docker's settings for Go's tabwriter: minimum width 10, padding 3. */
 const MIN_WIDTH = 10

@@ -1,5 +1,5 @@
 /** Formats tasks for `service ps`, `node ps` and `stack ps`. Follows docker/cli, cli/command/task. */
-import { humanDuration } from '../../base/units.ts'
+import { humanDuration } from '../../shared/base/units.ts'
 import type { NodeObject, TaskObject } from '../swarm-types.ts'
 import { renderListing, type Fields } from './listing.ts'
 

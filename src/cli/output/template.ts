@@ -1,6 +1,6 @@
 /** The templates of `--format`: those of Go, with the functions that Docker's client adds. */
-import { formatText, type TemplateFunction } from '../../syntax/template/functions.ts'
-import { createTemplate, type Template, type TemplateOptions } from '../../syntax/template/index.ts'
+import { formatText, type TemplateFunction } from '../../shared/syntax/template/functions.ts'
+import { createTemplate, type Template, type TemplateOptions } from '../../shared/syntax/template/index.ts'
 
 /** Formats a value as JSON. Like Go's encoding/json, escapes the characters that are special in HTML. */
 export function formatJson(value: unknown): string {

@@ -1,7 +1,7 @@
 /** Reads flags by name, and leaves out those that were not given. */
 import type { OptionValues } from '../command.ts'
 import { parseDuration, parseSize } from '../values.ts'
-import { flagError } from '../../syntax/csv.ts'
+import { flagError } from '../../shared/syntax/csv.ts'
 
 export type Json = Record<string, unknown>
 

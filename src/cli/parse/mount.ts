@@ -1,5 +1,5 @@
 /** Parses `--mount`. Follows docker/cli, opts/mount.go. */
-import { csvBool, csvFields, flagError } from '../../syntax/csv.ts'
+import { csvBool, csvFields, flagError } from '../../shared/syntax/csv.ts'
 import { parseSize } from '../values.ts'
 
 export interface MountSpec {

@@ -1,5 +1,5 @@
 /** Parses `--secret`, `--config` and `--network` of services: just a name, or the long form. */
-import { csvFields, flagError } from '../../syntax/csv.ts'
+import { csvFields, flagError } from '../../shared/syntax/csv.ts'
 
 export interface FileReference {
   readonly source: string

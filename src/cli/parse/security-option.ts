@@ -1,6 +1,6 @@
 /** Parses `--security-opt`. */
 import { readFileSync } from 'node:fs'
-import { invalidArgument, messageOf } from '../../base/errors.ts'
+import { invalidArgument, messageOf } from '../../shared/base/errors.ts'
 
 /**
  * Returns a security option. Replaces the path of a seccomp profile by its content, because the engine may run on

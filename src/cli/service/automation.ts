@@ -1,5 +1,5 @@
 /** Shows the status of a service's autoscaling, schedule and image updates. */
-import { humanDuration } from '../../base/units.ts'
+import { humanDuration } from '../../shared/base/units.ts'
 import type { CommandSpec } from '../command.ts'
 import type { ServiceObject } from '../swarm-types.ts'
 

@@ -1,7 +1,7 @@
 /** Prints the result of `GET /logs`, for `stack logs` and for the options of `service logs` that Docker does not have. */
-import type { LogLineJson, LogSearchMessage } from '../../api-types/logs.ts'
-import { unavailable } from '../../base/errors.ts'
-import { drained } from '../../base/streams.ts'
+import type { LogLineJson, LogSearchMessage } from '../../shared/api-types/logs.ts'
+import { unavailable } from '../../shared/base/errors.ts'
+import { drained } from '../../shared/base/streams.ts'
 import type { Cli, CommandSpec, ExitStatus, OptionSpec, OptionValues } from '../command.ts'
 import { toOutputText } from '../output/terminal-text.ts'
 import { parseInstant } from '../values.ts'

@@ -2,7 +2,7 @@
  * The command `service logs`: prints the lines of all tasks, each after the name of its task. Follows docker/cli,
  * cli/command/service/logs.go.
  */
-import { hasClass, invalidArgument, notFound } from '../../base/errors.ts'
+import { hasClass, invalidArgument, notFound } from '../../shared/base/errors.ts'
 import type { EngineClient } from '../client.ts'
 import type { Cli, CommandSpec, ExitStatus, OptionValues } from '../command.ts'
 import { toOutputText } from '../output/terminal-text.ts'

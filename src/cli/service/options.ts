@@ -2,24 +2,24 @@
  * The options of `service create` and `service update`. Each row names a field of the Engine API's ServiceSpec and the
  * flags that set it. Both commands, their help and the shell completion come from this table. Rows are applied in order.
  *
- * `src/service-spec` has a similar table for the daemon, but the flags cannot be part of it. That table loads the
+ * `src/shared/service-spec` has a similar table for the daemon, but the flags cannot be part of it. That table loads the
  * protobuf code, and the client may only know the Engine API. Flags and fields also do not match one to one: see
  * `--replicas` and `--health-cmd`.
  *
  * The flags follow docker/cli, cli/command/service/opts.go and update.go.
  */
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import type { OptionSpec } from '../command.ts'
-import { taggedImage } from '../../syntax/image-reference.ts'
-import { withCapabilities } from '../../syntax/capabilities.ts'
+import { taggedImage } from '../../shared/syntax/image-reference.ts'
+import { withCapabilities } from '../../shared/syntax/capabilities.ts'
 import { parseMount } from '../parse/mount.ts'
-import { parseServicePort } from '../../syntax/ports.ts'
+import { parseServicePort } from '../../shared/syntax/ports.ts'
 import { parseFileReference, parseGenericResource, parseServiceNetwork, parseUlimit } from '../parse/references.ts'
 import { securityOption } from '../parse/security-option.ts'
 import { parseDevice, parseGpus } from '../container/devices.ts'
-import { splitWords } from '../../syntax/words.ts'
+import { splitWords } from '../../shared/syntax/words.ts'
 import type { ServiceSpecObject } from '../swarm-types.ts'
-import type { PortConfigObject } from '../../syntax/ports.ts'
+import type { PortConfigObject } from '../../shared/syntax/ports.ts'
 import { Flags, type Json } from '../parse/given-flags.ts'
 import {
   computed,
@@ -44,7 +44,7 @@ import {
   readEnvFile,
   withoutHost,
 } from './values.ts'
-import { hostEntry, envEntry } from '../../syntax/entries.ts'
+import { hostEntry, envEntry } from '../../shared/syntax/entries.ts'
 import { ROUTES } from './routes.ts'
 
 const ENV: Items<string> = {

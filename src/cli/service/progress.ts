@@ -3,7 +3,7 @@
  * docker/cli, cli/command/service/progress.
  */
 import { setTimeout as delay } from 'node:timers/promises'
-import { failedPrecondition } from '../../base/errors.ts'
+import { failedPrecondition } from '../../shared/base/errors.ts'
 import type { Cli } from '../command.ts'
 import type { NodeObject, ServiceObject, TaskObject } from '../swarm-types.ts'
 import { createdAtMs, finalTasks, hasFailed, slotKeyOf } from './outcome.ts'

@@ -1,6 +1,6 @@
 /** The option `--route HOST[/PATH]=PORT`. It writes Traefik's labels for users who do not know them. */
 import { hash } from 'node:crypto'
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import type { OptionRow } from './option-rows.ts'
 
 const ROUTE = /^([\w-]+(?:\.[\w-]+)*)(\/[\w./~%@+-]*)?(?:=(\d+))?$/

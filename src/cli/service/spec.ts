@@ -1,6 +1,6 @@
 /** Applies the flags of `service create` and `service update` to a ServiceSpec of the Engine API. */
 import type { OptionValues } from '../command.ts'
-import { taggedImage } from '../../syntax/image-reference.ts'
+import { taggedImage } from '../../shared/syntax/image-reference.ts'
 import { Flags, type Json } from '../parse/given-flags.ts'
 import type { ServiceSpecObject } from '../swarm-types.ts'
 import type { Input } from './option-rows.ts'

@@ -1,8 +1,8 @@
 /** Parses the values of service flags. `run` uses some of them too. */
 import { readFileSync } from 'node:fs'
-import { invalidArgument, messageOf } from '../../base/errors.ts'
-import { flagError } from '../../syntax/csv.ts'
-import { hostEntry, parseEnvFile } from '../../syntax/entries.ts'
+import { invalidArgument, messageOf } from '../../shared/base/errors.ts'
+import { flagError } from '../../shared/syntax/csv.ts'
+import { hostEntry, parseEnvFile } from '../../shared/syntax/entries.ts'
 import type { ServiceSpecObject } from '../swarm-types.ts'
 import { Flags, given, type Json } from '../parse/given-flags.ts'
 import { parsePairs } from '../values.ts'

@@ -1,5 +1,5 @@
 /** The command `essaim service history`, which docker does not have. */
-import type { ServiceVersion } from '../../api-types/history.ts'
+import type { ServiceVersion } from '../../shared/api-types/history.ts'
 import type { CommandSpec } from '../command.ts'
 import { formatChange, formatLocalTime } from '../output/history.ts'
 import { renderListing, type Fields } from '../output/listing.ts'

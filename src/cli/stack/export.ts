@@ -1,7 +1,7 @@
 /** The command `essaim stack export`. */
-import type { NetworkResource } from '../../api-types/networks.ts'
-import type { StackSpecs } from '../../api-types/releases.ts'
-import { notFound } from '../../base/errors.ts'
+import type { NetworkResource } from '../../shared/api-types/networks.ts'
+import type { StackSpecs } from '../../shared/api-types/releases.ts'
+import { notFound } from '../../shared/base/errors.ts'
 import type { CommandSpec } from '../command.ts'
 import { stackPath } from './options.ts'
 
@@ -13,7 +13,7 @@ export const stackExportCommand: CommandSpec = {
     const [{ Specs }, networks, { formatStack }] = await Promise.all([
       cli.client().json<StackSpecs>('GET', stackPath(stack)),
       cli.client().json<NetworkResource[]>('GET', '/networks'),
-      import('../../compose/export.ts'),
+      import('../../shared/compose/export.ts'),
     ])
     if (Specs.length === 0) throw notFound('stack', `nothing found in stack: ${stack}`)
     cli.stdout.write(formatStack(stack, Specs, networks))

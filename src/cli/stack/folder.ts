@@ -1,8 +1,8 @@
-/** Gives `src/compose` the files of this machine. */
+/** Gives `src/shared/compose` the files of this machine. */
 import { closeSync, openSync, readdirSync, readFileSync, readSync, statSync } from 'node:fs'
 import { homedir } from 'node:os'
-import { invalidArgument, messageOf, systemErrorCode } from '../../base/errors.ts'
-import type { ComposeFolder, FolderEntry } from '../../compose/files.ts'
+import { invalidArgument, messageOf, systemErrorCode } from '../../shared/base/errors.ts'
+import type { ComposeFolder, FolderEntry } from '../../shared/compose/files.ts'
 
 /** Returns the process's current folder. */
 export function currentFolder(): ComposeFolder {
@@ -14,7 +14,7 @@ export function currentFolder(): ComposeFolder {
   }
 }
 
-/** `src/compose` knows only the paths of Linux. So `C:\a` is `/C:/a` there, and `\\host\a` is `/UNC:/host/a`. */
+/** `src/shared/compose` knows only the paths of Linux. So `C:\a` is `/C:/a` there, and `\\host\a` is `/UNC:/host/a`. */
 export function toComposePath(path: string, platform = process.platform): string {
   if (platform !== 'win32') return path
   return path
@@ -23,7 +23,7 @@ export function toComposePath(path: string, platform = process.platform): string
     .replace(/^[a-z]:/i, '/$&')
 }
 
-/** A Compose file may name a drive too, which `src/compose` appends to the project's folder. The last drive counts. */
+/** A Compose file may name a drive too, which `src/shared/compose` appends to the project's folder. The last drive counts. */
 export function toLocalPath(path: string, platform = process.platform): string {
   if (platform !== 'win32') return path
   return path

@@ -1,9 +1,9 @@
 /** Shows the progress of a release until it ends. The leader carries it out, so it does not depend on this command. */
 import { buffer } from 'node:stream/consumers'
 import { setTimeout as delay } from 'node:timers/promises'
-import { listReverted } from '../../api-types/release-texts.ts'
-import { isInProgress, type Release } from '../../api-types/releases.ts'
-import { EssaimError, messageOf } from '../../base/errors.ts'
+import { listReverted } from '../../shared/api-types/release-texts.ts'
+import { isInProgress, type Release } from '../../shared/api-types/releases.ts'
+import { EssaimError, messageOf } from '../../shared/base/errors.ts'
 import type { Cli, OptionValues } from '../command.ts'
 import { formatChanges, formatStep, toLines } from '../output/releases.ts'
 import { toTerminalLine } from '../output/terminal-text.ts'

@@ -7,11 +7,11 @@ import {
   type FollowedBranch,
   type StackGit,
   type StackGitUpdate,
-} from '../../api-types/git.ts'
-import type { Release } from '../../api-types/releases.ts'
-import { EssaimError, failedPrecondition, invalidArgument } from '../../base/errors.ts'
-import { ageNs, sizeBytes } from '../../base/units.ts'
-import { readText } from '../../compose/files.ts'
+} from '../../shared/api-types/git.ts'
+import type { Release } from '../../shared/api-types/releases.ts'
+import { EssaimError, failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
+import { ageNs, sizeBytes } from '../../shared/base/units.ts'
+import { readText } from '../../shared/compose/files.ts'
 import type { Cli, CommandSpec, OptionSpec, OptionValues } from '../command.ts'
 import { toLines } from '../output/releases.ts'
 import { renderTable } from '../output/table.ts'

@@ -1,5 +1,5 @@
 /** What the commands of stacks share. */
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import type { OptionSpec } from '../command.ts'
 
 export const COMPOSE_FILE: OptionSpec = {

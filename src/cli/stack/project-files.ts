@@ -1,9 +1,9 @@
 /** Reads the files of a project that a release needs, and sends those that the cluster lacks. */
 import { existsSync, realpathSync } from 'node:fs'
-import type { MissingFiles, ReleaseBuild } from '../../api-types/releases.ts'
-import { LocalTrees } from '../../file-trees/local.ts'
-import { addProjectPath, type ProjectPath } from '../../file-trees/project.ts'
-import { sendTree } from '../../file-trees/transfer.ts'
+import type { MissingFiles, ReleaseBuild } from '../../shared/api-types/releases.ts'
+import { LocalTrees } from '../../stacks/file-trees/local.ts'
+import { addProjectPath, type ProjectPath } from '../../stacks/file-trees/project.ts'
+import { sendTree } from '../../stacks/file-trees/transfer.ts'
 import type { EngineClient } from '../client.ts'
 import { registryAuthOf } from '../registry-auth.ts'
 import { toLocalPath } from './folder.ts'

@@ -1,7 +1,7 @@
 /** The commands that plan, start and show releases: `essaim stack deploy|diff|history|rollback|cancel`. */
-import { isInProgress, type Release, type ReleaseOptions, type ReleasePlan } from '../../api-types/releases.ts'
-import type { ReleaseRequest, RollbackRequest } from '../../api-types/releases.ts'
-import { failedPrecondition, invalidArgument, notFound } from '../../base/errors.ts'
+import { isInProgress, type Release, type ReleaseOptions, type ReleasePlan } from '../../shared/api-types/releases.ts'
+import type { ReleaseRequest, RollbackRequest } from '../../shared/api-types/releases.ts'
+import { failedPrecondition, invalidArgument, notFound } from '../../shared/base/errors.ts'
 import type { Cli, CommandSpec, OptionSpec, OptionValues } from '../command.ts'
 import { confirmed } from '../confirm.ts'
 import { renderListing } from '../output/listing.ts'

@@ -1,5 +1,5 @@
 /** `essaim system check --images`. */
-import type { ImagesCheckReport, LayerFinding } from '../../api-types/images.ts'
+import type { ImagesCheckReport, LayerFinding } from '../../shared/api-types/images.ts'
 import type { Cli } from '../command.ts'
 import { formatJson } from '../output/template.ts'
 

@@ -1,5 +1,5 @@
 /** The command `events`. Follows docker/cli, cli/command/system/events.go. */
-import type { EngineEvent } from '../../api-types/events.ts'
+import type { EngineEvent } from '../../shared/api-types/events.ts'
 import type { CommandSpec } from '../command.ts'
 import { compileTemplate, formatJson } from '../output/template.ts'
 import { toOutputText } from '../output/terminal-text.ts'

@@ -1,6 +1,6 @@
 /** Formats the output of `info`. Follows docker/cli, cli/command/system/info.go. */
-import type { SystemInfo } from '../../api-types/system.ts'
-import { humanDuration } from '../../base/units.ts'
+import type { SystemInfo } from '../../shared/api-types/system.ts'
+import { humanDuration } from '../../shared/base/units.ts'
 import { binarySize } from '../output/units.ts'
 
 type Json = Readonly<Record<string, unknown>>

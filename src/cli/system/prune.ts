@@ -2,7 +2,7 @@
  * The command `system prune`, which removes unused objects of every kind. Follows docker/cli,
  * cli/command/system/prune.go.
  */
-import { EssaimError } from '../../base/errors.ts'
+import { EssaimError } from '../../shared/base/errors.ts'
 import type { CommandSpec, Cli } from '../command.ts'
 import { confirmed } from '../confirm.ts'
 import { humanSize } from '../output/units.ts'

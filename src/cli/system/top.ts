@@ -1,7 +1,7 @@
 /** The command `essaim top`: what the cluster uses now, beside what is reserved. */
 import { setTimeout as delay } from 'node:timers/promises'
-import type { CurrentUsage, NodeUsage, ServiceUsage, TaskUsage, Usage } from '../../api-types/metrics.ts'
-import { invalidArgument, messageOf } from '../../base/errors.ts'
+import type { CurrentUsage, NodeUsage, ServiceUsage, TaskUsage, Usage } from '../../shared/api-types/metrics.ts'
+import { invalidArgument, messageOf } from '../../shared/base/errors.ts'
 import type { Cli, CommandSpec, ExitStatus, OptionValues } from '../command.ts'
 import { renderTable } from '../output/table.ts'
 import { toTerminalLine } from '../output/terminal-text.ts'

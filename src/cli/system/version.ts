@@ -1,5 +1,5 @@
 /** Formats the output of `version`. Follows docker/cli, cli/command/system/version.go. */
-import type { VersionReply } from '../../api-types/system.ts'
+import type { VersionReply } from '../../shared/api-types/system.ts'
 
 export interface ClientVersion {
   readonly Version: string

@@ -1,8 +1,8 @@
 /** The options for grants and limits, and the commands `stack grant` and `stack revoke`, which docker does not have. */
-import { GRANT_NAMES, GRANTS, STACK_ACCOUNT, STACK_GRANT_NAMES } from '../../api-types/users.ts'
-import type { UserJson, UserLimits } from '../../api-types/users.ts'
-import { invalidArgument } from '../../base/errors.ts'
-import { sizeBytes } from '../../base/units.ts'
+import { GRANT_NAMES, GRANTS, STACK_ACCOUNT, STACK_GRANT_NAMES } from '../../shared/api-types/users.ts'
+import type { UserJson, UserLimits } from '../../shared/api-types/users.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
+import { sizeBytes } from '../../shared/base/units.ts'
 import type { Cli, CommandSpec, OptionSpec, OptionValues } from '../command.ts'
 import { binarySize } from '../output/units.ts'
 

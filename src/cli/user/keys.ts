@@ -1,7 +1,7 @@
 /** The commands `essaim key` and `user link`, which docker does not have. */
-import type { KeyLink, KeyLinkRequest, KeyRemoval, UserKey } from '../../api-types/keys.ts'
-import type { UserJson } from '../../api-types/users.ts'
-import { ageNs, humanDuration } from '../../base/units.ts'
+import type { KeyLink, KeyLinkRequest, KeyRemoval, UserKey } from '../../shared/api-types/keys.ts'
+import type { UserJson } from '../../shared/api-types/users.ts'
+import { ageNs, humanDuration } from '../../shared/base/units.ts'
 import type { Cli, CommandSpec, GroupSpec, OptionSpec, OptionValues } from '../command.ts'
 import { describeLife, renewKey } from '../context/login.ts'
 import { forEach } from '../each.ts'

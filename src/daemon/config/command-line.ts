@@ -1,7 +1,7 @@
 /** Parses essaimd's command line, using the table of flags. */
 import { readFileSync } from 'node:fs'
 import { Command, Option } from 'commander'
-import { invalidArgument, systemErrorCode } from '../../base/errors.ts'
+import { invalidArgument, systemErrorCode } from '../../shared/base/errors.ts'
 import {
   toConfiguration,
   mergeSettings,

@@ -5,9 +5,9 @@
  */
 import type { GenericResource } from '../../../proto/gen/objects.ts'
 import type { NetworkDefaults } from '../../api/convert/networks.ts'
-import { invalidArgument, messageOf } from '../../base/errors.ts'
-import { sizeBytes } from '../../base/units.ts'
-import { withoutCredentials } from '../../base/urls.ts'
+import { invalidArgument, messageOf } from '../../shared/base/errors.ts'
+import { sizeBytes } from '../../shared/base/units.ts'
+import { withoutCredentials } from '../../shared/base/urls.ts'
 import type { BridgeSettings, LocalPool } from '../../overlay/index.ts'
 import { checkInsecureRegistry } from '../../runtime/registry/endpoints.ts'
 import { planUlimits } from '../../runtime/spec/index.ts'

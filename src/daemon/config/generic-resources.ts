@@ -1,6 +1,6 @@
 /** Parses `--node-generic-resource`. Follows swarmkit, api/genericresource/parse.go. */
 import type { GenericResource } from '../../../proto/gen/objects.ts'
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 
 const wrong = (text: string, problem: string): Error =>
   invalidArgument('configuration', `--node-generic-resource: "${text}" ${problem}`)

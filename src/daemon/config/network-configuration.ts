@@ -1,9 +1,9 @@
 /** Reads and checks the daemon's settings for networks. */
 import { isIP } from 'node:net'
 import type { NetworkDefaults } from '../../api/convert/networks.ts'
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import type { BridgeAddressing, BridgeSettings, LocalPool } from '../../overlay/index.ts'
-import { Prefix, type Family } from '../../overlay/ipam/index.ts'
+import { Prefix, type Family } from '../../shared/ipam/index.ts'
 
 type Settings = ReadonlyMap<string, string | boolean | number | readonly string[]>
 

@@ -1,7 +1,7 @@
 /** Converts the daemon's configuration into the options of its parts. */
 import { readFileSync } from 'node:fs'
-import { failedPrecondition, invalidArgument, messageOf, systemErrorCode } from '../../base/errors.ts'
-import { runProgramSync } from '../../base/program.ts'
+import { failedPrecondition, invalidArgument, messageOf, systemErrorCode } from '../../shared/base/errors.ts'
+import { runProgramSync } from '../../shared/base/program.ts'
 import type { EngineOptions } from '../../engine/index.ts'
 import type { NetworkPlaneOptions } from '../../overlay/index.ts'
 import { DEFAULT_REGISTRY_OPTIONS, type RegistryOptions } from '../../runtime/registry/endpoints.ts'

@@ -3,9 +3,9 @@
  * images that only tasks have used. Images that a user built, pulled, loaded or tagged are kept.
  */
 import { statfs } from 'node:fs/promises'
-import type { Clock, Timer } from '../../base/clock.ts'
-import { hasClass, hasCode, messageOf } from '../../base/errors.ts'
-import type { Logger } from '../../base/logger.ts'
+import type { Clock, Timer } from '../../shared/base/clock.ts'
+import { hasClass, hasCode, messageOf } from '../../shared/base/errors.ts'
+import type { Logger } from '../../shared/base/logger.ts'
 import type { ContainerEngine } from '../../engine/contract.ts'
 import type { ImageService } from '../../runtime/image/contract.ts'
 

@@ -1,9 +1,9 @@
 /** Measures every file system to which this node's containers write, and finds the volumes that fill one. */
 import { StoragePlace, type VolumeGrowth } from '../../../proto/gen/status.ts'
-import { sleep, type Clock } from '../../base/clock.ts'
+import { sleep, type Clock } from '../../shared/base/clock.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
-import { findShortage } from '../../problems/index.ts'
-import { REPLICATED, type Replicator } from '../../replication/index.ts'
+import { findShortage } from '../../shared/problems/index.ts'
+import { REPLICATED, type Replicator } from '../../data/replication/index.ts'
 import { isWithin, mayHang, runFileJob, type FileSystemSpace } from '../../runtime/file-jobs/index.ts'
 import type { Volumes } from '../../runtime/volume/index.ts'
 

@@ -1,8 +1,8 @@
 /** Detects when the disk of the data root is nearly full, and when it has enough space again. */
 import { statfs } from 'node:fs/promises'
-import type { Clock, Timer } from '../../base/clock.ts'
-import { messageOf } from '../../base/errors.ts'
-import type { Logger } from '../../base/logger.ts'
+import type { Clock, Timer } from '../../shared/base/clock.ts'
+import { messageOf } from '../../shared/base/errors.ts'
+import type { Logger } from '../../shared/base/logger.ts'
 
 const PERIOD_MS = 5_000
 /**

@@ -4,9 +4,9 @@ import type { Node, Service, StoreAction, Task, Volume } from '../../../proto/ge
 import { StoreActionKind, TaskState } from '../../../proto/gen/objects.ts'
 import { apiNode } from '../../api/convert/nodes.ts'
 import { serviceToJson } from '../../api/convert/services.ts'
-import { ownerOf } from '../../base/stack-labels.ts'
-import { toSafeText } from '../../base/safe-text.ts'
-import { containerName } from '../../service-spec/templates.ts'
+import { ownerOf } from '../../shared/base/stack-labels.ts'
+import { toSafeText } from '../../shared/base/safe-text.ts'
+import { containerName } from '../../shared/service-spec/templates.ts'
 
 type Attributes = Readonly<Record<string, string>>
 

@@ -6,11 +6,11 @@
  * for example while the manager process restarts.
  */
 import type { WatchEvent, WatchRequest } from '../../../proto/gen/control.ts'
-import type { EngineEvent } from '../../api-types/events.ts'
-import { sleep, type Clock } from '../../base/clock.ts'
-import { messageOf } from '../../base/errors.ts'
-import { untilAborted } from '../../base/lifecycle.ts'
-import type { Logger } from '../../base/logger.ts'
+import type { EngineEvent } from '../../shared/api-types/events.ts'
+import { sleep, type Clock } from '../../shared/base/clock.ts'
+import { messageOf } from '../../shared/base/errors.ts'
+import { untilAborted } from '../../shared/base/lifecycle.ts'
+import type { Logger } from '../../shared/base/logger.ts'
 import { toClusterEvent, toTaskChange, EVENT_KINDS } from './cluster-event.ts'
 import { createEvent, type EventBus } from './event-bus.ts'
 

@@ -1,7 +1,7 @@
 /** Combines the events of all parts into one stream, which `GET /events` reads. */
-import type { Clock } from '../../base/clock.ts'
-import { EVENT_STACK, type EngineEvent } from '../../api-types/events.ts'
-import type { EventLog } from '../../history/event-log.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { EVENT_STACK, type EngineEvent } from '../../shared/api-types/events.ts'
+import type { EventLog } from '../../monitoring/history/event-log.ts'
 
 export type EventListener = (event: EngineEvent) => void
 

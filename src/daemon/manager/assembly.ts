@@ -1,9 +1,9 @@
 /** Creates the parts of a manager that has its place in the Raft group. `ManagerHost` starts and stops them. */
 import path from 'node:path'
-import type { Clock } from '../../base/clock.ts'
-import { dataLoss } from '../../base/errors.ts'
-import type { Logger } from '../../base/logger.ts'
-import type { Random } from '../../base/random.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { dataLoss } from '../../shared/base/errors.ts'
+import type { Logger } from '../../shared/base/logger.ts'
+import type { Random } from '../../shared/base/random.ts'
 import { fetchCertificateStatus, isValidAt, RenewalLoop } from '../../manager/ca/index.ts'
 import { createManager, type Manager } from '../../manager/index.ts'
 import type { RaftEvents, RaftNode, RaftSettings, StateMachine } from '../../manager/raft/contract.ts'

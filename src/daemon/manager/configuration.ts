@@ -4,11 +4,11 @@
  */
 import { readFile } from 'node:fs/promises'
 import path from 'node:path'
-import { dataLoss } from '../../base/errors.ts'
-import type { LogLevel } from '../../base/logger.ts'
+import { dataLoss } from '../../shared/base/errors.ts'
+import type { LogLevel } from '../../shared/base/logger.ts'
 import { ClusterSpec, type NodeAvailability } from '../../../proto/gen/objects.ts'
-import { readWithSpare, removeWithSpare, writeWithSpare } from '../../base/checked-file.ts'
-import { writeDurably } from '../../base/durable-file.ts'
+import { readWithSpare, removeWithSpare, writeWithSpare } from '../../shared/base/checked-file.ts'
+import { writeDurably } from '../../shared/base/durable-file.ts'
 import type { RaftTimings } from '../../manager/raft/contract.ts'
 import { SwarmState } from '../node/record.ts'
 

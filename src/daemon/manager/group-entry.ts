@@ -3,11 +3,11 @@
  * members to add it.
  */
 import path from 'node:path'
-import { sleep, type Clock } from '../../base/clock.ts'
-import { dataLoss, EssaimError, failedPrecondition, hasClass, messageOf } from '../../base/errors.ts'
-import { FEATURE_LEVEL } from '../../base/feature-level.ts'
-import type { Logger } from '../../base/logger.ts'
-import type { Random } from '../../base/random.ts'
+import { sleep, type Clock } from '../../shared/base/clock.ts'
+import { dataLoss, EssaimError, failedPrecondition, hasClass, messageOf } from '../../shared/base/errors.ts'
+import { FEATURE_LEVEL } from '../../shared/base/feature-level.ts'
+import type { Logger } from '../../shared/base/logger.ts'
+import type { Random } from '../../shared/base/random.ts'
 import { ManagerPhase } from '../../../proto/gen/local.ts'
 import { MembershipService, type JoinReply } from '../../../proto/gen/membership.ts'
 import type { Cluster, Node } from '../../../proto/gen/objects.ts'

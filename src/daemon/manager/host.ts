@@ -6,12 +6,19 @@
  * written, so that an init with a taken port fails and leaves nothing.
  */
 import path from 'node:path'
-import type { Clock } from '../../base/clock.ts'
-import { EssaimError, explainError, hasCode, messageOf, systemErrorCode, unavailable } from '../../base/errors.ts'
-import { FEATURE_LEVEL } from '../../base/feature-level.ts'
-import type { Logger } from '../../base/logger.ts'
-import type { Random } from '../../base/random.ts'
-import { ReconcileLoop } from '../../base/reconcile-loop.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import {
+  EssaimError,
+  explainError,
+  hasCode,
+  messageOf,
+  systemErrorCode,
+  unavailable,
+} from '../../shared/base/errors.ts'
+import { FEATURE_LEVEL } from '../../shared/base/feature-level.ts'
+import type { Logger } from '../../shared/base/logger.ts'
+import type { Random } from '../../shared/base/random.ts'
+import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
 import { ManagerPhase, type ManagerMetrics, type NodeCredentials as WireCredentials } from '../../../proto/gen/local.ts'
 import { MembershipService } from '../../../proto/gen/membership.ts'
 import { NodeRole } from '../../../proto/gen/objects.ts'

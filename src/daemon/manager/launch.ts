@@ -3,7 +3,7 @@ import { spawn, type ChildProcess } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { closeSync, openSync, readFileSync, renameSync, statSync } from 'node:fs'
 import { dirname } from 'node:path'
-import { systemErrorCode } from '../../base/errors.ts'
+import { systemErrorCode } from '../../shared/base/errors.ts'
 import { programFile } from '../paths.ts'
 
 const PROGRAM = programFile('manager.js', 'manager/process.ts')

@@ -1,5 +1,5 @@
 /** Explains why a port cannot be bound, with dockerd's message. */
-import { failedPrecondition, systemErrorCode } from '../../base/errors.ts'
+import { failedPrecondition, systemErrorCode } from '../../shared/base/errors.ts'
 
 /** Runs `start`. If the port cannot be bound, throws an error that names it. */
 export async function listening(

@@ -1,5 +1,5 @@
 /** The calls that essaimd makes to the manager process on the same machine. */
-import { EssaimError } from '../../base/errors.ts'
+import { EssaimError } from '../../shared/base/errors.ts'
 import { ControlService } from '../../../proto/gen/control.ts'
 import { LocalManagerService, ManagerPhase, type ManagerMetrics, type ManagerState } from '../../../proto/gen/local.ts'
 import { NodeRole, Reachability, type Cluster } from '../../../proto/gen/objects.ts'

@@ -4,9 +4,9 @@
  */
 import { createCipheriv, createDecipheriv, hkdfSync, randomBytes } from 'node:crypto'
 import path from 'node:path'
-import { dataLoss, hasCode } from '../../base/errors.ts'
+import { dataLoss, hasCode } from '../../shared/base/errors.ts'
 import { swarmLocked, unlockKeyBytes } from '../../manager/ca/index.ts'
-import { readWithSpare, writeWithSpare } from '../../base/checked-file.ts'
+import { readWithSpare, writeWithSpare } from '../../shared/base/checked-file.ts'
 import type { RaftKeys } from '../../manager/raft/contract.ts'
 
 const FILE = 'raft-keys.json'

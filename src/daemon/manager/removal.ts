@@ -1,7 +1,7 @@
 /** Asks other managers whether this node is still a manager of the cluster. */
-import type { Clock, Timer } from '../../base/clock.ts'
-import { hasCode, messageOf } from '../../base/errors.ts'
-import type { Logger } from '../../base/logger.ts'
+import type { Clock, Timer } from '../../shared/base/clock.ts'
+import { hasCode, messageOf } from '../../shared/base/errors.ts'
+import type { Logger } from '../../shared/base/logger.ts'
 import type { CertificateStatus } from '../../../proto/gen/ca.ts'
 import { NodeRole } from '../../../proto/gen/objects.ts'
 import type { RaftNode } from '../../manager/raft/contract.ts'

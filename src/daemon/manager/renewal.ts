@@ -1,14 +1,14 @@
 /** Renews the certificate of a manager. */
-import type { Clock } from '../../base/clock.ts'
-import type { Logger } from '../../base/logger.ts'
-import type { Random } from '../../base/random.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import type { Logger } from '../../shared/base/logger.ts'
+import type { Random } from '../../shared/base/random.ts'
 import { createRequest } from '../../manager/ca/authority.ts'
 import { checkValidAt, isValidAt, requestRenewal } from '../../manager/ca/index.ts'
 import { issuingRoot, MIN_CERTIFICATE_LIFE_MS, trustRoot } from '../../manager/ca/issuance.ts'
 import { createSigner } from '../../manager/ca/service.ts'
 import type { Manager } from '../../manager/index.ts'
 import type { NodeCredentials } from '../../manager/rpc/index.ts'
-import type { NodeIdentity } from '../../peer/identity.ts'
+import type { NodeIdentity } from '../../shared/peer/identity.ts'
 
 export interface ManagerRenewalComponents {
   readonly clock: Clock

@@ -3,14 +3,14 @@
  * unlock key, and follow its changes. Files change in single steps. After a crash between any two steps, they can still
  * be opened.
  */
-import { EssaimError } from '../../base/errors.ts'
-import { SerialQueue } from '../../base/lifecycle.ts'
-import type { Logger } from '../../base/logger.ts'
+import { EssaimError } from '../../shared/base/errors.ts'
+import { SerialQueue } from '../../shared/base/lifecycle.ts'
+import type { Logger } from '../../shared/base/logger.ts'
 import type { Cluster } from '../../../proto/gen/objects.ts'
 import { CertificateFiles, decideRoot, identityOfPem } from '../../manager/ca/index.ts'
 import type { RaftKeys, RaftNode } from '../../manager/raft/contract.ts'
 import { RotatingCredentials, type NodeCredentials } from '../../manager/rpc/index.ts'
-import type { NodeIdentity } from '../../peer/identity.ts'
+import type { NodeIdentity } from '../../shared/peer/identity.ts'
 import type { StateBoard } from './state.ts'
 import { newRaftKey, readRaftKeys, writeRaftKeys } from './raft-key-file.ts'
 

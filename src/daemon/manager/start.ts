@@ -2,7 +2,7 @@
 import { joinHostPort, type NodeAddresses } from '../node/addresses.ts'
 import type { SwarmOptions } from '../node/contract.ts'
 import type { InitParameters } from '../../api/routes/swarm.ts'
-import { raftPortFor } from '../../base/cluster-defaults.ts'
+import { raftPortFor } from '../../shared/base/cluster-defaults.ts'
 import { encodeSpec, type BootstrapRequest, type ManagerConfiguration } from './configuration.ts'
 import { ManagerSupervisor } from './supervisor.ts'
 

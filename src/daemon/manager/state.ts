@@ -1,6 +1,6 @@
 /** Holds the state of the manager process, and sends it to essaimd. */
 import { ManagerState } from '../../../proto/gen/local.ts'
-import { Waiters } from '../../base/waiters.ts'
+import { Waiters } from '../../shared/base/waiters.ts'
 import type { MessageSink } from '../../manager/rpc/index.ts'
 
 /** A slow reader skips states: only the newest one matters. */

@@ -3,8 +3,8 @@
  * and messages are Docker's. Pure: the caller reads the interfaces, in essaimd's own network namespace.
  */
 import { isIP } from 'node:net'
-import { DEFAULT_CONTROL_PORT } from '../../base/cluster-defaults.ts'
-import { failedPrecondition, invalidArgument, type EssaimError } from '../../base/errors.ts'
+import { DEFAULT_CONTROL_PORT } from '../../shared/base/cluster-defaults.ts'
+import { failedPrecondition, invalidArgument, type EssaimError } from '../../shared/base/errors.ts'
 
 export interface InterfaceAddress {
   readonly interfaceName: string

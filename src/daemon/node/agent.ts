@@ -2,10 +2,10 @@
 import { pathToFileURL } from 'node:url'
 import { isDeepStrictEqual } from 'node:util'
 import type { NodeTlsInfo } from '../../../proto/gen/objects.ts'
-import type { Clock } from '../../base/clock.ts'
-import { hasCode } from '../../base/errors.ts'
-import type { Logger } from '../../base/logger.ts'
-import type { Random } from '../../base/random.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { hasCode } from '../../shared/base/errors.ts'
+import type { Logger } from '../../shared/base/logger.ts'
+import type { Random } from '../../shared/base/random.ts'
 import { fromServiceError } from '../../manager/rpc/index.ts'
 import type {
   CreateWorkerFeature,
@@ -15,8 +15,8 @@ import type {
   WorkerComponents,
 } from '../../worker/index.ts'
 import { createWorker } from '../../worker/index.ts'
-import type { PeerLayer } from '../../peer/index.ts'
-import { ReconcileLoop } from '../../base/reconcile-loop.ts'
+import type { PeerLayer } from '../../shared/peer/index.ts'
+import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
 import { nodeTlsInfo } from './tls-info.ts'
 import type { SwarmIdentity } from './contract.ts'
 import type { SwarmNode } from './swarm.ts'

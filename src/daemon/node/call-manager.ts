@@ -1,5 +1,5 @@
 /** Calls the managers with this node's own certificate, so that it works on workers too. */
-import { hasClass, unavailable } from '../../base/errors.ts'
+import { hasClass, unavailable } from '../../shared/base/errors.ts'
 import { callUnary, openManagerChannel, type ServiceDefinitionOf } from '../../manager/rpc/index.ts'
 import type { NodeWorker } from '../../worker/index.ts'
 import type { SwarmIdentity } from './contract.ts'

@@ -1,13 +1,13 @@
 /** Types of `SwarmNode` (swarm.ts). */
-import type { Clock } from '../../base/clock.ts'
-import type { Logger } from '../../base/logger.ts'
-import type { Random } from '../../base/random.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import type { Logger } from '../../shared/base/logger.ts'
+import type { Random } from '../../shared/base/random.ts'
 import type { ManagerState } from '../../../proto/gen/local.ts'
 import type { RaftTimings } from '../../manager/raft/contract.ts'
 import type { NodeCredentials } from '../../manager/rpc/index.ts'
 import type { ManagerConfiguration } from '../manager/configuration.ts'
 import type { KnownManager } from './record.ts'
-import type { TwinQuery } from '../../peer/twin-search.ts'
+import type { TwinQuery } from '../../shared/peer/twin-search.ts'
 
 /** The node's identity, as its agent needs it. */
 export interface SwarmIdentity {

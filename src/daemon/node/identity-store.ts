@@ -2,7 +2,7 @@
  * Holds the node's record and certificate, in memory and in `<data-root>/swarm`, and notifies listeners. It makes no
  * decisions: `SwarmNode` (swarm.ts) and `MembershipLoop` do.
  */
-import { hasCode } from '../../base/errors.ts'
+import { hasCode } from '../../shared/base/errors.ts'
 import type { CertificateFiles, IssuedIdentity } from '../../manager/ca/index.ts'
 import type { NodeCredentials } from '../../manager/rpc/index.ts'
 import type { NodeAddresses } from './addresses.ts'

@@ -1,8 +1,8 @@
 /** Lets the peer layer of a manager read the cluster's nodes. */
 import { NodeState, type Node } from '../../../proto/gen/objects.ts'
 import type { ControlClient } from '../../api/control-client.ts'
-import { hasClass } from '../../base/errors.ts'
-import type { NodeContact, Membership } from '../../peer/index.ts'
+import { hasClass } from '../../shared/base/errors.ts'
+import type { NodeContact, Membership } from '../../shared/peer/index.ts'
 
 export function storeMembership(control: Pick<ControlClient, 'getNode' | 'listNodes'>): Omit<Membership, 'assigned'> {
   return {

@@ -5,11 +5,11 @@
  * Steps that change the node share a queue with the user's commands (join, leave). Only the wait for a certificate
  * happens outside the queue, because it may last as long as no manager answers.
  */
-import type { Clock } from '../../base/clock.ts'
-import { unavailable } from '../../base/errors.ts'
-import type { SerialQueue } from '../../base/lifecycle.ts'
-import type { Logger } from '../../base/logger.ts'
-import type { Random } from '../../base/random.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { unavailable } from '../../shared/base/errors.ts'
+import type { SerialQueue } from '../../shared/base/lifecycle.ts'
+import type { Logger } from '../../shared/base/logger.ts'
+import type { Random } from '../../shared/base/random.ts'
 import { LocalManagerService, ManagerPhase } from '../../../proto/gen/local.ts'
 import {
   checkValidAt,
@@ -26,7 +26,7 @@ import { addressesOf, issuingManagers, addressFields, type NodeIdentityStore } f
 import type { KnownManager, SwarmRecord } from './record.ts'
 import type { AddressWatch } from './address-watch.ts'
 import { planMembership, type ClusterNotice, type MembershipStep, type NodeFacts } from './membership-plan.ts'
-import { ReconcileLoop } from '../../base/reconcile-loop.ts'
+import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
 
 /** Limit for the steps of one round. It is never reached in normal operation, and the next round continues. */
 const MAX_STEPS = 20

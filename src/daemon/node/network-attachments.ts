@@ -8,7 +8,7 @@
  */
 import { NetworkAttachmentsService } from '../../../proto/gen/control.ts'
 import type { Task } from '../../../proto/gen/objects.ts'
-import type { Clock, Timer } from '../../base/clock.ts'
+import type { Clock, Timer } from '../../shared/base/clock.ts'
 import {
   deadlineExceeded,
   EssaimError,
@@ -17,8 +17,8 @@ import {
   notFound,
   permissionDenied,
   unavailable,
-} from '../../base/errors.ts'
-import type { Logger } from '../../base/logger.ts'
+} from '../../shared/base/errors.ts'
+import type { Logger } from '../../shared/base/logger.ts'
 import type { Attachment, AttachmentRequest, ClusterNetworks } from '../../engine/index.ts'
 import type { NodeWorker } from '../../worker/index.ts'
 import { callManager } from './call-manager.ts'

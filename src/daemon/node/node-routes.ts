@@ -8,11 +8,11 @@ import { createServer, IncomingMessage, type Server } from 'node:http'
 import type { Socket } from 'node:net'
 import type { Dispatcher } from 'undici'
 import type { ApiServer } from '../../api/server.ts'
-import type { Clock } from '../../base/clock.ts'
-import { unavailable } from '../../base/errors.ts'
-import type { Logger } from '../../base/logger.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { unavailable } from '../../shared/base/errors.ts'
+import type { Logger } from '../../shared/base/logger.ts'
 import { checkTicket } from '../../manager/ca/tickets.ts'
-import type { HttpPeers, OwnNode } from '../../peer/index.ts'
+import type { HttpPeers, OwnNode } from '../../shared/peer/index.ts'
 import {
   httpPeer,
   PEER_PATH,

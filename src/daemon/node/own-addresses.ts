@@ -4,7 +4,7 @@ import { lookup } from 'node:dns/promises'
 import { existsSync, readFileSync } from 'node:fs'
 import { isIP } from 'node:net'
 import { networkInterfaces, type NetworkInterfaceInfo } from 'node:os'
-import { DEFAULT_CONTROL_PORT } from '../../base/cluster-defaults.ts'
+import { DEFAULT_CONTROL_PORT } from '../../shared/base/cluster-defaults.ts'
 import { WIREGUARD_LINK } from '../../overlay/index.ts'
 import {
   addressesNow,

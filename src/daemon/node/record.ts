@@ -7,9 +7,9 @@ import { mkdir, mkdtemp, readdir, rename, rm } from 'node:fs/promises'
 import path from 'node:path'
 import type { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
-import { dataLoss } from '../../base/errors.ts'
+import { dataLoss } from '../../shared/base/errors.ts'
 import type { AskedAddresses } from './addresses.ts'
-import { readWithSpare, removeWithSpare, writeWithSpare } from '../../base/checked-file.ts'
+import { readWithSpare, removeWithSpare, writeWithSpare } from '../../shared/base/checked-file.ts'
 import { removeFolder } from './remove-folder.ts'
 
 export interface SwarmRecord {

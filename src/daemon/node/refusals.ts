@@ -1,5 +1,5 @@
 /** Errors for calls that the node's state in the swarm does not allow. Messages and statuses are Docker's. */
-import { EssaimError } from '../../base/errors.ts'
+import { EssaimError } from '../../shared/base/errors.ts'
 
 const unavailable = (code: string, message: string): EssaimError =>
   new EssaimError({ class: 'unavailable', code, message, retryable: false })

@@ -1,7 +1,7 @@
 /** Waits until the agent has followed an init, a join or a leave, so that the user's next command sees the result. */
 import { NodeState } from '../../../proto/gen/objects.ts'
 import type { ControlClient } from '../../api/control-client.ts'
-import { sleep, type Clock } from '../../base/clock.ts'
+import { sleep, type Clock } from '../../shared/base/clock.ts'
 import type { ClusterEvents } from '../events/cluster-events.ts'
 import type { ClusterWorker } from './agent.ts'
 import type { SwarmIdentity } from './contract.ts'

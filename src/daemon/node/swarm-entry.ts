@@ -1,6 +1,6 @@
 /** The ways into a swarm: init, restore, join, and the recovery of a cluster. A failed attempt leaves no swarm. */
-import type { Clock } from '../../base/clock.ts'
-import { hasCode } from '../../base/errors.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { hasCode } from '../../shared/base/errors.ts'
 import { ManagerPhase } from '../../../proto/gen/local.ts'
 import { requestFirstCertificate, swarmLocked } from '../../manager/ca/index.ts'
 import {
@@ -13,7 +13,7 @@ import { identityOfManager, stopForRestart, untilServing } from '../manager/ques
 import { toBootstrap, toManagerConfiguration } from '../manager/start.ts'
 import type { ManagerSupervisor } from '../manager/supervisor.ts'
 import type { InitParameters, JoinParameters } from '../../api/routes/swarm.ts'
-import type { RestoreParameters } from '../../backup/contract.ts'
+import type { RestoreParameters } from '../../data/backup/contract.ts'
 import type { MembershipLoop } from './membership-loop.ts'
 import { type NodeIdentityStore, addressFields } from './identity-store.ts'
 import { addressesTowards, ownAddresses } from './own-addresses.ts'

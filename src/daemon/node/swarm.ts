@@ -15,9 +15,9 @@
  * `noticeManagers`, a removal of the node to `noticeRemoval`, and a replaced session to `noticeRival`.
  */
 import type { Client } from '@grpc/grpc-js'
-import { endsWithin } from '../../base/clock.ts'
-import type { EssaimError } from '../../base/errors.ts'
-import { SerialQueue } from '../../base/lifecycle.ts'
+import { endsWithin } from '../../shared/base/clock.ts'
+import type { EssaimError } from '../../shared/base/errors.ts'
+import { SerialQueue } from '../../shared/base/lifecycle.ts'
 import type { CertificateNotice } from '../../../proto/gen/dispatcher.ts'
 import { LocalManagerService, ManagerPhase, type ManagerMetrics } from '../../../proto/gen/local.ts'
 import type { Cluster } from '../../../proto/gen/objects.ts'
@@ -27,7 +27,7 @@ import { clusterSeenBy, managerCounts, fetchMetrics, stopForRestart, untilServin
 import { toManagerConfiguration } from '../manager/start.ts'
 import { ManagerSupervisor } from '../manager/supervisor.ts'
 import type { InitParameters, JoinParameters } from '../../api/routes/swarm.ts'
-import type { RestoreParameters } from '../../backup/contract.ts'
+import type { RestoreParameters } from '../../data/backup/contract.ts'
 import { AddressWatch } from './address-watch.ts'
 import { MembershipLoop } from './membership-loop.ts'
 import { addressesOf, NodeIdentityStore } from './identity-store.ts'

@@ -7,8 +7,8 @@ import { pipeline } from 'node:stream/promises'
 import type { Task } from '../../../proto/gen/objects.ts'
 import type { ControlClient } from '../../api/control-client.ts'
 import type { RemoteAnswer, RemoteContainers, RemoteEngine, RemoteRequest } from '../../api/routes/remote-containers.ts'
-import { invalidArgument, messageOf, unavailable } from '../../base/errors.ts'
-import type { HttpPeers } from '../../peer/index.ts'
+import { invalidArgument, messageOf, unavailable } from '../../shared/base/errors.ts'
+import type { HttpPeers } from '../../shared/peer/index.ts'
 import type { SwarmIdentity } from './contract.ts'
 
 export interface TaskContainersComponents {

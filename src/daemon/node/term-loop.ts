@@ -1,7 +1,7 @@
 /** Runs work in the essaimd of the leader. Work that needs only the store is a loop of the manager (`RoundLoop`). */
-import type { Clock } from '../../base/clock.ts'
-import type { Logger } from '../../base/logger.ts'
-import { ReconcileLoop, type ReconcileLoopOptions } from '../../base/reconcile-loop.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import type { Logger } from '../../shared/base/logger.ts'
+import { ReconcileLoop, type ReconcileLoopOptions } from '../../shared/base/reconcile-loop.ts'
 import type { SwarmNode } from './swarm.ts'
 
 /** A node that does not lead has nothing to do until that changes. */

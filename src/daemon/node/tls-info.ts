@@ -1,7 +1,7 @@
 /** Returns what a node reports about the root CA it trusts and the issuer of its certificate. */
 import type { NodeTlsInfo } from '../../../proto/gen/objects.ts'
 import { toTlsInfo } from '../../api/convert/tls-info.ts'
-import { findIssuer } from '../../base/certificate-chain.ts'
+import { findIssuer } from '../../shared/base/certificate-chain.ts'
 import type { NodeCredentials } from '../../manager/rpc/index.ts'
 
 /** The node's loops ask every few seconds, and checking a signature takes about a millisecond. */

@@ -5,12 +5,12 @@
 import type { WatchEvent } from '../../../proto/gen/control.ts'
 import { StoreActionKind, type Network } from '../../../proto/gen/objects.ts'
 import type { ControlClient } from '../../api/control-client.ts'
-import type { Clock } from '../../base/clock.ts'
-import { hasCode, messageOf, unavailable } from '../../base/errors.ts'
-import { untilAborted } from '../../base/lifecycle.ts'
-import type { Logger } from '../../base/logger.ts'
-import { ReconcileLoop } from '../../base/reconcile-loop.ts'
-import type { GlobalDrivers, GlobalNetwork } from '../../plugins/index.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { hasCode, messageOf, unavailable } from '../../shared/base/errors.ts'
+import { untilAborted } from '../../shared/base/lifecycle.ts'
+import type { Logger } from '../../shared/base/logger.ts'
+import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
+import type { GlobalDrivers, GlobalNetwork } from '../../engine/plugins/index.ts'
 
 export interface GlobalNetworksComponents {
   readonly clock: Clock

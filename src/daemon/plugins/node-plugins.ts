@@ -1,7 +1,7 @@
 /** Connects this node's plugins to the rest of the daemon: events, volumes and the node's description. */
 import type { EngineDescription_Plugin } from '../../../proto/gen/objects.ts'
-import { untilAborted } from '../../base/lifecycle.ts'
-import { ReconcileLoop } from '../../base/reconcile-loop.ts'
+import { untilAborted } from '../../shared/base/lifecycle.ts'
+import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
 import type { NetworkDefinition } from '../../overlay/contract.ts'
 import {
   GlobalDrivers,
@@ -9,7 +9,7 @@ import {
   PluginAuthorization,
   PluginDirectory,
   type ManagedPluginOptions,
-} from '../../plugins/index.ts'
+} from '../../engine/plugins/index.ts'
 import type { Volumes } from '../../runtime/volume/index.ts'
 import type { EventBus } from '../events/event-bus.ts'
 

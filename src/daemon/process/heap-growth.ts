@@ -20,8 +20,8 @@
  */
 import { flushCompileCache } from 'node:module'
 import { setFlagsFromString } from 'node:v8'
-import type { Clock } from '../../base/clock.ts'
-import { onBulkTransfer } from '../../base/streams.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { onBulkTransfer } from '../../shared/base/streams.ts'
 import type { StateMachine } from '../../manager/raft/contract.ts'
 import type { Store } from '../../manager/store/index.ts'
 

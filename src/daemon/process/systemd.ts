@@ -3,8 +3,8 @@
  * datagram to the socket in NOTIFY_SOCKET. Source: sd_notify(3).
  */
 import { existsSync } from 'node:fs'
-import { libc } from '../../base/libc.ts'
-import { runProgram } from '../../base/program.ts'
+import { libc } from '../../shared/base/libc.ts'
+import { runProgram } from '../../shared/base/program.ts'
 
 const AF_UNIX = 1
 const SOCK_DGRAM = 2

@@ -1,8 +1,8 @@
 /** Answers the queries of this node's manager (`src/manager/queries.ts`). */
-import type { Clock } from '../../base/clock.ts'
-import { messageOf } from '../../base/errors.ts'
-import type { Logger } from '../../base/logger.ts'
-import { ReconcileLoop } from '../../base/reconcile-loop.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { messageOf } from '../../shared/base/errors.ts'
+import type { Logger } from '../../shared/base/logger.ts'
+import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
 
 export interface AnswerLoopComponents {
   readonly clock: Clock

@@ -1,9 +1,9 @@
 /** Asks registries for the digests of tags. This node's manager needs them for automatic image updates. */
 import type { TagQuery } from '../../../proto/gen/control.ts'
 import type { ControlClient } from '../../api/control-client.ts'
-import { messageOf } from '../../base/errors.ts'
-import type { ReconcileLoop } from '../../base/reconcile-loop.ts'
-import { parseRegistryAuth } from '../../api-types/registry-auth.ts'
+import { messageOf } from '../../shared/base/errors.ts'
+import type { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
+import { parseRegistryAuth } from '../../shared/api-types/registry-auth.ts'
 import type { ImageService } from '../../runtime/image/contract.ts'
 import { answerLoop, type AnswerLoopComponents } from './answer-loop.ts'
 

@@ -1,13 +1,13 @@
-/** Connects src/git to the daemon. Its code is loaded when this node leads a cluster in which a stack follows a repository. */
+/** Connects src/stacks/git to the daemon. Its code is loaded when this node leads a cluster in which a stack follows a repository. */
 import { join } from 'node:path'
-import { findDeployer, stackAccountId } from '../../access/index.ts'
-import { GIT_USER } from '../../api-types/git.ts'
+import { findDeployer, stackAccountId } from '../../shared/access/index.ts'
+import { GIT_USER } from '../../shared/api-types/git.ts'
 import type { ControlClient } from '../../api/control-client.ts'
 import { readFields } from '../../api/fields/index.ts'
 import { NEWEST_API_VERSION } from '../../api/router.ts'
 import { readSpecs, toReleaseRequest } from '../../api/routes/releases.ts'
-import { messageOf } from '../../base/errors.ts'
-import type { Followers, GitComponents, StackReleases } from '../../git/index.ts'
+import { messageOf } from '../../shared/base/errors.ts'
+import type { Followers, GitComponents, StackReleases } from '../../stacks/git/index.ts'
 import type { Basics, NodePart } from '../node-part.ts'
 import { TermLoop } from '../node/term-loop.ts'
 import { programFile } from '../paths.ts'
@@ -49,13 +49,13 @@ async function load(
   { parts, control, upload }: GitNeeds,
 ): Promise<Followers> {
   const [{ Followers }, { roomOn }] = await Promise.all([
-    import('../../git/index.ts'),
-    import('../../release-images/limits.ts'),
+    import('../../stacks/git/index.ts'),
+    import('../../stacks/images/limits.ts'),
   ])
   return await Followers.create({
     ...{ clock, control, upload, logger: logger.child({ part: 'git' }) },
     folder: join(configuration.dataRoot, 'git'),
-    program: programFile('git-job.js', '../git/project/process.ts'),
+    program: programFile('git-job.js', '../stacks/git/project/process.ts'),
     roomBytes: () => roomOn(configuration.dataRoot),
     releasesOf: (stack, asAdmin, signal) => createReleases({ parts, control }, stack, asAdmin, signal),
   })

@@ -4,7 +4,7 @@
  */
 import { existsSync, readFileSync } from 'node:fs'
 import { arch, availableParallelism, release, version as kernelVersion } from 'node:os'
-import type { Logger } from '../../base/logger.ts'
+import type { Logger } from '../../shared/base/logger.ts'
 import { loadAppArmorProfile, machineMemory } from '../../runtime/container/index.ts'
 
 export interface HostInfo {

@@ -7,12 +7,12 @@
  *
  * If the registry refuses us, a copy that was pulled from it may be outdated. It is never used silently.
  */
-import type { Peers } from '../../peer/index.ts'
+import type { Peers } from '../../shared/peer/index.ts'
 import type { ApiRoute } from '../../api/route.ts'
 import { readJson, type RemoteEngine } from '../../api/routes/remote-containers.ts'
-import { EssaimError, messageOf } from '../../base/errors.ts'
-import type { AuthConfig, DistributionInspect } from '../../api-types/images.ts'
-import { parseRegistryAuth } from '../../api-types/registry-auth.ts'
+import { EssaimError, messageOf } from '../../shared/base/errors.ts'
+import type { AuthConfig, DistributionInspect } from '../../shared/api-types/images.ts'
+import { parseRegistryAuth } from '../../shared/api-types/registry-auth.ts'
 import type { ImageLookup } from '../../api/routes/image-pinning.ts'
 import type { ImageService, ResolvedImage } from '../../runtime/image/contract.ts'
 import { familiarName, isImageId, parseReference } from '../../runtime/image/reference.ts'

@@ -2,9 +2,9 @@
  * Resolves the name of an image through the kept releases. Only the manager on which an image was loaded or built has its
  * name. Other nodes keep copies by digest, so the name must survive that manager.
  */
-import type { DistributionInspect } from '../../api-types/images.ts'
-import type { ControlClient } from '../../peer/control-client.ts'
-import type { Peers } from '../../peer/index.ts'
+import type { DistributionInspect } from '../../shared/api-types/images.ts'
+import type { ControlClient } from '../../shared/peer/control-client.ts'
+import type { Peers } from '../../shared/peer/index.ts'
 import { canonicalName, parseReference } from '../../runtime/image/reference.ts'
 
 const TIMEOUT_MS = 5_000

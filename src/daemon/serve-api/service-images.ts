@@ -4,7 +4,7 @@
  */
 import { MountType, type ServiceSpec } from '../../../proto/gen/objects.ts'
 import type { ControlClient } from '../../api/control-client.ts'
-import { untilAborted } from '../../base/lifecycle.ts'
+import { untilAborted } from '../../shared/base/lifecycle.ts'
 import type { SwarmNode } from '../node/swarm.ts'
 
 /** Long enough for an election. */

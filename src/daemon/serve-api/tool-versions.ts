@@ -2,7 +2,7 @@
  * Reads the versions of the programs that run containers. They are read once, so a replaced program shows its new
  * version after a restart.
  */
-import { runProgram } from '../../base/program.ts'
+import { runProgram } from '../../shared/base/program.ts'
 
 /** Time limit for a program to print its version. */
 const TIMEOUT_MS = 2_000

@@ -9,7 +9,7 @@ import { readFileSync } from 'node:fs'
 import type { IncomingMessage } from 'node:http'
 import { isIP } from 'node:net'
 import { hostname } from 'node:os'
-import { permissionDenied } from '../../base/errors.ts'
+import { permissionDenied } from '../../shared/base/errors.ts'
 import { DOWNLOAD_HEADER } from '../../runtime/registry/index.ts'
 
 /** Domains in which nobody can register a name. Source: RFC 6761, RFC 6762, RFC 8375, and ICANN for `internal`. */

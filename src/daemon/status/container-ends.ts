@@ -1,7 +1,7 @@
 /** Remembers how this node's containers have ended. The cluster knows nothing of plain ones, and of killed children. */
 import type { ContainerTrouble } from '../../../proto/gen/status.ts'
-import type { EngineEvent } from '../../api-types/events.ts'
-import type { Clock } from '../../base/clock.ts'
+import type { EngineEvent } from '../../shared/api-types/events.ts'
+import type { Clock } from '../../shared/base/clock.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
 
 /** As for tasks: so many ends within the window are a loop, until a run lasts twice as long as those before it. */

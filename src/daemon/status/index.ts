@@ -1,14 +1,14 @@
-/** Connects src/problems and src/alerts to the daemon. The code of alerts is loaded when the cluster has a target. */
+/** Connects src/shared/problems and src/monitoring/alerts to the daemon. The code of alerts is loaded when the cluster has a target. */
 import { join } from 'node:path'
 import type { AlertTarget } from '../../../proto/gen/objects.ts'
 import type { NodeReport, ProblemList } from '../../../proto/gen/status.ts'
-import type { Alerts } from '../../alerts/index.ts'
+import type { Alerts } from '../../monitoring/alerts/index.ts'
 import type { ControlClient } from '../../api/control-client.ts'
 import { statusRoutes } from '../../api/routes/status.ts'
-import { messageOf, unavailable } from '../../base/errors.ts'
-import { ReconcileLoop } from '../../base/reconcile-loop.ts'
-import { toShareMs, type Peers } from '../../peer/index.ts'
-import { formatProblem } from '../../problems/index.ts'
+import { messageOf, unavailable } from '../../shared/base/errors.ts'
+import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
+import { toShareMs, type Peers } from '../../shared/peer/index.ts'
+import { formatProblem } from '../../shared/problems/index.ts'
 import type { Basics, NodePart } from '../node-part.ts'
 import type { SwarmNode } from '../node/swarm.ts'
 import { ContainerEnds } from './container-ends.ts'
@@ -61,7 +61,7 @@ export function createStatusPart(basics: Basics, needs: StatusNeeds): NodePart {
       control,
       problems: (signal) => status.read(signal),
       alerts: () => status.alerts(),
-      parseTarget: async (request) => (await import('../../alerts/targets.ts')).parseTarget(request),
+      parseTarget: async (request) => (await import('../../monitoring/alerts/targets.ts')).parseTarget(request),
       targetsChanged: () => loop.kick(),
     }),
     // Clients call `docker info` often, so it asks no other node. This node's disk and network have their own warnings.
@@ -130,7 +130,7 @@ class ClusterStatus {
   async #loadAlerts(nodeId: string, clusterId: string): Promise<Alerts> {
     const { clock, logger, configuration } = this.#basics
     const { peers, swarm } = this.#needs
-    const alerts = new (await import('../../alerts/index.ts')).Alerts({
+    const alerts = new (await import('../../monitoring/alerts/index.ts')).Alerts({
       clock,
       logger: logger.child({ part: 'alerts' }),
       peers,

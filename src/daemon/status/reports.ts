@@ -2,8 +2,8 @@
 import type { NodeReport, StrayReport } from '../../../proto/gen/status.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
 import type { HttpProxy } from '../../ingress/index.ts'
-import type { NodeAnswer, Peers } from '../../peer/index.ts'
-import { parseNodeReport, sumRoutes, toRouteReports } from '../../problems/index.ts'
+import type { NodeAnswer, Peers } from '../../shared/peer/index.ts'
+import { parseNodeReport, sumRoutes, toRouteReports } from '../../shared/problems/index.ts'
 import type { PlaceWatch } from '../disk/places.ts'
 import type { ContainerEnds } from './container-ends.ts'
 

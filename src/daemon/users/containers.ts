@@ -3,15 +3,15 @@
  * the user may see. The admins' route then gets the id of that task, and never the user's own words.
  */
 import { TaskState, type StoredUser, type Task } from '../../../proto/gen/objects.ts'
-import { harmlessLabels, mayDeploy, refusal, visibleStacks } from '../../access/index.ts'
+import { harmlessLabels, mayDeploy, refusal, visibleStacks } from '../../shared/access/index.ts'
 import type { ControlClient } from '../../api/control-client.ts'
 import { readBody } from '../../api/fields/index.ts'
 import type { ApiRoute, RouteContext } from '../../api/route.ts'
 import { containerSummaryFor } from '../../api/versions/containers.ts'
-import { notFound } from '../../base/errors.ts'
-import { ownerOf } from '../../base/stack-labels.ts'
+import { notFound } from '../../shared/base/errors.ts'
+import { ownerOf } from '../../shared/base/stack-labels.ts'
 import type { ContainerEngine } from '../../engine/contract.ts'
-import { containerName } from '../../service-spec/templates.ts'
+import { containerName } from '../../shared/service-spec/templates.ts'
 
 /** Per user. The oldest is dropped first, and is then not found. */
 const MAX_EXECS = 256

@@ -1,7 +1,7 @@
 import type { ControlClient } from '../../api/control-client.ts'
 import type { ApiRoute } from '../../api/route.ts'
 import type { ApiServer } from '../../api/server.ts'
-import type { HistoryStore } from '../../history/index.ts'
+import type { HistoryStore } from '../../monitoring/history/index.ts'
 import type { RouteParts } from '../serve-api/api-routes.ts'
 
 /** What the API for users needs of the node. */

@@ -6,13 +6,13 @@
  */
 import { randomBytes } from 'node:crypto'
 import type { ApiSettings, Passkey, StoredUser } from '../../../proto/gen/objects.ts'
-import { listCredentials, listStackAccounts, withGrantsOf, withPreviews } from '../../access/index.ts'
+import { listCredentials, listStackAccounts, withGrantsOf, withPreviews } from '../../shared/access/index.ts'
 import type { ControlClient } from '../../api/control-client.ts'
-import type { Clock } from '../../base/clock.ts'
-import { messageOf } from '../../base/errors.ts'
-import { untilAborted } from '../../base/lifecycle.ts'
-import type { Logger } from '../../base/logger.ts'
-import { ReconcileLoop } from '../../base/reconcile-loop.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { messageOf } from '../../shared/base/errors.ts'
+import { untilAborted } from '../../shared/base/lifecycle.ts'
+import type { Logger } from '../../shared/base/logger.ts'
+import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
 
 export interface DirectoryNeeds {
   readonly clock: Clock

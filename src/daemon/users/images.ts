@@ -14,9 +14,9 @@ import {
   loadedName,
   loadedPrefix,
   refusal,
-} from '../../access/index.ts'
-import type { DistributionInspect, ImageSummary } from '../../api-types/images.ts'
-import { parseRegistryAuth } from '../../api-types/registry-auth.ts'
+} from '../../shared/access/index.ts'
+import type { DistributionInspect, ImageSummary } from '../../shared/api-types/images.ts'
+import { parseRegistryAuth } from '../../shared/api-types/registry-auth.ts'
 import type { ControlClient } from '../../api/control-client.ts'
 import type { ApiRoute, RouteContext } from '../../api/route.ts'
 import {
@@ -28,9 +28,9 @@ import {
 } from '../../api/routes/image-pinning.ts'
 import { progressTo } from '../../api/routes/images.ts'
 import { imageFor, imageSummaryFor } from '../../api/versions/images.ts'
-import { Allowance } from '../../base/allowance.ts'
-import { isPlaceholder } from '../../base/built-images.ts'
-import { conflict, EssaimError, invalidArgument, messageOf, notFound } from '../../base/errors.ts'
+import { Allowance } from '../../shared/base/allowance.ts'
+import { isPlaceholder } from '../../shared/base/built-images.ts'
+import { conflict, EssaimError, invalidArgument, messageOf, notFound } from '../../shared/base/errors.ts'
 import { QUOTA_BYTES_PER_NAME, type ImageService } from '../../runtime/image/contract.ts'
 import { familiarName, parseReference } from '../../runtime/image/reference.ts'
 import { otherNodes, type RouteParts } from '../serve-api/api-routes.ts'

@@ -10,11 +10,11 @@ import { verifyAuthenticationResponse, verifyRegistrationResponse } from '@simpl
 import type { AuthenticationResponseJSON, RegistrationResponseJSON } from '@simplewebauthn/server'
 import { decodeAttestationObject, isoBase64URL } from '@simplewebauthn/server/helpers'
 import { Passkey, type StoredUser } from '../../../proto/gen/objects.ts'
-import { nameOf } from '../../access/index.ts'
-import type { PasskeyRequest } from '../../api-types/keys.ts'
+import { nameOf } from '../../shared/access/index.ts'
+import type { PasskeyRequest } from '../../shared/api-types/keys.ts'
 import type { RouteContext } from '../../api/route.ts'
 import { callerOf } from '../../api/routes/users.ts'
-import { failedPrecondition, invalidArgument, messageOf, unauthenticated } from '../../base/errors.ts'
+import { failedPrecondition, invalidArgument, messageOf, unauthenticated } from '../../shared/base/errors.ts'
 import type { GateNeeds } from './gate.ts'
 
 /** Time to find the phone. It also covers the difference between the managers' clocks. */

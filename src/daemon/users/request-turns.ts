@@ -1,8 +1,8 @@
 /** Keeps the requests of one viewer or deployer from taking the memory and the processor time of essaimd. */
 import pLimit, { type LimitFunction } from 'p-limit'
-import type { Clock } from '../../base/clock.ts'
-import { untilAborted } from '../../base/lifecycle.ts'
-import { ProcessorShare } from '../../base/processor-share.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { untilAborted } from '../../shared/base/lifecycle.ts'
+import { ProcessorShare } from '../../shared/base/processor-share.ts'
 
 /** A request or its answer can take some tens of megabytes. A browser sends six at once. */
 const REQUESTS_AT_ONCE = 8

@@ -1,12 +1,12 @@
 /** Names the rights that a request gives or takes, for the audit log. It reads only fields that cannot hold a secret. */
 import { NodeAvailability, NodeRole, type Service } from '../../../proto/gen/objects.ts'
-import { nameOf } from '../../access/index.ts'
-import { GRANT_NAMES, GRANTS } from '../../api-types/users.ts'
+import { nameOf } from '../../shared/access/index.ts'
+import { GRANT_NAMES, GRANTS } from '../../shared/api-types/users.ts'
 import type { ControlClient } from '../../api/control-client.ts'
 import { serviceSpecToJson } from '../../api/convert/services.ts'
 import { userToJson } from '../../api/routes/users.ts'
 import type { ApiRequest } from '../../api/server.ts'
-import { STACK_LABEL } from '../../base/stack-labels.ts'
+import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
 
 /** What an object has before a request changes it. */
 export interface StoredRights {

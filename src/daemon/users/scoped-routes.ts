@@ -2,12 +2,12 @@
  * The routes as viewers and deployers get them. Most are those of admins, built on parts that know only what the user
  * may see: above all a `control` whose calls name the user. A route that is not built here is refused.
  */
-import { invalidArgument } from '../../base/errors.ts'
-import { KeyedQueue } from '../../base/lifecycle.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
+import { KeyedQueue } from '../../shared/base/lifecycle.ts'
 import type { StoredUser } from '../../../proto/gen/objects.ts'
-import { judgeRegistry, refusal, toVisibleEvent } from '../../access/index.ts'
-import type { EngineEvent } from '../../api-types/events.ts'
-import type { SystemInfo } from '../../api-types/system.ts'
+import { judgeRegistry, refusal, toVisibleEvent } from '../../shared/access/index.ts'
+import type { EngineEvent } from '../../shared/api-types/events.ts'
+import type { SystemInfo } from '../../shared/api-types/system.ts'
 import { createControlClient, type ControlClient } from '../../api/control-client.ts'
 import { clusterNetworks } from '../../api/convert/networks.ts'
 import type { ApiRoute } from '../../api/route.ts'

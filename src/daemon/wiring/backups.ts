@@ -1,12 +1,12 @@
-/** Connects src/backup to the daemon. Its code is loaded when the node first takes part in a backup. */
+/** Connects src/data/backup to the daemon. Its code is loaded when the node first takes part in a backup. */
 import { join } from 'node:path'
 import type { BackupOverview } from '../../../proto/gen/backup.ts'
 import { backupRoutes } from '../../api/routes/backups.ts'
-import type { BackupCall, BackupComponents, Backups, BackupStream } from '../../backup/index.ts'
-import { Workspace } from '../../backup/workspace.ts'
-import type { Timer } from '../../base/clock.ts'
-import { unavailable } from '../../base/errors.ts'
-import { ReconcileLoop } from '../../base/reconcile-loop.ts'
+import type { BackupCall, BackupComponents, Backups, BackupStream } from '../../data/backup/index.ts'
+import { Workspace } from '../../data/backup/workspace.ts'
+import type { Timer } from '../../shared/base/clock.ts'
+import { unavailable } from '../../shared/base/errors.ts'
+import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
 import type { VolumeOperator } from '../../worker/volumes/contract.ts'
 import type { Basics, NodePart } from '../node-part.ts'
 import type { SwarmNode } from '../node/swarm.ts'
@@ -51,7 +51,7 @@ export function createBackupPart(basics: Basics, needs: BackupNeeds): NodePart {
   const own = { clock, logger, workspace, nodeId, ...ofState, disk: volumes.cluster, wake: () => loop.kick() }
   let loaded: Promise<Backups> | undefined
   const load = (): Promise<Backups> =>
-    (loaded ??= import('../../backup/index.ts').then(({ createBackups }) => createBackups({ ...needs, ...own })))
+    (loaded ??= import('../../data/backup/index.ts').then(({ createBackups }) => createBackups({ ...needs, ...own })))
   const coordinatorOf = ({ settings }: BackupOverview): string =>
     settings?.target?.nodeId || (swarm.status().managerState?.leaderNodeId ?? '')
   const peek = async (signal: AbortSignal) =>

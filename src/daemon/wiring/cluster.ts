@@ -7,17 +7,17 @@ import { createControlClient, type ControlClient } from '../../api/control-clien
 import { nodeHttpRoutes } from '../../api/routes/http.ts'
 import { servedToManagers } from '../../api/routes/remote-containers.ts'
 import { createApiServer } from '../../api/server.ts'
-import { systemRandom } from '../../base/ids.ts'
-import type { ReconcileLoop } from '../../base/reconcile-loop.ts'
+import { systemRandom } from '../../shared/base/ids.ts'
+import type { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
 import { mountMemory } from '../../engine/files/volumes.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
-import { ManagerHistoryStore } from '../../history/index.ts'
+import { ManagerHistoryStore } from '../../monitoring/history/index.ts'
 import { HttpProxy } from '../../ingress/index.ts'
 import { fromServiceError } from '../../manager/rpc/index.ts'
 import type { NetworkPlane } from '../../overlay/index.ts'
-import { PeerLayer } from '../../peer/index.ts'
-import { answerIpamQuery } from '../../plugins/index.ts'
-import { REPLICATED, type Replicator } from '../../replication/index.ts'
+import { PeerLayer } from '../../shared/peer/index.ts'
+import { answerIpamQuery } from '../../engine/plugins/index.ts'
+import { REPLICATED, type Replicator } from '../../data/replication/index.ts'
 import type { DeviceCatalog } from '../../runtime/cdi/index.ts'
 import { detachMount } from '../../runtime/container/index.ts'
 import { LOG_DRIVERS } from '../../runtime/log/index.ts'
@@ -139,7 +139,7 @@ export function createHistoryStore(
     },
     {
       folder: join(configuration.dataRoot, 'timeline'),
-      threadUrl: pathToFileURL(programFile('history-thread.js', '../history/thread.ts')),
+      threadUrl: pathToFileURL(programFile('history-thread.js', '../monitoring/history/thread.ts')),
     },
   )
 }

@@ -1,10 +1,10 @@
-/** Connects src/history/logs to the daemon. The code that searches is loaded at the first search. */
+/** Connects src/monitoring/history/logs to the daemon. The code that searches is loaded at the first search. */
 import { join } from 'node:path'
 import type { ControlClient } from '../../api/control-client.ts'
 import { logRoutes } from '../../api/routes/logs.ts'
 import type { ContainerEngine, TaskLog } from '../../engine/contract.ts'
-import { LogArchive, LogJobs, type ClusterLogs } from '../../history/logs/index.ts'
-import type { Peers } from '../../peer/index.ts'
+import { LogArchive, LogJobs, type ClusterLogs } from '../../monitoring/history/logs/index.ts'
+import type { Peers } from '../../shared/peer/index.ts'
 import type { Basics, NodePart } from '../node-part.ts'
 import { programFile } from '../paths.ts'
 
@@ -20,19 +20,19 @@ export function createLogPart(
   { clock, configuration, logger }: Basics,
   { control, peers, engine }: { control: ControlClient; peers: Peers; engine: ContainerEngine },
 ): LogPart {
-  const jobs = new LogJobs(programFile('log-job.js', '../history/logs/process.ts'))
+  const jobs = new LogJobs(programFile('log-job.js', '../monitoring/history/logs/process.ts'))
   const folder = join(configuration.dataRoot, 'log-archive')
   const archive = new LogArchive(
     { clock, jobs, logger: logger.child({ part: 'log-archive' }) },
     { folder, maxBytes: configuration.logArchiveBytes, maxAgeMs: configuration.logArchiveDays * DAY_MS },
   )
   const node = { clock, jobs, folder, taskLogs: () => engine.taskLogs() }
-  const loadNode = () => import('../../history/logs/node-search.ts')
+  const loadNode = () => import('../../monitoring/history/logs/node-search.ts')
   peers.onCall('logs.list', async () => (await loadNode()).listNodeLogs(node))
   peers.onStream('logs.search', async (request, context) => (await loadNode()).searchNodeLogs(node, request, context))
   let loaded: Promise<ClusterLogs> | undefined
   const cluster = (): Promise<ClusterLogs> =>
-    (loaded ??= import('../../history/logs/cluster-search.ts').then(
+    (loaded ??= import('../../monitoring/history/logs/cluster-search.ts').then(
       ({ ClusterSearch }) => new ClusterSearch({ clock, control, jobs, peers }),
     ))
   return {

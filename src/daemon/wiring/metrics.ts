@@ -3,15 +3,15 @@ import { totalmem } from 'node:os'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { TaskState, type Resources } from '../../../proto/gen/objects.ts'
-import type { ResourceAmounts } from '../../api-types/metrics.ts'
+import type { ResourceAmounts } from '../../shared/api-types/metrics.ts'
 import type { ControlClient } from '../../api/control-client.ts'
 import type { ApiRoute } from '../../api/route.ts'
 import type { ClusterMetrics } from '../../api/routes/metrics.ts'
-import { ownerOf } from '../../base/stack-labels.ts'
+import { ownerOf } from '../../shared/base/stack-labels.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
-import { MetricsRecorder, readMachine, type TaskReading } from '../../history/metrics/index.ts'
+import { MetricsRecorder, readMachine, type TaskReading } from '../../monitoring/history/metrics/index.ts'
 import type { HttpProxy } from '../../ingress/index.ts'
-import type { Peers } from '../../peer/index.ts'
+import type { Peers } from '../../shared/peer/index.ts'
 import { Cgroups, machineMemory, readMemoryUse } from '../../runtime/container/index.ts'
 import type { FeatureContext } from '../../worker/features/contract.ts'
 import type { TaskRunner } from '../../worker/tasks/runner.ts'
@@ -95,7 +95,7 @@ function createRecorder(
     },
     {
       folder: join(dataRoot, 'metrics'),
-      threadUrl: pathToFileURL(programFile('metrics-thread.js', '../history/metrics/thread.ts')),
+      threadUrl: pathToFileURL(programFile('metrics-thread.js', '../monitoring/history/metrics/thread.ts')),
     },
   )
 }

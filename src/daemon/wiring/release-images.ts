@@ -1,15 +1,15 @@
-/** Connects src/release-images to the daemon. Its code is loaded when the node first takes part in a release. */
+/** Connects src/stacks/images to the daemon. Its code is loaded when the node first takes part in a release. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { localNetworkRequest } from '../../api/convert/networks.ts'
 import { releaseBuildRoutes, type ReleaseBuildDeps } from '../../api/routes/release-builds.ts'
-import { messageOf } from '../../base/errors.ts'
-import { SerialQueue } from '../../base/lifecycle.ts'
+import { messageOf } from '../../shared/base/errors.ts'
+import { SerialQueue } from '../../shared/base/lifecycle.ts'
 import type { NetworkPlane } from '../../overlay/index.ts'
 import { OPTION_INTER_CONTAINER } from '../../overlay/plan/model.ts'
-import type { PeerLayer } from '../../peer/index.ts'
-import type { ImageComponents, ReleaseImageWork } from '../../release-images/index.ts'
-import { readKept } from '../../release-images/kept-file.ts'
+import type { PeerLayer } from '../../shared/peer/index.ts'
+import type { ImageComponents, ReleaseImageWork } from '../../stacks/images/index.ts'
+import { readKept } from '../../stacks/images/kept-file.ts'
 import type { DiskCollection } from '../disk/collection.ts'
 import type { Basics, NodePart } from '../node-part.ts'
 import { TermLoop } from '../node/term-loop.ts'
@@ -54,7 +54,7 @@ export function createReleaseImagesPart(
   }
   let loaded: Promise<ReleaseImageWork> | undefined
   const load: Load = () =>
-    (loaded ??= import('../../release-images/index.ts').then(({ createReleaseImages }) =>
+    (loaded ??= import('../../stacks/images/index.ts').then(({ createReleaseImages }) =>
       createReleaseImages(components),
     ))
   const { watching, keeping } = createLoops(components, swarm, load)

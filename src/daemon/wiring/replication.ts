@@ -1,10 +1,10 @@
 /** Creates the volume driver `replicated`, and connects it with the engine, the agent and the leader. */
 import { LeasesService, type RenewResponse } from '../../../proto/gen/replication.ts'
-import { hasClass } from '../../base/errors.ts'
+import { hasClass } from '../../shared/base/errors.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
 import type { NetworkPlane } from '../../overlay/index.ts'
-import type { Peers } from '../../peer/index.ts'
-import { REPLICATED, Replicator, type ContainerExposure } from '../../replication/index.ts'
+import type { Peers } from '../../shared/peer/index.ts'
+import { REPLICATED, Replicator, type ContainerExposure } from '../../data/replication/index.ts'
 import { ALL_CAPABILITIES, planCapabilities } from '../../runtime/spec/capabilities.ts'
 import type { Volumes } from '../../runtime/volume/index.ts'
 import { Standby } from '../../worker/volumes/standby.ts'

@@ -1,9 +1,9 @@
 /** Connects the node's volumes to the cluster. */
 import { VolumesService } from '../../../proto/gen/volumes.ts'
-import { hasClass } from '../../base/errors.ts'
-import { ReconcileLoop } from '../../base/reconcile-loop.ts'
+import { hasClass } from '../../shared/base/errors.ts'
+import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
-import type { Peers } from '../../peer/index.ts'
+import type { Peers } from '../../shared/peer/index.ts'
 import { mayHang, runFileJob } from '../../runtime/file-jobs/index.ts'
 import type { Volumes } from '../../runtime/volume/index.ts'
 import type { FeatureContext } from '../../worker/features/contract.ts'

@@ -10,8 +10,8 @@ import type {
   LogConfig,
   StringSet,
   Resources,
-} from '../../api-types/containers.ts'
-import type { ImageConfig } from '../../api-types/images.ts'
+} from '../../shared/api-types/containers.ts'
+import type { ImageConfig } from '../../shared/api-types/images.ts'
 
 export interface CreateDefaults {
   /** Network of containers that request none. */

@@ -1,9 +1,9 @@
 /** Creates a container from a request. If a step fails, everything created before it is removed. */
 import { mkdir } from 'node:fs/promises'
 import { hostname as hostHostname } from 'node:os'
-import { EssaimError, invalidArgument, messageOf, notFound } from '../../base/errors.ts'
-import { newLocalId, systemRandom } from '../../base/ids.ts'
-import type { ContainerCreateRequest } from '../../api-types/containers.ts'
+import { EssaimError, invalidArgument, messageOf, notFound } from '../../shared/base/errors.ts'
+import { newLocalId, systemRandom } from '../../shared/base/ids.ts'
+import type { ContainerCreateRequest } from '../../shared/api-types/containers.ts'
 import { madeUpName, signalNumber } from '../../runtime/container/index.ts'
 import { planLog } from '../../runtime/log/index.ts'
 import {

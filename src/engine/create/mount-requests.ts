@@ -1,7 +1,7 @@
 /** Combines a container's mounts from `-v`, `--mount`, `--tmpfs`, `--volumes-from` and the image's volumes. Pure. */
-import { splitCleanPath } from '../../base/clean-path.ts'
-import { invalidArgument, notImplemented } from '../../base/errors.ts'
-import type { ContainerConfig, HostConfig, Mount } from '../../api-types/containers.ts'
+import { splitCleanPath } from '../../shared/base/clean-path.ts'
+import { invalidArgument, notImplemented } from '../../shared/base/errors.ts'
+import type { ContainerConfig, HostConfig, Mount } from '../../shared/api-types/containers.ts'
 import type { MountRecord } from '../record.ts'
 
 export interface MountRequest extends MountRecord {

@@ -1,5 +1,5 @@
 /** Implements `docker rename`. */
-import { conflict, invalidArgument } from '../../base/errors.ts'
+import { conflict, invalidArgument } from '../../shared/base/errors.ts'
 import type { Container } from '../container.ts'
 import type { EngineContext } from '../context.ts'
 import { renameLinkTarget } from '../network/links.ts'

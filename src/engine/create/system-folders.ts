@@ -1,7 +1,7 @@
 /** Refuses volumes in folders that the OCI runtime uses while it creates a container. */
 import { closeSync, constants, readlinkSync } from 'node:fs'
 import { dirname, join, relative, resolve } from 'node:path'
-import { invalidArgument, systemErrorCode } from '../../base/errors.ts'
+import { invalidArgument, systemErrorCode } from '../../shared/base/errors.ts'
 import { OPEN_PATH, openInRoot, readLink, withRoot } from '../../runtime/tree/index.ts'
 
 const SYSTEM_FOLDERS = /^(dev|dev\/pts|proc(\/.*)?)$/

@@ -1,6 +1,6 @@
 /** Implements `docker update`: changes the limits of a container, also while it runs. */
-import { conflict, invalidArgument, messageOf } from '../../base/errors.ts'
-import type { ContainerUpdateRequest, HostConfig, Resources } from '../../api-types/containers.ts'
+import { conflict, invalidArgument, messageOf } from '../../shared/base/errors.ts'
+import type { ContainerUpdateRequest, HostConfig, Resources } from '../../shared/api-types/containers.ts'
 import {
   deviceLimitWrites,
   planResources,

@@ -1,6 +1,6 @@
 /** Refuses invalid create requests, with Docker's messages. Pure. Each check names the wrong field. */
-import { invalidArgument } from '../../base/errors.ts'
-import type { ContainerConfig, HostConfig, Resources } from '../../api-types/containers.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
+import type { ContainerConfig, HostConfig, Resources } from '../../shared/api-types/containers.ts'
 import type { KernelFeatures } from '../../runtime/spec/index.ts'
 import { securityOptions } from '../lifecycle/spec-input.ts'
 

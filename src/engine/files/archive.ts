@@ -1,6 +1,6 @@
 /** Prepares the jobs of `docker cp` for a container, and reports them as events. */
 import type { Readable } from 'node:stream'
-import { permissionDenied } from '../../base/errors.ts'
+import { permissionDenied } from '../../shared/base/errors.ts'
 import { runFileJob, type PathStat } from '../../runtime/file-jobs/index.ts'
 import { resolveUser } from '../../runtime/spec/index.ts'
 import { readAccounts, withRoot, type Owner } from '../../runtime/tree/index.ts'

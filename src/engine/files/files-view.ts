@@ -1,7 +1,7 @@
 /** Finds a container's files for `docker cp`, as the container sees them. This also works while it is stopped. */
 import { closeSync, openSync } from 'node:fs'
 import { posix } from 'node:path'
-import { conflict, messageOf } from '../../base/errors.ts'
+import { conflict, messageOf } from '../../shared/base/errors.ts'
 import { mayHang, type FilesView, type LinkRules } from '../../runtime/file-jobs/index.ts'
 import { ALL_CAPABILITIES, planCapabilities } from '../../runtime/spec/index.ts'
 import { OPEN_FOLDER, RESOLVE_BENEATH, RESOLVE_NO_SYMLINKS, sharedPathOf } from '../../runtime/tree/index.ts'

@@ -2,9 +2,9 @@
 import { open, readFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import pLimit from 'p-limit'
-import { writeDurably } from '../../base/durable-file.ts'
-import { messageOf, systemErrorCode } from '../../base/errors.ts'
-import type { Logger } from '../../base/logger.ts'
+import { writeDurably } from '../../shared/base/durable-file.ts'
+import { messageOf, systemErrorCode } from '../../shared/base/errors.ts'
+import type { Logger } from '../../shared/base/logger.ts'
 
 /** Beyond this number, the paths that were used longest ago are forgotten. They take about 1 MB. */
 const MAX_PATHS = 10_000

@@ -1,6 +1,6 @@
 /** Opens the root file system of a running container, with all that is mounted in it. */
 import { closeSync, openSync, readlinkSync } from 'node:fs'
-import { conflict } from '../../base/errors.ts'
+import { conflict } from '../../shared/base/errors.ts'
 import { isAlive } from '../../runtime/container/index.ts'
 import { hasRemoteMount, mayHang, runFileJob } from '../../runtime/file-jobs/index.ts'
 import type { AccountFiles } from '../../runtime/spec/index.ts'

@@ -1,5 +1,5 @@
 /** Keeps an old runc from creating mount points in folders that another container can change meanwhile. */
-import { failedPrecondition } from '../../base/errors.ts'
+import { failedPrecondition } from '../../shared/base/errors.ts'
 import type { OciRuntime } from '../../runtime/container/index.ts'
 import { isWithin } from '../../runtime/file-jobs/index.ts'
 import type { OciSpec } from '../../runtime/oci/runtime-spec.ts'

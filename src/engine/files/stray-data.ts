@@ -5,11 +5,11 @@
  */
 import { closeSync, openSync } from 'node:fs'
 import { posix } from 'node:path'
-import type { Clock } from '../../base/clock.ts'
-import type { StrayData } from '../../base/volume-notices.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import type { StrayData } from '../../shared/base/volume-notices.ts'
 import { isWithin, mayHang, runFileJob } from '../../runtime/file-jobs/index.ts'
 import { entriesBelow, OPEN_FOLDER, toText } from '../../runtime/tree/index.ts'
-import { DATABASES } from '../../service-spec/databases.ts'
+import { DATABASES } from '../../shared/service-spec/databases.ts'
 import type { Container } from '../container.ts'
 import { RunningRoot } from './running-root.ts'
 

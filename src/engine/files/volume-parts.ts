@@ -4,8 +4,8 @@
  */
 import { existsSync, lstatSync, mkdirSync, readdirSync, rmdirSync, unlinkSync } from 'node:fs'
 import { join } from 'node:path'
-import type { Clock } from '../../base/clock.ts'
-import { systemErrorCode } from '../../base/errors.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { systemErrorCode } from '../../shared/base/errors.ts'
 import { detachMount } from '../../runtime/container/index.ts'
 import { mayHang, runFileJob } from '../../runtime/file-jobs/index.ts'
 import { mount, MS_PRIVATE, MS_REC, MS_SHARED } from '../../runtime/layers/linux/syscalls.ts'

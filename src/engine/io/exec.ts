@@ -1,11 +1,11 @@
 /** Runs additional processes in containers, for `docker exec` and health probes. */
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { endsWithin } from '../../base/clock.ts'
-import { conflict, EssaimError, invalidArgument, messageOf, notFound } from '../../base/errors.ts'
-import { newLocalId } from '../../base/ids.ts'
+import { endsWithin } from '../../shared/base/clock.ts'
+import { conflict, EssaimError, invalidArgument, messageOf, notFound } from '../../shared/base/errors.ts'
+import { newLocalId } from '../../shared/base/ids.ts'
 import { OomScores } from '../lifecycle/oom-scores.ts'
-import type { ExecCreateRequest, ExecInspect } from '../../api-types/containers.ts'
+import type { ExecCreateRequest, ExecInspect } from '../../shared/api-types/containers.ts'
 import {
   killProbe,
   resizeTerminal,

@@ -3,8 +3,8 @@
  * starts, or when the daemon restarts.
  */
 import { join } from 'node:path'
-import { endsWithin } from '../../base/clock.ts'
-import { EssaimError, messageOf } from '../../base/errors.ts'
+import { endsWithin } from '../../shared/base/clock.ts'
+import { EssaimError, messageOf } from '../../shared/base/errors.ts'
 import {
   chosenAttributes,
   fillTag,

@@ -1,13 +1,13 @@
 /** Reads and rotates the logs of containers, and attaches clients to their streams. */
 import { Duplex } from 'node:stream'
-import { conflict, EssaimError, invalidArgument, messageOf } from '../../base/errors.ts'
-import { STACK_LABEL } from '../../base/stack-labels.ts'
+import { conflict, EssaimError, invalidArgument, messageOf } from '../../shared/base/errors.ts'
+import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
 import type { Subscription, StreamHub } from '../../runtime/container/index.ts'
 import { listLogFiles, logAttributes, maybeRotate, planLog, readLog, type LogPlan } from '../../runtime/log/index.ts'
 import type { Container } from '../container.ts'
 import { bundleFolder, logPath, type EngineContext } from '../context.ts'
 import type { AttachedStreams, AttachOptions, LogEntry, LogOptions, LogStream, TaskLog } from '../contract.ts'
-import type { ContainerConfig, HostConfig } from '../../api-types/containers.ts'
+import type { ContainerConfig, HostConfig } from '../../shared/api-types/containers.ts'
 import { tagValues, type LogForwarding } from './log-forwarding.ts'
 
 /** @throws invalid-argument `no-stream`; not-implemented `no-log` */

@@ -1,7 +1,7 @@
 /** Finds out which database server a container runs: by its command and scripts, by its image, or by its processes. */
 import { readFileSync } from 'node:fs'
 import { relative, resolve } from 'node:path'
-import { hasClass } from '../../base/errors.ts'
+import { hasClass } from '../../shared/base/errors.ts'
 import { isWithin, mayHang } from '../../runtime/file-jobs/index.ts'
 import type { ImageService, ResolvedImage } from '../../runtime/image/contract.ts'
 import type { PlannedMount } from '../../runtime/spec/index.ts'
@@ -15,7 +15,7 @@ import {
   type ContainerCommand,
   type Database,
   type DatabaseServer,
-} from '../../service-spec/databases.ts'
+} from '../../shared/service-spec/databases.ts'
 import type { Container } from '../container.ts'
 import { cgroupOf, type EngineContext } from '../context.ts'
 

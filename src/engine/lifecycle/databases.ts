@@ -3,7 +3,7 @@
  * created it. The servers' own lock files do not help: they contain a process id, which means nothing in another container.
  */
 import { join, relative, resolve } from 'node:path'
-import { conflict } from '../../base/errors.ts'
+import { conflict } from '../../shared/base/errors.ts'
 import { isWithin, mayHang, runFileJob } from '../../runtime/file-jobs/index.ts'
 import type { PlannedMount } from '../../runtime/spec/index.ts'
 import {
@@ -12,7 +12,7 @@ import {
   type DatabaseUse,
   formatDatabaseInUse,
   SHARED_LABEL,
-} from '../../service-spec/databases.ts'
+} from '../../shared/service-spec/databases.ts'
 import type { Container } from '../container.ts'
 import type { EngineContext } from '../context.ts'
 import type { MountRecord } from '../record.ts'

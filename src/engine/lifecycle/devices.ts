@@ -1,9 +1,9 @@
 /** Reads the host's device nodes for `--device`, `--privileged` and block I/O limits. */
 import { readdirSync, statSync, type Stats } from 'node:fs'
 import { join } from 'node:path'
-import { isDeviceName, findProblem, requestsAmong, type RequestedDevices } from '../../base/device-requests.ts'
-import { invalidArgument } from '../../base/errors.ts'
-import type { DeviceMapping, HostConfig } from '../../api-types/containers.ts'
+import { isDeviceName, findProblem, requestsAmong, type RequestedDevices } from '../../shared/base/device-requests.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
+import type { DeviceMapping, HostConfig } from '../../shared/api-types/containers.ts'
 import type { GrantedDevice, HostDevice } from '../../runtime/spec/index.ts'
 
 /** The runtime creates these itself, or they are folders with their own file systems. */

@@ -1,7 +1,7 @@
 /** Stops, restarts, kills and removes containers. */
-import { sleep } from '../../base/clock.ts'
-import { conflict, EssaimError, hasClass, messageOf } from '../../base/errors.ts'
-import { NODE_WENT_DOWN } from '../../base/node-down.ts'
+import { sleep } from '../../shared/base/clock.ts'
+import { conflict, EssaimError, hasClass, messageOf } from '../../shared/base/errors.ts'
+import { NODE_WENT_DOWN } from '../../shared/base/node-down.ts'
 import { isAlive, signalNumber, wouldDropSignal } from '../../runtime/container/index.ts'
 import type { Container } from '../container.ts'
 import { cgroupOf, type EngineContext } from '../context.ts'

@@ -1,7 +1,7 @@
 /** Runs the health probes of containers and records their results. */
-import type { Timer } from '../../base/clock.ts'
-import { messageOf } from '../../base/errors.ts'
-import type { Health, HealthcheckResult } from '../../api-types/containers.ts'
+import type { Timer } from '../../shared/base/clock.ts'
+import { messageOf } from '../../shared/base/errors.ts'
+import type { Health, HealthcheckResult } from '../../shared/api-types/containers.ts'
 import {
   afterProbe,
   nextProbeMs,

@@ -2,7 +2,7 @@
 import { existsSync, mkdirSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import { endsWithin } from '../../base/clock.ts'
+import { endsWithin } from '../../shared/base/clock.ts'
 import { applyEdits } from '../../runtime/cdi/index.ts'
 import { identify, type CreatedProcess, type CreateRequest } from '../../runtime/container/index.ts'
 import type { OciSpec } from '../../runtime/oci/runtime-spec.ts'

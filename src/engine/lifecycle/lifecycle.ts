@@ -5,7 +5,7 @@
  */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { EssaimError, conflict, messageOf } from '../../base/errors.ts'
+import { EssaimError, conflict, messageOf } from '../../shared/base/errors.ts'
 import { decideRestart, isAlive, outOfMemoryCause } from '../../runtime/container/index.ts'
 import type { Container } from '../container.ts'
 import { bundleFolder, cgroupOf, nowNs, timed, type EngineContext } from '../context.ts'

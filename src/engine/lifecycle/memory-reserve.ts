@@ -1,5 +1,5 @@
 /** Keeps a part of the machine's memory for the system and for Essaim. */
-import { messageOf, systemErrorCode } from '../../base/errors.ts'
+import { messageOf, systemErrorCode } from '../../shared/base/errors.ts'
 import { limitMemory, machineMemory } from '../../runtime/container/index.ts'
 import { DEFAULT_CGROUP_PARENT } from '../components.ts'
 import type { EngineContext } from '../context.ts'

@@ -1,9 +1,9 @@
 /** Pauses and unpauses containers. All processes of a paused container are frozen. */
 import { existsSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { endsWithin, sleep } from '../../base/clock.ts'
-import { conflict, deadlineExceeded, internalError } from '../../base/errors.ts'
-import { allOrNone, untilAborted } from '../../base/lifecycle.ts'
+import { endsWithin, sleep } from '../../shared/base/clock.ts'
+import { conflict, deadlineExceeded, internalError } from '../../shared/base/errors.ts'
+import { allOrNone, untilAborted } from '../../shared/base/lifecycle.ts'
 import type { FreezerState } from '../../runtime/container/index.ts'
 import type { Container } from '../container.ts'
 import { bundleFolder, cgroupOf, type EngineContext } from '../context.ts'

@@ -1,7 +1,7 @@
 /** Prepares what a run needs besides its mounts: the network, the host files, and the namespaces of other containers. */
 import { chownSync, copyFileSync, existsSync, linkSync } from 'node:fs'
 import { join } from 'node:path'
-import { conflict, invalidArgument } from '../../base/errors.ts'
+import { conflict, invalidArgument } from '../../shared/base/errors.ts'
 import type { PlannedMount } from '../../runtime/spec/index.ts'
 import { makeFolderInRoot, type Owner } from '../../runtime/tree/index.ts'
 import type { SandboxState } from '../../overlay/contract.ts'

@@ -4,8 +4,8 @@
  */
 import { readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
-import { messageOf, systemErrorCode, unlessErrno } from '../../base/errors.ts'
-import { NODE_WENT_DOWN } from '../../base/node-down.ts'
+import { messageOf, systemErrorCode, unlessErrno } from '../../shared/base/errors.ts'
+import { NODE_WENT_DOWN } from '../../shared/base/node-down.ts'
 import { detachMount, isAlive, signalProcess, startsWithDaemon } from '../../runtime/container/index.ts'
 import { Container } from '../container.ts'
 import { bundleFolder, cgroupOf, type EngineContext } from '../context.ts'

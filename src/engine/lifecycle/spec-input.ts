@@ -1,6 +1,6 @@
 /** Converts a container and its prepared resources to the input of the spec builder. */
 import { existsSync } from 'node:fs'
-import { failedPrecondition } from '../../base/errors.ts'
+import { failedPrecondition } from '../../shared/base/errors.ts'
 import type { OciIdMapping, OciNamespace, OciNamespaceType } from '../../runtime/oci/runtime-spec.ts'
 import { resolveUser, type PlannedMount, type SpecInput, type UlimitRequest } from '../../runtime/spec/index.ts'
 import { readAccounts, statInRoot, withRoot } from '../../runtime/tree/index.ts'

@@ -1,5 +1,5 @@
 /** Explains why a container could not be started. Pure. */
-import { EssaimError, messageOf, systemErrorCode } from '../../base/errors.ts'
+import { EssaimError, messageOf, systemErrorCode } from '../../shared/base/errors.ts'
 
 /** Docker's exit codes for a command that could not be started. */
 const EXIT_NOT_FOUND = 127

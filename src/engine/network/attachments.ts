@@ -2,12 +2,12 @@
  * Obtains addresses on the cluster's networks for containers that users start. A container holds them until its run
  * ends.
  */
-import { shortId } from '../../base/ids.ts'
-import type { EndpointSettings } from '../../api-types/containers.ts'
+import { shortId } from '../../shared/base/ids.ts'
+import type { EndpointSettings } from '../../shared/api-types/containers.ts'
 import type { NetworkPlane } from '../../overlay/contract.ts'
 import type { Attachment, ClusterNetworks } from '../components.ts'
 import type { Container } from '../container.ts'
-import { stackOf } from '../../base/stack-labels.ts'
+import { stackOf } from '../../shared/base/stack-labels.ts'
 
 export interface AttachmentParts {
   readonly plane: Pick<NetworkPlane, 'network'>

@@ -1,6 +1,6 @@
 /** Connects containers to networks and disconnects them, also while they run. */
-import { conflict, notFound } from '../../base/errors.ts'
-import type { EndpointSettings } from '../../api-types/containers.ts'
+import { conflict, notFound } from '../../shared/base/errors.ts'
+import type { EndpointSettings } from '../../shared/api-types/containers.ts'
 import type { NetworkDefinition } from '../../overlay/contract.ts'
 import { attachOne, detach, needsAttachment } from './attachments.ts'
 import type { Attachment } from '../components.ts'

@@ -17,7 +17,7 @@ import {
 } from 'node:fs'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
-import { invalidArgument, messageOf } from '../../base/errors.ts'
+import { invalidArgument, messageOf } from '../../shared/base/errors.ts'
 import type { DnsOptions, SandboxState } from '../../overlay/contract.ts'
 import { endpointAddresses } from '../../overlay/index.ts'
 import { freeLater } from '../../runtime/tree/index.ts'

@@ -4,7 +4,7 @@
  *
  * Source: Docker's guide to legacy container links.
  */
-import { conflict, invalidArgument, notFound } from '../../base/errors.ts'
+import { conflict, invalidArgument, notFound } from '../../shared/base/errors.ts'
 import type { EndpointState, NetworkPlane } from '../../overlay/contract.ts'
 import type { Container } from '../container.ts'
 import type { EngineContext } from '../context.ts'

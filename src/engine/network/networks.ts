@@ -1,6 +1,6 @@
 /** Converts a container's network settings to requests for the data plane, and its state to the format of `inspect`. */
-import { failedPrecondition, invalidArgument, notFound } from '../../base/errors.ts'
-import type { EndpointSettings, NetworkSettings } from '../../api-types/containers.ts'
+import { failedPrecondition, invalidArgument, notFound } from '../../shared/base/errors.ts'
+import type { EndpointSettings, NetworkSettings } from '../../shared/api-types/containers.ts'
 import type {
   EndpointRequest,
   EndpointState,
@@ -14,7 +14,7 @@ import { ALL_CAPABILITIES, planCapabilities } from '../../runtime/spec/capabilit
 import type { Container } from '../container.ts'
 import { parseLink } from './links.ts'
 import { exposedPorts, portBindings, portMap } from './ports.ts'
-import { stackOf } from '../../base/stack-labels.ts'
+import { stackOf } from '../../shared/base/stack-labels.ts'
 
 export type NetworkKind = 'host' | 'none' | 'shared' | 'sandbox'
 

@@ -1,13 +1,13 @@
 /** Converts `-p` and `-P` to requests for the network plane, and published ports to the format of `inspect`. Pure. */
 import { isIP } from 'node:net'
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import type {
   ContainerConfig,
   HostConfig,
   Port,
   PortBinding as ApiBinding,
   PortMap,
-} from '../../api-types/containers.ts'
+} from '../../shared/api-types/containers.ts'
 import type { HostPortBinding, PortProtocol } from '../../overlay/contract.ts'
 
 const PROTOCOLS: readonly string[] = ['tcp', 'udp', 'sctp']

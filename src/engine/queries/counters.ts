@@ -1,7 +1,7 @@
 /** Reads what containers use: the counters of all tasks for the metrics, and a sample for `docker stats`. */
 import { setImmediate } from 'node:timers/promises'
-import type { ContainerStats } from '../../api-types/containers.ts'
-import type { ResourceCounters } from '../../base/resource-counters.ts'
+import type { ContainerStats } from '../../shared/api-types/containers.ts'
+import type { ResourceCounters } from '../../shared/base/resource-counters.ts'
 import { idleSample, readCounters, sample } from '../../runtime/container/index.ts'
 import { formatTimestampNs } from '../../runtime/log/index.ts'
 import type { Container } from '../container.ts'

@@ -5,11 +5,11 @@ import type {
   ContainerStatus,
   ContainerSummary,
   MountPoint,
-} from '../../api-types/containers.ts'
-import { humanDuration } from '../../base/units.ts'
+} from '../../shared/api-types/containers.ts'
+import { humanDuration } from '../../shared/base/units.ts'
 import { formatTimestampNs } from '../../runtime/log/index.ts'
 import { chooseAppArmor, DEFAULT_MASKED_PATHS, DEFAULT_READONLY_PATHS } from '../../runtime/spec/index.ts'
-import { findKeptDatabase } from '../../service-spec/databases.ts'
+import { findKeptDatabase } from '../../shared/service-spec/databases.ts'
 import type { Container } from '../container.ts'
 import type { BriefInspect } from '../contract.ts'
 import { logPath, nowNs, type EngineContext } from '../context.ts'

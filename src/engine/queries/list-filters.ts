@@ -1,6 +1,6 @@
 /** Implements the filters of `docker ps` and `docker container prune`. */
-import { invalidArgument } from '../../base/errors.ts'
-import { matchesLabel } from '../../base/label-filter.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
+import { matchesLabel } from '../../shared/base/label-filter.ts'
 import type { Container } from '../container.ts'
 import type { Filters } from '../contract.ts'
 import type { EngineContext } from '../context.ts'

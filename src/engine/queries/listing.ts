@@ -1,8 +1,8 @@
 /** Lists containers, measures their size, and removes stopped ones. */
 import pLimit from 'p-limit'
-import { hasClass, invalidArgument } from '../../base/errors.ts'
-import type { ContainerSummary } from '../../api-types/containers.ts'
-import { matchesLabel } from '../../base/label-filter.ts'
+import { hasClass, invalidArgument } from '../../shared/base/errors.ts'
+import type { ContainerSummary } from '../../shared/api-types/containers.ts'
+import { matchesLabel } from '../../shared/base/label-filter.ts'
 import { untilMs } from '../../runtime/image/filters.ts'
 import type { Container } from '../container.ts'
 import type { EngineContext } from '../context.ts'

@@ -3,8 +3,8 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { createInterface } from 'node:readline'
 import { text } from 'node:stream/consumers'
-import { EssaimError, internalError, invalidArgument, messageOf } from '../../base/errors.ts'
-import type { ContainerTop } from '../../api-types/containers.ts'
+import { EssaimError, internalError, invalidArgument, messageOf } from '../../shared/base/errors.ts'
+import type { ContainerTop } from '../../shared/api-types/containers.ts'
 
 const PS_TIMEOUT_MS = 10_000
 /** A longer list of the container's own processes is refused. */

@@ -1,5 +1,5 @@
 /** Decides which `X-Forwarded-*` headers are kept, and which address counts as the client. */
-import type { ClientStrategy, Scheme } from '../routes/index.ts'
+import type { ClientStrategy, Scheme } from '../../shared/http-routes/index.ts'
 import { isSet, word } from './syntax.ts'
 
 export interface TrustedProxies {

@@ -2,7 +2,7 @@
  * The rules of the middleware `errors`. HAProxy cannot fetch a page for an answer that a rule has given. So a middleware
  * that refuses a request first offers its status to the error pages before it.
  */
-import type { Middleware } from '../routes/index.ts'
+import type { Middleware } from '../../shared/http-routes/index.ts'
 import { fingerprint, isSet, word } from './syntax.ts'
 
 type ErrorPage = Extract<Middleware, { kind: 'errorPage' }>

@@ -1,6 +1,6 @@
 /** The sections of HAProxy's configuration that accept requests and choose their backend. */
-import { WEBHOOK_PATH } from '../../api-types/swarm.ts'
-import type { Scheme } from '../routes/index.ts'
+import { WEBHOOK_PATH } from '../../shared/api-types/swarm.ts'
+import type { Scheme } from '../../shared/http-routes/index.ts'
 import { forwardingHeaders, type TrustedProxies } from './clients.ts'
 import {
   ambiguityRules,

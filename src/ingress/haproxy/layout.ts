@@ -7,8 +7,8 @@
  * The API cannot add rules either, so a route with new rules needs a new process.
  */
 import type { HttpCertificate, HttpChallenge } from '../../../proto/gen/dispatcher.ts'
-import { OVERLAY_SOURCE } from '../../base/overlay-source.ts'
-import type { Route } from '../routes/index.ts'
+import { OVERLAY_SOURCE } from '../../shared/base/overlay-source.ts'
+import type { Route } from '../../shared/http-routes/index.ts'
 import { CERTIFICATE_LIST, CERTIFIED, CHALLENGE_PATH, frontendSections, type Listeners } from './frontends.ts'
 import { conditionsKey, routeTable, TABLE_FILE } from './matching.ts'
 import { PLAIN_PROFILE, type Profile } from './profile.ts'

@@ -12,8 +12,8 @@
  * The path is the decoded one (readings.ts). The value is the backend and the route's priority. All other rules become conditions in the configuration. They
  * replace the result of the table if their priority is higher.
  */
-import { isExactHost, isGuarded, isPlainTerm, mayRedirect, PRIORITY_LIMIT } from '../routes/index.ts'
-import type { Condition, Route, Router, Scheme, Term } from '../routes/index.ts'
+import { isExactHost, isGuarded, isPlainTerm, mayRedirect, PRIORITY_LIMIT } from '../../shared/http-routes/index.ts'
+import type { Condition, Route, Router, Scheme, Term } from '../../shared/http-routes/index.ts'
 import { DECODED, IS_ODD_PATH, LOOSE, loosen, RARE, REFUSE, type PathReading } from './readings.ts'
 import { bounded, fingerprint, matches } from './syntax.ts'
 

@@ -1,5 +1,5 @@
 /** Translates middlewares to the rules of an HAProxy backend. */
-import { escapePattern, isLimit, type Headers, type LimitKey, type Middleware } from '../routes/index.ts'
+import { escapePattern, isLimit, type Headers, type LimitKey, type Middleware } from '../../shared/http-routes/index.ts'
 import { findClient } from './clients.ts'
 import { answerRefusal, errorPage, pageAction, refuse } from './error-pages.ts'
 import { ROUTED_HOST } from './matching.ts'

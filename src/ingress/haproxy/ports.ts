@@ -1,7 +1,7 @@
 /** Finds out who has a TCP port. */
 import { readdir, readlink } from 'node:fs/promises'
 import { createServer } from 'node:net'
-import { listTcpListeners } from '../../base/tcp-listeners.ts'
+import { listTcpListeners } from '../../shared/base/tcp-listeners.ts'
 
 export function isFree(port: number): Promise<boolean> {
   return new Promise((resolve) => {

@@ -1,8 +1,8 @@
 /** One running HAProxy process: changes its routes, and reads its counters and its log. */
 import type { Socket } from 'node:net'
-import { sleep, type Clock } from '../../base/clock.ts'
-import { internalError } from '../../base/errors.ts'
-import type { Route } from '../routes/index.ts'
+import { sleep, type Clock } from '../../shared/base/clock.ts'
+import { internalError } from '../../shared/base/errors.ts'
+import type { Route } from '../../shared/http-routes/index.ts'
 import { commandsFor, serversOnlyIn, type Layout } from './layout.ts'
 import { HANDOVER_SERVER, SAMPLES_PER_SECOND } from './profile.ts'
 import { followLog, RuntimeApi } from './runtime-api.ts'

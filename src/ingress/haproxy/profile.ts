@@ -2,7 +2,7 @@
  * A profile is the part of a backend that HAProxy cannot change while it runs: middlewares, cookie and health check.
  * It names no route and no task, so a spare backend can take any new route with the same profile.
  */
-import type { Balancer, Route, Router } from '../routes/index.ts'
+import type { Balancer, Route, Router } from '../../shared/http-routes/index.ts'
 import { waitsForTasks } from './matching.ts'
 import { rulesOf } from './middlewares.ts'
 import { socketFile, word } from './syntax.ts'

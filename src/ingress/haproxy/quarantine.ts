@@ -4,7 +4,7 @@
  * The label parser should accept only what HAProxy accepts. This is the safety net for its gaps, and for other versions
  * of HAProxy.
  */
-import { isPlainTerm } from '../routes/index.ts'
+import { isPlainTerm } from '../../shared/http-routes/index.ts'
 import type { WantedRoute } from './layout.ts'
 import { conditionsKey } from './matching.ts'
 import { PLAIN_PROFILE } from './profile.ts'

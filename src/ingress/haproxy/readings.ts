@@ -8,7 +8,7 @@
  *
  * No pattern here repeats a group: a long path would exhaust PCRE's stack, which HAProxy takes for "no match".
  */
-import { KEPT_ESCAPES } from '../routes/index.ts'
+import { KEPT_ESCAPES } from '../../shared/http-routes/index.ts'
 import { BUFFER_BYTES } from './script.ts'
 import { matches, word } from './syntax.ts'
 

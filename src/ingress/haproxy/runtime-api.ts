@@ -1,8 +1,8 @@
 /** A connection to the runtime API of an HAProxy process. Source: HAProxy 2.6 management guide, section 9.3. */
 import { connect, type Socket } from 'node:net'
-import type { Clock } from '../../base/clock.ts'
-import { unavailable } from '../../base/errors.ts'
-import { SerialQueue } from '../../base/lifecycle.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { unavailable } from '../../shared/base/errors.ts'
+import { SerialQueue } from '../../shared/base/lifecycle.ts'
 
 /** A process that is silent for this long counts as lost, and is replaced. */
 const REPLY_TIMEOUT_MS = 15_000

@@ -3,9 +3,9 @@
 import 'reflect-metadata'
 import acme from 'acme-client'
 import type { AcmeAccount } from '../../../proto/gen/objects.ts'
-import type { Clock } from '../../base/clock.ts'
-import { failedPrecondition, unavailable, type EssaimError } from '../../base/errors.ts'
-import { webRequest, type WebReply } from '../../base/web-request.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { failedPrecondition, unavailable, type EssaimError } from '../../shared/base/errors.ts'
+import { webRequest, type WebReply } from '../../shared/base/web-request.ts'
 
 /** The longest rate limit of Let's Encrypt lasts a week. A longer Retry-After is shortened to that. */
 const MAX_RETRY_AFTER_MS = 7 * 24 * 3_600_000

@@ -4,14 +4,14 @@
  */
 import { Resolver } from 'node:dns/promises'
 import type { AcmeSettings } from '../../../proto/gen/objects.ts'
-import { sleep, type Clock } from '../../base/clock.ts'
-import { messageOf, unavailable, hasCode } from '../../base/errors.ts'
-import { untilAborted } from '../../base/lifecycle.ts'
-import { runProgram } from '../../base/program.ts'
+import { sleep, type Clock } from '../../shared/base/clock.ts'
+import { messageOf, unavailable, hasCode } from '../../shared/base/errors.ts'
+import { untilAborted } from '../../shared/base/lifecycle.ts'
+import { runProgram } from '../../shared/base/program.ts'
 import { withoutWildcard } from './names.ts'
 import { updateRecord, type RecordAction, type TxtRecord } from './rfc2136.ts'
 import { parseTsigKey } from './tsig.ts'
-import { webRequest } from '../../base/web-request.ts'
+import { webRequest } from '../../shared/base/web-request.ts'
 
 /** A command that takes longer is ended, together with its children. */
 const COMMAND_LIMIT_SECONDS = 120

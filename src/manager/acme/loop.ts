@@ -1,6 +1,6 @@
 /** The leader's loop for certificates. It plans whenever the store changes or a step is due, and runs the steps. */
-import { sleep } from '../../base/clock.ts'
-import { messageOf } from '../../base/errors.ts'
+import { sleep } from '../../shared/base/clock.ts'
+import { messageOf } from '../../shared/base/errors.ts'
 import { AcmeSettings, type Node } from '../../../proto/gen/objects.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import type { Change, LeaderLoop, ReadView } from '../store/contract.ts'

@@ -11,10 +11,10 @@ import {
   type AcmeFailure,
   type AcmeSettings,
 } from '../../../proto/gen/objects.ts'
-import { sleep, type Clock } from '../../base/clock.ts'
-import { deadlineExceeded, EssaimError, hasCode, messageOf } from '../../base/errors.ts'
-import type { Logger } from '../../base/logger.ts'
-import { toSafeText } from '../../base/safe-text.ts'
+import { sleep, type Clock } from '../../shared/base/clock.ts'
+import { deadlineExceeded, EssaimError, hasCode, messageOf } from '../../shared/base/errors.ts'
+import type { Logger } from '../../shared/base/logger.ts'
+import { toSafeText } from '../../shared/base/safe-text.ts'
 import type { Store } from '../store/contract.ts'
 import { Authority, createKey, createRequest, refusal } from './authority.ts'
 import { changeRecord, recordNameFor, untilVisible, type DnsAccess } from './dns.ts'

@@ -5,8 +5,8 @@
 import { createPrivateKey, type KeyObject } from 'node:crypto'
 import { createSecureContext } from 'node:tls'
 import type { SecretSpec } from '../../../proto/gen/objects.ts'
-import { parseCertificates, normalPem } from '../../base/certificate-chain.ts'
-import { EssaimError, invalidArgument, messageOf } from '../../base/errors.ts'
+import { parseCertificates, normalPem } from '../../shared/base/certificate-chain.ts'
+import { EssaimError, invalidArgument, messageOf } from '../../shared/base/errors.ts'
 import type { ReadView } from '../store/contract.ts'
 import { isDomain, wildcardOf } from './names.ts'
 

@@ -5,7 +5,7 @@
 import { randomInt } from 'node:crypto'
 import { connect } from 'node:net'
 import dnsPacket from 'dns-packet'
-import type { Clock } from '../../base/clock.ts'
+import type { Clock } from '../../shared/base/clock.ts'
 import { encodeName, encodeRecord, encodeText, signMessage, words, type TsigKey } from './tsig.ts'
 
 const DNS_PORT = 53

@@ -1,8 +1,8 @@
 /** Reads and validates the settings for ordering certificates. */
 import { isIP } from 'node:net'
 import type { AcmeSettings } from '../../../proto/gen/objects.ts'
-import { parseCertificates } from '../../base/certificate-chain.ts'
-import { invalidArgument } from '../../base/errors.ts'
+import { parseCertificates } from '../../shared/base/certificate-chain.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import type { ReadView } from '../store/contract.ts'
 import { parseTsigKey } from './tsig.ts'
 

@@ -1,6 +1,6 @@
 /** Signs DNS messages with a shared key (TSIG, RFC 8945). `dns-packet` knows neither TSIG nor the class NONE. */
 import { createHmac } from 'node:crypto'
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 
 const TYPE_TSIG = 250
 const CLASS_ANY = 255

@@ -15,7 +15,7 @@ import {
   prefixLengthPart,
   type Cidr,
   type TakeResult,
-} from '../../overlay/ipam/index.ts'
+} from '../../shared/ipam/index.ts'
 
 export type AllocationOwner = `task:${string}` | `service:${string}` | `node:${string}`
 

@@ -1,7 +1,7 @@
 /** Allocates subnets, gateways and VNIs of networks. */
 import { Network, type IpamConfig, type Node } from '../../../proto/gen/objects.ts'
-import { newClusterObjectId } from '../../base/ids.ts'
-import type { Random } from '../../base/random.ts'
+import { newClusterObjectId } from '../../shared/base/ids.ts'
+import type { Random } from '../../shared/base/random.ts'
 import {
   addressPart,
   DEFAULT_OVERLAY_POOLS,
@@ -14,7 +14,7 @@ import {
   planSubnet6,
   type AddressPoolDefinition,
   type Cidr,
-} from '../../overlay/ipam/index.ts'
+} from '../../shared/ipam/index.ts'
 import type { ReadView } from '../store/contract.ts'
 import { FIRST_VNI, LAST_VNI } from './allocations.ts'
 

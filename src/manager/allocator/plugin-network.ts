@@ -6,10 +6,10 @@
  * back. So a transaction that fails, or whose outcome is unknown, needs no cleanup.
  */
 import type { IpamConfig, Network } from '../../../proto/gen/objects.ts'
-import type { Clock } from '../../base/clock.ts'
-import { failedPrecondition, hasCode, messageOf } from '../../base/errors.ts'
-import { ReconcileLoop } from '../../base/reconcile-loop.ts'
-import { cidrTextsOverlap, type Cidr } from '../../overlay/ipam/index.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { failedPrecondition, hasCode, messageOf } from '../../shared/base/errors.ts'
+import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
+import { cidrTextsOverlap, type Cidr } from '../../shared/ipam/index.ts'
 import type { Store, WriteView } from '../store/contract.ts'
 import { nameOf, type AllocationOwner, type AddressOutcome } from './allocations.ts'
 import { allocateNetwork, isAllocated } from './networks.ts'

@@ -6,9 +6,9 @@
  */
 import { IpamQuery, IpamQuery_Method as Method, type IpamAnswer } from '../../../proto/gen/control.ts'
 import { IpamConfig, type Network } from '../../../proto/gen/objects.ts'
-import { failedPrecondition, hasCode, unavailable } from '../../base/errors.ts'
-import type { Logger } from '../../base/logger.ts'
-import { addressPart, cidrTextsOverlap, isIpv6Text, parseCidr, Prefix } from '../../overlay/ipam/index.ts'
+import { failedPrecondition, hasCode, unavailable } from '../../shared/base/errors.ts'
+import type { Logger } from '../../shared/base/logger.ts'
+import { addressPart, cidrTextsOverlap, isIpv6Text, parseCidr, Prefix } from '../../shared/ipam/index.ts'
 
 export interface PluginPoolsComponents {
   readonly logger: Logger

@@ -8,7 +8,7 @@ import {
   type PortConfig,
   type Service,
 } from '../../../proto/gen/objects.ts'
-import { ipamPluginOf } from '../../base/plugin-names.ts'
+import { ipamPluginOf } from '../../shared/base/plugin-names.ts'
 import { hasRoutes, isOnHostNetwork } from '../http-services.ts'
 import type { ReadView } from '../store/contract.ts'
 import { nameOf, type Allocations } from './allocations.ts'

@@ -1,8 +1,8 @@
 /** Updates services whose tag points to a new digest. The orchestrator rolls such an update back if it fails. */
 import { isDeepStrictEqual } from 'node:util'
 import { TaskState, UpdateState, type ImageUpdateStatus, type Service, type Task } from '../../../proto/gen/objects.ts'
-import { messageOf } from '../../base/errors.ts'
-import { toSafeText } from '../../base/safe-text.ts'
+import { messageOf } from '../../shared/base/errors.ts'
+import { toSafeText } from '../../shared/base/safe-text.ts'
 import type { Cleanup } from '../round-loop.ts'
 import { containerOf, isBeingReleased, nextSpecVersion } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'

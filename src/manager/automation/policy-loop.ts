@@ -1,7 +1,7 @@
 /** A loop that looks at every service with one kind of policy, once per second and after each change of a spec. */
 import { UpdateState, type Service } from '../../../proto/gen/objects.ts'
-import type { Clock } from '../../base/clock.ts'
-import type { Logger } from '../../base/logger.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import type { Logger } from '../../shared/base/logger.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import { writeService } from '../service-versions.ts'
 import type { Change, ReadView, Store } from '../store/index.ts'

@@ -1,8 +1,8 @@
 /** Reads the three policies from a service's spec. */
 import { distance } from 'fastest-levenshtein'
 import type { Cluster, ServiceSpec } from '../../../proto/gen/objects.ts'
-import { hasCode } from '../../base/errors.ts'
-import { wantsRoutes } from '../../ingress/routes/index.ts'
+import { hasCode } from '../../shared/base/errors.ts'
+import { wantsRoutes } from '../../shared/http-routes/index.ts'
 import { containerOf, isJobMode } from '../service-state.ts'
 import { badLabel, LabelReader, PERIOD, periodMs } from './labels.ts'
 import { readScalePolicy, type ScalePolicy } from './scale-policy.ts'

@@ -2,7 +2,7 @@
  * Starts scheduled jobs. One transaction starts a run and stores the time of the next one. So no run is lost or repeated
  * when the leader changes, and all times that were missed during an outage lead to one run.
  */
-import { MAX_RUNS_AT_ONCE } from '../../base/cluster-defaults.ts'
+import { MAX_RUNS_AT_ONCE } from '../../shared/base/cluster-defaults.ts'
 import { TaskState, type ScheduleStatus, type Service, type Task } from '../../../proto/gen/objects.ts'
 import { effectiveMode, nextSpecVersion } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'

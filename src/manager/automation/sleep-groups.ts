@@ -1,6 +1,6 @@
 /** Finds the services that sleep and wake together (`essaim.scale.with-stack`), as those of a preview do. Pure. */
 import { TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
-import { ownerOf } from '../../base/stack-labels.ts'
+import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { hasRoutes } from '../http-services.ts'
 import { isBeingReleased } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'

@@ -3,7 +3,7 @@
  * certificates, and a hostile registry should not talk to the process that holds the cluster's keys.
  */
 import type { TagAnswer, TagQuery } from '../../../proto/gen/control.ts'
-import { unavailable } from '../../base/errors.ts'
+import { unavailable } from '../../shared/base/errors.ts'
 import { Queries } from '../queries.ts'
 
 export class TagQueries extends Queries<TagQuery, TagAnswer> {

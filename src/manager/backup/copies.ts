@@ -1,7 +1,7 @@
 /** Fills the volumes of a new stack with copies of another stack's: `essaim stack deploy --data-from`. Pure. */
 import { MountType, Service, type Mount, type Node, type ServiceSpec, type Volume } from '../../../proto/gen/objects.ts'
-import { alreadyExists, failedPrecondition } from '../../base/errors.ts'
-import { ownerOf } from '../../base/stack-labels.ts'
+import { alreadyExists, failedPrecondition } from '../../shared/base/errors.ts'
+import { ownerOf } from '../../shared/base/stack-labels.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
 import { identify } from '../volumes/databases.ts'
 import {

@@ -8,8 +8,8 @@ import {
   type Task,
   type Volume,
 } from '../../../proto/gen/objects.ts'
-import type { ShadowedData, UncoveredData } from '../../problems/index.ts'
-import { REPLICATED } from '../../replication/protocol/index.ts'
+import type { ShadowedData, UncoveredData } from '../../shared/problems/index.ts'
+import { REPLICATED } from '../../shared/replication/index.ts'
 import { LabelReader, readTimes, type Times } from '../automation/index.ts'
 import { containerOf } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'

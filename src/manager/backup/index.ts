@@ -1,6 +1,6 @@
 /**
  * The managers' part of `essaim backup`: the settings, the list of backups, and all decisions about them. The work is
- * done by essaimd (src/backup), which asks for the overview and reports results. docs/design/backups.md has the whole
+ * done by essaimd (src/data/backup), which asks for the overview and reports results. docs/design/backups.md has the whole
  * picture.
  *
  * The control API must pass every service spec to `checkBackupLabels`.
@@ -15,10 +15,10 @@ import type {
   UpdateBackupsRequest,
 } from '../../../proto/gen/backup.ts'
 import { BackupTarget, type BackupSettings, type Node } from '../../../proto/gen/objects.ts'
-import { failedPrecondition, invalidArgument, messageOf, notFound } from '../../base/errors.ts'
-import { requireLevel, RESTORE_TESTS_LEVEL } from '../../base/feature-level.ts'
-import { newClusterObjectId } from '../../base/ids.ts'
-import type { Random } from '../../base/random.ts'
+import { failedPrecondition, invalidArgument, messageOf, notFound } from '../../shared/base/errors.ts'
+import { requireLevel, RESTORE_TESTS_LEVEL } from '../../shared/base/feature-level.ts'
+import { newClusterObjectId } from '../../shared/base/ids.ts'
+import type { Random } from '../../shared/base/random.ts'
 import { countRestores } from './state/index.ts'
 import type { ReadView, Store } from '../store/index.ts'
 import { parseSchedule } from './coverage.ts'

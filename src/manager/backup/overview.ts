@@ -8,9 +8,9 @@ import {
   TaskState,
   type Volume,
 } from '../../../proto/gen/objects.ts'
-import { RESTORE_TESTS_LEVEL } from '../../base/feature-level.ts'
-import { formatStrayData } from '../../base/volume-notices.ts'
-import { findBackupProblems, formatProblem, type BackupFacts } from '../../problems/index.ts'
+import { RESTORE_TESTS_LEVEL } from '../../shared/base/feature-level.ts'
+import { formatStrayData } from '../../shared/base/volume-notices.ts'
+import { findBackupProblems, formatProblem, type BackupFacts } from '../../shared/problems/index.ts'
 import type { Times } from '../automation/index.ts'
 import { countRestores } from './state/index.ts'
 import { containerOf } from '../service-state.ts'
@@ -38,7 +38,7 @@ import { planBackup } from './timing.ts'
 /**
  * - `off`: the cluster makes no backups.
  * - `waiting`: the first backup is not made yet.
- * - `incomplete`: the service keeps data beside the volume. src/problems/volumes.ts reports that.
+ * - `incomplete`: the service keeps data beside the volume. src/shared/problems/volumes.ts reports that.
  * - `test-failed`: the last restore test has failed.
  * - `excluded`, `unused`, `removed`: no more backups are made, because of a label, or because the service or the volume
  *   is gone.

@@ -1,8 +1,8 @@
 /** Decides which stack owns the copy of a volume. Pure. */
 import type { Volume } from '../../../proto/gen/objects.ts'
-import { findPrefix, grantsOf } from '../../access/index.ts'
-import { invalidArgument } from '../../base/errors.ts'
-import { OWNER_LABEL, ownerOf, STACK_LABEL } from '../../base/stack-labels.ts'
+import { findPrefix, grantsOf } from '../../shared/access/index.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
+import { OWNER_LABEL, ownerOf, STACK_LABEL } from '../../shared/base/stack-labels.ts'
 import type { ReadView } from '../store/index.ts'
 
 /**

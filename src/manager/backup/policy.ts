@@ -1,6 +1,6 @@
 /** Reads the labels `essaim.backup*` of a service. docs/guides/backups.md describes them. */
 import { type Mount, type ServiceSpec } from '../../../proto/gen/objects.ts'
-import { hasCode, messageOf } from '../../base/errors.ts'
+import { hasCode, messageOf } from '../../shared/base/errors.ts'
 import { badLabel, LabelReader, PERIOD, periodMs, readTimes, type Times } from '../automation/index.ts'
 import { containerOf } from '../service-state.ts'
 import { trackedMounts } from '../volumes/mounts.ts'

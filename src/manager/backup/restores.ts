@@ -1,9 +1,15 @@
 /** Starts restores as operations on volumes, and plans the recovery of a restored cluster. Pure. */
 import type { DumpReader, RecoveryPlan, StartedRestore, StartRestoreRequest } from '../../../proto/gen/backup.ts'
 import { NodeState, type Backup, type Node, type Service, type Volume } from '../../../proto/gen/objects.ts'
-import { judgeDumpNode, judgeRestore, judgeRestoredVolume, type Deployer } from '../../access/index.ts'
-import { alreadyExists, failedPrecondition, invalidArgument, notFound, permissionDenied } from '../../base/errors.ts'
-import { ownerOf } from '../../base/stack-labels.ts'
+import { judgeDumpNode, judgeRestore, judgeRestoredVolume, type Deployer } from '../../shared/access/index.ts'
+import {
+  alreadyExists,
+  failedPrecondition,
+  invalidArgument,
+  notFound,
+  permissionDenied,
+} from '../../shared/base/errors.ts'
+import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { belongsOn, takesTasks } from '../placement/index.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
 import { GLOBAL_SLOT } from '../volumes/mounts.ts'

@@ -1,8 +1,8 @@
 /** Stores the results of backups, and applies the retention rules. Pure. */
 import type { BackupResult } from '../../../proto/gen/backup.ts'
 import { Volume, type Backup, type BackupFailure, type BackupRepository } from '../../../proto/gen/objects.ts'
-import { RESTORE_TESTS_LEVEL } from '../../base/feature-level.ts'
-import { REPLICATED } from '../../replication/protocol/index.ts'
+import { RESTORE_TESTS_LEVEL } from '../../shared/base/feature-level.ts'
+import { REPLICATED } from '../../shared/replication/index.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
 import {
   IMAGE_REPOSITORY,

@@ -1,7 +1,7 @@
 /** Decides when the backups of a volume are tested, and which services start on them. Pure. */
 import type { RestoreTestPlan, TestedService } from '../../../proto/gen/backup.ts'
 import type { BackupRepository, Volume } from '../../../proto/gen/objects.ts'
-import { DATABASES, findServiceDatabase, needsPeers } from '../../service-spec/databases.ts'
+import { DATABASES, findServiceDatabase, needsPeers } from '../../shared/service-spec/databases.ts'
 import type { ReadView } from '../store/index.ts'
 import { isVolumeOf, toUser, trackedMounts } from '../volumes/mounts.ts'
 import { tasksOf, usersOf, wantingBackups, type MountingService } from './coverage.ts'

@@ -6,9 +6,9 @@ import 'reflect-metadata'
 import { createPrivateKey, webcrypto, X509Certificate } from 'node:crypto'
 import { isIP } from 'node:net'
 import * as x509 from '@peculiar/x509'
-import { EssaimError, invalidArgument, messageOf } from '../../base/errors.ts'
-import type { Random } from '../../base/random.ts'
-import { unitOfRole, type NodeRoleName } from '../../peer/identity.ts'
+import { EssaimError, invalidArgument, messageOf } from '../../shared/base/errors.ts'
+import type { Random } from '../../shared/base/random.ts'
+import { unitOfRole, type NodeRoleName } from '../../shared/peer/identity.ts'
 import { importSigningKey } from './signing-key.ts'
 
 x509.cryptoProvider.set(webcrypto)

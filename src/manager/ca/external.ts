@@ -5,11 +5,11 @@
  */
 import { request as httpsRequest } from 'node:https'
 import { connect } from 'node:tls'
-import { internalError, messageOf, unavailable } from '../../base/errors.ts'
-import type { CredentialSource } from '../../peer/credentials.ts'
-import { MANAGER_UNIT, unitOfRole } from '../../peer/identity.ts'
+import { internalError, messageOf, unavailable } from '../../shared/base/errors.ts'
+import type { CredentialSource } from '../../shared/peer/credentials.ts'
+import { MANAGER_UNIT, unitOfRole } from '../../shared/peer/identity.ts'
 import type { LeafSubject, Signer } from './authority.ts'
-import { parseCertificates, leadsTo, normalPem } from '../../base/certificate-chain.ts'
+import { parseCertificates, leadsTo, normalPem } from '../../shared/base/certificate-chain.ts'
 
 const TIMEOUT_MS = 10_000
 /** Time limit for a TLS handshake. */

@@ -1,10 +1,10 @@
 /** Decides which certificate a client receives. Pure. */
-import { parseCertificates } from '../../base/certificate-chain.ts'
-import { invalidArgument, notFound, unauthenticated } from '../../base/errors.ts'
+import { parseCertificates } from '../../shared/base/certificate-chain.ts'
+import { invalidArgument, notFound, unauthenticated } from '../../shared/base/errors.ts'
 import type { Cluster, ClusterSpec, Node } from '../../../proto/gen/objects.ts'
 import { NodeRole } from '../../../proto/gen/objects.ts'
 import type { Caller } from '../rpc/contract.ts'
-import type { NodeRoleName } from '../../peer/identity.ts'
+import type { NodeRoleName } from '../../shared/peer/identity.ts'
 import { roleOfToken, TOKEN_ADVICE } from './tokens.ts'
 
 export const DEFAULT_CERTIFICATE_LIFE_MS = 90 * 24 * 3_600_000

@@ -2,11 +2,11 @@
  * Executes the decisions of root-plan.ts: creates the next root, has it signed by the old one, and checks that external
  * CAs are reachable.
  */
-import { failedPrecondition } from '../../base/errors.ts'
-import type { Random } from '../../base/random.ts'
+import { failedPrecondition } from '../../shared/base/errors.ts'
+import type { Random } from '../../shared/base/random.ts'
 import type { Cluster, ClusterSpec, ExternalCa, RootCa } from '../../../proto/gen/objects.ts'
-import type { CredentialSource } from '../../peer/credentials.ts'
-import { parseCertificates, isIssuedBy, normalPem } from '../../base/certificate-chain.ts'
+import type { CredentialSource } from '../../shared/peer/credentials.ts'
+import { parseCertificates, isIssuedBy, normalPem } from '../../shared/base/certificate-chain.ts'
 import { externalCasFor, noExternalCa, planRoot, withRotation } from './root-plan.ts'
 
 export interface RootChangeComponents {

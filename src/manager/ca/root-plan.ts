@@ -6,9 +6,9 @@
  * the rotation.
  */
 import type { X509Certificate } from 'node:crypto'
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import type { Cluster, ClusterSpec, ExternalCa, RootCa } from '../../../proto/gen/objects.ts'
-import { parseCertificates, normalPem, samePem } from '../../base/certificate-chain.ts'
+import { parseCertificates, normalPem, samePem } from '../../shared/base/certificate-chain.ts'
 
 /** As in swarm. A root that expires sooner would have to be replaced again almost at once. */
 const MIN_ROOT_LIFE_MS = 365 * 24 * 3_600_000

@@ -2,9 +2,9 @@
  * The leader's loop that completes a rotation of the root. It asks the nodes to renew their certificates, and replaces
  * the old root when all have done so. Its only input is the store, so a new leader can continue it.
  */
-import type { Clock } from '../../base/clock.ts'
-import type { Logger } from '../../base/logger.ts'
-import type { Random } from '../../base/random.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import type { Logger } from '../../shared/base/logger.ts'
+import type { Random } from '../../shared/base/random.ts'
 import { IssuanceState, type RootCa } from '../../../proto/gen/objects.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import { batch } from '../store/batch.ts'

@@ -1,8 +1,8 @@
 /** Checks the progress of a root rotation and chooses the nodes to ask next. Pure. */
 import { X509Certificate } from 'node:crypto'
-import type { Random } from '../../base/random.ts'
+import type { Random } from '../../shared/base/random.ts'
 import { NodeState, type Cluster, type Node, type RootCa } from '../../../proto/gen/objects.ts'
-import { publicKeyOf } from '../../base/certificate-chain.ts'
+import { publicKeyOf } from '../../shared/base/certificate-chain.ts'
 import { newJoinToken } from './tokens.ts'
 
 /**

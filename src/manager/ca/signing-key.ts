@@ -3,7 +3,7 @@
  * of nodes are always ECDSA P-256.
  */
 import { createPrivateKey, createPublicKey, webcrypto, type KeyObject } from 'node:crypto'
-import { invalidArgument, messageOf } from '../../base/errors.ts'
+import { invalidArgument, messageOf } from '../../shared/base/errors.ts'
 
 interface KeyKind {
   /** The key's parameters for WebCrypto. */

@@ -10,11 +10,11 @@
  *     JSON claims . ECDSA P-256 SHA-256 signature . DER certificate [. DER intermediate certificate]…
  */
 import { createPrivateKey, sign, verify, X509Certificate, type KeyObject } from 'node:crypto'
-import type { Clock } from '../../base/clock.ts'
-import { permissionDenied, unavailable } from '../../base/errors.ts'
-import { MANAGER_UNIT } from '../../peer/identity.ts'
-import type { CredentialSource } from '../../peer/credentials.ts'
-import { parseCertificates, leadsTo } from '../../base/certificate-chain.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { permissionDenied, unavailable } from '../../shared/base/errors.ts'
+import { MANAGER_UNIT } from '../../shared/peer/identity.ts'
+import type { CredentialSource } from '../../shared/peer/credentials.ts'
+import { parseCertificates, leadsTo } from '../../shared/base/certificate-chain.ts'
 
 /** A task is prepared within minutes. A day is enough for slow links and clock differences. */
 const LIFE_MS = 24 * 3_600_000

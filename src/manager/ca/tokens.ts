@@ -1,8 +1,8 @@
 /** Join tokens and unlock keys, in swarm's format. */
 import { createHash, timingSafeEqual, X509Certificate } from 'node:crypto'
-import { invalidArgument } from '../../base/errors.ts'
-import { toBase36 } from '../../base/ids.ts'
-import type { Random } from '../../base/random.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
+import { toBase36 } from '../../shared/base/ids.ts'
+import type { Random } from '../../shared/base/random.ts'
 
 /** Number of base-36 digits for 32 and for 16 bytes. */
 const DIGEST_DIGITS = 50

@@ -8,8 +8,8 @@
  * The control API validates specs with `parseConstraint`. `../placement` filters nodes with `matchesConstraint`.
  */
 import { NodeRole, type Node } from '../../../proto/gen/objects.ts'
-import { invalidArgument } from '../../base/errors.ts'
-import { containsAddress, parseAddress, parseCidr } from '../../overlay/ipam/index.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
+import { containsAddress, parseAddress, parseCidr } from '../../shared/ipam/index.ts'
 
 export interface Constraint {
   readonly key: string

@@ -1,17 +1,17 @@
 /**
  * Runs the handlers on behalf of a viewer or deployer. They get a store that shows only what the user may see, and that
- * asks `src/access` before each write. So a handler needs no checks of its own.
+ * asks `src/shared/access` before each write. So a handler needs no checks of its own.
  */
 import type { FindContainerRequest, StackVariablesRequest, WebhookRequest } from '../../../proto/gen/control.ts'
 import type { ConfigSpec, NetworkSpec, SecretSpec, Service, ServiceSpec } from '../../../proto/gen/objects.ts'
 import type { StoredUser, Task } from '../../../proto/gen/objects.ts'
-import { claimObject, claimService, hasRole, judgeChange, judgeShell, judgeSize } from '../../access/index.ts'
-import { findDeployer, isStackAccount, listStackAccounts, mayDeploy, withGrantsOf } from '../../access/index.ts'
-import { judgeVariables, refusal, toVisible, type Deployer } from '../../access/index.ts'
-import type { Clock } from '../../base/clock.ts'
-import { hasClass, invalidArgument, notFound, permissionDenied } from '../../base/errors.ts'
-import { ownerOf } from '../../base/stack-labels.ts'
-import { ProcessorShare } from '../../base/processor-share.ts'
+import { claimObject, claimService, hasRole, judgeChange, judgeShell, judgeSize } from '../../shared/access/index.ts'
+import { findDeployer, isStackAccount, listStackAccounts, mayDeploy, withGrantsOf } from '../../shared/access/index.ts'
+import { judgeVariables, refusal, toVisible, type Deployer } from '../../shared/access/index.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { hasClass, invalidArgument, notFound, permissionDenied } from '../../shared/base/errors.ts'
+import { ownerOf } from '../../shared/base/stack-labels.ts'
+import { ProcessorShare } from '../../shared/base/processor-share.ts'
 import type { CallContext, Caller, MountedService } from '../rpc/contract.ts'
 import type { ObjectKind, ReadView, Store, WriteView } from '../store/contract.ts'
 import { redactTask } from './redact.ts'

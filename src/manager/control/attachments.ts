@@ -7,14 +7,14 @@ import {
   invalidArgument,
   permissionDenied,
   resourceExhausted,
-} from '../../base/errors.ts'
-import { newClusterObjectId } from '../../base/ids.ts'
-import { isIpv6Text, pairedAddress, pairedAddress4, pairOf } from '../../overlay/ipam/index.ts'
+} from '../../shared/base/errors.ts'
+import { newClusterObjectId } from '../../shared/base/ids.ts'
+import { isIpv6Text, pairedAddress, pairedAddress4, pairOf } from '../../shared/ipam/index.ts'
 import { mount, type CallContext, type Handlers, type MountedService } from '../rpc/contract.ts'
 import type { Store } from '../store/contract.ts'
 import type { ControlParts } from './parts.ts'
 import { find } from './references.ts'
-import { STACK_LABEL } from '../../base/stack-labels.ts'
+import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
 import { HOSTNAME_LABEL } from '../hostnames.ts'
 
 type AttachmentParts = Pick<ControlParts, 'store' | 'clock' | 'random'>

@@ -1,10 +1,10 @@
 /** Finds the credential of a call, passes its terms on to new ones, and removes credentials with all that they have made. */
 import type { RemoveAccessRequest, UserCaller } from '../../../proto/gen/control.ts'
 import { Credential } from '../../../proto/gen/objects.ts'
-import { describeCredential, hasRole, isLasting, listCredentials, refusal } from '../../access/index.ts'
-import { withoutCredentials, type HeldCredential } from '../../access/index.ts'
-import { conflict, failedPrecondition, unauthenticated } from '../../base/errors.ts'
-import { OWN_KEYS_LEVEL } from '../../base/feature-level.ts'
+import { describeCredential, hasRole, isLasting, listCredentials, refusal } from '../../shared/access/index.ts'
+import { withoutCredentials, type HeldCredential } from '../../shared/access/index.ts'
+import { conflict, failedPrecondition, unauthenticated } from '../../shared/base/errors.ts'
+import { OWN_KEYS_LEVEL } from '../../shared/base/feature-level.ts'
 import type { ReadView, WriteView } from '../store/contract.ts'
 import { badField } from './refusals.ts'
 

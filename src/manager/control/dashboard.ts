@@ -2,12 +2,18 @@
 import type { CreateLinkRequest, Empty, RemoveRequest } from '../../../proto/gen/control.ts'
 import type { StartSessionRequest, UpdateDashboardRequest } from '../../../proto/gen/control.ts'
 import { UserSession, type Credential, type Passkey, type StoredUser } from '../../../proto/gen/objects.ts'
-import { DEFAULT_KEY_LIFE_MS, DEFAULT_RENEWABLE_MS, listCredentials, nameOf, refusal } from '../../access/index.ts'
-import type { HeldCredential } from '../../access/index.ts'
-import { failedPrecondition, unauthenticated } from '../../base/errors.ts'
-import { newClusterObjectId } from '../../base/ids.ts'
-import { OWN_KEYS_LEVEL, requireLevel } from '../../base/feature-level.ts'
-import { hostsOf, sourcesOfServices } from '../../ingress/routes/index.ts'
+import {
+  DEFAULT_KEY_LIFE_MS,
+  DEFAULT_RENEWABLE_MS,
+  listCredentials,
+  nameOf,
+  refusal,
+} from '../../shared/access/index.ts'
+import type { HeldCredential } from '../../shared/access/index.ts'
+import { failedPrecondition, unauthenticated } from '../../shared/base/errors.ts'
+import { newClusterObjectId } from '../../shared/base/ids.ts'
+import { OWN_KEYS_LEVEL, requireLevel } from '../../shared/base/feature-level.ts'
+import { hostsOf, sourcesOfServices } from '../../shared/http-routes/index.ts'
 import { isDomain, isWildcard } from '../acme/index.ts'
 import { httpServices } from '../http-services.ts'
 import type { ReadView, WriteView } from '../store/contract.ts'

@@ -7,7 +7,7 @@ import {
   type Service,
   type TaskSpec,
 } from '../../../proto/gen/objects.ts'
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import type { ReadView } from '../store/contract.ts'
 import { find } from './references.ts'
 import { badField } from './refusals.ts'

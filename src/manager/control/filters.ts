@@ -1,6 +1,6 @@
 /** List filters of the Engine API. A match must satisfy every key, and at least one value of each key. */
 import type { ListRequest } from '../../../proto/gen/control.ts'
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 
 export class ListFilters {
   readonly #values: ReadonlyMap<string, readonly string[]>

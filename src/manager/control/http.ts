@@ -8,9 +8,15 @@ import type {
   UpdateHttpRequest,
 } from '../../../proto/gen/control.ts'
 import { AcmeSettings, HttpSettings, type Cluster, type Service } from '../../../proto/gen/objects.ts'
-import { failedPrecondition, invalidArgument, notFound } from '../../base/errors.ts'
-import { addImport, importedItems, itemOf } from '../../ingress/routes/index.ts'
-import { isAddressRange, linkRoutes, sourcesOfServices, wantsRoutes, warningsOf } from '../../ingress/routes/index.ts'
+import { failedPrecondition, invalidArgument, notFound } from '../../shared/base/errors.ts'
+import { addImport, importedItems, itemOf } from '../../shared/http-routes/index.ts'
+import {
+  isAddressRange,
+  linkRoutes,
+  sourcesOfServices,
+  wantsRoutes,
+  warningsOf,
+} from '../../shared/http-routes/index.ts'
 import { certificateStates, validateAcmeSettings } from '../acme/index.ts'
 import { findIngress } from '../allocator/index.ts'
 import {

@@ -10,10 +10,10 @@
  * the request and a `CallContext`.
  */
 import type { ControlService } from '../../../proto/gen/control.ts'
-import { systemRandom } from '../../base/ids.ts'
+import { systemRandom } from '../../shared/base/ids.ts'
 import type { IpamQueries } from '../allocator/index.ts'
 import type { TagQueries } from '../automation/index.ts'
-import type { BuildHandlers } from '../builds/index.ts'
+import type { BuildHandlers } from '../stacks/images/index.ts'
 import type { Handlers } from '../rpc/contract.ts'
 import { backupHandlers } from '../backup/index.ts'
 import { forecastHandlers } from './forecast.ts'

@@ -5,8 +5,8 @@
  * After a partition or a pause, a manager may believe for up to an election time-out that it is still the leader. The
  * Raft node confirms all waiting reads in one round, so many reads cost as much as one.
  */
-import { hasCode } from '../../base/errors.ts'
-import { onlyReads } from '../../peer/authorisation.ts'
+import { hasCode } from '../../shared/base/errors.ts'
+import { onlyReads } from '../../shared/peer/authorisation.ts'
 import type { CallContext, MountedService, UnaryHandler } from '../rpc/contract.ts'
 import { noLeader } from '../rpc/leader-proxy.ts'
 

@@ -1,7 +1,7 @@
 import type { LogsReply, LogsRequest } from '../../../proto/gen/control.ts'
 import type { Volume } from '../../../proto/gen/objects.ts'
-import type { Clock } from '../../base/clock.ts'
-import type { Random } from '../../base/random.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import type { Random } from '../../shared/base/random.ts'
 import type { ServerStreamHandler } from '../rpc/contract.ts'
 import type { Store } from '../store/contract.ts'
 

@@ -1,7 +1,7 @@
 /** The errors of the control API, with swarm's texts. */
 import type { Annotations } from '../../../proto/gen/objects.ts'
-import { alreadyExists, failedPrecondition, invalidArgument, notFound } from '../../base/errors.ts'
-import { ownerOf } from '../../base/stack-labels.ts'
+import { alreadyExists, failedPrecondition, invalidArgument, notFound } from '../../shared/base/errors.ts'
+import { ownerOf } from '../../shared/base/stack-labels.ts'
 import type { ReadView } from '../store/contract.ts'
 
 /** Returns an error for an invalid field. `field` is its path in the Engine API's JSON. */

@@ -9,19 +9,19 @@ import {
   type Task,
 } from '../../../proto/gen/objects.ts'
 import type { ProblemList, ProblemsRequest } from '../../../proto/gen/status.ts'
-import type { Clock } from '../../base/clock.ts'
-import { alreadyExists, notFound, resourceExhausted } from '../../base/errors.ts'
-import { ALERT_CA_LEVEL, requireLevel } from '../../base/feature-level.ts'
-import { newClusterObjectId } from '../../base/ids.ts'
-import type { Random } from '../../base/random.ts'
-import { ownerOf } from '../../base/stack-labels.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { alreadyExists, notFound, resourceExhausted } from '../../shared/base/errors.ts'
+import { ALERT_CA_LEVEL, requireLevel } from '../../shared/base/feature-level.ts'
+import { newClusterObjectId } from '../../shared/base/ids.ts'
+import type { Random } from '../../shared/base/random.ts'
+import { ownerOf } from '../../shared/base/stack-labels.ts'
 import {
   describeOpen,
   findProblems,
   type GitFacts,
   type StatusFacts,
   type CheckedService,
-} from '../../problems/index.ts'
+} from '../../shared/problems/index.ts'
 import { certificateStates } from '../acme/index.ts'
 import { findDeployerDomains } from '../http-services.ts'
 import { eligibility } from '../orchestrator/eligibility.ts'

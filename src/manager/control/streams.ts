@@ -1,7 +1,7 @@
 /** Handlers with streamed replies. */
 import type { LogsReply, LogsRequest, WatchEvent, WatchRequest } from '../../../proto/gen/control.ts'
 import { StoreActionKind, type StoreAction } from '../../../proto/gen/objects.ts'
-import { EssaimError, invalidArgument } from '../../base/errors.ts'
+import { EssaimError, invalidArgument } from '../../shared/base/errors.ts'
 import { hasJustEnded } from '../history/index.ts'
 import type { CallContext, MessageSink } from '../rpc/contract.ts'
 import type { Change, Commit, ObjectKind } from '../store/contract.ts'

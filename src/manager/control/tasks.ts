@@ -1,8 +1,8 @@
 /** Handlers for tasks. */
 import type { GetRequest, ListRequest, TaskList } from '../../../proto/gen/control.ts'
 import { TaskSpec, TaskState, type Task } from '../../../proto/gen/objects.ts'
-import { invalidArgument } from '../../base/errors.ts'
-import { containerName } from '../../service-spec/templates.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
+import { containerName } from '../../shared/service-spec/templates.ts'
 import { isTaskDirty } from '../orchestrator/dirty.ts'
 import type { ReadView } from '../store/contract.ts'
 import { withVolumeNotice } from '../volumes/status.ts'

@@ -4,11 +4,17 @@ import { isIP } from 'node:net'
 import type { AccessRequest, AccessState, RemovedAccess } from '../../../proto/gen/control.ts'
 import type { Empty, PutUserRequest, RemoveAccessRequest, UpdateApiRequest } from '../../../proto/gen/control.ts'
 import { ApiSettings, StoredUser, type Task } from '../../../proto/gen/objects.ts'
-import { describeCredential, findDeployer, isStackAccount, nameOf, validateUserSpec } from '../../access/index.ts'
-import { STACK_ACCOUNT } from '../../api-types/users.ts'
-import { failedPrecondition, notImplemented } from '../../base/errors.ts'
-import { requireLevel, STACK_GRANTS_LEVEL } from '../../base/feature-level.ts'
-import { newClusterObjectId } from '../../base/ids.ts'
+import {
+  describeCredential,
+  findDeployer,
+  isStackAccount,
+  nameOf,
+  validateUserSpec,
+} from '../../shared/access/index.ts'
+import { STACK_ACCOUNT } from '../../shared/api-types/users.ts'
+import { failedPrecondition, notImplemented } from '../../shared/base/errors.ts'
+import { requireLevel, STACK_GRANTS_LEVEL } from '../../shared/base/feature-level.ts'
+import { newClusterObjectId } from '../../shared/base/ids.ts'
 import { createRoot } from '../ca/authority.ts'
 import type { ReadView, WriteView } from '../store/contract.ts'
 import { requireSpecSeen } from '../store/spec-lock.ts'

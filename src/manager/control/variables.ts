@@ -4,8 +4,8 @@
  */
 import type { Empty, StackVariablesRequest } from '../../../proto/gen/control.ts'
 import { StackVariables } from '../../../proto/gen/objects.ts'
-import { invalidArgument, notFound } from '../../base/errors.ts'
-import { requireLevel, STACK_VARIABLES_LEVEL } from '../../base/feature-level.ts'
+import { invalidArgument, notFound } from '../../shared/base/errors.ts'
+import { requireLevel, STACK_VARIABLES_LEVEL } from '../../shared/base/feature-level.ts'
 import type { CallContext } from '../rpc/contract.ts'
 import type { ControlParts } from './parts.ts'
 

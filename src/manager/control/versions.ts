@@ -1,9 +1,9 @@
 /** Lists and restores the versions of a service. */
 import type { GetRequest, UpdateServiceRequest, VersionSummaries } from '../../../proto/gen/control.ts'
 import type { Service, ServiceSpec } from '../../../proto/gen/objects.ts'
-import { nameOf } from '../../access/index.ts'
-import type { ServiceVersion } from '../../api-types/history.ts'
-import { failedPrecondition } from '../../base/errors.ts'
+import { nameOf } from '../../shared/access/index.ts'
+import type { ServiceVersion } from '../../shared/api-types/history.ts'
+import { failedPrecondition } from '../../shared/base/errors.ts'
 import { listChanges } from '../history/index.ts'
 import { containerOf } from '../service-state.ts'
 import { listVersions, withRunningState } from '../service-versions.ts'

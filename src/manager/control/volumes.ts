@@ -8,8 +8,8 @@ import type {
   VolumeList,
 } from '../../../proto/gen/control.ts'
 import { NodeState, TaskState, type Volume } from '../../../proto/gen/objects.ts'
-import { conflict, failedPrecondition } from '../../base/errors.ts'
-import { newClusterObjectId } from '../../base/ids.ts'
+import { conflict, failedPrecondition } from '../../shared/base/errors.ts'
+import { newClusterObjectId } from '../../shared/base/ids.ts'
 import type { CallContext } from '../rpc/contract.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
 import { summarizeBackups } from '../backup/index.ts'

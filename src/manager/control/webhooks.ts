@@ -1,9 +1,9 @@
 /** Webhooks. A token allows one thing: to have the tag of one service, or the repository of one stack, checked now. */
 import { createHash, timingSafeEqual } from 'node:crypto'
 import type { Empty, Webhook, WebhookRequest } from '../../../proto/gen/control.ts'
-import { failedPrecondition, notFound, resourceExhausted } from '../../base/errors.ts'
-import { newClusterObjectId } from '../../base/ids.ts'
-import { RateLimit } from '../../base/rate-limit.ts'
+import { failedPrecondition, notFound, resourceExhausted } from '../../shared/base/errors.ts'
+import { newClusterObjectId } from '../../shared/base/ids.ts'
+import { RateLimit } from '../../shared/base/rate-limit.ts'
 import type { ControlParts } from './parts.ts'
 import { find } from './references.ts'
 

@@ -1,7 +1,7 @@
 /** Applies a user's setting `workersOnly` to the services that it has deployed before. */
 import { NodeRole, type Service, type StoredUser } from '../../../proto/gen/objects.ts'
-import { isStackAccount, keepOffManagers, mayDeploy, nameOf } from '../../access/index.ts'
-import { ownerOf } from '../../base/stack-labels.ts'
+import { isStackAccount, keepOffManagers, mayDeploy, nameOf } from '../../shared/access/index.ts'
+import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { nextSpecVersion } from '../service-state.ts'
 import { writeService } from '../service-versions.ts'
 import { batch, type WriteView } from '../store/index.ts'

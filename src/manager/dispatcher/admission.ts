@@ -1,6 +1,6 @@
 /** Delays an agent's session until this manager's copy of the store is recent enough to serve it. */
-import { sleep, type Clock } from '../../base/clock.ts'
-import { notFound, unavailable, type EssaimError } from '../../base/errors.ts'
+import { sleep, type Clock } from '../../shared/base/clock.ts'
+import { notFound, unavailable, type EssaimError } from '../../shared/base/errors.ts'
 import type { ReadView, Store } from '../store/contract.ts'
 import type { DispatcherComponents } from './contract.ts'
 

@@ -4,7 +4,7 @@
  * Frames that arrive before a listener is set are kept. `close` can be called twice.
  */
 import type { ClientDuplexStream, ServerDuplexStream } from '@grpc/grpc-js'
-import { messageOf, type EssaimError } from '../../base/errors.ts'
+import { messageOf, type EssaimError } from '../../shared/base/errors.ts'
 import { toGrpcStatus } from '../rpc/status.ts'
 
 /** How the other side closed the stream: normally, or because the connection broke. */

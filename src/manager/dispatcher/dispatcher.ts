@@ -13,7 +13,7 @@ import type {
   RelayUp,
 } from '../../../proto/gen/dispatcher.ts'
 import { NodeRole, type Cluster, type Node, type NodeDescription } from '../../../proto/gen/objects.ts'
-import type { Timer } from '../../base/clock.ts'
+import type { Timer } from '../../shared/base/clock.ts'
 import {
   conflict,
   failedPrecondition,
@@ -21,9 +21,9 @@ import {
   permissionDenied,
   unavailable,
   type EssaimError,
-} from '../../base/errors.ts'
-import { requireSupported } from '../../base/feature-level.ts'
-import { newClusterObjectId } from '../../base/ids.ts'
+} from '../../shared/base/errors.ts'
+import { requireSupported } from '../../shared/base/feature-level.ts'
+import { newClusterObjectId } from '../../shared/base/ids.ts'
 import type { Commit } from '../store/contract.ts'
 import { untilConfirmed, untilServable } from './admission.ts'
 import { AssignmentBoard } from './assignments/board.ts'

@@ -1,7 +1,7 @@
 /** Reads the first frames of an agent, until it has a session. */
 import type { AgentFrame, AgentHello, DispatcherFrame } from '../../../proto/gen/dispatcher.ts'
-import type { Clock } from '../../base/clock.ts'
-import { invalidArgument } from '../../base/errors.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import type { Channel } from './channel.ts'
 import type { AgentSession } from './session.ts'
 

@@ -7,11 +7,11 @@ import {
   type RelayUp,
 } from '../../../proto/gen/dispatcher.ts'
 import { NodeRole } from '../../../proto/gen/objects.ts'
-import { permissionDenied } from '../../base/errors.ts'
-import type { Logger } from '../../base/logger.ts'
+import { permissionDenied } from '../../shared/base/errors.ts'
+import type { Logger } from '../../shared/base/logger.ts'
 import { managerChannelCredentials, managerChannelOptions } from '../rpc/client.ts'
 import { mount, type CallContext, type MountedService } from '../rpc/contract.ts'
-import type { CredentialSource } from '../../peer/credentials.ts'
+import type { CredentialSource } from '../../shared/peer/credentials.ts'
 import { serverChannel, clientChannel, type Channel } from './channel.ts'
 import type { PeerIdentity, Dispatcher, RelayConnector } from './contract.ts'
 

@@ -1,5 +1,5 @@
 /** Decides when the changes of assignments are sent to the agents. */
-import type { Timer } from '../../base/clock.ts'
+import type { Timer } from '../../shared/base/clock.ts'
 import type { DispatcherComponents } from './contract.ts'
 
 /**

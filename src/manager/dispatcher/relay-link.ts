@@ -3,7 +3,7 @@
  * is opened again, with growing pauses.
  */
 import type { RelayDown, RelayUp } from '../../../proto/gen/dispatcher.ts'
-import type { Timer } from '../../base/clock.ts'
+import type { Timer } from '../../shared/base/clock.ts'
 import { channelPair, type Channel } from './channel.ts'
 import type { LeaderView } from '../rpc/leader-proxy.ts'
 import type { DispatcherComponents } from './contract.ts'

@@ -14,7 +14,7 @@ import {
 } from '../../../proto/gen/dispatcher.ts'
 import type { NodeDescription } from '../../../proto/gen/objects.ts'
 import { UsageReport } from '../../../proto/gen/usage.ts'
-import type { Clock, Timer } from '../../base/clock.ts'
+import type { Clock, Timer } from '../../shared/base/clock.ts'
 import type { Channel } from './channel.ts'
 
 export interface RelayedSession {

@@ -4,8 +4,8 @@
  */
 import type { TaskStatusUpdate } from '../../../proto/gen/dispatcher.ts'
 import { NodeDescription, TaskState, type Task, type TaskStatus } from '../../../proto/gen/objects.ts'
-import { invalidArgument, type EssaimError } from '../../base/errors.ts'
-import { findSecretValues, toPlainText, toSafeText } from '../../base/safe-text.ts'
+import { invalidArgument, type EssaimError } from '../../shared/base/errors.ts'
+import { findSecretValues, toPlainText, toSafeText } from '../../shared/base/safe-text.ts'
 import type { ReadView } from '../store/contract.ts'
 
 /** Longer messages and errors are cut. */

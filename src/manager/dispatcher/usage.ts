@@ -1,7 +1,7 @@
 /** Handles usage reports on managers: decides which tasks the agents measure, and keeps the results on the leader. */
 import type { Service } from '../../../proto/gen/objects.ts'
 import { UsageReport, type MeasuredServices } from '../../../proto/gen/usage.ts'
-import type { Clock } from '../../base/clock.ts'
+import type { Clock } from '../../shared/base/clock.ts'
 import type { Commit, ReadView } from '../store/contract.ts'
 import type { ClusterUsage } from '../usage.ts'
 

@@ -8,7 +8,7 @@
  */
 import type { Forecast, ForecastRequest } from '../../../proto/gen/forecast.ts'
 import { NodeAvailability, NodeSpec, NodeState, NodeStatus, type Node } from '../../../proto/gen/objects.ts'
-import type { Random } from '../../base/random.ts'
+import type { Random } from '../../shared/base/random.ts'
 import type { WriteView } from '../store/index.ts'
 import { forecastTasks } from './tasks.ts'
 import { forecastVolumes } from './volumes.ts'

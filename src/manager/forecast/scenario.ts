@@ -1,4 +1,4 @@
-import type { Random } from '../../base/random.ts'
+import type { Random } from '../../shared/base/random.ts'
 import type { WriteView } from '../store/index.ts'
 
 /** A draft of the store in which one node is drained or down. */

@@ -1,8 +1,8 @@
 /** Starts the moves and failovers of a node's volumes in the draft. */
 import type { VolumeFate } from '../../../proto/gen/forecast.ts'
 import { Takeover, type Volume } from '../../../proto/gen/objects.ts'
-import { newClusterObjectId } from '../../base/ids.ts'
-import { isReady, REPLICATED } from '../../replication/protocol/index.ts'
+import { newClusterObjectId } from '../../shared/base/ids.ts'
+import { isReady, REPLICATED } from '../../shared/replication/index.ts'
 import { belongsOn, takesTasks } from '../placement/index.ts'
 import { volumeKeys } from '../store/index.ts'
 import { hostnameOf } from '../volumes/binding.ts'

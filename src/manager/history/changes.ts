@@ -1,10 +1,10 @@
 /** Lists the fields in which two specs of a service differ. Pure. */
 import type { ServiceSpec } from '../../../proto/gen/objects.ts'
-import type { FieldChange } from '../../api-types/history.ts'
-import { isEmpty } from '../../api-types/field.ts'
-import { formatDuration } from '../../base/units.ts'
-import { toSafeText } from '../../base/safe-text.ts'
-import { SERVICE } from '../../service-spec/service.ts'
+import type { FieldChange } from '../../shared/api-types/history.ts'
+import { isEmpty } from '../../shared/api-types/field.ts'
+import { formatDuration } from '../../shared/base/units.ts'
+import { toSafeText } from '../../shared/base/safe-text.ts'
+import { SERVICE } from '../../shared/service-spec/service.ts'
 
 /** Only these values are shown. Every other field may hold a password, and is only named. */
 const PUBLIC_FIELD = /^(Image$|(Mode|Resources|RestartPolicy|Placement|UpdateConfig|RollbackConfig|EndpointSpec)\.)/

@@ -1,7 +1,7 @@
 /** Describes the changes of nodes, volumes, backups and certificates. Pure. */
 import { NodeAvailability, NodeRole, NodeState, TaskState, type Node } from '../../../proto/gen/objects.ts'
-import type { HistoryEvent, HistoryLevel } from '../../api-types/history.ts'
-import { ownerOf } from '../../base/stack-labels.ts'
+import type { HistoryEvent, HistoryLevel } from '../../shared/api-types/history.ts'
+import { ownerOf } from '../../shared/base/stack-labels.ts'
 import type { Change, ReadView } from '../store/index.ts'
 
 /** For one change of a node. A hostile worker can report 100,000, and the leader describes them while it commits. */

@@ -1,7 +1,7 @@
 /**
  * Describes in sentences what the leader's commits mean: deployments, failed tasks, lost nodes, backups.
  *
- * The leader's essaimd reads them from a stream, and stores them in the history store (`src/history`). Nothing is written to
+ * The leader's essaimd reads them from a stream, and stores them in the history store (`src/monitoring/history`). Nothing is written to
  * the Raft log. No sentence has the value of a variable, label or command.
  */
 export { listChanges } from './changes.ts'

@@ -1,9 +1,9 @@
 /** Follows the commits while this manager leads, and hands their descriptions to this machine's essaimd. */
 import type { Empty, HistoryEvents, HistoryEvents_Item } from '../../../proto/gen/control.ts'
-import type { HistoryEvent } from '../../api-types/history.ts'
-import type { Clock } from '../../base/clock.ts'
-import { untilAborted } from '../../base/lifecycle.ts'
-import type { Logger } from '../../base/logger.ts'
+import type { HistoryEvent } from '../../shared/api-types/history.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { untilAborted } from '../../shared/base/lifecycle.ts'
+import type { Logger } from '../../shared/base/logger.ts'
 import type { CallContext, MessageSink } from '../rpc/contract.ts'
 import type { Change, Commit, LeaderLoop, ObjectKind, ReadView, Store } from '../store/index.ts'
 import { shorten } from './changes.ts'

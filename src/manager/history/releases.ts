@@ -1,6 +1,6 @@
 /** Describes the start and the end of a release. Pure. */
 import { ReleaseOrigin, ReleaseState, StepKind, StepState, type Release } from '../../../proto/gen/objects.ts'
-import type { HistoryEvent } from '../../api-types/history.ts'
+import type { HistoryEvent } from '../../shared/api-types/history.ts'
 import type { Change } from '../store/index.ts'
 
 export function describeRelease({ type, object, previous }: Change<'release'>): readonly HistoryEvent[] {

@@ -1,8 +1,8 @@
 /** Describes the changes of a service. Pure. */
 import { TaskState, UpdateState, type Service } from '../../../proto/gen/objects.ts'
-import { nameOf } from '../../access/index.ts'
-import type { HistoryEvent } from '../../api-types/history.ts'
-import { ownerOf } from '../../base/stack-labels.ts'
+import { nameOf } from '../../shared/access/index.ts'
+import type { HistoryEvent } from '../../shared/api-types/history.ts'
+import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { containerOf } from '../service-state.ts'
 import type { Change, ReadView } from '../store/index.ts'
 import { listChanges } from './changes.ts'

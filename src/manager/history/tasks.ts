@@ -1,9 +1,9 @@
 /** Describes why a task has ended, waits or has moved. Pure. */
 import { NodeAvailability, NodeState, TaskState, type Task } from '../../../proto/gen/objects.ts'
-import { formatTaskError } from '../../base/task-error.ts'
-import type { HistoryEvent } from '../../api-types/history.ts'
-import { NODE_WENT_DOWN } from '../../base/node-down.ts'
-import { ownerOf } from '../../base/stack-labels.ts'
+import { formatTaskError } from '../../shared/base/task-error.ts'
+import type { HistoryEvent } from '../../shared/api-types/history.ts'
+import { NODE_WENT_DOWN } from '../../shared/base/node-down.ts'
+import { ownerOf } from '../../shared/base/stack-labels.ts'
 import type { Change, ReadView } from '../store/index.ts'
 
 const ENDS: readonly (TaskState | undefined)[] = [TaskState.COMPLETE, TaskState.FAILED, TaskState.REJECTED]

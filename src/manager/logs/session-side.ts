@@ -5,7 +5,7 @@
  * another manager, they start again, and request.ts drops the repeated lines.
  */
 import type { LogBatch, LogLine, LogOptions, LogSubscription } from '../../../proto/gen/dispatcher.ts'
-import { resourceExhausted } from '../../base/errors.ts'
+import { resourceExhausted } from '../../shared/base/errors.ts'
 import type { Channel } from '../dispatcher/channel.ts'
 import type { SessionLogs } from '../dispatcher/session-logs.ts'
 import type { Store } from '../store/contract.ts'

@@ -2,9 +2,9 @@
  * Creates the first objects of a cluster, and sets the defaults of its spec. The defaults are swarm's where it has
  * them.
  */
-import { DEFAULT_HISTORY_LIMIT } from '../../base/cluster-defaults.ts'
-import { FEATURE_LEVEL } from '../../base/feature-level.ts'
-import type { Random } from '../../base/random.ts'
+import { DEFAULT_HISTORY_LIMIT } from '../../shared/base/cluster-defaults.ts'
+import { FEATURE_LEVEL } from '../../shared/base/feature-level.ts'
+import type { Random } from '../../shared/base/random.ts'
 import { ClusterSpec, Cluster, Node, NodeAvailability, NodeRole, IssuanceState } from '../../../proto/gen/objects.ts'
 import { DEFAULT_CERTIFICATE_LIFE_MS } from '../ca/issuance.ts'
 import { DEFAULT_HEARTBEAT_MS } from '../dispatcher/timings.ts'

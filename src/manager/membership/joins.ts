@@ -1,7 +1,7 @@
 /** Lets managers join and leave the Raft group. Runs on the leader, one request at a time. */
-import { failedPrecondition, invalidArgument, permissionDenied } from '../../base/errors.ts'
-import { SerialQueue } from '../../base/lifecycle.ts'
-import type { Logger } from '../../base/logger.ts'
+import { failedPrecondition, invalidArgument, permissionDenied } from '../../shared/base/errors.ts'
+import { SerialQueue } from '../../shared/base/lifecycle.ts'
+import type { Logger } from '../../shared/base/logger.ts'
 import type { JoinReply, JoinRequest, MembershipService } from '../../../proto/gen/membership.ts'
 import { NodeRole, Reachability } from '../../../proto/gen/objects.ts'
 import type { MemberStatus, RaftNode } from '../raft/contract.ts'

@@ -1,8 +1,8 @@
 /** The filters of `node ls`. A node must match every key. As in swarm, it needs all labels, but only one value of other keys. */
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import type { ListRequest } from '../../../proto/gen/control.ts'
 import { NodeRole, type Node } from '../../../proto/gen/objects.ts'
-import { matchesLabel } from '../../base/label-filter.ts'
+import { matchesLabel } from '../../shared/base/label-filter.ts'
 
 type Test = (node: Node, value: string) => boolean
 

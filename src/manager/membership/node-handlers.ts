@@ -2,8 +2,8 @@
  * Handlers for ListNodes, GetNode, UpdateNode and RemoveNode. They run on the leader, because only it knows which
  * managers are reachable.
  */
-import { invalidArgument, notFound } from '../../base/errors.ts'
-import type { Clock } from '../../base/clock.ts'
+import { invalidArgument, notFound } from '../../shared/base/errors.ts'
+import type { Clock } from '../../shared/base/clock.ts'
 import type { ControlService } from '../../../proto/gen/control.ts'
 import {
   NodeRole,

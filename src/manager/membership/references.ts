@@ -1,5 +1,5 @@
 /** Finds nodes by a user's reference. */
-import { invalidArgument, notFound } from '../../base/errors.ts'
+import { invalidArgument, notFound } from '../../shared/base/errors.ts'
 import type { Node } from '../../../proto/gen/objects.ts'
 import type { ReadView } from '../store/contract.ts'
 

@@ -1,6 +1,6 @@
 /** Plans the steps that bring roles and Raft membership to the desired state. Pure. */
-import { isOpen } from '../../api-types/maintenance.ts'
-import { FEATURE_LEVEL } from '../../base/feature-level.ts'
+import { isOpen } from '../../shared/api-types/maintenance.ts'
+import { FEATURE_LEVEL } from '../../shared/base/feature-level.ts'
 import { NodeRole, NodeState, type Cluster, type Node } from '../../../proto/gen/objects.ts'
 import type { MemberStatus } from '../raft/contract.ts'
 import { memberOfNode, removalKeepsQuorum } from './safeguards.ts'

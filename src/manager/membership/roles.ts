@@ -7,7 +7,7 @@
  * demoted manager may have been promoted again. It refuses only certificates that were issued before the demotion.
  */
 import { IssuanceState, NodeRole, type Cluster, type Node } from '../../../proto/gen/objects.ts'
-import { parseCertificates } from '../../base/certificate-chain.ts'
+import { parseCertificates } from '../../shared/base/certificate-chain.ts'
 import type { WriteView } from '../store/contract.ts'
 
 /** Writes the node with another role. The node must not be a member of the Raft group. */

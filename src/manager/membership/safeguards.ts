@@ -1,5 +1,5 @@
 /** Checks whether managers can be demoted or removed without harm to the Raft group. Pure; the texts are swarm's. */
-import { failedPrecondition, type EssaimError } from '../../base/errors.ts'
+import { failedPrecondition, type EssaimError } from '../../shared/base/errors.ts'
 import { NodeRole, NodeState, type Node } from '../../../proto/gen/objects.ts'
 import type { MemberStatus } from '../raft/contract.ts'
 

@@ -7,7 +7,7 @@ import {
   type Task,
   type TaskSpec,
 } from '../../../proto/gen/objects.ts'
-import { isHeldBack } from '../../service-spec/databases.ts'
+import { isHeldBack } from '../../shared/service-spec/databases.ts'
 import { belongsOn } from '../placement/index.ts'
 import { hasSharedLabel } from '../volumes/index.ts'
 import { isSameEndpoint, isSameTask } from './same-spec.ts'

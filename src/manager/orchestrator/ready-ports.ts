@@ -1,6 +1,6 @@
 /** Chooses the ports that tell whether a task without a health check is ready for requests. */
 import { PortProtocol, type ReadyPorts, type Service, type ServiceSpec } from '../../../proto/gen/objects.ts'
-import { parseRoutes } from '../../ingress/routes/index.ts'
+import { parseRoutes } from '../../shared/http-routes/index.ts'
 
 /** All tasks of one version share the result. */
 const known = new WeakMap<ServiceSpec, readonly number[]>()

@@ -2,7 +2,7 @@
  * Removes tasks from the store: stopped tasks with the desired state REMOVE, the oldest tasks in the history of each
  * slot, and tasks of removed services. Marks tasks as ORPHANED when their node was removed or has been down for a day.
  */
-import { DEFAULT_HISTORY_LIMIT } from '../../base/cluster-defaults.ts'
+import { DEFAULT_HISTORY_LIMIT } from '../../shared/base/cluster-defaults.ts'
 import { NodeState, TaskState, type Cluster, type Node, type Service, type Task } from '../../../proto/gen/objects.ts'
 import { isBeingReleased } from '../service-state.ts'
 import type { Change, LeaderLoop, ReadView } from '../store/index.ts'

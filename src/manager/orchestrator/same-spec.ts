@@ -14,7 +14,7 @@ import {
   type ServiceSpec,
   type TaskSpec,
 } from '../../../proto/gen/objects.ts'
-import { OWNER_LABEL, STACK_LABEL } from '../../base/stack-labels.ts'
+import { OWNER_LABEL, STACK_LABEL } from '../../shared/base/stack-labels.ts'
 import { DEFAULT_RESTART_DELAY_MS } from './restart.ts'
 
 /** Default of `StopGracePeriod`, in nanoseconds. */

@@ -6,9 +6,9 @@
  * rebuilt from the store, which happens after a failed transaction.
  */
 import { type Node, type Service, type Task } from '../../../proto/gen/objects.ts'
-import type { Clock } from '../../base/clock.ts'
-import type { Logger } from '../../base/logger.ts'
-import type { Random } from '../../base/random.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import type { Logger } from '../../shared/base/logger.ts'
+import type { Random } from '../../shared/base/random.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import type { Change, Commit, LeaderLoop, Store, WriteView } from '../store/index.ts'
 import { affectsTasks, tasksUsing } from '../volumes/index.ts'

@@ -15,7 +15,7 @@
  * A task whose volumes are moving stops only when the move says so, in either order of update.
  */
 import { TaskState, type Node, type Task } from '../../../proto/gen/objects.ts'
-import { isHeldBack } from '../../service-spec/databases.ts'
+import { isHeldBack } from '../../shared/service-spec/databases.ts'
 import { belongsOn, type NodeCheck } from '../placement/index.ts'
 import type { VolumeStanding } from '../volumes/index.ts'
 import { countLostNodes, lostNodesDelayMs, OLD_TASK_WAIT_MS, restartDelayMs, shouldRestart } from './restart.ts'

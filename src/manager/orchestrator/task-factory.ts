@@ -1,8 +1,8 @@
 /** Creates tasks. */
 import { TaskState, type Cluster, type Service, type Task } from '../../../proto/gen/objects.ts'
-import { DATABASES_LEVEL } from '../../base/feature-level.ts'
-import { newClusterObjectId } from '../../base/ids.ts'
-import type { Random } from '../../base/random.ts'
+import { DATABASES_LEVEL } from '../../shared/base/feature-level.ts'
+import { newClusterObjectId } from '../../shared/base/ids.ts'
+import type { Random } from '../../shared/base/random.ts'
 import { writableMounts } from '../volumes/index.ts'
 import { readyPortsOf } from './ready-ports.ts'
 import { isStartFirst } from './update-status.ts'

@@ -7,7 +7,7 @@ import {
   type Node,
   type Task,
 } from '../../../proto/gen/objects.ts'
-import { NODE_WENT_DOWN } from '../../base/node-down.ts'
+import { NODE_WENT_DOWN } from '../../shared/base/node-down.ts'
 
 export function stateOf(task: Task): number {
   return task.status?.state ?? TaskState.NEW

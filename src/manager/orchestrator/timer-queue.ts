@@ -1,6 +1,6 @@
 /** Handles many deadlines with a single timer and a heap of keys. */
 import TinyQueue from 'tinyqueue'
-import type { Clock, Timer } from '../../base/clock.ts'
+import type { Clock, Timer } from '../../shared/base/clock.ts'
 
 interface Entry<K> {
   readonly key: K

@@ -3,11 +3,11 @@
  * list it in `FILTERS`. Filters never stop a running task, except those that are also listed in `LASTING`.
  */
 import type { Node, TaskSpec } from '../../../proto/gen/objects.ts'
-import { requestText, selectDevices } from '../../base/device-requests.ts'
-import { hasPlugin } from '../../base/plugin-names.ts'
-import { REPLICATED } from '../../replication/protocol/index.ts'
-import { OVERLAY_TABLE_LEVEL } from '../../base/feature-level.ts'
-import { cidrTextsOverlap } from '../../overlay/ipam/index.ts'
+import { requestText, selectDevices } from '../../shared/base/device-requests.ts'
+import { hasPlugin } from '../../shared/base/plugin-names.ts'
+import { REPLICATED } from '../../shared/replication/index.ts'
+import { OVERLAY_TABLE_LEVEL } from '../../shared/base/feature-level.ts'
+import { cidrTextsOverlap } from '../../shared/ipam/index.ts'
 import { matchesConstraint } from '../constraint/index.ts'
 import { availableOf, demandOn, devicesAmong, NO_FREE_RESOURCES, type FreeResources } from './generic-resources.ts'
 import { toRequirement, type Requirement } from './requirement.ts'

@@ -3,7 +3,7 @@
  * named values of kinds such as `nvidia.com/gpu`.
  */
 import type { GenericResource } from '../../../proto/gen/objects.ts'
-import { distinctDevices, isDeviceKind, kindFor, type DevicesByKind } from '../../base/device-requests.ts'
+import { distinctDevices, isDeviceKind, kindFor, type DevicesByKind } from '../../shared/base/device-requests.ts'
 import type { Requirement } from './requirement.ts'
 
 /** The free resources of one kind: a count, or names. */

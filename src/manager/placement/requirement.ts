@@ -1,6 +1,6 @@
 /** What the tasks of one service version require of a node. All of them share one object. */
 import { PublishMode, type GenericResource, type Task } from '../../../proto/gen/objects.ts'
-import { requestsAmong, type RequestedDevices } from '../../base/device-requests.ts'
+import { requestsAmong, type RequestedDevices } from '../../shared/base/device-requests.ts'
 import { parseConstraint, type Constraint } from '../constraint/index.ts'
 
 export interface Requirement {

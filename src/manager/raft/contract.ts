@@ -4,8 +4,8 @@
  * `createRaftNode` (node.ts) runs the node on a worker thread. The simulator and the tests run its driver on their own
  * thread.
  */
-import type { NodeCredentials } from '../../peer/credentials.ts'
-import type { ExpectedIdentity } from '../../peer/identity.ts'
+import type { NodeCredentials } from '../../shared/peer/credentials.ts'
+import type { ExpectedIdentity } from '../../shared/peer/identity.ts'
 
 /** A manager, as the replicated configuration describes it. */
 export interface Member {

@@ -3,9 +3,9 @@
  * thread.
  */
 import { Worker } from 'node:worker_threads'
-import { systemClock, type Timer } from '../../base/clock.ts'
-import { messageOf } from '../../base/errors.ts'
-import type { Logger } from '../../base/logger.ts'
+import { systemClock, type Timer } from '../../shared/base/clock.ts'
+import { messageOf } from '../../shared/base/errors.ts'
+import type { Logger } from '../../shared/base/logger.ts'
 import type {
   Member,
   RaftCredentials,

@@ -3,9 +3,9 @@
  * `dist/raft-thread.js`.
  */
 import { parentPort, type MessagePort } from 'node:worker_threads'
-import { systemClock } from '../../base/clock.ts'
-import { systemRandom } from '../../base/ids.ts'
-import type { Logger } from '../../base/logger.ts'
+import { systemClock } from '../../shared/base/clock.ts'
+import { systemRandom } from '../../shared/base/ids.ts'
+import type { Logger } from '../../shared/base/logger.ts'
 import type { Member, RaftSettings } from './contract.ts'
 import { RaftDriver, type Applier } from './driver/index.ts'
 import { openNodeDisk } from './log/index.ts'

@@ -1,7 +1,7 @@
 /** Finds the groups of replicated volumes in the store. */
 import { NodeAvailability, TaskState, type Node, type Task, type Volume } from '../../../proto/gen/objects.ts'
-import { hasPlugin } from '../../base/plugin-names.ts'
-import * as protocol from '../../replication/protocol/index.ts'
+import { hasPlugin } from '../../shared/base/plugin-names.ts'
+import * as protocol from '../../shared/replication/index.ts'
 import { belongsOn } from '../placement/index.ts'
 import { volumeKeys, type ReadView } from '../store/index.ts'
 import type { CopyNeeds } from './needs.ts'

@@ -1,5 +1,5 @@
 /**
- * The leader's side of the driver `replicated`. It reads the store for the decisions in `src/replication/protocol`, and
+ * The leader's side of the driver `replicated`. It reads the store for the decisions in `src/shared/replication`, and
  * writes their results. See docs/design/replication.md.
  */
 export { createReplicationHandlers, leasesService } from './handlers.ts'

@@ -4,8 +4,8 @@
  */
 import { MountType, type Task, type Volume } from '../../../proto/gen/objects.ts'
 import { TaskNeed, type TaskNeeds } from '../../../proto/gen/replication.ts'
-import { DATABASES_LEVEL } from '../../base/feature-level.ts'
-import { toSafeText } from '../../base/safe-text.ts'
+import { DATABASES_LEVEL } from '../../shared/base/feature-level.ts'
+import { toSafeText } from '../../shared/base/safe-text.ts'
 import { refusalOfAll, type RefusalKind } from '../placement/index.ts'
 import type { ReadView } from '../store/index.ts'
 import { groupOf } from '../volumes/moves.ts'

@@ -1,10 +1,10 @@
 /** Calls to a manager, with mutual TLS or over the local socket. */
 import { Client, credentials as grpcCredentials, Metadata, type ChannelOptions } from '@grpc/grpc-js'
-import { EssaimError } from '../../base/errors.ts'
+import { EssaimError } from '../../shared/base/errors.ts'
 import type { RpcRequest, RpcReply, ServiceDefinitionOf } from './contract.ts'
-import type { NodeCredentials } from '../../peer/credentials.ts'
-import { MANAGER_NAME_OPTIONS, managerChannelCredentials } from '../../peer/grpc.ts'
-import type { ExpectedIdentity } from '../../peer/identity.ts'
+import type { NodeCredentials } from '../../shared/peer/credentials.ts'
+import { MANAGER_NAME_OPTIONS, managerChannelCredentials } from '../../shared/peer/grpc.ts'
+import type { ExpectedIdentity } from '../../shared/peer/identity.ts'
 import {
   KEEPALIVE_TIME_MS,
   KEEPALIVE_TIMEOUT_MS,

@@ -10,7 +10,7 @@ import type { ServerDuplexStream } from '@grpc/grpc-js'
 export type Caller =
   /** essaimd of the same node, over the unix socket. */
   | { readonly kind: 'local' }
-  /** essaimd of a manager, on behalf of a viewer or deployer. For `images`, see `Deployer` in src/access. */
+  /** essaimd of a manager, on behalf of a viewer or deployer. For `images`, see `Deployer` in src/shared/access. */
   | { readonly kind: 'user'; readonly userId: string; readonly images: readonly string[] }
   /** A node with a certificate of this cluster. */
   | { readonly kind: 'node'; readonly nodeId: string; readonly role: 'worker' | 'manager'; readonly address: string }

@@ -10,9 +10,9 @@ import type {
   ServerWritableStream,
   UntypedHandleCall,
 } from '@grpc/grpc-js'
-import { EssaimError, messageOf, resourceExhausted } from '../../base/errors.ts'
-import type { Logger } from '../../base/logger.ts'
-import { ALLOW_STALE_KEY, onlyReads, refusal, ruleOf } from '../../peer/authorisation.ts'
+import { EssaimError, messageOf, resourceExhausted } from '../../shared/base/errors.ts'
+import type { Logger } from '../../shared/base/logger.ts'
+import { ALLOW_STALE_KEY, onlyReads, refusal, ruleOf } from '../../shared/peer/authorisation.ts'
 import type {
   CallContext,
   Caller,

@@ -12,7 +12,7 @@
 export { callUnary, serverStream, openLocalChannel, openManagerChannel } from './client.ts'
 export { mount } from './contract.ts'
 export type { Caller, Handlers, MessageSink, MountedService, ServiceDefinitionOf } from './contract.ts'
-export { RotatingCredentials, type CredentialSource, type NodeCredentials } from '../../peer/credentials.ts'
+export { RotatingCredentials, type CredentialSource, type NodeCredentials } from '../../shared/peer/credentials.ts'
 export {
   ChannelManagerCaller,
   LeaderProxy,

@@ -6,12 +6,12 @@
  * is repeated only if it just reads, so that no change is made twice.
  */
 import { Metadata, type Client } from '@grpc/grpc-js'
-import { unauthenticated, unavailable, type EssaimError } from '../../base/errors.ts'
-import type { Clock, Timer } from '../../base/clock.ts'
+import { unauthenticated, unavailable, type EssaimError } from '../../shared/base/errors.ts'
+import type { Clock, Timer } from '../../shared/base/clock.ts'
 import { callUnary, openManagerChannel } from './client.ts'
 import type { CallContext, Caller, ServiceDefinitionOf } from './contract.ts'
-import { FORWARDED_CALLER_KEY, onlyReads } from '../../peer/authorisation.ts'
-import type { CredentialSource } from '../../peer/credentials.ts'
+import { FORWARDED_CALLER_KEY, onlyReads } from '../../shared/peer/authorisation.ts'
+import type { CredentialSource } from '../../shared/peer/credentials.ts'
 import { FORWARD_TIMEOUT_MS, LAST_ANSWER_MS, LEADER_WAIT_MS } from './limits.ts'
 import { fromServiceError } from './status.ts'
 

@@ -7,7 +7,7 @@
  */
 import type { EventEmitter } from 'node:events'
 import { setImmediate as nextTurn } from 'node:timers/promises'
-import { untilAborted } from '../../base/lifecycle.ts'
+import { untilAborted } from '../../shared/base/lifecycle.ts'
 import { LAST_ANSWER_MS } from './limits.ts'
 
 /**

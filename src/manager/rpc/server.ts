@@ -3,14 +3,14 @@ import { chmod, rename, rm } from 'node:fs/promises'
 import type { TLSSocket } from 'node:tls'
 import { Server, ServerCredentials, setLogger, status } from '@grpc/grpc-js'
 import type { ConnectionInjector, handleUnaryCall, ServerOptions } from '@grpc/grpc-js'
-import type { Clock } from '../../base/clock.ts'
-import { unauthenticated } from '../../base/errors.ts'
-import type { Logger } from '../../base/logger.ts'
-import { ruleOf } from '../../peer/authorisation.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { unauthenticated } from '../../shared/base/errors.ts'
+import type { Logger } from '../../shared/base/logger.ts'
+import { ruleOf } from '../../shared/peer/authorisation.ts'
 import type { Caller, MountedService } from './contract.ts'
-import { currentRole, type Handshake, type NodeRoleName } from '../../peer/identity.ts'
+import { currentRole, type Handshake, type NodeRoleName } from '../../shared/peer/identity.ts'
 import { localTarget } from './client.ts'
-import type { CredentialSource } from '../../peer/credentials.ts'
+import type { CredentialSource } from '../../shared/peer/credentials.ts'
 import { addService, type AdapterComponents, type IncomingCall } from './handler-adapter.ts'
 import { forwardedCaller, type LeaderProxy } from './leader-proxy.ts'
 import {
@@ -30,9 +30,9 @@ import {
   MAX_WORKER_STREAMS,
 } from './limits.ts'
 import { OpenChanges } from './open-changes.ts'
-import { WARNINGS_BURST, WARNINGS_PER_SECOND, MAX_RATED_ADDRESSES } from '../../peer/limits.ts'
-import { RateLimit } from '../../base/rate-limit.ts'
-import { TlsListener } from '../../peer/listener.ts'
+import { WARNINGS_BURST, WARNINGS_PER_SECOND, MAX_RATED_ADDRESSES } from '../../shared/peer/limits.ts'
+import { RateLimit } from '../../shared/base/rate-limit.ts'
+import { TlsListener } from '../../shared/peer/listener.ts'
 
 const SERVER_OPTIONS: ServerOptions = {
   'grpc.max_receive_message_length': MAX_MESSAGE_BYTES,

@@ -1,7 +1,7 @@
 /** Transfers errors over gRPC without loss: the class as the status code, and the rest in the trailing metadata. */
 import { Metadata, status as grpcStatus } from '@grpc/grpc-js'
 import type { ServiceError, StatusObject } from '@grpc/grpc-js'
-import { EssaimError, invalidArgument, messageOf, type ErrorClass } from '../../base/errors.ts'
+import { EssaimError, invalidArgument, messageOf, type ErrorClass } from '../../shared/base/errors.ts'
 
 /** The message of grpc-js when it cannot decode a request. */
 const UNREADABLE = 'Error deserializing request'

@@ -1,9 +1,9 @@
 /** Runs the scheduler on the leader: passes changes of the store to the core and writes its decisions. */
 import { TaskState, type Task } from '../../../proto/gen/objects.ts'
-import type { Clock } from '../../base/clock.ts'
-import type { Logger } from '../../base/logger.ts'
-import { newClusterObjectId } from '../../base/ids.ts'
-import type { Random } from '../../base/random.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import type { Logger } from '../../shared/base/logger.ts'
+import { newClusterObjectId } from '../../shared/base/ids.ts'
+import type { Random } from '../../shared/base/random.ts'
 import { takesTasks } from '../placement/index.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import type { WriteView } from '../store/contract.ts'

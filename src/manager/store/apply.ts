@@ -5,7 +5,7 @@
  * earlier proposal was committed although its proposer did not learn the outcome.
  */
 import type { Node, Service, Task } from '../../../proto/gen/objects.ts'
-import { conflict } from '../../base/errors.ts'
+import { conflict } from '../../shared/base/errors.ts'
 import type { DecodedAction } from './codec.ts'
 import type { Change } from './contract.ts'
 import { KINDS, type Kind, type StoredObject } from './kinds.ts'

@@ -1,5 +1,5 @@
 /** Splits many small changes into transactions within the store's limits. */
-import { hasCode } from '../../base/errors.ts'
+import { hasCode } from '../../shared/base/errors.ts'
 import type { NotPromise, Store, WriteView } from './contract.ts'
 import { MAX_TRANSACTION_CHANGES } from './limits.ts'
 

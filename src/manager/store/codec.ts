@@ -8,8 +8,8 @@ import {
   type Service,
   type Task,
 } from '../../../proto/gen/objects.ts'
-import { failedPrecondition } from '../../base/errors.ts'
-import { FEATURE_LEVEL, OLDEST_LEVEL } from '../../base/feature-level.ts'
+import { failedPrecondition } from '../../shared/base/errors.ts'
+import { FEATURE_LEVEL, OLDEST_LEVEL } from '../../shared/base/feature-level.ts'
 import type { ObjectKind } from './contract.ts'
 import type { StoredObject } from './kinds.ts'
 import { KNOWN_SHARED_BITS, originInService, strip } from './sharing.ts'

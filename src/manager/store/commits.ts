@@ -1,6 +1,6 @@
 /** Notifies the subscribers of commits: synchronous listeners, watches, and callers that wait for an index. */
-import { resourceExhausted } from '../../base/errors.ts'
-import { Waiters } from '../../base/waiters.ts'
+import { resourceExhausted } from '../../shared/base/errors.ts'
+import { Waiters } from '../../shared/base/waiters.ts'
 import type { Change, Commit, ObjectKind, Watch, WatchOptions } from './contract.ts'
 import { DEFAULT_WATCH_BOUND } from './limits.ts'
 

@@ -4,7 +4,7 @@
  * The store depends on a `Proposer`, not on Raft. Only the leader writes. Every manager applies the committed entries
  * in order, so all have the same objects at the same index. Objects are deeply readonly: a change creates a new object.
  */
-import type { Clock } from '../../base/clock.ts'
+import type { Clock } from '../../shared/base/clock.ts'
 import type {
   AcmeAccount,
   AcmeCertificate,

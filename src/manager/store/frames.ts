@@ -2,7 +2,7 @@
  * Encodes a snapshot as a byte stream that can be split at any position. Each frame has a length and a content, and the
  * last frame is empty.
  */
-import { dataLoss } from '../../base/errors.ts'
+import { dataLoss } from '../../shared/base/errors.ts'
 
 const LENGTH_BYTES = 4
 

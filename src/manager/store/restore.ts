@@ -1,6 +1,6 @@
 /** Loads the state from a snapshot and computes the differences from the previous state. */
 import type { Service, Task } from '../../../proto/gen/objects.ts'
-import { dataLoss } from '../../base/errors.ts'
+import { dataLoss } from '../../shared/base/errors.ts'
 import { findNode } from './apply.ts'
 import { decodeTransaction, type DecodedAction } from './codec.ts'
 import type { Change, ObjectKind } from './contract.ts'

@@ -5,8 +5,8 @@
  * Objects are immutable, so this needs only a reference.
  */
 import { StoreActionKind, type Service, type Task } from '../../../proto/gen/objects.ts'
-import { failedPrecondition } from '../../base/errors.ts'
-import { sleep, type Clock } from '../../base/clock.ts'
+import { failedPrecondition } from '../../shared/base/errors.ts'
+import { sleep, type Clock } from '../../shared/base/clock.ts'
 import { ActionWriter } from './codec.ts'
 import type { Change, ObjectKind } from './contract.ts'
 import { KIND_ORDER, type StoredObject } from './kinds.ts'

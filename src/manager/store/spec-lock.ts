@@ -2,7 +2,7 @@
  * The optimistic lock for updates by clients. Compares the version that the client read with the version at which the
  * spec was last written.
  */
-import { conflict } from '../../base/errors.ts'
+import { conflict } from '../../shared/base/errors.ts'
 import type { Meta } from '../../../proto/gen/objects.ts'
 
 /** The text is exactly swarm's, because client programs search for it. */

@@ -1,6 +1,6 @@
 /** The store: runs transactions, proposes entries, applies committed entries and answers reads. */
-import { sleep, type Clock, type Timer } from '../../base/clock.ts'
-import { canceled, resourceExhausted } from '../../base/errors.ts'
+import { sleep, type Clock, type Timer } from '../../shared/base/clock.ts'
+import { canceled, resourceExhausted } from '../../shared/base/errors.ts'
 import { planEntry } from './apply.ts'
 import { ActionWriter, decodeTransaction } from './codec.ts'
 import { Commits } from './commits.ts'

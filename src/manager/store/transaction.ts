@@ -5,7 +5,7 @@
  * read the committed object cannot overwrite a change that the batch made later.
  */
 import type { Cluster, Meta, Service, Task, TaskState } from '../../../proto/gen/objects.ts'
-import { alreadyExists, notFound } from '../../base/errors.ts'
+import { alreadyExists, notFound } from '../../shared/base/errors.ts'
 import type { ObjectKind, ObjectKinds, TaskQuery, WriteView } from './contract.ts'
 import { KINDS, KIND_ORDER, serviceReferences, type Kind, type StoredObject } from './kinds.ts'
 import { outOfSequence } from './spec-lock.ts'

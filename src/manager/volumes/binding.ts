@@ -1,6 +1,6 @@
 /** Decides on which node a task finds the data of its slot, and records the volumes that a slot uses. Pure. */
 import { NodeState, TaskState, type Node, type Service, type Task, type Volume } from '../../../proto/gen/objects.ts'
-import { formatSecondReplica, SHARED_LABEL } from '../../service-spec/databases.ts'
+import { formatSecondReplica, SHARED_LABEL } from '../../shared/service-spec/databases.ts'
 import { belongsOn, takesTasks } from '../placement/index.ts'
 import { effectiveMode } from '../service-state.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'

@@ -12,8 +12,13 @@ import {
   type Task,
   type TaskSpec,
 } from '../../../proto/gen/objects.ts'
-import { DATABASES_LEVEL } from '../../base/feature-level.ts'
-import { findServiceDatabase, formatDatabaseInUse, needsPeers, SHARED_LABEL } from '../../service-spec/databases.ts'
+import { DATABASES_LEVEL } from '../../shared/base/feature-level.ts'
+import {
+  findServiceDatabase,
+  formatDatabaseInUse,
+  needsPeers,
+  SHARED_LABEL,
+} from '../../shared/service-spec/databases.ts'
 import { containerOf, effectiveMode } from '../service-state.ts'
 import { MAX_TRANSACTION_CHANGES, type ReadView, type WriteView } from '../store/index.ts'
 import { traitsOf } from './drivers.ts'

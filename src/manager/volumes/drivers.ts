@@ -1,6 +1,6 @@
 /** What the leader knows about the drivers whose volumes it keeps track of. Volumes of plugins are not among them. */
 import type { Driver, Volume } from '../../../proto/gen/objects.ts'
-import { REPLICATED } from '../../replication/protocol/index.ts'
+import { REPLICATED } from '../../shared/replication/index.ts'
 
 export interface DriverTraits {
   /** Returns false if the data of a volume with these options may be outside the node, as with NFS. */

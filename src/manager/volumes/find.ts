@@ -1,6 +1,6 @@
 /** Finds the volume that a user means. */
 import type { Volume } from '../../../proto/gen/objects.ts'
-import { invalidArgument, notFound } from '../../base/errors.ts'
+import { invalidArgument, notFound } from '../../shared/base/errors.ts'
 import type { ReadView } from '../store/index.ts'
 
 /** Shorter texts are taken as names only. Otherwise `rm db` could remove a volume whose id starts with `db`. */

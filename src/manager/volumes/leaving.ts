@@ -1,6 +1,6 @@
 /** Decides when a slot may leave its data behind, and start with an empty volume. Pure. */
 import { NodeState, TaskState, type Service, type Volume } from '../../../proto/gen/objects.ts'
-import { DATABASES_LEVEL } from '../../base/feature-level.ts'
+import { DATABASES_LEVEL } from '../../shared/base/feature-level.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
 import { MOVE_LABEL, movePolicyOf, slotsClaiming } from './mounts.ts'
 

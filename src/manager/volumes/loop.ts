@@ -1,9 +1,9 @@
 /** The leader's loop that starts moves for drains and constraints, and takes every operation through its phases. */
 import type { Node, Service, Task, Volume } from '../../../proto/gen/objects.ts'
-import type { Clock } from '../../base/clock.ts'
-import { newClusterObjectId } from '../../base/ids.ts'
-import type { Logger } from '../../base/logger.ts'
-import type { Random } from '../../base/random.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { newClusterObjectId } from '../../shared/base/ids.ts'
+import type { Logger } from '../../shared/base/logger.ts'
+import type { Random } from '../../shared/base/random.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import { volumeKeys, type Change, type ReadView, type Store, type WriteView } from '../store/index.ts'
 import { findNeedingService, GLOBAL_SLOT, listVolumeNames, serviceNameOf } from './mounts.ts'

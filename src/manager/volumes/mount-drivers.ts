@@ -1,6 +1,6 @@
 /** Compares the drivers that a service's mounts ask for with those of the existing volumes. A deployment changes no volume. Pure. */
 import { MountType, type Driver, type Mount, type Service, type Volume } from '../../../proto/gen/objects.ts'
-import { failedPrecondition } from '../../base/errors.ts'
+import { failedPrecondition } from '../../shared/base/errors.ts'
 import { containerOf } from '../service-state.ts'
 import { volumeKeys, type ReadView } from '../store/index.ts'
 import { traitsOf } from './drivers.ts'

@@ -10,9 +10,9 @@ import {
   type TaskSpec,
   type Volume,
 } from '../../../proto/gen/objects.ts'
-import { hasCode } from '../../base/errors.ts'
-import { DATABASES_LEVEL } from '../../base/feature-level.ts'
-import { expandTemplate } from '../../service-spec/templates.ts'
+import { hasCode } from '../../shared/base/errors.ts'
+import { DATABASES_LEVEL } from '../../shared/base/feature-level.ts'
+import { expandTemplate } from '../../shared/service-spec/templates.ts'
 import { volumeKeys, type ReadView } from '../store/index.ts'
 import { traitsOf } from './drivers.ts'
 

@@ -1,6 +1,6 @@
 /** Decides which volumes move together, whether they can, and where to. Pure. */
 import { NodeState, TaskState, type Node, type Service, type Task, type Volume } from '../../../proto/gen/objects.ts'
-import { hasPlugin } from '../../base/plugin-names.ts'
+import { hasPlugin } from '../../shared/base/plugin-names.ts'
 import { belongsOn, refusalOfAll, takesTasks } from '../placement/index.ts'
 import { containerOf } from '../service-state.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'

@@ -3,8 +3,8 @@
  * All volumes of an operation take each step in one transaction. docs/design/volumes.md describes the phases.
  */
 import { OperationPhase, Volume, VolumeOperation, type Node } from '../../../proto/gen/objects.ts'
-import { conflict, failedPrecondition } from '../../base/errors.ts'
-import { followRestore } from '../../replication/protocol/index.ts'
+import { conflict, failedPrecondition } from '../../shared/base/errors.ts'
+import { followRestore } from '../../shared/replication/index.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
 import { withOwner } from './mounts.ts'
 

@@ -1,6 +1,6 @@
 /** Finds the data of a service that has got a new name and other constraints in one edit of its stack. Pure. */
 import type { Service, Volume } from '../../../proto/gen/objects.ts'
-import { STACK_LABEL } from '../../base/stack-labels.ts'
+import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
 import type { ReadView } from '../store/index.ts'
 import { listDataFolders, runsDatabase } from './databases.ts'
 import { servicesUsing } from './mounts.ts'

@@ -8,9 +8,9 @@ import {
   type Task,
   type Volume,
 } from '../../../proto/gen/objects.ts'
-import { failedPrecondition, invalidArgument } from '../../base/errors.ts'
-import { formatSize } from '../../base/units.ts'
-import { SHARED_LABEL } from '../../service-spec/databases.ts'
+import { failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
+import { formatSize } from '../../shared/base/units.ts'
+import { SHARED_LABEL } from '../../shared/service-spec/databases.ts'
 import { volumeKeys, type ReadView } from '../store/index.ts'
 import { hostnameOf } from './binding.ts'
 import { traitsOf } from './drivers.ts'

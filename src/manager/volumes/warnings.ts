@@ -1,6 +1,6 @@
 /** Finds the warnings about volumes that clients print when they create or update a service. Pure. */
 import { MountType, UpdateOrder, type Mount, type Service } from '../../../proto/gen/objects.ts'
-import { findServiceDatabase, SHARED_LABEL } from '../../service-spec/databases.ts'
+import { findServiceDatabase, SHARED_LABEL } from '../../shared/service-spec/databases.ts'
 import { containerOf } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import {

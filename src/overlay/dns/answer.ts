@@ -3,8 +3,8 @@
  * messages.
  */
 import { decode, encode, type Answer, type DecodedPacket, type Packet } from 'dns-packet'
-import { formatAddress, parseAddress } from '../ipam/cidr.ts'
-import { formatAddress6, parseAddress6 } from '../ipam/ipv6.ts'
+import { formatAddress, parseAddress } from '../../shared/ipam/cidr.ts'
+import { formatAddress6, parseAddress6 } from '../../shared/ipam/ipv6.ts'
 import type { NameTable } from './names.ts'
 import type { SandboxRecord } from '../plan/model.ts'
 

@@ -1,8 +1,8 @@
 /** Forwards queries to the upstream servers, from the host's namespace. Uses the client's transport, UDP or TCP. */
 import { createSocket } from 'node:dgram'
 import { connect } from 'node:net'
-import type { Clock } from '../../base/clock.ts'
-import { RateLimit } from '../../base/rate-limit.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { RateLimit } from '../../shared/base/rate-limit.ts'
 
 /** Time limit for one server. Three servers fit into a client's usual time-out of 5 s. */
 const SERVER_TIMEOUT_MS = 1_500

@@ -7,10 +7,10 @@
  * A deployer may choose any alias on a network of its own, and an admin may add other stacks to that network later. So for
  * those stacks, its aliases and hostnames come last, and cannot stand for a domain or for the full name of a service.
  */
-import { shortId } from '../../base/ids.ts'
+import { shortId } from '../../shared/base/ids.ts'
 import type { ClusterNetworkState } from '../contract.ts'
-import { addressPart } from '../ipam/cidr.ts'
-import { isIpv6Text, pairedAddress, pairOf } from '../ipam/ipv6.ts'
+import { addressPart } from '../../shared/ipam/cidr.ts'
+import { isIpv6Text, pairedAddress, pairOf } from '../../shared/ipam/ipv6.ts'
 import { clusterAddresses } from '../plan/desired.ts'
 import { endpointAddresses, hasClusterAddresses, type Model, type SandboxRecord } from '../plan/model.ts'
 import { backendsOf } from '../plan/rules-input.ts'

@@ -1,6 +1,6 @@
 /** Converts addresses between text and the bytes of netlink and socket calls. */
-import { formatAddress, parseAddress } from '../ipam/cidr.ts'
-import { formatAddress6, isIpv6Text, parseAddress6 } from '../ipam/ipv6.ts'
+import { formatAddress, parseAddress } from '../../shared/ipam/cidr.ts'
+import { formatAddress6, isIpv6Text, parseAddress6 } from '../../shared/ipam/ipv6.ts'
 import { AF_INET, AF_INET6 } from './libc.ts'
 
 export const NO_BYTES = Buffer.alloc(0)

@@ -5,7 +5,7 @@
  * its window with an acknowledgement (RFC 9293, 3.10.7.4). This acknowledgement passes through this host on its way to
  * the dead address.
  */
-import { libc } from '../../base/libc.ts'
+import { libc } from '../../shared/base/libc.ts'
 import { addressBytes } from './addresses.ts'
 import { AF_INET, check, IPPROTO_RAW, SO_MARK, SOCK_CLOEXEC, SOCK_RAW, SOL_SOCKET } from './libc.ts'
 

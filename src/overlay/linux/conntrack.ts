@@ -2,7 +2,7 @@
  * Finds and ends flows to dead addresses: conntrack entries, and the local sockets that use them (ctnetlink,
  * sock_diag(7)).
  */
-import { EssaimError } from '../../base/errors.ts'
+import { EssaimError } from '../../shared/base/errors.ts'
 import {
   MessageWriter,
   NLM_F_ACK,

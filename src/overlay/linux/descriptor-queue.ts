@@ -2,7 +2,7 @@
  * Stores open files in the queue of a socket pair, as messages with descriptors (unix(7), SCM_RIGHTS) that are never
  * received. A process that keeps both ends of the pair open also keeps these files open, without running any code.
  */
-import { addressOf, libc } from '../../base/libc.ts'
+import { addressOf, libc } from '../../shared/base/libc.ts'
 import {
   AF_UNIX,
   check,

@@ -1,7 +1,7 @@
 /** Executes steps as kernel calls, with one small function for each kind of step. */
 import { closeSync, openSync, readdirSync, readFileSync, writeFileSync, writeSync } from 'node:fs'
-import { libc } from '../../base/libc.ts'
-import { EssaimError, messageOf, systemErrorCode } from '../../base/errors.ts'
+import { libc } from '../../shared/base/libc.ts'
+import { EssaimError, messageOf, systemErrorCode } from '../../shared/base/errors.ts'
 import { ALIAS_PREFIX } from '../model/names.ts'
 import { CONNECTION, OVERLAY_MARK, planRouting } from '../model/routing.ts'
 import { TABLE } from '../model/ruleset.ts'

@@ -2,10 +2,10 @@
  * Keeps the DNS sockets of all containers in queues of descriptors. A small process that does nothing else also keeps
  * the ends of these queues open. There are several queues, because removing an entry means walking through its queue.
  */
-import { libc } from '../../base/libc.ts'
+import { libc } from '../../shared/base/libc.ts'
 import type { HeldSockets } from '../model/steps.ts'
-import { notFound } from '../../base/errors.ts'
-import { isAlive, type ProcessIdentity } from '../../base/process-identity.ts'
+import { notFound } from '../../shared/base/errors.ts'
+import { isAlive, type ProcessIdentity } from '../../shared/base/process-identity.ts'
 import { DescriptorQueue, type Parked } from './descriptor-queue.ts'
 import { check, SYS_PIDFD_GETFD, SYS_PIDFD_OPEN } from './libc.ts'
 

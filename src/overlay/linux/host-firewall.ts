@@ -6,7 +6,7 @@
  * DOCKER-USER or ufw refuses are therefore still refused. Packets that the chain accepts are also checked by the plane's own table.
  */
 import { readFileSync } from 'node:fs'
-import { runProgramSync } from '../../base/program.ts'
+import { runProgramSync } from '../../shared/base/program.ts'
 import { ALIAS_PREFIX } from '../model/names.ts'
 import type { ObservedLink } from '../model/links.ts'
 

@@ -1,8 +1,8 @@
 /** ICMP messages for measuring the MTU of a path, and for telling the kernel the result. */
 import { randomBytes } from 'node:crypto'
-import { sleep, type Clock } from '../../base/clock.ts'
-import { libc } from '../../base/libc.ts'
-import { OVERLAY_SOURCE } from '../../base/overlay-source.ts'
+import { sleep, type Clock } from '../../shared/base/clock.ts'
+import { libc } from '../../shared/base/libc.ts'
+import { OVERLAY_SOURCE } from '../../shared/base/overlay-source.ts'
 import { addressBytes } from './addresses.ts'
 import { AF_INET, check, SOCK_CLOEXEC, SOCK_NONBLOCK, SOCK_RAW } from './libc.ts'
 import { socketAddress } from './sockets.ts'

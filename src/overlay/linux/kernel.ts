@@ -1,6 +1,6 @@
 /** Sends steps from the main thread to the kernel thread. */
 import { Worker } from 'node:worker_threads'
-import { EssaimError, unavailable, type ErrorClass } from '../../base/errors.ts'
+import { EssaimError, unavailable, type ErrorClass } from '../../shared/base/errors.ts'
 import type {
   Batch,
   BatchAnswer,

@@ -1,7 +1,7 @@
 /** Constants and errors of the kernel thread's system calls. */
 import { getSystemErrorMap } from 'node:util'
-import { errno, libc } from '../../base/libc.ts'
-import { EssaimError, type ErrorClass } from '../../base/errors.ts'
+import { errno, libc } from '../../shared/base/libc.ts'
+import { EssaimError, type ErrorClass } from '../../shared/base/errors.ts'
 
 const SIG_SETMASK = 2
 /** Size of sigset_t. */

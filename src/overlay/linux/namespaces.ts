@@ -7,10 +7,10 @@
  */
 import { closeSync, mkdirSync, openSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname } from 'node:path'
-import { libc } from '../../base/libc.ts'
-import { runProgramSync } from '../../base/program.ts'
+import { libc } from '../../shared/base/libc.ts'
+import { runProgramSync } from '../../shared/base/program.ts'
 import { HeldSocketQueues } from './held-sockets.ts'
-import { EssaimError } from '../../base/errors.ts'
+import { EssaimError } from '../../shared/base/errors.ts'
 import { check, CLONE_NEWNET, MNT_DETACH, MS_BIND } from './libc.ts'
 import { NETLINK_GENERIC, NETLINK_NETFILTER, NETLINK_ROUTE, NETLINK_SOCK_DIAG, NetlinkSocket } from './netlink.ts'
 import { planFresh, type Ruleset, type TableChange } from '../model/ruleset.ts'

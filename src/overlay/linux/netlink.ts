@@ -2,7 +2,7 @@
  * Encodes and decodes netlink messages, and provides a socket for one namespace and protocol. All supported machines
  * are little endian.
  */
-import { libc } from '../../base/libc.ts'
+import { libc } from '../../shared/base/libc.ts'
 import {
   kernelError,
   check,

@@ -1,7 +1,7 @@
 /**
  * Changes links, addresses, routes, rules, neighbours and forwarding entries over one rtnetlink socket (rtnetlink(7)).
  */
-import { hasCode } from '../../base/errors.ts'
+import { hasCode } from '../../shared/base/errors.ts'
 import { AF_BRIDGE, AF_INET, AF_INET6 } from './libc.ts'
 import { MessageWriter, NLM_F_ACK, NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE, type NetlinkSocket } from './netlink.ts'
 import {

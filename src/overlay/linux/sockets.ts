@@ -2,7 +2,7 @@
  * Creates sockets in a namespace and returns their descriptors. Any thread can use them with `dgram.bind({fd})` and
  * `server.listen({fd})`.
  */
-import { libc } from '../../base/libc.ts'
+import { libc } from '../../shared/base/libc.ts'
 import type { OpenedSocket } from '../model/steps.ts'
 import { addressBytes, familyOf } from './addresses.ts'
 import {

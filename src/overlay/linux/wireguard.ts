@@ -1,6 +1,6 @@
 /** Manages the keys and peers of a WireGuard device over generic netlink (linux/wireguard.h, linux/genetlink.h). */
 import type { ObservedWireguard } from '../model/steps.ts'
-import { failedPrecondition, EssaimError } from '../../base/errors.ts'
+import { failedPrecondition, EssaimError } from '../../shared/base/errors.ts'
 import { addressBytes, addressText, NO_BYTES } from './addresses.ts'
 import { AF_INET } from './libc.ts'
 import {

@@ -1,6 +1,6 @@
 /** Derives names and MAC addresses from networks and addresses. */
-import { parseAddress } from '../ipam/cidr.ts'
-import { parseAddress6 } from '../ipam/ipv6.ts'
+import { parseAddress } from '../../shared/ipam/cidr.ts'
+import { parseAddress6 } from '../../shared/ipam/ipv6.ts'
 
 /**
  * Prefix of the alias of every link that the plane creates. The daemon's `owner` id follows it (see `aliasOf`). By the

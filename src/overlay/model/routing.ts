@@ -4,9 +4,9 @@
  * The host's own tables know nothing of the overlays, so the host's networks may have the same addresses. See
  * docs/design/network.md. rules/steering.ts sets the marks.
  */
-import { OVERLAY_SOURCE } from '../../base/overlay-source.ts'
-import { addressPart } from '../ipam/cidr.ts'
-import { Prefix } from '../ipam/prefix.ts'
+import { OVERLAY_SOURCE } from '../../shared/base/overlay-source.ts'
+import { addressPart } from '../../shared/ipam/cidr.ts'
+import { Prefix } from '../../shared/ipam/prefix.ts'
 import type { ObservedRoute, ObservedRule, RoutedBridge, RouteOptions, RuleOptions } from './links.ts'
 import type { KernelStep, Observation } from './steps.ts'
 

@@ -4,7 +4,7 @@
  * `ns` is the path of a namespace, or '' for the host's. Steps run in order. A `Batch` divides them into groups, and a
  * failure in one group does not stop the others.
  */
-import type { ProcessIdentity } from '../../base/process-identity.ts'
+import type { ProcessIdentity } from '../../shared/base/process-identity.ts'
 import type {
   LinkChange,
   ObservedAddress,

@@ -1,7 +1,7 @@
 /** Plans the network `bridge` from the daemon's settings, the previous start and the host's interfaces. */
-import { conflict, failedPrecondition } from '../../base/errors.ts'
+import { conflict, failedPrecondition } from '../../shared/base/errors.ts'
 import type { NetworkDefinition, SubnetDefinition } from '../contract.ts'
-import { familyOf, Prefix, type Family } from '../ipam/index.ts'
+import { familyOf, Prefix, type Family } from '../../shared/ipam/index.ts'
 import type { ObservedLink } from '../model/links.ts'
 import { checkDriverOptions } from './driver-options.ts'
 import {

@@ -1,7 +1,7 @@
 /** Computes the host's links and addresses from the model. */
 import type { ClusterNetworkState, NetworkDefinition } from '../contract.ts'
-import { addressPart, isIpv4Text, prefixLengthPart } from '../ipam/cidr.ts'
-import { isIpv6Text, pairedAddress, pairOf } from '../ipam/ipv6.ts'
+import { addressPart, isIpv4Text, prefixLengthPart } from '../../shared/ipam/cidr.ts'
+import { isIpv6Text, pairedAddress, pairOf } from '../../shared/ipam/ipv6.ts'
 import { isHostGateway, parentName } from './driver-options.ts'
 import { wireguardPlan } from './encryption.ts'
 import {

@@ -1,8 +1,8 @@
 /** Validates and reads the driver options of local networks. Source: Docker's guides to its network drivers. */
 import type { GatewayMode } from '../rules/host.ts'
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import type { NetworkDefinition } from '../contract.ts'
-import { parseAddress, parseAddress6, type Family } from '../ipam/index.ts'
+import { parseAddress, parseAddress6, type Family } from '../../shared/ipam/index.ts'
 import {
   isTrue,
   OPTION_BRIDGE_NAME,

@@ -7,7 +7,7 @@
  * schedule for their keys.
  */
 import type { ClusterNetworkState, NetworkDefinition } from '../contract.ts'
-import { isIpv4Text } from '../ipam/cidr.ts'
+import { isIpv4Text } from '../../shared/ipam/cidr.ts'
 import { isEncrypted, WIREGUARD_OVERHEAD, type Model } from './model.ts'
 import { aliasOf } from '../model/names.ts'
 

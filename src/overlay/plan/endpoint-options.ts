@@ -1,5 +1,5 @@
 /** Reads the driver options of an endpoint (`--network name=…,driver-opt=…`). */
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 
 const INTERFACE_NAME = 'com.docker.network.endpoint.ifname'
 const SYSCTLS = 'com.docker.network.endpoint.sysctls'

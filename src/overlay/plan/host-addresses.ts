@@ -1,5 +1,5 @@
 /** Finds the address of the host at which a port is published, if the user has limited it to an address or subnet. */
-import { Prefix } from '../ipam/index.ts'
+import { Prefix } from '../../shared/ipam/index.ts'
 import { ALIAS_PREFIX } from '../model/names.ts'
 import type { Observation } from '../model/steps.ts'
 

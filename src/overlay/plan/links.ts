@@ -1,5 +1,5 @@
 /** Plans the steps that change the links in the host's namespace from their current to their wanted state. */
-import { isIpv6Text } from '../ipam/ipv6.ts'
+import { isIpv6Text } from '../../shared/ipam/ipv6.ts'
 import { WIREGUARD_LINK } from '../model/names.ts'
 import type { RoutedBridge } from '../model/links.ts'
 import { LOCAL_TABLE } from '../model/routing.ts'

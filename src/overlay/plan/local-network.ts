@@ -1,7 +1,7 @@
 /** Plans a new local network: validates names, drivers and subnets, and chooses a subnet and gateway if necessary. */
-import { conflict, failedPrecondition, invalidArgument, notFound, permissionDenied } from '../../base/errors.ts'
+import { conflict, failedPrecondition, invalidArgument, notFound, permissionDenied } from '../../shared/base/errors.ts'
 import type { NetworkDefinition, SubnetDefinition } from '../contract.ts'
-import { addressPart, familyOf, Prefix, type Family } from '../ipam/index.ts'
+import { addressPart, familyOf, Prefix, type Family } from '../../shared/ipam/index.ts'
 import type { ObservedLink } from '../model/links.ts'
 import type { Observation } from '../model/steps.ts'
 import { checkDriverOptions, isHostGateway, parseVlanName } from './driver-options.ts'

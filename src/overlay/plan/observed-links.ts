@@ -1,7 +1,7 @@
 /** Converts what the kernel reports about the host's links to the form in which they are planned. */
 import type { ObservedLink } from '../model/links.ts'
 import type { Observation } from '../model/steps.ts'
-import { isIpv6Text } from '../ipam/ipv6.ts'
+import { isIpv6Text } from '../../shared/ipam/ipv6.ts'
 import { type WireguardPlan } from './encryption.ts'
 import { noEntries, ROUTER_ADDRESS, type BridgePlan, type Entries, type HostLinks, type TunnelPlan } from './links.ts'
 

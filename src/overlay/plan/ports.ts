@@ -1,7 +1,7 @@
 /** Computes which packets each port of the bridges may send. */
 import type { NetworkDefinition } from '../contract.ts'
-import { addressPart } from '../ipam/cidr.ts'
-import { formatAddress6, isIpv6Text, parseAddress6 } from '../ipam/ipv6.ts'
+import { addressPart } from '../../shared/ipam/cidr.ts'
+import { formatAddress6, isIpv6Text, parseAddress6 } from '../../shared/ipam/ipv6.ts'
 import type { BridgeRulesInput, RulesPort } from '../rules/bridge.ts'
 import { ingressGateways, findNetwork } from './desired.ts'
 import { ROUTER_ADDRESS } from './links.ts'

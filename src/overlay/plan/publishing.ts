@@ -1,7 +1,7 @@
 /** Decides how clients reach the published ports of a container, and how linked containers reach its exposed ports. */
-import { OVERLAY_SOURCE } from '../../base/overlay-source.ts'
+import { OVERLAY_SOURCE } from '../../shared/base/overlay-source.ts'
 import type { NetworkDefinition, HostPortBinding } from '../contract.ts'
-import { addressPart, familyOf, Prefix, type Family } from '../ipam/index.ts'
+import { addressPart, familyOf, Prefix, type Family } from '../../shared/ipam/index.ts'
 import type { HiddenSources } from '../rules/forgery.ts'
 import type { DirectAccess } from '../rules/host.ts'
 import type { PassageEnd, RulesPassage } from '../rules/passages.ts'

@@ -4,7 +4,7 @@
  * Only objects of the plane are checked. A container that can change its network keeps the links, routes and rules that
  * it has added. A default route through its own link, such as a VPN, also stays.
  */
-import { Prefix } from '../ipam/prefix.ts'
+import { Prefix } from '../../shared/ipam/prefix.ts'
 import type { ObservedLink, ObservedRoute } from '../model/links.ts'
 import { MAIN_TABLE } from '../model/routing.ts'
 import type { Observation, KernelStep } from '../model/steps.ts'

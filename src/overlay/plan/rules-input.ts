@@ -1,8 +1,8 @@
 /** Computes the inputs of the host's nftables tables from the model. */
 import type { ClusterNetworkState, NetworkDefinition } from '../contract.ts'
-import { addressPart, isIpv4Text } from '../ipam/cidr.ts'
-import { isIpv6Text, pairedAddress, pairOf } from '../ipam/ipv6.ts'
-import type { Family } from '../ipam/prefix.ts'
+import { addressPart, isIpv4Text } from '../../shared/ipam/cidr.ts'
+import { isIpv6Text, pairedAddress, pairOf } from '../../shared/ipam/ipv6.ts'
+import type { Family } from '../../shared/ipam/prefix.ts'
 import type { HostRulesInput, RulesBridge } from '../rules/host.ts'
 import type { RulesForward, RulesMeshPort } from '../rules/published.ts'
 import type { RulesIngress } from '../rules/container.ts'

@@ -1,7 +1,7 @@
 /** Validates the subnets of a local network, and chooses those that the user has left open. */
-import { failedPrecondition, invalidArgument, permissionDenied } from '../../base/errors.ts'
+import { failedPrecondition, invalidArgument, permissionDenied } from '../../shared/base/errors.ts'
 import type { NetworkDefinition, SubnetDefinition } from '../contract.ts'
-import { cidrTextsOverlap, formatCidr6, Prefix, uniqueLocalSubnet, type Family } from '../ipam/index.ts'
+import { cidrTextsOverlap, formatCidr6, Prefix, uniqueLocalSubnet, type Family } from '../../shared/ipam/index.ts'
 
 /** A range of addresses that is divided into subnets (`--default-address-pool`). */
 export interface LocalPool {

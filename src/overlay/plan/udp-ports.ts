@@ -4,7 +4,7 @@
  * The kernel translates only the first packet of a flow, and remembers the result. A client that keeps sending from one
  * socket, as syslog and WireGuard do, would keep its first destination for ever: none, or an old container.
  */
-import type { Family } from '../ipam/prefix.ts'
+import type { Family } from '../../shared/ipam/prefix.ts'
 import type { UdpPort } from '../model/steps.ts'
 import type { HostRulesInput } from '../rules/host.ts'
 

@@ -1,6 +1,6 @@
 /** Provides the VIPs that a container sees. The rules of each VIP are created once and shared by all containers. */
 import type { ClusterNetworkState } from '../contract.ts'
-import { pairedAddress, pairOf, type SubnetPair } from '../ipam/ipv6.ts'
+import { pairedAddress, pairOf, type SubnetPair } from '../../shared/ipam/ipv6.ts'
 import { balanceRules } from '../rules/balance.ts'
 import type { RulesVip } from '../rules/container.ts'
 import { RecordSet } from './record-set.ts'

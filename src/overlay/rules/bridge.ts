@@ -6,7 +6,7 @@
  * forward packets of other hosts. It still cannot use the address of the gateway or of another container on its
  * network.
  */
-import { parseAddress6 } from '../ipam/ipv6.ts'
+import { parseAddress6 } from '../../shared/ipam/ipv6.ts'
 import { RulesetBuilder, type Ruleset } from '../model/ruleset.ts'
 import { bridgePassageRules, type RulesPassage } from './passages.ts'
 import { MARK } from './steering.ts'

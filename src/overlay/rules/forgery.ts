@@ -1,5 +1,5 @@
 /** Creates the host's rules that keep other machines, and the host's own users, from posing as containers. */
-import { isIpv4Text } from '../ipam/cidr.ts'
+import { isIpv4Text } from '../../shared/ipam/cidr.ts'
 import { CONNECTION } from '../model/routing.ts'
 import type { RulesetBuilder } from '../model/ruleset.ts'
 import { has, lacks, quoted, type FamilyWords } from './words.ts'

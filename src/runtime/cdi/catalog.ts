@@ -2,9 +2,14 @@
 import { readdir, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import pLimit from 'p-limit'
-import type { Clock, Timer } from '../../base/clock.ts'
-import { requestText, selectDevices, type RequestedDevices, type DevicesByKind } from '../../base/device-requests.ts'
-import { invalidArgument, messageOf, systemErrorCode } from '../../base/errors.ts'
+import type { Clock, Timer } from '../../shared/base/clock.ts'
+import {
+  requestText,
+  selectDevices,
+  type RequestedDevices,
+  type DevicesByKind,
+} from '../../shared/base/device-requests.ts'
+import { invalidArgument, messageOf, systemErrorCode } from '../../shared/base/errors.ts'
 import type { ContainerEdits, SpecFile } from './spec-file.ts'
 
 /** Vendors' tools write their files at boot, possibly after the daemon has started and into a new folder. */

@@ -1,8 +1,8 @@
 /** Reads and checks one CDI file. */
 import { readFile } from 'node:fs/promises'
 import { parse } from 'yaml'
-import { isDeviceKind, isDeviceName } from '../../base/device-requests.ts'
-import { invalidArgument } from '../../base/errors.ts'
+import { isDeviceKind, isDeviceName } from '../../shared/base/device-requests.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import {
   isArgument,
   isNumber,
@@ -12,7 +12,7 @@ import {
   createShape,
   wrongField,
   type TypeCheck,
-} from '../../base/json-shape.ts'
+} from '../../shared/base/json-shape.ts'
 import { HOOK_STAGES, type OciDevice, type OciHook, type OciHookStage } from '../oci/runtime-spec.ts'
 
 /** A device node in the container. Missing numbers are those of the host's node. */

@@ -9,9 +9,9 @@
 import { spawn, type ChildProcess } from 'node:child_process'
 import { existsSync, lstatSync, readlinkSync } from 'node:fs'
 import type { Duplex, Readable, Writable } from 'node:stream'
-import { failedPrecondition, internalError, systemErrorCode } from '../../base/errors.ts'
-import { killGroup } from '../../base/process-group.ts'
-import { toSafeText } from '../../base/safe-text.ts'
+import { failedPrecondition, internalError, systemErrorCode } from '../../shared/base/errors.ts'
+import { killGroup } from '../../shared/base/process-group.ts'
+import { toSafeText } from '../../shared/base/safe-text.ts'
 
 /** Lets a program read every file. CAP_DAC_READ_SEARCH is not used, because it opens files by handle, anywhere. */
 export const READ_FILES = ['CAP_DAC_OVERRIDE']

@@ -1,8 +1,8 @@
 /** Loads the AppArmor profile that confines containers. It has the same name as Docker's. */
 import { existsSync, readFileSync } from 'node:fs'
-import { messageOf } from '../../base/errors.ts'
-import type { Logger } from '../../base/logger.ts'
-import { runProgramSync } from '../../base/program.ts'
+import { messageOf } from '../../shared/base/errors.ts'
+import type { Logger } from '../../shared/base/logger.ts'
+import { runProgramSync } from '../../shared/base/program.ts'
 import { DEFAULT_APPARMOR_PROFILE } from '../spec/index.ts'
 
 /** Compiling the profile takes a tenth of a second. */

@@ -4,8 +4,8 @@
  */
 import { closeSync, constants, openSync, readSync } from 'node:fs'
 import { Socket } from 'node:net'
-import { systemErrorCode } from '../../base/errors.ts'
-import { SerialQueue } from '../../base/lifecycle.ts'
+import { systemErrorCode } from '../../shared/base/errors.ts'
+import { SerialQueue } from '../../shared/base/lifecycle.ts'
 import { connectSeqpacket } from './libc.ts'
 
 export type OutputStream = 'stdout' | 'stderr'

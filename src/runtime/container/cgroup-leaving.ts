@@ -6,10 +6,10 @@
  */
 import { readFileSync } from 'node:fs'
 import { open, type FileHandle } from 'node:fs/promises'
-import type { Clock, Timer } from '../../base/clock.ts'
-import { messageOf, systemErrorCode } from '../../base/errors.ts'
-import { SerialQueue } from '../../base/lifecycle.ts'
-import type { Logger } from '../../base/logger.ts'
+import type { Clock, Timer } from '../../shared/base/clock.ts'
+import { messageOf, systemErrorCode } from '../../shared/base/errors.ts'
+import { SerialQueue } from '../../shared/base/lifecycle.ts'
+import type { Logger } from '../../shared/base/logger.ts'
 import type { CgroupMove } from './cgroups.ts'
 
 /** Delay after the last process was added. Moving processes earlier would slow down containers that are starting. */

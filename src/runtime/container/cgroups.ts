@@ -8,10 +8,10 @@
  */
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { sleep, type Clock } from '../../base/clock.ts'
-import { internalError, messageOf, systemErrorCode } from '../../base/errors.ts'
+import { sleep, type Clock } from '../../shared/base/clock.ts'
+import { internalError, messageOf, systemErrorCode } from '../../shared/base/errors.ts'
 import { killQuietly } from './children.ts'
-import type { Logger } from '../../base/logger.ts'
+import type { Logger } from '../../shared/base/logger.ts'
 import type { CgroupFeatures } from '../spec/resources.ts'
 import { freezerFiles, freezerState, type FreezerState } from './freezer.ts'
 import { mountFilesystem } from './libc.ts'

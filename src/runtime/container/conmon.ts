@@ -11,7 +11,7 @@
  */
 import { closeSync, openSync, writeSync } from 'node:fs'
 import { Socket } from 'node:net'
-import { internalError } from '../../base/errors.ts'
+import { internalError } from '../../shared/base/errors.ts'
 import { reapWhenEnded } from './children.ts'
 import { makePipe, spawnProcess } from './libc.ts'
 

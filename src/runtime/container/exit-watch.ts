@@ -4,7 +4,7 @@
  */
 import { existsSync, mkdirSync, readdirSync, readFileSync, unlinkSync } from 'node:fs'
 import { join } from 'node:path'
-import { watchFolder } from '../../base/folder-watch.ts'
+import { watchFolder } from '../../shared/base/folder-watch.ts'
 
 const CONTAINER_ID = /^[0-9a-f]{64}$/
 

@@ -1,7 +1,7 @@
 /**
  * Computes a container's health from the results of its probes. Pure: the engine runs the probes and measures the time.
  */
-import type { Health, HealthConfig, HealthcheckResult } from '../../api-types/containers.ts'
+import type { Health, HealthConfig, HealthcheckResult } from '../../shared/api-types/containers.ts'
 
 export interface ProbePlan {
   /** Arguments of the probe's process. */

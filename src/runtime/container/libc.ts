@@ -7,7 +7,7 @@
  */
 import { closeSync } from 'node:fs'
 import pLimit from 'p-limit'
-import { libc, systemError } from '../../base/libc.ts'
+import { libc, systemError } from '../../shared/base/libc.ts'
 
 const O_CLOEXEC = 0o2000000
 const SOCK_NONBLOCK = 0o4000

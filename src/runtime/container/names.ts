@@ -1,5 +1,5 @@
 /** Generates names for containers that are created without one. */
-import type { Random } from '../../base/random.ts'
+import type { Random } from '../../shared/base/random.ts'
 
 const ADJECTIVES =
   `able agile airy alert amber ample apt ardent astute balmy bold brave breezy bright brisk calm candid chipper civil clear clever

@@ -1,6 +1,6 @@
 /** Ends a health check with all processes that it has started. */
 import { readFileSync } from 'node:fs'
-import { sleep, type Clock } from '../../base/clock.ts'
+import { sleep, type Clock } from '../../shared/base/clock.ts'
 import { killQuietly } from './children.ts'
 
 /** Enough for nested scripts on a busy machine. In the last round, all are killed at once. */

@@ -7,9 +7,9 @@
  * sealed copy to avoid this.
  */
 import { closeSync, readFileSync, statSync, writeSync } from 'node:fs'
-import { messageOf } from '../../base/errors.ts'
-import type { Logger } from '../../base/logger.ts'
-import { runProgram } from '../../base/program.ts'
+import { messageOf } from '../../shared/base/errors.ts'
+import type { Logger } from '../../shared/base/logger.ts'
+import { runProgram } from '../../shared/base/program.ts'
 import { makeMemoryFile, sealFile } from './libc.ts'
 
 /** Time limit for the program to print its version. */

@@ -1,7 +1,7 @@
 /** Parses the signals of the Engine API, and checks whether a process would receive one. */
 import { readFileSync } from 'node:fs'
 import { constants } from 'node:os'
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 
 const REAL_TIME_MIN = 34
 const REAL_TIME_MAX = 64

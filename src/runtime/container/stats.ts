@@ -1,8 +1,8 @@
 /** Samples a container's resource usage from its cgroups and its network namespace. */
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { cpus, freemem, totalmem } from 'node:os'
-import type { BlkioStatEntry, ContainerStats, CpuStats, InterfaceStats } from '../../api-types/containers.ts'
-import { withoutCache, type ResourceCounters } from '../../base/resource-counters.ts'
+import type { BlkioStatEntry, ContainerStats, CpuStats, InterfaceStats } from '../../shared/api-types/containers.ts'
+import { withoutCache, type ResourceCounters } from '../../shared/base/resource-counters.ts'
 import { Cgroups } from './cgroups.ts'
 import { machineMemory } from './memory.ts'
 

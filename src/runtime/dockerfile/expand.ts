@@ -3,9 +3,9 @@
  *
  * Source: Dockerfile reference, "Environment replacement"; POSIX shell, "Parameter Expansion".
  */
-import { Allowance } from '../../base/allowance.ts'
-import { invalidArgument } from '../../base/errors.ts'
-import { Glob } from '../../base/glob.ts'
+import { Allowance } from '../../shared/base/allowance.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
+import { Glob } from '../../shared/base/glob.ts'
 import { rawWords, type Escape } from './words.ts'
 
 /**

@@ -1,5 +1,5 @@
 /** Parses the flags (`--name=value`) after an instruction's name. */
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import { expandWord } from './expand.ts'
 import { rawWords, type Escape } from './words.ts'
 

@@ -1,8 +1,8 @@
 /** Parses the instructions of a Dockerfile, one at a time. Source: Dockerfile reference. */
-import { durationNs } from '../../base/units.ts'
+import { durationNs } from '../../shared/base/units.ts'
 import { distance } from 'fastest-levenshtein'
-import { invalidArgument } from '../../base/errors.ts'
-import type { HealthConfig } from '../../api-types/containers.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
+import type { HealthConfig } from '../../shared/api-types/containers.ts'
 import { takeFlags, type FlagRules, type InstructionFlags } from './flags.ts'
 import type { HereDocument, Line } from './lines.ts'
 import { jsonList, parseList, rawWords, type Escape } from './words.ts'

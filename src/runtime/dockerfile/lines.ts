@@ -2,7 +2,7 @@
  * Splits a Dockerfile into instructions of one line each. Handles parser directives, comments, continued lines and
  * here-documents.
  */
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import { rawWords, type Escape } from './words.ts'
 
 export interface HereDocument {

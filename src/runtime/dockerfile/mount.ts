@@ -1,6 +1,6 @@
 /** Parses and validates `RUN --mount=type=…`. */
-import { sizeBytes } from '../../base/units.ts'
-import { invalidArgument, notImplemented } from '../../base/errors.ts'
+import { sizeBytes } from '../../shared/base/units.ts'
+import { invalidArgument, notImplemented } from '../../shared/base/errors.ts'
 
 export interface RunMount {
   readonly type: 'bind' | 'cache' | 'tmpfs' | 'secret' | 'ssh'

@@ -1,5 +1,5 @@
 /** Parses a whole Dockerfile into stages and finds the stages that a target needs. */
-import { invalidArgument, messageOf } from '../../base/errors.ts'
+import { invalidArgument, messageOf } from '../../shared/base/errors.ts'
 import { expandWord, instructionAllowance, type VariableLookup } from './expand.ts'
 import { readInstruction, type Action, type Instruction } from './instructions.ts'
 import { errorAtLine, MAX_INSTRUCTIONS, readLines } from './lines.ts'

@@ -15,7 +15,7 @@ import {
   notFound,
   resourceExhausted,
   systemErrorCode,
-} from '../../base/errors.ts'
+} from '../../shared/base/errors.ts'
 import { entryTar } from '../layers/archive.ts'
 import { extractInto } from '../layers/extract-into.ts'
 import { OPEN_FOLDER, OPEN_PATH, openTop, readLink, statInRoot, toBytes, type Owner } from '../tree/index.ts'

@@ -4,7 +4,7 @@
  */
 import { lstatSync, statSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
-import { invalidArgument, permissionDenied } from '../../base/errors.ts'
+import { invalidArgument, permissionDenied } from '../../shared/base/errors.ts'
 import { MAX_LINKS, findTarget } from './remote.ts'
 
 interface BindRequest {

@@ -4,7 +4,7 @@
  * file system, a link must lead to a place where its owner can write.
  */
 import { closeSync, constants, fstatSync, type Stats } from 'node:fs'
-import { permissionDenied, systemErrorCode } from '../../base/errors.ts'
+import { permissionDenied, systemErrorCode } from '../../shared/base/errors.ts'
 import { replaced } from '../layers/target-folders.ts'
 import { followLinks, readIdentity, openInRoot, RESOLVE_NO_SYMLINKS, toText, type Trail } from '../tree/index.ts'
 import type { IdRanges } from '../userns/subordinate-ids.ts'

@@ -1,7 +1,7 @@
 /** Tells whether a path of the host holds any data. */
 import { opendirSync, statSync } from 'node:fs'
-import { PLACEHOLDER_FILES } from '../../api-types/releases.ts'
-import { systemErrorCode } from '../../base/errors.ts'
+import { PLACEHOLDER_FILES } from '../../shared/api-types/releases.ts'
+import { systemErrorCode } from '../../shared/base/errors.ts'
 
 /** Returns true for a folder with an entry other than a placeholder, and for a file that is not empty. */
 export function hasFiles(path: string): boolean {

@@ -3,9 +3,9 @@ import { fork, type ChildProcess } from 'node:child_process'
 import { join } from 'node:path'
 import { PassThrough, type Duplex } from 'node:stream'
 import pLimit from 'p-limit'
-import type { Clock } from '../../base/clock.ts'
-import { deadlineExceeded, EssaimError, internalError, type ErrorDetail } from '../../base/errors.ts'
-import { untilAborted } from '../../base/lifecycle.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { deadlineExceeded, EssaimError, internalError, type ErrorDetail } from '../../shared/base/errors.ts'
+import { untilAborted } from '../../shared/base/lifecycle.ts'
 import type { JobName, JobStreams } from './table.ts'
 
 const PROGRAM = join(import.meta.dirname, import.meta.filename.endsWith('.ts') ? 'process.ts' : 'file-job.js')

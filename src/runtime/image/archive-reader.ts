@@ -4,8 +4,8 @@
  */
 import type { Readable } from 'node:stream'
 import { posix } from 'node:path'
-import type { Allowance } from '../../base/allowance.ts'
-import { invalidArgument } from '../../base/errors.ts'
+import type { Allowance } from '../../shared/base/allowance.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import { decompress, detectCompression, LONGEST_MAGIC } from '../layers/compression.ts'
 import type { LayerStore, PreparedLayer } from '../layers/layer-store.ts'
 import { TarParser, type TarHeader } from '../layers/tar/parser.ts'

@@ -5,8 +5,8 @@
  * Source: BuildKit, docs/attestations/attestation-storage.md.
  */
 import { json } from 'node:stream/consumers'
-import { dataLoss, messageOf } from '../../base/errors.ts'
-import type { AttestationStatement, OciDescriptor } from '../../api-types/images.ts'
+import { dataLoss, messageOf } from '../../shared/base/errors.ts'
+import type { AttestationStatement, OciDescriptor } from '../../shared/api-types/images.ts'
 import type { ContentStore } from './content-store.ts'
 import type { AttestationQuery } from './contract.ts'
 import { readIndex, readManifest } from './manifest.ts'

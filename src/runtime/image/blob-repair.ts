@@ -1,7 +1,7 @@
 /** Detects blobs that were damaged on the disk, and downloads them again. */
-import { messageOf } from '../../base/errors.ts'
-import { KeyedQueue } from '../../base/lifecycle.ts'
-import type { Logger } from '../../base/logger.ts'
+import { messageOf } from '../../shared/base/errors.ts'
+import { KeyedQueue } from '../../shared/base/lifecycle.ts'
+import type { Logger } from '../../shared/base/logger.ts'
 import { digestsOf, type ImageStore } from './image-store.ts'
 import { platformOf } from './manifest.ts'
 import type { StoredImage } from './records.ts'

@@ -5,8 +5,8 @@
  * step (`stepKey`). The history in an image's config can be forged, so it is used only for the images in
  * `--cache-from`.
  */
-import type { ImageConfig, OciPlatform } from '../../api-types/images.ts'
-import type { BuildCacheRecord } from '../../api-types/system.ts'
+import type { ImageConfig, OciPlatform } from '../../shared/api-types/images.ts'
+import type { BuildCacheRecord } from '../../shared/api-types/system.ts'
 import type { ImageUser } from './contract.ts'
 import { estimateMemory } from './document-shape.ts'
 import type { ImageStore } from './image-store.ts'

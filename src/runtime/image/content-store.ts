@@ -9,10 +9,17 @@ import { createReadStream, readdirSync, renameSync, statSync, type ReadStream } 
 import { mkdir, open, readFile, readdir, rename, rm, unlink, type FileHandle } from 'node:fs/promises'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
-import { canceled, dataLoss, internalError, notFound, resourceExhausted, systemErrorCode } from '../../base/errors.ts'
+import {
+  canceled,
+  dataLoss,
+  internalError,
+  notFound,
+  resourceExhausted,
+  systemErrorCode,
+} from '../../shared/base/errors.ts'
 import { digestHex, sha256Digest } from '../layers/chain.ts'
-import { syncFolder } from '../../base/durable-file.ts'
-import { countMoved } from '../../base/streams.ts'
+import { syncFolder } from '../../shared/base/durable-file.ts'
+import { countMoved } from '../../shared/base/streams.ts'
 import { FileWriter, startWriteback } from '../tree/index.ts'
 import type { ContentBlob } from './contract.ts'
 import { isDigest } from './reference.ts'

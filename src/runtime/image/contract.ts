@@ -24,8 +24,8 @@ import type {
   ManifestSummary,
   OciDescriptor,
   ProgressMessage,
-} from '../../api-types/images.ts'
-import type { Allowance } from '../../base/allowance.ts'
+} from '../../shared/api-types/images.ts'
+import type { Allowance } from '../../shared/base/allowance.ts'
 import type { BlobSource } from '../registry/peer-contract.ts'
 import type { LoopbackAccess } from '../registry/destinations.ts'
 

@@ -16,7 +16,7 @@ import {
   createShape,
   wrongField,
   type TypeCheck,
-} from '../../base/json-shape.ts'
+} from '../../shared/base/json-shape.ts'
 
 const HEALTH = createShape({
   Test: listOf(isArgument),

@@ -1,7 +1,7 @@
 /** Evaluates the filters of image and volume lists: labels, references, times. Pure. */
-import { invalidArgument } from '../../base/errors.ts'
-import { matchesLabel } from '../../base/label-filter.ts'
-import { instantMs } from '../../base/units.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
+import { matchesLabel } from '../../shared/base/label-filter.ts'
+import { instantMs } from '../../shared/base/units.ts'
 import { familiarName, familiarString, type ImageReference } from './reference.ts'
 
 export type FilterValues = ReadonlyMap<string, readonly string[]>

@@ -4,9 +4,9 @@
  * A node that does not answer may still have the image. It may be busy, or it may have joined so recently that its
  * address is not known yet. Therefore the nodes are asked again after the registry has failed.
  */
-import { sleep, type Clock } from '../../base/clock.ts'
-import { dataLoss, hasClass, hasCode, messageOf, permissionDenied, unavailable } from '../../base/errors.ts'
-import type { Logger } from '../../base/logger.ts'
+import { sleep, type Clock } from '../../shared/base/clock.ts'
+import { dataLoss, hasClass, hasCode, messageOf, permissionDenied, unavailable } from '../../shared/base/errors.ts'
+import type { Logger } from '../../shared/base/logger.ts'
 
 /**
  * How long the nodes are asked again. Within this time, a stopped manager is replaced, an overloaded machine answers,

@@ -14,10 +14,10 @@ import type {
   ImageSummary,
   ManifestSummary,
   OciPlatform,
-} from '../../api-types/images.ts'
-import { invalidArgument, notFound } from '../../base/errors.ts'
-import type { Logger } from '../../base/logger.ts'
-import { ReconcileLoop } from '../../base/reconcile-loop.ts'
+} from '../../shared/api-types/images.ts'
+import { invalidArgument, notFound } from '../../shared/base/errors.ts'
+import type { Logger } from '../../shared/base/logger.ts'
+import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
 import type { LoopbackAccess } from '../registry/destinations.ts'
 import { openRemoteArchive } from '../registry/remote-archive.ts'
 import type { Snapshots } from '../layers/snapshots.ts'

@@ -10,8 +10,8 @@
  * must answer from memory. Snapshots, images and layers must be on the data root's filesystem.
  */
 import { join } from 'node:path'
-import type { Clock } from '../../base/clock.ts'
-import type { Logger } from '../../base/logger.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import type { Logger } from '../../shared/base/logger.ts'
 import { RegistryConnections } from '../registry/connections.ts'
 import { DEFAULT_REGISTRY_OPTIONS, checkRegistryOptions, type RegistryOptions } from '../registry/endpoints.ts'
 import { RegistryTransfers } from '../registry/transfers.ts'

@@ -6,8 +6,8 @@
  * nodes, also as part of images that are built from it. So every claim about a blob is checked.
  */
 import { createHash } from 'node:crypto'
-import { dataLoss } from '../../base/errors.ts'
-import type { OciDescriptor } from '../../api-types/images.ts'
+import { dataLoss } from '../../shared/base/errors.ts'
+import type { OciDescriptor } from '../../shared/api-types/images.ts'
 import { decompress, detectCompression } from '../layers/compression.ts'
 import { wrongDiffId } from '../layers/unpack.ts'
 import type { ImageStore } from './image-store.ts'

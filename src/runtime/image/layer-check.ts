@@ -3,9 +3,9 @@
  * copies are compared. So the check needs no second opinion on what an archive means, and the repair is at hand.
  */
 import { join } from 'node:path'
-import type { ImagesCheckReport, LayerFinding } from '../../api-types/images.ts'
-import { dataLoss, messageOf, systemErrorCode } from '../../base/errors.ts'
-import type { Logger } from '../../base/logger.ts'
+import type { ImagesCheckReport, LayerFinding } from '../../shared/api-types/images.ts'
+import { dataLoss, messageOf, systemErrorCode } from '../../shared/base/errors.ts'
+import type { Logger } from '../../shared/base/logger.ts'
 import { findDifference } from '../layers/compare.ts'
 import type { PreparedLayer } from '../layers/layer-store.ts'
 import type { BlobRepair } from './blob-repair.ts'

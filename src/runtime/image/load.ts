@@ -1,8 +1,8 @@
 /** Loads images (`docker load`): archives of `docker save`, with or without an OCI layout, and plain OCI layouts. */
 import type { Readable } from 'node:stream'
-import type { OciDescriptor, OciPlatform } from '../../api-types/images.ts'
-import { Allowance } from '../../base/allowance.ts'
-import { invalidArgument, notFound } from '../../base/errors.ts'
+import type { OciDescriptor, OciPlatform } from '../../shared/api-types/images.ts'
+import { Allowance } from '../../shared/base/allowance.ts'
+import { invalidArgument, notFound } from '../../shared/base/errors.ts'
 import { computeChain, computeChains } from '../layers/chain.ts'
 import { decompress } from '../layers/compression.ts'
 import { readImageArchive, type ArchivedFile, type ImageArchive } from './archive-reader.ts'

@@ -1,7 +1,7 @@
 /** Creates images for `docker import` and `docker commit`. */
 import { Readable } from 'node:stream'
-import { invalidArgument } from '../../base/errors.ts'
-import type { ImageConfig, OciDescriptor, OciPlatform } from '../../api-types/images.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
+import type { ImageConfig, OciDescriptor, OciPlatform } from '../../shared/api-types/images.ts'
 import { configure, configures, readInstruction, readLines } from '../dockerfile/index.ts'
 import { computeChain, computeChains } from '../layers/chain.ts'
 import { peek } from '../layers/compression.ts'

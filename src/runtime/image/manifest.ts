@@ -3,9 +3,9 @@
  *
  * Source: OCI image specification 1.1; Docker image manifest version 2, schema 2.
  */
-import { invalidArgument } from '../../base/errors.ts'
-import { isText, isObject, listOf, mapOf, type TypeCheck } from '../../base/json-shape.ts'
-import type { ImageConfig, OciDescriptor, OciPlatform } from '../../api-types/images.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
+import { isText, isObject, listOf, mapOf, type TypeCheck } from '../../shared/base/json-shape.ts'
+import type { ImageConfig, OciDescriptor, OciPlatform } from '../../shared/api-types/images.ts'
 import { malformedField, estimateMemory } from './document-shape.ts'
 import { isDigest } from './reference.ts'
 

@@ -1,6 +1,6 @@
 /** Stores a layer that is made on this node: its files for containers, and its uncompressed archive as a blob. */
 import { Readable } from 'node:stream'
-import type { OciDescriptor } from '../../api-types/images.ts'
+import type { OciDescriptor } from '../../shared/api-types/images.ts'
 import { layerTar } from '../layers/archive.ts'
 import { computeChain } from '../layers/chain.ts'
 import type { ChangedFolder } from '../layers/contract.ts'

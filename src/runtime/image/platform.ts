@@ -1,6 +1,6 @@
 /** Parses platforms and chooses the best entry of an index. Pure. */
-import { invalidArgument } from '../../base/errors.ts'
-import type { OciDescriptor, OciPlatform } from '../../api-types/images.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
+import type { OciDescriptor, OciPlatform } from '../../shared/api-types/images.ts'
 
 const ARCHITECTURES: Readonly<Record<string, string>> = {
   x86_64: 'amd64',

@@ -1,5 +1,5 @@
 /** Creates progress messages in the form that the docker client displays. */
-import type { Clock } from '../../base/clock.ts'
+import type { Clock } from '../../shared/base/clock.ts'
 import type { ProgressSink } from './contract.ts'
 
 /** More updates would not be visible in a terminal and could overload a slow client. */

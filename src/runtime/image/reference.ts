@@ -3,7 +3,7 @@
  *
  * Source: the grammar of distribution/reference. Short names omit `docker.io` and `library/`.
  */
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 
 export const DEFAULT_DOMAIN = 'docker.io'
 const LEGACY_DOMAIN = 'index.docker.io'

@@ -1,7 +1,7 @@
 /** Removes images (`docker rmi`, `docker image prune`) with Docker's rules for names, children and containers. */
-import type { ImageDeleteItem, ImagesPruneReport } from '../../api-types/images.ts'
-import { conflict, invalidArgument } from '../../base/errors.ts'
-import { shortId } from '../../base/ids.ts'
+import type { ImageDeleteItem, ImagesPruneReport } from '../../shared/api-types/images.ts'
+import { conflict, invalidArgument } from '../../shared/base/errors.ts'
+import { shortId } from '../../shared/base/ids.ts'
 import type { ImageUser } from './contract.ts'
 import { booleanFilter, labelsMatch, untilMs, type FilterValues } from './filters.ts'
 import type { ImageStore } from './image-store.ts'

@@ -3,7 +3,7 @@
  * versions.
  */
 import { Readable } from 'node:stream'
-import type { OciDescriptor } from '../../api-types/images.ts'
+import type { OciDescriptor } from '../../shared/api-types/images.ts'
 import { TAR_END, tarHeader, tarPadding } from '../layers/tar/writer.ts'
 import { blobsOfAttestation, wholeAttestations } from './attestations.ts'
 import { noSuchImage, type ImageStore } from './image-store.ts'

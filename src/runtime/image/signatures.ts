@@ -8,9 +8,9 @@
  *
  * Source: moby/policy-helpers, verifier.go.
  */
-import type { Clock } from '../../base/clock.ts'
-import { invalidArgument, messageOf } from '../../base/errors.ts'
-import type { OciDescriptor, SignatureIdentity } from '../../api-types/images.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { invalidArgument, messageOf } from '../../shared/base/errors.ts'
+import type { OciDescriptor, SignatureIdentity } from '../../shared/api-types/images.ts'
 import { PREDICATE_TYPE } from './attestations.ts'
 import type { ContentStore } from './content-store.ts'
 import { readManifest } from './manifest.ts'

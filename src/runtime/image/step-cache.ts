@@ -4,7 +4,7 @@
  * A step is an image without a name that another image was built from. Its layers usually belong to that image, too.
  * Removing a step therefore frees little space, and the next build has to repeat the step.
  */
-import type { BuildCacheRecord } from '../../api-types/system.ts'
+import type { BuildCacheRecord } from '../../shared/api-types/system.ts'
 import type { ImageUser } from './contract.ts'
 import type { ImageStore } from './image-store.ts'
 import type { StoredImage } from './records.ts'

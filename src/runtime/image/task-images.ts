@@ -1,7 +1,7 @@
 /** Provides the images that tasks need: from this node's store, from other nodes, or from a registry. */
-import type { OciPlatform } from '../../api-types/images.ts'
-import { KeyedQueue } from '../../base/lifecycle.ts'
-import type { Logger } from '../../base/logger.ts'
+import type { OciPlatform } from '../../shared/api-types/images.ts'
+import { KeyedQueue } from '../../shared/base/lifecycle.ts'
+import type { Logger } from '../../shared/base/logger.ts'
 import type { EnsureOptions, ResolvedImage } from './contract.ts'
 import type { ImageEvents } from './events.ts'
 import { fetchForTask } from './for-task.ts'

@@ -1,5 +1,5 @@
 /** Declares what the image service needs from registries and peers. `src/runtime/registry` implements it. */
-import type { AuthConfig, DistributionInspect, ImageSearchResult, OciPlatform } from '../../api-types/images.ts'
+import type { AuthConfig, DistributionInspect, ImageSearchResult, OciPlatform } from '../../shared/api-types/images.ts'
 import type { BlobSource } from '../registry/peer-contract.ts'
 import type { ProgressSink } from './contract.ts'
 import type { FilterValues } from './filters.ts'

@@ -2,8 +2,8 @@
  * Shows the platforms of a multi-platform image. Each platform that this node has is an image of its own, and a name
  * points to one of them. Images that came from the same index are variants of each other.
  */
-import { notFound } from '../../base/errors.ts'
-import type { ImageIdentity, ManifestSummary, OciDescriptor, OciPlatform } from '../../api-types/images.ts'
+import { notFound } from '../../shared/base/errors.ts'
+import type { ImageIdentity, ManifestSummary, OciDescriptor, OciPlatform } from '../../shared/api-types/images.ts'
 import { attestedBy, blobsOfAttestation, readEntries, wholeAttestations } from './attestations.ts'
 import type { ImageUser } from './contract.ts'
 import type { ImageStore } from './image-store.ts'

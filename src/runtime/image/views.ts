@@ -9,8 +9,8 @@ import type {
   ImageSummary,
   OciDescriptor,
   SignatureIdentity,
-} from '../../api-types/images.ts'
-import { invalidArgument } from '../../base/errors.ts'
+} from '../../shared/api-types/images.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import type { ImageListOptions, ResolvedImage } from './contract.ts'
 import { booleanFilter, labelsMatch, referenceMatches, untilMs } from './filters.ts'
 import type { ImageStore } from './image-store.ts'

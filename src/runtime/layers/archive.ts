@@ -6,7 +6,7 @@
  */
 import { closeSync, fstatSync, openSync, type Stats } from 'node:fs'
 import { Readable } from 'node:stream'
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import {
   entriesBelow,
   readIdentity,

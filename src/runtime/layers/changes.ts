@@ -5,8 +5,8 @@
 import { closeSync, lstatSync, openSync, type Stats } from 'node:fs'
 import { dirname } from 'node:path'
 import { setImmediate } from 'node:timers/promises'
-import { resourceExhausted } from '../../base/errors.ts'
-import type { FilesystemChange } from '../../api-types/containers.ts'
+import { resourceExhausted } from '../../shared/base/errors.ts'
+import type { FilesystemChange } from '../../shared/api-types/containers.ts'
 import {
   attributeNames,
   entriesBelow,

@@ -7,7 +7,7 @@ import { Readable, Transform, pipeline } from 'node:stream'
 import { promisify } from 'node:util'
 import { constants, crc32, createGunzip, createZstdDecompress, deflateRaw } from 'node:zlib'
 import pLimit from 'p-limit'
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 
 export type Compression = 'none' | 'gzip' | 'zstd' | 'bzip2' | 'xz'
 

@@ -7,7 +7,7 @@
  * other processes, and changing a filesystem can wait for its journal.
  */
 import type { Readable } from 'node:stream'
-import type { FilesystemChange } from '../../api-types/containers.ts'
+import type { FilesystemChange } from '../../shared/api-types/containers.ts'
 import type { Owner } from '../tree/index.ts'
 
 /** Paths of a container's root filesystem. They are absolute and never change. */

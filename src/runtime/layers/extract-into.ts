@@ -7,7 +7,7 @@
 import { closeSync, constants, fstatSync, lstatSync, mkdirSync, openSync, symlinkSync } from 'node:fs'
 import type { Readable } from 'node:stream'
 import { setImmediate } from 'node:timers/promises'
-import { invalidArgument, systemErrorCode } from '../../base/errors.ts'
+import { invalidArgument, systemErrorCode } from '../../shared/base/errors.ts'
 import {
   ENTRIES_AT_ONCE,
   FileWriter,

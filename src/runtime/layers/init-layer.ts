@@ -19,7 +19,7 @@ import {
   writeFileSync,
 } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { systemErrorCode } from '../../base/errors.ts'
+import { systemErrorCode } from '../../shared/base/errors.ts'
 
 type InitEntry =
   | { readonly path: string; readonly kind: 'folder' | 'file' }

@@ -1,7 +1,7 @@
 /** Mounts overlayfs with any number of lower folders that the kernel accepts. */
 import { closeSync, openSync, readFileSync, realpathSync, rmSync, statSync } from 'node:fs'
 import { basename, dirname } from 'node:path'
-import { failedPrecondition, messageOf, systemErrorCode } from '../../base/errors.ts'
+import { failedPrecondition, messageOf, systemErrorCode } from '../../shared/base/errors.ts'
 import { MNT_DETACH, mount, mountLater, unmount } from './linux/syscalls.ts'
 
 export interface OverlayPaths {

@@ -5,7 +5,7 @@
 import { isUtf8 } from 'node:buffer'
 import { closeSync, readlinkSync } from 'node:fs'
 import { join, relative } from 'node:path'
-import { systemErrorCode } from '../../base/errors.ts'
+import { systemErrorCode } from '../../shared/base/errors.ts'
 import { OPEN_PATH, openInRoot, withRoot } from '../tree/index.ts'
 
 const LEADS_NOWHERE = ['ENOENT', 'ENOTDIR', 'ELOOP', 'ENAMETOOLONG']

@@ -6,7 +6,7 @@
  */
 import { closeSync, fstatSync, lchownSync, mkdirSync } from 'node:fs'
 import { posix } from 'node:path'
-import { conflict, invalidArgument } from '../../base/errors.ts'
+import { conflict, invalidArgument } from '../../shared/base/errors.ts'
 import { readIdentity, openEntry, toText, within, type Owner } from '../tree/index.ts'
 
 /** Maximum number of folders. They stay in memory until the end, some 500 bytes each. */

@@ -1,7 +1,7 @@
 /** Unpacks a layer in one pass over its archive: decompresses, hashes, collects whiteouts and extracts. */
 import { createHash } from 'node:crypto'
 import type { Readable } from 'node:stream'
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import { extract } from './extract.ts'
 import type { TarHeader } from './tar/parser.ts'
 import { applyWhiteouts, parseWhiteout, type Whiteout } from './whiteouts.ts'

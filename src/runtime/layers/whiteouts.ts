@@ -7,7 +7,7 @@
 import { chmodSync, lstatSync, mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { setImmediate } from 'node:timers/promises'
-import { invalidArgument, systemErrorCode } from '../../base/errors.ts'
+import { invalidArgument, systemErrorCode } from '../../shared/base/errors.ts'
 import { toBytes } from '../tree/index.ts'
 import { makeOpaque, makeWhiteout } from './linux/syscalls.ts'
 

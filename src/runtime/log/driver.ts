@@ -4,7 +4,7 @@
  * All drivers use the same log file, which conmon writes. They differ in how much of it is kept, in what `logs
  * --details` shows, and in where the lines are forwarded.
  */
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import { fillTag } from './attributes.ts'
 import { parseBytes, parseFiles, parseFlag, parsePattern, refuse, type Options } from './options.ts'
 import { FLUENTD_OPTIONS, fluentdPlan, type FluentdPlan } from './targets/fluentd.ts'

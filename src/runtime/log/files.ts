@@ -1,7 +1,7 @@
 /** Opens the files of one log together, so that a rotation in between neither hides nor duplicates lines. */
 import { open, readdir, type FileHandle } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
-import { systemErrorCode } from '../../base/errors.ts'
+import { systemErrorCode } from '../../shared/base/errors.ts'
 import { COMPRESSED } from './rotate.ts'
 
 export interface LogFile {

@@ -3,7 +3,7 @@
  * the reader is slow.
  */
 import { basename, dirname } from 'node:path'
-import { watchFolder } from '../../base/folder-watch.ts'
+import { watchFolder } from '../../shared/base/folder-watch.ts'
 import { closeAll, openLogFile, type LogFile } from './files.ts'
 import type { LogLine } from './format.ts'
 import type { LineReader } from './lines.ts'

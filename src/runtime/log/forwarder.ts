@@ -6,9 +6,9 @@
  * is killed between sending the line and storing its position.
  */
 import { closeSync, constants, openSync, readFileSync, writeSync } from 'node:fs'
-import { sleep, type Clock } from '../../base/clock.ts'
-import { messageOf, systemErrorCode } from '../../base/errors.ts'
-import type { Logger } from '../../base/logger.ts'
+import { sleep, type Clock } from '../../shared/base/clock.ts'
+import { messageOf, systemErrorCode } from '../../shared/base/errors.ts'
+import type { Logger } from '../../shared/base/logger.ts'
 import { closeAll, openLogFiles } from './files.ts'
 import { LogFollower, type OnContainerEnd, type PlacedBatch } from './follow.ts'
 import { LineReader } from './lines.ts'

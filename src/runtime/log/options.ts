@@ -1,7 +1,7 @@
 /** Parses the values of log options, with Docker's error messages. Pure. */
 import { isIPv6 } from 'node:net'
-import { invalidArgument } from '../../base/errors.ts'
-import { sizeBytes } from '../../base/units.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
+import { sizeBytes } from '../../shared/base/units.ts'
 
 export type Options = Readonly<Record<string, string>>
 

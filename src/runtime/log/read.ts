@@ -7,7 +7,7 @@
 import type { FileHandle } from 'node:fs/promises'
 import { pipeline } from 'node:stream'
 import { createGunzip } from 'node:zlib'
-import { unlessErrno } from '../../base/errors.ts'
+import { unlessErrno } from '../../shared/base/errors.ts'
 import type { OutputStream } from '../container/attach-socket.ts'
 import { closeAll, openLogFiles, type LogFile } from './files.ts'
 import { LogFollower, type OnContainerEnd } from './follow.ts'

@@ -8,7 +8,7 @@ import { createReadStream, createWriteStream } from 'node:fs'
 import { rename, stat, unlink } from 'node:fs/promises'
 import { pipeline } from 'node:stream/promises'
 import { createGzip } from 'node:zlib'
-import { ignoreErrno, systemErrorCode } from '../../base/errors.ts'
+import { ignoreErrno, systemErrorCode } from '../../shared/base/errors.ts'
 import { reopenLog } from '../container/control-pipe.ts'
 import type { LogPlan } from './driver.ts'
 

@@ -4,9 +4,9 @@
  */
 import { rootCertificates } from 'node:tls'
 import type { Dispatcher } from 'undici'
-import type { AuthConfig } from '../../api-types/images.ts'
-import type { Clock } from '../../base/clock.ts'
-import { EssaimError } from '../../base/errors.ts'
+import type { AuthConfig } from '../../shared/api-types/images.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { EssaimError } from '../../shared/base/errors.ts'
 import { RegistryClient } from './client.ts'
 import { Credentials } from './credentials.ts'
 import { requireLeastRate } from './least-rate.ts'

@@ -3,9 +3,9 @@
  * are never logged or stored.
  */
 import type { Dispatcher } from 'undici'
-import type { Clock } from '../../base/clock.ts'
-import { EssaimError, unauthenticated } from '../../base/errors.ts'
-import type { AuthConfig } from '../../api-types/images.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { EssaimError, unauthenticated } from '../../shared/base/errors.ts'
+import type { AuthConfig } from '../../shared/api-types/images.ts'
 import { DOWNLOAD_HEADER } from './destinations.ts'
 import { networkError, registryError } from './registry-error.ts'
 

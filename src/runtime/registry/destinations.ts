@@ -8,7 +8,7 @@ import { BlockList, isIP, type LookupFunction } from 'node:net'
 import { hostname, networkInterfaces } from 'node:os'
 import ipaddr from 'ipaddr.js'
 import type { Dispatcher } from 'undici'
-import { permissionDenied } from '../../base/errors.ts'
+import { permissionDenied } from '../../shared/base/errors.ts'
 
 /**
  * Marks the requests of pulls and downloads. The Engine API and the metrics server refuse requests with this header, so

@@ -1,8 +1,8 @@
 /** Downloads one blob into the content store. Resumes after errors and verifies the digest at the end. */
 import type { Readable } from 'node:stream'
-import type { OciDescriptor } from '../../api-types/images.ts'
-import { sleep, type Clock } from '../../base/clock.ts'
-import { EssaimError, dataLoss, unavailable } from '../../base/errors.ts'
+import type { OciDescriptor } from '../../shared/api-types/images.ts'
+import { sleep, type Clock } from '../../shared/base/clock.ts'
+import { EssaimError, dataLoss, unavailable } from '../../shared/base/errors.ts'
 import type { ContentStore, Ingest } from '../image/content-store.ts'
 import type { ProgressMeter } from '../image/progress.ts'
 import { headerText, pullScope, type RegistryClient } from './client.ts'

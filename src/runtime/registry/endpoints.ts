@@ -3,7 +3,7 @@ import { lookup } from 'node:dns/promises'
 import { BlockList, isIP } from 'node:net'
 import { readFile, readdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import { invalidArgument, systemErrorCode } from '../../base/errors.ts'
+import { invalidArgument, systemErrorCode } from '../../shared/base/errors.ts'
 import { DEFAULT_DOMAIN, isRegistryDomain } from '../image/reference.ts'
 
 export interface RegistryOptions {

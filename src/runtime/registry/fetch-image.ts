@@ -6,9 +6,9 @@
  */
 import type { Readable } from 'node:stream'
 import pLimit, { type LimitFunction } from 'p-limit'
-import type { OciDescriptor, OciPlatform } from '../../api-types/images.ts'
-import { dataLoss, hasCode, invalidArgument, notFound } from '../../base/errors.ts'
-import { allOrNone, KeyedQueue } from '../../base/lifecycle.ts'
+import type { OciDescriptor, OciPlatform } from '../../shared/api-types/images.ts'
+import { dataLoss, hasCode, invalidArgument, notFound } from '../../shared/base/errors.ts'
+import { allOrNone, KeyedQueue } from '../../shared/base/lifecycle.ts'
 import { computeChain, computeChains } from '../layers/chain.ts'
 import { attestedBy, readEntries, withAttestations } from '../image/attestations.ts'
 import type { Ingest } from '../image/content-store.ts'

@@ -1,7 +1,7 @@
 /** Ends answers that arrive too slowly. undici only limits the pause between two bytes. */
 import type { Dispatcher } from 'undici'
-import type { Clock, Timer } from '../../base/clock.ts'
-import { unavailable } from '../../base/errors.ts'
+import type { Clock, Timer } from '../../shared/base/clock.ts'
+import { unavailable } from '../../shared/base/errors.ts'
 
 /** An answer must end, or deliver this many bytes, within `PERIOD_S`. That is about 1 KB per second. */
 export const LEAST_BYTES = 64 * 1024

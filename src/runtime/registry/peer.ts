@@ -23,9 +23,9 @@ import {
   permissionDenied,
   resourceExhausted,
   unavailable,
-} from '../../base/errors.ts'
-import type { Clock } from '../../base/clock.ts'
-import type { Logger } from '../../base/logger.ts'
+} from '../../shared/base/errors.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import type { Logger } from '../../shared/base/logger.ts'
 import type { ContentBlob, ImageService } from '../image/contract.ts'
 import { isDigest } from '../image/reference.ts'
 import { networkError } from './registry-error.ts'

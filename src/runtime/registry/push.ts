@@ -4,9 +4,9 @@
  */
 import type { Readable } from 'node:stream'
 import pLimit from 'p-limit'
-import type { OciDescriptor } from '../../api-types/images.ts'
-import { EssaimError, notFound, unavailable } from '../../base/errors.ts'
-import { sleep } from '../../base/clock.ts'
+import type { OciDescriptor } from '../../shared/api-types/images.ts'
+import { EssaimError, notFound, unavailable } from '../../shared/base/errors.ts'
+import { sleep } from '../../shared/base/clock.ts'
 import { configDescriptor, digestsOf, type ImageStore, type Lease } from '../image/image-store.ts'
 import { MEDIA } from '../image/manifest.ts'
 import { ProgressMeter, shortDigest } from '../image/progress.ts'

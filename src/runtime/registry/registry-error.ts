@@ -7,7 +7,7 @@ import {
   systemErrorCode,
   unauthenticated,
   unavailable,
-} from '../../base/errors.ts'
+} from '../../shared/base/errors.ts'
 import { familiarName, familiarString, type ImageReference } from '../image/reference.ts'
 
 interface RegistryErrorEntry {

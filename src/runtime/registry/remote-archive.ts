@@ -1,7 +1,7 @@
 /** Downloads a file for `docker import URL`, `ADD URL` or the context of a build. */
 import type { Readable } from 'node:stream'
-import type { Clock } from '../../base/clock.ts'
-import { invalidArgument, unavailable } from '../../base/errors.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { invalidArgument, unavailable } from '../../shared/base/errors.ts'
 import { requireLeastRate } from './least-rate.ts'
 import { DOWNLOAD_HEADER, DownloadPolicy, type LoopbackAccess } from './destinations.ts'
 import { networkError } from './registry-error.ts'

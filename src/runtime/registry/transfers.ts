@@ -1,5 +1,10 @@
 /** Implements the image service's `ImageTransfers`: pull, push, search and other registry requests. */
-import type { DistributionInspect, ImageSearchResult, OciDescriptor, OciPlatform } from '../../api-types/images.ts'
+import type {
+  DistributionInspect,
+  ImageSearchResult,
+  OciDescriptor,
+  OciPlatform,
+} from '../../shared/api-types/images.ts'
 import {
   hasClass,
   hasCode,
@@ -8,9 +13,9 @@ import {
   notFound,
   unauthenticated,
   unavailable,
-} from '../../base/errors.ts'
-import { untilAborted } from '../../base/lifecycle.ts'
-import type { Logger } from '../../base/logger.ts'
+} from '../../shared/base/errors.ts'
+import { untilAborted } from '../../shared/base/lifecycle.ts'
+import type { Logger } from '../../shared/base/logger.ts'
 import { booleanFilter, type FilterValues } from '../image/filters.ts'
 import type { ImageStore } from '../image/image-store.ts'
 import { manifestKind, platformOf, readImageDocument, readIndex, readManifest } from '../image/manifest.ts'

@@ -1,5 +1,5 @@
 /** Builds the OCI runtime spec of a container from the parts that the other files of this folder compute. */
-import type { Resources } from '../../api-types/containers.ts'
+import type { Resources } from '../../shared/api-types/containers.ts'
 import type { OciIdMapping, OciNamespace, OciSeccomp, OciSpec } from '../oci/runtime-spec.ts'
 import { planCapabilities, processCapabilities } from './capabilities.ts'
 import { planDevices, type GrantedDevice } from './devices.ts'

@@ -1,7 +1,7 @@
 /**
  * Computes a container's Linux capabilities from Docker's default set, `--cap-add`, `--cap-drop` and `--privileged`.
  */
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import type { OciCapabilities } from '../oci/runtime-spec.ts'
 
 /** Names in the kernel's order: the index is the bit number (include/uapi/linux/capability.h). */

@@ -1,5 +1,5 @@
 /** Computes a container's device nodes and the rules of its devices cgroup. */
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import type { OciDevice, OciDeviceRule } from '../oci/runtime-spec.ts'
 
 /** A device node of the host. */

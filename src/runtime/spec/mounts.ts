@@ -1,5 +1,5 @@
 /** Computes the mounts of a container, in the order in which they are made. */
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import type { OciMount } from '../oci/runtime-spec.ts'
 
 /** A mount for the user or the engine. Its source is already resolved. */

@@ -2,7 +2,7 @@
  * Computes the resource limits for the OCI runtime. Limits that this machine's cgroups do not support are left out,
  * with a warning.
  */
-import type { Resources, ThrottleDevice } from '../../api-types/containers.ts'
+import type { Resources, ThrottleDevice } from '../../shared/api-types/containers.ts'
 import type { OciDeviceRule, OciResources, OciThrottle } from '../oci/runtime-spec.ts'
 
 /** Cgroup features of this machine. */

@@ -1,5 +1,5 @@
 /** Builds the seccomp filter of a container: Docker's default profile, a custom profile, or none. */
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import type { OciSeccomp, OciSeccompArgument, OciSeccompRule, SeccompAction } from '../oci/runtime-spec.ts'
 import { ALLOWED_BY_ARCHITECTURE, ALLOWED_BY_CAPABILITY, ALWAYS_ALLOWED } from './seccomp-syscalls.ts'
 

@@ -1,5 +1,5 @@
 /** Merges `--ulimit` with the daemon's defaults, within the limits of this machine. */
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import type { OciRlimit } from '../oci/runtime-spec.ts'
 
 export interface UlimitRequest {

@@ -1,5 +1,5 @@
 /** Resolves `--user` and `--group-add` with the image's /etc/passwd and /etc/group. */
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 
 export interface AccountFiles {
   /** Text of the container's /etc/passwd and /etc/group; empty when it has none. */

@@ -1,6 +1,6 @@
 /** Copies owner, permissions, times and extended attributes between open files. */
 import { chmodSync, chownSync, fchmodSync, fchownSync, fstatSync, futimesSync, utimesSync, type Stats } from 'node:fs'
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import { attributeNames, getAttribute, setAttribute, setTimes } from './syscalls.ts'
 
 export interface Owner {

@@ -1,7 +1,7 @@
 /** Reads, writes and copies the content of open files. Large amounts move on libuv's pool, off the main thread. */
 import { constants, ftruncateSync, openSync, read, readSync, writev, writevSync } from 'node:fs'
 import { promisify } from 'node:util'
-import { countMoved } from '../../base/streams.ts'
+import { countMoved } from '../../shared/base/streams.ts'
 import { copyRange, nextData } from './syscalls.ts'
 
 /** Up to this size, bytes move on the main thread, because waiting for another thread would take longer. */

@@ -16,7 +16,7 @@ import {
   unlinkSync,
   type Stats,
 } from 'node:fs'
-import { conflict, invalidArgument, systemErrorCode } from '../../base/errors.ts'
+import { conflict, invalidArgument, systemErrorCode } from '../../shared/base/errors.ts'
 import { copyAttributes, readIdentity, type AttributeOptions } from './attributes.ts'
 import { copyContent, openContent } from './content.ts'
 import { readEntries, toBytes, toText, within } from './names.ts'

@@ -7,7 +7,7 @@
 import { randomUUID } from 'node:crypto'
 import { closeSync, constants, openSync } from 'node:fs'
 import { opendir, rename, rmdir, unlink } from 'node:fs/promises'
-import { systemErrorCode } from '../../base/errors.ts'
+import { systemErrorCode } from '../../shared/base/errors.ts'
 import { within } from './names.ts'
 import { OPEN_FOLDER } from './syscalls.ts'
 

@@ -1,6 +1,6 @@
 /** Finds the links on a path. The kernel follows them without telling which ones there were. */
 import { closeSync, constants, fstatSync, type Stats } from 'node:fs'
-import { invalidArgument, systemErrorCode } from '../../base/errors.ts'
+import { invalidArgument, systemErrorCode } from '../../shared/base/errors.ts'
 import { readIdentity } from './attributes.ts'
 import { OPEN_PATH, openInRoot, readLink, RESOLVE_NO_SYMLINKS } from './syscalls.ts'
 

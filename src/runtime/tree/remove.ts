@@ -4,7 +4,7 @@ import { close, closeSync, constants, fstatSync, openSync, renameSync, rmdirSync
 import { unlink } from 'node:fs/promises'
 import { promisify } from 'node:util'
 import pLimit from 'p-limit'
-import { conflict, systemErrorCode } from '../../base/errors.ts'
+import { conflict, systemErrorCode } from '../../shared/base/errors.ts'
 import { readEntries, toText, within } from './names.ts'
 import { OPEN_FOLDER, OPEN_PATH, openInRoot, RESOLVE_NO_XDEV } from './syscalls.ts'
 import { entriesBelow } from './walk.ts'

@@ -13,7 +13,7 @@ import {
   statfsSync,
   type Stats,
 } from 'node:fs'
-import { invalidArgument, systemErrorCode, unlessErrno } from '../../base/errors.ts'
+import { invalidArgument, systemErrorCode, unlessErrno } from '../../shared/base/errors.ts'
 import type { Owner } from './attributes.ts'
 import { OPEN_FOLDER, OPEN_PATH, openInRoot, PATH_MAX, RESOLVE_NO_SYMLINKS, RESOLVE_NO_XDEV } from './syscalls.ts'
 

@@ -1,6 +1,6 @@
 /** Provides system calls that Node lacks and that take descriptors instead of paths. Short ones are synchronous. */
 import { constants } from 'node:fs'
-import { libc, systemError } from '../../base/libc.ts'
+import { libc, systemError } from '../../shared/base/libc.ts'
 
 /** The number is the same on every architecture. */
 const SYS_OPENAT2 = 437

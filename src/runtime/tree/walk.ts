@@ -6,7 +6,7 @@
  */
 import { closeSync, constants, fstatSync, opendirSync, openSync, type Dir, type Stats } from 'node:fs'
 import { setImmediate } from 'node:timers/promises'
-import { systemErrorCode, unlessErrno } from '../../base/errors.ts'
+import { systemErrorCode, unlessErrno } from '../../shared/base/errors.ts'
 import { ENTRIES_AT_ONCE, toText, within } from './names.ts'
 import { OPEN_FOLDER, OPEN_PATH, PATH_MAX } from './syscalls.ts'
 

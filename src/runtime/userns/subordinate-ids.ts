@@ -1,5 +1,5 @@
 /** Finds the subordinate ids that `--userns-remap` uses for containers: subuid(5), subgid(5). Pure. */
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import type { Owner } from '../tree/index.ts'
 
 export interface IdRange {

@@ -7,8 +7,8 @@
  */
 import { closeSync, fstatSync, openSync, utimesSync } from 'node:fs'
 import { uptime } from 'node:os'
-import type { Clock } from '../../base/clock.ts'
-import { unlessErrno } from '../../base/errors.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { unlessErrno } from '../../shared/base/errors.ts'
 import { syncFilesystem } from '../layers/linux/syscalls.ts'
 import {
   entriesBelow,

@@ -1,7 +1,7 @@
 /** Keeps a copy of a volume from filling the disk. */
 import { statfs } from 'node:fs/promises'
-import type { Clock } from '../../base/clock.ts'
-import { resourceExhausted } from '../../base/errors.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { resourceExhausted } from '../../shared/base/errors.ts'
 
 /** Space that a copy leaves to the services: a twentieth of the disk, and at most this. */
 const RESERVE_BYTES = 1 << 30

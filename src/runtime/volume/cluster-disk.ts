@@ -1,7 +1,7 @@
 /** Implements `ClusterDisk` (contract.ts). Staged volumes become live, and live ones retired, by renaming their folders. */
-import type { Clock } from '../../base/clock.ts'
-import { conflict, notFound } from '../../base/errors.ts'
-import { newLocalId } from '../../base/ids.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { conflict, notFound } from '../../shared/base/errors.ts'
+import { newLocalId } from '../../shared/base/ids.ts'
 import { syncFilesystem } from '../layers/linux/syscalls.ts'
 import { surveyFolder, type FolderSurvey } from './changed-files.ts'
 import type {

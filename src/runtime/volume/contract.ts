@@ -6,7 +6,7 @@
  * `mount`). This is harmless when the volume is still mounted.
  */
 import type { FolderSurvey } from './changed-files.ts'
-import type { Volume, VolumeCreateRequest, VolumeUsage, VolumesPruneReport } from '../../api-types/volumes.ts'
+import type { Volume, VolumeCreateRequest, VolumeUsage, VolumesPruneReport } from '../../shared/api-types/volumes.ts'
 import type { BindSource } from '../file-jobs/index.ts'
 
 export type VolumeFilters = ReadonlyMap<string, readonly string[]>

@@ -7,7 +7,7 @@
  */
 import { randomUUID } from 'node:crypto'
 import { closeSync, fstatSync, lstatSync, mkdirSync, renameSync, statSync } from 'node:fs'
-import { internalError, messageOf, systemErrorCode, unlessErrno } from '../../base/errors.ts'
+import { internalError, messageOf, systemErrorCode, unlessErrno } from '../../shared/base/errors.ts'
 import { syncFilesystem } from '../layers/linux/syscalls.ts'
 import {
   copyAttributes,

@@ -2,8 +2,8 @@
 import { lookup } from 'node:dns/promises'
 import { closeSync, existsSync, fstatSync, mkdirSync, openSync } from 'node:fs'
 import { join } from 'node:path'
-import { failedPrecondition, invalidArgument, messageOf, notFound, systemErrorCode } from '../../base/errors.ts'
-import { toSafeText } from '../../base/safe-text.ts'
+import { failedPrecondition, invalidArgument, messageOf, notFound, systemErrorCode } from '../../shared/base/errors.ts'
+import { toSafeText } from '../../shared/base/safe-text.ts'
 import {
   MNT_DETACH,
   MS_BIND,

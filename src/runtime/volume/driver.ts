@@ -6,8 +6,8 @@
  * by `dataIdOf(record)`, not by the folder or the name.
  */
 import { join } from 'node:path'
-import type { Clock } from '../../base/clock.ts'
-import type { Logger } from '../../base/logger.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import type { Logger } from '../../shared/base/logger.ts'
 import { mayHang, runFileJob } from '../file-jobs/index.ts'
 import { isInMountTable } from '../layers/overlay-mount.ts'
 import type { FindSource, VolumePlugins } from './contract.ts'

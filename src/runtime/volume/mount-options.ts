@@ -2,7 +2,7 @@
  * Converts the driver options of local volumes (`type`, `o`, `device`) to a mount. Pure. Source: mount(8); Docker's
  * local volume driver.
  */
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 
 export interface VolumeMount {
   readonly type: string

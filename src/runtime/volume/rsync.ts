@@ -4,8 +4,8 @@
  */
 import { once } from 'node:events'
 import type { Duplex } from 'node:stream'
-import type { Clock } from '../../base/clock.ts'
-import { invalidArgument } from '../../base/errors.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import { READ_FILES, runConfined, WRITE_FILES } from '../confined/index.ts'
 import { changedFiles, markOutdated, markPass, type PassMark } from './changed-files.ts'
 

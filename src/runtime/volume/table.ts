@@ -1,7 +1,7 @@
 /** The volumes of this node in memory, by name. The volume service and the cluster's view of the disk share it. */
 import { existsSync } from 'node:fs'
-import type { Clock } from '../../base/clock.ts'
-import { KeyedQueue } from '../../base/lifecycle.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { KeyedQueue } from '../../shared/base/lifecycle.ts'
 import { mountPointOf, type VolumeDriver } from './driver.ts'
 import { dataIdOf, type PlacedRecord, type VolumeFolders, type VolumeRecord } from './folders.ts'
 

@@ -1,9 +1,16 @@
 /** Keeps the volumes of this node: local ones, and those of plugins. contract.ts describes what the service guarantees. */
-import type { Volume, VolumeCreateRequest, VolumeUsage, VolumesPruneReport } from '../../api-types/volumes.ts'
-import type { Clock } from '../../base/clock.ts'
-import { conflict, failedPrecondition, ignoreErrno, invalidArgument, messageOf, notFound } from '../../base/errors.ts'
-import { newLocalId } from '../../base/ids.ts'
-import type { Logger } from '../../base/logger.ts'
+import type { Volume, VolumeCreateRequest, VolumeUsage, VolumesPruneReport } from '../../shared/api-types/volumes.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import {
+  conflict,
+  failedPrecondition,
+  ignoreErrno,
+  invalidArgument,
+  messageOf,
+  notFound,
+} from '../../shared/base/errors.ts'
+import { newLocalId } from '../../shared/base/ids.ts'
+import type { Logger } from '../../shared/base/logger.ts'
 import { mayHang, runFileJob } from '../file-jobs/index.ts'
 import { booleanFilter, labelsMatch } from '../image/filters.ts'
 import { treeSize } from '../layers/changes.ts'

@@ -7,8 +7,8 @@ import {
   type HeartbeatReply,
   type HeartbeatRequest,
 } from '../../../proto/gen/dispatcher.ts'
-import type { NodeCredentials } from '../../peer/credentials.ts'
-import { MANAGER_NAME_OPTIONS, managerChannelCredentials } from '../../peer/grpc.ts'
+import type { NodeCredentials } from '../../shared/peer/credentials.ts'
+import { MANAGER_NAME_OPTIONS, managerChannelCredentials } from '../../shared/peer/grpc.ts'
 
 export type AgentCredentials = NodeCredentials
 

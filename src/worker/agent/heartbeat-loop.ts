@@ -7,8 +7,8 @@
  */
 import type { ClientDuplexStream } from '@grpc/grpc-js'
 import type { HeartbeatReply, HeartbeatRequest } from '../../../proto/gen/dispatcher.ts'
-import type { Clock, Timer } from '../../base/clock.ts'
-import { messageOf } from '../../base/errors.ts'
+import type { Clock, Timer } from '../../shared/base/clock.ts'
+import { messageOf } from '../../shared/base/errors.ts'
 import { connectDispatcher, type ConnectDispatcher, type DispatcherLink, type AgentCredentials } from './connection.ts'
 import { RoundTrip } from './round-trip.ts'
 

@@ -4,7 +4,7 @@
  */
 import { setPriority } from 'node:os'
 import { parentPort, workerData } from 'node:worker_threads'
-import { systemClock } from '../../base/clock.ts'
+import { systemClock } from '../../shared/base/clock.ts'
 import { HeartbeatLoop, type HeartbeatTarget } from './heartbeat-loop.ts'
 
 /** Commands of the main thread. */

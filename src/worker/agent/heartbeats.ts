@@ -3,9 +3,9 @@
  * simulations and small tests.
  */
 import { Worker } from 'node:worker_threads'
-import type { Clock } from '../../base/clock.ts'
-import { messageOf } from '../../base/errors.ts'
-import type { Logger } from '../../base/logger.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { messageOf } from '../../shared/base/errors.ts'
+import type { Logger } from '../../shared/base/logger.ts'
 import type { ConnectDispatcher } from './connection.ts'
 import { HeartbeatLoop, type HeartbeatReport, type HeartbeatTarget } from './heartbeat-loop.ts'
 import type { HeartbeatCommand } from './heartbeat-thread.ts'

@@ -1,6 +1,6 @@
 /** Chooses the next manager and the pause before it. Pure, except for the given source of randomness. */
 import type { ManagerAddress } from '../../../proto/gen/dispatcher.ts'
-import type { Random } from '../../base/random.ts'
+import type { Random } from '../../shared/base/random.ts'
 
 /**
  * Pause after every manager was tried once. It doubles up to the maximum. After an outage, the leader waits 15 s for

@@ -6,7 +6,7 @@
  */
 import type { StatusBatch } from '../../../proto/gen/dispatcher.ts'
 import type { TaskStatus } from '../../../proto/gen/objects.ts'
-import type { Clock, Timer } from '../../base/clock.ts'
+import type { Clock, Timer } from '../../shared/base/clock.ts'
 
 /** Delay if no batch is waiting for its acknowledgement. It is short, and combines statuses that arrive together. */
 const FIRST_MS = 2

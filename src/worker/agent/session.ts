@@ -3,9 +3,9 @@
  */
 import type { ClientDuplexStream } from '@grpc/grpc-js'
 import type { AgentFrame, AgentHello, DispatcherFrame, ManagerAddress, Welcome } from '../../../proto/gen/dispatcher.ts'
-import type { Clock, Timer } from '../../base/clock.ts'
-import { messageOf } from '../../base/errors.ts'
-import { drained } from '../../base/streams.ts'
+import type { Clock, Timer } from '../../shared/base/clock.ts'
+import { messageOf } from '../../shared/base/errors.ts'
+import { drained } from '../../shared/base/streams.ts'
 import type { ConnectDispatcher, DispatcherLink, AgentCredentials } from './connection.ts'
 
 export interface SessionEvents {

@@ -5,7 +5,7 @@
  * When a manager withdraws an object, it is removed at once.
  */
 import type { Config, Secret, Task } from '../../../proto/gen/objects.ts'
-import { Waiters } from '../../base/waiters.ts'
+import { Waiters } from '../../shared/base/waiters.ts'
 
 export interface TaskDependencies {
   readonly secrets: ReadonlyMap<string, Secret>

@@ -11,12 +11,12 @@ import {
   type Task,
   type Volume,
 } from '../../../proto/gen/objects.ts'
-import { requestsAmong } from '../../base/device-requests.ts'
-import { invalidArgument } from '../../base/errors.ts'
-import { CONFINED_LABEL } from '../../base/stack-labels.ts'
-import type { ContainerCreateRequest, EndpointSettings, HostConfig, Sent } from '../../api-types/containers.ts'
-import { SHARED_LABEL } from '../../service-spec/databases.ts'
-import { containerSettings } from '../../service-spec/index.ts'
+import { requestsAmong } from '../../shared/base/device-requests.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
+import { CONFINED_LABEL } from '../../shared/base/stack-labels.ts'
+import type { ContainerCreateRequest, EndpointSettings, HostConfig, Sent } from '../../shared/api-types/containers.ts'
+import { SHARED_LABEL } from '../../shared/service-spec/databases.ts'
+import { containerSettings } from '../../shared/service-spec/index.ts'
 import { isPredefined } from '../network/cluster-state.ts'
 import {
   containerName,
@@ -24,7 +24,7 @@ import {
   expandTemplate,
   templateContext,
   type TaskNode,
-} from '../../service-spec/templates.ts'
+} from '../../shared/service-spec/templates.ts'
 
 export function containerSpec(task: Task): ContainerSpec {
   if (task.spec?.runtime?.$case !== 'container')
@@ -50,7 +50,7 @@ export interface TaskNetworks {
   get(networkId: string): Network | undefined
 }
 
-/** Returns what the fields of the spec set (see `src/service-spec`), and what the cluster has assigned to the task. */
+/** Returns what the fields of the spec set (see `src/shared/service-spec`), and what the cluster has assigned to the task. */
 export function containerRequest(task: Task, node: TaskNode, networks: TaskNetworks): ContainerCreateRequest {
   const context = templateContext(task, node)
   const settings = containerSettings(task.spec ?? TaskSpec.create(), createExpand(context))

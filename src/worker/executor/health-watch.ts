@@ -1,5 +1,5 @@
 /** Waits for changes of a container's health. */
-import { Waiters } from '../../base/waiters.ts'
+import { Waiters } from '../../shared/base/waiters.ts'
 type HealthChange = 'healthy' | 'unhealthy'
 
 export class HealthWatch {

@@ -1,6 +1,6 @@
 /** Converts secrets and configs to the files that a task sees. Pure. The files exist only in memory. */
 import type { Config, ContainerSpec, FileReference, Secret } from '../../../proto/gen/objects.ts'
-import { invalidArgument, notFound } from '../../base/errors.ts'
+import { invalidArgument, notFound } from '../../shared/base/errors.ts'
 import type { MemoryFile } from '../../engine/contract.ts'
 import type { TaskDependencies } from '../dependencies/index.ts'
 import {
@@ -9,7 +9,7 @@ import {
   PAYLOAD_BUDGET,
   type PayloadFunctions,
   type TemplateContext,
-} from '../../service-spec/templates.ts'
+} from '../../shared/service-spec/templates.ts'
 
 const DEFAULT_MODE = 0o444
 /** Mode bits that a mounted file can have. */

@@ -1,6 +1,6 @@
 /** Waits until a task without a health check accepts connections. Until then it is `starting`, and gets no requests. */
-import { sleep, type Clock } from '../../base/clock.ts'
-import type { TcpListener } from '../../base/tcp-listeners.ts'
+import { sleep, type Clock } from '../../shared/base/clock.ts'
+import type { TcpListener } from '../../shared/base/tcp-listeners.ts'
 
 /** The pause between two looks is a tenth of the time so far, within these limits. */
 const SHORTEST_PAUSE_MS = 10

@@ -1,7 +1,7 @@
 /** A feature follows the node's assignments and session, without being needed to run tasks. */
 import type { AgentFrame, DispatcherFrame } from '../../../proto/gen/dispatcher.ts'
-import type { Clock } from '../../base/clock.ts'
-import type { Logger } from '../../base/logger.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import type { Logger } from '../../shared/base/logger.ts'
 import type { AssignedItems, ItemChange } from '../state/assignment-set.ts'
 import type { TaskSet } from '../tasks/task-set.ts'
 

@@ -4,8 +4,8 @@
  */
 import type { LogBatch, LogLine, LogSubscription } from '../../../proto/gen/dispatcher.ts'
 import type { Task } from '../../../proto/gen/objects.ts'
-import type { Clock, Timer } from '../../base/clock.ts'
-import { messageOf } from '../../base/errors.ts'
+import type { Clock, Timer } from '../../shared/base/clock.ts'
+import { messageOf } from '../../shared/base/errors.ts'
 import type { TaskController } from '../executor/contract.ts'
 import type { CreateWorkerFeature } from './contract.ts'
 

@@ -1,9 +1,9 @@
 /** Measures this node's HTTP traffic and its autoscaled tasks, and reports them to the leader every second. */
 import { TaskState } from '../../../proto/gen/objects.ts'
 import type { ServiceTraffic, TaskAnswers, TaskUsage, UsageReport } from '../../../proto/gen/usage.ts'
-import type { Clock, Timer } from '../../base/clock.ts'
-import { messageOf } from '../../base/errors.ts'
-import type { Logger } from '../../base/logger.ts'
+import type { Clock, Timer } from '../../shared/base/clock.ts'
+import { messageOf } from '../../shared/base/errors.ts'
+import type { Logger } from '../../shared/base/logger.ts'
 import type { TaskRunner } from '../tasks/runner.ts'
 import type { CreateWorkerFeature } from './contract.ts'
 

@@ -1,6 +1,6 @@
 /** Converts assignments to the state that the data plane and the HTTP proxy must have. Pure. */
 import { PortProtocol, ResolutionMode, type Network, type PortConfig } from '../../../proto/gen/objects.ts'
-import { networkPluginOf } from '../../base/plugin-names.ts'
+import { networkPluginOf } from '../../shared/base/plugin-names.ts'
 import type { HttpAssignment, HttpEndpoint } from '../../ingress/contract.ts'
 import type {
   ClusterNetworkState,

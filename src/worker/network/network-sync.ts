@@ -4,8 +4,8 @@
  * States are numbered by a generation that only grows. Assignment sequences cannot be used, because they start again
  * with each session.
  */
-import type { Clock, Timer } from '../../base/clock.ts'
-import { Waiters } from '../../base/waiters.ts'
+import type { Clock, Timer } from '../../shared/base/clock.ts'
+import { Waiters } from '../../shared/base/waiters.ts'
 import type { ClusterNetworkState, NetworkPlane } from '../../overlay/contract.ts'
 import type { AssignedItems } from '../state/assignment-set.ts'
 import { watchedPeers, clusterState, withoutNodes, type NodeNetworkFacts } from './cluster-state.ts'

@@ -4,7 +4,7 @@
  * The managers cannot do this. A node may reach them while a firewall or NAT blocks its VXLAN packets, and without a
  * leader they report nothing at all.
  */
-import type { Clock, Timer } from '../../base/clock.ts'
+import type { Clock, Timer } from '../../shared/base/clock.ts'
 
 export interface WatchedPeer {
   readonly nodeId: string

@@ -2,7 +2,7 @@
 import { chmod, rm } from 'node:fs/promises'
 import { crc32 } from 'node:zlib'
 import { Level } from 'level'
-import { dataLoss, messageOf, unavailable } from '../../base/errors.ts'
+import { dataLoss, messageOf, unavailable } from '../../shared/base/errors.ts'
 
 /**
  * Prefix of the key that holds the checksum of another key's value. These checksums are needed because `level`

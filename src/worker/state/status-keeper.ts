@@ -6,7 +6,7 @@
  * runs or has ended.
  */
 import { TaskState, type TaskStatus } from '../../../proto/gen/objects.ts'
-import type { Clock, Timer } from '../../base/clock.ts'
+import type { Clock, Timer } from '../../shared/base/clock.ts'
 
 /** Delay after the first collected status. */
 const GATHER_MS = 250

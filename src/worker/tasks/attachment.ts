@@ -2,7 +2,7 @@
  * Handles tasks of containers that users started on an attachable network. These tasks only hold an address, so there
  * is no process to run.
  */
-import { Waiters } from '../../base/waiters.ts'
+import { Waiters } from '../../shared/base/waiters.ts'
 import type { TaskController, TaskLogEntry } from '../executor/contract.ts'
 
 /** Tracks which of these tasks have their network in the kernel. */

@@ -1,11 +1,11 @@
 /** Takes one task through its states, with the controller of an executor. */
 import { TaskState, type Task, type TaskStatus } from '../../../proto/gen/objects.ts'
-import type { Clock } from '../../base/clock.ts'
-import { sleep } from '../../base/clock.ts'
-import { explainError, hasCode, messageOf } from '../../base/errors.ts'
-import { untilAborted } from '../../base/lifecycle.ts'
-import type { Logger } from '../../base/logger.ts'
-import { isHeldBack } from '../../service-spec/databases.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { sleep } from '../../shared/base/clock.ts'
+import { explainError, hasCode, messageOf } from '../../shared/base/errors.ts'
+import { untilAborted } from '../../shared/base/lifecycle.ts'
+import type { Logger } from '../../shared/base/logger.ts'
+import { isHeldBack } from '../../shared/service-spec/databases.ts'
 import type { TaskController } from '../executor/contract.ts'
 import {
   afterExit,

@@ -2,7 +2,7 @@
  * Holds back the start of tasks while this node does not know that its assignments are up to date. The leader may have
  * replaced a task meanwhile, and a job would then run twice. Tasks that have started are not affected.
  */
-import { untilAborted } from '../../base/lifecycle.ts'
+import { untilAborted } from '../../shared/base/lifecycle.ts'
 
 export class StartGate {
   #closed: PromiseWithResolvers<undefined> | undefined = Promise.withResolvers()

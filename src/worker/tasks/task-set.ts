@@ -1,7 +1,7 @@
 /** Manages the runners of all tasks on this node. */
 import { TaskState, type Task, type TaskStatus } from '../../../proto/gen/objects.ts'
-import type { Timer } from '../../base/clock.ts'
-import { messageOf } from '../../base/errors.ts'
+import type { Timer } from '../../shared/base/clock.ts'
+import { messageOf } from '../../shared/base/errors.ts'
 import type { Executor } from '../executor/contract.ts'
 import type { AttachmentTasks } from './attachment.ts'
 import { TaskRunner, type RunnerComponents } from './runner.ts'

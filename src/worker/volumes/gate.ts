@@ -3,8 +3,8 @@
  * and an exclusive task only when no other container of its slot runs on this node.
  */
 import type { Task, Volume } from '../../../proto/gen/objects.ts'
-import { sleep, type Clock } from '../../base/clock.ts'
-import { KeyedQueue, untilAborted } from '../../base/lifecycle.ts'
+import { sleep, type Clock } from '../../shared/base/clock.ts'
+import { KeyedQueue, untilAborted } from '../../shared/base/lifecycle.ts'
 import type { Executor, TaskController } from '../executor/contract.ts'
 
 /** The other container may have no runner that would announce its end, so it is polled. */

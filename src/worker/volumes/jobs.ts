@@ -1,10 +1,10 @@
 /** Runs the phases of the operations for which this node is the working node. */
 import { OperationPhase, type Volume, type VolumeOperation } from '../../../proto/gen/objects.ts'
 import type { OperationReport } from '../../../proto/gen/volumes.ts'
-import { sleep, type Clock } from '../../base/clock.ts'
-import { dataLoss, hasClass, messageOf, notImplemented } from '../../base/errors.ts'
-import { KeyedQueue } from '../../base/lifecycle.ts'
-import type { Logger } from '../../base/logger.ts'
+import { sleep, type Clock } from '../../shared/base/clock.ts'
+import { dataLoss, hasClass, messageOf, notImplemented } from '../../shared/base/errors.ts'
+import { KeyedQueue } from '../../shared/base/lifecycle.ts'
+import type { Logger } from '../../shared/base/logger.ts'
 import type { StagedVolume } from '../../runtime/volume/index.ts'
 import type { VolumeComponents } from './contract.ts'
 

@@ -7,7 +7,7 @@ import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import pLimit from 'p-limit'
 import type { Volume } from '../../../proto/gen/objects.ts'
-import { sleep, type Clock } from '../../base/clock.ts'
+import { sleep, type Clock } from '../../shared/base/clock.ts'
 import {
   alreadyExists,
   EssaimError,
@@ -17,9 +17,9 @@ import {
   resourceExhausted,
   systemErrorCode,
   unavailable,
-} from '../../base/errors.ts'
-import { formatSize } from '../../base/units.ts'
-import type { PeerContext, Peers, RequestOf } from '../../peer/index.ts'
+} from '../../shared/base/errors.ts'
+import { formatSize } from '../../shared/base/units.ts'
+import type { PeerContext, Peers, RequestOf } from '../../shared/peer/index.ts'
 import {
   changedFiles,
   markOutdated,

@@ -1,5 +1,5 @@
 /** Measures volumes from time to time, one after another. Only a volume that was mounted since is measured again. */
-import type { Clock } from '../../base/clock.ts'
+import type { Clock } from '../../shared/base/clock.ts'
 import type { ClusterDisk, FolderSurvey, LiveVolume } from '../../runtime/volume/index.ts'
 
 /** The pause between two measurements doubles from the first value to the second. */

@@ -3,9 +3,9 @@
  * the host paths that they mount. The leader lets a copy take over only when nothing is lacking.
  */
 import { TaskNeed, type TaskNeeds } from '../../../proto/gen/replication.ts'
-import { parseRegistryAuth } from '../../api-types/registry-auth.ts'
-import type { Clock } from '../../base/clock.ts'
-import { messageOf } from '../../base/errors.ts'
+import { parseRegistryAuth } from '../../shared/api-types/registry-auth.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { messageOf } from '../../shared/base/errors.ts'
 import { mayHang, runFileJob } from '../../runtime/file-jobs/index.ts'
 import type { BlobSource } from '../../runtime/registry/peer-contract.ts'
 import type { TaskImages } from '../executor/container-controller.ts'

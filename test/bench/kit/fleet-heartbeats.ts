@@ -1,6 +1,6 @@
 /** The thread that sends the heartbeats of all simulated agents of a process. Each agent has its own connection. */
 import { parentPort } from 'node:worker_threads'
-import { systemClock } from '../../../src/base/clock.ts'
+import { systemClock } from '../../../src/shared/base/clock.ts'
 import { HeartbeatLoop, type HeartbeatReport, type HeartbeatTarget } from '../../../src/worker/agent/heartbeat-loop.ts'
 
 export interface FleetCommand {

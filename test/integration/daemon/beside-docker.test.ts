@@ -4,7 +4,7 @@ import { execFileSync, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
-import type { ContainerInspect } from '../../../src/api-types/containers.ts'
+import type { ContainerInspect } from '../../../src/shared/api-types/containers.ts'
 import { eventually } from '../../kit/cluster.ts'
 import { Machine } from '../../kit/daemon-under-test.ts'
 

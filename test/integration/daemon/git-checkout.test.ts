@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { GitSource } from '../../../proto/gen/objects.ts'
-import { checkOut } from '../../../src/git/repository.ts'
+import { checkOut } from '../../../src/stacks/git/repository.ts'
 import { selfSigned } from '../../kit/pebble.ts'
 
 test("a download stops when it would fill the leader's disk, and attributes do not make files grow", async (t) => {

@@ -6,7 +6,7 @@ import { readdirSync } from 'node:fs'
 import { connect, type Socket } from 'node:net'
 import { after, before, test } from 'node:test'
 import { API_LIMITS } from '../../../src/api/server.ts'
-import { systemErrorCode } from '../../../src/base/errors.ts'
+import { systemErrorCode } from '../../../src/shared/base/errors.ts'
 import { eventually } from '../../kit/cluster.ts'
 import { Machine } from '../../kit/daemon-under-test.ts'
 

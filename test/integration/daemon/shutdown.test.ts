@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
-import type { ContainerInspect } from '../../../src/api-types/containers.ts'
+import type { ContainerInspect } from '../../../src/shared/api-types/containers.ts'
 import { eventually } from '../../kit/cluster.ts'
 import { Machine } from '../../kit/daemon-under-test.ts'
 

@@ -17,7 +17,7 @@ import {
 } from 'node:fs'
 import { request } from 'node:http'
 import { join } from 'node:path'
-import type { ContainerCreateRequest, ContainerInspect } from '../../../src/api-types/containers.ts'
+import type { ContainerCreateRequest, ContainerInspect } from '../../../src/shared/api-types/containers.ts'
 import { endStrays, removeCgroups } from '../../kit/strays.ts'
 import { removeMountsBelow } from '../../kit/mounts.ts'
 import { unframe } from '../../kit/unframe.ts'

@@ -5,7 +5,7 @@ import { once } from 'node:events'
 import { readFileSync, statSync, writeFileSync } from 'node:fs'
 import { get, type IncomingMessage } from 'node:http'
 import { after, afterEach, test } from 'node:test'
-import { identify } from '../../../src/base/process-identity.ts'
+import { identify } from '../../../src/shared/base/process-identity.ts'
 import { routed, TestProxy, type TestService } from '../../kit/http-proxy.ts'
 import { received, startApplication, statusOf } from './application.ts'
 

@@ -11,7 +11,7 @@ import {
   Service,
   type CertificateState,
 } from '../../../proto/gen/objects.ts'
-import { silentLogger } from '../../../src/base/logger.ts'
+import { silentLogger } from '../../../src/shared/base/logger.ts'
 import {
   certificateStates,
   createAcmeLoop,

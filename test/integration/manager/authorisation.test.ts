@@ -5,14 +5,14 @@
 import assert from 'node:assert/strict'
 import { after, before, describe, test } from 'node:test'
 import { Metadata, type Client } from '@grpc/grpc-js'
-import { systemClock } from '../../../src/base/clock.ts'
-import { EssaimError, failedPrecondition } from '../../../src/base/errors.ts'
-import { systemRandom } from '../../../src/base/ids.ts'
-import { silentLogger } from '../../../src/base/logger.ts'
+import { systemClock } from '../../../src/shared/base/clock.ts'
+import { EssaimError, failedPrecondition } from '../../../src/shared/base/errors.ts'
+import { systemRandom } from '../../../src/shared/base/ids.ts'
+import { silentLogger } from '../../../src/shared/base/logger.ts'
 import { createRequest, createRoot, rootSigner, type RootMaterial } from '../../../src/manager/ca/authority.ts'
-import { refusal, ruledPaths } from '../../../src/peer/authorisation.ts'
+import { refusal, ruledPaths } from '../../../src/shared/peer/authorisation.ts'
 import type { Caller, MountedService, ServiceDefinitionOf } from '../../../src/manager/rpc/contract.ts'
-import type { NodeRoleName } from '../../../src/peer/identity.ts'
+import type { NodeRoleName } from '../../../src/shared/peer/identity.ts'
 import {
   ControlServer,
   LeaderProxy,

@@ -6,9 +6,9 @@ import { after, before, describe, test } from 'node:test'
 import { connect as tlsConnect, type TLSSocket } from 'node:tls'
 import { Metadata } from '@grpc/grpc-js'
 import { CAService } from '../../../proto/gen/ca.ts'
-import { systemClock } from '../../../src/base/clock.ts'
-import { systemRandom } from '../../../src/base/ids.ts'
-import { silentLogger, type Logger } from '../../../src/base/logger.ts'
+import { systemClock } from '../../../src/shared/base/clock.ts'
+import { systemRandom } from '../../../src/shared/base/ids.ts'
+import { silentLogger, type Logger } from '../../../src/shared/base/logger.ts'
 import { createRequest, createRoot, rootSigner, type RootMaterial } from '../../../src/manager/ca/authority.ts'
 import {
   callUnary,
@@ -19,7 +19,7 @@ import {
   type NodeCredentials,
 } from '../../../src/manager/rpc/index.ts'
 import { MAX_CONNECTIONS_PER_NODE } from '../../../src/manager/rpc/limits.ts'
-import { MAX_ANONYMOUS_CONNECTIONS_PER_ADDRESS, MAX_HANDSHAKES } from '../../../src/peer/limits.ts'
+import { MAX_ANONYMOUS_CONNECTIONS_PER_ADDRESS, MAX_HANDSHAKES } from '../../../src/shared/peer/limits.ts'
 import {
   frame,
   FrameType,

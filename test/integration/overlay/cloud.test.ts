@@ -1,7 +1,7 @@
 /** The host, and containers that are not on an overlay, reach and answer every address as they would without that overlay. */
 import assert from 'node:assert/strict'
 import { after, before, describe, it } from 'node:test'
-import { OVERLAY_SOURCE } from '../../../src/base/overlay-source.ts'
+import { OVERLAY_SOURCE } from '../../../src/shared/base/overlay-source.ts'
 import { Cloud, EVERY_MACHINE, familyOf, MACHINES, NODES, PLAIN_PORT } from './cloud.ts'
 import { here, sandboxRequest, sh } from './hosts.ts'
 

@@ -1,7 +1,7 @@
 /** Runs a data plane in its own process, in the network namespace of its host. hosts.ts sends it commands over IPC. */
-import { systemClock, type Clock } from '../../../src/base/clock.ts'
-import { EssaimError, messageOf } from '../../../src/base/errors.ts'
-import { createLogger } from '../../../src/base/logger.ts'
+import { systemClock, type Clock } from '../../../src/shared/base/clock.ts'
+import { EssaimError, messageOf } from '../../../src/shared/base/errors.ts'
+import { createLogger } from '../../../src/shared/base/logger.ts'
 import { createNetworkPlane, type ClusterNetworkState, type NetworkPlane } from '../../../src/overlay/index.ts'
 
 interface Command {

@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict'
 import { readdirSync } from 'node:fs'
 import { it } from 'node:test'
-import { seededRandom } from '../../../src/base/random.ts'
+import { seededRandom } from '../../../src/shared/base/random.ts'
 import type { ClusterNetworkState, NetworkDefinition, SandboxState } from '../../../src/overlay/index.ts'
 import { eventually } from '../../kit/cluster.ts'
 import { kernelOf, Lab, networkRequest, RemoteError, sandboxRequest, sh, type Host } from './hosts.ts'

@@ -12,9 +12,9 @@ import {
 } from 'node:fs'
 import { join } from 'node:path'
 import { afterEach, beforeEach, test } from 'node:test'
-import { systemClock } from '../../../src/base/clock.ts'
-import { hasCode } from '../../../src/base/errors.ts'
-import { silentLogger } from '../../../src/base/logger.ts'
+import { systemClock } from '../../../src/shared/base/clock.ts'
+import { hasCode } from '../../../src/shared/base/errors.ts'
+import { silentLogger } from '../../../src/shared/base/logger.ts'
 import { Volumes } from '../../../src/runtime/volume/index.ts'
 
 const DB = { name: 'db', driver: { name: 'local', options: {} }, labels: {} }

@@ -9,10 +9,10 @@ import { totalmem } from 'node:os'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
 import fc from 'fast-check'
-import { systemClock } from '../../../src/base/clock.ts'
-import { createLogger } from '../../../src/base/logger.ts'
+import { systemClock } from '../../../src/shared/base/clock.ts'
+import { createLogger } from '../../../src/shared/base/logger.ts'
 import { diskSpace } from '../../../src/daemon/disk/watch.ts'
-import { readMachine } from '../../../src/history/metrics/machine.ts'
+import { readMachine } from '../../../src/monitoring/history/metrics/machine.ts'
 import {
   adoptLeftControllers,
   Cgroups,

@@ -7,8 +7,8 @@ import { copyFileSync, mkdirSync, readFileSync, readdirSync, rmSync, statSync, w
 import { createServer, request as forward, type IncomingMessage, type ServerResponse } from 'node:http'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
-import { systemClock } from '../../../src/base/clock.ts'
-import { hasCode } from '../../../src/base/errors.ts'
+import { systemClock } from '../../../src/shared/base/clock.ts'
+import { hasCode } from '../../../src/shared/base/errors.ts'
 import { RegistryConnections } from '../../../src/runtime/registry/connections.ts'
 import { DEFAULT_REGISTRY_OPTIONS } from '../../../src/runtime/registry/endpoints.ts'
 import {

@@ -18,8 +18,8 @@ import {
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { after, before, describe, test } from 'node:test'
-import { checkedJson, parseCheckedJson } from '../../../src/base/checked-file.ts'
-import { hasCode } from '../../../src/base/errors.ts'
+import { checkedJson, parseCheckedJson } from '../../../src/shared/base/checked-file.ts'
+import { hasCode } from '../../../src/shared/base/errors.ts'
 import { mountPointsBelow } from '../../../src/runtime/layers/overlay-mount.ts'
 import { eventually } from '../../kit/cluster.ts'
 import {
@@ -490,8 +490,8 @@ describe('SIGKILL', () => {
 async function loadUntilKilled(dataRoot: string, archive: Buffer, share: number): Promise<void> {
   const program = `
     import { createImages } from '${join(import.meta.dirname, '../../../src/runtime/image/index.ts')}'
-    import { systemClock } from '${join(import.meta.dirname, '../../../src/base/clock.ts')}'
-    import { silentLogger } from '${join(import.meta.dirname, '../../../src/base/logger.ts')}'
+    import { systemClock } from '${join(import.meta.dirname, '../../../src/shared/base/clock.ts')}'
+    import { silentLogger } from '${join(import.meta.dirname, '../../../src/shared/base/logger.ts')}'
     const { images } = createImages({ dataRoot: ${JSON.stringify(dataRoot)}, clock: systemClock(), logger: silentLogger, usersOf: () => [] })
     await images.start()
     process.stdout.write('ready')

@@ -19,7 +19,7 @@ import {
 import { join } from 'node:path'
 import { afterEach, beforeEach, test } from 'node:test'
 import koffi from 'koffi'
-import { hasCode } from '../../../src/base/errors.ts'
+import { hasCode } from '../../../src/shared/base/errors.ts'
 import {
   copyEntry,
   copyTree,

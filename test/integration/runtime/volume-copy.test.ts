@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { after, test } from 'node:test'
-import { systemClock } from '../../../src/base/clock.ts'
+import { systemClock } from '../../../src/shared/base/clock.ts'
 import {
   changedFiles,
   copyFolder,

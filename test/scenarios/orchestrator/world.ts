@@ -16,8 +16,8 @@ import {
   type Service,
   type Task,
 } from '../../../proto/gen/objects.ts'
-import { silentLogger } from '../../../src/base/logger.ts'
-import { seededRandom } from '../../../src/base/random.ts'
+import { silentLogger } from '../../../src/shared/base/logger.ts'
+import { seededRandom } from '../../../src/shared/base/random.ts'
 import { meetsConstraints } from '../../kit/constraints.ts'
 import { createOrchestration } from '../../../src/manager/orchestrator/index.ts'
 import {

@@ -2,7 +2,7 @@
  * Raft cores that a script controls, with one command per line. Messages wait for `deliver`, and time waits for `tick`.
  * Disks sync at once, except after `hold`.
  */
-import { seededRandom } from '../../../src/base/random.ts'
+import { seededRandom } from '../../../src/shared/base/random.ts'
 import {
   RaftCore,
   type RaftConfiguration,

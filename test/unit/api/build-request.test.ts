@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { toBuildRequest, parametersOf, parseRegistryConfig } from '../../../src/api/convert/build.ts'
 import { readFields, REQUESTS } from '../../../src/api/fields/index.ts'
 import { Query } from '../../../src/api/route.ts'
-import type { BuildRequest } from '../../../src/build/contract.ts'
+import type { BuildRequest } from '../../../src/engine/build/contract.ts'
 
 function read(query: string): BuildRequest {
   const { fields } = REQUESTS['POST /build']

@@ -13,8 +13,8 @@ import { setImmediate, setTimeout as delay } from 'node:timers/promises'
 import { connect as connectSecurely } from 'node:tls'
 import type { ApiRoute } from '../../../src/api/route.ts'
 import { createApiServer, type ApiLimits } from '../../../src/api/server.ts'
-import { notFound } from '../../../src/base/errors.ts'
-import { silentLogger } from '../../../src/base/logger.ts'
+import { notFound } from '../../../src/shared/base/errors.ts'
+import { silentLogger } from '../../../src/shared/base/logger.ts'
 
 const folder = mkdtempSync('/tmp/essaim-api-')
 const clients: Socket[] = []

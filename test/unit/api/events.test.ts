@@ -4,7 +4,7 @@ import { setImmediate } from 'node:timers/promises'
 import { Query, type RouteContext } from '../../../src/api/route.ts'
 import { eventMatches } from '../../../src/api/routes/event-filters.ts'
 import { systemRoutes, type SystemDeps } from '../../../src/api/routes/system.ts'
-import type { EngineEvent } from '../../../src/api-types/events.ts'
+import type { EngineEvent } from '../../../src/shared/api-types/events.ts'
 
 const startOf = (image: string): EngineEvent => ({
   Type: 'container',

@@ -7,8 +7,8 @@ import { text } from 'node:stream/consumers'
 import { test, type TestContext } from 'node:test'
 import type { ApiRoute } from '../../../src/api/route.ts'
 import { createApiServer } from '../../../src/api/server.ts'
-import { permissionDenied } from '../../../src/base/errors.ts'
-import { silentLogger } from '../../../src/base/logger.ts'
+import { permissionDenied } from '../../../src/shared/base/errors.ts'
+import { silentLogger } from '../../../src/shared/base/logger.ts'
 
 /** Starts an API whose `/grpc` echoes, and connects to it with HTTP/2. */
 async function connected(t: TestContext, admit: () => void) {

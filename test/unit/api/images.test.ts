@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Query, type RouteContext } from '../../../src/api/route.ts'
 import { imageRoutes, type ImageRouteDeps } from '../../../src/api/routes/images.ts'
-import type { ImageInspect } from '../../../src/api-types/images.ts'
+import type { ImageInspect } from '../../../src/shared/api-types/images.ts'
 
 const IMAGE = {
   Id: 'sha256:1',

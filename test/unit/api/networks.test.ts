@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { notFound, unavailable } from '../../../src/base/errors.ts'
+import { notFound, unavailable } from '../../../src/shared/base/errors.ts'
 import { clusterNetworks, networkRoutes, type NetworkRouteDeps } from '../../../src/api/routes/networks.ts'
 import { Query, type Method, type RouteContext } from '../../../src/api/route.ts'
 import type { NetworkControl } from '../../../src/api/convert/networks.ts'

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { badAuthField, parseRegistryAuth } from '../../../src/api-types/registry-auth.ts'
+import { badAuthField, parseRegistryAuth } from '../../../src/shared/api-types/registry-auth.ts'
 
 const header = (value: unknown): string => Buffer.from(JSON.stringify(value)).toString('base64url')
 

@@ -7,8 +7,8 @@ import { Readable } from 'node:stream'
 import { test } from 'node:test'
 import { withForwarding, type RemoteAnswer } from '../../../src/api/routes/remote-containers.ts'
 import { createApiServer } from '../../../src/api/server.ts'
-import { notFound } from '../../../src/base/errors.ts'
-import { silentLogger } from '../../../src/base/logger.ts'
+import { notFound } from '../../../src/shared/base/errors.ts'
+import { silentLogger } from '../../../src/shared/base/logger.ts'
 
 test("another node cannot serve a web page from this node's API", async (t) => {
   const ask = (): Promise<RemoteAnswer> =>

@@ -8,12 +8,12 @@ import { after, before, describe, test } from 'node:test'
 import { ClusterSpec, Cluster, NodeSpec } from '../../../proto/gen/objects.ts'
 import { engineApiDoc } from '../../../scripts/engine-api-doc.ts'
 import { configSpecFromJson, secretSpecFromJson } from '../../../src/api/convert/payloads.ts'
-import type { Field } from '../../../src/api-types/field.ts'
+import type { Field } from '../../../src/shared/api-types/field.ts'
 import { toNodeSpec } from '../../../src/api/convert/nodes.ts'
 import { readFields, REQUESTS, type RequestTable } from '../../../src/api/fields/index.ts'
 import { swarmRoutes } from '../../../src/api/routes/swarm.ts'
 import { createApiServer } from '../../../src/api/server.ts'
-import { silentLogger } from '../../../src/base/logger.ts'
+import { silentLogger } from '../../../src/shared/base/logger.ts'
 
 const ROOT = new URL('../../../', import.meta.url)
 const TABLES: readonly (readonly [string, RequestTable])[] = Object.entries(REQUESTS)
@@ -51,7 +51,7 @@ describe('the tables', () => {
     ['cluster', 'SwarmSpec', 'POST /swarm/update'],
   ] as const) {
     test(`${request} has the fields of ${type}`, () => {
-      const text = readFileSync(new URL(`src/api-types/${source}.ts`, ROOT), 'utf8')
+      const text = readFileSync(new URL(`src/shared/api-types/${source}.ts`, ROOT), 'utf8')
       const body = new RegExp(`export interface ${type}\\b[^{]*\\{([^]*?)\\n\\}`).exec(text)?.[1] ?? ''
       const declared = [...body.matchAll(/^ {2}readonly (\w+)\??:/gm)].map(([, field]) => field!)
       const listed = REQUESTS[request].fields.map(({ path }) => path).filter((path) => !path.includes('.'))

@@ -6,8 +6,8 @@ import { text } from 'node:stream/consumers'
 import { after, before, describe, test } from 'node:test'
 import type { ApiRoute } from '../../../src/api/route.ts'
 import { createApiServer } from '../../../src/api/server.ts'
-import { conflict, resourceExhausted } from '../../../src/base/errors.ts'
-import { silentLogger, type Logger } from '../../../src/base/logger.ts'
+import { conflict, resourceExhausted } from '../../../src/shared/base/errors.ts'
+import { silentLogger, type Logger } from '../../../src/shared/base/logger.ts'
 
 const routes: readonly ApiRoute[] = [
   {

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { withCapabilities } from '../../../src/syntax/capabilities.ts'
+import { withCapabilities } from '../../../src/shared/syntax/capabilities.ts'
 
 test('an update of a service keeps the capabilities that were dropped before', () => {
   const spec = { CapabilityDrop: ['CAP_CHOWN'] }

@@ -4,11 +4,11 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { after, describe, test } from 'node:test'
-import { interpolate } from '../../../src/compose/interpolate.ts'
+import { interpolate } from '../../../src/shared/compose/interpolate.ts'
 import { currentFolder } from '../../../src/cli/stack/folder.ts'
-import { loadComposeFiles } from '../../../src/compose/load.ts'
-import { mergeTrees } from '../../../src/compose/merge.ts'
-import { toStack, type Stack } from '../../../src/compose/stack.ts'
+import { loadComposeFiles } from '../../../src/shared/compose/load.ts'
+import { mergeTrees } from '../../../src/shared/compose/merge.ts'
+import { toStack, type Stack } from '../../../src/shared/compose/stack.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'essaim-compose-'))
 after(() => rmSync(folder, { recursive: true }))

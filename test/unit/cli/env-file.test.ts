@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { parseEnvFile } from '../../../src/compose/env-file.ts'
-import { loadComposeFiles } from '../../../src/compose/load.ts'
-import { toStack } from '../../../src/compose/stack.ts'
-import { tree } from '../../../src/compose/values.ts'
+import { parseEnvFile } from '../../../src/shared/compose/env-file.ts'
+import { loadComposeFiles } from '../../../src/shared/compose/load.ts'
+import { toStack } from '../../../src/shared/compose/stack.ts'
+import { tree } from '../../../src/shared/compose/values.ts'
 
 const SHELL = { HOME: '/home/me', EMPTY: 'from the shell' }
 

@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import type { ContainerSummary, Mount } from '../../../src/api-types/containers.ts'
-import type { ServiceSpec } from '../../../src/api-types/swarm.ts'
-import type { SwarmVolume, Volume } from '../../../src/api-types/volumes.ts'
+import type { ContainerSummary, Mount } from '../../../src/shared/api-types/containers.ts'
+import type { ServiceSpec } from '../../../src/shared/api-types/swarm.ts'
+import type { SwarmVolume, Volume } from '../../../src/shared/api-types/volumes.ts'
 import {
   sourceKey,
   targetKey,

@@ -1,7 +1,7 @@
 /** How the flags of `service update` change a spec. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { SERVICE_FIELDS } from '../../../src/service-spec/service.ts'
+import { SERVICE_FIELDS } from '../../../src/shared/service-spec/service.ts'
 import type { OptionValues } from '../../../src/cli/command.ts'
 import { SERVICE_OPTIONS } from '../../../src/cli/service/options.ts'
 import { withOwnFields } from '../../../src/cli/service/own-fields.ts'
@@ -70,7 +70,10 @@ test('Essaim-only options can be set, changed and unset separately', async () =>
 test('every option sets a field that the API reads', () => {
   const fields = new Set(SERVICE_FIELDS.map(({ path }) => path))
   for (const { path } of SERVICE_OPTIONS)
-    assert.ok(path[0] === 'Labels' || fields.has(path.join('.')), `${path.join('.')} needs a row in src/service-spec`)
+    assert.ok(
+      path[0] === 'Labels' || fields.has(path.join('.')),
+      `${path.join('.')} needs a row in src/shared/service-spec`,
+    )
 })
 
 test('an update sends every Essaim-only field, so that a stack file can unset it', () => {

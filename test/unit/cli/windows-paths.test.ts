@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { win32 } from 'node:path'
 import { test } from 'node:test'
-import { resolvePath } from '../../../src/base/clean-path.ts'
+import { resolvePath } from '../../../src/shared/base/clean-path.ts'
 import { toComposePath, toLocalPath } from '../../../src/cli/stack/folder.ts'
 
 test('a path in a Compose file leads to the file that Windows would open', () => {

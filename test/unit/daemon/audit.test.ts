@@ -1,14 +1,14 @@
 /** What the audit log says about hostile requests. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { AuditEntry } from '../../../src/api-types/users.ts'
+import type { AuditEntry } from '../../../src/shared/api-types/users.ts'
 import type { ControlClient } from '../../../src/api/control-client.ts'
 import { serviceSpecFromJson } from '../../../src/api/convert/services.ts'
 import type { ApiRequest } from '../../../src/api/server.ts'
-import { systemClock } from '../../../src/base/clock.ts'
-import { unavailable } from '../../../src/base/errors.ts'
+import { systemClock } from '../../../src/shared/base/clock.ts'
+import { unavailable } from '../../../src/shared/base/errors.ts'
 import { AuditLog } from '../../../src/daemon/users/audit.ts'
-import type { HistoryStore } from '../../../src/history/index.ts'
+import type { HistoryStore } from '../../../src/monitoring/history/index.ts'
 
 async function record(
   path: string,

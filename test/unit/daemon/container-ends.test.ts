@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { EngineEvent } from '../../../src/api-types/events.ts'
+import type { EngineEvent } from '../../../src/shared/api-types/events.ts'
 import { ContainerEnds } from '../../../src/daemon/status/container-ends.ts'
 import { ManualClock } from '../../kit/manual-clock.ts'
 

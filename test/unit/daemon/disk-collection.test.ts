@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { conflict, resourceExhausted } from '../../../src/base/errors.ts'
-import { silentLogger } from '../../../src/base/logger.ts'
+import { conflict, resourceExhausted } from '../../../src/shared/base/errors.ts'
+import { silentLogger } from '../../../src/shared/base/logger.ts'
 import { DiskCollection } from '../../../src/daemon/disk/collection.ts'
 import { ManualClock } from '../../kit/manual-clock.ts'
 

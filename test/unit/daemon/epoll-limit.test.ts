@@ -4,7 +4,7 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'nod
 import { tmpdir, totalmem } from 'node:os'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
-import { silentLogger } from '../../../src/base/logger.ts'
+import { silentLogger } from '../../../src/shared/base/logger.ts'
 import { raiseEpollLimit } from '../../../src/daemon/process/epoll-limit.ts'
 
 const LIMIT = 'fs/epoll/max_user_watches'

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Task } from '../../../proto/gen/objects.ts'
-import { systemClock } from '../../../src/base/clock.ts'
+import { systemClock } from '../../../src/shared/base/clock.ts'
 import { BOUNDED, FAST, flagFor, HeapGrowth, SMALL } from '../../../src/daemon/process/heap-growth.ts'
 import { createStateMachine } from '../../../src/manager/manager.ts'
 import { batch, createStore, type Store } from '../../../src/manager/store/index.ts'

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { Readable } from 'node:stream'
 import { test } from 'node:test'
-import { notFound } from '../../../src/base/errors.ts'
+import { notFound } from '../../../src/shared/base/errors.ts'
 import { createImageResolver, type OtherManagers } from '../../../src/daemon/serve-api/image-resolver.ts'
-import { untilAborted } from '../../../src/base/lifecycle.ts'
-import type { DistributionInspect } from '../../../src/api-types/images.ts'
+import { untilAborted } from '../../../src/shared/base/lifecycle.ts'
+import type { DistributionInspect } from '../../../src/shared/api-types/images.ts'
 import type { ResolvedImage } from '../../../src/runtime/image/contract.ts'
 
 const LOCAL: ResolvedImage = {

@@ -3,7 +3,7 @@ import { mkdtempSync, readFileSync, rmSync, statSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { afterEach, beforeEach, describe, test } from 'node:test'
-import { systemRandom } from '../../../src/base/ids.ts'
+import { systemRandom } from '../../../src/shared/base/ids.ts'
 import { newRaftKey, readRaftKeys, writeRaftKeys } from '../../../src/daemon/manager/raft-key-file.ts'
 import { newUnlockKey } from '../../../src/manager/ca/index.ts'
 

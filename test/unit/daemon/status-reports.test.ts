@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { ProblemsRequest } from '../../../proto/gen/status.ts'
 import { collectReports } from '../../../src/daemon/status/reports.ts'
 import { MAX_MESSAGE_BYTES } from '../../../src/manager/rpc/limits.ts'
-import type { Peers } from '../../../src/peer/index.ts'
+import type { Peers } from '../../../src/shared/peer/index.ts'
 
 test("one stack's broken routes on 100 nodes fit into the call that asks for the status", async () => {
   const routes = Array.from({ length: 100 }, (_, at) => ({

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { raftPortFor } from '../../../src/base/cluster-defaults.ts'
+import { raftPortFor } from '../../../src/shared/base/cluster-defaults.ts'
 import {
   addressesNow,
   joinHostPort,

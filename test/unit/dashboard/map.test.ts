@@ -3,9 +3,9 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import { toCells } from '../../../dashboard/src/pages/overview/cells.ts'
 import { assignPlaces, layOutComb, planCombSize } from '../../../dashboard/src/pages/overview/comb.ts'
-import type { Node } from '../../../src/api-types/cluster.ts'
-import type { Problem } from '../../../src/api-types/status.ts'
-import type { Service, Task } from '../../../src/api-types/swarm.ts'
+import type { Node } from '../../../src/shared/api-types/cluster.ts'
+import type { Problem } from '../../../src/shared/api-types/status.ts'
+import type { Service, Task } from '../../../src/shared/api-types/swarm.ts'
 
 test('on the map, a task keeps its cell, and a new task takes the first empty one', () => {
   assert.deepEqual(assignPlaces(['a', 'b', 'c'], ['a', 'c']), ['a', undefined, 'c'])

@@ -3,7 +3,7 @@ import { existsSync, readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { CONFIG_FIELDS, HOST_CONFIG_FIELDS, type FieldRule } from '../../../src/engine/create/fields.ts'
 
-const SOURCE = readFileSync(new URL('../../../src/api-types/containers.ts', import.meta.url), 'utf8')
+const SOURCE = readFileSync(new URL('../../../src/shared/api-types/containers.ts', import.meta.url), 'utf8')
 
 /** Reads the names of an interface's own fields from its source, because types do not exist at run time. */
 function fieldsOf(name: string): readonly string[] {

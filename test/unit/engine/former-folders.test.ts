@@ -3,7 +3,7 @@ import { appendFileSync, mkdirSync, mkdtempSync, readFileSync, rmSync } from 'no
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
-import { createLogger } from '../../../src/base/logger.ts'
+import { createLogger } from '../../../src/shared/base/logger.ts'
 import { FormerFolders } from '../../../src/engine/files/former-folders.ts'
 
 const LIMIT = 3

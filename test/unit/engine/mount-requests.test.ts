@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { hasCode } from '../../../src/base/errors.ts'
-import type { ContainerCreateRequest } from '../../../src/api-types/containers.ts'
+import { hasCode } from '../../../src/shared/base/errors.ts'
+import type { ContainerCreateRequest } from '../../../src/shared/api-types/containers.ts'
 import { mountRequests, type MountRequest } from '../../../src/engine/create/mount-requests.ts'
 import { whole } from './whole-request.ts'
 

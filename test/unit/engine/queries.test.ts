@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { matchesLabel } from '../../../src/base/label-filter.ts'
-import { humanDuration } from '../../../src/base/units.ts'
+import { matchesLabel } from '../../../src/shared/base/label-filter.ts'
+import { humanDuration } from '../../../src/shared/base/units.ts'
 
 for (const [hours, text] of [
   [47.4, '47 hours'],

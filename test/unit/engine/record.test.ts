@@ -13,7 +13,7 @@ import {
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { describe, it } from 'node:test'
-import { silentLogger } from '../../../src/base/logger.ts'
+import { silentLogger } from '../../../src/shared/base/logger.ts'
 import { RecordStore, type ContainerRecord } from '../../../src/engine/record.ts'
 
 const ID = 'a'.repeat(64)

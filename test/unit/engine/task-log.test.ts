@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { STACK_LABEL } from '../../../src/base/stack-labels.ts'
+import { STACK_LABEL } from '../../../src/shared/base/stack-labels.ts'
 import { toTaskLog } from '../../../src/engine/io/output.ts'
 
 function stackOfLog(serviceName: string, storedStack?: string): string | undefined {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { ContainerCreateRequest } from '../../../src/api-types/containers.ts'
-import { hasCode, messageOf } from '../../../src/base/errors.ts'
+import type { ContainerCreateRequest } from '../../../src/shared/api-types/containers.ts'
+import { hasCode, messageOf } from '../../../src/shared/base/errors.ts'
 import { validateAppArmor, validateContainer, validateProcessors } from '../../../src/engine/create/validate.ts'
 import { whole } from './whole-request.ts'
 

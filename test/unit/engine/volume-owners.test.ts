@@ -1,7 +1,7 @@
 /** Which existing volumes a node gives to the mounts of deployers. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { systemClock } from '../../../src/base/clock.ts'
+import { systemClock } from '../../../src/shared/base/clock.ts'
 import type { MountRequest } from '../../../src/engine/create/mount-requests.ts'
 import { adoptVolumes } from '../../../src/engine/files/volumes.ts'
 import type { VolumeService } from '../../../src/runtime/volume/contract.ts'

@@ -1,6 +1,6 @@
 /** A create request with simple defaults, for the tests in this folder. */
-import type { ContainerCreateRequest } from '../../../src/api-types/containers.ts'
-import type { ImageConfig } from '../../../src/api-types/images.ts'
+import type { ContainerCreateRequest } from '../../../src/shared/api-types/containers.ts'
+import type { ImageConfig } from '../../../src/shared/api-types/images.ts'
 import { completeRequest, type CompleteRequest } from '../../../src/engine/create/create-request.ts'
 
 export const ID = '0123456789abcdef'.repeat(4)

@@ -6,8 +6,8 @@ import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { HttpService } from '../../../proto/gen/dispatcher.ts'
 import { readTraefikFile } from '../../../src/cli/traefik-files.ts'
-import { addImport, importedItems, importedService, linkRoutes } from '../../../src/ingress/routes/index.ts'
-import { settingsOf, sourcesOfServices, type Labels, type Route } from '../../../src/ingress/routes/index.ts'
+import { addImport, importedItems, importedService, linkRoutes } from '../../../src/shared/http-routes/index.ts'
+import { settingsOf, sourcesOfServices, type Labels, type Route } from '../../../src/shared/http-routes/index.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'import-'))
 after(() => rmSync(folder, { recursive: true }))

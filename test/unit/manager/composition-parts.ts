@@ -1,5 +1,5 @@
 /** Substitutes for the network components of a manager. */
-import { unavailable } from '../../../src/base/errors.ts'
+import { unavailable } from '../../../src/shared/base/errors.ts'
 import { channelPair, type RelayConnector } from '../../../src/manager/dispatcher/index.ts'
 
 export { RotatingCredentials } from '../../../src/manager/rpc/index.ts'

@@ -13,10 +13,10 @@ import {
   NodeState,
   type Cluster,
 } from '../../../proto/gen/objects.ts'
-import { FEATURE_LEVEL } from '../../../src/base/feature-level.ts'
-import { systemRandom } from '../../../src/base/ids.ts'
-import { silentLogger } from '../../../src/base/logger.ts'
-import { seededRandom } from '../../../src/base/random.ts'
+import { FEATURE_LEVEL } from '../../../src/shared/base/feature-level.ts'
+import { systemRandom } from '../../../src/shared/base/ids.ts'
+import { silentLogger } from '../../../src/shared/base/logger.ts'
+import { seededRandom } from '../../../src/shared/base/random.ts'
 import { createRequest, createRoot, rootSigner, type RootMaterial } from '../../../src/manager/ca/authority.ts'
 import { createManager, type Manager, type ManagerOptions } from '../../../src/manager/index.ts'
 import { completeSpec, newCluster, newFirstNode } from '../../../src/manager/membership/index.ts'

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { RestartCondition, Service } from '../../../proto/gen/objects.ts'
-import { systemRandom } from '../../../src/base/ids.ts'
+import { systemRandom } from '../../../src/shared/base/ids.ts'
 import { forecastNode } from '../../../src/manager/forecast/index.ts'
 import { node, service, storeWith, task, volume, type World } from './volumes/world.ts'
 

@@ -16,7 +16,7 @@ import {
   parseCidr6,
   planSubnet6,
   uniqueLocalSubnet,
-} from '../../../src/overlay/ipam/index.ts'
+} from '../../../src/shared/ipam/index.ts'
 
 const FOUR = parseCidr('172.18.0.0/16')!
 const SIX = parseCidr6('fd00:1::/64')!

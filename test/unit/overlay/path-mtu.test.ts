@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { silentLogger } from '../../../src/base/logger.ts'
+import { silentLogger } from '../../../src/shared/base/logger.ts'
 import { PathMtus } from '../../../src/overlay/path-mtu.ts'
 import { ManualClock } from '../../kit/manual-clock.ts'
 

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { test, type TestContext } from 'node:test'
-import { selectDevices, type RequestedDevices } from '../../../src/base/device-requests.ts'
+import { selectDevices, type RequestedDevices } from '../../../src/shared/base/device-requests.ts'
 import { DeviceCatalog } from '../../../src/runtime/cdi/index.ts'
 
 const request = (fields: Partial<RequestedDevices>): RequestedDevices => ({

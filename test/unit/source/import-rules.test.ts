@@ -10,12 +10,14 @@ const ROOT = join(import.meta.dirname, '../../..')
 /** Without type information, a file need not exist, and a check takes milliseconds. */
 const eslint = new ESLint({ cwd: ROOT, overrideConfig: tseslint.configs.disableTypeChecked })
 
+const RULES = ['essaim/import-direction', 'no-restricted-imports', 'no-restricted-syntax']
+
 async function isReported(folder: string, module: string): Promise<boolean> {
-  const specifier = module.endsWith('.ts') ? posix.relative(folder, module) : module
+  const specifier = module.endsWith('.ts') ? `./${posix.relative(folder, module)}` : module
   const [result] = await eslint.lintText(`import '${specifier}'\n`, { filePath: join(ROOT, 'src', folder, 'new.ts') })
   const rules = result?.messages.map(({ ruleId }) => ruleId) ?? []
   assert.ok(!rules.includes(null), 'ESLint cannot read the file')
-  return rules.some((rule) => rule === 'no-restricted-imports' || rule === 'no-restricted-syntax')
+  return rules.some((rule) => RULES.includes(rule ?? ''))
 }
 
 const MANAGER = readdirSync(join(ROOT, 'src/manager'), { withFileTypes: true })
@@ -25,19 +27,20 @@ const MANAGER = readdirSync(join(ROOT, 'src/manager'), { withFileTypes: true })
 const FORBIDDEN: readonly (readonly [folders: readonly string[], module: string])[] = [
   [MANAGER, 'overlay/linux/netlink.ts'],
   [MANAGER, 'ingress/haproxy/index.ts'],
-  [MANAGER, 'build/index.ts'],
-  [[...MANAGER, 'worker', 'api', 'cli', 'base'], 'daemon/parts.ts'],
+  [MANAGER, 'engine/build/index.ts'],
+  [[...MANAGER, 'worker', 'api', 'cli', 'shared/base'], 'daemon/parts.ts'],
   [['manager/orchestrator', 'manager/allocator'], 'manager/scheduler/index.ts'],
   [['worker', 'runtime', 'overlay', 'overlay/plan', 'cli'], 'manager/store/index.ts'],
   [['overlay', 'overlay/linux'], 'runtime/image/index.ts'],
   [['overlay/plan'], 'overlay/linux/netlink.ts'],
   [['manager/backup', 'manager/forecast', 'manager/replication'], 'manager/dispatcher/index.ts'],
-  [MANAGER, 'backup/index.ts'],
+  [MANAGER, 'data/backup/index.ts'],
   [['manager/scheduler', 'manager/dispatcher/leader'], 'manager/backup/index.ts'],
-  [['backup'], 'api/control-client.ts'],
-  [['api'], 'dashboard/server.ts'],
-  [['compose', 'syntax'], 'cli/values.ts'],
-  [['compose', 'syntax', 'manager/placement', 'manager/raft/core'], 'node:fs'],
+  [['data/backup'], 'api/control-client.ts'],
+  [['stacks/file-trees', 'shared/peer'], 'runtime/tree/index.ts'],
+  [['api'], 'api/dashboard/server.ts'],
+  [['shared/compose', 'shared/syntax'], 'cli/values.ts'],
+  [['shared/compose', 'shared/syntax', 'manager/placement', 'manager/raft/core'], 'node:fs'],
   [['runtime/tree', 'overlay/linux', 'manager/store'], 'koffi'],
 ]
 
@@ -48,12 +51,12 @@ for (const [folders, module] of FORBIDDEN) {
 }
 
 for (const [folder, module] of [
-  ['manager/allocator', 'overlay/ipam/index.ts'],
-  ['manager/dispatcher', 'ingress/routes/index.ts'],
+  ['manager/allocator', 'shared/ipam/index.ts'],
+  ['manager/dispatcher', 'shared/http-routes/index.ts'],
   ['manager/orchestrator', 'manager/placement/index.ts'],
   ['manager/control', 'manager/backup/index.ts'],
-  ['manager/control/validate', 'replication/protocol/index.ts'],
-  ['cli', 'compose/load.ts'],
+  ['manager/control/validate', 'shared/replication/index.ts'],
+  ['cli', 'shared/compose/load.ts'],
 ] as const) {
   test(`ESLint allows an import of ${module} in src/${folder}`, async () => {
     assert.equal(await isReported(folder, module), false)

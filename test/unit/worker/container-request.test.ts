@@ -12,8 +12,8 @@ import {
 } from '../../../proto/gen/objects.ts'
 import { clusterAddresses, containerRequest } from '../../../src/worker/executor/container-request.ts'
 import { memoryFiles } from '../../../src/worker/executor/memory-files.ts'
-import { containerSettings } from '../../../src/service-spec/index.ts'
-import { containerName, expandTemplate, templateContext } from '../../../src/service-spec/templates.ts'
+import { containerSettings } from '../../../src/shared/service-spec/index.ts'
+import { containerName, expandTemplate, templateContext } from '../../../src/shared/service-spec/templates.ts'
 import { assignedTask } from '../../kit/manager-group.ts'
 
 const NODE = { id: 'node1', hostname: 'host1', os: 'linux', architecture: 'x86_64' }

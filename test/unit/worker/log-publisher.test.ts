@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { LogBatch } from '../../../proto/gen/dispatcher.ts'
-import { systemClock } from '../../../src/base/clock.ts'
+import { systemClock } from '../../../src/shared/base/clock.ts'
 import { LogPublisher, type LogSource } from '../../../src/worker/features/log-publisher.ts'
 import { FakeExecutor } from '../../kit/fake-executor.ts'
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { TaskState, type Task, type TaskStatus } from '../../../proto/gen/objects.ts'
-import { silentLogger } from '../../../src/base/logger.ts'
+import { silentLogger } from '../../../src/shared/base/logger.ts'
 import { AttachmentTasks } from '../../../src/worker/tasks/attachment.ts'
 import { TaskSet } from '../../../src/worker/tasks/task-set.ts'
 import { FakeExecutor, type FakeBehaviour } from '../../kit/fake-executor.ts'

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import pLimit from 'p-limit'
 import { Task, TaskState } from '../../../proto/gen/objects.ts'
-import { notFound } from '../../../src/base/errors.ts'
+import { notFound } from '../../../src/shared/base/errors.ts'
 import type { BriefInspect, LogStream } from '../../../src/engine/contract.ts'
 import { containerController, type ControllerComponents } from '../../../src/worker/executor/container-controller.ts'
 

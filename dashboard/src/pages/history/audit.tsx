@@ -1,5 +1,5 @@
 import type { ComponentChildren } from 'preact'
-import type { AuditEntry, UserJson } from '../../../../src/api-types/users.ts'
+import type { AuditEntry, UserJson } from '../../../../src/shared/api-types/users.ts'
 import { api } from '../../api.ts'
 import { useParam } from '../../app/router.ts'
 import { useLive, useLoader } from '../../data/live.ts'

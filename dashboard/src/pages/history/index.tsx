@@ -1,5 +1,5 @@
 /** What happened, and who did it? */
-import type { History } from '../../../../src/api-types/history.ts'
+import type { History } from '../../../../src/shared/api-types/history.ts'
 import { api } from '../../api.ts'
 import { setParams, useParam } from '../../app/router.ts'
 import { useNodes, useServices } from '../../data/cluster.ts'

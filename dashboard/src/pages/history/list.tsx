@@ -1,4 +1,4 @@
-import type { FieldChange, HistoryEntry, HistoryKind } from '../../../../src/api-types/history.ts'
+import type { FieldChange, HistoryEntry, HistoryKind } from '../../../../src/shared/api-types/history.ts'
 import { href } from '../../app/router.ts'
 import { useServices } from '../../data/cluster.ts'
 import {

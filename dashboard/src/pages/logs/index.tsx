@@ -1,5 +1,5 @@
 /** The Logs page: searches and follows the logs of all services, of a stack, or of one service. */
-import type { LogServices } from '../../../../src/api-types/logs.ts'
+import type { LogServices } from '../../../../src/shared/api-types/logs.ts'
 import { setParams, useParam } from '../../app/router.ts'
 import { useLive } from '../../data/live.ts'
 import { Page } from '../../ui/index.ts'

@@ -1,6 +1,6 @@
 /** Shows one line of a log. Its text is hostile, and only ever becomes text nodes. */
 import Anser from 'anser'
-import type { LogLineJson } from '../../../../src/api-types/logs.ts'
+import type { LogLineJson } from '../../../../src/shared/api-types/logs.ts'
 import { setParams } from '../../app/router.ts'
 
 const MESSAGE_KEYS = ['msg', 'message', 'event']

@@ -1,6 +1,6 @@
 /** Loads the lines of a search page by page, and follows new ones. */
 import { useEffect, useMemo } from 'preact/hooks'
-import type { LogLineJson, LogQuery, LogSearchMessage, MissingLogs } from '../../../../src/api-types/logs.ts'
+import type { LogLineJson, LogQuery, LogSearchMessage, MissingLogs } from '../../../../src/shared/api-types/logs.ts'
 import { api, ApiError } from '../../api.ts'
 import { Store, useStore } from '../../data/store.ts'
 

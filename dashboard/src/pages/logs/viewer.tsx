@@ -4,7 +4,7 @@
  */
 import type { ComponentChildren, VNode } from 'preact'
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks'
-import type { LogLineJson, LogQuery } from '../../../../src/api-types/logs.ts'
+import type { LogLineJson, LogQuery } from '../../../../src/shared/api-types/logs.ts'
 import { setParams, useRoute } from '../../app/router.ts'
 import { Command, Empty, formatSentence, formatTime, Icon, Notice } from '../../ui/index.ts'
 import { LogLine } from './line.tsx'

@@ -1,5 +1,5 @@
 /** The dialogs that drain a node, and bring it back. */
-import type { Node } from '../../../../src/api-types/cluster.ts'
+import type { Node } from '../../../../src/shared/api-types/cluster.ts'
 import { api } from '../../api.ts'
 import { ActionDialog, formatList, Loaded, nodeNameOf } from '../../ui/index.ts'
 import { ForecastView, listWaiting, useForecast } from './forecast.tsx'

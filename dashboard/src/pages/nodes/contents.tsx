@@ -1,8 +1,8 @@
 /** The tasks and volumes that are on a node. */
-import type { Node } from '../../../../src/api-types/cluster.ts'
-import type { CurrentUsage, TaskUsage } from '../../../../src/api-types/metrics.ts'
-import type { Task } from '../../../../src/api-types/swarm.ts'
-import type { SwarmVolume } from '../../../../src/api-types/volumes.ts'
+import type { Node } from '../../../../src/shared/api-types/cluster.ts'
+import type { CurrentUsage, TaskUsage } from '../../../../src/shared/api-types/metrics.ts'
+import type { Task } from '../../../../src/shared/api-types/swarm.ts'
+import type { SwarmVolume } from '../../../../src/shared/api-types/volumes.ts'
 import { href } from '../../app/router.ts'
 import { useServices, useTasks, useVolumes } from '../../data/cluster.ts'
 import { useLive } from '../../data/live.ts'

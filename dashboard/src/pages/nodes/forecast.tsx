@@ -1,6 +1,11 @@
 /** Shows what a drain or a failure of a node would do. */
-import type { Node } from '../../../../src/api-types/cluster.ts'
-import type { NodeEvent, NodeForecast, TaskForecast, VolumeForecast } from '../../../../src/api-types/forecast.ts'
+import type { Node } from '../../../../src/shared/api-types/cluster.ts'
+import type {
+  NodeEvent,
+  NodeForecast,
+  TaskForecast,
+  VolumeForecast,
+} from '../../../../src/shared/api-types/forecast.ts'
 import { href } from '../../app/router.ts'
 import { useLive, type Live } from '../../data/live.ts'
 import {

@@ -1,6 +1,6 @@
 /** The Nodes page: how full is each node, and can it be taken out? */
-import type { Node } from '../../../../src/api-types/cluster.ts'
-import type { NodeUsage } from '../../../../src/api-types/metrics.ts'
+import type { Node } from '../../../../src/shared/api-types/cluster.ts'
+import type { NodeUsage } from '../../../../src/shared/api-types/metrics.ts'
 import type { PageProps } from '../../app/pages.ts'
 import { href } from '../../app/router.ts'
 import { useNodes, useStatus, useUsage } from '../../data/cluster.ts'

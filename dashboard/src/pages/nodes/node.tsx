@@ -1,6 +1,6 @@
 /** One node. */
-import type { Node } from '../../../../src/api-types/cluster.ts'
-import type { NodeUsage } from '../../../../src/api-types/metrics.ts'
+import type { Node } from '../../../../src/shared/api-types/cluster.ts'
+import type { NodeUsage } from '../../../../src/shared/api-types/metrics.ts'
 import { href, useRoute } from '../../app/router.ts'
 import { useStatus, useUsage } from '../../data/cluster.ts'
 import { useMay } from '../../data/user.ts'

@@ -1,5 +1,5 @@
 /** Decides which cell of the map shows which task, and how. */
-import type { Task } from '../../../../src/api-types/swarm.ts'
+import type { Task } from '../../../../src/shared/api-types/swarm.ts'
 
 export interface Cell {
   readonly taskId: string

@@ -1,8 +1,8 @@
 /** The first page. It answers: is everything all right? */
 import './overview.css'
-import type { Node } from '../../../../src/api-types/cluster.ts'
-import type { Problem } from '../../../../src/api-types/status.ts'
-import type { Service } from '../../../../src/api-types/swarm.ts'
+import type { Node } from '../../../../src/shared/api-types/cluster.ts'
+import type { Problem } from '../../../../src/shared/api-types/status.ts'
+import type { Service } from '../../../../src/shared/api-types/swarm.ts'
 import { useNodes, useServices, useStatus, useTasks } from '../../data/cluster.ts'
 import { connection } from '../../data/connection.ts'
 import { useStore } from '../../data/store.ts'

@@ -1,7 +1,7 @@
 /** The map of the cluster: each node is a piece of honeycomb, and each task is a cell. */
 import { useEffect, useMemo, useRef } from 'preact/hooks'
-import type { Node } from '../../../../src/api-types/cluster.ts'
-import type { NodeUsage } from '../../../../src/api-types/metrics.ts'
+import type { Node } from '../../../../src/shared/api-types/cluster.ts'
+import type { NodeUsage } from '../../../../src/shared/api-types/metrics.ts'
 import { href, navigate } from '../../app/router.ts'
 import { useUsage } from '../../data/cluster.ts'
 import { Store, useStore } from '../../data/store.ts'

@@ -1,4 +1,4 @@
-import type { Service } from '../../../../src/api-types/swarm.ts'
+import type { Service } from '../../../../src/shared/api-types/swarm.ts'
 import { href } from '../../app/router.ts'
 import { useServices, useStatus, useUsage } from '../../data/cluster.ts'
 import { useMay } from '../../data/user.ts'

@@ -1,6 +1,6 @@
 /** Why does this URL fail? */
-import type { DomainCertificate, HttpRoute, HttpStatus } from '../../../../src/api-types/http.ts'
-import type { MetricsHistory, Series } from '../../../../src/api-types/metrics.ts'
+import type { DomainCertificate, HttpRoute, HttpStatus } from '../../../../src/shared/api-types/http.ts'
+import type { MetricsHistory, Series } from '../../../../src/shared/api-types/metrics.ts'
 import { href } from '../../app/router.ts'
 import { useServices } from '../../data/cluster.ts'
 import { useLive } from '../../data/live.ts'

@@ -1,5 +1,5 @@
 import { useEffect, useState } from 'preact/hooks'
-import type { TraceStep } from '../../../../src/api-types/http.ts'
+import type { TraceStep } from '../../../../src/shared/api-types/http.ts'
 import { useParam } from '../../app/router.ts'
 import { refresh, useLive } from '../../data/live.ts'
 import { Advice, Command, Loaded, Section, State } from '../../ui/index.ts'

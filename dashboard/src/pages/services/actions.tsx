@@ -1,7 +1,7 @@
 /** What users can do with a service: scale, change the image or the limits, restart, roll back, and open a shell. */
 import { useState } from 'preact/hooks'
-import type { ServiceVersion } from '../../../../src/api-types/history.ts'
-import type { Service, ServiceSpec } from '../../../../src/api-types/swarm.ts'
+import type { ServiceVersion } from '../../../../src/shared/api-types/history.ts'
+import type { Service, ServiceSpec } from '../../../../src/shared/api-types/swarm.ts'
 import { useParam } from '../../app/router.ts'
 import {
   ActionButton,

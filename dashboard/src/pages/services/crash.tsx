@@ -1,6 +1,6 @@
 /** Shows why a service crashes, without a visit to its logs. */
-import type { LogSearchMessage } from '../../../../src/api-types/logs.ts'
-import type { Service, Task } from '../../../../src/api-types/swarm.ts'
+import type { LogSearchMessage } from '../../../../src/shared/api-types/logs.ts'
+import type { Service, Task } from '../../../../src/shared/api-types/swarm.ts'
 import { api } from '../../api.ts'
 import { href } from '../../app/router.ts'
 import { useTasks } from '../../data/cluster.ts'

@@ -1,6 +1,6 @@
 /** Says in words what the tasks of a service are doing, and why they are where they are. */
-import type { Service, Task } from '../../../../src/api-types/swarm.ts'
-import type { SwarmVolume } from '../../../../src/api-types/volumes.ts'
+import type { Service, Task } from '../../../../src/shared/api-types/swarm.ts'
+import type { SwarmVolume } from '../../../../src/shared/api-types/volumes.ts'
 import { formatList, formatSentence, hasEnded, serviceNameOf, type Description } from '../../ui/index.ts'
 
 /** Returns the name under which the metrics know a task. */

@@ -1,6 +1,6 @@
 /** The list of services, and the page of one: what is it doing, and what has changed? */
-import type { History } from '../../../../src/api-types/history.ts'
-import type { Service } from '../../../../src/api-types/swarm.ts'
+import type { History } from '../../../../src/shared/api-types/history.ts'
+import type { Service } from '../../../../src/shared/api-types/swarm.ts'
 import type { PageProps } from '../../app/pages.ts'
 import { href, navigate, useParam } from '../../app/router.ts'
 import { useServices, useStatus, useTasks, useUsage } from '../../data/cluster.ts'

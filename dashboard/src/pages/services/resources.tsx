@@ -1,6 +1,6 @@
 /** The dialog that changes the limits and reservations of a service. */
 import { useState } from 'preact/hooks'
-import type { Service, ServiceSpec } from '../../../../src/api-types/swarm.ts'
+import type { Service, ServiceSpec } from '../../../../src/shared/api-types/swarm.ts'
 import { ActionDialog, Field, serviceNameOf } from '../../ui/index.ts'
 import { CONTAINER_FILES, update } from './update.ts'
 

@@ -1,5 +1,5 @@
 /** The main settings of a service. The values of variables are never shown: somebody may be looking at the screen. */
-import type { Service } from '../../../../src/api-types/swarm.ts'
+import type { Service } from '../../../../src/shared/api-types/swarm.ts'
 import {
   ActionButton,
   Command,

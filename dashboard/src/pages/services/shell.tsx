@@ -1,6 +1,6 @@
 import { useEffect, useRef, useState } from 'preact/hooks'
-import type { Service } from '../../../../src/api-types/swarm.ts'
-import { messageOf } from '../../../../src/base/errors.ts'
+import type { Service } from '../../../../src/shared/api-types/swarm.ts'
+import { messageOf } from '../../../../src/shared/base/errors.ts'
 import { setParams, useParam } from '../../app/router.ts'
 import { useTasks } from '../../data/cluster.ts'
 import { Command, Dialog, formatSentence, Loaded, Notice, serviceNameOf } from '../../ui/index.ts'

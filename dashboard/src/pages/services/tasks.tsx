@@ -1,6 +1,6 @@
 /** The tasks of a service: where they run and why, and how far an update has come. */
-import type { CurrentUsage } from '../../../../src/api-types/metrics.ts'
-import type { Service, Task } from '../../../../src/api-types/swarm.ts'
+import type { CurrentUsage } from '../../../../src/shared/api-types/metrics.ts'
+import type { Service, Task } from '../../../../src/shared/api-types/swarm.ts'
 import { href } from '../../app/router.ts'
 import { useNodes, useTasks, useVolumes } from '../../data/cluster.ts'
 import { useLive } from '../../data/live.ts'

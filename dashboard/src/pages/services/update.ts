@@ -1,4 +1,4 @@
-import type { Service, ServiceSpec } from '../../../../src/api-types/swarm.ts'
+import type { Service, ServiceSpec } from '../../../../src/shared/api-types/swarm.ts'
 import { api } from '../../api.ts'
 
 export const CONTAINER_FILES = 'Files that the replaced tasks have written outside volumes are lost.'

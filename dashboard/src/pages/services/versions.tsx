@@ -1,6 +1,6 @@
 /** The earlier versions of a service, and the way back to each. */
-import type { ServiceVersion } from '../../../../src/api-types/history.ts'
-import type { Service } from '../../../../src/api-types/swarm.ts'
+import type { ServiceVersion } from '../../../../src/shared/api-types/history.ts'
+import type { Service } from '../../../../src/shared/api-types/swarm.ts'
 import { useLive, type Live } from '../../data/live.ts'
 import { ActionButton, Ago, formatImage, formatSentence, Loaded, Section, Table, type Column } from '../../ui/index.ts'
 import { FieldChanges } from '../history/list.tsx'

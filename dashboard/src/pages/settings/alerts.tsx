@@ -1,4 +1,4 @@
-import type { AlertFormat, AlertTarget, AlertTestReply } from '../../../../src/api-types/status.ts'
+import type { AlertFormat, AlertTarget, AlertTestReply } from '../../../../src/shared/api-types/status.ts'
 import { api } from '../../api.ts'
 import { useParam } from '../../app/router.ts'
 import { useLive } from '../../data/live.ts'

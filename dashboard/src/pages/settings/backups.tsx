@@ -1,5 +1,5 @@
 import { useState } from 'preact/hooks'
-import type { BackupEnableReply, BackupStatus } from '../../../../src/api-types/backups.ts'
+import type { BackupEnableReply, BackupStatus } from '../../../../src/shared/api-types/backups.ts'
 import { api } from '../../api.ts'
 import { href, useParam } from '../../app/router.ts'
 import { useStatus } from '../../data/cluster.ts'

@@ -1,6 +1,6 @@
 /** The page Settings: what belongs to the cluster as a whole. Each role sees only the tabs that it may use. */
 import type { ComponentType } from 'preact'
-import type { UserRole } from '../../../../src/api-types/users.ts'
+import type { UserRole } from '../../../../src/shared/api-types/users.ts'
 import { useParam } from '../../app/router.ts'
 import { hasRole, useUser } from '../../data/user.ts'
 import { Empty, Page, Tabs } from '../../ui/index.ts'

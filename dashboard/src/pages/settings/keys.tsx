@@ -1,7 +1,7 @@
 /** The section of the settings for keys and passkeys. */
 import { useState } from 'preact/hooks'
-import type { KeyLink, KeyRemoval, UserKey } from '../../../../src/api-types/keys.ts'
-import type { UserJson } from '../../../../src/api-types/users.ts'
+import type { KeyLink, KeyRemoval, UserKey } from '../../../../src/shared/api-types/keys.ts'
+import type { UserJson } from '../../../../src/shared/api-types/users.ts'
 import { api } from '../../api.ts'
 import { useParam } from '../../app/router.ts'
 import { useLive } from '../../data/live.ts'

@@ -1,5 +1,5 @@
 import { useState } from 'preact/hooks'
-import type { Swarm } from '../../../../src/api-types/cluster.ts'
+import type { Swarm } from '../../../../src/shared/api-types/cluster.ts'
 import { href } from '../../app/router.ts'
 import { useNodes } from '../../data/cluster.ts'
 import { useLive } from '../../data/live.ts'

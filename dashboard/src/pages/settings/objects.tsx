@@ -1,7 +1,7 @@
 /** Lists networks, images, secrets and configs, with the services that use them. No content of a secret is loaded. */
-import type { ImageSummary } from '../../../../src/api-types/images.ts'
-import type { NetworkResource } from '../../../../src/api-types/networks.ts'
-import type { Config, Secret, TaskSpec } from '../../../../src/api-types/swarm.ts'
+import type { ImageSummary } from '../../../../src/shared/api-types/images.ts'
+import type { NetworkResource } from '../../../../src/shared/api-types/networks.ts'
+import type { Config, Secret, TaskSpec } from '../../../../src/shared/api-types/swarm.ts'
 import { api } from '../../api.ts'
 import { href, useParam } from '../../app/router.ts'
 import { useServices } from '../../data/cluster.ts'

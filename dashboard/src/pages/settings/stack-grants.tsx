@@ -6,7 +6,7 @@ import {
   STACK_GRANT_NAMES,
   type OwnUser,
   type UserJson,
-} from '../../../../src/api-types/users.ts'
+} from '../../../../src/shared/api-types/users.ts'
 import { api } from '../../api.ts'
 import { useParam } from '../../app/router.ts'
 import { useLive } from '../../data/live.ts'

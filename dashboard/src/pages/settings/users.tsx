@@ -1,6 +1,12 @@
 import { useState } from 'preact/hooks'
-import type { DashboardStatus } from '../../../../src/api-types/dashboard.ts'
-import { ALL_STACKS, ROLES, type ApiStatus, type UserJson, type UserRole } from '../../../../src/api-types/users.ts'
+import type { DashboardStatus } from '../../../../src/shared/api-types/dashboard.ts'
+import {
+  ALL_STACKS,
+  ROLES,
+  type ApiStatus,
+  type UserJson,
+  type UserRole,
+} from '../../../../src/shared/api-types/users.ts'
 import { api } from '../../api.ts'
 import { useParam } from '../../app/router.ts'
 import { useLive } from '../../data/live.ts'

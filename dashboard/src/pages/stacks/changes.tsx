@@ -1,5 +1,5 @@
 /** The list of what a release changes. */
-import type { ReleaseChange } from '../../../../src/api-types/releases.ts'
+import type { ReleaseChange } from '../../../../src/shared/api-types/releases.ts'
 
 const VERBS = { create: 'Create', update: 'Update', remove: 'Remove', run: 'Run' }
 

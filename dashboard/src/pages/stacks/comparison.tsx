@@ -1,6 +1,6 @@
 /** The differences between two releases. */
-import type { Release, ReleaseChange, ReleaseContent } from '../../../../src/api-types/releases.ts'
-import { compareSpecs } from '../../../../src/compose/spec-changes.ts'
+import type { Release, ReleaseChange, ReleaseContent } from '../../../../src/shared/api-types/releases.ts'
+import { compareSpecs } from '../../../../src/shared/compose/spec-changes.ts'
 import { Loaded } from '../../ui/index.ts'
 import { Changes } from './changes.tsx'
 import { useContent } from './data.ts'

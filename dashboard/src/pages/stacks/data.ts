@@ -1,5 +1,5 @@
 /** Loads the releases of a stack. */
-import { isInProgress, type Release, type ReleaseContent } from '../../../../src/api-types/releases.ts'
+import { isInProgress, type Release, type ReleaseContent } from '../../../../src/shared/api-types/releases.ts'
 import { api } from '../../api.ts'
 import { useLive, useLoader, type Live } from '../../data/live.ts'
 

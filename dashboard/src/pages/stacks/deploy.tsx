@@ -1,6 +1,6 @@
 /** The form that takes a Compose file. */
 import { useEffect, useState } from 'preact/hooks'
-import { messageOf } from '../../../../src/base/errors.ts'
+import { messageOf } from '../../../../src/shared/base/errors.ts'
 import type { PageProps } from '../../app/pages.ts'
 import { useParam } from '../../app/router.ts'
 import type { Live } from '../../data/live.ts'

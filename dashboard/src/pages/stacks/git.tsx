@@ -1,5 +1,5 @@
 /** The repository that a stack follows: which commit runs, and which previews exist. */
-import { shortCommit, type FollowedBranch, type StackGit } from '../../../../src/api-types/git.ts'
+import { shortCommit, type FollowedBranch, type StackGit } from '../../../../src/shared/api-types/git.ts'
 import { api } from '../../api.ts'
 import { href, navigate, useParam } from '../../app/router.ts'
 import { useLive } from '../../data/live.ts'

@@ -1,8 +1,8 @@
 /** Finds the parts of a stack, and what leads to what. */
-import type { Problem } from '../../../../src/api-types/status.ts'
-import type { Service } from '../../../../src/api-types/swarm.ts'
-import type { SwarmVolume } from '../../../../src/api-types/volumes.ts'
-import { BUILT_PREFIX, formatBuiltImage } from '../../../../src/base/built-images.ts'
+import type { Problem } from '../../../../src/shared/api-types/status.ts'
+import type { Service } from '../../../../src/shared/api-types/swarm.ts'
+import type { SwarmVolume } from '../../../../src/shared/api-types/volumes.ts'
+import { BUILT_PREFIX, formatBuiltImage } from '../../../../src/shared/base/built-images.ts'
 import { href } from '../../app/router.ts'
 import {
   compareNames,

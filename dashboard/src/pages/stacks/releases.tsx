@@ -1,6 +1,6 @@
 /** The releases of a stack: what is happening now, what each one has changed, and the way back. */
-import { describeStep, formatUser, summarizeChanges } from '../../../../src/api-types/release-texts.ts'
-import { isInProgress, type Release, type ReleaseStep } from '../../../../src/api-types/releases.ts'
+import { describeStep, formatUser, summarizeChanges } from '../../../../src/shared/api-types/release-texts.ts'
+import { isInProgress, type Release, type ReleaseStep } from '../../../../src/shared/api-types/releases.ts'
 import { api } from '../../api.ts'
 import { href, useParam } from '../../app/router.ts'
 import { useMay } from '../../data/user.ts'

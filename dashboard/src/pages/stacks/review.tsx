@@ -1,6 +1,11 @@
 /** The dialog that shows the plan of a deployment or a rollback, and then starts exactly that plan. */
 import { useEffect, useState } from 'preact/hooks'
-import type { Release, ReleasePlan, ReleaseRequest, RollbackRequest } from '../../../../src/api-types/releases.ts'
+import type {
+  Release,
+  ReleasePlan,
+  ReleaseRequest,
+  RollbackRequest,
+} from '../../../../src/shared/api-types/releases.ts'
 import { api, ApiError } from '../../api.ts'
 import { href, navigate } from '../../app/router.ts'
 import type { Live } from '../../data/live.ts'

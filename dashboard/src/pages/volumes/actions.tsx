@@ -1,7 +1,7 @@
 /** The dialogs that move, back up and restore a volume. */
 import { useState } from 'preact/hooks'
-import type { BackupOutcome, BackupSubject, RestoredVolume } from '../../../../src/api-types/backups.ts'
-import type { SwarmVolume } from '../../../../src/api-types/volumes.ts'
+import type { BackupOutcome, BackupSubject, RestoredVolume } from '../../../../src/shared/api-types/backups.ts'
+import type { SwarmVolume } from '../../../../src/shared/api-types/volumes.ts'
 import { api } from '../../api.ts'
 import { href, navigate, useParam } from '../../app/router.ts'
 import { useNodes } from '../../data/cluster.ts'

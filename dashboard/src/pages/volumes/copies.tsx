@@ -1,5 +1,5 @@
 /** The copies of replicated volumes, and how far they are behind. */
-import type { SwarmVolume } from '../../../../src/api-types/volumes.ts'
+import type { SwarmVolume } from '../../../../src/shared/api-types/volumes.ts'
 import { api } from '../../api.ts'
 import { href } from '../../app/router.ts'
 import { useLoader } from '../../data/live.ts'

@@ -1,7 +1,7 @@
 /** The volumes. The page answers: is my data safe? */
-import type { BackupStatus, BackupSubject } from '../../../../src/api-types/backups.ts'
-import type { Problem } from '../../../../src/api-types/status.ts'
-import type { SwarmVolume } from '../../../../src/api-types/volumes.ts'
+import type { BackupStatus, BackupSubject } from '../../../../src/shared/api-types/backups.ts'
+import type { Problem } from '../../../../src/shared/api-types/status.ts'
+import type { SwarmVolume } from '../../../../src/shared/api-types/volumes.ts'
 import type { PageProps } from '../../app/pages.ts'
 import { href } from '../../app/router.ts'
 import { useStatus } from '../../data/cluster.ts'

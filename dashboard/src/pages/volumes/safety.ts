@@ -1,7 +1,7 @@
 /** Says how safe a volume's data is. */
-import type { BackupOutcome } from '../../../../src/api-types/backups.ts'
-import type { Problem } from '../../../../src/api-types/status.ts'
-import type { SwarmVolume, VolumeReplication } from '../../../../src/api-types/volumes.ts'
+import type { BackupOutcome } from '../../../../src/shared/api-types/backups.ts'
+import type { Problem } from '../../../../src/shared/api-types/status.ts'
+import type { SwarmVolume, VolumeReplication } from '../../../../src/shared/api-types/volumes.ts'
 import { toTone, type Description } from '../../ui/describe.ts'
 import { formatAgo, formatCount, formatList, formatSentence, formatSpan } from '../../ui/format.ts'
 

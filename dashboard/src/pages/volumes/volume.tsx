@@ -1,7 +1,7 @@
 /** The page of one volume. */
-import type { BackupEntry, BackupStatus, BackupSubject } from '../../../../src/api-types/backups.ts'
-import type { SwarmVolume } from '../../../../src/api-types/volumes.ts'
-import { ownerOf } from '../../../../src/base/stack-labels.ts'
+import type { BackupEntry, BackupStatus, BackupSubject } from '../../../../src/shared/api-types/backups.ts'
+import type { SwarmVolume } from '../../../../src/shared/api-types/volumes.ts'
+import { ownerOf } from '../../../../src/shared/base/stack-labels.ts'
 import { href, useParam } from '../../app/router.ts'
 import { useStatus } from '../../data/cluster.ts'
 import { useMay } from '../../data/user.ts'

@@ -10,8 +10,8 @@
  * snapshot.
  */
 import { createCipheriv, createDecipheriv, hkdfSync, type CipherGCM } from 'node:crypto'
-import { dataLoss, failedPrecondition, invalidArgument, permissionDenied } from '../../../base/errors.ts'
-import type { Random } from '../../../base/random.ts'
+import { dataLoss, failedPrecondition, invalidArgument, permissionDenied } from '../../../shared/base/errors.ts'
+import type { Random } from '../../../shared/base/random.ts'
 
 const MAGIC = Buffer.from('ESSAIMBK')
 const VERSION = 1

@@ -10,7 +10,7 @@
  *   (`readIndex`).
  */
 import type { BackupRepository } from '../../../../proto/gen/objects.ts'
-import type { Random } from '../../../base/random.ts'
+import type { Random } from '../../../shared/base/random.ts'
 import type { Member } from '../../raft/contract.ts'
 import { openNodeDisk, type Disk } from '../../raft/log/index.ts'
 import { SnapshotWriter } from '../../raft/log/snapshot-file.ts'

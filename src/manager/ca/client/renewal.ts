@@ -1,9 +1,9 @@
 /** Decides when a certificate is renewed, and renews it. */
 import { X509Certificate } from 'node:crypto'
-import { failedPrecondition, messageOf } from '../../../base/errors.ts'
-import type { Clock, Timer } from '../../../base/clock.ts'
-import type { Logger } from '../../../base/logger.ts'
-import type { Random } from '../../../base/random.ts'
+import { failedPrecondition, messageOf } from '../../../shared/base/errors.ts'
+import type { Clock, Timer } from '../../../shared/base/clock.ts'
+import type { Logger } from '../../../shared/base/logger.ts'
+import type { Random } from '../../../shared/base/random.ts'
 
 /** JavaScript timers are limited to 24.8 days. */
 const MAX_TIMER_MS = 24 * 24 * 3_600_000

@@ -8,12 +8,12 @@ import {
   messageOf,
   permissionDenied,
   unavailable,
-} from '../../../base/errors.ts'
+} from '../../../shared/base/errors.ts'
 import { CAService, type CertificateStatus } from '../../../../proto/gen/ca.ts'
 import type { NodeAvailability } from '../../../../proto/gen/objects.ts'
 import { callUnary, managerChannelOptions, openManagerChannel } from '../../rpc/client.ts'
-import type { NodeCredentials } from '../../../peer/credentials.ts'
-import { parseIdentity, type NodeIdentity } from '../../../peer/identity.ts'
+import type { NodeCredentials } from '../../../shared/peer/credentials.ts'
+import { parseIdentity, type NodeIdentity } from '../../../shared/peer/identity.ts'
 import { fromServiceError } from '../../rpc/status.ts'
 import { pinnedDigest, rootDigest } from '../tokens.ts'
 

@@ -1,6 +1,6 @@
 /** Decides what a node does with a root certificate that it receives from a manager. Pure. */
-import type { NodeCredentials } from '../../../peer/credentials.ts'
-import { parseCertificates, leadsTo, samePem } from '../../../base/certificate-chain.ts'
+import type { NodeCredentials } from '../../../shared/peer/credentials.ts'
+import { parseCertificates, leadsTo, samePem } from '../../../shared/base/certificate-chain.ts'
 
 export type RootDecision =
   | 'keep'

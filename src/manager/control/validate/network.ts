@@ -1,7 +1,7 @@
 /** Validates a network spec. */
 import type { IpamConfig, NetworkSpec } from '../../../../proto/gen/objects.ts'
-import { permissionDenied } from '../../../base/errors.ts'
-import { ipamPluginOf } from '../../../base/plugin-names.ts'
+import { permissionDenied } from '../../../shared/base/errors.ts'
+import { ipamPluginOf } from '../../../shared/base/plugin-names.ts'
 import {
   addressPart,
   containsAddress,
@@ -11,7 +11,7 @@ import {
   parseAddress,
   parseCidr,
   planSubnet6,
-} from '../../../overlay/ipam/index.ts'
+} from '../../../shared/ipam/index.ts'
 import { PREDEFINED_LABEL } from '../../allocator/index.ts'
 import { badField } from '../refusals.ts'
 import { validateAnnotations } from './annotations.ts'

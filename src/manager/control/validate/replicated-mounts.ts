@@ -1,7 +1,7 @@
 /** Validates the mounts of a service that name the driver `replicated`. */
 import { MountType, type ServiceSpec } from '../../../../proto/gen/objects.ts'
-import { messageOf } from '../../../base/errors.ts'
-import { parseOptions, REPLICATED } from '../../../replication/protocol/index.ts'
+import { messageOf } from '../../../shared/base/errors.ts'
+import { parseOptions, REPLICATED } from '../../../shared/replication/index.ts'
 import { badField } from '../refusals.ts'
 
 const FIELD = 'TaskTemplate.ContainerSpec.Mounts'

@@ -1,6 +1,6 @@
 /**
  * Validates a service spec, except for references to other objects. The rules for single fields are in their rows in
- * `src/service-spec`. The rules here compare several fields, or need other parts of the manager.
+ * `src/shared/service-spec`. The rules here compare several fields, or need other parts of the manager.
  */
 import {
   PublishMode,
@@ -10,8 +10,8 @@ import {
   type ServiceSpec,
   type TaskSpec,
 } from '../../../../proto/gen/objects.ts'
-import { notImplemented } from '../../../base/errors.ts'
-import { validateFields, validateTemplates } from '../../../service-spec/index.ts'
+import { notImplemented } from '../../../shared/base/errors.ts'
+import { validateFields, validateTemplates } from '../../../shared/service-spec/index.ts'
 import { parseConstraint } from '../../constraint/index.ts'
 import { strategyNames } from '../../scheduler/index.ts'
 import { isJobMode } from '../../service-state.ts'

@@ -25,10 +25,10 @@ import {
   type PortConfig,
   type Service,
 } from '../../../../proto/gen/objects.ts'
-import { stackOf } from '../../../base/stack-labels.ts'
-import { CONFINED_LABEL } from '../../../ingress/routes/index.ts'
-import { Prefix } from '../../../overlay/ipam/index.ts'
-import { containerName } from '../../../service-spec/templates.ts'
+import { stackOf } from '../../../shared/base/stack-labels.ts'
+import { CONFINED_LABEL } from '../../../shared/http-routes/index.ts'
+import { Prefix } from '../../../shared/ipam/index.ts'
+import { containerName } from '../../../shared/service-spec/templates.ts'
 import { hostnamesOf } from '../../hostnames.ts'
 
 /** The objects that a task needs on its node while it may run. */

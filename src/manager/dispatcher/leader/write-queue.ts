@@ -6,9 +6,9 @@
  * retries. Senders limit their unacknowledged reports, so the size of the queue depends on their number.
  */
 import type { RelayStatuses, TaskStatusUpdate } from '../../../../proto/gen/dispatcher.ts'
-import { hasCode, messageOf } from '../../../base/errors.ts'
-import type { Clock, Timer } from '../../../base/clock.ts'
-import type { Logger } from '../../../base/logger.ts'
+import { hasCode, messageOf } from '../../../shared/base/errors.ts'
+import type { Clock, Timer } from '../../../shared/base/clock.ts'
+import type { Logger } from '../../../shared/base/logger.ts'
 import type { Store } from '../../store/contract.ts'
 import { writeNode, writeStatus, type NodeWrite } from './writes.ts'
 

@@ -1,6 +1,6 @@
 /** The main loop of a Raft node: passes inputs to the core and executes the work that the core returns. */
-import { failedPrecondition, internalError, messageOf } from '../../../base/errors.ts'
-import type { Timer } from '../../../base/clock.ts'
+import { failedPrecondition, internalError, messageOf } from '../../../shared/base/errors.ts'
+import type { Timer } from '../../../shared/base/clock.ts'
 import type { Member, RaftCredentials, RaftKeys, RaftNode, RaftStatus, RaftTuning, RefusedNodes } from '../contract.ts'
 import { RaftCore, type RaftConfiguration, type Entry, type Message, type Proposed, type Ready } from '../core/index.ts'
 import { openRaftLog, type LogStore } from '../log/index.ts'

@@ -7,7 +7,7 @@ import {
   resourceExhausted,
   unavailable,
   type EssaimError,
-} from '../../../base/errors.ts'
+} from '../../../shared/base/errors.ts'
 import type { Member } from '../contract.ts'
 import { implausible, type Message, type RaftCore } from '../core/index.ts'
 

@@ -1,5 +1,5 @@
 /** Executes membership changes on the leader. */
-import { hasCode } from '../../../base/errors.ts'
+import { hasCode } from '../../../shared/base/errors.ts'
 import type { Member } from '../contract.ts'
 import {
   findMember,

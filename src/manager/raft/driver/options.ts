@@ -1,7 +1,7 @@
 /** Components, options and limits of the driver. */
-import type { Clock } from '../../../base/clock.ts'
-import type { Logger } from '../../../base/logger.ts'
-import type { Random } from '../../../base/random.ts'
+import type { Clock } from '../../../shared/base/clock.ts'
+import type { Logger } from '../../../shared/base/logger.ts'
+import type { Random } from '../../../shared/base/random.ts'
 import type { RaftEvents, RaftSettings, RaftTimings, RaftTuning } from '../contract.ts'
 import { DEFAULT_SEGMENT_BYTES, type Disk } from '../log/index.ts'
 import type { Transport } from '../transport/contract.ts'

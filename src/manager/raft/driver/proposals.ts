@@ -1,5 +1,5 @@
 /** Proposals, from the caller's request until they are applied. */
-import type { Clock } from '../../../base/clock.ts'
+import type { Clock } from '../../../shared/base/clock.ts'
 import type { Proposed } from '../core/index.ts'
 import { lostLeadership, noQuorum, overloaded, proposalDropped } from './errors.ts'
 import { MAX_PENDING_BYTES, MAX_PENDING_PROPOSALS, PROPOSAL_TIMEOUT_MS } from './options.ts'

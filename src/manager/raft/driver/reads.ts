@@ -1,5 +1,5 @@
 /** Linearizable reads. One quorum round at a time serves all reads that were requested before it began. */
-import type { Clock } from '../../../base/clock.ts'
+import type { Clock } from '../../../shared/base/clock.ts'
 import type { ReadState } from '../core/index.ts'
 import { noQuorum } from './errors.ts'
 import { READ_TIMEOUT_MS } from './options.ts'

@@ -2,8 +2,8 @@
  * Snapshots: takes them of this node's state, sends them to followers that are far behind, and receives them from a
  * leader.
  */
-import { messageOf, systemErrorCode } from '../../../base/errors.ts'
-import { SerialQueue } from '../../../base/lifecycle.ts'
+import { messageOf, systemErrorCode } from '../../../shared/base/errors.ts'
+import { SerialQueue } from '../../../shared/base/lifecycle.ts'
 import type { RaftConfiguration, Message, RaftCore, SnapshotMeta } from '../core/index.ts'
 import { SnapshotReader, SnapshotWriter, snapshotIndexes, snapshotName, type LogStore } from '../log/index.ts'
 import type { RaftKeys, RaftTuning } from '../contract.ts'

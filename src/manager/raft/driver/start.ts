@@ -1,5 +1,5 @@
 /** Plans the initial state of a node for each start mode. */
-import { conflict, failedPrecondition } from '../../../base/errors.ts'
+import { conflict, failedPrecondition } from '../../../shared/base/errors.ts'
 import type { Member, RaftStart } from '../contract.ts'
 import { encodeChange, type Entry, type InitialState, type ConfigurationChange } from '../core/index.ts'
 import { memberFrom } from './status.ts'

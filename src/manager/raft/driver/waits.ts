@@ -1,5 +1,5 @@
 /** Waits for a condition of the node. The condition is checked after each round, until a deadline or an abort. */
-import type { Clock } from '../../../base/clock.ts'
+import type { Clock } from '../../../shared/base/clock.ts'
 
 interface Wait {
   readonly holds: () => boolean

@@ -1,5 +1,5 @@
 /** Errors for a damaged log, with hints for the operator. */
-import { dataLoss, failedPrecondition, type EssaimError } from '../../../base/errors.ts'
+import { dataLoss, failedPrecondition, type EssaimError } from '../../../shared/base/errors.ts'
 
 const REBUILD =
   'on another manager, run "docker node demote" and then "docker node promote" for this node: ' +

@@ -5,7 +5,7 @@
 import fs from 'node:fs'
 import path from 'node:path'
 import { promisify } from 'node:util'
-import { ignoreErrno } from '../../../base/errors.ts'
+import { ignoreErrno } from '../../../shared/base/errors.ts'
 import type { Disk, DiskFile } from './disk.ts'
 
 const openAsync = promisify(fs.open)

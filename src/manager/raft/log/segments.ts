@@ -2,9 +2,9 @@
  * Prepares segment files for writing. They are created in advance and filled with zeros, so that a synced write changes
  * no file metadata.
  */
-import { systemErrorCode } from '../../../base/errors.ts'
-import type { Clock, Timer } from '../../../base/clock.ts'
-import type { Random } from '../../../base/random.ts'
+import { systemErrorCode } from '../../../shared/base/errors.ts'
+import type { Clock, Timer } from '../../../shared/base/clock.ts'
+import type { Random } from '../../../shared/base/random.ts'
 import type { Disk, DiskFile } from './disk.ts'
 import { segmentName } from './recovery.ts'
 import { HEADER_BYTES, RecordCipher, encodeHeader, keyIdOf } from './records.ts'

@@ -5,7 +5,7 @@
  * A snapshot is written under a temporary name, synced and renamed, and the folder is synced. So a file with a final
  * name is complete.
  */
-import type { Random } from '../../../base/random.ts'
+import type { Random } from '../../../shared/base/random.ts'
 import type { RaftKeys } from '../contract.ts'
 import type { SnapshotMeta } from '../core/index.ts'
 import type { Disk, DiskFile } from './disk.ts'

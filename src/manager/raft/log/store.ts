@@ -1,6 +1,6 @@
 /** Writes the log. All writes that are requested while the disk is busy become one synced write, in order. */
-import type { Clock } from '../../../base/clock.ts'
-import type { Random } from '../../../base/random.ts'
+import type { Clock } from '../../../shared/base/clock.ts'
+import type { Random } from '../../../shared/base/random.ts'
 import type { RaftKeys } from '../contract.ts'
 import type { Entry, HardState } from '../core/index.ts'
 import type { Disk } from './disk.ts'

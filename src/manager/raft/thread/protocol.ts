@@ -1,6 +1,6 @@
 /** Messages between the manager's thread and the Raft thread. The port keeps their order in both directions. */
-import { EssaimError, messageOf, type ErrorClass } from '../../../base/errors.ts'
-import type { LogLevel } from '../../../base/logger.ts'
+import { EssaimError, messageOf, type ErrorClass } from '../../../shared/base/errors.ts'
+import type { LogLevel } from '../../../shared/base/logger.ts'
 import type { RaftCredentials, RaftSettings, RaftStatus, RaftTuning, RefusedNodes } from '../contract.ts'
 
 export type RaftCallName =

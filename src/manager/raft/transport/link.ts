@@ -2,15 +2,15 @@
  * The outgoing connection to one peer. It reconnects with growing pauses, and closes when the peer sends nothing for
  * too long.
  */
-import type { Clock, Timer } from '../../../base/clock.ts'
-import type { Random } from '../../../base/random.ts'
+import type { Clock, Timer } from '../../../shared/base/clock.ts'
+import type { Random } from '../../../shared/base/random.ts'
 import { Hello, RaftFrame } from '../../../../proto/gen/raft.ts'
-import { roundTripMs } from '../../../peer/tcp.ts'
+import { roundTripMs } from '../../../shared/peer/tcp.ts'
 import type { Member, PeerPolicy, RaftCredentials } from '../contract.ts'
 import type { Message } from '../core/index.ts'
 import { CONNECT_TIMEOUT_MS, connectTo, type RaftSocket } from './sockets.ts'
 import { FrameReader, encodeFrames, framed } from './wire.ts'
-import { systemErrorCode } from '../../../base/errors.ts'
+import { systemErrorCode } from '../../../shared/base/errors.ts'
 
 /** Limit of bytes waiting to be sent. Further messages are dropped, and Raft sends them again. */
 const MAX_BUFFERED_BYTES = 64 << 20

@@ -3,7 +3,7 @@
  * the offset that it needs, the sender sends chunks, and the receiver confirms the end.
  */
 import { once } from 'node:events'
-import { hasClass, invalidArgument, messageOf, unavailable } from '../../../base/errors.ts'
+import { hasClass, invalidArgument, messageOf, unavailable } from '../../../shared/base/errors.ts'
 import { SnapshotAck, SnapshotFrame } from '../../../../proto/gen/raft.ts'
 import type { Message } from '../core/index.ts'
 import type { SnapshotSink } from './contract.ts'

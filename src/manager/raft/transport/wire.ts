@@ -1,5 +1,5 @@
 /** Encodes messages (proto/raft.proto) in frames. Each frame begins with its length in four bytes, big-endian. */
-import { invalidArgument } from '../../../base/errors.ts'
+import { invalidArgument } from '../../../shared/base/errors.ts'
 import * as wire from '../../../../proto/gen/raft.ts'
 import {
   NO_ENTRIES,

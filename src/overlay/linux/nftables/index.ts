@@ -4,7 +4,7 @@
  * libnftables reads all tables, chains and sets of the namespace before each transaction. With 100 services, that is
  * nine tenths of the 2 ms that it needs to change one rule. This code computes the messages from the change alone.
  */
-import { EssaimError } from '../../../base/errors.ts'
+import { EssaimError } from '../../../shared/base/errors.ts'
 import type { TableChange } from '../../model/ruleset.ts'
 import { errorName } from '../libc.ts'
 import type { NetlinkSocket } from '../netlink.ts'

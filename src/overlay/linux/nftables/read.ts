@@ -2,7 +2,7 @@
  * Reads the kernel's nftables: the generation, the tables that drop forwarded packets, and a table as text that can be
  * compared.
  */
-import { EssaimError } from '../../../base/errors.ts'
+import { EssaimError } from '../../../shared/base/errors.ts'
 import {
   attributeString,
   MessageWriter,

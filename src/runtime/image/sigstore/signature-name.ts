@@ -3,7 +3,7 @@
  *
  * Source: moby/policy-helpers, types/name.go.
  */
-import type { SignerIdentity } from '../../../api-types/images.ts'
+import type { SignerIdentity } from '../../../shared/api-types/images.ts'
 
 const PUBLIC_AUTHORITY = 'CN=sigstore-intermediate,O=sigstore.dev'
 const GITHUB = 'https://github.com/'

@@ -1,6 +1,6 @@
 /** Spreads the subfolders of a folder over the disk. */
 import { closeSync, openSync } from 'node:fs'
-import { libc } from '../../../base/libc.ts'
+import { libc } from '../../../shared/base/libc.ts'
 
 /** _IOR('f', 1, long) and _IOW('f', 2, long) on 64-bit machines. The argument is nevertheless an int. */
 const FS_IOC_GETFLAGS = 0x8008_6601

@@ -3,7 +3,7 @@
  * `syncFilesystem`, which run on libuv's pool. Errors have `code` and `syscall` like those of Node.
  */
 import { closeSync, openSync } from 'node:fs'
-import { libc, systemError } from '../../../base/libc.ts'
+import { libc, systemError } from '../../../shared/base/libc.ts'
 
 export const MS_BIND = 0x1000
 export const MS_REC = 0x4000

@@ -5,7 +5,7 @@
  *
  * Source: POSIX.1-2017 "pax", GNU tar manual "Basic Tar Format".
  */
-import { invalidArgument } from '../../../base/errors.ts'
+import { invalidArgument } from '../../../shared/base/errors.ts'
 
 export type TarEntryType = 'file' | 'folder' | 'symlink' | 'hardlink' | 'other'
 

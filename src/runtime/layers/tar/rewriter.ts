@@ -4,7 +4,7 @@
  * Two readers of one archive can disagree about where a file ends, and then see different entries. So GNU tar gets
  * exactly the entries that our parser has read and checked, and no record that the parser does not know.
  */
-import { invalidArgument } from '../../../base/errors.ts'
+import { invalidArgument } from '../../../shared/base/errors.ts'
 import { KEPT_ATTRIBUTE, toText } from '../../tree/index.ts'
 import { badArchive, decimal, LONGEST_MAP, TarParser, type SparseDetails, type TarHeader } from './parser.ts'
 import { TAR_END, tarHeader, tarPadding, type TarMember } from './writer.ts'

@@ -1,7 +1,7 @@
 /** Sends datagrams to a Unix socket of this machine, for the journal and the local syslogd. */
 import { closeSync } from 'node:fs'
-import { sleep, type Clock } from '../../../base/clock.ts'
-import { systemErrorCode } from '../../../base/errors.ts'
+import { sleep, type Clock } from '../../../shared/base/clock.ts'
+import { systemErrorCode } from '../../../shared/base/errors.ts'
 import { connectDatagram, sendDatagram } from '../../container/libc.ts'
 
 /** Delay before a retry when the receiver's queue is full (ten datagrams by default). */

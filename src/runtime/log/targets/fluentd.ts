@@ -1,6 +1,6 @@
 /** Sends lines to Fluentd and Fluent Bit. Source: Forward Protocol Specification v1 (message mode), with Docker's fields. */
-import type { Clock } from '../../../base/clock.ts'
-import { newLocalId } from '../../../base/ids.ts'
+import type { Clock } from '../../../shared/base/clock.ts'
+import { newLocalId } from '../../../shared/base/ids.ts'
 import { parseFlag, parseServerAddress, refuse, type Options, type ServerAddress } from '../options.ts'
 import type { LogMessage, LogOrigin, LogTarget } from './contract.ts'
 import { openWire } from './wire.ts'

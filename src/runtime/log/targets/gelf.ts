@@ -1,8 +1,8 @@
 /** Sends lines to Graylog, Logstash and other servers. Source: Graylog Extended Log Format 1.1, with Docker's fields. */
 import { hostname } from 'node:os'
 import { deflateSync, gzipSync } from 'node:zlib'
-import type { Clock } from '../../../base/clock.ts'
-import { systemRandom } from '../../../base/ids.ts'
+import type { Clock } from '../../../shared/base/clock.ts'
+import { systemRandom } from '../../../shared/base/ids.ts'
 import { parseServerAddress, refuse, type Options, type ServerAddress } from '../options.ts'
 import type { LogOrigin, LogTarget } from './contract.ts'
 import { openWire } from './wire.ts'

@@ -1,5 +1,5 @@
 /** Opens the destination of a log. */
-import type { Clock } from '../../../base/clock.ts'
+import type { Clock } from '../../../shared/base/clock.ts'
 import type { LogTargetPlan } from '../driver.ts'
 import type { LogOrigin, LogTarget } from './contract.ts'
 import { openFluentd } from './fluentd.ts'

@@ -1,5 +1,5 @@
 /** Sends lines to systemd's journal, with Docker's fields. Source: systemd.io/JOURNAL_NATIVE_PROTOCOL. */
-import type { Clock } from '../../../base/clock.ts'
+import type { Clock } from '../../../shared/base/clock.ts'
 import { formatTimestampNs } from '../format.ts'
 import type { LogMessage, LogOrigin, LogTarget } from './contract.ts'
 import { DatagramSocket } from './datagrams.ts'

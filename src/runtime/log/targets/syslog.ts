@@ -1,7 +1,7 @@
 /** Sends lines to a syslog server over a Unix socket, UDP, TCP or TLS. */
 import { existsSync } from 'node:fs'
 import { hostname } from 'node:os'
-import type { Clock } from '../../../base/clock.ts'
+import type { Clock } from '../../../shared/base/clock.ts'
 import type { ServerAddress } from '../options.ts'
 import { formatTimestampNs } from '../format.ts'
 import type { LogMessage, LogOrigin, LogTarget } from './contract.ts'

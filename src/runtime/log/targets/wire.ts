@@ -4,7 +4,7 @@ import { on, once } from 'node:events'
 import { readFile } from 'node:fs/promises'
 import { connect, isIPv6, type Socket } from 'node:net'
 import { connect as connectTls } from 'node:tls'
-import type { Clock } from '../../../base/clock.ts'
+import type { Clock } from '../../../shared/base/clock.ts'
 import type { ServerAddress } from '../options.ts'
 import { DatagramSocket } from './datagrams.ts'
 

@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ServiceSpec } from '../../../../proto/gen/objects.ts'
-import type { Field } from '../../../../src/api-types/field.ts'
-import { containerSettings, requireFieldLevels, validateFields } from '../../../../src/service-spec/index.ts'
-import { SERVICE_FIELDS } from '../../../../src/service-spec/service.ts'
+import type { Field } from '../../../../src/shared/api-types/field.ts'
+import { containerSettings, requireFieldLevels, validateFields } from '../../../../src/shared/service-spec/index.ts'
+import { SERVICE_FIELDS } from '../../../../src/shared/service-spec/service.ts'
 import { serviceSpecFromJson, serviceSpecToJson } from '../../../../src/api/convert/services.ts'
 
 const NEWEST = 55

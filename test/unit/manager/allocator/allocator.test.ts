@@ -11,10 +11,10 @@ import {
   type Task,
 } from '../../../../proto/gen/objects.ts'
 import { createAllocator } from '../../../../src/manager/allocator/index.ts'
-import { systemRandom } from '../../../../src/base/ids.ts'
+import { systemRandom } from '../../../../src/shared/base/ids.ts'
 import { createAttachmentHandlers } from '../../../../src/manager/control/index.ts'
-import { silentLogger } from '../../../../src/base/logger.ts'
-import { seededRandom } from '../../../../src/base/random.ts'
+import { silentLogger } from '../../../../src/shared/base/logger.ts'
+import { seededRandom } from '../../../../src/shared/base/random.ts'
 import { createTaskReaper } from '../../../../src/manager/orchestrator/index.ts'
 import { makeNode } from '../scheduler/builders.ts'
 import { call, serviceSpec, startCluster, type ClusterOptions, type TestCluster } from '../control/cluster.ts'

@@ -1,9 +1,9 @@
 /** A manager in memory whose allocator reaches an IPAM plugin without sockets, so that tests control every answer. */
 import { IpamAnswer, IpamQuery_Method as Method, type IpamQuery } from '../../../../proto/gen/control.ts'
 import { NetworkSpec, TaskState, type Network, type Service, type Task } from '../../../../proto/gen/objects.ts'
-import { messageOf } from '../../../../src/base/errors.ts'
-import { FEATURE_LEVEL } from '../../../../src/base/feature-level.ts'
-import { silentLogger } from '../../../../src/base/logger.ts'
+import { messageOf } from '../../../../src/shared/base/errors.ts'
+import { FEATURE_LEVEL } from '../../../../src/shared/base/feature-level.ts'
+import { silentLogger } from '../../../../src/shared/base/logger.ts'
 import { createAllocator, IpamQueries } from '../../../../src/manager/allocator/index.ts'
 import type { LeaderLoop } from '../../../../src/manager/store/index.ts'
 import { AddressPlugin } from '../../../kit/address-plugin.ts'

@@ -11,9 +11,9 @@ import {
   type Task,
 } from '../../../../proto/gen/objects.ts'
 import { UsageReport } from '../../../../proto/gen/usage.ts'
-import { FEATURE_LEVEL } from '../../../../src/base/feature-level.ts'
-import { silentLogger } from '../../../../src/base/logger.ts'
-import { seededRandom } from '../../../../src/base/random.ts'
+import { FEATURE_LEVEL } from '../../../../src/shared/base/feature-level.ts'
+import { silentLogger } from '../../../../src/shared/base/logger.ts'
+import { seededRandom } from '../../../../src/shared/base/random.ts'
 import { createAllocator } from '../../../../src/manager/allocator/index.ts'
 import { Autoscaler, ImageUpdater, ScheduleLoop } from '../../../../src/manager/automation/index.ts'
 import { serviceHandlers } from '../../../../src/manager/control/services.ts'

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Cluster } from '../../../../proto/gen/objects.ts'
-import { FEATURE_LEVEL } from '../../../../src/base/feature-level.ts'
+import { FEATURE_LEVEL } from '../../../../src/shared/base/feature-level.ts'
 import { checkAutomation } from '../../../../src/manager/automation/index.ts'
 import { JOB, specOf, withImage, type SpecChanges } from './leader.ts'
 

@@ -11,7 +11,7 @@ import {
   type DeepPartial,
   type Mount,
 } from '../../../../proto/gen/objects.ts'
-import { systemRandom } from '../../../../src/base/ids.ts'
+import { systemRandom } from '../../../../src/shared/base/ids.ts'
 import { backupHandlers } from '../../../../src/manager/backup/index.ts'
 import { createStore } from '../../../../src/manager/store/index.ts'
 import { ManualClock } from '../../../kit/manual-clock.ts'

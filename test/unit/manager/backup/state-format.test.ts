@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { before, describe, test } from 'node:test'
 import { Cluster, Node } from '../../../../proto/gen/objects.ts'
-import { systemRandom } from '../../../../src/base/ids.ts'
+import { systemRandom } from '../../../../src/shared/base/ids.ts'
 import { backupKeyBytes, openBackup, sealBackup, type BackupMeta } from '../../../../src/manager/backup/state/index.ts'
 import { createStore, objectsIn } from '../../../../src/manager/store/index.ts'
 import { ManualClock } from '../../../kit/manual-clock.ts'

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { generateKeyPairSync, X509Certificate } from 'node:crypto'
 import { before, describe, test } from 'node:test'
 import * as x509 from '@peculiar/x509'
-import { systemRandom } from '../../../../src/base/ids.ts'
+import { systemRandom } from '../../../../src/shared/base/ids.ts'
 import {
   createRequest,
   createRoot,

@@ -9,8 +9,8 @@ import path from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { connect, createServer } from 'node:tls'
 import { Cluster, ClusterSpec, IssuanceState, Node, NodeRole, NodeState } from '../../../../proto/gen/objects.ts'
-import { systemRandom } from '../../../../src/base/ids.ts'
-import { silentLogger } from '../../../../src/base/logger.ts'
+import { systemRandom } from '../../../../src/shared/base/ids.ts'
+import { silentLogger } from '../../../../src/shared/base/logger.ts'
 import {
   createRequest,
   createRoot,
@@ -18,7 +18,7 @@ import {
   rootSigner,
   type RootMaterial,
 } from '../../../../src/manager/ca/authority.ts'
-import { findIssuer, leadsTo, normalPem, publicKeyOf } from '../../../../src/base/certificate-chain.ts'
+import { findIssuer, leadsTo, normalPem, publicKeyOf } from '../../../../src/shared/base/certificate-chain.ts'
 import { decideRoot } from '../../../../src/manager/ca/client/root.ts'
 import { issuingRoot, trustRoot } from '../../../../src/manager/ca/issuance.ts'
 import { changedRoot } from '../../../../src/manager/ca/root-change.ts'

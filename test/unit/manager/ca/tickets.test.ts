@@ -1,10 +1,10 @@
 import 'reflect-metadata'
 import assert from 'node:assert/strict'
 import { before, describe, test } from 'node:test'
-import { systemRandom } from '../../../../src/base/ids.ts'
+import { systemRandom } from '../../../../src/shared/base/ids.ts'
 import { createRequest, createRoot, rootSigner } from '../../../../src/manager/ca/authority.ts'
 import { checkTicket, ticketIssuer } from '../../../../src/manager/ca/tickets.ts'
-import { RotatingCredentials, type NodeCredentials } from '../../../../src/peer/credentials.ts'
+import { RotatingCredentials, type NodeCredentials } from '../../../../src/shared/peer/credentials.ts'
 import { ManualClock } from '../../../kit/manual-clock.ts'
 
 const DIGEST = `sha256:${'a'.repeat(64)}`

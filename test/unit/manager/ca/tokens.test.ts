@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { createHash, X509Certificate } from 'node:crypto'
 import { before, describe, test } from 'node:test'
-import { systemRandom } from '../../../../src/base/ids.ts'
+import { systemRandom } from '../../../../src/shared/base/ids.ts'
 import { createRoot } from '../../../../src/manager/ca/authority.ts'
 import {
   newJoinToken,

@@ -16,9 +16,9 @@ import {
   type Node,
 } from '../../../../proto/gen/objects.ts'
 import type { CallContext } from '../../../../src/manager/rpc/contract.ts'
-import { seededRandom } from '../../../../src/base/random.ts'
-import { silentLogger } from '../../../../src/base/logger.ts'
-import { systemClock, type Clock, type Timer } from '../../../../src/base/clock.ts'
+import { seededRandom } from '../../../../src/shared/base/random.ts'
+import { silentLogger } from '../../../../src/shared/base/logger.ts'
+import { systemClock, type Clock, type Timer } from '../../../../src/shared/base/clock.ts'
 
 /** A clock that only the test advances. */
 export class ManualClock implements Clock {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { ControlService } from '../../../../proto/gen/control.ts'
-import { unavailable } from '../../../../src/base/errors.ts'
+import { unavailable } from '../../../../src/shared/base/errors.ts'
 import { linearizable } from '../../../../src/manager/control/linearizable.ts'
 import type { MountedService } from '../../../../src/manager/rpc/contract.ts'
 

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { NetworkSpec, SecretSpec, type ContainerSpec, type Service } from '../../../../proto/gen/objects.ts'
 import type { WatchEvent } from '../../../../proto/gen/control.ts'
-import { EssaimError } from '../../../../src/base/errors.ts'
+import { EssaimError } from '../../../../src/shared/base/errors.ts'
 import { makeNode } from '../scheduler/builders.ts'
 import { call, serviceSpec, startCluster, type TestCluster } from './cluster.ts'
 

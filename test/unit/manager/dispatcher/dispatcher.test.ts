@@ -17,9 +17,9 @@ import {
   TaskState,
   TaskStatus,
 } from '../../../../proto/gen/objects.ts'
-import { FEATURE_LEVEL, OLDEST_LEVEL } from '../../../../src/base/feature-level.ts'
-import { seededRandom } from '../../../../src/base/random.ts'
-import { silentLogger } from '../../../../src/base/logger.ts'
+import { FEATURE_LEVEL, OLDEST_LEVEL } from '../../../../src/shared/base/feature-level.ts'
+import { seededRandom } from '../../../../src/shared/base/random.ts'
+import { silentLogger } from '../../../../src/shared/base/logger.ts'
 import { meetsConstraints } from '../../../kit/constraints.ts'
 import {
   channelPair,

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { UsageReport, type ServiceTraffic } from '../../../../proto/gen/usage.ts'
-import { silentLogger } from '../../../../src/base/logger.ts'
+import { silentLogger } from '../../../../src/shared/base/logger.ts'
 import { isPlausible, UsageTable } from '../../../../src/manager/dispatcher/usage.ts'
 import { UsageReporter } from '../../../../src/worker/features/usage-reporter.ts'
 import { ManualClock } from '../../../kit/manual-clock.ts'

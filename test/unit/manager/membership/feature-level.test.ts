@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Node } from '../../../../proto/gen/objects.ts'
-import { FEATURE_LEVEL } from '../../../../src/base/feature-level.ts'
+import { FEATURE_LEVEL } from '../../../../src/shared/base/feature-level.ts'
 import { planFeatureLevel } from '../../../../src/manager/membership/role-plan.ts'
 import type { MemberStatus } from '../../../../src/manager/raft/contract.ts'
 

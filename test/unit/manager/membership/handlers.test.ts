@@ -11,7 +11,7 @@ import {
   TaskState,
   type Node,
 } from '../../../../proto/gen/objects.ts'
-import { systemRandom } from '../../../../src/base/ids.ts'
+import { systemRandom } from '../../../../src/shared/base/ids.ts'
 import { createRequest, createRoot, rootSigner } from '../../../../src/manager/ca/authority.ts'
 import {
   completeSpec,

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Service, TaskState, type DeepPartial, type Task } from '../../../../proto/gen/objects.ts'
-import { seededRandom } from '../../../../src/base/random.ts'
+import { seededRandom } from '../../../../src/shared/base/random.ts'
 import { decideEviction } from '../../../../src/manager/orchestrator/constraint-enforcer.ts'
 import { isTaskDirty } from '../../../../src/manager/orchestrator/dirty.ts'
 import { decideDrain } from '../../../../src/manager/orchestrator/drain.ts'

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { ControlService } from '../../../../proto/gen/control.ts'
-import { EssaimError, unavailable } from '../../../../src/base/errors.ts'
+import { EssaimError, unavailable } from '../../../../src/shared/base/errors.ts'
 import { LeaderProxy, type LeaderView } from '../../../../src/manager/rpc/index.ts'
 import type { CallContext } from '../../../../src/manager/rpc/contract.ts'
 import { ManualClock } from '../../../kit/manual-clock.ts'

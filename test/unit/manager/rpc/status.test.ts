@@ -3,7 +3,7 @@ import { describe, test } from 'node:test'
 import { Metadata, status } from '@grpc/grpc-js'
 import { ControlService } from '../../../../proto/gen/control.ts'
 import { asDaemonError } from '../../../../src/api/control-client.ts'
-import { EssaimError, invalidArgument, type ErrorClass } from '../../../../src/base/errors.ts'
+import { EssaimError, invalidArgument, type ErrorClass } from '../../../../src/shared/base/errors.ts'
 import { fromServiceError, toGrpcStatus } from '../../../../src/manager/rpc/index.ts'
 
 const CLASSES: readonly ErrorClass[] = [

@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { seededRandom } from '../../../../src/base/random.ts'
+import { seededRandom } from '../../../../src/shared/base/random.ts'
 import { SchedulerCore } from '../../../../src/manager/scheduler/index.ts'
 import { makeNode, makeTask } from './builders.ts'
 

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Node, Service, Task } from '../../../../proto/gen/objects.ts'
-import { systemClock } from '../../../../src/base/clock.ts'
-import { hasCode } from '../../../../src/base/errors.ts'
+import { systemClock } from '../../../../src/shared/base/clock.ts'
+import { hasCode } from '../../../../src/shared/base/errors.ts'
 import { batch, createStore, type Commit, type Store } from '../../../../src/manager/store/index.ts'
 import { MemoryProposer } from '../../../kit/memory-proposer.ts'
 

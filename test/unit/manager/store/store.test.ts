@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Config, Node, Service, StoreTransaction, Task } from '../../../../proto/gen/objects.ts'
-import { hasCode } from '../../../../src/base/errors.ts'
+import { hasCode } from '../../../../src/shared/base/errors.ts'
 import { batch, createStore, type Commit, type Store } from '../../../../src/manager/store/index.ts'
 import { ManualClock, settle } from '../../../kit/manual-clock.ts'
 import { MemoryProposer } from '../../../kit/memory-proposer.ts'

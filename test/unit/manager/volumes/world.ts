@@ -11,7 +11,7 @@ import {
   TaskState,
   Volume,
 } from '../../../../proto/gen/objects.ts'
-import { FEATURE_LEVEL } from '../../../../src/base/feature-level.ts'
+import { FEATURE_LEVEL } from '../../../../src/shared/base/feature-level.ts'
 import { createStore, type Store } from '../../../../src/manager/store/index.ts'
 import { ManualClock } from '../../../kit/manual-clock.ts'
 import { MemoryProposer } from '../../../kit/memory-proposer.ts'

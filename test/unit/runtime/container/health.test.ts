@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Health } from '../../../../src/api-types/containers.ts'
+import type { Health } from '../../../../src/shared/api-types/containers.ts'
 import { afterProbe, nextProbeMs, probePlan, STARTING } from '../../../../src/runtime/container/health.ts'
 
 const plan = probePlan(

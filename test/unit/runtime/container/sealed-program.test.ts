@@ -4,7 +4,7 @@ import { chmodSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
-import { silentLogger } from '../../../../src/base/logger.ts'
+import { silentLogger } from '../../../../src/shared/base/logger.ts'
 import { SealedProgram } from '../../../../src/runtime/container/sealed-program.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'sealed-program-'))

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { notFound, resourceExhausted, unavailable } from '../../../../src/base/errors.ts'
-import { silentLogger } from '../../../../src/base/logger.ts'
+import { notFound, resourceExhausted, unavailable } from '../../../../src/shared/base/errors.ts'
+import { silentLogger } from '../../../../src/shared/base/logger.ts'
 import { fetchForTask } from '../../../../src/runtime/image/for-task.ts'
 import { ManualClock } from '../../../kit/manual-clock.ts'
 

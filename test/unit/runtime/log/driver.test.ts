@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { messageOf } from '../../../../src/base/errors.ts'
+import { messageOf } from '../../../../src/shared/base/errors.ts'
 import { logAttributes, planLog } from '../../../../src/runtime/log/index.ts'
 
 type Options = Readonly<Record<string, string>>

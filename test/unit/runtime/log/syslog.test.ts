@@ -7,7 +7,7 @@ import { createServer, type AddressInfo, type Server, type Socket } from 'node:n
 import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { createServer as createTlsServer } from 'node:tls'
-import { systemClock } from '../../../../src/base/clock.ts'
+import { systemClock } from '../../../../src/shared/base/clock.ts'
 import { planLog } from '../../../../src/runtime/log/index.ts'
 import { openLogTarget } from '../../../../src/runtime/log/targets/index.ts'
 

@@ -1,7 +1,7 @@
 /** Pure parts of registries: challenges, endpoints, errors. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { EssaimError } from '../../../../src/base/errors.ts'
+import { EssaimError } from '../../../../src/shared/base/errors.ts'
 import { parseReference } from '../../../../src/runtime/image/reference.ts'
 import { parseChallenges } from '../../../../src/runtime/registry/credentials.ts'
 import {

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { hasCode } from '../../../../src/base/errors.ts'
+import { hasCode } from '../../../../src/shared/base/errors.ts'
 import { customSeccomp, DEFAULT_CAPABILITIES, defaultSeccomp } from '../../../../src/runtime/spec/index.ts'
 
 const allowed = (capabilities: readonly string[], architecture = 'amd64'): readonly string[] =>

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { hasCode } from '../../../../src/base/errors.ts'
+import { hasCode } from '../../../../src/shared/base/errors.ts'
 import { accountOf, freeRange, subordinateIds } from '../../../../src/runtime/userns/index.ts'
 
 const PASSWD = 'root:x:0:0::/root:/bin/sh\nada:x:1000:1000::/home/ada:/bin/sh\ngrace:x:1001:1001::/home/grace:/bin/sh\n'

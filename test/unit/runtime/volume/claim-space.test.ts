@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { statfsSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { test } from 'node:test'
-import { systemClock } from '../../../../src/base/clock.ts'
+import { systemClock } from '../../../../src/shared/base/clock.ts'
 import { claimSpace } from '../../../../src/runtime/volume/claim-space.ts'
 
 test('a copy of a volume is refused if it is as large as the disk, and says how much room there is', async () => {

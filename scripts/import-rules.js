@@ -1,0 +1,204 @@
+/** Which folder of src may import which, and the rule of ESLint that checks it. ARCHITECTURE.md explains the order. */
+import { existsSync, readdirSync } from 'node:fs'
+import { dirname, join, relative } from 'node:path'
+
+const SRC = join(import.meta.dirname, '../src')
+
+/**
+ * For each folder, what its children may import of each other. An import is judged in the innermost folder that
+ * contains both files. A folder without a table has no rules, and a child without a row may import all its siblings.
+ */
+const SIBLINGS = {
+  '': {
+    shared: [],
+    manager: ['shared'],
+    runtime: ['shared/base', 'shared/api-types'],
+    overlay: ['shared/base', 'shared/ipam'],
+    engine: [
+      'shared/base',
+      'shared/api-types',
+      'shared/ipam',
+      'shared/service-spec/databases.ts',
+      'runtime',
+      'overlay',
+    ],
+    ingress: ['shared/base', 'shared/api-types', 'shared/http-routes', 'engine/contract.ts'],
+    worker: ['shared', 'runtime', 'overlay/contract.ts', 'engine/contract.ts', 'ingress/contract.ts'],
+    data: ['shared', 'runtime', 'overlay/contract.ts', 'engine/contract.ts', 'engine/index.ts', 'worker'],
+    stacks: ['shared', 'runtime', 'engine/build'],
+    monitoring: ['shared', 'runtime/log', 'engine/contract.ts'],
+    machines: ['shared'],
+    api: [
+      'shared',
+      'runtime',
+      'overlay/contract.ts',
+      'overlay/plan',
+      'engine',
+      'ingress',
+      'data/backup/contract.ts',
+      'stacks/file-trees',
+      'monitoring/history',
+    ],
+    cli: [
+      'shared/base',
+      'shared/api-types',
+      'shared/syntax',
+      'shared/compose',
+      'stacks/file-trees',
+      'machines/scripts.ts',
+      'machines/preflight',
+      'api/dashboard',
+    ],
+    daemon: [
+      'shared',
+      'manager',
+      'runtime',
+      'overlay',
+      'engine',
+      'ingress',
+      'worker',
+      'data',
+      'stacks',
+      'monitoring',
+      'machines',
+      'api',
+    ],
+  },
+  shared: {
+    base: [],
+    'api-types': ['base'],
+    syntax: ['base'],
+    ipam: ['base'],
+    replication: ['base'],
+    'http-routes': ['base', 'api-types'],
+    peer: ['base', 'api-types'],
+    compose: ['base', 'api-types', 'syntax'],
+    'service-spec': ['base', 'api-types', 'syntax'],
+    access: ['base', 'api-types', 'http-routes', 'service-spec', 'syntax'],
+    problems: ['base', 'api-types', 'ipam', 'service-spec/databases.ts'],
+  },
+  // Loops never import each other: they communicate through the store.
+  manager: {
+    raft: [],
+    store: [],
+    rpc: [],
+    constraint: [],
+    placement: ['store', 'constraint'],
+    volumes: ['store', 'placement', 'rpc'],
+    orchestrator: ['store', 'constraint', 'placement', 'volumes'],
+    scheduler: ['store', 'constraint', 'placement', 'volumes'],
+    automation: ['store', 'rpc'],
+    allocator: ['store'],
+    acme: ['store'],
+    history: ['store', 'rpc'],
+    dispatcher: ['store', 'rpc', 'acme'],
+    logs: ['store', 'dispatcher', 'rpc'],
+    ca: ['store', 'rpc'],
+    backup: ['store', 'automation', 'placement', 'raft', 'volumes'],
+    forecast: ['store', 'orchestrator', 'placement', 'scheduler', 'volumes'],
+    machines: ['store', 'forecast', 'orchestrator', 'raft'],
+    membership: ['store', 'ca', 'dispatcher', 'raft', 'rpc', 'volumes'],
+    replication: ['store', 'control', 'placement', 'raft', 'rpc', 'volumes'],
+    control: [
+      'store',
+      'acme',
+      'allocator',
+      'automation',
+      'backup',
+      'stacks/images',
+      'ca',
+      'constraint',
+      'forecast',
+      'history',
+      'orchestrator',
+      'placement',
+      'raft',
+      'rpc',
+      'scheduler',
+      'volumes',
+    ],
+    'stacks/images': ['store', 'orchestrator', 'placement', 'rpc'],
+    'stacks/git': ['store', 'control', 'rpc'],
+    stacks: [
+      'store',
+      'acme',
+      'automation',
+      'backup',
+      'control',
+      'history',
+      'orchestrator',
+      'placement',
+      'rpc',
+      'volumes',
+    ],
+  },
+  'manager/stacks': { images: [], releases: ['images'], git: ['releases'] },
+  overlay: { model: [], rules: ['model'], plan: ['model', 'rules'], linux: ['model'] },
+  data: { backup: [], replication: [] },
+  stacks: { 'file-trees': [], images: ['file-trees'], git: ['file-trees'] },
+  monitoring: { history: [], alerts: [] },
+}
+
+/** Folders that are built on top of their parent. The rest of the parent does not know them. */
+const ON_TOP = ['engine/build', 'engine/plugins', 'api/dashboard']
+
+/** Folders that the client loads too, with all that they may import. They must not bring the daemon's code along. */
+const IN_CLIENT = {
+  'api/dashboard': ['shared/base', 'shared/api-types', 'api/status.ts', 'api/web-socket.ts'],
+  'stacks/file-trees': ['shared/base', 'shared/api-types'],
+  'machines/preflight': ['shared/base'],
+}
+
+// Without a row, a new folder could import anything.
+for (const parent of Object.keys(SIBLINGS).filter((folder) => folder !== 'overlay')) {
+  for (const entry of readdirSync(join(SRC, parent), { withFileTypes: true })) {
+    if (entry.isDirectory() && !(entry.name in SIBLINGS[parent]))
+      throw new Error(`${join('src', parent, entry.name)} needs a row in scripts/import-rules.js`)
+  }
+}
+for (const folder of [...ON_TOP, ...Object.keys(IN_CLIENT)]) {
+  if (!existsSync(join(SRC, folder))) throw new Error(`scripts/import-rules.js names src/${folder}, which is gone`)
+}
+
+const isIn = (path, folder) => folder === '' || path === folder || path.startsWith(`${folder}/`)
+
+function findCommonFolder(from, to) {
+  const names = from.split('/')
+  while (!isIn(to, names.join('/'))) names.pop()
+  return names.join('/')
+}
+
+function checkSiblings(from, to) {
+  const parent = findCommonFolder(from, to)
+  const table = SIBLINGS[parent] ?? {}
+  const findRow = (path) => Object.keys(table).find((name) => isIn(path, join(parent, name)))
+  const row = findRow(from)
+  if (row === undefined || findRow(to) === undefined) return []
+  if (table[row].some((allowed) => isIn(to, join(parent, allowed)))) return []
+  return [`Within ${join('src', parent)}, ${row} may import: ${table[row].join(', ') || 'nothing else'}.`]
+}
+
+function checkOnTop(from, to) {
+  const broken = ON_TOP.filter((folder) => isIn(to, folder) && isIn(from, dirname(folder)) && !isIn(from, folder))
+  return broken.map((folder) => `src/${folder} is built on src/${dirname(folder)}. Compose them in src/daemon.`)
+}
+
+function checkClient(from, to) {
+  const folder = Object.keys(IN_CLIENT).find((each) => isIn(from, each))
+  if (folder === undefined || [folder, ...IN_CLIENT[folder]].some((allowed) => isIn(to, allowed))) return []
+  return [`The client loads src/${folder}, so it may import only: ${IN_CLIENT[folder].join(', ')}.`]
+}
+
+export const importDirection = {
+  create(context) {
+    const from = relative(SRC, context.filename)
+    const check = ({ source }) => {
+      if (!source?.value?.startsWith('.')) return
+      const to = join(dirname(from), source.value)
+      if (to.startsWith('../')) return
+      for (const message of [...checkSiblings(from, to), ...checkOnTop(from, to), ...checkClient(from, to)])
+        context.report({ node: source, message })
+    }
+    return { 'ImportDeclaration, ImportExpression, ExportNamedDeclaration, ExportAllDeclaration': check }
+  },
+}

@@ -1,7 +1,0 @@
-/** Limits that nodes and managers must agree on. */
-
-/** The leader refuses a report about volumes with more items. The node sends several. */
-export const MAX_REPORT_ITEMS = 100
-
-/** The name of a replicated volume's snapshot: see src/replication/protocol/snapshots.ts. */
-export const SNAPSHOT_NAME = /^(\d{1,15})-(\d{1,15})-([a-z0-9]{8,32})$/

@@ -1,0 +1,145 @@
+/** Captures the files of several volumes at one moment, as a power cut would leave them. */
+import { mkdir } from 'node:fs/promises'
+import { join } from 'node:path'
+import type { Clock } from '../../shared/base/clock.ts'
+import { conflict, deadlineExceeded, failedPrecondition } from '../../shared/base/errors.ts'
+import { untilAborted } from '../../shared/base/lifecycle.ts'
+import { formatDuration } from '../../shared/base/units.ts'
+import type { ContainerEngine } from '../../engine/index.ts'
+import {
+  claimSpace,
+  copyFolder,
+  usedSpace,
+  type ClusterDisk,
+  type LiveVolume,
+  type PassMark,
+  type VolumeService,
+} from '../../runtime/volume/index.ts'
+import type { Workspace } from './workspace.ts'
+
+/** The engine's limit includes the time for freezing. The backup's own limit comes first, and has the better message. */
+const FREEZE_MARGIN_MS = 6_000
+
+/** Folders that no longer change, by the names of their volumes. */
+export interface Capture extends AsyncDisposable {
+  readonly folders: ReadonlyMap<string, string>
+}
+
+export interface CaptureComponents {
+  readonly clock: Clock
+  readonly workspace: Workspace
+  readonly engine: Pick<ContainerEngine, 'whileFrozen'>
+  readonly disk: Pick<ClusterDisk, 'find'>
+  readonly volumes: Pick<VolumeService, 'onEvent'>
+  /** Captures volumes without a copy. Returns undefined unless their driver can do that for all of them. */
+  snapshot?(names: readonly string[], signal: AbortSignal): Promise<Capture | undefined>
+}
+
+export interface WantedVolume {
+  readonly name: string
+  readonly dataId: string
+  readonly generation: number
+}
+
+/** A shorter pass leaves so few changes that another one would not shorten the pause. */
+const SHORT_PASS_MS = 2_000
+const LIVE_PASSES = 3
+
+/** @throws failed-precondition `volume-changed` unless the node has exactly this data, and tasks may use it */
+export function requireVolume(disk: Pick<ClusterDisk, 'find'>, wanted: WantedVolume): LiveVolume {
+  const { name, dataId, generation } = wanted
+  const volume = disk.find(name)
+  if (volume?.dataId === dataId && volume.generation < generation)
+    throw failedPrecondition('volume-changed', `volume ${name} has older data, because its disk was set back`)
+  if (volume?.dataId === dataId && volume.lock === undefined) return volume
+  throw failedPrecondition('volume-changed', `volume ${name} was moved, replaced or removed`)
+}
+
+/**
+ * Without snapshots, the volumes are copied while their containers run. The containers are frozen for the last pass.
+ *
+ * @throws resource-exhausted `no-space`; deadline-exceeded `pause-too-long`
+ */
+export async function captureVolumes(
+  components: CaptureComponents,
+  wanted: readonly WantedVolume[],
+  options: { readonly maxPauseMs: number; readonly signal: AbortSignal },
+): Promise<Capture> {
+  const { clock, disk, workspace } = components
+  const volumes = wanted.map((volume) => requireVolume(disk, volume))
+  const names = volumes.map(({ name }) => name)
+  const snapshot = await components.snapshot?.(names, options.signal)
+  if (snapshot) return snapshot
+  await using cleanup = new AsyncDisposableStack()
+  const staging = cleanup.use(await workspace.createFolder())
+  const sizes = await Promise.all(volumes.map(({ path }) => usedSpace(path)))
+  const bytes = sizes.reduce((sum, size) => sum + size, 0)
+  using space = await claimSpace(clock, staging.path, { bytes, purpose: `a copy of ${names.join(', ')}` })
+  const signal = AbortSignal.any([options.signal, space.signal])
+  const folders = new Map(names.map((name) => [name, join(staging.path, name)]))
+  for (const folder of folders.values()) await mkdir(folder)
+  await copyVolumes(components, wanted, folders, { ...options, signal })
+  const kept = cleanup.move()
+  return { folders, [Symbol.asyncDispose]: () => kept.disposeAsync() }
+}
+
+/** Makes the folders equal to their volumes at one point in time. @throws deadline-exceeded `pause-too-long` */
+export async function copyVolumes(
+  components: CaptureComponents,
+  wanted: readonly WantedVolume[],
+  folders: Capture['folders'],
+  options: { readonly maxPauseMs: number; readonly signal: AbortSignal },
+): Promise<void> {
+  const { clock, disk } = components
+  const volumes = wanted.map((volume) => requireVolume(disk, volume))
+  const marks = new Map<string, PassMark>()
+  const pass = async (live: boolean, signal: AbortSignal): Promise<void> => {
+    for (const { name, path } of volumes)
+      marks.set(name, await copyFolder(path, folders.get(name) ?? '', { live, signal, clock, since: marks.get(name) }))
+  }
+  for (let count = 0, tookMs = Infinity; count < LIVE_PASSES && tookMs > SHORT_PASS_MS; count += 1) {
+    const startMs = clock.monotonicMs()
+    await pass(true, options.signal)
+    tookMs = clock.monotonicMs() - startMs
+  }
+  await whileUnchanged(components, wanted, options, (limited) => pass(false, limited))
+}
+
+/** Runs `work` while no container can write to the volumes. Fails if one could. */
+async function whileUnchanged(
+  { clock, disk, engine, volumes }: CaptureComponents,
+  wanted: readonly WantedVolume[],
+  { maxPauseMs, signal }: { readonly maxPauseMs: number; readonly signal: AbortSignal },
+  work: (signal: AbortSignal) => Promise<void>,
+): Promise<void> {
+  const containers = wanted.flatMap((volume) => requireVolume(disk, volume).referrers)
+  const failure = new AbortController()
+  const either = AbortSignal.any([signal, failure.signal])
+  const unsubscribe = volumes.onEvent(({ action, id, attributes }) => {
+    const isNew = action === 'mount' && !containers.includes(attributes['container'] ?? '')
+    if (isNew && wanted.some(({ name }) => name === id))
+      failure.abort(conflict('volume-changed', `a new container began to use volume ${id} during the backup`))
+  })
+  let working: Promise<void> | undefined
+  try {
+    await engine.whileFrozen(containers, maxPauseMs + FREEZE_MARGIN_MS, () => {
+      const timer = clock.after(maxPauseMs, () => failure.abort(pauseTooLong(maxPauseMs)))
+      working = work(either).finally(() => timer.clear())
+      // The containers resume at the time limit, also if the disk delays the end of the work.
+      return untilAborted(working, either)
+    })
+  } finally {
+    unsubscribe()
+    await working?.catch(() => undefined)
+  }
+  for (const volume of wanted) requireVolume(disk, volume)
+}
+
+function pauseTooLong(maxPauseMs: number): Error {
+  const limit = formatDuration(maxPauseMs * 1e6)
+  const advice = 'raise the label essaim.backup.max-pause, or use essaim.backup.dump'
+  return deadlineExceeded(
+    'pause-too-long',
+    `copying the last changes would pause the service for more than ${limit}; ${advice}`,
+  )
+}

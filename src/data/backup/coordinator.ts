@@ -1,0 +1,256 @@
+/**
+ * Runs the jobs that are due, and those that users ask for. One manager does this: the leader, or the manager that has
+ * the target's folder. It keeps nothing but its running jobs, so the next one continues from the store.
+ */
+import type { BackupItem, BackupOverview, BackupResult } from '../../../proto/gen/backup.ts'
+import { deadlineExceeded, failedPrecondition, hasCode } from '../../shared/base/errors.ts'
+import { untilAborted } from '../../shared/base/lifecycle.ts'
+import type { Logger } from '../../shared/base/logger.ts'
+import type { Gateway } from './gateway.ts'
+import * as jobs from './jobs.ts'
+import { findItem, repositoryOf, toReason, type BackupJob, type BackupJobComponents } from './jobs.ts'
+import { Permits } from './permits.ts'
+import type { BackupCommand, BackupJobState, JobErrors } from '../../shared/peer/calls/backup.ts'
+import { IMAGES, STATE, TargetSession } from './session.ts'
+import { Turns, type JobPlan, type Turn } from './turns.ts'
+import type { Workspace } from './workspace.ts'
+
+export interface CoordinatorComponents extends BackupJobComponents {
+  readonly logger: Logger
+  readonly workspace: Workspace
+  /** Asks for a call of `advance`. */
+  wake(): void
+}
+
+/** A job that runs, or waits for its turn. */
+interface ActiveJob {
+  readonly plan: JobPlan
+  /** No user has asked for it, so it does nothing unless it is still due at its turn. */
+  readonly isScheduled: boolean
+  readonly cancel: AbortController
+  readonly gateways: Gateway[]
+  /** When it began to wait, and then when it began to run. */
+  sinceMs: number
+  turn?: Turn
+}
+
+/** Ends a job whose node or command hangs. The next attempt does not upload the same data again. */
+const JOB_TIMEOUT_MS = 24 * 3_600_000
+/** The state is saved when the backups of volumes have ended, or at this interval while they run. */
+const STATE_PERIOD_MS = 10 * 60_000
+
+const idOf = (item: BackupItem): string => repositoryOf(item).id
+/** How an error of a job is stored. */
+const FAILURES = { save: 'failed', prune: 'pruneFailed', test: 'testPostponed' } as const
+const DUE_TIMES = { save: 'dueMs', test: 'testDueMs' } as const
+
+function isDue(kind: JobPlan['kind'], item: BackupItem, { nowMs }: BackupOverview): boolean {
+  if (kind === 'prune' || kind === 'verify') return kind === 'prune' && item.prune
+  return item[DUE_TIMES[kind]] !== 0 && item[DUE_TIMES[kind]] <= nowMs
+}
+
+/** Returns a job for each group that has a wanted volume. */
+function planGroups(
+  kind: 'save' | 'test',
+  { items }: BackupOverview,
+  isWanted: (item: BackupItem) => boolean,
+): readonly JobPlan[] {
+  const isTestable = (item: BackupItem): boolean => !item.source?.untested && repositoryOf(item).backups.length > 0
+  const groups = Map.groupBy(
+    items.filter((item) => item.source && (kind === 'save' || isTestable(item))),
+    ({ source }) => source?.group,
+  )
+  return [...groups.values()]
+    .filter((group) => group.some(isWanted))
+    .map((group) => ({
+      kind,
+      repositories: group.map(idOf),
+      nodeId: group[0]?.source?.volume?.nodeId,
+      hasDump: kind === 'save' && group.some(({ source }) => source?.dumpCommand),
+    }))
+}
+
+const toErrors = ({ repositories }: Pick<JobPlan, 'repositories'>, reason: string): JobErrors =>
+  Object.fromEntries(repositories.map((id) => [id, reason]))
+
+export class Coordinator {
+  readonly permits = new Permits()
+  readonly #components: CoordinatorComponents
+  readonly #turns: Turns
+  /** Each with a promise of its end. */
+  readonly #active = new Map<ActiveJob, Promise<unknown>>()
+  /** The running jobs that no user has asked for, by kind and first repository. */
+  readonly #scheduled = new Map<string, Promise<unknown>>()
+  readonly #offeredAtMs = new Map<string, number>()
+  #term = new AbortController()
+
+  constructor(components: CoordinatorComponents) {
+    this.#components = components
+    this.#turns = new Turns(components.clock)
+  }
+
+  /** Starts the jobs that are due. Returns the time until the next backup, in milliseconds. */
+  advance(overview: BackupOverview): number {
+    const findDue = (kind: 'save' | 'test') => planGroups(kind, overview, (item) => isDue(kind, item, overview))
+    const prunes = overview.items.filter(({ prune }) => prune).map((item) => [idOf(item)])
+    const saves = findDue('save')
+    for (const plan of [
+      ...saves,
+      ...prunes.map((repositories) => ({ kind: 'prune', repositories }) as const),
+      ...findDue('test'),
+    ])
+      this.#schedule(`${plan.kind} ${plan.repositories[0] ?? ''}`, (signal) => this.#run(plan, true, signal))
+    const aside = [...this.#active.keys()].flatMap(({ plan, turn }) => (turn?.isAside ? plan.repositories : []))
+    const isSaving = saves.some(({ repositories }) => !repositories.some((id) => aside.includes(id)))
+    const state = findItem(overview, STATE)
+    const isOld = overview.nowMs - (repositoryOf(state).backups.at(-1)?.timeMs ?? 0) > STATE_PERIOD_MS
+    const isWanted = overview.items.some((item) => !item.source && isDue('save', item, overview))
+    if (isWanted && (!isSaving || isOld)) this.#schedule(STATE, (signal) => this.#saveCluster(signal))
+    return Math.min(...overview.items.map(({ dueMs }) => dueMs - overview.nowMs).filter((ms) => ms > 0))
+  }
+
+  /** Ends all scheduled jobs, because this manager is no longer the coordinator. */
+  async resign(): Promise<void> {
+    this.#term.abort(new Error('this manager no longer makes the backups'))
+    this.#term = new AbortController()
+    await Promise.all(this.#scheduled.values())
+  }
+
+  listJobs(): readonly BackupJobState[] {
+    const nowMs = this.#components.clock.monotonicMs()
+    return [...this.#active.keys()].map(({ plan: { kind, repositories }, turn, sinceMs, gateways }) => ({
+      ...{ kind, repositories, isRunning: turn !== undefined, elapsedMs: nowMs - sinceMs },
+      bytes: gateways.reduce((sum, { bytes }) => sum + bytes, 0),
+    }))
+  }
+
+  async execute({ command, repositories, extra }: BackupCommand, signal: AbortSignal): Promise<JobErrors> {
+    if (command === 'cancel') return await untilAborted(this.#cancel(repositories), signal)
+    const { control } = this.#components
+    const overview = await control.getBackups({}, signal)
+    const targetUrl = overview.settings?.target?.url ?? ''
+    for (const repository of command === 'remove' ? repositories : []) {
+      const results = [{ repository, outcome: { $case: 'removed', value: true } as const }]
+      // A save or a test that is still running would store its result after the removal.
+      using _ = await this.#turns.take({ kind: 'prune', repositories: [repository] }, signal)
+      await control.recordBackups({ targetUrl, results }, signal)
+    }
+    const plans: readonly JobPlan[] =
+      command === 'save' || command === 'test'
+        ? planGroups(command, overview, (item) => repositories.includes(idOf(item)))
+        : repositories.map((id) => ({ kind: command === 'verify' ? 'verify' : 'prune', repositories: [id] }))
+    const errors = await Promise.all(plans.map((plan) => this.#run({ ...plan, extra }, false, signal)))
+    // After an extra backup, the state becomes due by itself.
+    if ((command === 'save' && extra !== true) || command === 'remove') errors.push(await this.#saveCluster(signal))
+    this.#components.wake()
+    return Object.assign({}, ...errors) as JobErrors
+  }
+
+  /** Ends the jobs of the repositories, except prunes. Returns '' for each repository that had one. */
+  async #cancel(repositories: readonly string[]): Promise<JobErrors> {
+    const chosen = [...this.#active].filter(
+      ([{ plan }]) => plan.kind !== 'prune' && plan.repositories.some((id) => repositories.includes(id)),
+    )
+    for (const [{ cancel }] of chosen) cancel.abort(failedPrecondition('backup-cancelled', 'a user has cancelled it'))
+    await Promise.allSettled(chosen.map(([, ended]) => ended))
+    return toErrors({ repositories: chosen.flatMap(([{ plan }]) => plan.repositories) }, '')
+  }
+
+  #schedule(key: string, run: (signal: AbortSignal) => Promise<unknown>): void {
+    if (this.#scheduled.has(key)) return
+    const { logger, wake } = this.#components
+    // If the result could not be stored, the job is still due. It then waits for the next regular round.
+    const ended = run(this.#term.signal)
+      .finally(() => this.#scheduled.delete(key))
+      .then(wake, (error: unknown) => logger.warn({ job: key, reason: toReason(error) }, 'a backup job is interrupted'))
+    this.#scheduled.set(key, ended)
+  }
+
+  /** The images come first, so that the state lists them. */
+  async #saveCluster(signal: AbortSignal): Promise<JobErrors> {
+    const images = await this.#run({ kind: 'save', repositories: [IMAGES] }, false, signal)
+    return { ...images, ...(await this.#run({ kind: 'save', repositories: [STATE] }, false, signal)) }
+  }
+
+  /** Rejects only if the signal aborts, or the job's result could not be stored. */
+  #run(plan: JobPlan, isScheduled: boolean, signal: AbortSignal): Promise<JobErrors> {
+    const sinceMs = this.#components.clock.monotonicMs()
+    const job: ActiveJob = { plan, isScheduled, cancel: new AbortController(), gateways: [], sinceMs }
+    const ended = this.#runInTurn(job, signal).finally(() => this.#active.delete(job))
+    this.#active.set(job, ended)
+    return untilAborted(ended, signal)
+  }
+
+  async #runInTurn(job: ActiveJob, signal: AbortSignal): Promise<JobErrors> {
+    const { clock, wake } = this.#components
+    using turn = await this.#turns.take(job.plan, AbortSignal.any([signal, job.cancel.signal]), wake).catch(() => null)
+    signal.throwIfAborted()
+    // It was cancelled while it waited. Without a stored failure, it would be due again at once.
+    if (turn === null) return await this.#attempt(job, signal)
+    Object.assign(job, { turn, sinceMs: clock.monotonicMs() })
+    const timer = clock.after(JOB_TIMEOUT_MS, () =>
+      job.cancel.abort(deadlineExceeded('backup-timeout', 'it took more than a day')),
+    )
+    return await this.#attempt(job, signal).finally(() => timer.clear())
+  }
+
+  async #attempt(job: ActiveJob, interrupted: AbortSignal): Promise<JobErrors> {
+    const { control, logger } = this.#components
+    const { plan, cancel } = job
+    const overview = await control.getBackups({}, interrupted)
+    const items = plan.repositories.flatMap((id) => findItem(overview, id) ?? [])
+    if (job.isScheduled && !items.some((item) => isDue(plan.kind, item, overview))) return {}
+    const targetUrl = overview.settings?.target?.url ?? ''
+    const record = async (results: readonly BackupResult[]): Promise<void> => {
+      await control.recordBackups({ targetUrl, results: plan.extra ? results.map(toExtra) : results }, interrupted)
+    }
+    try {
+      const signal = AbortSignal.any([interrupted, cancel.signal])
+      signal.throwIfAborted()
+      return { ...toErrors(plan, ''), ...(await this.#work(job, items, { overview, record, signal })) }
+    } catch (error) {
+      interrupted.throwIfAborted()
+      const reason = toReason(cancel.signal.aborted ? cancel.signal.reason : error)
+      logger.warn({ job: plan.kind, repositories: plan.repositories, reason }, 'a backup job has failed')
+      if (plan.kind !== 'verify' && !hasCode(error, 'feature-level')) {
+        const outcome = { $case: FAILURES[plan.kind], value: reason }
+        await record(items.map((item) => ({ repository: idOf(item), outcome })))
+      }
+      return toErrors(plan, plan.kind === 'test' ? `cannot make the test: ${reason}` : reason)
+    }
+  }
+
+  /** Returns the errors that a test has found. */
+  async #work(
+    { plan: { kind }, gateways }: ActiveJob,
+    items: readonly BackupItem[],
+    facts: Pick<BackupJob, 'overview' | 'record' | 'signal'>,
+  ): Promise<JobErrors> {
+    const { settings: { target, recoveryKey = '' } = {}, readOnly } = facts.overview
+    if (target === undefined || (readOnly && (kind === 'save' || kind === 'prune')))
+      throw failedPrecondition('backups-read-only', 'this cluster may not write to the backup target')
+    const { workspace } = this.#components
+    await using session = await TargetSession.open({ target, recoveryKey, workspace, signal: facts.signal })
+    await session.requireEnabled()
+    const grant: BackupJob['grant'] = (...args) => {
+      const granted = this.permits.grant(session, ...args)
+      gateways.push(granted.gateway)
+      return granted
+    }
+    const own = { session, grant, permits: this.permits, offeredAtMs: this.#offeredAtMs }
+    const job: BackupJob = { ...this.#components, ...facts, ...own }
+    const [first] = items
+    if (first === undefined) return {}
+    if (kind === 'test') return await jobs.testGroup(job, items)
+    if (kind !== 'save') await jobs[kind](job, repositoryOf(first))
+    else if (idOf(first) === STATE) await jobs.saveState(job)
+    else if (idOf(first) === IMAGES) await jobs.saveImages(job)
+    else await jobs.saveGroup(job, items)
+    return {}
+  }
+}
+
+const toExtra = ({ repository, outcome }: BackupResult): BackupResult => ({
+  repository,
+  outcome: outcome?.$case === 'saved' ? { ...outcome, value: { ...outcome.value, extra: true } } : outcome,
+})

@@ -1,0 +1,74 @@
+/** Fills new volumes with copies of other volumes on this node, which stay in use. */
+import assert from 'node:assert/strict'
+import type { VolumeOperation_Copy as Copy } from '../../../proto/gen/objects.ts'
+import { failedPrecondition } from '../../shared/base/errors.ts'
+import { claimSpace, copyFolder, usedSpace } from '../../runtime/volume/index.ts'
+import type { VolumeJob } from '../../worker/volumes/contract.ts'
+import { copyVolumes, requireVolume, type CaptureComponents } from './capture.ts'
+import type { DumpComponents } from './dump.ts'
+
+type CopierComponents = CaptureComponents & Pick<DumpComponents, 'makeRoom'>
+
+interface Gathering {
+  readonly jobs: VolumeJob[]
+  readonly copied: PromiseWithResolvers<undefined>
+}
+
+/** The jobs of one operation start together. One is missing only if essaimd has restarted after it had reported its end. */
+const GATHER_MS = 60_000
+
+function sourceOf({ operation }: VolumeJob): Copy {
+  assert(operation.kind?.$case === 'copy')
+  return operation.kind.value
+}
+
+export class VolumeCopier {
+  readonly #components: CopierComponents
+  /** By the id of the operation. */
+  readonly #gatherings = new Map<string, Gathering>()
+
+  constructor(components: CopierComponents) {
+    this.#components = components
+  }
+
+  /** Waits for the jobs of the operation's other volumes, because all must be copied at one point in time. */
+  async prepare(job: VolumeJob): Promise<void> {
+    const { id } = job.operation
+    job.signal.throwIfAborted()
+    const gathering = this.#gatherings.get(id) ?? { jobs: [], copied: Promise.withResolvers<undefined>() }
+    const { jobs, copied } = gathering
+    this.#gatherings.set(id, gathering)
+    const close = (): boolean => this.#gatherings.get(id) === gathering && this.#gatherings.delete(id)
+    const giveUp = (): void => {
+      if (close()) copied.reject(failedPrecondition('copy-interrupted', 'the copy was interrupted'))
+    }
+    jobs.push(job)
+    if (jobs.length === sourceOf(job).volumes && close())
+      void copyTogether(this.#components, jobs).then(() => copied.resolve(undefined), copied.reject)
+    const timer = this.#components.clock.after(GATHER_MS, giveUp)
+    job.signal.addEventListener('abort', giveUp, { once: true })
+    await copied.promise.finally(() => timer.clear())
+  }
+}
+
+async function copyTogether(components: CopierComponents, jobs: readonly VolumeJob[]): Promise<void> {
+  const { clock, disk } = components
+  const sources = jobs.map(sourceOf)
+  const folders = new Map(jobs.map((job) => [sourceOf(job).name, job.staged.path]))
+  const sizes = await Promise.all(sources.map((source) => usedSpace(requireVolume(disk, source).path)))
+  const bytes = sizes.reduce((sum, size) => sum + size, 0)
+  using claims = new DisposableStack()
+  const signals = jobs.map(({ signal }) => signal)
+  for (const folder of folders.values()) {
+    await components.makeRoom?.(folder, bytes)
+    signals.push(claims.use(await claimSpace(clock, folder, { bytes, purpose: 'the copy' })).signal)
+  }
+  const signal = AbortSignal.any(signals)
+  await using snapshot = await components.snapshot?.([...folders.keys()], signal)
+  if (snapshot === undefined) {
+    await copyVolumes(components, sources, folders, { maxPauseMs: sources[0]?.maxPauseMs ?? 0, signal })
+    return
+  }
+  for (const [name, folder] of folders)
+    await copyFolder(snapshot.folders.get(name) ?? '', folder, { live: false, since: undefined, clock, signal })
+}

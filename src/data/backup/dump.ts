@@ -1,0 +1,208 @@
+/** Runs the dump command of a service, and its restore command. */
+import assert from 'node:assert/strict'
+import { readFile } from 'node:fs/promises'
+import { hostname, machine } from 'node:os'
+import { posix } from 'node:path'
+import { PassThrough, Readable } from 'node:stream'
+import { finished } from 'node:stream/promises'
+import type { DumpReader } from '../../../proto/gen/backup.ts'
+import type { Task } from '../../../proto/gen/objects.ts'
+import { parseRegistryAuth } from '../../shared/api-types/registry-auth.ts'
+import { sleep, type Clock } from '../../shared/base/clock.ts'
+import { failedPrecondition } from '../../shared/base/errors.ts'
+import type { AttachedStreams, ContainerEngine, CreateOptions } from '../../engine/index.ts'
+import { killQuietly } from '../../runtime/container/index.ts'
+import type { ImageService } from '../../runtime/image/index.ts'
+import { copyFolder, usedSpace } from '../../runtime/volume/index.ts'
+import { templateContext } from '../../shared/service-spec/templates.ts'
+import { containerRequest, containerSpec, imagesOf, memoryFiles } from '../../worker/index.ts'
+import { withoutNetwork } from './sandbox.ts'
+import { SilenceLimit } from './silence.ts'
+
+export interface DumpComponents {
+  readonly clock: Clock
+  readonly engine: ContainerEngine
+  readonly images: Pick<ImageService, 'ensure'>
+  /** Grows the storage of a staged volume for so many more bytes, if its driver can. */
+  makeRoom?(folder: string, bytes: number): Promise<void>
+}
+
+const ERROR_TEXT_LENGTH = 300
+const HEALTH_POLL_MS = 250
+/** A database may need this long to write everything to the disk. */
+const STOP_SECONDS = 600
+
+interface Command {
+  readonly stdin: AttachedStreams['stdin']
+  /** Fails at its end if the command has failed. */
+  readonly stdout: AsyncGenerator<Buffer>
+}
+
+async function startCommand(
+  engine: ContainerEngine,
+  containerId: string,
+  { role, command }: { readonly role: 'dump' | 'restore' | 'probe'; readonly command: string },
+  signal: AbortSignal,
+): Promise<Command> {
+  const attach = { AttachStdin: role === 'restore', AttachStdout: true, AttachStderr: true }
+  const id = await engine.execCreate(containerId, { Cmd: ['sh', '-c', command], ...attach })
+  const streams = await engine.execStart(id, { detach: false, tty: false }, signal)
+  async function* stdout(): AsyncGenerator<Buffer> {
+    let errorText = ''
+    try {
+      for await (const { stream, data } of streams?.output ?? []) {
+        if (stream === 'stdout') yield data
+        else errorText = (errorText + data.toString()).slice(-ERROR_TEXT_LENGTH)
+      }
+    } finally {
+      streams?.close()
+      const { Running, Pid } = await engine.execInspect(id)
+      if (Running && Pid > 0) await killCommand(Pid)
+    }
+    signal.throwIfAborted()
+    const { ExitCode } = await engine.execInspect(id)
+    const reason = errorText.trim() === '' ? '' : `: ${errorText.trim()}`
+    if (ExitCode !== 0)
+      throw failedPrecondition(`${role}-failed`, `the ${role} command ended with code ${String(ExitCode)}${reason}`)
+  }
+  return { stdin: streams?.stdin, stdout: stdout() }
+}
+
+/** Also kills the shell's children, which could keep locks in the database. The runtime gives each command its own session. */
+async function killCommand(pid: number): Promise<void> {
+  const stat = await readFile(`/proc/${pid}/stat`, 'latin1').catch(() => '')
+  // The container chooses the name in the parentheses. State, parent and process group follow it. Source: proc(5).
+  const group = Number(stat.slice(stat.lastIndexOf(')')).split(' ')[3])
+  if (group > 1) killQuietly(-group)
+  killQuietly(pid)
+}
+
+/**
+ * Yields the output of the command.
+ *
+ * @throws failed-precondition `dump-failed`, also if there is no output; deadline-exceeded `silent-too-long`
+ */
+export async function* readDump(
+  { clock, engine }: Pick<DumpComponents, 'clock' | 'engine'>,
+  dump: { readonly containerId: string; readonly command: string; readonly maxSilenceMs: number },
+  cancelled: AbortSignal,
+): AsyncGenerator<Buffer> {
+  using silence = new SilenceLimit(clock, dump.maxSilenceMs)
+  const signal = AbortSignal.any([cancelled, silence.signal])
+  const problem = 'the dump command has printed nothing'
+  let bytes = 0
+  silence.start(problem)
+  for await (const chunk of (await startCommand(engine, dump.containerId, { ...dump, role: 'dump' }, signal)).stdout) {
+    bytes += chunk.length
+    // A slow upload is not the command's fault.
+    silence.stop()
+    yield chunk
+    silence.start(problem)
+  }
+  if (bytes === 0) throw failedPrecondition('dump-failed', 'the dump command printed nothing')
+}
+
+/** Runs the restore command with the dump as its input. @throws failed-precondition `restore-failed` */
+export async function feedDump(
+  engine: ContainerEngine,
+  reader: { readonly containerId: string; readonly command: string; readonly onProgress?: () => void },
+  dump: Readable,
+  signal: AbortSignal,
+): Promise<void> {
+  const { containerId, command, onProgress = () => undefined } = reader
+  onProgress()
+  // Node discards the unread output of a process that has ended.
+  const held = dump.pipe(new PassThrough())
+  dump.once('close', () => held.end())
+  const { stdin, stdout } = await startCommand(engine, containerId, { role: 'restore', command }, signal)
+  if (stdin) held.on('data', onProgress).pipe(stdin.on('error', () => undefined))
+  await finished(Readable.from(stdout).resume())
+  for await (const _ of held.off('data', onProgress).unpipe())
+    throw failedPrecondition('restore-failed', 'the restore command did not read the whole dump')
+}
+
+/** Returns false if the command fails, or the container cannot run it. */
+export async function succeeds(engine: ContainerEngine, id: string, command: string, signal: AbortSignal) {
+  try {
+    await finished(Readable.from((await startCommand(engine, id, { role: 'probe', command }, signal)).stdout).resume())
+    return true
+  } catch {
+    signal.throwIfAborted()
+    return false
+  }
+}
+
+/**
+ * Turns a dump into the files of a volume. A temporary container of the service starts on an empty volume, reads the
+ * dump, and stops. It has no network, so no client sees half of the data, and the service runs on meanwhile.
+ *
+ * @param withDump passes the dump to its argument, and fails if it was incomplete
+ */
+export async function restoreDump(
+  components: DumpComponents,
+  reader: DumpReader,
+  { folder, signal }: { readonly folder: string; readonly signal: AbortSignal },
+  withDump: (read: (dump: Readable) => Promise<void>) => Promise<void>,
+): Promise<void> {
+  const { clock, engine } = components
+  const { id } = await engine.create(isolate(await describeContainer(components, reader, signal), reader))
+  try {
+    await engine.startContainer(id)
+    await untilHealthy(components, id, signal)
+    await withDump((dump) => feedDump(engine, { containerId: id, command: reader.command }, dump, signal))
+    await engine.stopContainer(id, { timeoutSeconds: STOP_SECONDS })
+    const { Mounts } = await engine.inspect(id)
+    const source = Mounts.find(({ Destination }) => Destination === posix.resolve(reader.mountTarget))?.Source
+    assert(source !== undefined)
+    await components.makeRoom?.(folder, await usedSpace(source))
+    await copyFolder(source, folder, { live: false, since: undefined, clock, signal })
+  } finally {
+    await engine.remove(id, { force: true, volumes: true })
+  }
+}
+
+/** Fetches the service's images, and returns the container of a task, but temporary and without a network. */
+export async function describeContainer(
+  { images }: DumpComponents,
+  reader: DumpReader,
+  signal: AbortSignal,
+): Promise<CreateOptions> {
+  const task = reader.task as Task
+  const container = containerSpec(task)
+  for (const image of imagesOf(task)) {
+    const auth = image === container.image ? parseRegistryAuth(container.registryAuth) : {}
+    await images.ensure(image, { policy: 'missing', auth, signal })
+  }
+  const node = { id: task.nodeId, hostname: hostname(), os: 'linux', architecture: machine() }
+  const request = containerRequest(task, node, new Map())
+  const secrets = new Map(reader.secrets.map((secret) => [secret.id, secret]))
+  const configs = new Map(reader.configs.map((config) => [config.id, config]))
+  return {
+    // With the labels of a task, the agent would take the container for a leftover.
+    request: { ...withoutNetwork(request, task), Labels: {} },
+    temporary: true,
+    memoryFiles: memoryFiles(container, { secrets, configs }, templateContext(task, node), request.Env ?? []),
+  }
+}
+
+/** Takes all data of the service away. Host folders stay, read-only, because they may hold settings. */
+function isolate({ request, ...rest }: CreateOptions, { mountTarget }: DumpReader): CreateOptions {
+  const mounts = (request.HostConfig?.Mounts ?? []).map((mount) => {
+    if (mount.Type === 'bind') return { ...mount, ReadOnly: true }
+    if (mount.Type !== 'volume') return mount
+    const NoCopy = mount.Target === mountTarget && mount.VolumeOptions?.NoCopy === true
+    return { Type: 'volume', Target: mount.Target ?? '', VolumeOptions: { NoCopy } } as const
+  })
+  return { ...rest, request: { ...request, HostConfig: { ...request.HostConfig, Mounts: mounts } } }
+}
+
+/** @throws failed-precondition `restore-failed` if the container ends, or is unhealthy */
+export async function untilHealthy({ clock, engine }: DumpComponents, id: string, signal: AbortSignal): Promise<void> {
+  for (;;) {
+    const { Running, Health, ExitCode } = (await engine.inspectBriefly(id)).State
+    const problem = Running ? Health?.Status === 'unhealthy' && 'is unhealthy' : `ended with code ${ExitCode}`
+    if (problem) throw failedPrecondition('restore-failed', `the service ${problem} in its temporary container`)
+    if (Health?.Status !== 'starting') return
+    await sleep(clock, HEALTH_POLL_MS, signal)
+  }
+}

@@ -1,0 +1,148 @@
+/** The work that any node does: it saves its volumes and images, and restores volumes. */
+import assert from 'node:assert/strict'
+import { DumpReader } from '../../../proto/gen/backup.ts'
+import { failedPrecondition, hasClass, unavailable } from '../../shared/base/errors.ts'
+import type { StrayData } from '../../shared/base/volume-notices.ts'
+import type { PeerContext, Peers, RequestOf } from '../../shared/peer/index.ts'
+import type { ImageService } from '../../runtime/image/index.ts'
+import { walk } from '../../runtime/tree/index.ts'
+import { claimSpace, copyFolder } from '../../runtime/volume/index.ts'
+import type { VolumeJob } from '../../worker/volumes/contract.ts'
+import { captureVolumes, requireVolume, type CaptureComponents } from './capture.ts'
+import { readDump, restoreDump, type DumpComponents } from './dump.ts'
+import type { RepositoryPermit, SaveReply, SaveRequest } from '../../shared/peer/calls/backup.ts'
+import { Restic } from './restic.ts'
+
+export type BackupNodeComponents = CaptureComponents &
+  DumpComponents & { readonly peers: Peers; readonly images: Pick<ImageService, 'save'> }
+
+/** Longer than the election of a new leader. */
+const MANAGER_TIMEOUT_MS = 30_000
+/** A coordinator of the previous release names no limit for a dump. */
+const DAY_MS = 24 * 3_600_000
+
+export function openRestic(
+  { peers, workspace }: BackupNodeComponents,
+  permit: RepositoryPermit,
+  context: PeerContext,
+): Restic {
+  const { caller, signal } = context
+  const connect = () => peers.stream(caller.nodeId, 'backup.repository', { token: permit.token }, { signal })
+  return new Restic({ password: permit.password, connect }, workspace, signal)
+}
+
+/** Serves `backup.save`. The coordinator commits the snapshots only after this has succeeded. */
+export async function saveVolumes(
+  components: BackupNodeComponents,
+  { volumes, maxPauseMs, maxSilenceMs = DAY_MS }: SaveRequest,
+  context: PeerContext,
+): Promise<SaveReply> {
+  const { clock, disk } = components
+  const { signal } = context
+  const startMs = clock.monotonicMs()
+  for (const volume of volumes) requireVolume(disk, volume)
+  const asFiles = volumes.filter(({ dump }) => dump === undefined)
+  await using capture = asFiles.length > 0 ? await captureVolumes(components, asFiles, { maxPauseMs, signal }) : null
+  const capturedAfterMs = clock.monotonicMs() - startMs
+  const sizes = volumes.map(() => 0)
+  // Dumps come first, so that they are as close as possible to the moment of the files.
+  for (const volume of [...volumes.filter(({ dump }) => dump), ...asFiles]) {
+    const { name, dump, permit } = volume
+    const restic = openRestic(components, permit, context)
+    sizes[volumes.indexOf(volume)] = await (dump
+      ? restic.saveStream(readDump(components, { ...dump, maxSilenceMs }, signal), name)
+      : restic.saveFolder(capture?.folders.get(name) ?? '', name))
+  }
+  const holes = await Promise.all(volumes.map(({ name }) => measureHoles(capture?.folders.get(name))))
+  const strays = await Promise.all(volumes.map(async ({ name, dump }) => (dump ? null : findStray(components, name))))
+  return { sizes, holes, strays, capturedAfterMs }
+}
+
+/** Returns data that a running container writes beside this volume, instead of into it. */
+async function findStray({ disk, engine }: BackupNodeComponents, name: string): Promise<StrayData | null> {
+  for (const id of disk.find(name)?.referrers ?? []) {
+    // The container may be removed meanwhile.
+    const container = await engine.inspect(id).catch(() => undefined)
+    const stray = container?.State.Running ? await engine.findStrayData(id).catch(() => undefined) : undefined
+    if (stray && container?.Mounts.some(({ Name, Destination }) => Name === name && Destination === stray.mount))
+      return stray
+  }
+  return null
+}
+
+/** restic 0.14 restores holes as zeros. */
+async function measureHoles(folder: string | undefined): Promise<number> {
+  let bytes = 0
+  if (folder !== undefined)
+    await walk(folder, (_path, stats) => {
+      if (stats.isFile()) bytes += Math.max(0, stats.size - stats.blocks * 512)
+    })
+  return Math.min(bytes, Number.MAX_SAFE_INTEGER)
+}
+
+/** Serves `backup.save-image`. @throws not-found `no-such-image` */
+export async function saveImage(
+  components: BackupNodeComponents,
+  request: RequestOf<'backup.save-image'>,
+  context: PeerContext,
+) {
+  const { reference, permit } = request
+  const archive = await components.images.save([reference], {})
+  try {
+    return await openRestic(components, permit, context).saveStream(archive, reference)
+  } finally {
+    archive.destroy()
+  }
+}
+
+/** Fills the staged volume of a restore. The volume's current data is not touched. */
+export async function restoreVolume(components: BackupNodeComponents, job: VolumeJob): Promise<void> {
+  const { clock, peers, workspace } = components
+  const { volume, operation, staged } = job
+  const backup = operation.kind?.$case === 'restore' ? operation.kind.value.backup : undefined
+  assert(backup !== undefined)
+  const request = { volumeId: volume.id }
+  const { password, nodeId, reader } = await askManagers(peers, request, job.signal)
+  // An interrupted attempt may have left files.
+  await using empty = await workspace.createFolder()
+  await copyFolder(empty.path, staged.path, { live: false, since: undefined, clock, signal: job.signal })
+  await components.makeRoom?.(staged.path, backup.sizeBytes)
+  using space = await claimSpace(clock, staged.path, {
+    bytes: backup.sizeBytes,
+    purpose: `the restored ${volume.name}`,
+  })
+  const signal = AbortSignal.any([job.signal, space.signal])
+  const connect = async () => {
+    const socket = await peers.stream(nodeId, 'backup.restore-stream', request, {
+      signal,
+      timeoutMs: MANAGER_TIMEOUT_MS,
+    })
+    return socket.pause().on('data', () => job.progress(socket.bytesRead))
+  }
+  const restic = new Restic({ password, connect }, workspace, signal)
+  if (!backup.dump) {
+    await restic.restoreFolder(backup.snapshotId, staged.path)
+    return
+  }
+  if (reader === undefined)
+    throw failedPrecondition('no-restore-command', 'the service has no restore command any more')
+  await restoreDump(
+    components,
+    DumpReader.decode(Buffer.from(reader, 'base64')),
+    { folder: staged.path, signal },
+    (read) => restic.restoreStream(backup.snapshotId, read),
+  )
+}
+
+async function askManagers(peers: Peers, request: RequestOf<'backup.restore'>, signal: AbortSignal) {
+  let last: unknown = unavailable('no-manager', 'no manager of the swarm is known')
+  for (const nodeId of peers.managers()) {
+    try {
+      return await peers.call(nodeId, 'backup.restore', request, { signal, timeoutMs: MANAGER_TIMEOUT_MS })
+    } catch (error) {
+      if (!hasClass(error, 'unavailable')) throw error
+      last = error
+    }
+  }
+  throw last
+}

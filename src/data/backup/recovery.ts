@@ -1,0 +1,205 @@
+/** `essaim backup restore --cluster`: brings a cluster back from its target. Each step can be repeated. */
+import { StartRestoreRequest, UpdateBackupsRequest } from '../../../proto/gen/backup.ts'
+import { NodeState, type Backup, type BackupRepository } from '../../../proto/gen/objects.ts'
+import type { ClusterRestoreRequest, RecoveryMessage } from '../../shared/api-types/backups.ts'
+import { sleep } from '../../shared/base/clock.ts'
+import {
+  failedPrecondition,
+  hasCode,
+  invalidArgument,
+  messageOf,
+  notFound,
+  permissionDenied,
+} from '../../shared/base/errors.ts'
+import type { ImageService } from '../../runtime/image/index.ts'
+import { findItem, repositoryOf } from './jobs.ts'
+import type { RestoreParameters } from './contract.ts'
+import { deriveSnapshotKey, parseRecoveryKey } from './keys.ts'
+import { restoreVolumes, type RestoreComponents } from './restores.ts'
+import { chooseState, withStateFile, type SavedState } from './saved-states.ts'
+import { IMAGES, STATE, TargetSession } from './session.ts'
+import { hasWrongKey, listStates, locate, toTarget } from './settings.ts'
+import { checkReachable, parseTargetAddress } from './target/index.ts'
+
+export interface RecoveryComponents extends RestoreComponents {
+  readonly swarm: { restore(request: RestoreParameters): Promise<string> }
+  readonly images: Pick<ImageService, 'load' | 'resolve' | 'tag'>
+  /** Returns the lists of backups in a file of `essaim swarm snapshot`. */
+  readRepositories(key: string, file: AsyncIterable<Uint8Array>): Promise<readonly BackupRepository[]>
+}
+
+const READY_POLL_MS = 100
+const READY_TIMEOUT_MS = 120_000
+
+/** Yields what was restored and what is missing. Throws if the cluster's state cannot be restored. */
+export async function* recoverCluster(
+  components: RecoveryComponents,
+  request: ClusterRestoreRequest & { readonly atMs: number },
+  signal: AbortSignal,
+): AsyncGenerator<RecoveryMessage> {
+  const { control } = components
+  const isContinued = components.nodeId() !== ''
+  if (!isContinued) yield await restoreState(components, request, signal)
+  const atMs = await useTarget(components, request, signal)
+  if (atMs !== 0) await listAllBackups(components, signal)
+  yield* restoreImages(components, signal)
+  await untilReady(components, signal)
+  const plan = await control.getRecoveryPlan({}, signal)
+  if (isContinued && request.atMs !== 0 && plan.groups.length === 0)
+    yield {
+      Missing:
+        '--at has no effect, because the state and the volumes are restored already; for another time, restore ' +
+        'volumes by their names, or start again on a fresh machine',
+    }
+  for (const { repositories } of request.NoVolumes === true ? [] : plan.groups) {
+    try {
+      const restore = { ...StartRestoreRequest.create(), repositories, atMs }
+      for (const { Name, Node, Time } of await restoreVolumes(components, restore, signal))
+        yield { Restored: `volume ${Name} on ${Node}, as of ${Time}` }
+    } catch (error) {
+      signal.throwIfAborted()
+      yield { Missing: messageOf(error) }
+    }
+  }
+  for (const name of plan.withoutBackup)
+    yield {
+      Warning: `volume ${name} has no backup, so its tasks wait; "essaim volume rm --force ${name}" lets them start empty`,
+    }
+  for (const text of plan.unmetConstraints) yield { Warning: text }
+}
+
+/** Only reads the target. The restored store marks the cluster as read-only by itself: see `countRestores`. */
+async function restoreState(
+  components: RecoveryComponents,
+  request: ClusterRestoreRequest & { readonly atMs: number },
+  signal: AbortSignal,
+): Promise<RecoveryMessage> {
+  const { swarm, workspace } = components
+  if (request.URL === undefined || request.RecoveryKey === undefined)
+    throw invalidArgument('bad-restore', 'the target and the recovery key are required: --from URL --key-file FILE')
+  const recoveryKey = parseRecoveryKey(request.RecoveryKey)
+  const target = await toTarget(request)
+  await checkReachable(parseTargetAddress(target.url))
+  await using session = await TargetSession.open({ target, recoveryKey, workspace, signal })
+  if (!(await session.exists(STATE))) throw notFound('no-backup', `${request.URL} has no backups of a cluster`)
+  const states = await listStates(session).catch((error: unknown) => {
+    throw hasWrongKey(error)
+      ? permissionDenied('backup-key-wrong', `this recovery key does not open ${request.URL ?? ''}`)
+      : error
+  })
+  const lists = request.atMs === 0 ? [] : await readNewestLists(components, session, recoveryKey, states)
+  const state = chooseState(states, lists, request.atMs || Infinity)
+  const {
+    ListenAddr: listenAddr = '0.0.0.0:2377',
+    AdvertiseAddr: advertiseAddr = '',
+    DataPathAddr: dataPathAddr = '',
+  } = request
+  await withStateFile(session, workspace, state, (backup) =>
+    swarm.restore({ listenAddr, advertiseAddr, dataPathAddr, key: deriveSnapshotKey(recoveryKey), backup }),
+  )
+  return {
+    Restored: `services, secrets, configs, networks and certificates, as of ${new Date(state.timeMs).toISOString()}`,
+  }
+}
+
+/** An older state is the only way back if the newest one is damaged. So that one must not be needed. */
+async function readNewestLists(
+  { readRepositories, workspace }: RecoveryComponents,
+  session: TargetSession,
+  recoveryKey: string,
+  states: readonly SavedState[],
+): Promise<readonly BackupRepository[]> {
+  for (const state of states.toReversed()) {
+    try {
+      return await withStateFile(session, workspace, state, (file) =>
+        readRepositories(deriveSnapshotKey(recoveryKey), file),
+      )
+    } catch (error) {
+      if (!['program-failed', 'backup-damaged'].some((code) => hasCode(error, code))) throw error
+    }
+  }
+  return []
+}
+
+/** An older state lists neither the backups after it, nor which of its own have expired. The newest state does. */
+async function listAllBackups(components: RecoveryComponents, signal: AbortSignal): Promise<void> {
+  const { control, workspace } = components
+  const { target, recoveryKey = '' } = (await control.getBackups({}, signal)).settings ?? {}
+  if (target === undefined) return
+  await using session = await TargetSession.open({ target, recoveryKey, workspace, signal })
+  for (const value of await readNewestLists(components, session, recoveryKey, await listStates(session))) {
+    const results = [{ repository: value.id, outcome: { $case: 'listed', value } as const }]
+    await control.recordBackups({ targetUrl: target.url, results }, signal)
+  }
+}
+
+/**
+ * The credentials in the backup may be out of date, and a folder is now on this node. Returns the time to restore, or 0
+ * for the newest backups. The cluster remembers it, because the command may have to be run again.
+ */
+async function useTarget(
+  components: RecoveryComponents,
+  request: ClusterRestoreRequest & { readonly atMs: number },
+  signal: AbortSignal,
+): Promise<number> {
+  const { control } = components
+  const { readOnly, settings } = await control.getBackups({}, signal)
+  if (!readOnly) {
+    const advice = 'use a machine that is in no cluster, or restore single volumes by their names'
+    throw failedPrecondition('already-in-swarm', `this node is part of a cluster that makes its own backups; ${advice}`)
+  }
+  const recoveryTimeMs = request.atMs || (settings?.recoveryTimeMs ?? 0)
+  const target =
+    request.URL === undefined ? undefined : await locate(components, await toTarget(request, settings?.target), signal)
+  await control.updateBackups(UpdateBackupsRequest.fromPartial({ target, recoveryTimeMs }), signal)
+  return recoveryTimeMs
+}
+
+async function* restoreImages(components: RecoveryComponents, signal: AbortSignal): AsyncGenerator<RecoveryMessage> {
+  const { control, images, workspace } = components
+  const overview = await control.getBackups({}, signal)
+  const item = findItem(overview, IMAGES)
+  const { target, recoveryKey = '' } = overview.settings ?? {}
+  const { backups, failure } = repositoryOf(item)
+  if (failure) yield { Warning: `some images had no backup: ${failure.reason}` }
+  const needed = backups.filter(
+    ({ image }) => item?.images.some(({ reference }) => reference === image) && !has(images, image),
+  )
+  if (target === undefined || needed.length === 0) return
+  await using session = await TargetSession.open({ target, recoveryKey, workspace, signal })
+  for (const backup of needed) {
+    const name = backup.image.split('@')[0] ?? ''
+    yield await loadImage(images, session, backup, signal).then(
+      () => ({ Restored: `image ${name}` }),
+      (error: unknown) => ({ Missing: `cannot restore the image ${name}: ${messageOf(error)}` }),
+    )
+  }
+}
+
+async function loadImage(
+  images: RecoveryComponents['images'],
+  session: TargetSession,
+  backup: Backup,
+  signal: AbortSignal,
+) {
+  await session.withRestic(IMAGES, 'read', (restic) =>
+    restic.restoreStream(backup.snapshotId, (archive) => images.load(archive, { signal })),
+  )
+  // The archive of an image that was saved by its digest has no name.
+  const name = backup.image.split('@')[0] ?? ''
+  if (!has(images, name)) await images.tag(images.resolve(backup.image).id, name)
+}
+
+function has(images: RecoveryComponents['images'], reference: string): boolean {
+  try {
+    return images.resolve(reference).id !== ''
+  } catch {
+    return false
+  }
+}
+
+async function untilReady({ clock, control, nodeId }: RecoveryComponents, signal: AbortSignal): Promise<void> {
+  const limited = AbortSignal.any([signal, AbortSignal.timeout(READY_TIMEOUT_MS)])
+  while ((await control.getNode({ reference: nodeId() }, limited)).status?.state !== NodeState.READY)
+    await sleep(clock, READY_POLL_MS, limited)
+}

@@ -1,0 +1,165 @@
+/**
+ * Runs restic, confined to the folder of its job. Both the files that it saves and the repository that it reads may be
+ * hostile. It has no network and no credentials: it reaches its one repository through a `Gateway`.
+ */
+import type { Duplex, Readable } from 'node:stream'
+import { pipeline } from 'node:stream/promises'
+import * as z from 'zod/mini'
+import { dataLoss, failedPrecondition, messageOf, unavailable } from '../../shared/base/errors.ts'
+import { READ_FILES, runConfined, WRITE_FILES, type ConfinedRequest } from '../../runtime/confined/index.ts'
+import type { Workspace } from './workspace.ts'
+
+export interface RepositoryAccess {
+  readonly password: string
+  /** Opens a connection to the repository's gateway. */
+  connect(): Promise<Duplex>
+}
+
+interface Run extends Partial<Pick<ConfinedRequest, 'mounts' | 'capabilities'>> {
+  readonly args: readonly string[]
+  /** If it fails, restic is killed before it sees the end. */
+  readonly input?: AsyncIterable<Buffer>
+  /** Without this, the end of the output is returned. */
+  readonly read?: (output: Readable) => Promise<unknown>
+}
+
+/**
+ * restic's backend `rclone:` speaks HTTP/2 with a program's standard input and output. This program connects them to
+ * descriptor 3 instead.
+ */
+const BRIDGE = "bash -c 'cat <&3 & cat >&3; kill $!'"
+const OUTPUT_LENGTH = 1 << 20
+/** The name of the only file in a snapshot of a stream. */
+const STREAM_FILE = '/data'
+
+const SUMMARY = z.object({ total_bytes_processed: z.number() })
+const SNAPSHOTS = z.array(z.object({ id: z.string(), time: z.string() }))
+
+export class Restic {
+  readonly #repository: RepositoryAccess
+  readonly #workspace: Workspace
+  readonly #signal: AbortSignal
+
+  constructor(repository: RepositoryAccess, workspace: Workspace, signal: AbortSignal) {
+    this.#repository = repository
+    this.#workspace = workspace
+    this.#signal = signal
+  }
+
+  async init(): Promise<void> {
+    await this.#run({ args: ['init'] })
+  }
+
+  /** Saves a folder that does not change meanwhile. Returns the size of its files in bytes. */
+  saveFolder(folder: string, tag: string): Promise<number> {
+    // `--force` reads every file. Otherwise restic would skip those whose size and times are the same as last time.
+    const mounts = [{ source: folder, target: '/volume' }]
+    return this.#save(tag, { args: ['--force', '/volume'], mounts, capabilities: READ_FILES })
+  }
+
+  /** Returns the size of the stream in bytes. */
+  saveStream(input: AsyncIterable<Buffer>, tag: string): Promise<number> {
+    return this.#save(tag, { args: ['--stdin', '--stdin-filename', STREAM_FILE], input })
+  }
+
+  async #save(tag: string, run: Run): Promise<number> {
+    const args = ['backup', '--json', '--quiet', '--host', 'essaim', `--tag=${tag}`, ...run.args]
+    const summary = (await this.#run({ ...run, args })).trim().split('\n').at(-1) ?? ''
+    return SUMMARY.parse(JSON.parse(summary)).total_bytes_processed
+  }
+
+  async restoreFolder(snapshotId: string, folder: string): Promise<void> {
+    await this.#run({
+      args: ['restore', '--no-lock', '--target', '/restored', snapshotId],
+      mounts: [{ source: folder, target: '/restored/volume', writable: true }],
+      capabilities: WRITE_FILES,
+    })
+  }
+
+  /** Passes a saved stream to `read`. What it has read is complete only if this resolves. */
+  async restoreStream(snapshotId: string, read: (stream: Readable) => Promise<unknown>): Promise<void> {
+    await this.#run({ args: ['dump', '--no-lock', snapshotId, STREAM_FILE], read })
+  }
+
+  /** Lists the snapshots, the oldest first. Only a repository that no worker can write to has true times. */
+  async snapshots(): Promise<readonly { readonly id: string; readonly timeMs: number }[]> {
+    const listed = SNAPSHOTS.parse(JSON.parse(await this.#run({ args: ['snapshots', '--no-lock', '--json'] })))
+    return listed.map(({ id, time }) => ({ id, timeMs: Date.parse(time) })).sort((a, b) => a.timeMs - b.timeMs)
+  }
+
+  /** Reads all data, and checks it against its hashes. */
+  async verify(): Promise<void> {
+    await this.#run({ args: ['check', '--no-lock', '--read-data'] })
+  }
+
+  /** Frees the space of deleted snapshots. */
+  async prune(): Promise<void> {
+    // If a piece of data is stored twice, restic deletes either copy without reading the other. A worker could add a
+    // false copy for that purpose.
+    if (await this.#hasDuplicates())
+      await this.verify().catch((error: unknown) => {
+        throw dataLoss('backup-damaged', `some data is stored twice, and may be damaged: ${messageOf(error)}`)
+      })
+    await this.#run({ args: ['prune'] })
+  }
+
+  /** Removes the locks that were not renewed for 30 minutes. */
+  async unlock(): Promise<void> {
+    await this.#run({ args: ['unlock'] })
+  }
+
+  async #hasDuplicates(): Promise<boolean> {
+    const filter = ['bash', '-o', 'pipefail', '-c', '"$@" | sort | uniq -d | wc -l', 'restic']
+    return Number(await this.#run({ args: ['list', '--no-lock', 'blobs'] }, filter)) !== 0
+  }
+
+  async #run({ args, mounts = [], capabilities = [], input, read }: Run, prefix: string[] = []): Promise<string> {
+    await using scratch = await this.#workspace.createFolder()
+    const connection = await this.#repository.connect()
+    const stop = new AbortController()
+    const restic = runConfined({
+      command: [...prefix, 'restic', '--repo', 'rclone:', '--option', `"rclone.program=${BRIDGE}"`, ...args],
+      mounts: [{ source: scratch.path, target: '/tmp', writable: true }, ...mounts],
+      env: { RESTIC_PASSWORD: this.#repository.password, RESTIC_CACHE_DIR: '/tmp/cache' },
+      capabilities,
+      socket: true,
+      signal: AbortSignal.any([this.#signal, stop.signal]),
+    })
+    const socket = restic.socket as Duplex
+    // restic would repeat its requests for minutes.
+    const onClose = (): void => {
+      if (!socket.readableEnded) stop.abort(unavailable('node-unreachable', 'the connection to the manager was lost'))
+    }
+    connection.on('error', () => undefined).once('close', onClose)
+    socket.pipe(connection).pipe(socket)
+    let output = ''
+    const keepEnd = async (stdout: Readable): Promise<void> => {
+      for await (const text of stdout.setEncoding('utf8')) output = (output + String(text)).slice(-OUTPUT_LENGTH)
+    }
+    const reading = (read ?? keepEnd)(restic.stdout).catch((error: unknown) => stop.abort(error))
+    if (input) pipeline(stoppingOnError(input, stop), restic.stdin).catch(() => undefined)
+    else restic.stdin.end()
+    try {
+      await restic.ended.catch(rethrowClearly)
+    } finally {
+      connection.off('close', onClose).destroy()
+      await reading
+    }
+    stop.signal.throwIfAborted()
+    return output
+  }
+}
+
+async function* stoppingOnError(input: AsyncIterable<Buffer>, stop: AbortController): AsyncGenerator<Buffer> {
+  try {
+    yield* input
+  } catch (error) {
+    stop.abort(error)
+    throw error
+  }
+}
+
+function rethrowClearly(error: unknown): never {
+  if (!/execvp restic|restic: command not found/.test(messageOf(error))) throw error
+  throw failedPrecondition('program-missing', 'restic is not installed on this node: install the package restic')
+}

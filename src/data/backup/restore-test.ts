@@ -1,0 +1,223 @@
+/** A node's part of a restore test: it restores backups into scratch folders, and starts their services on them. */
+import { mkdir } from 'node:fs/promises'
+import { join, posix } from 'node:path'
+import { finished } from 'node:stream/promises'
+import { RestoreTestPlan, type DumpReader, type TestedService } from '../../../proto/gen/backup.ts'
+import type { Task, TaskSpec } from '../../../proto/gen/objects.ts'
+import { sleep } from '../../shared/base/clock.ts'
+import { EssaimError, failedPrecondition, messageOf, resourceExhausted } from '../../shared/base/errors.ts'
+import { listTcpListeners } from '../../shared/base/tcp-listeners.ts'
+import type { RestoreTestReply, RestoreTestRequest } from '../../shared/peer/calls/backup.ts'
+import type { PeerContext } from '../../shared/peer/index.ts'
+import { freeMemory } from '../../runtime/container/index.ts'
+import { walk } from '../../runtime/tree/index.ts'
+import { claimSpace } from '../../runtime/volume/index.ts'
+import { DATABASES, type Database } from '../../shared/service-spec/databases.ts'
+import { containerSpec } from '../../worker/index.ts'
+import { describeContainer, feedDump, succeeds, untilHealthy } from './dump.ts'
+import { openRestic, type BackupNodeComponents } from './node.ts'
+import { toSandboxSpec } from './sandbox.ts'
+import { SilenceLimit } from './silence.ts'
+
+type TestedVolume = RestoreTestRequest['volumes'][number]
+type TestResult = RestoreTestReply[number]
+
+interface Scene {
+  readonly components: BackupNodeComponents
+  readonly context: PeerContext
+  readonly request: RestoreTestRequest
+  /** The folders of the volumes whose files are restored, by name. */
+  readonly folders: Map<string, string>
+}
+
+const MIB = 1 << 20
+/** restic needs about half of this, and so does a database with its default settings. */
+const LEAST_MEMORY_BYTES = 256 * MIB
+/** A test leaves this to the services of the node. */
+const MEMORY_RESERVE_BYTES = 128 * MIB
+const POLL_MS = 1_000
+/** A server may listen, and only then find out that it cannot use its files. */
+const STEADY_POLLS = 3
+const LOG_LINES = 4
+
+/**
+ * Serves `backup.test`. Returns a result for each volume, in the order of the request.
+ *
+ * @throws if the test could not be made, which says nothing about the backups: resource-exhausted `no-space` and
+ * `no-memory`, a lost connection, a missing image
+ */
+export async function testRestore(
+  components: BackupNodeComponents,
+  request: RestoreTestRequest,
+  { caller, signal }: PeerContext,
+): Promise<RestoreTestReply> {
+  const { volumes } = request
+  const plan = await components.peers.call(caller.nodeId, 'backup.test-plan', { token: request.planToken }, { signal })
+  const { services } = RestoreTestPlan.decode(Buffer.from(plan, 'base64'))
+  findSpareMemory()
+  await using scratch = await components.workspace.createFolder()
+  const bytes = volumes.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0)
+  using space = await claimSpace(components.clock, scratch.path, { bytes, purpose: 'the test' })
+  const context = { caller, signal: AbortSignal.any([signal, space.signal]) }
+  const scene: Scene = { components, context, request, folders: new Map() }
+  const results = new Map<string, TestResult>()
+  for (const volume of volumes.filter(({ dump }) => !dump))
+    results.set(volume.name, await judge(scene, 'files', () => restoreFiles(scene, volume, scratch.path)))
+  for (const service of services) {
+    const own = volumes.filter(({ name }) => Object.values(service.volumes).includes(name))
+    const readName = service.volumes[service.reader?.mountTarget ?? '']
+    const dumped = own.find(({ name, dump }) => dump && name === readName && !results.has(name))
+    const files = own.filter(({ name, dump }) => !dump && results.get(name)?.error === '')
+    if (dumped) results.set(dumped.name, await judge(scene, 'dump', () => runService(scene, service, dumped)))
+    else if (files.length === own.length) {
+      const result = await testFiles(scene, service)
+      if (result) for (const { name } of files) results.set(name, result)
+    }
+  }
+  const reply: TestResult[] = []
+  for (const volume of volumes)
+    reply.push(results.get(volume.name) ?? (await judge(scene, 'files', () => downloadDump(scene, volume))))
+  return reply
+}
+
+/** Returns the memory that a test may use. @throws resource-exhausted `no-memory` */
+function findSpareMemory(spec?: TaskSpec, database?: Database): number {
+  const reservedBytes = spec?.resources?.reservations?.memoryBytes ?? 0
+  const neededBytes = Math.max(database?.leastMemoryBytes ?? LEAST_MEMORY_BYTES, reservedBytes)
+  const spareBytes = freeMemory() - MEMORY_RESERVE_BYTES
+  if (spareBytes >= neededBytes) return spareBytes
+  const [needed = '', spare = ''] = [neededBytes, Math.max(0, spareBytes)].map((each) => `${Math.ceil(each / MIB)} MiB`)
+  throw resourceExhausted('no-memory', `the test needs ${needed} of memory, but the node can spare only ${spare}`)
+}
+
+/** Turns an error into a result, unless the backup is not its cause. */
+async function judge({ context }: Scene, kind: TestResult['kind'], work: () => Promise<void>): Promise<TestResult> {
+  try {
+    await work()
+    return { kind, error: '' }
+  } catch (error) {
+    context.signal.throwIfAborted()
+    const isFinding = error instanceof EssaimError && FINDINGS.includes(error.code)
+    if (!isFinding) throw error
+    return { kind, error: messageOf(error) }
+  }
+}
+
+/** The errors of restic, of the restore command and of the service. */
+const FINDINGS = ['program-failed', 'restore-failed', 'silent-too-long']
+
+async function restoreFiles({ components, context, folders }: Scene, volume: TestedVolume, root: string) {
+  const folder = join(root, String(folders.size))
+  await mkdir(folder)
+  folders.set(volume.name, folder)
+  await openRestic(components, volume.permit, context).restoreFolder(volume.snapshotId, folder)
+}
+
+/** Checks the hashes of a dump whose service must not start. */
+function downloadDump({ components, context }: Scene, { permit, snapshotId }: TestedVolume): Promise<void> {
+  return openRestic(components, permit, context).restoreStream(snapshotId, (dump) => finished(dump.resume()))
+}
+
+/** Starts a service on its restored files. Returns undefined if that would prove nothing. */
+async function testFiles(scene: Scene, service: TestedService): Promise<TestResult | undefined> {
+  const database = findDatabase(service)
+  if (database === undefined || (await hasFilesOf(database, [...findFolders(scene, service).values()])))
+    return await judge(scene, 'service', () => runService(scene, service, undefined))
+  // The server would create an empty database, and be healthy.
+  const isAround = (outer: string, inner: string): boolean => `${inner}/`.startsWith(`${posix.resolve(outer)}/`)
+  const isExpected = Object.keys(service.volumes).some((target) =>
+    service.dataFolders.some((folder) => isAround(target, folder)),
+  )
+  if (!isExpected || database.mayHaveNoFiles) return undefined
+  return {
+    kind: 'service',
+    error: `the backup has no database of ${database.title}; check where the volume is mounted`,
+  }
+}
+
+const findDatabase = ({ database }: TestedService): Database | undefined =>
+  DATABASES.find(({ kind }) => kind === database)
+
+/** Returns the restored folders of a service, by the targets of their mounts. */
+function findFolders({ folders }: Scene, { volumes }: TestedService): ReadonlyMap<string, string> {
+  const found = Object.entries(volumes).map(([target, name]) => [target, folders.get(name) ?? ''] as const)
+  return new Map(found.filter(([, folder]) => folder !== ''))
+}
+
+async function hasFilesOf({ files }: Database, folders: readonly string[]): Promise<boolean> {
+  const found = new Set<string>()
+  for (const folder of folders)
+    await walk(folder, (path) => {
+      for (const file of files) if (`/${path}`.endsWith(`/${file}`)) found.add(file)
+    })
+  return found.size > 0
+}
+
+/** Runs the service until it is healthy. With a dump, it starts on empty volumes and reads the dump, as in a restore. */
+async function runService(scene: Scene, service: TestedService, dumped: TestedVolume | undefined): Promise<void> {
+  const { components, context, request } = scene
+  const { clock, engine } = components
+  const reader = service.reader as DumpReader
+  const task = reader.task as Task
+  const memoryBytes = findSpareMemory(task.spec, findDatabase(service))
+  const folders = dumped ? new Map<string, string>() : findFolders(scene, service)
+  const spec = toSandboxSpec(task.spec as TaskSpec, containerSpec(task), { folders, memoryBytes })
+  const { id } = await engine.create(
+    await describeContainer(components, { ...reader, task: { ...task, spec } }, context.signal),
+  )
+  using silence = new SilenceLimit(clock, request.maxSilenceMs)
+  const signal = AbortSignal.any([context.signal, silence.signal])
+  try {
+    await engine.startContainer(id)
+    silence.start('the service has not become healthy')
+    await untilHealthy(components, id, signal)
+    if (dumped) {
+      const restic = openRestic(components, dumped.permit, { ...context, signal })
+      const onProgress = (): void => silence.start('the restore command has neither read its input nor ended')
+      await restic.restoreStream(dumped.snapshotId, (dump) =>
+        feedDump(engine, { containerId: id, command: reader.command, onProgress }, dump, signal),
+      )
+      silence.start('the service has not become healthy')
+    }
+    await untilSteady(components, id, findDatabase(service), signal)
+  } catch (error) {
+    context.signal.throwIfAborted()
+    const isLimitedByNode = spec.resources?.limits?.memoryBytes === memoryBytes
+    const { OOMKilled, Error: cause } = (await engine.inspectBriefly(id)).State
+    // The engine names a cause only if the memory of all containers together has run out.
+    if (OOMKilled && (isLimitedByNode || cause !== ''))
+      throw resourceExhausted('no-memory', 'the service has used up the memory that the node can spare')
+    throw await withLog(scene, id, error)
+  } finally {
+    await engine.remove(id, { force: true, volumes: true })
+  }
+}
+
+/** Waits until the service has been healthy for some time. A database must also accept clients. */
+async function untilSteady(
+  components: BackupNodeComponents,
+  id: string,
+  database: Database | undefined,
+  signal: AbortSignal,
+): Promise<void> {
+  const { clock, engine } = components
+  for (let polls = 0; polls < STEADY_POLLS;) {
+    await sleep(clock, POLL_MS, signal)
+    await untilHealthy(components, id, signal)
+    const listens = !database || (await listTcpListeners((await engine.inspectBriefly(id)).State.Pid)).length > 0
+    const isLoading = listens && database?.isLoading && (await succeeds(engine, id, database.isLoading, signal))
+    polls = listens && !isLoading ? polls + 1 : 0
+  }
+  await untilHealthy(components, id, signal)
+}
+
+/** Adds the service's last words to the error, unless the restore command or restic has explained it. */
+async function withLog({ components: { engine }, context }: Scene, id: string, error: unknown): Promise<unknown> {
+  if (!/^the service /.test(messageOf(error))) return error
+  const options = { stdout: true, stderr: true, follow: false, tail: LOG_LINES }
+  let log = ''
+  for await (const batch of (await engine.logs(id, options, context.signal)).batches)
+    log += batch.map(({ line }) => line.toString('utf8', 0, 200)).join('')
+  const hint = 'if it needs a network or a host folder, set the label essaim.backup.test=files'
+  return failedPrecondition('restore-failed', `${messageOf(error)} (${hint}): ${log.trim() || 'it logged nothing'}`)
+}

@@ -1,0 +1,127 @@
+/** A manager's part of restoring volumes: it starts the operation, serves the backup to the node, and waits. */
+import { DumpReader, type StartRestoreRequest } from '../../../proto/gen/backup.ts'
+import type { BackupChoice, BackupSettings, Volume } from '../../../proto/gen/objects.ts'
+import type { RestoredVolume } from '../../shared/api-types/backups.ts'
+import type { ControlClient } from '../../shared/peer/control-client.ts'
+import { sleep, type Clock } from '../../shared/base/clock.ts'
+import { failedPrecondition, hasClass, notFound, permissionDenied } from '../../shared/base/errors.ts'
+import { KeyedQueue } from '../../shared/base/lifecycle.ts'
+import type { PeerContext, ReplyOf, RequestOf, StreamContext } from '../../shared/peer/index.ts'
+import { derivePassword } from './keys.ts'
+import { TargetSession } from './session.ts'
+import type { Workspace } from './workspace.ts'
+
+export interface RestoreComponents {
+  readonly clock: Clock
+  readonly control: ControlClient
+  readonly workspace: Workspace
+  nodeId(): string
+}
+
+const POLL_MS = 250
+
+/** Resolves when the volumes have the data of their backups. The restore continues if the signal aborts. */
+export async function restoreVolumes(
+  components: RestoreComponents,
+  request: StartRestoreRequest,
+  signal: AbortSignal,
+): Promise<readonly RestoredVolume[]> {
+  const { control } = components
+  const { operationId, hostname, volumes } = await control.startRestore(request, signal)
+  const until = (volumeId: string, isDone: (volume: Volume) => boolean) =>
+    awaitVolume(components, volumeId, isDone, signal)
+  const ended = await Promise.all(
+    volumes.map(({ volumeId }) => until(volumeId, ({ operation }) => operation?.id !== operationId)),
+  )
+  const failure = ended.flatMap(({ failures }) => failures).find((each) => each.operationId === operationId)
+  if (failure) {
+    // These were created for the restore, and have never had data.
+    for (const { id } of ended.filter(({ secretHash }) => secretHash === ''))
+      await control.removeVolume({ reference: id, force: true }, signal)
+    const names = volumes.map(({ name }) => name).join(', ')
+    throw failedPrecondition('restore-failed', `cannot restore ${names}, nothing was changed: ${failure.reason}`)
+  }
+  // The node puts the data in place after the commit, and then reports it.
+  for (const { volumeId } of volumes)
+    await until(volumeId, ({ former, sizeBytes }) => former.at(-1)?.released ?? sizeBytes >= 0)
+  return volumes.map(({ name, timeMs, keptAs, stack }) => ({
+    Name: name,
+    Node: hostname,
+    Time: new Date(timeMs).toISOString(),
+    KeptAs: keptAs,
+    Stack: stack,
+  }))
+}
+
+async function awaitVolume(
+  { clock, control }: RestoreComponents,
+  volumeId: string,
+  isDone: (volume: Volume) => boolean,
+  signal: AbortSignal,
+): Promise<Volume> {
+  for (;;) {
+    try {
+      const { volume } = await control.getRestore({ volumeId }, signal)
+      if (volume && isDone(volume)) return volume
+    } catch (error) {
+      // A change of the leader does not end the restore.
+      if (!hasClass(error, 'unavailable')) throw error
+    }
+    await sleep(clock, POLL_MS, signal)
+  }
+}
+
+/** Answers the working node of a restore. Other nodes get nothing. */
+export class RestoreServer {
+  readonly #components: RestoreComponents
+  /** One stream per volume at a time, so that a worker cannot start any number of processes here. */
+  readonly #streams = new KeyedQueue()
+
+  constructor(components: RestoreComponents) {
+    this.#components = components
+  }
+
+  /** Serves `backup.restore`. */
+  async describe(request: RequestOf<'backup.restore'>, context: PeerContext): Promise<ReplyOf<'backup.restore'>> {
+    const { choice, settings, reader } = await this.#authorise(request, context)
+    return {
+      password: derivePassword(settings.recoveryKey, choice.repository),
+      nodeId: settings.target?.nodeId || this.#components.nodeId(),
+      reader: reader && Buffer.from(DumpReader.encode(reader).finish()).toString('base64'),
+    }
+  }
+
+  /** Serves `backup.restore-stream`. */
+  serve(request: RequestOf<'backup.restore'>, context: StreamContext): Promise<void> {
+    const { signal } = context
+    return this.#streams.run(`${context.caller.nodeId} ${request.volumeId}`, async () => {
+      const {
+        choice,
+        settings: { target, recoveryKey },
+      } = await this.#authorise(request, context)
+      if (target === undefined) throw failedPrecondition('backups-off', 'the cluster has no backup target')
+      await using session = await TargetSession.open({
+        target,
+        recoveryKey,
+        workspace: this.#components.workspace,
+        signal,
+      })
+      if (!(await session.snapshotIds(choice.repository)).has(choice.backup?.snapshotId ?? ''))
+        throw notFound('no-backup', `${target.url} does not have this backup`)
+      await session.withGateway(choice.repository, 'read', (gateway) => gateway.serve(context.accept()))
+    })
+  }
+
+  async #authorise(
+    request: RequestOf<'backup.restore'>,
+    { caller, signal }: PeerContext,
+  ): Promise<{ choice: BackupChoice; settings: BackupSettings; reader: DumpReader | undefined }> {
+    const { control } = this.#components
+    const { volume, reader } = await control.getRestore(request, signal)
+    const { nodeId, kind } = volume?.operation ?? {}
+    if (nodeId !== caller.nodeId || kind?.$case !== 'restore')
+      throw permissionDenied('no-permit', 'this node is not restoring that volume')
+    const { settings } = await control.getBackups({}, signal)
+    return { choice: kind.value, settings: settings as BackupSettings, reader }
+  }
+}

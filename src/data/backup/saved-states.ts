@@ -1,0 +1,64 @@
+/** Reads the backups of the cluster's state, and chooses the one for a given time. */
+import { createReadStream, createWriteStream } from 'node:fs'
+import { join } from 'node:path'
+import { pipeline } from 'node:stream/promises'
+import type { BackupRepository } from '../../../proto/gen/objects.ts'
+import { notFound } from '../../shared/base/errors.ts'
+import { STATE, type TargetSession } from './session.ts'
+import type { Workspace } from './workspace.ts'
+
+export interface SavedState {
+  /** restic's id of the snapshot. */
+  readonly id: string
+  readonly timeMs: number
+}
+
+/** The state follows the backup of a volume within this time, unless the upload is long. */
+const STATE_DELAY_MS = 15 * 60_000
+
+/** Downloads a state, and passes its encrypted file to `read`. */
+export async function withStateFile<T>(
+  session: TargetSession,
+  workspace: Workspace,
+  { id }: SavedState,
+  read: (file: ReturnType<typeof createReadStream>) => Promise<T>,
+): Promise<T> {
+  await using folder = await workspace.createFolder()
+  const path = join(folder.path, 'state')
+  await session.withRestic(STATE, 'read', (restic) =>
+    restic.restoreStream(id, (stream) => pipeline(stream, createWriteStream(path))),
+  )
+  const file = createReadStream(path)
+  return await read(file).finally(() => file.destroy())
+}
+
+/**
+ * Returns the newest state up to the time. But a state is saved just after its volumes, so the time of a volume's backup
+ * means the state that follows it.
+ *
+ * @param states the oldest first
+ * @param repositories as the newest state lists them
+ * @throws not-found `no-backup`
+ */
+export function chooseState(
+  states: readonly SavedState[],
+  repositories: readonly BackupRepository[],
+  atMs: number,
+): SavedState {
+  const before = states.findLast(({ timeMs }) => timeMs <= atMs)
+  const after = states.find(({ timeMs }) => timeMs > atMs)
+  const times = repositories.flatMap(({ volume, backups }) => (volume ? backups.map(({ timeMs }) => timeMs) : []))
+  const isFollowed = ({ timeMs: stateMs }: SavedState): boolean =>
+    times.some((ms) => ms <= atMs && (!before || (ms > before.timeMs && stateMs - ms <= STATE_DELAY_MS)))
+  // The earlier state may not know such a volume at all.
+  const hasFirstBackup = ({ timeMs: stateMs }: SavedState): boolean =>
+    repositories.some(({ volume, backups: [first] }) => {
+      const isBetween = volume && first && first.timeMs <= atMs && first.timeMs > (before?.timeMs ?? 0)
+      return isBetween && stateMs - first.recordedAtMs <= STATE_DELAY_MS
+    })
+  const chosen = after && (isFollowed(after) || hasFirstBackup(after)) ? after : before
+  if (chosen) return chosen
+  const oldestMs = times.reduce((least, ms) => Math.min(least, ms), states[0]?.timeMs ?? Infinity)
+  const oldest = states[0] ? ` that old; the oldest is from ${new Date(oldestMs).toISOString()}` : ' yet'
+  throw notFound('no-backup', `the cluster has no backup${oldest}`)
+}

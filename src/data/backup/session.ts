@@ -1,0 +1,110 @@
+/** A manager's use of the target, for the length of one job. */
+import { duplexPair } from 'node:stream'
+import type { BackupTarget } from '../../../proto/gen/objects.ts'
+import { dataLoss, failedPrecondition } from '../../shared/base/errors.ts'
+import { Gateway, type GatewayAccess } from './gateway.ts'
+import { derivePassword } from './keys.ts'
+import { Restic } from './restic.ts'
+import { openTarget, type Target } from './target/index.ts'
+import type { Workspace } from './workspace.ts'
+
+/** Names of repositories, as the manager has them (src/manager/backup/coverage.ts). */
+export const STATE = 'cluster'
+export const IMAGES = 'images'
+
+interface SessionOptions {
+  readonly target: BackupTarget
+  readonly recoveryKey: string
+  readonly workspace: Workspace
+  readonly signal: AbortSignal
+}
+
+export class TargetSession implements AsyncDisposable {
+  readonly target: Target
+  readonly #options: SessionOptions
+  readonly #cleanup: AsyncDisposableStack
+
+  private constructor(target: Target, options: SessionOptions, cleanup: AsyncDisposableStack) {
+    this.target = target
+    this.#options = options
+    this.#cleanup = cleanup
+  }
+
+  static async open(options: SessionOptions): Promise<TargetSession> {
+    await using cleanup = new AsyncDisposableStack()
+    const folder = cleanup.use(await options.workspace.createFolder())
+    const target = cleanup.use(await openTarget(options.target, folder.path))
+    return new TargetSession(target, options, cleanup.move())
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.#cleanup.disposeAsync()
+  }
+
+  passwordOf(repository: string): string {
+    return derivePassword(this.#options.recoveryKey, repository)
+  }
+
+  /** Runs `work` with a gateway. If the target has made it fail, throws the target's error. */
+  async withGateway<T>(repository: string, access: GatewayAccess, work: (gateway: Gateway) => Promise<T>): Promise<T> {
+    await using gateway = new Gateway(this.target, repository, access)
+    return await work(gateway).catch((error: unknown) => {
+      throw gateway.failure ?? error
+    })
+  }
+
+  /** Runs `work` with restic on this node. */
+  withRestic<T>(
+    repository: string,
+    access: GatewayAccess,
+    work: (restic: Restic, gateway: Gateway) => Promise<T>,
+  ): Promise<T> {
+    return this.withGateway(repository, access, (gateway) => {
+      const connect = async () => {
+        const [near, far] = duplexPair()
+        near.once('close', () => far.destroy())
+        far.once('close', () => near.destroy())
+        void gateway.serve(far)
+        return near
+      }
+      const { workspace, signal } = this.#options
+      return work(new Restic({ password: this.passwordOf(repository), connect }, workspace, signal), gateway)
+    })
+  }
+
+  async exists(repository: string): Promise<boolean> {
+    if ((await this.target.size(`${repository}/config`)) !== undefined) return true
+    // rclone reports every error as a missing file, but a listing fails.
+    if ((await this.snapshotIds(repository)).size === 0) return false
+    throw dataLoss('backup-damaged', `the file ${repository}/config is missing at ${this.#options.target.url}`)
+  }
+
+  /** Refuses a target without the repository that `enable` has created, such as a mount point without its disk. */
+  async requireEnabled(): Promise<void> {
+    if (await this.exists(STATE)) return
+    const advice = 'mount its disk, or start again with "essaim backup enable --to"'
+    throw failedPrecondition(
+      'backup-target-empty',
+      `${this.#options.target.url} has no backups of a cluster; ${advice}`,
+    )
+  }
+
+  /** Creates the repository if it is missing, and removes stale locks. */
+  async prepare(repository: string): Promise<void> {
+    if (await this.exists(repository)) {
+      const isLocked = (await this.target.list(`${repository}/locks`)).length > 0
+      if (isLocked) await this.withRestic(repository, 'manage', (restic) => restic.unlock())
+      return
+    }
+    // An interrupted `init` leaves a key, which would not fit the new repository.
+    const keys = await this.target.list(`${repository}/keys`)
+    // The target may have hidden all files a moment ago. Without its keys, no backup could ever be read again.
+    if (keys.length > 0 && (await this.exists(repository))) return
+    for (const { name } of keys) await this.target.remove(`${repository}/keys/${name}`)
+    await this.withRestic(repository, 'manage', (restic) => restic.init())
+  }
+
+  async snapshotIds(repository: string): Promise<ReadonlySet<string>> {
+    return new Set((await this.target.list(`${repository}/snapshots`)).map(({ name }) => name))
+  }
+}

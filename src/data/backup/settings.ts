@@ -1,0 +1,117 @@
+/** `essaim backup enable`: checks a target, and stores the settings. */
+import { lookup } from 'node:dns/promises'
+import { UpdateBackupsRequest } from '../../../proto/gen/backup.ts'
+import { BackupTarget } from '../../../proto/gen/objects.ts'
+import type { BackupEnableReply, BackupEnableRequest, BackupTargetRequest } from '../../shared/api-types/backups.ts'
+import type { ControlClient } from '../../shared/peer/control-client.ts'
+import { failedPrecondition, invalidArgument, messageOf } from '../../shared/base/errors.ts'
+import { systemRandom } from '../../shared/base/ids.ts'
+import { runProgram } from '../../shared/base/program.ts'
+import { createRecoveryKey } from './keys.ts'
+import { STATE, TargetSession } from './session.ts'
+import { checkReachable, parseTargetAddress, scanHostKeys } from './target/index.ts'
+import type { Workspace } from './workspace.ts'
+
+export interface SettingsComponents {
+  readonly control: ControlClient
+  readonly workspace: Workspace
+  /** This node's id; '' outside a cluster. */
+  nodeId(): string
+}
+
+/** The names that `stat` prints for file systems whose data is on other machines. */
+const REMOTE_FILESYSTEMS = /^(nfs|cifs|smb|ceph|fuse$|lustre|afs|v9fs)/
+const STAT_TIMEOUT_MS = 30_000
+
+export async function enableBackups(
+  components: SettingsComponents,
+  request: BackupEnableRequest,
+  signal: AbortSignal,
+): Promise<BackupEnableReply> {
+  const { control, workspace } = components
+  const { Schedule: schedule, Keep: keep, TakeOver: takeOver = false, Tests: tests, ...given } = request
+  if (tests !== undefined && tests !== 'weekly' && tests !== 'off')
+    throw invalidArgument('bad-backup-setting', `invalid value "${tests}" for Tests; use weekly or off`)
+  const testsOff = tests === undefined ? undefined : tests === 'off'
+  const change = { ...UpdateBackupsRequest.create(), enabled: true, schedule, keep, takeOver, testsOff }
+  const current = (await control.updateBackups({ ...change, dryRun: true }, signal)).settings?.target
+  if (current !== undefined && Object.keys(given).length === 0)
+    return control.updateBackups(change, signal).then(() => ({}))
+  const target = await locate(components, await toTarget(given, current), signal)
+  // The key is stored before it is used, so that an interruption leaves no repository that nobody can open.
+  const keyOnly = UpdateBackupsRequest.fromPartial({ recoveryKey: createRecoveryKey(systemRandom) })
+  const recoveryKey = (await control.updateBackups(keyOnly, signal)).settings?.recoveryKey ?? ''
+  await using session = await TargetSession.open({ target, recoveryKey, workspace, signal })
+  const isNew = !(await session.exists(STATE))
+  if (isNew) await session.prepare(STATE)
+  else
+    await listStates(session).catch((error: unknown) =>
+      Promise.reject(hasWrongKey(error) ? takenError(target) : (error as Error)),
+    )
+  await control.updateBackups({ ...change, target, forgetBackups: isNew }, signal)
+  return {
+    ...(current === undefined && { RecoveryKey: recoveryKey }),
+    ...(current !== undefined && isNew && { FormerURL: current.url }),
+    ...(given.HostKey === undefined && target.hostKeys !== (current?.hostKeys ?? '') && { HostKey: target.hostKeys }),
+  }
+}
+
+export const listStates = (session: TargetSession) => session.withRestic(STATE, 'read', (restic) => restic.snapshots())
+export const hasWrongKey = (error: unknown): boolean => messageOf(error).includes('wrong password')
+
+function takenError({ url }: BackupTarget): Error {
+  const advice = 'choose another path, or restore that cluster with "essaim backup restore --cluster"'
+  return failedPrecondition('backup-target-taken', `${url} has the backups of another cluster; ${advice}`)
+}
+
+/** Credentials that are not given stay, but they are never sent to another URL. */
+export async function toTarget(given: BackupTargetRequest, current?: BackupTarget): Promise<BackupTarget> {
+  const url = given.URL ?? current?.url
+  if (url === undefined) throw invalidArgument('bad-backup-target', 'a backup target is required: --to URL')
+  const address = parseTargetAddress(url)
+  const kept = url === current?.url ? current : BackupTarget.create()
+  const { User: user = kept.user, Password: password = kept.password, SSHKey: sshKey = kept.sshKey } = given
+  const { Region: region = kept.region, CA: caPem = kept.caPem } = given
+  const target = { ...kept, url, user, password, sshKey, region, caPem }
+  if (address.kind === 's3' && (user === '' || password === ''))
+    throw invalidArgument('bad-backup-target', 'S3 needs an access key and its secret: --user and --password-file')
+  if (address.kind !== 'sftp') return target
+  if (password === '' && sshKey === '')
+    throw invalidArgument('bad-backup-target', 'SFTP needs a key or a password: --ssh-key or --password-file')
+  const key = given.HostKey && /\b(ssh|ecdsa)-\S+ [\w+/=]+/.exec(given.HostKey)?.[0]
+  if (given.HostKey !== undefined && !key)
+    throw invalidArgument('bad-backup-target', 'invalid host key: expected a public key such as "ssh-ed25519 AAAA…"')
+  const host = address.port === '22' ? address.host : `[${address.host}]:${address.port}`
+  return {
+    ...target,
+    hostKeys: key
+      ? `${host} ${key}`
+      : kept.hostKeys || (await checkReachable(address).then(() => scanHostKeys(address))),
+  }
+}
+
+/** Notes which manager has the target's folder, and whether the target is on a node of the cluster. */
+export async function locate(
+  { control, nodeId }: SettingsComponents,
+  target: BackupTarget,
+  signal: AbortSignal,
+): Promise<BackupTarget> {
+  const address = parseTargetAddress(target.url)
+  const { nodes } = await control.listNodes({ filters: {} }, signal)
+  const own = nodes.find(({ id }) => id === nodeId())?.description?.hostname ?? nodeId()
+  if (address.kind === 'folder')
+    return { ...target, nodeId: nodeId(), onNode: (await isRemote(address.path)) ? '' : own }
+  await checkReachable(address)
+  const addresses = (await lookup(address.host, { all: true }).catch(() => [])).map((found) => found.address)
+  // Only this manager would find the same server at a loopback address.
+  if (addresses.some((each) => /^(127\.|::1$)/.test(each))) return { ...target, nodeId: nodeId(), onNode: own }
+  const node = nodes.find(({ status }) => addresses.includes(status?.address ?? ''))
+  return { ...target, nodeId: '', onNode: node?.description?.hostname ?? '' }
+}
+
+/** Looks at the nearest folder that exists. Another process does it, because a file server may hang. */
+async function isRemote(path: string): Promise<boolean> {
+  const script = 'until stat --file-system --format=%T "$1"; do set -- "$(dirname "$1")"; done'
+  const { stdout } = await runProgram('sh', ['-c', script, 'sh', path], { timeoutMs: STAT_TIMEOUT_MS })
+  return REMOTE_FILESYSTEMS.test(stdout.trim())
+}

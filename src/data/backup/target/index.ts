@@ -1,0 +1,121 @@
+/**
+ * Access to a backup target. Only managers use this folder, because it needs the target's credentials.
+ *
+ * Every kind of target is reached through restic's REST protocol: a REST server directly, and S3, SFTP and folders
+ * through `rclone serve restic`.
+ */
+import { Readable } from 'node:stream'
+import * as z from 'zod/mini'
+import type { BackupTarget } from '../../../../proto/gen/objects.ts'
+import { messageOf, unavailable } from '../../../shared/base/errors.ts'
+import { readAtMost } from '../../../shared/base/streams.ts'
+import { parseTargetAddress } from './address.ts'
+import type { Download, RestReply, RestRequest, RestServer, StoredFile, Target } from './contract.ts'
+import { startRclone } from './rclone.ts'
+import { connectRestServer } from './rest-server.ts'
+
+export { parseTargetAddress } from './address.ts'
+export type { Target } from './contract.ts'
+export { bodyOf } from './http2-body.ts'
+export { checkReachable } from './reachable.ts'
+export { scanHostKeys } from './rclone.ts'
+
+export const REST_V2 = 'application/vnd.x.restic.rest.v2'
+/** Enough for the packs of 10 TB. */
+const LISTING_BYTES = 64 << 20
+const LISTING = z.nullable(z.array(z.object({ name: z.string(), size: z.number() })))
+
+/** @param folder an empty folder for temporary files, which never contain secrets */
+export async function openTarget(settings: BackupTarget, folder: string): Promise<Target> {
+  const address = parseTargetAddress(settings.url)
+  const server =
+    address.kind === 'rest' ? connectRestServer(address, settings) : await startRclone(address, settings, folder)
+  return new RestTarget(server, settings.url, address.kind === 'rest')
+}
+
+class RestTarget implements Target {
+  readonly #server: RestServer
+  readonly #url: string
+  /** rest-server answers 404 for a missing folder. rclone answers with an empty list, and with 404 for errors. */
+  readonly #missingFolder: readonly number[]
+
+  constructor(server: RestServer, url: string, isRestServer: boolean) {
+    this.#server = server
+    this.#url = url
+    this.#missingFolder = isRestServer ? [404] : []
+  }
+
+  async createFolders(repository: string): Promise<void> {
+    // rclone creates folders when it needs them, which saves 260 requests.
+    if (this.#missingFolder.length > 0) await this.#command({ method: 'POST', path: `${repository}/?create=true` })
+  }
+
+  async list(folder: string): Promise<readonly StoredFile[]> {
+    const request = { method: 'GET', path: `${folder}/`, headers: { accept: REST_V2 } } as const
+    const reply = await this.#send(request, this.#missingFolder)
+    if (reply === undefined) return []
+    try {
+      return LISTING.parse(JSON.parse((await readAtMost(reply.body, LISTING_BYTES)).toString())) ?? []
+    } catch {
+      throw this.#failure(request, 'the answer is not a complete list of files')
+    }
+  }
+
+  async size(path: string): Promise<number | undefined> {
+    const reply = await this.#send({ method: 'HEAD', path, headers: {} }, [404])
+    reply?.body.resume()
+    return reply?.size
+  }
+
+  read(path: string, range?: string): Promise<Download | undefined> {
+    return this.#send({ method: 'GET', path, headers: range === undefined ? {} : { range } }, [404])
+  }
+
+  async upload(path: string, { size, body }: Download): Promise<void> {
+    await this.#command({ method: 'POST', path, body, headers: { 'content-length': String(size) } })
+    await this.#server.sync?.(path)
+  }
+
+  async write(path: string, data: Buffer): Promise<void> {
+    const file = { size: data.length, body: Readable.from([data]) }
+    if (!this.#server.rename) return this.upload(path, file)
+    // restic ignores files in this place, and names that are not hashes.
+    const partial = `${path}.partial`
+    await this.upload(partial, file)
+    await this.#server.rename(partial, path)
+    await this.#server.sync?.(path)
+  }
+
+  remove(path: string): Promise<void> {
+    return this.#command({ method: 'DELETE', path }, [404])
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.#server[Symbol.asyncDispose]()
+  }
+
+  async #command(request: Omit<RestRequest, 'headers'> & Partial<RestRequest>, absent: number[] = []): Promise<void> {
+    const reply = await this.#send({ headers: {}, ...request }, absent)
+    reply?.body.resume()
+  }
+
+  /** Returns undefined for a status in `absent`. */
+  async #send(request: RestRequest, absent: readonly number[]): Promise<RestReply | undefined> {
+    const reply = await this.#server.send(request).catch(async (error: unknown) => {
+      throw this.#failure(request, (await this.#server.explain()) || messageOf(error))
+    })
+    // Readers see errors through their own listeners. A discarded body has none.
+    reply.body.on('error', () => undefined)
+    if (reply.status === 200 || reply.status === 206) return reply
+    reply.body.destroy()
+    if (absent.includes(reply.status)) return undefined
+    const meaning = { 401: ' (wrong user or password)', 403: ' (forbidden)', 507: ' (no space left)' }[reply.status]
+    throw this.#failure(request, (await this.#server.explain()) || `status ${reply.status}${meaning ?? ''}`)
+  }
+
+  #failure({ method, path }: RestRequest, reason: string): Error {
+    const action = { GET: 'read', HEAD: 'read', POST: 'write', DELETE: 'delete' }[method]
+    const place = path.split('/', 2).join('/')
+    return unavailable('backup-target', `cannot ${action} ${place} at ${this.#url}: ${reason}`)
+  }
+}

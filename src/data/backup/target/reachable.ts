@@ -1,0 +1,35 @@
+/** Finds a wrong address of a target at once. rclone would try it for minutes. */
+import { once } from 'node:events'
+import { connect } from 'node:net'
+import { messageOf, systemErrorCode, unavailable } from '../../../shared/base/errors.ts'
+import type { TargetAddress } from './address.ts'
+
+/** Includes the look-up, for which a second name server is asked after 5 s. */
+const CONNECT_MS = 8_000
+
+/** @throws unavailable `backup-target` if this node cannot connect to the target's server */
+export async function checkReachable(address: TargetAddress): Promise<void> {
+  // A proxy may know hosts that this node does not.
+  const hasProxy = address.kind === 's3' && Object.keys(process.env).some((name) => /^https?_proxy$/i.test(name))
+  if (address.kind === 'folder' || hasProxy) return
+  const { host } = address
+  const port =
+    address.kind === 'sftp'
+      ? address.port
+      : new URL(address.origin).port || (address.origin.startsWith('https:') ? '443' : '80')
+  const socket = connect({ host, port: Number(port) }).on('error', () => undefined)
+  let silence = `cannot look up ${host}: the name server does not answer`
+  const resolved = (): void => void (silence = `${host} does not answer on port ${port}`)
+  socket.once('connectionAttempt', resolved)
+  try {
+    await once(socket, 'connect', { signal: AbortSignal.timeout(CONNECT_MS) })
+  } catch (error) {
+    const reason = systemErrorCode(error) === 'ABORT_ERR' ? silence : messageOf(error)
+    throw unavailable(
+      'backup-target',
+      `${reason}; check the URL of the backup target, and that the manager may reach it`,
+    )
+  } finally {
+    socket.destroy()
+  }
+}

@@ -1,0 +1,29 @@
+/** A client for restic's rest-server. */
+import http from 'node:http'
+import https from 'node:https'
+import { pipeline } from 'node:stream'
+import type { BackupTarget } from '../../../../proto/gen/objects.ts'
+import { TARGET_SILENCE_MS, type RestServer } from './contract.ts'
+
+export function connectRestServer(
+  address: { readonly origin: string; readonly path: string },
+  { user, password, caPem }: BackupTarget,
+): RestServer {
+  const protocol = address.origin.startsWith('https:') ? https : http
+  const agent = new protocol.Agent({ keepAlive: true, ...(caPem !== '' && { ca: caPem }) })
+  const options = { agent, timeout: TARGET_SILENCE_MS, ...(user !== '' && { auth: `${user}:${password}` }) }
+  return {
+    send: ({ method, path, headers, body }) =>
+      new Promise((resolve, reject) => {
+        const request = protocol.request(`${address.origin}${address.path}/${path}`, { ...options, method, headers })
+        request.on('error', reject).on('timeout', () => request.destroy(new Error('it does not answer')))
+        request.on('response', (reply) =>
+          resolve({ status: reply.statusCode ?? 0, size: Number(reply.headers['content-length']), body: reply }),
+        )
+        if (body) pipeline(body, request, () => undefined)
+        else request.end()
+      }),
+    explain: async () => '',
+    [Symbol.asyncDispose]: async () => agent.destroy(),
+  }
+}

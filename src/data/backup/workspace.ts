@@ -1,0 +1,29 @@
+/** Temporary folders of backups and restores, on the disk of the volumes. */
+import { mkdir, mkdtemp } from 'node:fs/promises'
+import { join } from 'node:path'
+import { deleteTree } from '../../runtime/tree/index.ts'
+
+export interface TemporaryFolder extends AsyncDisposable {
+  readonly path: string
+}
+
+export class Workspace {
+  readonly #root: string
+  #cleaned: Promise<unknown> | undefined
+
+  constructor(root: string) {
+    this.#root = root
+  }
+
+  /** Deletes what an earlier process has left, in the background. */
+  clean(): void {
+    this.#cleaned = deleteTree(this.#root).catch(() => undefined)
+  }
+
+  async createFolder(): Promise<TemporaryFolder> {
+    await this.#cleaned
+    await mkdir(this.#root, { recursive: true, mode: 0o700 })
+    const path = await mkdtemp(join(this.#root, 'job-'))
+    return { path, [Symbol.asyncDispose]: () => deleteTree(path) }
+  }
+}

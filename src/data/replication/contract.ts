@@ -1,0 +1,31 @@
+/** What the driver `replicated` needs from the rest of the node. */
+import type { RenewRequest, RenewResponse } from '../../../proto/gen/replication.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import type { Logger } from '../../shared/base/logger.ts'
+import type { NetworkPlane } from '../../overlay/contract.ts'
+import type { Peers } from '../../shared/peer/index.ts'
+import type { ClusterDisk } from '../../runtime/volume/index.ts'
+
+export interface ContainerExposure {
+  readonly isRunning: boolean
+  /** It uses another network namespace than its own, or may change its firewall. */
+  readonly escapesFence: boolean
+}
+
+export interface ReplicationComponents {
+  readonly clock: Clock
+  readonly logger: Logger
+  readonly disk: Pick<ClusterDisk, 'find' | 'live'>
+  readonly plane: Pick<NetworkPlane, 'changeFences' | 'sandbox'>
+  readonly peers: Pick<Peers, 'call' | 'stream' | 'onCall' | 'onStream'>
+  /** Returns true if the node is in no cluster. */
+  hasLeftCluster(): boolean
+  /** Calls the leader. */
+  renew(request: RenewRequest, signal: AbortSignal): Promise<RenewResponse>
+  /** Returns undefined if the container does not exist. */
+  describeContainer(id: string): Promise<ContainerExposure | undefined>
+  /** Runs `work` while the containers cannot write. */
+  whileFrozen(containerIds: readonly string[], work: () => Promise<void>): Promise<void>
+  /** Publishes an event of the type `volume`. */
+  emit(action: 'pause' | 'unpause', volumeName: string): void
+}

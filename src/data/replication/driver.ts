@@ -1,0 +1,52 @@
+/** Keeps each replicated volume in a subvolume of the pool, and mounts it in the volume's folder while it is used. */
+import { chmodSync, existsSync } from 'node:fs'
+import type { Clock } from '../../shared/base/clock.ts'
+import { dataLoss, failedPrecondition } from '../../shared/base/errors.ts'
+import { libc, systemError } from '../../shared/base/libc.ts'
+import { MS_BIND, MS_REMOUNT } from '../../runtime/layers/linux/syscalls.ts'
+import { isInMountTable } from '../../runtime/layers/overlay-mount.ts'
+import { mountPointOf, type VolumeDriver } from '../../runtime/volume/driver.ts'
+import { checkName, dataIdOf, unmountAllIn, type VolumeRecord } from '../../runtime/volume/folders.ts'
+import { ANONYMOUS_LABEL } from '../../runtime/volume/table.ts'
+import { createSubvolume, deleteSubvolume } from './btrfs.ts'
+import type { Pool } from './pool.ts'
+import { parseOptions } from '../../shared/replication/index.ts'
+
+const MS_NOATIME = 1_024
+
+export function createDriver(components: { pool: Pool; clock: Clock; isInCluster(): boolean }): VolumeDriver {
+  const { pool, clock } = components
+  const dataPath = (record: VolumeRecord): string => pool.path('data', dataIdOf(record))
+  return {
+    dataPath,
+    async create(record) {
+      // A stored volume whose data is gone must never get an empty subvolume.
+      if ('folder' in record) return record
+      checkName(record.name)
+      const { sizeBytes } = parseOptions(record.options ?? {})
+      if (!components.isInCluster())
+        throw failedPrecondition('no-swarm', 'replicated volumes need a swarm: run "docker swarm init" first')
+      if (Object.hasOwn(record.labels, ANONYMOUS_LABEL))
+        throw failedPrecondition('bad-volume-name', 'a replicated volume needs a name')
+      await pool.provide(sizeBytes)
+      await createSubvolume(dataPath(record))
+      chmodSync(dataPath(record), 0o755)
+      await pool.sync()
+      return record
+    },
+    async mount(volume) {
+      const [source, target] = [dataPath(volume), mountPointOf(volume)]
+      if (isInMountTable(target)) return
+      await pool.open()
+      if (!existsSync(source)) throw dataLoss('volume-missing', `the data of volume ${volume.name} is not in ${source}`)
+      // With access times, each read would be a change that has to be sent.
+      for (const flags of [MS_BIND, MS_BIND | MS_REMOUNT | MS_NOATIME])
+        if (libc.mount(source, target, null, flags, null) !== 0) throw systemError('mount', target)
+    },
+    unmount: ({ folder }) => unmountAllIn(folder, clock),
+    async remove(volume) {
+      await pool.open()
+      await deleteSubvolume(dataPath(volume))
+    },
+  }
+}

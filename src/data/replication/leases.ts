@@ -1,0 +1,245 @@
+/** Renews this node's leases, with the leader and with the copies. One call to each of them covers all volumes. */
+import { existsSync } from 'node:fs'
+import type { RenewRequest, RenewResponse } from '../../../proto/gen/replication.ts'
+import type { Timer } from '../../shared/base/clock.ts'
+import { messageOf } from '../../shared/base/errors.ts'
+import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
+import type { ReplicationComponents } from './contract.ts'
+import type { Fences } from './fences.ts'
+import type { HeldVolume, Holdings } from './holdings.ts'
+import type { PromiseGiven } from '../../shared/peer/calls/replication.ts'
+import { renewalPeriodMs } from '../../shared/replication/index.ts'
+import type { SnapshotStore } from './snapshot-store.ts'
+
+/** The lease of a volume whose terms the leader has not set yet. */
+const FIRST_LEASE_MS = 4_000
+/** So many requests fit into one call. */
+const PROMISES_PER_CALL = 200
+const SHORTEST_CALL_LIMIT_MS = 3_000
+
+export interface LeaseParts {
+  readonly holdings: Holdings
+  readonly fences: Fences
+  readonly snapshots: SnapshotStore
+  /** Called after each answer of the leader, with the volumes whose snapshots are no longer needed. */
+  answered(obsolete: readonly string[]): void
+}
+
+export interface PromiseOptions {
+  readonly isRestarting?: boolean
+  /** After a shutdown, the snapshots to which the volumes are equal, by volume id. */
+  readonly finalSnapshots?: ReadonlyMap<string, string>
+}
+
+export class Leases {
+  readonly #components: ReplicationComponents
+  readonly #parts: LeaseParts
+  readonly #loop: ReconcileLoop
+  readonly #stopping = new AbortController()
+  readonly #paused = new Set<string>()
+  #timer: Timer | undefined
+  /** The leader may have a volume for this node that the node does not know yet. */
+  #isCurious = false
+  #hasLeader = true
+
+  constructor(components: ReplicationComponents, parts: LeaseParts) {
+    this.#components = components
+    this.#parts = parts
+    this.#loop = new ReconcileLoop(components, {
+      failed: 'cannot renew leases',
+      // `#tick` sets the pace. It does not wait for a call that hangs.
+      periodMs: 2 ** 30,
+      round: () => this.#askLeader(false),
+    })
+  }
+
+  /** Asks the leader now. */
+  kick(): void {
+    this.#isCurious = true
+    if (this.#timer === undefined) this.#tick()
+    else this.#loop.kick()
+  }
+
+  async stop(): Promise<void> {
+    this.#stopping.abort(new Error('essaimd stops'))
+    this.#timer?.clear()
+    await this.#loop.stop()
+  }
+
+  /** Returns the names of the volumes in use that have no lease. */
+  get paused(): readonly string[] {
+    return [...this.#paused]
+  }
+
+  /** Asks for leases that outlast a restart of essaimd. Resolves when all have answered or failed. */
+  async extend(): Promise<void> {
+    if (this.#parts.holdings.owned().every(({ member }) => member.deadlineMs() === Infinity)) return
+    await Promise.all([this.#askLeader(true), this.#askAllCopies({ isRestarting: true })])
+  }
+
+  get #leaseMs(): number {
+    return Math.min(...this.#parts.holdings.all().map(({ member }) => member.record.terms?.leaseMs ?? FIRST_LEASE_MS))
+  }
+
+  get #callLimitMs(): number {
+    return Math.max(SHORTEST_CALL_LIMIT_MS, renewalPeriodMs(this.#leaseMs))
+  }
+
+  #tick(): void {
+    this.#timer?.clear()
+    this.#timer = undefined
+    if (this.#stopping.signal.aborted || (!this.#isCurious && this.#parts.holdings.all().length === 0)) return
+    this.#timer = this.#components.clock.after(renewalPeriodMs(this.#leaseMs), () => this.#tick())
+    this.#loop.kick()
+    void this.#askAllCopies({}).then(() => this.#notePauses())
+  }
+
+  async #askLeader(restarting: boolean): Promise<void> {
+    const { clock, logger } = this.#components
+    await this.#parts.holdings.save()
+    const askedAtMs = clock.monotonicMs()
+    const wasCurious = this.#isCurious
+    this.#isCurious = false
+    let response: RenewResponse
+    try {
+      const signal = AbortSignal.any([this.#stopping.signal, AbortSignal.timeout(this.#callLimitMs)])
+      response = await this.#components.renew({ ...this.#report(askedAtMs), restarting }, signal)
+    } catch (error) {
+      this.#isCurious ||= wasCurious
+      if (this.#hasLeader && !this.#stopping.signal.aborted)
+        logger.warn({ error: messageOf(error) }, 'cannot renew the leases of volumes with the leader')
+      this.#hasLeader = false
+      return
+    }
+    this.#hasLeader = true
+    const isNews = this.#take(response, askedAtMs)
+    await this.#parts.fences.enforce()
+    if (!isNews || restarting) return
+    // A new version voids the promises, may shorten the period, and the leader waits for this node's report about it.
+    this.#tick()
+  }
+
+  #report(nowMs: number): Omit<RenewRequest, 'restarting'> {
+    const { holdings, snapshots } = this.#parts
+    return {
+      // An owner that has lost its data stays silent, so that a copy takes over.
+      owned: holdings
+        .owned()
+        .filter((holding) => existsSync(holdings.findData(holding)?.path ?? ''))
+        .map(({ id, member, problem, fenceProblem }) => ({
+          volumeId: id,
+          problem: problem || fenceProblem || holdings.problem,
+          ...member.reportAsOwner(nowMs),
+        })),
+      copies: holdings
+        .all()
+        .filter(({ member }) => !member.isOwner)
+        .map(({ id, member, problem }) => ({
+          volumeId: id,
+          problem,
+          ...member.reportAsCopy(snapshots.list(id), nowMs),
+        })),
+      held: holdings.all().map(({ id }) => id),
+    }
+  }
+
+  /** Returns whether a record has changed. */
+  #take({ renewals, dropped, unknown, recoveredAtMs }: RenewResponse, askedAtMs: number): boolean {
+    const { holdings, snapshots } = this.#parts
+    let isNews = false
+    for (const renewal of renewals) {
+      const { volumeId, record, leaseMs } = renewal
+      const isConfirmed = record?.recoveredAtMs === recoveredAtMs
+      const known = holdings.get(volumeId)
+      if (record === undefined || (known === undefined && !isConfirmed)) continue
+      isNews ||= record.version > (known?.member.record.version ?? 0)
+      const holding = known ?? holdings.join(renewal, record, snapshots.list(volumeId).length > 0)
+      if (record.version > holding.member.record.version && record.epoch !== holding.member.record.epoch)
+        holding.problem = ''
+      holding.member.renewed(record, leaseMs, askedAtMs)
+      holding.isConfirmed = isConfirmed
+      if (record.version === holding.member.record.version) holdings.identify(holding, renewal)
+      this.#reportWhenFrozen(holding)
+    }
+    // A recovered cluster may not know a volume that still exists.
+    const removed = unknown.filter((id) => holdings.get(id)?.member.record.recoveredAtMs === recoveredAtMs)
+    for (const id of [...dropped, ...unknown]) holdings.drop(id)
+    this.#parts.answered([...dropped, ...removed])
+    return isNews
+  }
+
+  #reportWhenFrozen({ member }: HeldVolume): void {
+    const { clock } = this.#components
+    const delayMs = member.isOwner ? Infinity : member.freezesInMs(clock.monotonicMs())
+    if (delayMs > 0 && delayMs < renewalPeriodMs(this.#leaseMs)) clock.after(delayMs + 1, () => this.#loop.kick())
+  }
+
+  async #askAllCopies(options: PromiseOptions): Promise<void> {
+    const { holdings } = this.#parts
+    const byNode = new Map<string, HeldVolume[]>()
+    for (const holding of holdings.owned())
+      for (const { nodeId } of holding.member.record.copies)
+        byNode.set(nodeId, [...(byNode.get(nodeId) ?? []), holding])
+    const calls = [...byNode].flatMap(([nodeId, all]) =>
+      Array.from({ length: Math.ceil(all.length / PROMISES_PER_CALL) }, (_, index) =>
+        this.askCopy(nodeId, all.slice(index * PROMISES_PER_CALL, (index + 1) * PROMISES_PER_CALL), options),
+      ),
+    )
+    // The lease of the leader remains, and the leader tells users about nodes that are down.
+    await Promise.allSettled(calls)
+  }
+
+  /**
+   * Asks one node for its promises, and tells it how current its copies are. Returns its answer for each volume.
+   *
+   * @throws as `Peers.call`
+   */
+  async askCopy(
+    nodeId: string,
+    volumes: readonly HeldVolume[],
+    options: PromiseOptions = {},
+    mayRepeat = true,
+  ): Promise<readonly (PromiseGiven | null)[]> {
+    const { clock, peers } = this.#components
+    const askedAtMs = clock.monotonicMs()
+    const asked = volumes.map(({ id, member }) => ({
+      volumeId: id,
+      ...member.askPromise(nodeId, options.isRestarting === true, options.finalSnapshots?.get(id)),
+    }))
+    const limits = { signal: this.#stopping.signal, timeoutMs: this.#callLimitMs }
+    const given = await peers.call(nodeId, 'replication.promise', asked, limits)
+    let mustRepeat = false
+    for (const [index, request] of asked.entries()) {
+      const [member, reply] = [volumes[index]?.member, given[index]]
+      if (member?.snapshotOn(nodeId) === request.snapshot && reply?.snapshots.includes(request.snapshot) !== true)
+        member.markLost(nodeId)
+      if (reply && member?.promised(nodeId, request, reply, askedAtMs, clock.monotonicMs()) === true) mustRepeat = true
+    }
+    if (mustRepeat && mayRepeat) return await this.askCopy(nodeId, volumes, options, false)
+    await this.#parts.fences.enforce()
+    return given
+  }
+
+  #notePauses(): void {
+    const { clock, logger } = this.#components
+    const { holdings } = this.#parts
+    const paused = holdings
+      .owned()
+      .filter((holding) => holding.member.deadlineMs() <= clock.monotonicMs() && holdings.findData(holding)?.isMounted)
+      .map(({ name }) => name)
+    if (this.#stopping.signal.aborted) return
+    for (const volume of paused.filter((name) => !this.#paused.has(name))) {
+      this.#paused.add(volume)
+      logger.warn(
+        { volume },
+        'containers are paused: this node reaches neither the leader nor all copies of the volume',
+      )
+      this.#components.emit('pause', volume)
+    }
+    for (const volume of this.paused.filter((name) => !paused.includes(name))) {
+      this.#paused.delete(volume)
+      logger.info({ volume }, 'the pause of a volume has ended')
+      this.#components.emit('unpause', volume)
+    }
+  }
+}

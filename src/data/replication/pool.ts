@@ -1,0 +1,243 @@
+/**
+ * The btrfs file system in which a node keeps its replicated volumes and its copies.
+ *
+ *     <pool>/data/<data id>               a volume that containers write
+ *     <pool>/snapshots/<volume id>/<name>  see snapshot-store.ts
+ *     <pool>/complete/<volume id>/<name>
+ *     <pool>/readers/<random>             a snapshot that a backup reads
+ *
+ * The pool is the folder that `--volume-pool` names. Otherwise it is `<data-root>/pool`, on which Essaim mounts the file
+ * `<data-root>/pool.img` unless the data root is on btrfs. All blocks of that file are allocated, because btrfs does
+ * not survive a full disk below it. The file grows with its content.
+ */
+import { closeSync, existsSync, mkdirSync, openSync, readdirSync, readFileSync, statfsSync, statSync } from 'node:fs'
+import { rename, rm, writeFile } from 'node:fs/promises'
+import { release } from 'node:os'
+import { dirname, join } from 'node:path'
+import { syncFolder } from '../../shared/base/durable-file.ts'
+import { dataLoss, failedPrecondition, resourceExhausted } from '../../shared/base/errors.ts'
+import { libc } from '../../shared/base/libc.ts'
+import { SerialQueue } from '../../shared/base/lifecycle.ts'
+import { BTRFS_MAGIC, deleteSubvolume, runDiskTool } from './btrfs.ts'
+
+const MIB = 1024 ** 2
+const GIB = 1024 ** 3
+/** The file grows when less than this, or less than a quarter of the used space, is free. */
+const HEADROOM_BYTES = GIB
+/** The file leaves this much of the disk to the rest of the node. */
+const DISK_RESERVE_BYTES = GIB
+/** Below this, copies are not received, so that the volumes of this node can still be written. */
+const TIGHT_BYTES = 256 * MIB
+/** `discard` would give blocks of the file back to the disk. A read must not count as a change. */
+const MOUNT_OPTIONS = 'loop,noatime,nodiscard'
+
+type Shelf = 'data' | 'snapshots' | 'complete' | 'readers'
+const SHELVES: readonly Shelf[] = ['data', 'snapshots', 'complete', 'readers']
+
+export interface PoolOptions {
+  readonly dataRoot: string
+  /** `--volume-pool`; '' if it is not set. */
+  readonly folder: string
+}
+
+export class Pool {
+  readonly #root: string
+  /** Undefined if the user has named the pool. */
+  readonly #image: string | undefined
+  readonly #changes = new SerialQueue()
+  /** Keeps the pool busy, so that systemd cannot unmount it before essaimd has sent the last changes. */
+  #fd: number | undefined
+
+  constructor({ dataRoot, folder }: PoolOptions) {
+    this.#root = folder === '' ? join(dataRoot, 'pool') : join(folder, 'essaim')
+    this.#image = folder === '' ? join(dataRoot, 'pool.img') : undefined
+  }
+
+  /** Returns whether this node has ever used its pool. */
+  get exists(): boolean {
+    return existsSync(this.#root)
+  }
+
+  /** Returns whether the machine has what the pool needs. `essaim system check` says what is missing. */
+  get isAvailable(): boolean {
+    if (!isInstalled('btrfs') || !isInstalled('bwrap')) return false
+    if (this.isOpen) return true
+    const folder = dirname(this.#root)
+    if (existsSync(folder) && isBtrfs(folder)) return true
+    const hasKernel =
+      readFileSync('/proc/filesystems', 'utf8').includes('\tbtrfs') ||
+      existsSync(`/lib/modules/${release()}/kernel/fs/btrfs`)
+    return this.#image !== undefined && hasKernel && existsSync('/dev/loop-control')
+  }
+
+  get isOpen(): boolean {
+    return this.#fd !== undefined
+  }
+
+  path(shelf: Shelf, ...names: readonly string[]): string {
+    return join(this.#root, shelf, ...names)
+  }
+
+  /**
+   * Creates and mounts the pool as far as needed. It stays mounted when essaimd ends, because containers use it.
+   *
+   * @throws failed-precondition `no-btrfs`, `program-missing`; resource-exhausted `pool-full`; data-loss `pool-missing`
+   */
+  async open(): Promise<void> {
+    if (this.isOpen) return
+    await this.#changes.run(async () => {
+      if (this.isOpen) return
+      if (this.#image !== undefined) await this.#mountImage(this.#image)
+      else if (!existsSync(dirname(this.#root)) || !isBtrfs(dirname(this.#root)))
+        throw failedPrecondition('no-btrfs', `--volume-pool ${dirname(this.#root)} is not a folder on btrfs`)
+      for (const shelf of SHELVES) mkdirSync(this.path(shelf), { recursive: true, mode: 0o700 })
+      for (const name of readdirSync(this.path('readers'))) await deleteSubvolume(this.path('readers', name))
+      this.#fd = openSync(this.#root, 'r')
+    })
+  }
+
+  close(): void {
+    if (this.#fd !== undefined) closeSync(this.#fd)
+    this.#fd = undefined
+  }
+
+  async #mountImage(image: string): Promise<void> {
+    if (!existsSync(image)) {
+      if (isBtrfs(this.exists ? this.#root : dirname(this.#root))) return
+      // The mount point is made after the file. A new pool would be in the way when the user brings the old one back.
+      if (this.exists)
+        throw dataLoss(
+          'pool-missing',
+          `${image} is missing: put it back, or remove the folder ${this.#root} to start with an empty pool`,
+        )
+      await createImage(image)
+    }
+    mkdirSync(this.#root, { recursive: true, mode: 0o700 })
+    if (statSync(this.#root).dev === statSync(dirname(this.#root)).dev) {
+      // The loop device is released with the last mount.
+      await runDiskTool('mount', '-t', 'btrfs', '-o', MOUNT_OPTIONS, image, this.#root)
+      // Without it, all data is cached twice. Some file systems do not support it.
+      await runDiskTool('losetup', '--direct-io=on', await this.#device()).catch(() => undefined)
+    }
+    // An earlier process may have ended while the file grew.
+    await this.#useWholeImage()
+  }
+
+  #device(): Promise<string> {
+    return runDiskTool('findmnt', '--noheadings', '--output', 'SOURCE', '--mountpoint', this.#root)
+  }
+
+  async #useWholeImage(): Promise<void> {
+    await runDiskTool('losetup', '--set-capacity', await this.#device())
+    await runDiskTool('btrfs', 'filesystem', 'resize', 'max', this.#root)
+  }
+
+  /** Writes everything to the disk. This costs nothing while nothing has changed. */
+  async sync(): Promise<void> {
+    await this.open()
+    if ((await libc.syncfs(this.#fd ?? -1)) !== 0) throw dataLoss('pool-failed', `cannot write to ${this.#root}`)
+  }
+
+  get isTight(): boolean {
+    return measure(this.#root).freeBytes < TIGHT_BYTES
+  }
+
+  /** The free space that the pool would have if it grew as far as the disk allows. */
+  get roomBytes(): number {
+    const image = this.#image
+    const growthBytes = image !== undefined && existsSync(image) ? measure(image).freeBytes - DISK_RESERVE_BYTES : 0
+    return measure(this.#root).freeBytes + Math.max(0, growthBytes)
+  }
+
+  /** The pool's size and free space if it grew as far as it can. It does not grow by less than `TIGHT_BYTES`. */
+  get space(): { readonly totalBytes: number; readonly freeBytes: number } {
+    const now = measure(this.#root)
+    const growthBytes = this.roomBytes - now.freeBytes
+    return growthBytes < TIGHT_BYTES
+      ? now
+      : { totalBytes: now.totalBytes + growthBytes, freeBytes: now.freeBytes + growthBytes }
+  }
+
+  /**
+   * Grows the pool as far as the disk allows, so that it has some free space, and room for the reservations.
+   *
+   * @throws resource-exhausted `pool-full` if it is too small for the reservations
+   */
+  async provide(reservedBytes: number): Promise<void> {
+    await this.open()
+    await this.#changes.run(async () => {
+      const { totalBytes, freeBytes } = measure(this.#root)
+      const usedBytes = totalBytes - freeBytes
+      const headroomBytes = Math.max(HEADROOM_BYTES, usedBytes / 4)
+      const missingBytes = Math.max(usedBytes, reservedBytes) + headroomBytes - totalBytes
+      if (missingBytes <= 0) return
+      // A reservation that cannot be kept must not take the whole disk.
+      const grownBytes = await this.#grow(reservedBytes - totalBytes, missingBytes + headroomBytes / 2)
+      if (totalBytes + grownBytes >= reservedBytes) return
+      if (freeBytes < headroomBytes) await this.#grow(0, headroomBytes)
+      throw resourceExhausted(
+        'pool-full',
+        `the disk has no room for the ${Math.ceil(reservedBytes / GIB)} GiB that its replicated volumes reserve`,
+      )
+    })
+  }
+
+  /** Grows the pool for data that is about to be written to `folder`. Does nothing if that is elsewhere, or cannot fit. */
+  async makeRoom(folder: string, bytes: number): Promise<void> {
+    if (!folder.startsWith(`${this.#root}/`)) return
+    await this.open()
+    await this.#changes.run(async () => {
+      const missingBytes = bytes - measure(this.#root).freeBytes
+      // The node's other volumes keep their headroom, and btrfs needs space for its own records.
+      const wantedBytes = missingBytes + Math.max(HEADROOM_BYTES, bytes / 4)
+      if (wantedBytes > 0) await this.#grow(missingBytes, wantedBytes)
+    })
+  }
+
+  /** Returns the number of added bytes, which is 0 if the disk has less than `leastBytes`. */
+  async #grow(leastBytes: number, wantedBytes: number): Promise<number> {
+    const image = this.#image
+    if (image === undefined || !existsSync(image)) return 0
+    const bytes = Math.floor(Math.min(wantedBytes, measure(image).freeBytes - DISK_RESERVE_BYTES) / MIB) * MIB
+    if (bytes < Math.max(leastBytes, TIGHT_BYTES)) return 0
+    await allocate(image, statSync(image).size + bytes)
+    await this.#useWholeImage()
+    return bytes
+  }
+}
+
+function isInstalled(program: string): boolean {
+  return (process.env['PATH'] ?? '').split(':').some((folder) => existsSync(join(folder, program)))
+}
+
+function isBtrfs(path: string): boolean {
+  return statfsSync(path).type === BTRFS_MAGIC
+}
+
+function measure(path: string): { readonly totalBytes: number; readonly freeBytes: number } {
+  const { blocks, bavail, bsize } = statfsSync(path)
+  return { totalBytes: blocks * bsize, freeBytes: bavail * bsize }
+}
+
+/** The new length is durable before btrfs relies on it. */
+async function allocate(file: string, bytes: number): Promise<void> {
+  await runDiskTool('fallocate', '--length', String(bytes), file)
+  await syncFolder(file)
+}
+
+async function createImage(image: string): Promise<void> {
+  const bytes = 1.5 * HEADROOM_BYTES
+  const unfinished = `${image}.new`
+  await rm(unfinished, { force: true })
+  if (measure(dirname(image)).freeBytes < bytes + DISK_RESERVE_BYTES)
+    throw resourceExhausted('pool-full', `replicated volumes need 2.5 GiB of free space in ${dirname(image)}`)
+  try {
+    await writeFile(unfinished, '', { mode: 0o600 })
+    await allocate(unfinished, bytes)
+    await runDiskTool('mkfs.btrfs', '--quiet', '--nodiscard', '--metadata', 'single', '--label', 'essaim', unfinished)
+    await rename(unfinished, image)
+  } finally {
+    await rm(unfinished, { force: true })
+  }
+  await syncFolder(dirname(image))
+}

@@ -1,0 +1,140 @@
+/** Serves the owners of the volumes of which this node keeps copies. */
+import type { Socket } from 'node:net'
+import { finished } from 'node:stream/promises'
+import { failedPrecondition, messageOf, permissionDenied, resourceExhausted } from '../../shared/base/errors.ts'
+import { KeyedQueue } from '../../shared/base/lifecycle.ts'
+import type { StreamContext, RequestOf } from '../../shared/peer/index.ts'
+import type { ReplicationComponents } from './contract.ts'
+import type { HeldVolume, Holdings } from './holdings.ts'
+import type { PromiseGiven, Receipt, SnapshotOffer } from '../../shared/peer/calls/replication.ts'
+import type { Pool } from './pool.ts'
+import { parseSnapshotName, planCopyPruning } from '../../shared/replication/index.ts'
+import type { SnapshotStore } from './snapshot-store.ts'
+
+/** `btrfs send` may compare large trees for a long time without any output. */
+export const STALL_LIMIT_MS = 10 * 60_000
+/** An owner that never confirms a snapshot cannot make a copy keep more than these. */
+const MOST_SNAPSHOTS = 16
+const POOL_IS_FULL = 'the pool of replicated volumes is full'
+
+export interface ReceiverParts {
+  readonly holdings: Holdings
+  readonly pool: Pool
+  readonly snapshots: SnapshotStore
+  /** Grows the pool for all volumes of the node. */
+  provideSpace(): Promise<void>
+}
+
+export class Receiver {
+  readonly #components: ReplicationComponents
+  readonly #parts: ReceiverParts
+  readonly #changes = new KeyedQueue()
+  /** By volume id. */
+  readonly #transfers = new Map<string, AbortController>()
+
+  constructor(components: ReplicationComponents, parts: ReceiverParts) {
+    this.#components = components
+    this.#parts = parts
+  }
+
+  /** Handles `replication.promise`. */
+  async promise(
+    requests: RequestOf<'replication.promise'>,
+    senderId: string,
+  ): Promise<readonly (PromiseGiven | null)[]> {
+    const { holdings, snapshots } = this.#parts
+    const nowMs = this.#components.clock.monotonicMs()
+    const replies = requests.map((request) => {
+      const { volumeId } = request
+      const member = holdings.get(volumeId)?.member
+      if (member?.accepts(senderId, request.epoch, nowMs) !== true) return undefined
+      const reply = member.promise(senderId, request, snapshots.list(volumeId), nowMs)
+      const old = planCopyPruning(snapshots.list(volumeId), request.snapshot)
+      if (old.length > 0) this.#inBackground(volumeId, () => snapshots.delete(volumeId, old))
+      return () => ({ ...reply(), snapshots: snapshots.list(volumeId).filter((name) => !old.includes(name)) })
+    })
+    await holdings.save()
+    return replies.map((reply) => reply?.() ?? null)
+  }
+
+  /** Handles `replication.receive`. */
+  async receive(offer: SnapshotOffer, context: StreamContext): Promise<void> {
+    const { volumeId, snapshot } = offer
+    const holding = this.#admit(volumeId, snapshot, context.caller.nodeId)
+    // The owner sends one snapshot at a time, so it has given up the earlier one.
+    this.#transfers.get(volumeId)?.abort(new Error('the owner has started another transfer'))
+    const transfer = new AbortController()
+    this.#transfers.set(volumeId, transfer)
+    const socket = context.accept().setTimeout(STALL_LIMIT_MS, () => socket.destroy())
+    const signal = AbortSignal.any([transfer.signal, context.signal])
+    let receipt: Receipt = { error: '' }
+    try {
+      await this.#changes.run(volumeId, () => this.#store(offer, context.caller.nodeId, socket, signal))
+    } catch (error) {
+      receipt = { error: messageOf(error) }
+      this.#inBackground(volumeId, () => this.#parts.snapshots.prepare(volumeId))
+    } finally {
+      if (this.#transfers.get(volumeId) === transfer) this.#transfers.delete(volumeId)
+    }
+    if (!context.signal.aborted) holding.problem = receipt.error
+    // Unread data would make the kernel reset the connection, and the receipt could be lost.
+    await finished(socket.resume().end(JSON.stringify(receipt))).catch(() => undefined)
+  }
+
+  #admit(volumeId: string, snapshot: string, senderId: string): HeldVolume {
+    const holding = this.#parts.holdings.get(volumeId)
+    const { epoch } = parseSnapshotName(snapshot)
+    if (holding?.member.accepts(senderId, epoch, this.#components.clock.monotonicMs()) === true) return holding
+    throw permissionDenied('not-the-owner', `this node takes no data of that volume from the caller in epoch ${epoch}`)
+  }
+
+  async #store(
+    { volumeId, snapshot: name, bytes }: SnapshotOffer,
+    senderId: string,
+    data: Socket,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const { pool, snapshots } = this.#parts
+    signal.throwIfAborted()
+    await pool.open()
+    const present = snapshots.list(volumeId)
+    // A reservation that the disk cannot keep must not stop the copies that are here already.
+    if (present.length === 0 && this.#admit(volumeId, name, senderId).member.record.terms?.sizeBytes)
+      await this.#parts.provideSpace()
+    // The pool never shrinks, so it must not grow for a copy that cannot fit.
+    if (pool.isTight || bytes > pool.roomBytes) throw resourceExhausted('pool-full', POOL_IS_FULL)
+    if (present.includes(name))
+      throw failedPrecondition('snapshot-exists', `this node already has the snapshot ${name}`)
+    // The oldest one is of the last moment that the owner has confirmed.
+    await snapshots.delete(volumeId, present.slice(1, 2 - MOST_SNAPSHOTS))
+    await snapshots.receive(volumeId, name, data, signal)
+    this.#admit(volumeId, name, senderId)
+    await snapshots.mark(volumeId, name)
+  }
+
+  /** Ends all transfers if they would take the last free space from this node's own volumes. */
+  guardSpace(): void {
+    if (this.#transfers.size > 0 && this.#parts.pool.isOpen && this.#parts.pool.isTight)
+      for (const transfer of this.#transfers.values()) transfer.abort(resourceExhausted('pool-full', POOL_IS_FULL))
+  }
+
+  /** Deletes all snapshots of a volume, unless the node has to keep a copy again. */
+  discard(volumeId: string): void {
+    this.#transfers.get(volumeId)?.abort(new Error('this node no longer keeps a copy'))
+    this.#inBackground(volumeId, async () => {
+      if (this.#parts.holdings.get(volumeId) === undefined) await this.#parts.snapshots.deleteAll(volumeId)
+    })
+  }
+
+  /** Runs `work` while no snapshot of the volume is received or deleted. */
+  whileQuiet<Result>(volumeId: string, work: () => Promise<Result>): Promise<Result> {
+    this.#transfers.get(volumeId)?.abort(new Error('this node takes the volume over'))
+    return this.#changes.run(volumeId, work)
+  }
+
+  #inBackground(volumeId: string, work: () => Promise<void>): void {
+    this.#changes.run(volumeId, work).catch((error: unknown) => {
+      this.#components.logger.warn({ volume: volumeId, error: messageOf(error) }, 'cannot delete snapshots')
+    })
+  }
+}

@@ -1,0 +1,162 @@
+/** Connects the driver with the rest of the node. See index.ts. */
+import { join } from 'node:path'
+import type { Volume } from '../../../proto/gen/objects.ts'
+import { endsWithin } from '../../shared/base/clock.ts'
+import { messageOf, unavailable } from '../../shared/base/errors.ts'
+import { newLocalId } from '../../shared/base/ids.ts'
+import type { VolumeDriver } from '../../runtime/volume/driver.ts'
+import type { VolumeExtension } from '../../worker/volumes/contract.ts'
+import { deleteSubvolume, takeSnapshot } from './btrfs.ts'
+import { takeTogether } from './capture.ts'
+import type { ReplicationComponents } from './contract.ts'
+import { createDriver } from './driver.ts'
+import { Operators } from './operators.ts'
+import { Pool, type PoolOptions } from './pool.ts'
+import { REPLICATED } from '../../shared/replication/index.ts'
+import { ReplicationSession } from './session.ts'
+import { SnapshotStore } from './snapshot-store.ts'
+
+/** A restart does not wait longer for its leases, because essaimd must end within 5 s. The ordinary ones remain. */
+const RESTART_LIMIT_MS = 2_000
+/** Time for sending the last changes when the machine shuts down. */
+export const LAST_CHANGES_LIMIT_MS = 60_000
+
+export class Replicator {
+  readonly driver: VolumeDriver
+  readonly extension: VolumeExtension
+  readonly #components: ReplicationComponents
+  readonly #stateFile: string
+  readonly #pool: Pool
+  readonly #snapshots: SnapshotStore
+  #session: ReplicationSession | undefined
+  #poolProblem = ''
+
+  constructor(components: ReplicationComponents, options: PoolOptions) {
+    this.#components = components
+    this.#stateFile = join(options.dataRoot, 'replication.json')
+    const pool = new Pool(options)
+    this.#pool = pool
+    this.#snapshots = new SnapshotStore(pool)
+    this.driver = createDriver({ pool, clock: components.clock, isInCluster: () => this.#session !== undefined })
+    const operators = new Operators(components, pool, this.#snapshots, () => this.#need())
+    this.extension = { operator: (volume) => operators.find(volume) }
+  }
+
+  /** Mounts the pool if the node has one. A failure only affects replicated volumes. */
+  async start(): Promise<void> {
+    const { peers, logger } = this.#components
+    peers.onCall('replication.promise', (message, { caller }) => this.#need().receiver.promise(message, caller.nodeId))
+    peers.onCall('replication.flush', (message, { caller }) => this.#need().sender.flush(message, caller.nodeId))
+    peers.onStream('replication.receive', (message, context) => this.#need().receiver.receive(message, context))
+    if (!this.#pool.exists) return
+    await this.#pool.open().catch((error: unknown) => {
+      this.#poolProblem = messageOf(error)
+      logger.error({ error: this.#poolProblem }, 'cannot open the pool of replicated volumes')
+    })
+  }
+
+  async stop({ withMachine }: { readonly withMachine: boolean }): Promise<void> {
+    if (withMachine) await endsWithin(this.#components.clock, LAST_CHANGES_LIMIT_MS, this.#session?.sender.close())
+    await this.#session?.stop()
+    this.#pool.close()
+  }
+
+  async announceRestart(): Promise<void> {
+    await endsWithin(this.#components.clock, RESTART_LIMIT_MS, this.#session?.leases.extend())
+  }
+
+  /** Call this when the node's agent starts. Leases are renewed from then on, also while no agent runs. */
+  join(nodeId: string): void {
+    if (this.#session?.holdings.nodeId === nodeId) return
+    void this.#session?.stop()
+    const options = { nodeId, stateFile: this.#stateFile, pool: this.#pool, snapshots: this.#snapshots }
+    this.#session = new ReplicationSession(this.#components, options)
+    this.#session.start()
+  }
+
+  /** Volumes and copies stay in the pool: one of them may be the last. */
+  async leave(): Promise<void> {
+    const session = this.#session
+    this.#session = undefined
+    await session?.stop()
+  }
+
+  /** Reports to the leader now. Call this when the agent has a new session, so that a paused node resumes at once. */
+  reconnected(): void {
+    if (this.#session?.holdings.all().length) this.#session.leases.kick()
+  }
+
+  /** Returns whether this node can have replicated volumes and copies. */
+  get isAvailable(): boolean {
+    return this.#pool.isAvailable
+  }
+
+  /** Call this when the assignment of a volume has changed. `volume` is undefined if it was withdrawn. */
+  assigned(volumeId: string, volume: Volume | undefined): void {
+    const member = this.#session?.holdings.get(volumeId)?.member
+    if (member === undefined && volume?.driver?.name !== REPLICATED) return
+    const { version, epoch } = member?.record ?? {}
+    const isSame = version === volume?.replication?.version && epoch === volume?.epoch
+    if (!isSame || this.#session?.holdings.get(volumeId)?.dataId !== volume?.secretHash) this.#session?.leases.kick()
+  }
+
+  /**
+   * Waits for the leases of a container's replicated volumes, and gives them to the kernel.
+   *
+   * @throws unavailable `no-lease`; failed-precondition `no-fence`
+   */
+  async beforeStart(containerId: string): Promise<void> {
+    if (!this.#pool.isOpen) return
+    const volumes = this.#components.disk
+      .live()
+      .filter(({ driver, referrers }) => driver.name === REPLICATED && referrers.includes(containerId))
+    // Outside a cluster, users must be able to get their data out.
+    if (volumes.length > 0 && !this.#components.hasLeftCluster()) await this.#need().admit(containerId, volumes)
+  }
+
+  /**
+   * Returns read-only snapshots of volumes, all of one moment, by name. They exist until they are disposed. Returns
+   * undefined unless all volumes are replicated.
+   */
+  async snapshot(names: readonly string[]): Promise<({ folders: Map<string, string> } & AsyncDisposable) | undefined> {
+    const volumes = names.flatMap((name) => this.#components.disk.find(name) ?? [])
+    if (volumes.filter(({ driver }) => driver.name === REPLICATED).length < names.length) return undefined
+    const folders = new Map(names.map((name) => [name, this.#pool.path('readers', newLocalId())]))
+    await using taken = new AsyncDisposableStack()
+    for (const folder of folders.values()) taken.defer(() => deleteSubvolume(folder))
+    await this.#pool.sync()
+    await takeTogether(this.#components, volumes, ({ name, path }) =>
+      takeSnapshot(path, folders.get(name) ?? '', 'read-only'),
+    )
+    const kept = taken.move()
+    return { folders, [Symbol.asyncDispose]: () => kept.disposeAsync() }
+  }
+
+  /** See `Pool.makeRoom`. */
+  makeRoom(folder: string, bytes: number): Promise<void> {
+    return this.#pool.makeRoom(folder, bytes)
+  }
+
+  /** Returns the size that the pool can grow to, and what would then be free. Undefined while the node has no pool. */
+  poolSpace(): Pool['space'] | undefined {
+    return this.#pool.isOpen ? this.#pool.space : undefined
+  }
+
+  /** Returns sentences for `docker info`. */
+  warnings(): readonly string[] {
+    const problem = this.#pool.isOpen ? this.#session?.spaceProblem : this.#poolProblem
+    return [
+      ...(problem ? [`WARNING: replicated volumes: ${problem}`] : []),
+      ...(this.#session?.leases.paused ?? []).map(
+        (name) =>
+          `WARNING: the containers of volume ${name} are paused: this node reaches neither the leader nor all copies, ` +
+          'so another node may take over',
+      ),
+    ]
+  }
+
+  #need(): ReplicationSession {
+    if (this.#session !== undefined) return this.#session
+    throw unavailable('no-swarm', 'this node has not connected to its swarm yet')
+  }
+}

@@ -1,0 +1,250 @@
+/**
+ * Folders that are kept between builds. There are two kinds: folders of `RUN --mount=type=cache`, where package
+ * managers keep their downloads, and build contexts from BuildKit's clients, which then send only changed files.
+ *
+ * <root>/<hash of id>/data        the folder itself
+ * <root>/<hash of id>/cache.json  id, times, number of uses
+ */
+import { createHash } from 'node:crypto'
+import {
+  chmodSync,
+  chownSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  writeFileSync,
+} from 'node:fs'
+import { basename, dirname, join } from 'node:path'
+import type { Clock } from '../../shared/base/clock.ts'
+import { newLocalId } from '../../shared/base/ids.ts'
+import { KeyedQueue } from '../../shared/base/lifecycle.ts'
+import type { BuildCacheRecord } from '../../shared/api-types/system.ts'
+import { treeSize } from '../../runtime/layers/index.ts'
+import type { BuildCachePrune, BuildCachePruneReport } from './contract.ts'
+import { deleteTree } from '../../runtime/tree/index.ts'
+
+export interface CacheRequest {
+  readonly id: string
+  /** See `BuildConfinement`. */
+  readonly scope?: string | undefined
+  /** `context`: files that a client sent. Default: `mount`. */
+  readonly holds?: 'mount' | 'context'
+  /** What happens if the folder is in use. `shared`: use it too. `private`: create another one. `locked`: wait. */
+  readonly sharing: 'shared' | 'private' | 'locked'
+  readonly mode: number
+  readonly uid: number
+  readonly gid: number
+}
+
+interface CacheFacts {
+  readonly id: string
+  readonly scope?: string | undefined
+  readonly holds?: 'mount' | 'context'
+  readonly createdMs: number
+  readonly usedMs: number
+  readonly uses: number
+  /** Set by `retire`. */
+  readonly isRetired?: true
+}
+
+/**
+ * Number of contexts to keep. Beyond it, the least recently used are removed. Enough for the projects of a small team.
+ */
+const KEPT_CONTEXTS = 20
+
+/** Suffix of a folder that is being deleted. */
+const REMOVING_SUFFIX = '.gone'
+
+export class CacheFolders {
+  readonly #root: string
+  readonly #clock: Clock
+  /** Number of users of each folder. */
+  readonly #users = new Map<string, number>()
+  readonly #locks = new KeyedQueue()
+
+  constructor(root: string, clock: Clock) {
+    this.#root = root
+    this.#clock = clock
+  }
+
+  async start(): Promise<void> {
+    mkdirSync(this.#root, { recursive: true, mode: 0o700 })
+    for (const name of readdirSync(this.#root))
+      if (name.endsWith(REMOVING_SUFFIX)) await deleteTree(join(this.#root, name))
+  }
+
+  /** Returns a folder and the function that releases it. With `locked`, waits until the folder is free. */
+  async take(
+    request: CacheRequest,
+    signal: AbortSignal,
+  ): Promise<{ readonly folder: string; readonly release: () => void }> {
+    const unlock =
+      request.sharing === 'locked' ? await this.#lock(nameOf(request.id, request), signal) : () => undefined
+    const isFree = (id: string): boolean => !this.#users.has(nameOf(id, request))
+    let id = request.id
+    for (let other = 1; request.sharing === 'private' && !isFree(id); other += 1) id = `${request.id} (${other})`
+    const name = nameOf(id, request)
+    this.#users.set(name, (this.#users.get(name) ?? 0) + 1)
+    const release = (): void => {
+      const left = (this.#users.get(name) ?? 1) - 1
+      if (left > 0) this.#users.set(name, left)
+      else this.#users.delete(name)
+      unlock()
+    }
+    try {
+      if (request.holds === 'context' && !this.#isReusable(name)) await this.#remove(name)
+      this.#recordUse(name, id, request)
+      if (request.holds === 'context') await this.#removeOldContexts()
+    } catch (error) {
+      release()
+      throw error
+    }
+    return { folder: join(this.#root, name, 'data'), release }
+  }
+
+  /**
+   * Makes sure that a taken context's folder is never filled again. Call it before a process gets to see the folder. The
+   * process can pass a descriptor of it to one that outlives the build, and that would then read later contexts.
+   */
+  retire(folder: string): void {
+    const name = basename(dirname(folder))
+    writeFileSync(join(this.#root, name, 'cache.json'), JSON.stringify({ ...this.#facts(name), isRetired: true }))
+  }
+
+  async keepScopes(scopes: readonly string[]): Promise<void> {
+    for (const name of readdirSync(this.#root).filter((each) => !each.endsWith(REMOVING_SUFFIX))) {
+      const scope = this.#facts(name)?.scope
+      if (scope !== undefined && !scopes.includes(scope) && !this.#users.has(name)) await this.#remove(name)
+    }
+  }
+
+  #isReusable(name: string): boolean {
+    const facts = this.#facts(name)
+    return facts !== undefined && facts.isRetired !== true
+  }
+
+  /** Waits for the lock. @returns the function that unlocks it */
+  async #lock(id: string, signal: AbortSignal): Promise<() => void> {
+    const turn = Promise.withResolvers<undefined>()
+    const end = Promise.withResolvers<undefined>()
+    void this.#locks.run(id, () => {
+      turn.resolve(undefined)
+      return end.promise
+    })
+    const gone = (): void => turn.reject(signal.reason as Error)
+    signal.addEventListener('abort', gone, { once: true })
+    try {
+      signal.throwIfAborted()
+      await turn.promise
+      return () => end.resolve(undefined)
+    } catch (error) {
+      end.resolve(undefined)
+      throw error
+    } finally {
+      signal.removeEventListener('abort', gone)
+    }
+  }
+
+  async #removeOldContexts(): Promise<void> {
+    const contexts = readdirSync(this.#root)
+      .map((name) => ({ name, facts: this.#facts(name) }))
+      .filter(
+        ({ name, facts }) => facts?.holds === 'context' && !name.endsWith(REMOVING_SUFFIX) && !this.#users.has(name),
+      )
+      .sort((a, b) => (b.facts?.usedMs ?? 0) - (a.facts?.usedMs ?? 0))
+    // Each `#remove` renames its folder before its first `await`. So no build can take a folder after the check above.
+    await Promise.all(contexts.slice(KEPT_CONTEXTS).map(({ name }) => this.#remove(name)))
+  }
+
+  async #remove(name: string): Promise<void> {
+    // Another call may have removed it.
+    if (!existsSync(join(this.#root, name))) return
+    // Rename first, so that a build that asks for this folder gets a new one.
+    const away = join(this.#root, `${newLocalId()}${REMOVING_SUFFIX}`)
+    renameSync(join(this.#root, name), away)
+    await deleteTree(away)
+  }
+
+  /** Creates the folder if it is new, and updates its `cache.json`. */
+  #recordUse(name: string, id: string, { scope, holds, mode, uid, gid }: CacheRequest): void {
+    const folder = join(this.#root, name, 'data')
+    const known = this.#facts(name)
+    if (known === undefined) {
+      mkdirSync(folder, { recursive: true })
+      chownSync(folder, uid, gid)
+      // Unlike `mkdir`, `chmod` ignores the umask.
+      chmodSync(folder, mode)
+    }
+    const nowMs = this.#clock.wallMs()
+    const facts: CacheFacts = {
+      id,
+      scope,
+      holds: holds ?? 'mount',
+      createdMs: known?.createdMs ?? nowMs,
+      usedMs: nowMs,
+      uses: (known?.uses ?? 0) + 1,
+    }
+    // A write may be interrupted. A damaged file only means that the cache is lost.
+    writeFileSync(join(this.#root, name, 'cache.json'), JSON.stringify(facts))
+  }
+
+  #facts(name: string): CacheFacts | undefined {
+    try {
+      return JSON.parse(readFileSync(join(this.#root, name, 'cache.json'), 'utf8')) as CacheFacts
+    } catch {
+      return undefined
+    }
+  }
+
+  async records(): Promise<readonly BuildCacheRecord[]> {
+    const records: BuildCacheRecord[] = []
+    for (const name of readdirSync(this.#root).sort()) {
+      const facts = this.#facts(name)
+      if (facts === undefined || name.endsWith(REMOVING_SUFFIX)) continue
+      records.push({
+        ID: name,
+        ...(facts.holds === 'context'
+          ? { Type: 'source.local', Description: `local source for ${facts.id}` }
+          : { Type: 'exec.cachemount', Description: `cached mount ${facts.id}` }),
+        InUse: this.#users.has(name),
+        Shared: false,
+        Size: await treeSize(join(this.#root, name, 'data')),
+        CreatedAt: new Date(facts.createdMs).toISOString(),
+        LastUsedAt: new Date(facts.usedMs).toISOString(),
+        UsageCount: facts.uses,
+      })
+    }
+    return records
+  }
+
+  /** Removes folders, oldest first, until at most `keepBytes` are left. */
+  async prune({ keepBytes, ids, untilMs }: BuildCachePrune): Promise<BuildCachePruneReport> {
+    const records = [...(await this.records())].sort((a, b) => ((a.LastUsedAt ?? '') < (b.LastUsedAt ?? '') ? -1 : 1))
+    let left = records.reduce((sum, { Size }) => sum + Size, 0)
+    const before = left
+    const deleted: string[] = []
+    for (const { ID, Size, LastUsedAt } of records) {
+      const wanted = ids.length === 0 || ids.some((id) => ID.startsWith(id))
+      if (!wanted || this.#users.has(ID) || (untilMs !== undefined && Date.parse(LastUsedAt ?? '') >= untilMs)) continue
+      if (keepBytes > 0 && left <= keepBytes) break
+      await this.#remove(ID)
+      left -= Size
+      deleted.push(ID)
+    }
+    return { deleted, spaceReclaimed: before - left }
+  }
+}
+
+/**
+ * Returns the name of a cache's folder. It has 25 characters, the length that `docker builder prune` prints. A
+ * Dockerfile could give a cache mount the id of another build's context, to read its files. To prevent this, only the
+ * names of contexts start with `x`, which is not a hex digit. For the same reason, only those with a scope have `s`.
+ */
+function nameOf(id: string, { holds, scope }: CacheRequest): string {
+  const digits = createHash('sha256')
+    .update(scope === undefined ? id : JSON.stringify([scope, id]))
+    .digest('hex')
+  return `${holds === 'context' ? 'x' : ''}${scope === undefined ? '' : 's'}${digits}`.slice(0, 25)
+}

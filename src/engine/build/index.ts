@@ -1,0 +1,135 @@
+/**
+ * Builds images from Dockerfiles, like Docker's classic builder.
+ *
+ * Guarantees: each finished step is a complete image. A build that fails, is cancelled or is killed leaves only
+ * finished steps. It may also leave the container of a failed command, if the user wants to inspect it. The cache of
+ * steps is not stored separately: it consists of those images, so it never refers to a missing one.
+ *
+ * Callers must start the builder after the image service and the engine, and stop it before them. They must also ask
+ * `usersOf` before they remove an image.
+ */
+import { mkdirSync } from 'node:fs'
+import { mkdir, mkdtemp } from 'node:fs/promises'
+import { join } from 'node:path'
+import type { Clock } from '../../shared/base/clock.ts'
+import { unavailable } from '../../shared/base/errors.ts'
+import { newLocalId } from '../../shared/base/ids.ts'
+import type { BuildCacheRecord } from '../../shared/api-types/system.ts'
+import type { ImageTree, ImageUser } from '../../runtime/image/index.ts'
+import { deleteTree } from '../../runtime/tree/index.ts'
+import { runBuild } from './build.ts'
+import type { BuildRun, BuildServices } from './parts.ts'
+import { CacheFolders } from './cache-folders.ts'
+import type { BuildCachePrune, BuildCachePruneReport, Builder, BuildRequest } from './contract.ts'
+import type { BuildReporter } from './reporter.ts'
+
+export { listSourceImages } from './build.ts'
+export type * from './contract.ts'
+export type * from './reporter.ts'
+
+export interface BuilderOptions extends Omit<BuildServices, 'caches'> {
+  readonly dataRoot: string
+  readonly clock: Clock
+}
+
+interface Running {
+  readonly id: string
+  readonly holds: Set<string>
+  readonly end: AbortController
+  readonly done: Promise<unknown>
+}
+
+export function createBuilder(options: BuilderOptions): Builder {
+  return new ImageBuilder(options)
+}
+
+class ImageBuilder implements Builder {
+  readonly #options: BuilderOptions
+  readonly #caches: CacheFolders
+  /** Temporary folders of running builds. Emptied at start. */
+  readonly #scratch: string
+  readonly #running = new Set<Running>()
+  #removing = Promise.resolve()
+
+  constructor(options: BuilderOptions) {
+    this.#options = options
+    this.#caches = new CacheFolders(join(options.dataRoot, 'build', 'cache'), options.clock)
+    this.#scratch = join(options.dataRoot, 'build', 'running')
+  }
+
+  async start(): Promise<void> {
+    await deleteTree(this.#scratch)
+    mkdirSync(this.#scratch, { recursive: true, mode: 0o700 })
+    await this.#caches.start()
+  }
+
+  async stop(): Promise<void> {
+    for (const { end } of this.#running)
+      end.abort(unavailable('daemon-stops', 'Build cancelled: the daemon is stopping'))
+    await Promise.allSettled([...this.#running].map(({ done }) => done))
+    await this.#removing
+  }
+
+  async build(request: BuildRequest, reporter: BuildReporter, signal: AbortSignal): Promise<string> {
+    const end = new AbortController()
+    const holds = new Set<string>()
+    const done = this.#build({ request, reporter, signal: AbortSignal.any([signal, end.signal]), holds })
+    const running: Running = { id: newLocalId(), holds, end, done }
+    this.#running.add(running)
+    try {
+      return await done
+    } finally {
+      this.#running.delete(running)
+    }
+  }
+
+  async #build(run: Omit<BuildRun, 'scratch'>): Promise<string> {
+    const scratch = await mkdtemp(join(this.#scratch, 'build-'))
+    try {
+      await mkdir(join(scratch, 'context'))
+      // `--no-cache` reuses nothing: the build gets a context and cache mounts of its own.
+      const caches = run.request.noCache ? new CacheFolders(join(scratch, 'cache'), this.#options.clock) : this.#caches
+      const id = await runBuild({ ...this.#options, caches }, { ...run, scratch })
+      // Remove the folder in the background. Wait for the previous build's removal, so that folders cannot pile up.
+      const before = this.#removing
+      this.#removing = before.then(() => this.#remove(scratch))
+      await before
+      return id
+    } catch (error) {
+      await this.#remove(scratch)
+      throw error
+    }
+  }
+
+  /** Removes the folder of a build. If that fails, the next start removes it. */
+  async #remove(scratch: string): Promise<void> {
+    await deleteTree(scratch).catch(() => undefined)
+  }
+
+  open(imageId: string): Promise<ImageTree> {
+    return this.#options.images.openImage(imageId, false)
+  }
+
+  usersOf(imageId: string): readonly ImageUser[] {
+    return [...this.#running]
+      .filter(({ holds }) => holds.has(imageId))
+      .map(({ id }) => ({ containerId: id, running: true }))
+  }
+
+  async cache(): Promise<readonly BuildCacheRecord[]> {
+    return [...this.#options.images.steps(), ...(await this.#caches.records())]
+  }
+
+  keepScopes(scopes: readonly string[]): Promise<void> {
+    return this.#caches.keepScopes(scopes)
+  }
+
+  async prune(wanted: BuildCachePrune): Promise<BuildCachePruneReport> {
+    const steps = await this.#options.images.pruneSteps(wanted)
+    const folders = await this.#caches.prune(wanted)
+    return {
+      deleted: [...steps.deleted, ...folders.deleted],
+      spaceReclaimed: steps.spaceReclaimed + folders.spaceReclaimed,
+    }
+  }
+}

@@ -1,0 +1,34 @@
+/** The inputs of a build: the services of the node, the client's request, and a temporary folder. */
+import type { ContainerEngine } from '../contract.ts'
+import type { BuildImages } from '../../runtime/image/build-steps.ts'
+import type { ImageService } from '../../runtime/image/contract.ts'
+import type { SnapshotService } from '../../runtime/layers/contract.ts'
+import type { CacheFolders } from './cache-folders.ts'
+import type { BuildReporter } from './reporter.ts'
+import type { BuildRequest } from './contract.ts'
+
+export interface BuildServices {
+  readonly engine: ContainerEngine
+  readonly images: BuildImages
+  readonly library: ImageService
+  readonly snapshots: SnapshotService
+  readonly caches: CacheFolders
+}
+
+export interface BuildParts extends BuildServices {
+  readonly request: BuildRequest
+  readonly reporter: BuildReporter
+  readonly signal: AbortSignal
+  /** Ids of images that must not be removed during the build. */
+  readonly holds: Set<string>
+  readonly openUrl: ImageService['openUrl']
+}
+
+export interface BuildRun {
+  readonly request: BuildRequest
+  readonly reporter: BuildReporter
+  readonly signal: AbortSignal
+  readonly holds: Set<string>
+  /** An empty folder. The caller removes it. */
+  readonly scratch: string
+}

@@ -1,0 +1,114 @@
+/**
+ * The installed plugins on disk. A plugin exists when its record exists, and an upgrade happens when the record names
+ * the new package.
+ *
+ *     <data-root>/plugins/<id>/plugin.json        the record
+ *     <data-root>/plugins/<id>/package-<random>/  see package.ts
+ *     <data-root>/plugins/<id>/propagated-mount/  outlives upgrades; volume plugins keep data here
+ *     <data-root>/plugins/<id>/log
+ */
+import { existsSync, mkdirSync, readdirSync, readFileSync, realpathSync } from 'node:fs'
+import { join } from 'node:path'
+import { removeDurably, writeDurably } from '../../../shared/base/durable-file.ts'
+import { failedPrecondition, messageOf } from '../../../shared/base/errors.ts'
+import { newLocalId, shortId } from '../../../shared/base/ids.ts'
+import type { Logger } from '../../../shared/base/logger.ts'
+import { detachMount } from '../../../runtime/container/index.ts'
+import { mountPointsBelow } from '../../../runtime/layers/index.ts'
+import { syncFilesystem } from '../../../runtime/layers/linux/syscalls.ts'
+import { deleteTree } from '../../../runtime/tree/index.ts'
+import type { Choices } from './config.ts'
+import type { Package } from './package.ts'
+
+const RECORD = 'plugin.json'
+const PACKAGE_PREFIX = 'package-'
+
+export interface PluginRecord extends Package {
+  readonly id: string
+  /** With its tag. */
+  readonly name: string
+  /** Where the package was pulled from. */
+  readonly remote?: string
+  readonly packageName: string
+  readonly choices: Choices
+  readonly enabled: boolean
+}
+
+export class PluginRecords {
+  readonly #root: string
+  readonly #records = new Map<string, PluginRecord>()
+
+  constructor(dataRoot: string) {
+    this.#root = join(dataRoot, 'plugins')
+  }
+
+  /** Reads the records, and deletes what interrupted changes have left. */
+  async load(logger: Logger): Promise<void> {
+    const ids = existsSync(this.#root) ? readdirSync(this.#root).filter((name) => /^[0-9a-f]{64}$/.test(name)) : []
+    // A folder with config.json is a plugin of a dockerd that has used this data root.
+    for (const id of ids.filter((each) => !existsSync(this.path(each, 'config.json')))) {
+      try {
+        const file = this.path(id, RECORD)
+        if (existsSync(file)) this.#records.set(id, JSON.parse(readFileSync(file, 'utf8')) as PluginRecord)
+        await this.#tidy(id)
+      } catch (error) {
+        logger.warn({ folder: this.path(id), error: messageOf(error) }, 'skipping a plugin whose folder is damaged')
+      }
+    }
+  }
+
+  all(): readonly PluginRecord[] {
+    return [...this.#records.values()]
+  }
+
+  path(id: string, entry = ''): string {
+    return join(this.#root, id, entry)
+  }
+
+  async put(record: PluginRecord): Promise<void> {
+    await writeDurably(this.path(record.id, RECORD), JSON.stringify(record))
+    this.#records.set(record.id, record)
+  }
+
+  /** Stores a record with a new package, which `fill` writes into an empty folder. A failure changes nothing. */
+  async putWithPackage(
+    record: Omit<PluginRecord, keyof Package | 'packageName'>,
+    fill: (folder: string) => Promise<Package>,
+  ): Promise<void> {
+    const packageName = PACKAGE_PREFIX + shortId(newLocalId())
+    const folder = this.path(record.id, packageName)
+    mkdirSync(folder, { recursive: true, mode: 0o700 })
+    try {
+      const filled = await fill(folder)
+      await syncFilesystem(folder)
+      await this.put({ ...record, ...filled, packageName })
+    } finally {
+      await this.#tidy(record.id)
+    }
+  }
+
+  async remove(id: string): Promise<void> {
+    await removeDurably(this.path(id, RECORD))
+    this.#records.delete(id)
+    await this.#tidy(id)
+  }
+
+  /** Deletes what no record refers to. */
+  async #tidy(id: string): Promise<void> {
+    const current = this.#records.get(id)?.packageName
+    const isOld = (name: string): boolean => name.startsWith(PACKAGE_PREFIX) && name !== current
+    const unused = current === undefined ? [''] : readdirSync(this.path(id)).filter(isOld)
+    for (const entry of unused) await removeFolder(this.path(id, entry))
+  }
+}
+
+/** Unmounts and deletes a folder. It never deletes through a mount, which may be a user's network storage. */
+export async function removeFolder(folder: string): Promise<void> {
+  if (!existsSync(folder)) return
+  const real = realpathSync(folder)
+  for (const path of mountPointsBelow(real)) detachMount(path)
+  const [left] = mountPointsBelow(real)
+  if (left !== undefined)
+    throw failedPrecondition('plugin-mount-left', `cannot delete ${folder}: ${left} is still mounted`)
+  await deleteTree(real)
+}

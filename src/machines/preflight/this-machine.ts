@@ -1,0 +1,92 @@
+/** Implements `Machine` for the machine that this process runs on. */
+import { existsSync, readdirSync, readFileSync, readlinkSync, statfsSync } from 'node:fs'
+import { dirname } from 'node:path'
+import { messageOf } from '../../shared/base/errors.ts'
+import { runProgram } from '../../shared/base/program.ts'
+import type { Machine } from './contract.ts'
+
+/**
+ * A program that does not answer within this time counts as missing. Loading a kernel module can take ten seconds on a
+ * busy machine that has just started.
+ */
+const TIMEOUT_MS = 60_000
+/** `modprobe` and other administration programs are not in every user's path. */
+const PATH = `${process.env['PATH'] ?? ''}:/usr/sbin:/sbin`
+
+interface Result {
+  readonly ok: boolean
+  readonly stdout: string
+  readonly stderr: string
+}
+
+function run(program: string, args: readonly string[]): Promise<Result> {
+  const env = { ...process.env, PATH, LC_ALL: 'C' }
+  return runProgram(program, args, { timeoutMs: TIMEOUT_MS, env, anyExitCode: true }).then(
+    ({ exitCode, stdout, stderr }) => ({ ok: exitCode === 0, stdout, stderr: stderr || `exit code ${exitCode}` }),
+    (error: unknown) => ({ ok: false, stdout: '', stderr: messageOf(error) }),
+  )
+}
+
+/**
+ * Returns the targets of all symbolic links in a folder. Returns none when the folder is deleted meanwhile or belongs
+ * to another user.
+ */
+function readLinks(folder: string): readonly string[] {
+  try {
+    return readdirSync(folder).flatMap((name) => {
+      try {
+        return [readlinkSync(`${folder}/${name}`)]
+      } catch {
+        return []
+      }
+    })
+  } catch {
+    return []
+  }
+}
+
+const firstLine = (text: string): string => text.trim().split('\n')[0] ?? ''
+
+export const thisMachine: Machine = {
+  read(path) {
+    try {
+      return readFileSync(path, 'utf8')
+    } catch {
+      return undefined
+    }
+  },
+  async attempt(script) {
+    const { ok, stderr } = await run('unshare', [
+      '--net',
+      '--mount',
+      '--uts',
+      '--ipc',
+      '--propagation',
+      'private',
+      '--',
+      'sh',
+      '-ec',
+      script,
+    ])
+    return ok ? undefined : firstLine(stderr)
+  },
+  async ask(program, ...args) {
+    const { ok, stdout } = await run(program, args)
+    return ok ? firstLine(stdout) : undefined
+  },
+  async output(program, ...args) {
+    const { ok, stdout } = await run(program, args)
+    return ok ? stdout : undefined
+  },
+  holderOf(inode) {
+    const link = `socket:[${inode}]`
+    const pid = readdirSync('/proc').find((each) => /^\d+$/.test(each) && readLinks(`/proc/${each}/fd`).includes(link))
+    return pid === undefined ? undefined : this.read(`/proc/${pid}/cmdline`)?.replaceAll('\0', ' ').trim()
+  },
+  freeBytes(folder) {
+    let nearest = folder
+    while (!existsSync(nearest)) nearest = dirname(nearest)
+    const { bavail, bsize } = statfsSync(nearest)
+    return bavail * bsize
+  },
+}

@@ -1,0 +1,160 @@
+/** Reads from the store what the plan of a maintenance needs, and what a reboot would interrupt. Pure. */
+import type { MachineReport, RebootForecast_Interruption } from '../../../proto/gen/maintenance.ts'
+import { NodeAvailability, NodeState, RestartCondition, TaskState } from '../../../proto/gen/objects.ts'
+import type { Maintenance_Turn as Turn, Node, Service, Task } from '../../../proto/gen/objects.ts'
+import type { Random } from '../../shared/base/random.ts'
+import { toPlainText } from '../../shared/base/safe-text.ts'
+import { forecastTasks } from '../forecast/index.ts'
+import { eligibility } from '../orchestrator/eligibility.ts'
+import { isStuck, isWanted, mayRun, stateOf } from '../orchestrator/task-life.ts'
+import { isStartFirst } from '../orchestrator/update-status.ts'
+import type { MemberStatus } from '../raft/contract.ts'
+import { effectiveMode } from '../service-state.ts'
+import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
+import type { MaintenanceFacts, NodeHealth } from './plan.ts'
+
+export function readFacts(
+  view: ReadView,
+  members: readonly MemberStatus[],
+  reports: readonly MachineReport[],
+  nowMs: number,
+): MaintenanceFacts {
+  const describe = (node: Node): NodeHealth => {
+    const member = members.find(({ nodeId, voter }) => voter && nodeId === node.id)
+    const manager = member && { isLeader: member.leader, isReachable: member.reachable }
+    return { hostname: hostnameOf(node), isReady: node.status?.state === NodeState.READY, manager }
+  }
+  return {
+    nowMs,
+    nodes: new Map([...view.list('node')].map((node) => [node.id, describe(node)])),
+    reports: new Map(reports.map((report) => [report.nodeId, report])),
+    beginTurn(report) {
+      const services = [...groupTasks(view, report.nodeId).keys()]
+      const running = Object.fromEntries(services.map(({ id }) => [id, listRunning(view, id).length]))
+      return { nodeId: report.nodeId, sinceMs: nowMs, running, faults: [...listFaults(view, report).keys()] }
+    },
+    findRegression(turn, report) {
+      const faults = [...listFaults(view, report)].flatMap(([key, text]) => (turn.faults.includes(key) ? [] : text))
+      return faults[0] ?? findLackingService(view, turn)
+    },
+    findVolumeObstacle: (nodeId) => findVolumeObstacle(view, nodeId),
+    evict: (turn) => evict(view, turn),
+  }
+}
+
+/** A worker chooses its name, and the record quotes it. */
+const hostnameOf = (node: Node): string => toPlainText(node.description?.hostname ?? node.id).slice(0, 64)
+const nameOf = ({ spec }: Service): string => spec?.annotations?.name ?? ''
+
+const listRunning = (view: ReadView, serviceId: string): readonly Task[] =>
+  [...view.tasks({ serviceId })].filter((task) => isWanted(task) && stateOf(task) === TaskState.RUNNING)
+
+/** Returns the tasks that may have processes on the node. */
+function groupTasks(view: ReadView, nodeId: string): ReadonlyMap<Service, readonly Task[]> {
+  const groups = Map.groupBy([...view.tasks({ nodeId })].filter(mayRun), ({ serviceId }) => serviceId)
+  return new Map(
+    [...groups].flatMap(([id, tasks]) => {
+      const service = view.get('service', id)
+      return service ? [[service, tasks] as const] : []
+    }),
+  )
+}
+
+function listFaults(view: ReadView, { nodeId, proxyProblem }: MachineReport): ReadonlyMap<string, string> {
+  const node = view.get('node', nodeId)
+  const [hostname, networkProblems] = [node ? hostnameOf(node) : '', node?.description?.networkProblems ?? []]
+  const faults = new Map<string, string>()
+  if (networkProblems.length > 0) faults.set('network', `${hostname} does not reach all nodes over the overlay`)
+  if (proxyProblem !== '' && view.cluster()?.http?.enabled)
+    faults.set('proxy', `the HTTP proxy on ${hostname} does not work`)
+  return faults
+}
+
+/** A service that was changed during the turn may lack tasks for that reason. */
+function findLackingService(view: ReadView, { nodeId, running, sinceMs }: Turn): string {
+  for (const [id, before] of Object.entries(running)) {
+    const service = view.get('service', id)
+    if (service === undefined || (service.meta?.updatedAtMs ?? 0) > sinceMs) continue
+    const [mode, tasks] = [effectiveMode(service), listRunning(view, id)]
+    const isLacking =
+      mode?.$case === 'replicated'
+        ? tasks.length < Math.min(before, mode.value.replicas)
+        : mode?.$case === 'global' &&
+          eligibility(service, view.get('node', nodeId)) === 'takes' &&
+          !tasks.some((task) => task.nodeId === nodeId)
+    if (isLacking && before > 0 && isRestarted(service))
+      return `service ${nameOf(service)} lacks a task that it had before`
+  }
+  return ''
+}
+
+const isRestarted = ({ spec }: Service): boolean => spec?.task?.restart?.condition !== RestartCondition.NONE
+
+function findVolumeObstacle(view: ReadView, nodeId: string): string {
+  for (const { name, operation, replication } of view.byName('volume', volumeKeys.node(nodeId))) {
+    if (operation) return `volume ${name} is being moved or restored`
+    if (replication?.copies.some(({ current }) => !current)) return `a copy of volume ${name} is not up to date`
+  }
+  return ''
+}
+
+/** Takes one task of a service at a time, so that its other replicas serve. A job may finish first. */
+function evict(view: ReadView, turn: Turn): ReturnType<MaintenanceFacts['evict']> {
+  const taskIds = new Set(turn.eviction?.taskIds)
+  const [waits, globals]: [string[], string[]] = [[], []]
+  for (const [service, tasks] of groupTasks(view, turn.nodeId)) {
+    const mode = effectiveMode(service)?.$case
+    const leaves = `a task of service ${nameOf(service)} has not stopped yet`
+    if (mode === 'global') globals.push(leaves)
+    else if (mode !== 'replicated') waits.push(`job ${nameOf(service)} still runs`)
+    // Nothing would replace the others, so they run until the machine stops.
+    else if (isRestarted(service)) {
+      const isStarting = (task: Task): boolean =>
+        isWanted(task) && task.nodeId !== turn.nodeId && stateOf(task) < TaskState.RUNNING && !isStuck(task)
+      const isLeaving = tasks.some((task) => taskIds.has(task.id) || !isWanted(task))
+      const isBusy = !isLeaving && [...view.tasks({ serviceId: service.id })].some(isStarting)
+      if (!isLeaving && !isBusy && tasks[0]) taskIds.add(tasks[0].id)
+      waits.push(isBusy ? `service ${nameOf(service)} is starting a task on another node` : leaves)
+    }
+  }
+  const global = turn.eviction?.global === true || waits.length === 0
+  return { eviction: { taskIds: [...taskIds], global }, waiting: waits[0] ?? globals[0] ?? '' }
+}
+
+/**
+ * Returns the services that would have no running task for a while.
+ *
+ * @param draft is left in a state that must not be stored
+ */
+export function forecastReboot(
+  draft: WriteView,
+  node: Node,
+  { nowMs, random }: { readonly nowMs: number; readonly random: Random },
+): readonly RebootForecast_Interruption[] {
+  const groups = groupTasks(draft, node.id)
+  const alone = [...groups.keys()].filter(({ id }) => {
+    const running = listRunning(draft, id)
+    return running.length > 0 && running.every(({ nodeId }) => nodeId === node.id)
+  })
+  const taskIds = [...groups].flatMap(([service, tasks]) => (isRestarted(service) ? tasks.map(({ id }) => id) : []))
+  draft.update('node', { ...node, eviction: { taskIds, global: true } })
+  const fates = forecastTasks({ draft, nodeId: node.id, fails: false, obstacle: undefined, nowMs, random })
+  const describe = (service: Service): string => {
+    const own = fates.filter(({ serviceName }) => serviceName === nameOf(service))
+    const moves = own.find(({ hostname }) => hostname !== '')
+    const volumes = (groups.get(service) ?? []).flatMap(({ volumeIds }) =>
+      volumeIds.map((id) => draft.get('volume', id)),
+    )
+    if (effectiveMode(service)?.$case.endsWith('Job')) return ''
+    if (!isRestarted(service)) return 'ends, and its restart policy allows no new task'
+    if (moves) return own.length > 1 || isStartFirst(service) ? '' : `is down while it restarts on ${moves.hostname}`
+    if (node.spec?.availability === NodeAvailability.PAUSE)
+      return 'is down until you activate the node: a paused node starts no task'
+    if (volumes.length > 0 && volumes.every((volume) => volume?.replication?.copies.length))
+      return 'is down until the node is back, or a copy of its data takes over'
+    return `is down until the node is back: ${volumes.length > 0 ? 'its data is there' : 'no other node can run it'}`
+  }
+  return alone
+    .map((service) => ({ nodeId: node.id, serviceName: nameOf(service), effect: describe(service) }))
+    .filter(({ effect }) => effect !== '')
+}

@@ -1,0 +1,116 @@
+/**
+ * Decides about upgrades and reboots of the machines. The cluster object has one record, which plan.ts moves on step by
+ * step. The leader's essaimd asks for the steps, and carries the orders to the nodes (src/machines).
+ */
+import { isDeepStrictEqual } from 'node:util'
+import type { MachineOrders, MachineReports, MaintenanceChange } from '../../../proto/gen/maintenance.ts'
+import type { RebootForecast, RebootForecastRequest } from '../../../proto/gen/maintenance.ts'
+import { Maintenance, type Cluster } from '../../../proto/gen/objects.ts'
+import { isOpen } from '../../shared/api-types/maintenance.ts'
+import { conflict, failedPrecondition } from '../../shared/base/errors.ts'
+import { MAINTENANCE_LEVEL, requireLevel } from '../../shared/base/feature-level.ts'
+import type { Random } from '../../shared/base/random.ts'
+import { describeMaintenance } from '../../shared/problems/index.ts'
+import type { RaftNode } from '../raft/contract.ts'
+import type { Store, WriteView } from '../store/index.ts'
+import { forecastReboot, readFacts } from './facts.ts'
+import { planMaintenance } from './plan.ts'
+
+interface MaintenanceComponents {
+  readonly store: Store
+  readonly random: Random
+  readonly raft: Pick<RaftNode, 'status'>
+}
+
+export function createMaintenanceHandlers({ store, random, raft }: MaintenanceComponents) {
+  const change = (edit: (cluster: Cluster) => Maintenance): Promise<Maintenance> =>
+    store.update((view) => {
+      const cluster = view.cluster()
+      if (cluster === undefined) throw failedPrecondition('no-cluster', 'this manager has no cluster yet')
+      return write(view, cluster, edit(cluster))
+    })
+  return {
+    startMaintenance: (wanted: Maintenance) => change((cluster) => start(cluster, wanted, store.clock.wallMs())),
+    changeMaintenance: ({ action }: MaintenanceChange) =>
+      change(({ maintenance }) => applyAction(maintenance, action, store.clock.wallMs())),
+
+    advanceMaintenance: ({ reports }: MachineReports): Promise<MachineOrders> =>
+      store.update((view) => {
+        const cluster = view.cluster()
+        const before = cluster?.maintenance
+        if (!cluster || !before || !isOpen(before.state)) return { id: '', orders: {} }
+        const own = reports.filter(({ id }) => id === before.id)
+        const { record, orders } = planMaintenance(
+          before,
+          readFacts(view, raft.status().members, own, store.clock.wallMs()),
+        )
+        write(view, cluster, record)
+        return { id: record.id, orders }
+      }),
+
+    async forecastReboot({ nodeIds }: RebootForecastRequest): Promise<RebootForecast> {
+      const voters = raft.status().members.filter(({ voter }) => voter)
+      const effect =
+        'the managers have no majority: containers on other nodes keep running, but nothing can be changed or replaced'
+      const interruptions = nodeIds.flatMap((nodeId) => [
+        ...(voters.length < 3 && voters.some((voter) => voter.nodeId === nodeId)
+          ? [{ nodeId, serviceName: '', effect }]
+          : []),
+        ...store.draft((draft) => {
+          const node = draft.get('node', nodeId)
+          return node ? forecastReboot(draft, node, { nowMs: store.clock.wallMs(), random }) : []
+        }),
+      ])
+      return { interruptions }
+    },
+  }
+}
+
+function start({ maintenance, featureLevel, spec }: Cluster, wanted: Maintenance, nowMs: number): Maintenance {
+  requireLevel(featureLevel, MAINTENANCE_LEVEL, 'the cluster can upgrade and reboot its nodes')
+  if (maintenance && isOpen(maintenance.state))
+    throw conflict(
+      'maintenance-open',
+      `only one upgrade or reboot can run at a time. ${describeMaintenance(maintenance)}`,
+    )
+  if (wanted.upgrade && spec?.autoLockManagers)
+    throw failedPrecondition(
+      'swarm-autolocked',
+      'each manager would be locked after its restart: run "essaim swarm update --autolock=false" until the upgrade is finished',
+    )
+  const id = String(Math.max(Math.floor(nowMs), Number(maintenance?.id ?? 0) + 1))
+  return { ...wanted, id, state: wanted.upgrade ? 'preparing' : 'running', changedAtMs: nowMs }
+}
+
+/** @throws failed-precondition `no-maintenance` */
+export function applyAction(record: Maintenance | undefined, action: string, nowMs: number): Maintenance {
+  const kind = action === 'cancel' ? 'reboot' : 'upgrade'
+  const refuse = (why: string): Error => failedPrecondition('no-maintenance', `there is no ${kind} to ${action}${why}`)
+  if (record === undefined || (record.upgrade ? 'upgrade' : 'reboot') !== kind) throw refuse('')
+  const { state, upgrade } = record
+  if (state === 'done' || (action === 'finish' && ['undoing', 'stopped'].includes(state)))
+    throw refuse(`. ${describeMaintenance(record)}`)
+  if (state === 'undoing') return record
+  // This acknowledges a failure.
+  if (state === 'stopped') return { ...record, error: '' }
+  const changed = { ...record, changedAtMs: nowMs, waiting: '' }
+  if (upgrade === undefined) return { ...changed, state: 'stopped', turn: undefined }
+  if (action !== 'finish') return { ...changed, state: 'undoing' }
+  return { ...changed, state: state === 'trial' ? 'running' : state, upgrade: { ...upgrade, trial: false } }
+}
+
+/** A node's eviction is written with the record, so it cannot outlast the reboot. */
+function write(view: WriteView, cluster: Cluster, next: Maintenance): Maintenance {
+  const [before, record] = [Maintenance.fromPartial(cluster.maintenance ?? {}), Maintenance.fromPartial(next)]
+  if (isDeepStrictEqual(before, record)) return record
+  // The repository has proven itself once the nodes have its package.
+  const repository = record.state === 'running' ? record.upgrade?.repository : undefined
+  const spec = cluster.spec && repository ? { ...cluster.spec, repository } : cluster.spec
+  view.update('cluster', { ...cluster, spec, maintenance: record })
+  for (const id of new Set([before.turn?.nodeId, record.turn?.nodeId])) {
+    const node = view.get('node', id ?? '')
+    const eviction = record.turn?.nodeId === id ? record.turn?.eviction : undefined
+    if (node && !isDeepStrictEqual(node.eviction, eviction)) view.update('node', { ...node, eviction })
+  }
+  return record
+}

@@ -1,0 +1,99 @@
+/** Says how a stack stands with its repository, for the Engine API and for `essaim status`. */
+import type { GitBranch, GitSource, Service } from '../../../../proto/gen/objects.ts'
+import { nameOf } from '../../../shared/access/index.ts'
+import type { CommitOutcome, FollowedBranch, StackGit } from '../../../shared/api-types/git.ts'
+import { WEBHOOK_PATH } from '../../../shared/api-types/swarm.ts'
+import type { GitFacts } from '../../../shared/problems/index.ts'
+import { contentOf, isInProgress, isSameVersion, listReleases, listServices, specLeftBy } from '../releases/records.ts'
+import { replicasOf, runsOnce, withContainer } from '../releases/specs.ts'
+import { containerOf } from '../../service-state.ts'
+import type { ReadView } from '../../store/index.ts'
+import { isPreview } from './branches.ts'
+import { formatFingerprint } from './deploy-key.ts'
+
+/** @param deploys false for a user who may only view the stack */
+export function toGitJson(view: ReadView, source: GitSource, deploys: boolean): StackGit {
+  const { previews, publicKey, hostKey, error, statusError } = source
+  return {
+    Stack: source.id,
+    URL: source.url,
+    Branch: source.branch,
+    Files: source.files,
+    AdminRights: source.adminRights,
+    HasToken: source.token !== '',
+    Registries: Object.keys(source.registryAuth),
+    ...(publicKey && { DeployKey: publicKey }),
+    ...(hostKey && { HostKey: formatFingerprint(hostKey) }),
+    ...(deploys && { WebhookPath: `${WEBHOOK_PATH}${source.webhookId}/${source.webhookToken}` }),
+    ...(error && { Error: error }),
+    ...(statusError && { StatusError: statusError }),
+    Drift: findDrift(view, source),
+    ...(previews && {
+      Previews: {
+        ...{ Pattern: previews.pattern, Domain: previews.domain, Limit: previews.limit },
+        ...{ SleepMs: previews.sleepMs, ExpireMs: previews.expireMs, DataFrom: previews.dataFrom },
+        MemoryBytes: previews.memoryBytes,
+      },
+    }),
+    Branches: source.branches.map((branch) => toBranchJson(branch, stateOf(view, source, branch), deploys)),
+  }
+}
+
+function toBranchJson(branch: GitBranch, State: FollowedBranch['State'], deploys: boolean): FollowedBranch {
+  const { name, stack, commit, subject, handledAtMs, release, url, error, warnings } = branch
+  return {
+    Name: name.replace(/^:.*/, ''),
+    Stack: stack,
+    State,
+    ...(commit && { Commit: commit, Subject: subject, HandledAt: new Date(handledAtMs).toISOString() }),
+    ...(release > 0 && { Release: release }),
+    ...(url && { URL: url }),
+    ...(deploys && error && { Error: error }),
+    Warnings: deploys ? warnings : [],
+  }
+}
+
+function stateOf(view: ReadView, source: GitSource, branch: GitBranch): FollowedBranch['State'] {
+  const { stack, head, commit, removing } = branch
+  const outcome = branch.outcome as CommitOutcome
+  if (removing) return 'removing'
+  if (stack === '') return head === commit ? 'expired' : 'waiting'
+  if (head !== commit && (outcome !== 'running' || commit === '')) return 'pending'
+  const isGood = outcome === 'complete' || outcome === 'unchanged'
+  return isGood && isPreview(source, branch) && isAsleep(listServices(view, stack)) ? 'sleeping' : outcome
+}
+
+const isAsleep = (services: readonly Service[]): boolean =>
+  services.some(({ scaling }) => scaling !== undefined) && services.every(({ scaling }) => !scaling?.replicas)
+
+/** Returns the services that differ from what the last release from git has left. Automatic changes do not count. */
+function findDrift(view: ReadView, { id, branches }: GitSource): readonly string[] {
+  const number = branches.find(({ stack }) => stack === id)?.release ?? 0
+  const releases = listReleases(view, id)
+  if (number === 0 || releases[0] === undefined || isInProgress(releases[0])) return []
+  const current = new Map(listServices(view, id).map((service) => [nameOf(service), service]))
+  const release = releases.find((each) => each.number === number)
+  if (release === undefined) {
+    // Ten later releases have replaced it. Image updates alone can do that.
+    const names = releases.flatMap(({ steps }) => steps.map(({ name }) => name))
+    return [...new Set(names)].filter((name) => name !== '' && current.get(name)?.imageUpdate === undefined).sort()
+  }
+  const left = new Map(contentOf(view, release).services.map((entry) => [entry.name, specLeftBy(release, entry)]))
+  return [...new Set([...left.keys(), ...current.keys()])].sort().filter((name) => {
+    const [service, spec] = [current.get(name), left.get(name)]
+    if (service?.spec === undefined || spec === undefined) return service?.spec !== spec && !runsOnce(service?.spec)
+    const image = containerOf(service.imageUpdate ? service.spec : spec)?.image ?? ''
+    return !isSameVersion(withContainer(spec, { image }), service.spec) || replicasOf(spec) !== replicasOf(service.spec)
+  })
+}
+
+export function listGitFacts(view: ReadView): readonly GitFacts[] {
+  return [...view.list('gitSource')].map((source) => ({
+    stack: source.id,
+    url: source.url,
+    error: source.error,
+    branch: source.branches.find(({ stack }) => stack === source.id),
+    drift: findDrift(view, source),
+    previews: source.branches.flatMap((branch) => (isPreview(source, branch) ? branch.stack : [])),
+  }))
+}

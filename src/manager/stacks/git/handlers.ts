@@ -1,0 +1,143 @@
+/** The calls that connect a stack to a repository, and those of the leader's essaimd. */
+import { isDeepStrictEqual } from 'node:util'
+import type { Empty } from '../../../../proto/gen/control.ts'
+import type { GitRequest, GitResult, GitSourceChange } from '../../../../proto/gen/git.ts'
+import { GitSource, type GitBranch, type StoredUser } from '../../../../proto/gen/objects.ts'
+import type { ReleaseReply } from '../../../../proto/gen/releases.ts'
+import { findDeployer, mayDeploy, maySee, refusal } from '../../../shared/access/index.ts'
+import type { StackGitUpdate } from '../../../shared/api-types/git.ts'
+import type { Clock } from '../../../shared/base/clock.ts'
+import { invalidArgument, notFound, permissionDenied, resourceExhausted } from '../../../shared/base/errors.ts'
+import { GIT_LEVEL, requireLevel } from '../../../shared/base/feature-level.ts'
+import type { Random } from '../../../shared/base/random.ts'
+import type { CallContext, MessageSink } from '../../rpc/contract.ts'
+import type { ReadView, Store, WriteView } from '../../store/index.ts'
+import { isPreview, recordResult, writeSource } from './branches.ts'
+import { toGitJson } from './describe.ts'
+import { applySettings } from './settings.ts'
+
+export interface GitHandlerParts {
+  /** The whole store. The handlers check the user's rights themselves. */
+  readonly store: Store
+  /** The machine's clock. */
+  readonly clock: Clock
+  readonly random: Random
+}
+
+/** For the settings. The branches must fit into the same transaction. */
+const MAX_SETTINGS_BYTES = 64 << 10
+
+export function gitHandlers({ store, clock, random }: GitHandlerParts) {
+  const show = (stack: string, call: CallContext): ReleaseReply =>
+    store.view((view) => {
+      const user = userOf(view, call)
+      const source = findSource(view, user, stack)
+      return { json: JSON.stringify(toGitJson(view, source, user === undefined || mayDeploy(user, source.id))) }
+    })
+  return {
+    getStackGit: async ({ stack }: GitRequest, call: CallContext): Promise<ReleaseReply> => show(stack, call),
+
+    async updateStackGit({ stack, json }: GitRequest, call: CallContext): Promise<ReleaseReply> {
+      // Only this call needs the schema library in the manager's process.
+      const { parseUpdate } = await import('../../../shared/api-types/git-update.ts')
+      const change = parseUpdate(json)
+      await store.update((view) => update(view, { random, user: userOf(view, call) }, stack, change))
+      return show(stack, call)
+    },
+
+    async removeStackGit({ stack }: GitRequest, call: CallContext): Promise<Empty> {
+      await store.update((view) => {
+        const user = userOf(view, call)
+        const source = findSource(view, user, stack)
+        const { id, meta, revision, branches } = source
+        requireDeployer(user, id)
+        if (id === stack) {
+          writeSource(view, { ...GitSource.create({ id, revision: revision + 1 }), meta, branches })
+          return
+        }
+        const expire = (branch: GitBranch): GitBranch =>
+          branch.stack === stack ? { ...branch, commit: branch.head, removing: true } : branch
+        writeSource(view, { ...source, branches: branches.map(expire) })
+      })
+      return {}
+    },
+
+    async watchGitSources(_: Empty, replies: MessageSink<GitSourceChange>, { signal }: CallContext): Promise<void> {
+      const { initial, watch } = store.watch((view) => [...view.list('gitSource')], { kinds: ['gitSource'] })
+      const close = (): void => watch.close()
+      const send = (stack: string): Promise<void> =>
+        replies.write({ stack, source: store.view((view) => view.get('gitSource', stack)) })
+      signal.addEventListener('abort', close, { once: true })
+      try {
+        for (const { id } of initial) await send(id)
+        for await (const { changes } of watch.commits)
+          for (const { kind, object } of changes) if (kind === 'gitSource') await send(object.id)
+      } finally {
+        signal.removeEventListener('abort', close)
+        close()
+      }
+    },
+
+    async recordGitResult(result: GitResult, { signal }: CallContext): Promise<GitSourceChange> {
+      await store.update((view) => recordResult(view, result, clock.wallMs()), signal)
+      return { stack: result.stack, source: store.view((view) => view.get('gitSource', result.stack)) }
+    },
+  }
+}
+
+/** Returns undefined for an admin. */
+function userOf(view: ReadView, { caller }: CallContext): StoredUser | undefined {
+  if (caller.kind !== 'user') return undefined
+  const user = findDeployer(view, caller.userId)
+  if (user === undefined) throw permissionDenied('user-removed', 'the user was removed')
+  return user
+}
+
+const noRepository = (stack: string): Error => notFound('no-repository', `stack ${stack} follows no repository`)
+
+/** Finds the source of a stack or a preview. One that the user may not see does not exist. */
+function findSource(view: ReadView, user: StoredUser | undefined, stack: string): GitSource {
+  const source = view.get('gitSource', stack) ?? view.byName('gitSource', stack)[0]
+  if (source === undefined || source.url === '' || !maySee(user, source.id)) throw noRepository(stack)
+  return source
+}
+
+function requireDeployer(user: StoredUser | undefined, stack: string): void {
+  if (user && !mayDeploy(user, stack)) throw refusal(user, '', `change the stack ${stack}`, ['Stacks', stack])
+}
+
+function update(
+  view: WriteView,
+  { random, user }: { readonly random: Random; readonly user: StoredUser | undefined },
+  stack: string,
+  change: StackGitUpdate,
+): void {
+  requireLevel(view.cluster()?.featureLevel ?? 0, GIT_LEVEL, 'a stack can follow a repository')
+  const [ofPreview] = view.byName('gitSource', stack)
+  const current = ofPreview ?? view.get('gitSource', stack) ?? GitSource.create({ id: stack })
+  requireDeployer(user, current.id)
+  if (ofPreview && Object.keys(change).some((key) => key !== 'Redeploy' && key !== 'Confirmed'))
+    throw invalidArgument('bad-repository', `${stack} is a preview; change the settings of ${current.id}`)
+  if (change.Confirmed !== undefined && change.Redeploy !== true)
+    throw invalidArgument('bad-repository', '--confirm is for one release, so it needs --redeploy')
+  const next = applySettings({ view, random, user }, current, change)
+  if (GitSource.encode({ ...next, branches: [] }).finish().length > MAX_SETTINGS_BYTES)
+    throw resourceExhausted('bad-repository', 'the settings of a repository may have 64 KiB')
+  const differs = (...keys: readonly (keyof GitSource)[]): boolean =>
+    keys.some((key) => !isDeepStrictEqual(current[key], next[key]))
+  const shapesPreviews = (['domain', 'sleepMs', 'memoryBytes'] as const).some(
+    (key) => current.previews?.[key] !== next.previews?.[key],
+  )
+  const isOutdated = (branch: GitBranch): boolean =>
+    branch.stack !== '' &&
+    (differs('url', 'files') || (isPreview(next, branch) ? shapesPreviews : differs('adminRights')))
+  const branches = next.branches.map((branch) => {
+    if (change.Redeploy === true && branch.stack === stack)
+      return { ...branch, commit: '', digest: '', reported: '', confirmed: change.Confirmed ?? [] }
+    // A deployer's answers must not count for a release with an admin's rights.
+    return isOutdated(branch) && !branch.removing ? { ...branch, commit: '', confirmed: [] } : branch
+  })
+  const counts = { revision: current.revision + 1, looks: current.looks + 1 }
+  const listed = next.listed && current.previews?.pattern === next.previews?.pattern
+  writeSource(view, { ...next, ...counts, listed, branches, error: '', statusError: '' })
+}

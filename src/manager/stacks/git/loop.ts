@@ -1,0 +1,106 @@
+/** Notes how the releases from git have ended, keeps the rights of previews, and removes previews. */
+import { isDeepStrictEqual } from 'node:util'
+import { ReleaseState, type GitBranch, type GitSource } from '../../../../proto/gen/objects.ts'
+import type { Clock } from '../../../shared/base/clock.ts'
+import type { Logger } from '../../../shared/base/logger.ts'
+import { isInProgress, listServices, releaseId } from '../releases/records.ts'
+import { RoundLoop, type Cleanup } from '../../round-loop.ts'
+import type { ReadView, Store, WriteView } from '../../store/index.ts'
+import { isPreview, isWaiting, writeSource } from './branches.ts'
+import { removeSome } from './previews.ts'
+
+interface GitLoopComponents {
+  readonly store: Store
+  /** The machine's clock, which the autoscaler uses too. */
+  readonly clock: Clock
+  readonly logger: Logger
+}
+
+/** A removal waits for tasks to stop, and for nodes to delete volumes. */
+const REMOVAL_PERIOD_MS = 1_000
+const EXPIRY_PERIOD_MS = 60_000
+
+export class GitLoop extends RoundLoop {
+  readonly #components: GitLoopComponents
+
+  constructor(components: GitLoopComponents) {
+    super(components, { name: 'git', retryMs: REMOVAL_PERIOD_MS })
+    this.#components = components
+  }
+
+  protected follow(): readonly Cleanup[] {
+    const unsubscribe = this.#components.store.onCommit(({ changes }) => {
+      if (changes.some(({ kind }) => kind === 'gitSource' || kind === 'release' || kind === 'user')) this.wake()
+    })
+    return [unsubscribe]
+  }
+
+  protected async round(signal: AbortSignal): Promise<void> {
+    const { store, clock } = this.#components
+    const sources = store.view((view) => [...view.list('gitSource')])
+    const busy = sources.filter((source) =>
+      source.branches.some((branch) => branch.outcome === 'running' || isPreview(source, branch)),
+    )
+    for (const { branches, previews } of busy) {
+      if (branches.some(({ removing }) => removing)) this.wakeWithin(REMOVAL_PERIOD_MS)
+      if (previews === undefined) continue
+      this.wakeWithin(Math.min(EXPIRY_PERIOD_MS, previews.expireMs))
+      if (branches.some(needsPlace)) this.wakeWithin(previews.sleepMs)
+    }
+    const results = await Promise.allSettled(
+      busy.map(({ id }) => store.update((view) => step(view, id, clock.wallMs()), signal)),
+    )
+    for (const result of results) if (result.status === 'rejected') throw result.reason
+  }
+}
+
+function step(view: WriteView, id: string, nowMs: number): void {
+  const source = view.get('gitSource', id)
+  if (source === undefined) return
+  // One transaction has room for a part of one preview. `some` stops at the first one that has used it.
+  const removed = new Set<GitBranch>()
+  source.branches.some((branch) => {
+    const result = branch.removing ? removeSome(view, branch.stack) : 'waits'
+    if (result === 'gone') removed.add(branch)
+    return result === 'wrote'
+  })
+  const expired = findExpired(view, source, nowMs)
+  const branches = source.branches.map((branch) => {
+    if (removed.has(branch))
+      return { ...branch, stack: '', url: '', release: 0, error: '', warnings: [], removing: false }
+    return expired.includes(branch) ? { ...branch, removing: true } : withOutcome(view, branch)
+  })
+  writeSource(view, isDeepStrictEqual(branches, source.branches) ? source : { ...source, branches })
+}
+
+function withOutcome(view: ReadView, branch: GitBranch): GitBranch {
+  const release = view.get('release', releaseId(branch.stack, branch.release))
+  if (branch.outcome !== 'running' || (release !== undefined && isInProgress(release))) return branch
+  if (release?.state === ReleaseState.COMPLETE) return { ...branch, outcome: 'complete' }
+  // Without a digest, the next commit is tried even if it has the same files.
+  return { ...branch, outcome: 'failed', error: release?.error ?? '', digest: '' }
+}
+
+const needsPlace = (branch: GitBranch): boolean => isWaiting(branch) && branch.pushed
+
+/** Returns the previews that were unused for too long. If a pushed branch needs a place, the least recently used one is. */
+function findExpired(view: ReadView, source: GitSource, nowMs: number): readonly GitBranch[] {
+  const unused = source.branches
+    .filter((branch) => isPreview(source, branch) && !branch.removing)
+    .map((branch) => ({ branch, sinceMs: findLastUse(view, branch) }))
+    .filter(({ sinceMs }) => sinceMs < Infinity)
+    .sort((a, b) => a.sinceMs - b.sinceMs)
+  const displaced = source.branches.some(needsPlace) ? unused[0] : undefined
+  const limitMs = nowMs - (source.previews?.expireMs ?? Infinity)
+  return unused.filter((each) => each === displaced || each.sinceMs <= limitMs).map(({ branch }) => branch)
+}
+
+/** Returns Infinity while a commit is deployed, or requests keep the preview awake. One without routes has only commits. */
+function findLastUse(view: ReadView, { head, commit, outcome, handledAtMs, stack }: GitBranch): number {
+  if (head !== commit || outcome === 'running') return Infinity
+  const times = listServices(view, stack).flatMap(({ scaling, endpoint }) => {
+    if (scaling === undefined || endpoint?.routed !== true) return []
+    return scaling.replicas === 0 ? scaling.decidedAtMs : Infinity
+  })
+  return Math.max(handledAtMs, ...times)
+}

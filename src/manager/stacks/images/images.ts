@@ -1,0 +1,73 @@
+/** Puts the results of a release's builds into the specs of its services, and tells how far the builds are. */
+import { Placement, type ImageBuild, type ReleaseImages, type ServiceSpec } from '../../../../proto/gen/objects.ts'
+import type { ReadView, WriteView } from '../../store/index.ts'
+
+export interface ImagesState {
+  readonly state: 'running' | 'done' | 'failed'
+  readonly error: string
+  /** The builds run one after another, in this order. The delivery runs when all are `done`. */
+  readonly builds: readonly {
+    readonly service: string
+    readonly state: 'pending' | 'running' | 'done' | 'failed'
+    /** Such as `on manager2`. */
+    readonly progress: string
+  }[]
+}
+
+const numberOf = ({ id }: ReleaseImages): number => Number(id.slice(id.lastIndexOf('/') + 1))
+
+/** Returns the objects of a stack's releases, newest first. */
+export function imagesOfStack(view: ReadView, stack: string): readonly ReleaseImages[] {
+  return view.byName('releaseImages', stack).toSorted((a, b) => numberOf(b) - numberOf(a))
+}
+
+/** Replaces the placeholders of the images that the release has built so far. */
+export function withBuiltImages(view: ReadView, releaseId: string, spec: ServiceSpec): ServiceSpec {
+  return withImages(spec, view.get('releaseImages', releaseId)?.builds ?? [])
+}
+
+/** Replaces the placeholders of those builds that have an image. */
+export function withImages(spec: ServiceSpec, builds: readonly ImageBuild[]): ServiceSpec {
+  const { task } = spec
+  if (task?.runtime?.$case !== 'container' || builds.length === 0) return spec
+  const find = (name: string) => builds.find((build) => build.name === name && build.image !== '')
+  const container = task.runtime.value
+  const own = find(container.image)
+  const mounts = container.mounts.map((mount) => ({ ...mount, source: find(mount.source)?.image ?? mount.source }))
+  const runtime = { $case: 'container', value: { ...container, image: own?.image ?? container.image, mounts } } as const
+  if (own === undefined) return { ...spec, task: { ...task, runtime } }
+  const platforms = [{ os: 'linux', architecture: own.architecture }]
+  return { ...spec, task: { ...task, runtime, placement: { ...(task.placement ?? Placement.create()), platforms } } }
+}
+
+/** Ends the work, and forgets the secrets of builds that have not run. @param error '' if it has succeeded */
+export function endImages(view: WriteView, releaseId: string, error: string): void {
+  const images = view.get('releaseImages', releaseId)
+  if (images === undefined || images.ended) return
+  const builds = images.builds.map((build) => ({ ...build, spec: undefined }))
+  view.update('releaseImages', { ...images, builds, ended: true, error })
+}
+
+export function imagesState(view: ReadView, releaseId: string): ImagesState {
+  const { builds = [], ended = true, error = '' } = view.get('releaseImages', releaseId) ?? {}
+  const state = !ended ? 'running' : error === '' ? 'done' : 'failed'
+  const current = builds.find(({ image }) => image === '')
+  return {
+    state,
+    error,
+    builds: builds.map((build) => {
+      const hostname = view.get('node', build.nodeId)?.description?.hostname
+      return {
+        service: build.service,
+        state: build.image !== '' ? 'done' : build === current ? state : 'pending',
+        progress: hostname === undefined ? '' : `on ${hostname}`,
+      }
+    }),
+  }
+}
+
+/** Returns the images that were built for the stack's kept releases. Every deployer of the stack may use them. */
+export function provenImages(view: ReadView, releaseId: string): readonly string[] {
+  const stack = releaseId.slice(0, releaseId.lastIndexOf('/'))
+  return imagesOfStack(view, stack).flatMap(({ builds }) => builds.flatMap(({ image }) => image || []))
+}

@@ -1,0 +1,76 @@
+/** Converts stored releases to the Engine API's JSON. Pure. */
+import { ReleaseOrigin, type Release, type ReleaseContent } from '../../../../proto/gen/objects.ts'
+import { nameOf } from '../../../shared/access/index.ts'
+import type * as Json from '../../../shared/api-types/releases.ts'
+import { SERVICE } from '../../../shared/service-spec/service.ts'
+import type { ReadView } from '../../store/index.ts'
+import { describeProgress } from './progress.ts'
+import { contentOf } from './records.ts'
+import { PUBLIC_FIELD } from './specs.ts'
+
+// In the order of the stored numbers.
+const STATES = ['running', 'reverting', 'complete', 'failed', 'cancelled'] as const
+const ORIGINS = ['deploy', 'rollback', 'services'] as const
+const STEP_KINDS = ['build', 'distribute', 'copy', 'job', 'update', 'remove', 'watch', 'revert'] as const
+const STEP_STATES = ['pending', 'running', 'done', 'failed', 'skipped'] as const
+
+export const toSummary = ({ stack, number, origin, state }: Release): Json.NewestRelease => ({
+  Stack: stack,
+  Number: number,
+  Origin: ORIGINS[origin],
+  State: STATES[state],
+})
+
+/** @param showsValues false for a user who may only view the stack */
+export function toReleaseJson(view: ReadView, release: Release, showsValues: boolean): Json.Release {
+  const { origin, commit, endedAtMs, error, failedTaskId, lastLines } = release
+  const changes = JSON.parse(contentOf(view, release).changesJson || '[]') as readonly Json.ReleaseChange[]
+  return {
+    ...toSummary(release),
+    ...(origin === ReleaseOrigin.ROLLBACK && { RollbackTo: release.rollbackTo }),
+    User: release.user,
+    ...(commit !== '' && { Commit: commit }),
+    CreatedAt: new Date(release.createdAtMs).toISOString(),
+    ...(endedAtMs > 0 && { EndedAt: new Date(endedAtMs).toISOString() }),
+    ...(error !== '' && { Error: error }),
+    ...(failedTaskId !== '' && { FailedTask: failedTaskId }),
+    ...(lastLines && { LastLines: lastLines.split('\n') }),
+    Notes: release.notes,
+    Changes: showsValues ? changes : changes.map(withoutValues),
+    Steps: release.steps.map((step) => {
+      const Progress = describeProgress(view, release, step)
+      return {
+        Kind: STEP_KINDS[step.kind],
+        Name: step.name,
+        State: STEP_STATES[step.state],
+        ...(Progress && { Progress }),
+      }
+    }),
+  }
+}
+
+function withoutValues({ Fields, ...change }: Json.ReleaseChange): Json.ReleaseChange {
+  const hide = (field: Json.ReleaseFieldChange): Json.ReleaseFieldChange =>
+    PUBLIC_FIELD.test(field.Field)
+      ? field
+      : {
+          Field: field.Field,
+          ...(field.Before !== undefined && { Before: '(hidden)' }),
+          ...(field.After !== undefined && { After: '(hidden)' }),
+        }
+  return { ...change, ...(Fields && { Fields: Fields.map(hide) }) }
+}
+
+/** Networks are shown by name, because a network of an old release may no longer exist. */
+export function toContentJson({ sources, services, networks, inputsJson }: ReleaseContent): Json.ReleaseContent {
+  const Specs = services.flatMap(({ spec }): Json.ReleaseContent['Specs'] => {
+    if (spec?.task === undefined) return []
+    const named = spec.task.networks.map((each) => ({
+      ...each,
+      target: nameOf({ spec: networks[each.target] }) || each.target,
+    }))
+    return [SERVICE.write({ ...spec, task: { ...spec.task, networks: named } }) as Record<string, unknown>]
+  })
+  const Inputs = JSON.parse(inputsJson || '{}') as Json.ReleaseContent['Inputs']
+  return { Sources: sources.map(({ name, text }) => ({ Name: name, Text: text })), Specs, Inputs }
+}

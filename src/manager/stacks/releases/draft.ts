@@ -1,0 +1,41 @@
+/** What the parts of the planner collect while they change a draft of the store. */
+import type { ReleaseContent_Reference as Reference } from '../../../../proto/gen/objects.ts'
+import type { ReleaseChange, ReleaseQuestion } from '../../../shared/api-types/releases.ts'
+import { naming } from '../../../shared/base/errors.ts'
+import type { Actor } from '../../control/as-user.ts'
+import { actorOf, type Writer } from './writes.ts'
+
+/** A write that affects no task, such as creating a secret. It is made before the release is stored. */
+export type Preparation = (actor: Actor) => void
+
+export class Draft {
+  readonly writer: Writer
+  /** The images that the user has proven. */
+  readonly images: string[]
+  readonly isRollback: boolean
+  /** The services that a rollback leaves as they are, also if its user could not deploy them. */
+  readonly untouched = new Set<string>()
+  readonly changes: ReleaseChange[] = []
+  readonly warnings: string[] = []
+  readonly questions: ReleaseQuestion[] = []
+  readonly preparations: Preparation[] = []
+  /** As in `ReleaseContent`. */
+  readonly created: Reference[] = []
+  readonly obsolete: Reference[] = []
+
+  constructor(writer: Writer, images: string[], isRollback: boolean) {
+    this.writer = writer
+    this.images = images
+    this.isRollback = isRollback
+  }
+
+  /** Makes the write on the draft, and records it. @param subject such as `secret shop_key` */
+  prepare(subject: string, preparation: Preparation): void {
+    naming(subject, () => preparation(actorOf(this.writer)))
+    this.preparations.push(preparation)
+  }
+
+  reportLeftover(kind: string, name: string): void {
+    if (!this.isRollback) this.warnings.push(`${kind} ${name} is not in the file; --prune removes it`)
+  }
+}

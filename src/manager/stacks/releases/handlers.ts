@@ -1,0 +1,247 @@
+/** The calls that plan, start, show and cancel releases. */
+import { isDeepStrictEqual } from 'node:util'
+import { Release, ReleaseOrigin, ReleaseState, StepKind } from '../../../../proto/gen/objects.ts'
+import type { GitCommit, ReleaseReply, ReleaseRequest, ReleaseSelector } from '../../../../proto/gen/releases.ts'
+import { findDeployer, mayDeploy, maySee, refusal } from '../../../shared/access/index.ts'
+import type { Clock } from '../../../shared/base/clock.ts'
+import {
+  conflict,
+  failedPrecondition,
+  invalidArgument,
+  notFound,
+  permissionDenied,
+} from '../../../shared/base/errors.ts'
+import type { Random } from '../../../shared/base/random.ts'
+import { startImages } from '../images/index.ts'
+import { nsToMs } from '../../orchestrator/task-life.ts'
+import type { CallContext } from '../../rpc/contract.ts'
+import type { ReadView, Store, WriteView } from '../../store/index.ts'
+import type { ClusterUsage } from '../../usage.ts'
+import { toContentJson, toReleaseJson, toSummary } from './describe.ts'
+import { goBack, stopWaiting } from './ending.ts'
+import { planRelease, type PlannedRelease } from './plan.ts'
+import { watchRoutes } from './plan-routes.ts'
+import { watch } from './recording.ts'
+import { addRelease, contentOf, isCarriedOut, isInProgress, listReleases, listServices, releaseId } from './records.ts'
+import { Run, RunMemory } from './run.ts'
+import { replicasOf } from './specs.ts'
+import { actorOf } from './writes.ts'
+
+export interface ReleaseHandlerParts {
+  /** The whole store. The handlers check the user's rights themselves. */
+  readonly store: Store
+  /** The machine's clock. */
+  readonly clock: Clock
+  readonly random: Random
+  readonly usage: Pick<ClusterUsage, 'reports'>
+  /** Notes that a commit has become a release, in the transaction that stores it. It may refuse the release. */
+  readonly recordRelease?: (view: WriteView, commit: GitCommit, release: Release, warnings: readonly string[]) => void
+}
+
+/** Enough for a slow build and a long migration. Failures are usually noticed within seconds. */
+const DEFAULT_TIMEOUT_MS = 30 * 60_000
+const MAX_TIMEOUT_MS = 24 * 3_600_000
+
+const reply = (value: unknown): ReleaseReply => ({ json: JSON.stringify(value) })
+const deployerOf = ({ caller }: CallContext): string => (caller.kind === 'user' ? caller.userId : '')
+
+export function releaseHandlers(parts: ReleaseHandlerParts) {
+  const { store } = parts
+  const show = (selector: Omit<ReleaseSelector, 'user'>, call: CallContext): ReleaseReply =>
+    store.view((view) =>
+      reply(toReleaseJson(view, findRelease(view, selector, call), rightsOf(view, selector, call).deploys)),
+    )
+  return {
+    async planRelease(request: ReleaseRequest, call: CallContext): Promise<ReleaseReply> {
+      return reply(plan(parts, request, call).shown)
+    },
+
+    async createRelease(request: ReleaseRequest, call: CallContext): Promise<ReleaseReply> {
+      return show({ stack: request.stack, number: await create(parts, request, call) }, call)
+    },
+
+    async listReleases(selector: ReleaseSelector, call: CallContext): Promise<ReleaseReply> {
+      return store.view((view) => {
+        if (selector.stack === '') return reply(listNewest(view, call).map(toSummary))
+        const { sees, deploys } = rightsOf(view, selector, call)
+        return reply(
+          sees ? listReleases(view, selector.stack).map((release) => toReleaseJson(view, release, deploys)) : [],
+        )
+      })
+    },
+
+    async getRelease(selector: ReleaseSelector, call: CallContext): Promise<ReleaseReply> {
+      return show(selector, call)
+    },
+
+    async getReleaseContent(selector: ReleaseSelector, call: CallContext): Promise<ReleaseReply> {
+      return store.view((view) => reply(toContentJson(contentOf(view, findOwnRelease(view, selector, call)))))
+    },
+
+    async cancelRelease(selector: ReleaseSelector, call: CallContext): Promise<ReleaseReply> {
+      await store.update((view) => cancel(toRun(parts, view, findOwnRelease(view, selector, call)), selector.user))
+      return show(selector, call)
+    },
+  }
+}
+
+function rightsOf(view: ReadView, { stack }: Pick<ReleaseSelector, 'stack'>, call: CallContext) {
+  if (deployerOf(call) === '') return { user: undefined, sees: true, deploys: true }
+  const user = findDeployer(view, deployerOf(call))
+  if (user === undefined) throw permissionDenied('user-removed', 'the user was removed')
+  return { user, sees: maySee(user, stack), deploys: mayDeploy(user, stack) }
+}
+
+function listNewest(view: ReadView, call: CallContext): readonly Release[] {
+  const stacks = new Set([...view.list('release')].map(({ stack }) => stack))
+  return [...stacks].flatMap((stack) =>
+    rightsOf(view, { stack }, call).sees ? listReleases(view, stack).slice(0, 1) : [],
+  )
+}
+
+/** A release that the user may not see does not exist. */
+function findRelease(view: ReadView, selector: Omit<ReleaseSelector, 'user'>, call: CallContext): Release {
+  const { stack, number } = selector
+  const release = rightsOf(view, selector, call).sees ? view.get('release', releaseId(stack, number)) : undefined
+  if (release === undefined) throw notFound('release-not-found', `stack ${stack} has no release ${number}`)
+  return release
+}
+
+function findOwnRelease(view: ReadView, selector: ReleaseSelector, call: CallContext): Release {
+  const [release, { user, deploys }] = [findRelease(view, selector, call), rightsOf(view, selector, call)]
+  if (user === undefined || deploys) return release
+  throw refusal(user, '', `change the stack ${selector.stack}, or read its files`, ['Stacks', selector.stack])
+}
+
+function toRun({ store, clock, random, usage }: ReleaseHandlerParts, view: WriteView, release: Release): Run {
+  const nowMs = store.clock.wallMs()
+  // A handler decides at once, and waits for no node.
+  const outages = { silenceMs: () => 0, memoryOf: () => new RunMemory() }
+  return new Run({ view, random, usage, nowMs, awakeSinceMs: nowMs, dateMs: clock.wallMs(), ...outages }, release)
+}
+
+function cancel(run: Run, user: string): void {
+  const { stack, number, state, origin } = run.release
+  const refuse = (why: string): Error =>
+    conflict('release-ended', `release ${number} of ${stack} cannot be cancelled: ${why}`)
+  // This is how `stack rm` removes a stack of which only a failed release is left.
+  if (state === ReleaseState.FAILED && listServices(run.view, stack).length === 0) {
+    run.note(`it had failed when the stack was removed${user && ` by ${user}`}`)
+    run.change({ state: ReleaseState.CANCELLED })
+    run.save()
+    return
+  }
+  if (!isInProgress(run.release)) throw refuse(`it has ended; "essaim stack rollback ${stack}" goes back`)
+  if (origin === ReleaseOrigin.SERVICES)
+    throw refuse(`its services were changed one by one; "essaim stack rollback ${stack}" goes back`)
+  if (state === ReleaseState.REVERTING) stopWaiting(run)
+  else goBack(run, { name: '', error: `it was cancelled${user && ` by ${user}`}`, taskId: '', cancelled: true })
+  run.save()
+}
+
+function plan({ store, random }: ReleaseHandlerParts, request: ReleaseRequest, call: CallContext): PlannedRelease {
+  if (request.timeoutMs < 0 || request.timeoutMs > MAX_TIMEOUT_MS)
+    throw invalidArgument('bad-release', 'TimeoutMs must be at most 24 hours', { facts: { field: 'TimeoutMs' } })
+  const images = call.caller.kind === 'user' ? call.caller.images : []
+  const context = { random, nowMs: store.clock.wallMs(), deployerId: deployerOf(call), images }
+  return store.draft((view) => planRelease({ ...context, view }, request))
+}
+
+/** Returns the number of the new release, or of the newest one if nothing at all differs from it. */
+async function create(parts: ReleaseHandlerParts, request: ReleaseRequest, call: CallContext): Promise<number> {
+  const { store, random } = parts
+  const { stack, user } = request
+  const writerOf = (view: WriteView) => ({
+    view,
+    random,
+    nowMs: 0,
+    stack,
+    number: 0,
+    user,
+    deployerId: deployerOf(call),
+  })
+  store.draft((view) => {
+    actorOf(writerOf(view))
+    requireNoRelease(view, stack)
+    if (request.git) parts.recordRelease?.(view, request.git, Release.create(), [])
+  })
+  const planned = plan(parts, request, call)
+  requireConsent(planned, request)
+  if (request.git === undefined && store.view((view) => isRepetition(view, stack, planned))) return planned.number - 1
+  for (const prepare of planned.preparations) await store.update((view) => prepare(actorOf(writerOf(view))))
+  return await store.update((view) => {
+    // Another stack may have started a release since the plan.
+    const checkRoutes = watchRoutes(writerOf(view))
+    const number = start(parts, view, planned, { ...request, deployerId: deployerOf(call) })
+    checkRoutes()
+    return number
+  })
+}
+
+/** A release that is only being watched does not hold up the next one. */
+function requireNoRelease(view: ReadView, stack: string): void {
+  const [newest] = listReleases(view, stack)
+  if (newest === undefined || !isCarriedOut(newest)) return
+  const what = `release ${newest.number} of ${stack}${newest.user && ` by ${newest.user}`}`
+  const state = newest.state === ReleaseState.RUNNING ? 'is in progress' : 'is going back'
+  throw conflict('release-in-progress', `${what} ${state}; wait for it, or run "essaim stack cancel ${stack}"`)
+}
+
+function requireConsent({ shown }: PlannedRelease, { planDigest, confirmed }: ReleaseRequest): void {
+  if (planDigest !== '' && planDigest !== shown.Digest)
+    throw conflict(
+      'plan-changed',
+      'the stack has changed since the plan was made; look at the new plan, and deploy again',
+    )
+  const open = shown.Questions.find(({ ID }) => !confirmed.includes(ID))
+  if (open !== undefined)
+    throw failedPrecondition(
+      'not-confirmed',
+      `${open.Text}. Nothing was deployed, because ${open.ID} was not confirmed`,
+    )
+}
+
+function isRepetition(view: ReadView, stack: string, { steps, shown, commit, content }: PlannedRelease): boolean {
+  const [newest] = listReleases(view, stack)
+  if (newest?.state !== ReleaseState.COMPLETE || newest.commit !== commit) return false
+  const hasWork = steps.some(({ kind }) => kind !== StepKind.DISTRIBUTE) || shown.Changes.length > 0
+  return !hasWork && isDeepStrictEqual(contentOf(view, newest).sources, content.sources)
+}
+
+function start(
+  parts: ReleaseHandlerParts,
+  view: WriteView,
+  planned: PlannedRelease,
+  request: ReleaseRequest & { deployerId: string },
+): number {
+  const { stack, user, deployerId, timeoutMs } = request
+  const { rollbackTo, commit, steps, content, builds } = planned
+  requireNoRelease(view, stack)
+  const [newest] = listReleases(view, stack)
+  if (newest !== undefined && isInProgress(newest)) {
+    const run = toRun(parts, view, newest)
+    watch(run, true)
+    run.save()
+  }
+  const number = (newest?.number ?? 0) + 1
+  const origin = rollbackTo > 0 ? ReleaseOrigin.ROLLBACK : ReleaseOrigin.DEPLOY
+  const release = {
+    ...Release.create({ id: releaseId(stack, number), stack, number, origin, rollbackTo, user, deployerId, commit }),
+    createdAtMs: parts.clock.wallMs(),
+    deadlineMs: parts.store.clock.wallMs() + (timeoutMs || DEFAULT_TIMEOUT_MS + sumPausesMs(planned)),
+    steps,
+  }
+  addRelease(view, release, content)
+  if (request.git) parts.recordRelease?.(view, request.git, release, planned.shown.Warnings)
+  if (steps.some(({ kind }) => kind === StepKind.DISTRIBUTE)) startImages(view, release, builds)
+  return number
+}
+
+/** Returns the time for which the file itself asks the updates to pause. */
+function sumPausesMs({ content }: PlannedRelease): number {
+  return content.services.reduce((sum, { spec, before }) => {
+    const { delayNs = 0, monitorNs = 0, parallelism = 0 } = (before && spec?.update) ?? {}
+    const batches = parallelism === 0 ? 1 : Math.ceil((replicasOf(spec) ?? 1) / parallelism)
+    return Math.min(MAX_TIMEOUT_MS, sum + Math.ceil(nsToMs(delayNs * batches + monitorNs)))
+  }, 0)
+}

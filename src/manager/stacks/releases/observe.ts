@@ -1,0 +1,233 @@
+/** Tells from the tasks of a service how far its update or its run has come, and whether it has failed. Pure. */
+import {
+  NodeAvailability,
+  NodeState,
+  TaskState,
+  type Node,
+  type Service,
+  type Task,
+} from '../../../../proto/gen/objects.ts'
+import { nameOf } from '../../../shared/access/index.ts'
+import { formatTaskError } from '../../../shared/base/task-error.ts'
+import { isHeldBack } from '../../../shared/service-spec/databases.ts'
+import { shorten } from '../../history/changes.ts'
+import { isTaskDirty } from '../../orchestrator/dirty.ts'
+import { eligibility } from '../../orchestrator/eligibility.ts'
+import { countKeptTasks } from '../../orchestrator/reaper.ts'
+import { shouldRestart } from '../../orchestrator/restart.ts'
+import {
+  createdAtMs,
+  hasCrashed,
+  hasDoneItsWork,
+  isDead,
+  isDrained,
+  isLost,
+  isStuck,
+} from '../../orchestrator/task-life.ts'
+import { isWanted, mayRun, newestFirst, stateOf } from '../../orchestrator/task-life.ts'
+import { belongsOn } from '../../placement/index.ts'
+import { effectiveMode } from '../../service-state.ts'
+import type { ReadView } from '../../store/index.ts'
+import { findService, listReleases } from './records.ts'
+
+/** A task without a node may wait for an old task that holds the resources, for as long as a stop can take. */
+const UNPLACED_LIMIT_MS = 70_000
+/** For a task without a health check whose port stays closed. Large Java applications need two minutes. */
+const CLOSED_PORT_LIMIT_MS = 180_000
+const MAX_ERROR_LENGTH = 400
+
+export interface TaskCensus {
+  readonly service: Service
+  /** Number of slots, or of nodes for a global service. */
+  readonly wanted: number
+  /** Slots whose task has the current spec and runs, or has done its work. For a job, only the latter. */
+  readonly ready: number
+  /** The same with tasks that are not healthy yet. */
+  readonly started: number
+  readonly completed: number
+  /** Tasks of another spec that still get requests. */
+  readonly outdated: number
+  /** The tasks of the current spec or run, by slot, newest first. */
+  readonly slots: readonly (readonly Task[])[]
+}
+
+export interface Failure {
+  readonly error: string
+  readonly taskId: string
+}
+
+export function observe(view: ReadView, service: Service): TaskCensus {
+  const isGlobal = effectiveMode(service)?.$case.startsWith('global') === true
+  const counts = ({ desiredState, nodeId }: Task): boolean =>
+    desiredState !== TaskState.REMOVE && (!isGlobal || getsGlobalTask(service, view.get('node', nodeId)))
+  const tasks = [...view.tasks({ serviceId: service.id })].filter(counts)
+  const isCurrent = createCurrentCheck(view, service)
+  const isThere = (task: Task): boolean => task.nodeId === '' || !isLost(view.get('node', task.nodeId))
+  const slots = [...Map.groupBy(tasks.filter(isCurrent), ({ slot, nodeId }) => slot || nodeId).values()]
+  for (const slot of slots) slot.sort(newestFirst)
+  const isJob = service.jobStatus !== undefined
+  const count = (states: readonly number[]): number =>
+    slots.filter((slot) =>
+      slot.some((task) => hasDoneItsWork(task) || (states.includes(stateOf(task)) && isWanted(task) && isThere(task))),
+    ).length
+  const isOld = (task: Task): boolean => !isDead(task) && task.desiredState <= TaskState.COMPLETE && !isCurrent(task)
+  return {
+    service,
+    wanted: countWanted(view, service),
+    ready: count(isJob ? [] : [TaskState.RUNNING]),
+    started: count([TaskState.STARTING, TaskState.RUNNING]),
+    completed: count([]),
+    outdated: isJob ? 0 : tasks.filter((task) => isOld(task) && isThere(task)).length,
+    slots,
+  }
+}
+
+/** Comparing specs is slow, and the tasks of one version and state on one node have the same answer. */
+function createCurrentCheck(view: ReadView, service: Service): (task: Task) => boolean {
+  const { jobStatus } = service
+  if (jobStatus !== undefined) return (task) => (task.jobIteration ?? 0) === jobStatus.iteration
+  const known = new Map<string, boolean>()
+  return (task) => {
+    const key = [task.specVersion, task.nodeId, task.endpoint?.routed, stateOf(task), isHeldBack(task.status)].join()
+    const isCurrent = known.get(key) ?? !isTaskDirty(service, task, view.get('node', task.nodeId))
+    known.set(key, isCurrent)
+    return isCurrent
+  }
+}
+
+function countWanted(view: ReadView, service: Service): number {
+  const mode = effectiveMode(service)
+  if (mode?.$case === 'replicated') return mode.value.replicas
+  if (mode?.$case === 'replicatedJob') return mode.value.totalCompletions
+  return [...view.list('node')].filter((node) => getsGlobalTask(service, node)).length
+}
+
+/** The orchestrator does not update a global service on a paused node. It does on a silent one, unless that goes down. */
+function getsGlobalTask(service: Service, node: Node | undefined): boolean {
+  const isSilent = node?.status?.state === NodeState.UNKNOWN && node.spec?.availability === NodeAvailability.ACTIVE
+  return eligibility(service, node) === (isSilent ? 'keeps' : 'takes')
+}
+
+export const isSettled = ({ ready, wanted, outdated }: TaskCensus): boolean => ready >= wanted && outdated === 0
+
+/** Returns when the task entered its state, by the store's clock. */
+export const changedAtMs = (task: Task): number => task.status?.appliedAtMs || createdAtMs(task)
+
+export interface Patience {
+  /** Earlier crashes do not count. */
+  readonly sinceMs: number
+  /** A slot has failed after this many crashes. */
+  readonly crashes: number
+  /** The share of the slots that may fail. Default: none. */
+  readonly ratio?: number
+  /** Until this time, a program that has started may crash, if its restart policy starts it again. */
+  readonly graceUntilMs?: number
+}
+
+export interface Circumstances {
+  readonly view: ReadView
+  /** By the store's clock. */
+  readonly nowMs: number
+  /** Since then, this leader has followed the cluster without a pause. What happened before may not be reported yet. */
+  readonly awakeSinceMs: number
+}
+
+/** Returns why the service will not get its tasks running, or undefined while it may. */
+export function findFailure(circumstances: Circumstances, census: TaskCensus, patience: Patience): Failure | undefined {
+  const { service, slots, wanted } = census
+  const failures = slots.flatMap((slot) => {
+    if (slot.some(hasDoneItsWork)) return []
+    const crashed = findLastCrash(circumstances.view, service, slot, patience)
+    return crashed
+      ? describeCrash(service, crashed)
+      : (findHopelessWait(circumstances, service, slot[0], patience) ?? [])
+  })
+  return failures.length > (patience.ratio ?? 0) * Math.max(1, wanted) ? failures[0] : undefined
+}
+
+/** Returns the task with which a slot has used up its attempts. @param slot its tasks, newest first */
+function findLastCrash(view: ReadView, service: Service, slot: readonly Task[], patience: Patience): Task | undefined {
+  const ended = slot.filter((task) => hasCrashed(task) && changedAtMs(task) >= patience.sinceMs)
+  const crashes = ended.filter((task) => changedAtMs(task) >= (patience.graceUntilMs ?? 0))
+  // The reaper keeps only so many tasks, and one of them is the next attempt.
+  const kept = countKeptTasks(view, service)
+  const limit = kept < 0 ? patience.crashes : Math.max(1, Math.min(patience.crashes, kept - 1))
+  if (crashes.length >= limit) return crashes[0]
+  const [newest] = slot
+  const isFinal =
+    newest !== undefined && isDead(newest) && !shouldRestart(newest, slot, service.jobStatus !== undefined)
+  return ended.find((task) => stateOf(task) === TaskState.REJECTED) ?? (isFinal ? newest : undefined)
+}
+
+/** Finds a task that has waited too long for a node, or for its port. */
+function findHopelessWait(
+  { view, nowMs, awakeSinceMs }: Circumstances,
+  service: Service,
+  task: Task | undefined,
+  { sinceMs }: Patience,
+): Failure | undefined {
+  if (task === undefined || !isWanted(task)) return undefined
+  const waitedMs = nowMs - Math.max(sinceMs, awakeSinceMs, changedAtMs(task))
+  const error = task.status?.error ?? ''
+  const isUnplaced = (): boolean => error.startsWith('no suitable node') && !awaitsNode(view, task)
+  const isHopeless = isStuck(task)
+    ? waitedMs > UNPLACED_LIMIT_MS && (isUnplaced() || isSurplusReplica(task))
+    : waitedMs > CLOSED_PORT_LIMIT_MS && error !== '' && stateOf(task) === TaskState.STARTING
+  if (!isHopeless) return undefined
+  return { error: `${nameOf(service)} cannot start: ${shorten(error, MAX_ERROR_LENGTH)}`, taskId: task.id }
+}
+
+/** Returns true if the task waits for a database server of its own service. Only scaling down ends that. */
+export const isSurplusReplica = ({ status, serviceAnnotations }: Task): boolean =>
+  isHeldBack(status) && status?.error.includes(`scale ${serviceAnnotations?.name ?? ''}=1`) === true
+
+/** A lost node is no failure of a release: the task may find room when it returns. */
+const awaitsNode = (view: ReadView, { spec }: Task): boolean =>
+  [...view.list('node')].some(
+    (node) => node.status?.state !== NodeState.READY && !isDrained(node) && belongsOn(spec, node),
+  )
+
+export function describeCrash(service: Service, task: Task): Failure {
+  const [name, state] = [nameOf(service), stateOf(task)]
+  const reason = shorten(formatTaskError(task.status?.error ?? ''), MAX_ERROR_LENGTH)
+  if (state === TaskState.REJECTED) return { error: `${name} cannot start: ${reason}`, taskId: task.id }
+  const subject = service.jobStatus === undefined ? `a task of ${name}` : `the job ${name}`
+  if (state === TaskState.FAILED) return { error: `${subject} has failed: ${reason}`, taskId: task.id }
+  const what =
+    state === TaskState.COMPLETE
+      ? 'has ended with the exit code 0; if it is meant to run once, give it restart: "no"'
+      : 'was interrupted'
+  return { error: `${subject} ${what}`, taskId: task.id }
+}
+
+/** Returns a task of the service that may have processes. One that waits for its restart delay has none. */
+export function findLiveTask(view: ReadView, serviceId: string, alsoLost: boolean): Task | undefined {
+  // A step without a service has this id, and so have the attachments of all containers.
+  if (serviceId === '') return undefined
+  return [...view.tasks({ serviceId })].find(
+    (task) =>
+      mayRun(task) && task.desiredState !== TaskState.READY && (alsoLost || !isLost(view.get('node', task.nodeId))),
+  )
+}
+
+/** Returns a task of the job that may have processes, also if its service or its whole stack was removed since. */
+export function findEarlierRun(view: ReadView, stack: string, name: string): Task | undefined {
+  const steps = listReleases(view, stack).flatMap((release) => release.steps.filter((step) => step.name === name))
+  const ids = new Set([findService(view, stack, name)?.id ?? '', ...steps.map(({ serviceId }) => serviceId)])
+  return [...ids].map((id) => findLiveTask(view, id, true)).find((task) => task !== undefined)
+}
+
+/** Returns what the service is waiting for, for people. */
+export function formatProgress(view: ReadView, { service, ready, wanted, slots }: TaskCensus): string {
+  const counted = `${Math.min(ready, wanted)} of ${wanted} tasks ${service.jobStatus ? 'have completed' : 'run'}`
+  const tasks = slots.flatMap(([newest]) => newest ?? [])
+  const lost = tasks.find((task) => mayRun(task) && isLost(view.get('node', task.nodeId)))
+  if (lost !== undefined) return `${counted}; ${formatLostNode(view, lost)}`
+  const reason = tasks.find((task) => task.status?.error)?.status?.error
+  return reason === undefined ? counted : `${counted}; ${shorten(formatTaskError(reason), MAX_ERROR_LENGTH)}`
+}
+
+export function formatLostNode(view: ReadView, { nodeId }: Task): string {
+  const hostname = shorten(view.get('node', nodeId)?.description?.hostname ?? nodeId)
+  return `a task may still run on the node ${hostname}, which is down; start the node, or remove it`
+}

@@ -1,0 +1,200 @@
+/**
+ * Plans the versions of a stack's secrets and configs.
+ *
+ * Their data cannot be changed. So a changed file becomes a new object, such as `shop_page_v2`, and the services that
+ * use the file get it with a rolling update. The first version has no suffix, so its name is the same as with Docker.
+ */
+import { hash, timingSafeEqual } from 'node:crypto'
+import { isDeepStrictEqual } from 'node:util'
+import type { Config, FileReference, SecretSpec, ServiceSpec } from '../../../../proto/gen/objects.ts'
+import type { WantedStack } from '../../../../proto/gen/releases.ts'
+import { nameOf } from '../../../shared/access/index.ts'
+import { invalidArgument, notFound } from '../../../shared/base/errors.ts'
+import { newClusterObjectId } from '../../../shared/base/ids.ts'
+import { ownerOf } from '../../../shared/base/stack-labels.ts'
+import { secretsUsedBy, validateOwnCertificate } from '../../acme/index.ts'
+import { addConfig, addSecret } from '../../control/payloads.ts'
+import { containerOf } from '../../service-state.ts'
+import type { ReadView } from '../../store/index.ts'
+import type { Draft } from './draft.ts'
+import { listKeptSpecs, listReleases, stackOfSpec } from './records.ts'
+import { withContainer } from './specs.ts'
+import { actorOf } from './writes.ts'
+
+export const FILE_KINDS = ['secret', 'config'] as const
+export type PayloadKind = (typeof FILE_KINDS)[number]
+
+/** The object that each name of the request stands for. */
+export type ChosenFiles = Readonly<
+  Record<PayloadKind, ReadonlyMap<string, Pick<FileReference, 'objectId' | 'objectName'>>>
+>
+
+/** Label of the second and later versions. Its value is the name of the first version. */
+const FILE_LABEL = 'essaim.stack.file'
+const MAX_NAME_LENGTH = 64
+
+/** @throws not-found `secret`, `config`, and the errors of creating one */
+export function planFiles(draft: Draft, wanted: WantedStack): ChosenFiles {
+  const choose = (
+    kind: PayloadKind,
+    specs: readonly SecretSpec[],
+    external: readonly string[],
+    kept: readonly string[],
+  ) =>
+    new Map([
+      ...external.map((name) => [name, findExternal(draft, kind, name)] as const),
+      ...kept.map((name) => [name, findKept(draft, kind, name)] as const),
+      ...specs.map((spec) => [nameOf({ spec }), chooseVersion(draft, kind, spec)] as const),
+    ])
+  const configs = wanted.configs.map((spec) => ({ ...spec, driver: undefined }))
+  return {
+    secret: choose('secret', wanted.secrets, wanted.externalSecrets, wanted.keptSecrets),
+    config: choose('config', configs, wanted.externalConfigs, wanted.keptConfigs),
+  }
+}
+
+/** Replaces the names of secrets and configs by their chosen versions. */
+export function withFiles(spec: ServiceSpec, files: ChosenFiles): ServiceSpec {
+  const resolve = (kind: PayloadKind): readonly FileReference[] =>
+    referencesOf(kind, spec).map((each) => ({ ...each, objectId: '', ...files[kind].get(each.objectName) }))
+  return withContainer(spec, { secrets: resolve('secret'), configs: resolve('config') })
+}
+
+export function referencesOf(kind: PayloadKind, spec: ServiceSpec | undefined): readonly FileReference[] {
+  return containerOf(spec)?.[kind === 'secret' ? 'secrets' : 'configs'] ?? []
+}
+
+const toReference = (file: Config) => ({ objectId: file.id, objectName: nameOf(file) })
+
+export const baseNameOf = (file: Config): string => file.spec?.annotations?.labels[FILE_LABEL] ?? nameOf(file)
+
+function versionOf(file: Config, base: string): number {
+  const name = nameOf(file)
+  if (name === base) return 1
+  const isVersion = baseNameOf(file) === base && name.startsWith(`${base}_v`)
+  return isVersion ? Number(/^[1-9]\d{0,8}$/.exec(name.slice(base.length + 2))?.[0] ?? 0) : 0
+}
+
+/** Returns the versions of a file that the user sees, newest first. */
+function listVersions({ writer }: Draft, kind: PayloadKind, base: string): readonly Config[] {
+  const { view } = actorOf(writer)
+  return [...writer.view.list(kind)]
+    .filter((file) => versionOf(file, base) > 0 && view.get(kind, file.id) !== undefined)
+    .sort((a, b) => versionOf(b, base) - versionOf(a, base))
+}
+
+/** Returns the version that the stack's services use, or else the newest one. */
+export function findCurrentVersion(draft: Draft, kind: PayloadKind, base: string): Config | undefined {
+  const { view, stack } = draft.writer
+  const versions = listVersions(draft, kind, base)
+  const isUsed = ({ id }: Config): boolean =>
+    [...view.servicesUsing(kind, id)].some(({ spec }) => stackOfSpec(spec) === stack)
+  return versions.find(isUsed) ?? versions.find((file) => !isForeign(draft, file))
+}
+
+/** A deployer of `shop` may have created `shop_eu_key` before the stack `shop_eu` existed. */
+function isForeign({ writer: { stack } }: Draft, file: Config): boolean {
+  const owner = ownerOf(file.spec?.annotations?.labels)
+  return owner !== '' && stack.startsWith(`${owner}_`)
+}
+
+function findExternal({ writer }: Draft, kind: PayloadKind, name: string) {
+  const [found] = actorOf(writer).view.byName(kind, name)
+  if (found !== undefined) return toReference(found)
+  // The check of each service names the grant that a deployer lacks.
+  if (writer.deployerId !== '') return { objectId: '', objectName: name }
+  throw notFound(kind, `${kind} not found: ${name}`)
+}
+
+function findKept(draft: Draft, kind: PayloadKind, name: string) {
+  const found = findCurrentVersion(draft, kind, name)
+  if (found !== undefined) return toReference(found)
+  throw notFound(kind, `${kind} ${name} does not exist yet, so the release needs its data`)
+}
+
+function chooseVersion(draft: Draft, kind: PayloadKind, spec: SecretSpec) {
+  const base = nameOf({ spec })
+  const versions = listVersions(draft, kind, base)
+  const same = versions.find((file) => hasData(file, spec) && !isForeign(draft, file))
+  const number = findNextVersion(draft, kind, base, versions)
+  const name = same ? nameOf(same) : toVersionName(base, number)
+  if (name !== base && name.length > MAX_NAME_LENGTH) {
+    const why = `the name ${name} is longer than ${MAX_NAME_LENGTH} characters; rename it in the Compose file`
+    throw invalidArgument('stack', `${kind} ${base} cannot get another version: ${why}`)
+  }
+  const annotations = { name, labels: { ...spec.annotations?.labels, ...(name !== base && { [FILE_LABEL]: base }) } }
+  if (same !== undefined) {
+    if (!isDeepStrictEqual({ ...same.spec?.annotations?.labels }, annotations.labels))
+      relabel(draft, kind, same.id, { ...spec, annotations })
+    return toReference(same)
+  }
+  const id = newClusterObjectId(draft.writer.random)
+  const add = kind === 'secret' ? addSecret : addConfig
+  draft.prepare(`${kind} ${name}`, (actor) => add(actor.view, id, actor.claimObject({ ...spec, annotations })))
+  draft.created.push({ kind, id })
+  draft.changes.push({
+    Action: 'create',
+    Kind: kind,
+    Name: name,
+    ...(number > 1 && { Effect: `new content of ${base}` }),
+  })
+  return { objectId: id, objectName: name }
+}
+
+const toVersionName = (base: string, number: number): string => (number === 1 ? base : `${base}_v${number}`)
+
+/** Skips the names that the deployers of another stack have taken. */
+function findNextVersion(draft: Draft, kind: PayloadKind, base: string, versions: readonly Config[]): number {
+  const newest = versions.find((file) => !isForeign(draft, file))
+  const isTaken = (number: number): boolean =>
+    draft.writer.view.byName(kind, toVersionName(base, number)).some((file) => isForeign(draft, file))
+  let number = (newest ? versionOf(newest, base) : 0) + 1
+  while (isTaken(number)) number += 1
+  return number
+}
+
+function hasData({ spec }: Config, { data, templating }: SecretSpec): boolean {
+  if (spec === undefined || (spec.templating?.name ?? '') !== (templating?.name ?? '')) return false
+  return timingSafeEqual(hash('sha256', spec.data, 'buffer'), hash('sha256', data, 'buffer'))
+}
+
+function relabel(draft: Draft, kind: PayloadKind, id: string, spec: SecretSpec): void {
+  const Name = nameOf({ spec })
+  draft.prepare(`${kind} ${Name}`, ({ view }) => {
+    if (kind === 'secret') validateOwnCertificate(spec)
+    const file = view.get(kind, id)
+    if (file !== undefined) view.update(kind, { ...file, spec })
+  })
+  draft.changes.push({ Action: 'update', Kind: kind, Name, Effect: 'changes its labels' })
+}
+
+/** Plans the removal of old versions, and of files that the request lacks. Call this when the draft has the new services. */
+export function planUnusedFiles(draft: Draft, files: ChosenFiles, prunes: boolean): void {
+  const { view, stack } = draft.writer
+  for (const kind of FILE_KINDS) {
+    const chosen = new Set([...files[kind].values()].map(({ objectId }) => objectId))
+    const needed = listNeededFiles(view, stack, kind)
+    for (const file of view.list(kind)) {
+      if (stackOfSpec(file.spec) !== stack || chosen.has(file.id)) continue
+      const [Name, isOldVersion] = [nameOf(file), files[kind].has(baseNameOf(file))]
+      if (!isOldVersion && !prunes) draft.reportLeftover(kind, Name)
+      else if (!needed.has(file.id)) {
+        draft.obsolete.push({ kind, id: file.id })
+        // An old version is housekeeping, and no change of the stack.
+        if (!isOldVersion) draft.changes.push({ Action: 'remove', Kind: kind, Name })
+      } else if (!isOldVersion)
+        draft.warnings.push(`${kind} ${Name} stays, because a service uses it or needs it for a rollback`)
+    }
+  }
+}
+
+/** Returns the ids of the files that a service uses, or that a rollback needs. A rollback needs no old secrets. */
+export function listNeededFiles(view: ReadView, stack: string, kind: PayloadKind): ReadonlySet<string> {
+  const ofServices = [...view.list('service')].flatMap(({ spec, previousSpec }) => [spec, previousSpec])
+  const ofReleases = kind === 'config' ? listKeptSpecs(view, listReleases(view, stack)) : []
+  const forCertificates = kind === 'secret' ? secretsUsedBy(view).flatMap((name) => view.byName(kind, name)) : []
+  return new Set([
+    ...[...ofServices, ...ofReleases].flatMap((spec) => referencesOf(kind, spec).map(({ objectId }) => objectId)),
+    ...forCertificates.map(({ id }) => id),
+  ])
+}

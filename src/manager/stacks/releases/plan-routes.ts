@@ -1,0 +1,53 @@
+/** Refuses a release that would get requests of another stack. */
+import { isDeepStrictEqual } from 'node:util'
+import { Service } from '../../../../proto/gen/objects.ts'
+import { maySee } from '../../../shared/access/index.ts'
+import { failedPrecondition } from '../../../shared/base/errors.ts'
+import { wantsRoutes } from '../../../shared/http-routes/index.ts'
+import type { RouteConflict } from '../../../shared/problems/index.ts'
+import { findRouteConflicts, SHARED_ROUTE_LABEL } from '../../route-conflicts.ts'
+import type { ReadView } from '../../store/index.ts'
+import { contentOf, findService, isCarriedOut } from './records.ts'
+import { actorOf, type Writer } from './writes.ts'
+
+const keyOf = ({ services }: RouteConflict): string => services.map(({ name, rule }) => `${name} ${rule}`).join()
+
+/**
+ * Notes the conflicts that exist now. They are only reported, so that such a stack can still be deployed.
+ *
+ * @returns a function to call after the changes. It returns warnings, or throws failed-precondition `route-conflict`
+ */
+export function watchRoutes(writer: Writer): () => readonly string[] {
+  const { view, stack } = writer
+  const find = (): readonly RouteConflict[] => findRouteConflicts(view, listComingRoutes(view))
+  const known = new Set(find().map(keyOf))
+  return () =>
+    find().flatMap((conflict) => {
+      const own = conflict.services.find((each) => each.stack === stack)
+      const other = conflict.services.find((each) => each !== own)
+      if (own === undefined || other === undefined || own.hasLost) return []
+      const rival = maySee(actorOf(writer).user, other.stack) ? `the service ${other.name}` : 'another stack'
+      const advice = `change its rule, or add the label ${SHARED_ROUTE_LABEL}=true if that is intended`
+      const text = `service ${own.name} and ${rival} compete for the requests of ${own.rule}; ${advice}`
+      // A deployer blocks an admin only with a host that an admin has granted by name.
+      const isOverruled = other.hasLost || (other.confined && own.host === '')
+      const grant = `; or take the host from its deployers, with "essaim user update USER --domain-rm ${other.host}"`
+      const remedy = other.confined && writer.deployerId === '' ? grant : ''
+      if (!isOverruled && !known.has(keyOf(conflict))) throw failedPrecondition('route-conflict', text + remedy)
+      return other.hasLost ? `service ${own.name} takes ${other.host} from ${rival}` : text
+    })
+}
+
+/** Returns the versions of services with routes that releases in progress have yet to write, or may go back to. */
+function listComingRoutes(view: ReadView): readonly Service[] {
+  return [...view.list('release')].filter(isCarriedOut).flatMap((release) =>
+    contentOf(view, release).services.flatMap(({ name, spec, before }) => {
+      const current = findService(view, release.stack, name)?.spec?.annotations
+      return [before, spec]
+        .filter(
+          (each) => wantsRoutes(each?.annotations?.labels ?? {}) && !isDeepStrictEqual(each?.annotations, current),
+        )
+        .map((each, index) => ({ ...Service.create({ id: `${name} ${index}` }), spec: each }))
+    }),
+  )
+}

@@ -1,0 +1,373 @@
+/** Plans the changes of a stack's services, by making them on the draft in the order of the release. */
+import { isDeepStrictEqual } from 'node:util'
+import { MountType, NodeAvailability, PublishMode, ReleaseService, StepKind } from '../../../../proto/gen/objects.ts'
+import type { ImageBuild, NetworkAttachmentConfig, ReleaseDependency } from '../../../../proto/gen/objects.ts'
+import type { ReleaseStep, Service, ServiceSpec } from '../../../../proto/gen/objects.ts'
+import type { WantedStack } from '../../../../proto/gen/releases.ts'
+import { hasDeployers, imagesIn, nameOf, withoutShortName } from '../../../shared/access/index.ts'
+import type { ReleaseChange } from '../../../shared/api-types/releases.ts'
+import { isPlaceholder } from '../../../shared/base/built-images.ts'
+import { failedPrecondition, invalidArgument, naming } from '../../../shared/base/errors.ts'
+import { planBuilds, provenImages, withImages } from '../images/index.ts'
+import { hasRoutes } from '../../http-services.ts'
+import { isSameEndpoint, isSameService, isSameTask } from '../../orchestrator/same-spec.ts'
+import { isPaused } from '../../orchestrator/update-status.ts'
+import { belongsOn } from '../../placement/index.ts'
+import { containerOf } from '../../service-state.ts'
+import type { ReadView } from '../../store/index.ts'
+import { listDisplaced, runsDatabase } from '../../volumes/index.ts'
+import type { Draft } from './draft.ts'
+import { observe } from './observe.ts'
+import {
+  after,
+  isAwaited,
+  listDeclaredNeeds,
+  sortByNeeds,
+  toWriteSteps,
+  withJointStarts,
+  withRemovals,
+} from './order.ts'
+import { withFiles, type ChosenFiles } from './plan-files.ts'
+import { findService, listServices, newStep, releaseId, stackOfSpec } from './records.ts'
+import {
+  isScheduled,
+  listFieldChanges,
+  listSecretValues,
+  replicasOf,
+  runsOnce,
+  sharesData,
+  sharesPort,
+} from './specs.ts'
+import { becomesJob, deployService, dropService } from './writes.ts'
+
+type Wanted = ReleaseService & { readonly spec: ServiceSpec }
+
+/** A service as the release would write it. */
+interface Outcome {
+  readonly entry: Wanted
+  readonly current: Service | undefined
+  /** The spec must be written, if only for a new login to the registry. */
+  readonly differs: boolean
+  readonly replacesTasks: boolean
+  readonly startsTasks: boolean
+  readonly change: ReleaseChange | undefined
+}
+
+export interface ServicePlan {
+  readonly services: readonly ReleaseService[]
+  readonly steps: readonly ReleaseStep[]
+  readonly builds: readonly ImageBuild[]
+}
+
+export function planServices(draft: Draft, wanted: WantedStack, files: ChosenFiles): ServicePlan {
+  const { view, stack } = draft.writer
+  const all = wanted.services.flatMap(({ spec, ...rest }): Wanted[] => (spec ? [{ ...rest, spec }] : []))
+  const existing = listServices(view, stack)
+  const others = existing.filter((service) => all.every(({ name }) => name !== nameOf(service)))
+  const removed = wanted.prune ? others : []
+  const movers = listMovers(view, all)
+  const succeeds = createSuccessorCheck(view, existing, movers)
+  // A renamed service must give up its ports and its files before its successor starts.
+  const first = removed.filter((old) => all.some((each) => succeeds(each, old)))
+  const last = removed.filter((service) => !first.includes(service))
+  const needs = listNeeds(all, existing)
+  for (const service of first) remove(draft, service)
+  const builds = planBuilds(
+    draft.writer,
+    wanted.builds,
+    all.map(({ spec }) => withFiles(spec, files)),
+  )
+  const outcomes = tryAll(draft, sortServices(all, needs), builds, files)
+  const written = chooseWritten(draft, outcomes)
+  checkMovingJobs(written, movers)
+  draft.changes.push(...written.flatMap(({ change }) => change ?? []))
+  for (const service of last) remove(draft, service)
+  if (!wanted.prune) for (const service of others) draft.reportLeftover('service', nameOf(service))
+  const watched = written.filter(({ entry, startsTasks }) => startsTasks || runsOnce(entry.spec))
+  const unbuilt = wanted.builds.filter(({ name }) =>
+    written.some(({ entry }) => imagesIn(entry.spec.task).includes(name)),
+  )
+  const entries = outcomes.map(({ entry }) => entry)
+  const writes = toWriteSteps(written.map(toWrite), entries, needs)
+  return {
+    builds,
+    services: [
+      ...outcomes.flatMap((outcome) => toEntry(outcome, written.includes(outcome))),
+      ...others.map(({ spec }) =>
+        ReleaseService.create({
+          name: nameOf({ spec }),
+          hasOrder: true,
+          ...(wanted.prune ? { before: spec } : { spec, isLeftover: true }),
+        }),
+      ),
+    ],
+    steps: [
+      ...[...new Set(unbuilt.map(({ service }) => service))].map((name) => newStep(StepKind.BUILD, name)),
+      ...(watched.length + wanted.builds.length > 0 ? [newStep(StepKind.DISTRIBUTE)] : []),
+      ...withRemovals(withJointStarts(writes, [...movers.values()]), first, (step, old) =>
+        all.some((each) => each.name === step.name && succeeds(each, old)),
+      ),
+      ...(watched.some(({ entry }) => !runsOnce(entry.spec)) ? [newStep(StepKind.WATCH)] : []),
+      ...last.map((service) => newStep(StepKind.REMOVE, nameOf(service))),
+    ],
+  }
+}
+
+/** For each service whose volumes must move: all services that use these volumes. */
+type Movers = ReadonlyMap<string, readonly string[]>
+
+function listMovers(view: ReadView, all: readonly Wanted[]): Movers {
+  return new Map(
+    all.flatMap(({ name, spec }) => {
+      const groups = listDisplaced(view, view.byName('service', name)[0]?.spec, spec)
+      return groups.length === 0 ? [] : [[name, groups.flatMap(({ services }) => services.map(nameOf))]]
+    }),
+  )
+}
+
+/** A service cannot wait for a job with which it moves, so its new version could start before its migration. */
+function checkMovingJobs(written: readonly Outcome[], movers: Movers): void {
+  for (const { entry, replacesTasks } of written) {
+    const job = written.find(
+      (other) => runsOnce(other.entry.spec) && movers.get(entry.name)?.includes(other.entry.name),
+    )
+    if (job === undefined || runsOnce(entry.spec) || !replacesTasks) continue
+    const problem = `${entry.name} and the job ${job.entry.name} share a volume that must move to another node`
+    throw failedPrecondition('move-with-job', `${problem}; deploy the new constraints first, without other changes`)
+  }
+}
+
+/**
+ * The check returns true if a service gets a port or files of the old one, which it has not had before. A database that an
+ * earlier deployment has renamed still waits for them, and so does a volume that must move.
+ */
+function createSuccessorCheck(view: ReadView, existing: readonly Service[], movers: Movers) {
+  const databases = new Set(existing.filter((service) => runsDatabase(view, service)).map(nameOf))
+  return ({ name, spec }: Wanted, old: Service): boolean => {
+    const before = existing.find((service) => nameOf(service) === name)?.spec
+    if (movers.get(name)?.includes(nameOf(old))) return true
+    if (databases.has(name) && databases.has(nameOf(old)) && sharesData(old.spec, spec)) return true
+    return [sharesPort, sharesData].some((shares) => shares(old.spec, spec) && !shares(old.spec, before))
+  }
+}
+
+function remove(draft: Draft, service: Service): void {
+  const Name = nameOf(service)
+  naming(`service ${Name}`, () => dropService(draft.writer, service))
+  draft.changes.push({ Action: 'remove', Kind: 'service', Name, Effect: 'stops its tasks; its volumes stay' })
+}
+
+type Needs = ReadonlyMap<string, readonly ReleaseDependency[]>
+
+/** A service also waits for the one whose port it takes. @throws invalid-argument `compose-file` */
+function listNeeds(all: readonly Wanted[], existing: readonly Service[]): Needs {
+  const declared = listDeclaredNeeds(all)
+  const givesUpPort = (service: Service, taker: ServiceSpec): boolean =>
+    sharesPort(service.spec, taker) &&
+    all.some(({ name, spec }) => name === nameOf(service) && !sharesPort(spec, taker))
+  return new Map(
+    all.map(({ name, spec }) => {
+      const own = declared.get(name) ?? []
+      const unknown = own.find(({ service }) => !declared.has(service))
+      if (unknown)
+        throw invalidArgument('compose-file', `service ${name} depends on undefined service ${unknown.service}`)
+      const holders = existing.filter((service) => givesUpPort(service, spec)).map(nameOf)
+      // Two services that swap ports get the error of the port.
+      const isSwap = (holder: string): boolean =>
+        all.some(
+          (other) =>
+            other.name === holder &&
+            existing.some((each) => nameOf(each) === name && sharesPort(each.spec, other.spec)),
+        )
+      return [name, [...own, ...holders.filter((holder) => !isSwap(holder)).map(after)]]
+    }),
+  )
+}
+
+/** Migrations come first, after what they depend on. */
+function sortServices(all: readonly Wanted[], needs: Needs): readonly Wanted[] {
+  const migrations = all.filter((each) => runsOnce(each.spec) && isAwaited(each, all))
+  const names = sortByNeeds(
+    [...migrations, ...all].map(({ name }) => name),
+    (name) => needs.get(name) ?? [],
+  )
+  return names.flatMap((name) => all.find((each) => each.name === name) ?? [])
+}
+
+function tryAll(
+  draft: Draft,
+  all: readonly Wanted[],
+  builds: readonly ImageBuild[],
+  files: ChosenFiles,
+): readonly Outcome[] {
+  const { view, stack, number } = draft.writer
+  const networks = new Map([...view.list('network')].map((network) => [network.id, nameOf(network)]))
+  // The user needs no proof for what the cluster builds from the stack's files.
+  const images = [...draft.images, ...provenImages(view, releaseId(stack, number)), ...builds.map(({ name }) => name)]
+  return all.map((entry) => {
+    const spec = withFiles(withImages(entry.spec, builds), files)
+    return naming(`service ${entry.name}`, () => tryOne(draft, { ...entry, spec }, { networks, images }))
+  })
+}
+
+interface Facts {
+  /** Names by id. */
+  readonly networks: ReadonlyMap<string, string>
+  readonly images: readonly string[]
+}
+
+function tryOne(draft: Draft, sent: Wanted, { networks, images }: Facts): Outcome {
+  const { view, stack } = draft.writer
+  const current = findService(view, stack, sent.name)
+  const task = sent.spec.task && {
+    ...sent.spec.task,
+    networks: sent.spec.task.networks.map((config) => keepWithoutShortName(draft, config, current)),
+    forceUpdate: current?.spec?.task?.forceUpdate ?? 0,
+  }
+  if (draft.untouched.has(sent.name) && current?.spec)
+    return { ...UNCHANGED, current, entry: { ...sent, spec: current.spec } }
+  const { service, warnings } = deployService(draft.writer, { ...sent, spec: { ...sent.spec, task } }, images)
+  // The allocator frees the old ports before the next service asks for them.
+  view.update('service', { ...service, endpoint: undefined })
+  const entry = {
+    ...sent,
+    spec: service.spec ?? sent.spec,
+    awaitedPorts: current?.awaitsPorts === true,
+    wasDatabase: current !== undefined && runsDatabase(view, current),
+  }
+  draft.warnings.push(...warnings, ...listChangedVolumes(current?.spec, entry.spec), ...checkPlacement(view, entry))
+  const Kind = runsOnce(entry.spec) ? 'job' : 'service'
+  const about = { Action: Kind === 'job' ? 'run' : current ? 'update' : 'create', Kind, Name: entry.name } as const
+  if (current?.spec === undefined) {
+    const startsTasks = !isScheduled(service)
+    return { entry, current, differs: true, replacesTasks: startsTasks, startsTasks, change: about }
+  }
+  const Fields = listFieldChanges(current.spec, entry.spec, networks, listSecretValues(view, stack)).map((field) =>
+    isPlaceholder(field.After ?? '') ? { ...field, After: '(a new build)' } : field,
+  )
+  if (entry.wasDatabase) draft.warnings.push(...listIgnoredPasswords(entry.name, Fields))
+  const { Effect, ...effects } = describeEffect(view, current, service)
+  const hasNewLogin = containerOf(current.spec)?.registryAuth !== containerOf(entry.spec)?.registryAuth
+  const isSame = isSameService(current.spec, entry.spec)
+  const isShown = Kind === 'job' || effects.startsTasks || (!isSame && Fields.length > 0)
+  const change = isShown ? { ...about, Effect, Fields } : undefined
+  return { entry, current, differs: !isSame || hasNewLogin || effects.startsTasks, ...effects, change }
+}
+
+/**
+ * A deployer's service has no short name on a network of another stack. An admin's release does not add it, because the
+ * deployer's next one would remove it, and both would replace the tasks.
+ */
+function keepWithoutShortName({ writer }: Draft, config: NetworkAttachmentConfig, current: Service | undefined) {
+  const { view, stack } = writer
+  const network = view.byName('network', config.target)[0]
+  const running = current?.spec?.task?.networks.find(({ target }) => target === network?.id)
+  if (current === undefined || running === undefined || stackOfSpec(network?.spec) === stack) return config
+  const lacksIt = withoutShortName(running, stack, nameOf(current)).aliases.length === running.aliases.length
+  return lacksIt && hasDeployers(view, stack) ? withoutShortName(config, stack, nameOf(current)) : config
+}
+
+/** The official images read these variables only when they create the database. */
+const FIRST_PASSWORD = /^environment\.((?:POSTGRES|MYSQL|MARIADB|MONGO_INITDB)_(?:ROOT_)?PASSWORD)$/
+
+const listIgnoredPasswords = (name: string, fields: readonly { readonly Field: string }[]): readonly string[] =>
+  fields
+    .flatMap(({ Field }) => FIRST_PASSWORD.exec(Field)?.[1] ?? [])
+    .map(
+      (variable) => `${name}: an existing database ignores a new ${variable}; change the password in the database too`,
+    )
+
+const UNCHANGED = { differs: false, replacesTasks: false, startsTasks: false, change: undefined }
+
+function describeEffect(view: ReadView, current: Service, next: Service) {
+  const effect = (Effect: string, replacesTasks: boolean, startsTasks = replacesTasks) => ({
+    Effect,
+    replacesTasks,
+    startsTasks,
+  })
+  const [before, wanted] = [current.spec?.task, next.spec?.task]
+  const isOther =
+    !isSameTask(before && { ...before, placement: wanted?.placement }, wanted) ||
+    !isSameEndpoint(current.spec?.endpoint, next.spec?.endpoint)
+  if (next.spec && becomesJob(current.spec, next.spec)) return effect('replaces the service by a job', true)
+  if (runsOnce(next.spec)) return effect('runs the job again', isOther)
+  if (isScheduled(next)) return effect('applies from its next run', false)
+  const isInMesh = next.spec?.endpoint?.ports.some(({ mode }) => mode === PublishMode.INGRESS) === true
+  const joinsIngress = hasRoutes(next, view) && current.endpoint?.routed !== true && !isInMesh
+  if (isOther || joinsIngress) return effect('replaces its tasks', true)
+  if (isPaused(current) || observe(view, current).outdated > 0) return effect('continues its unfinished update', true)
+  if (!isSameTask(before, wanted)) return effect('moves the tasks that no longer fit their nodes', false, true)
+  const [from = 0, to = 0] = [current, next].map((each) => each.scaling?.replicas ?? replicasOf(each.spec))
+  return from === to ? effect('its tasks keep running', false) : effect('adds or removes tasks', false, to > from)
+}
+
+/** This is only a warning, because a node may join or get its label while the release runs. */
+function checkPlacement(view: ReadView, { name, spec }: Wanted): readonly string[] {
+  const nodes = [...view.list('node')].filter((node) => belongsOn(spec.task, node))
+  if (nodes.length === 0) return [`no node meets the constraints of ${name}, so its tasks cannot start`]
+  const paused =
+    spec.mode?.mode?.$case === 'global'
+      ? nodes.filter((node) => node.spec?.availability === NodeAvailability.PAUSE)
+      : []
+  return paused.map(
+    (node) => `${name} gets no new task on the node ${node.description?.hostname ?? node.id} while that is paused`,
+  )
+}
+
+/** Returns a warning for each volume that gets other options. */
+function listChangedVolumes(before: ServiceSpec | undefined, spec: ServiceSpec): readonly string[] {
+  const optionsOf = (of: ServiceSpec | undefined) =>
+    new Map(
+      (containerOf(of)?.mounts ?? [])
+        .filter(
+          ({ type, source, volume }) =>
+            type === MountType.VOLUME && source !== '' && (volume?.driverName || 'local') === 'local',
+        )
+        .map(({ source, volume }) => [source, { ...volume?.driverOptions }]),
+    )
+  const old = optionsOf(before)
+  return [...optionsOf(spec)]
+    .filter(([name, options]) => old.has(name) && !isDeepStrictEqual(old.get(name), options))
+    .map(([name]) => `volume ${name} has other driver_opts than before; nodes that already have it keep the old ones`)
+}
+
+/** Returns the services that get a step. Removes the jobs from the draft that do not outlive the release. */
+function chooseWritten(draft: Draft, outcomes: readonly Outcome[]): readonly Outcome[] {
+  const { view, stack } = draft.writer
+  const all = outcomes.map(({ entry }) => entry)
+  const isNewCode = outcomes.some(({ entry, replacesTasks }) => replacesTasks && entry.preStartOf === '')
+  const runs = ({ entry, current, change }: Outcome): boolean => {
+    if (draft.isRollback) return false
+    if (entry.preStartOf !== '')
+      return outcomes.some((each) => each.entry.name === entry.preStartOf && each.replacesTasks)
+    if (isNewCode || current === undefined || !isAwaited(entry, all)) return true
+    const { ready, wanted } = observe(view, current)
+    return ready < wanted || (change?.Fields ?? []).length > 0
+  }
+  const written = outcomes.filter((each) => (runsOnce(each.entry.spec) ? runs(each) : each.differs))
+  for (const { entry, current } of outcomes) {
+    const temporary = entry.preStartOf === '' ? undefined : findService(view, stack, entry.name)
+    if (temporary) view.remove('service', temporary.id)
+    if (current && !runsOnce(entry.spec) && written.every((each) => each.entry !== entry))
+      warnOfFailures(draft, current)
+  }
+  return written
+}
+
+function warnOfFailures(draft: Draft, service: Service): void {
+  const { ready, wanted } = observe(draft.writer.view, service)
+  if (ready < wanted && service.jobStatus === undefined)
+    draft.warnings.push(`service ${nameOf(service)} is unchanged, but only ${ready} of its ${wanted} tasks run`)
+}
+
+const toWrite = ({ entry: { name }, current, startsTasks }: Outcome) => ({
+  name,
+  exists: current !== undefined,
+  startsTasks,
+})
+
+function toEntry({ entry, current }: Outcome, isWritten: boolean): readonly ReleaseService[] {
+  if (isWritten) return [{ ...entry, before: entry.preStartOf === '' ? current?.spec : undefined }]
+  // A job of `pre_start` exists only if its node was lost in an earlier release. With an entry, this one removes it.
+  return current ? [{ ...entry, spec: current.spec, before: undefined }] : []
+}

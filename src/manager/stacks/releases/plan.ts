@@ -1,0 +1,171 @@
+/**
+ * The planner: what a release would change, and in which steps. It makes every change on a draft of the store, with the
+ * checks and the rights of the control API. So a release that has a plan meets no refusal later, unless the cluster changes.
+ */
+import { hash } from 'node:crypto'
+import { ReleaseContent, StepKind, type ImageBuild, type NetworkSpec } from '../../../../proto/gen/objects.ts'
+import type { ReleaseService, ReleaseStep } from '../../../../proto/gen/objects.ts'
+import type { ReleaseRequest, WantedStack } from '../../../../proto/gen/releases.ts'
+import { judgeSize, nameOf } from '../../../shared/access/index.ts'
+import { MAX_RELEASE_SERVICES, type ReleasePlan } from '../../../shared/api-types/releases.ts'
+import { invalidArgument, naming } from '../../../shared/base/errors.ts'
+import { RELEASES_LEVEL, requireLevel } from '../../../shared/base/feature-level.ts'
+import { STACK_LABEL } from '../../../shared/base/stack-labels.ts'
+import { routeWarnings } from '../../control/http.ts'
+import type { ReadView } from '../../store/index.ts'
+import { describeLostData, describeStranding } from '../../volumes/index.ts'
+import { planCopyStep } from './copies.ts'
+import { findPredecessor, formatImage, hasOlderTag, isOtherServer } from './databases.ts'
+import { checkInfluence, planTakeovers } from './deployers.ts'
+import { Draft, type Preparation } from './draft.ts'
+import { planFiles, planUnusedFiles } from './plan-files.ts'
+import { planNetworks, planUnusedNetworks } from './plan-networks.ts'
+import { watchRoutes } from './plan-routes.ts'
+import { planServices } from './plan-services.ts'
+import { findService, listReleases, MAX_CONTENT_BYTES, sizeOf, stackOfSpec } from './records.ts'
+import { planRollback } from './rollback.ts'
+import { actorOf, type Writer } from './writes.ts'
+
+/** The leader serves nobody else while it plans. */
+const MAX_FILES = 500
+const MAX_DEPENDENCIES = 2_000
+
+export interface PlannedRelease {
+  readonly number: number
+  readonly rollbackTo: number
+  readonly commit: string
+  /** What the user sees. */
+  readonly shown: ReleasePlan
+  readonly preparations: readonly Preparation[]
+  readonly builds: readonly ImageBuild[]
+  readonly content: ReleaseContent
+  readonly steps: readonly ReleaseStep[]
+}
+
+export interface PlanContext extends Pick<Writer, 'view' | 'random' | 'nowMs' | 'deployerId'> {
+  /** The images that a deployer has proven. */
+  readonly images: readonly string[]
+}
+
+/** @param context its view must be a draft @throws every refusal of the release */
+export function planRelease(context: PlanContext, request: ReleaseRequest): PlannedRelease {
+  const { view } = context
+  const { stack, user, target } = request
+  requireLevel(view.cluster()?.featureLevel ?? 0, RELEASES_LEVEL, 'stacks can have releases')
+  const writer = { ...context, stack, user, number: (listReleases(view, stack)[0]?.number ?? 0) + 1 }
+  actorOf(writer)
+  if (target === undefined) throw invalidArgument('bad-release', 'a release needs Services or RollbackTo')
+  const draft = new Draft(writer, [...context.images], target.$case === 'rollback')
+  draft.warnings.push(...request.warnings)
+  if (target.$case === 'wanted') return planStack(draft, target.value, 0)
+  const rollback = planRollback(draft, target.value)
+  draft.images.push(...rollback.images)
+  return planStack(draft, rollback.wanted, rollback.target.number)
+}
+
+function planStack(draft: Draft, wanted: WantedStack, rollbackTo: number): PlannedRelease {
+  const { view, stack, number, deployerId } = draft.writer
+  validate(draft, wanted)
+  if (deployerId === '') planTakeovers(draft, wanted)
+  const checkRoutes = watchRoutes(draft.writer)
+  planNetworks(draft, wanted)
+  const files = planFiles(draft, wanted)
+  const planned = planServices(draft, wanted, files)
+  const { services, builds } = planned
+  const steps = wanted.dataFrom === '' ? planned.steps : planCopyStep(draft, wanted.dataFrom, planned)
+  if (!draft.isRollback) {
+    planUnusedFiles(draft, files, wanted.prune)
+    planUnusedNetworks(draft, wanted)
+    askAboutDatabases(draft, services)
+    askAboutLostData(draft, services)
+  }
+  askAboutStrandedVolumes(draft, services)
+  if (deployerId === '') checkInfluence(draft, planned, wanted.services, rollbackTo)
+  const updated = steps.flatMap(({ kind, name }) =>
+    kind === StepKind.UPDATE ? (findService(view, stack, name)?.id ?? []) : [],
+  )
+  draft.warnings.push(...checkRoutes(), ...routeWarnings(view, ...updated))
+  const { changes: Changes, questions: Questions, created, obsolete, preparations } = draft
+  const content = {
+    ...ReleaseContent.create(),
+    ...{ services, networks: listNetworks(view, services), sources: wanted.sources, created, obsolete },
+    changesJson: JSON.stringify(Changes),
+    inputsJson: wanted.inputsJson,
+  }
+  if (sizeOf(content) > MAX_CONTENT_BYTES) {
+    const advice = 'put large values into configs, or divide the stack'
+    throw invalidArgument(
+      'release-too-large',
+      `the specs and files of a release may have ${MAX_CONTENT_BYTES >> 10} KiB; ${advice}`,
+    )
+  }
+  const Digest = hash('sha256', JSON.stringify([rollbackTo, Changes, Questions]))
+  const shown = { Digest, Changes, Warnings: [...new Set(draft.warnings)], Questions }
+  return { number, rollbackTo, commit: wanted.commit, shown, preparations, builds, content, steps }
+}
+
+function validate({ writer, isRollback }: Draft, wanted: WantedStack): void {
+  const { services, networks, secrets, configs } = wanted
+  const { stack, view } = writer
+  const { externalNetworks, externalSecrets, externalConfigs, keptSecrets, keptConfigs } = wanted
+  // A rollback names a file once for each service that uses it.
+  const named = isRollback ? [] : [externalNetworks, externalSecrets, externalConfigs, keptSecrets, keptConfigs].flat()
+  const bad = (message: string): Error => invalidArgument('bad-release', message)
+  if (services.length > MAX_RELEASE_SERVICES) throw bad(`a release may have ${MAX_RELEASE_SERVICES} services`)
+  if (networks.length + secrets.length + configs.length + named.length > MAX_FILES)
+    throw bad(`a release may have ${MAX_FILES} networks, secrets and configs`)
+  if (services.flatMap(({ dependsOn }) => dependsOn).length > MAX_DEPENDENCIES)
+    throw bad(`the services of a release may have ${MAX_DEPENDENCIES} dependencies in all`)
+  const { user } = actorOf(writer)
+  for (const { name, spec } of isRollback ? [] : services)
+    if (user && spec) naming(`service ${name}`, () => judgeSize({ user, facts: view, images: [] }, spec))
+  const lists = { service: services.map(({ spec }) => spec), network: networks, secret: secrets, config: configs }
+  for (const [kind, specs] of Object.entries(lists)) {
+    const names = specs.map((spec) => nameOf({ spec }))
+    const twice = names.find((name, index) => kind === 'service' && names.indexOf(name) !== index)
+    if (twice !== undefined) throw bad(`the release has two services with the name ${twice}`)
+    const foreign = specs.find((spec) => stackOfSpec(spec) !== stack)
+    if (foreign) throw bad(`${kind} ${nameOf({ spec: foreign })} must have the label ${STACK_LABEL}=${stack}`)
+  }
+}
+
+/** Returns the specs of the networks that the services use, by id. */
+export function listNetworks(view: ReadView, services: readonly ReleaseService[]): Record<string, NetworkSpec> {
+  const ids = services.flatMap(({ spec }) => spec?.task?.networks.map(({ target }) => target) ?? [])
+  return Object.fromEntries(ids.flatMap((id) => [view.get('network', id)?.spec ?? []].flat().map((spec) => [id, spec])))
+}
+
+function askAboutDatabases(draft: Draft, services: readonly ReleaseService[]): void {
+  for (const { name, spec } of services) {
+    const newer = services.find(
+      ({ before, wasDatabase }) => isOtherServer(spec, before, wasDatabase) && hasOlderTag(spec, before),
+    )?.before
+    if (newer === undefined) continue
+    const Text =
+      `${name} would start ${formatImage(spec)} on files that the newer ${formatImage(newer)} has opened. ` +
+      'An older database may refuse such files, or damage them'
+    draft.questions.push({ ID: `older-database:${name}`, Text })
+  }
+}
+
+/** After a renamed volume, the migrations would fill an empty database, and the release would look good. */
+function askAboutLostData(draft: Draft, services: readonly ReleaseService[]): void {
+  for (const { name, spec, before, wasDatabase } of services) {
+    const isNew = draft.changes.some(
+      ({ Action, Kind, Name }) => `${Action} ${Kind} ${Name}` === `create service ${name}`,
+    )
+    const database = wasDatabase ? before : isNew ? findPredecessor(services, spec) : undefined
+    const loss = spec && describeLostData(database, spec)
+    if (loss === undefined) continue
+    const Text = `the database ${name} ${loss}. The files stay there, but nothing copies them to another volume`
+    draft.questions.push({ ID: `other-data:${name}`, Text })
+  }
+}
+
+/** The orchestrator stops a task that must leave its node, also if its data cannot follow. */
+function askAboutStrandedVolumes({ writer, questions }: Draft, services: readonly ReleaseService[]): void {
+  for (const { name, before } of services) {
+    const cause = describeStranding(writer.view, before, writer.nowMs)
+    if (cause !== undefined) questions.push({ ID: `stranded:${name}`, Text: `${name} would be down, because ${cause}` })
+  }
+}

@@ -1,0 +1,46 @@
+/** Says how far a step is. This is computed when somebody asks, so that progress causes no writes. Pure. */
+import {
+  DependencyCondition,
+  StepKind,
+  StepState,
+  type Release,
+  type ReleaseStep,
+} from '../../../../proto/gen/objects.ts'
+import { followCopies } from '../../backup/index.ts'
+import { imagesState } from '../images/index.ts'
+import { isLost } from '../../orchestrator/task-life.ts'
+import type { ReadView } from '../../store/index.ts'
+import { findEarlierRun, formatLostNode, formatProgress, observe } from './observe.ts'
+import { findService, hasEnded, isWrite } from './records.ts'
+
+/** Returns '' if there is nothing to say. */
+export function describeProgress(view: ReadView, release: Release, step: ReleaseStep): string {
+  if (step.state === StepState.PENDING) return isWrite(step) ? describeWait(view, release, step) : ''
+  if (step.state !== StepState.RUNNING) return ''
+  if (step.kind === StepKind.COPY) return `copying ${followCopies(view, step.volumeIds).open.join(', ')}`.trim()
+  if (step.kind === StepKind.BUILD)
+    return (
+      imagesState(view, release.id).builds.find(({ service, state }) => service === step.name && state === 'running')
+        ?.progress ?? ''
+    )
+  const service = view.get('service', step.serviceId)
+  if (service === undefined) return step.serviceId === '' ? '' : 'its tasks are stopping'
+  return service.jobStatus?.stopped === true ? 'its tasks are stopping' : formatProgress(view, observe(view, service))
+}
+
+/** Names only what the release itself is not working on. The other steps show that. */
+function describeWait(view: ReadView, { stack, steps }: Release, { kind, name, needs }: ReleaseStep): string {
+  if (steps.some(({ state }) => state === StepState.RUNNING)) return ''
+  for (const { service: other, condition } of needs) {
+    const service = findService(view, stack, other)
+    const isWritten = steps.some((step) => step.name === other && !hasEnded(step))
+    if (isWritten) return ''
+    if (service === undefined || condition === DependencyCondition.AFTER) continue
+    const observation = observe(view, service)
+    const count = condition === DependencyCondition.COMPLETED ? observation.completed : observation.ready
+    if (count < observation.wanted) return `waits for ${other}: ${formatProgress(view, observation)}`
+  }
+  const earlier = kind === StepKind.JOB ? findEarlierRun(view, stack, name) : undefined
+  if (earlier === undefined) return ''
+  return `waits for its earlier run to end${isLost(view.get('node', earlier.nodeId)) ? `: ${formatLostNode(view, earlier)}` : ''}`
+}

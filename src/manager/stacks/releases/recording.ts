@@ -1,0 +1,226 @@
+/**
+ * Gives a history to stacks that are changed service by service: by the stock client, `service update` or an image update.
+ *
+ * The leader compares a stack's services with what its newest release has left, and records the difference as a release.
+ * So nothing is missed if a leader dies, and stacks from before the upgrade need no migration. Such a release is watched
+ * like any other, but never goes back.
+ */
+import { FailureAction, Release, ReleaseContent, ReleaseOrigin, ReleaseService } from '../../../../proto/gen/objects.ts'
+import {
+  ReleaseState,
+  StepKind,
+  StepState,
+  type ReleaseStep,
+  type Service,
+  type ServiceSpec,
+} from '../../../../proto/gen/objects.ts'
+import { nameOf } from '../../../shared/access/index.ts'
+import type { ReleaseChange } from '../../../shared/api-types/releases.ts'
+import { isSameEndpoint, isSameTask } from '../../orchestrator/same-spec.ts'
+import type { ReadView } from '../../store/index.ts'
+import { CRASHES_AT_FIRST_START, findRollbackCause, isProven, judgeStart, judgeStep } from './judge.ts'
+import { isSettled, observe, type Failure } from './observe.ts'
+import { awaitsNodes } from './outages.ts'
+import { listNetworks } from './plan.ts'
+import { addRelease, contentOf, hasEnded, isInProgress, isSameVersion, listReleases } from './records.ts'
+import { MAX_CONTENT_BYTES, newStep, releaseId, sizeOf, specLeftBy, stackOfSpec } from './records.ts'
+import { Run, type RunContext } from './run.ts'
+import { listFieldChanges, listSecretValues, runsOnce } from './specs.ts'
+
+/** Changes by one user with shorter pauses are one release. The stock client looks up each image in between. */
+const GROUP_MS = 5_000
+/** A release whose tasks have not all started by then counts as failed. */
+const WATCH_LIMIT_MS = 30 * 60_000
+
+/** Records what has changed since the newest release, and watches it. @param services all of the stack */
+export function record(context: RunContext, stack: string, services: readonly Service[]): void {
+  const { view } = context
+  const [newest] = listReleases(view, stack)
+  const states = compareServices(view, newest, services)
+  const changed = states.filter(({ isChanged }) => isChanged)
+  const open = newest && isInProgress(newest) ? new Run(context, newest) : undefined
+  const continues = open !== undefined && changed.length > 0 && belongsTo(open, changed)
+  if (open !== undefined && !continues) {
+    watch(open, changed.length > 0)
+    open.save()
+  }
+  if (changed.length === 0) return
+  const entries = states.flatMap((state) => toEntry(state, continues) ?? [])
+  const steps = changed.map(({ name, left, service }) => toStep(context, name, left, service))
+  store(context, { stack, newest, continues, entries, steps, user: findUser(changed) ?? '' })
+}
+
+/** A service as the newest release knows it, and as it is now. */
+interface ServiceState {
+  readonly name: string
+  readonly known: ReleaseService | undefined
+  /** The spec that the release has left it with. */
+  readonly left: ServiceSpec | undefined
+  readonly service: Service | undefined
+  readonly isChanged: boolean
+}
+
+function compareServices(
+  view: ReadView,
+  newest: Release | undefined,
+  services: readonly Service[],
+): readonly ServiceState[] {
+  const entries = new Map((newest ? contentOf(view, newest).services : []).map((entry) => [entry.name, entry]))
+  const current = new Map(services.map((service) => [nameOf(service), service]))
+  return [...new Set([...entries.keys(), ...current.keys()])].sort().map((name) => {
+    const [known, service] = [entries.get(name), current.get(name)]
+    const left = newest && known && specLeftBy(newest, known)
+    // The job of a `pre_start` outlives its release if its node is down. That is no change of the stack.
+    return { name, known, left, service, isChanged: !known?.preStartOf && !isSameVersion(left, service?.spec) }
+  })
+}
+
+/** Returns undefined for removals, which leave no trace of their user. */
+function findUser(changed: readonly ServiceState[]): string | undefined {
+  const service = changed.find((each) => each.service !== undefined)?.service
+  return service && (service.changedBy ?? '')
+}
+
+function belongsTo({ release, nowMs }: Run, changed: readonly ServiceState[]): boolean {
+  const isSameUser = (findUser(changed) ?? release.user) === release.user
+  const isRecent = release.steps.some(({ startedAtMs }) => nowMs - startedAtMs < GROUP_MS)
+  return isSameUser && isRecent && release.steps.every(({ name }) => changed.every((each) => each.name !== name))
+}
+
+/** Returns undefined for a service that an earlier release has removed. */
+function toEntry(
+  { name, known, left, service, isChanged }: ServiceState,
+  continues: boolean,
+): ReleaseService | undefined {
+  const spec = service?.spec
+  const before = isChanged ? left : continues ? known?.before : undefined
+  if (spec === undefined && before === undefined) return undefined
+  if (known !== undefined && !isChanged) return { ...known, spec, before }
+  // A stored spec does not tell whether the user has written a default, so an update's settings are taken as they are.
+  const hasFailureAction = (spec?.update?.failureAction ?? FailureAction.PAUSE) !== FailureAction.PAUSE
+  const [hasOrder, hasRollbackOrder] = [spec?.update !== undefined, spec?.rollback !== undefined]
+  return { ...ReleaseService.create({ name, hasOrder, hasRollbackOrder, hasFailureAction }), spec, before }
+}
+
+function toStep({ nowMs }: RunContext, name: string, before: ServiceSpec | undefined, service: Service | undefined) {
+  if (service === undefined) return newStep(StepKind.REMOVE, name, { state: StepState.DONE, startedAtMs: nowMs })
+  const watched = service.jobStatus === undefined ? replacesTasks(before, service.spec) : runsOnce(service.spec)
+  return newStep(runsOnce(service.spec) ? StepKind.JOB : StepKind.UPDATE, name, {
+    state: watched ? StepState.RUNNING : StepState.DONE,
+    // The change was made a moment ago, and its first tasks may exist already.
+    startedAtMs: Math.max(nowMs - 1_000, Math.min(nowMs, service.meta?.updatedAtMs ?? nowMs)),
+    serviceId: service.id,
+    watched,
+  })
+}
+
+function replacesTasks(before: ServiceSpec | undefined, spec: ServiceSpec | undefined): boolean {
+  const task = before?.task && { ...before.task, forceUpdate: spec?.task?.forceUpdate ?? 0 }
+  return !isSameTask(task, spec?.task) || !isSameEndpoint(before?.endpoint, spec?.endpoint)
+}
+
+interface Recording {
+  readonly stack: string
+  readonly newest: Release | undefined
+  /** The changes belong to the newest release. */
+  readonly continues: boolean
+  readonly entries: readonly ReleaseService[]
+  readonly steps: Release['steps']
+  readonly user: string
+}
+
+function store(
+  { view, nowMs, dateMs }: RunContext,
+  { stack, newest, continues, entries, user, ...added }: Recording,
+): void {
+  const steps = [...(continues ? (newest?.steps ?? []) : []), ...added.steps]
+  const changes = entries
+    .filter(({ name }) => steps.some((step) => step.name === name))
+    .map((entry) => toChange(view, entry))
+  const content = {
+    ...ReleaseContent.create(),
+    services: entries,
+    networks: listNetworks(view, entries),
+    changesJson: JSON.stringify(changes),
+  }
+  // Such a stack has several hundred services. It works as before, without a history.
+  if (sizeOf(content) > MAX_CONTENT_BYTES) return
+  if (newest !== undefined && continues) {
+    view.update('release', { ...newest, steps })
+    view.update('releaseContent', { ...content, id: newest.id, meta: contentOf(view, newest).meta })
+    return
+  }
+  const number = (newest?.number ?? 0) + 1
+  const about = { id: releaseId(stack, number), stack, number, user, origin: ReleaseOrigin.SERVICES }
+  addRelease(
+    view,
+    { ...Release.create(about), createdAtMs: dateMs, deadlineMs: nowMs + WATCH_LIMIT_MS, steps },
+    content,
+  )
+}
+
+function toChange(view: ReadView, { name: Name, spec, before }: ReleaseService): ReleaseChange {
+  if (spec === undefined) return { Action: 'remove', Kind: 'service', Name }
+  const about = runsOnce(spec)
+    ? ({ Action: 'run', Kind: 'job' } as const)
+    : ({ Action: before ? 'update' : 'create', Kind: 'service' } as const)
+  if (before === undefined) return { ...about, Name }
+  const ids = [before, spec].flatMap(({ task }) => task?.networks.map(({ target }) => target) ?? [])
+  const networks = new Map(ids.map((id) => [id, nameOf(view.get('network', id) ?? {}) || id]))
+  const Fields = listFieldChanges(before, spec, networks, listSecretValues(view, stackOfSpec(spec)))
+  return {
+    ...about,
+    Name,
+    Effect: replacesTasks(before, spec) ? 'replaces its tasks' : 'its tasks keep running',
+    Fields,
+  }
+}
+
+/** @param isReplaced another release follows now, so this one must end with what is known */
+export function watch(run: Run, isReplaced: boolean): void {
+  const { steps, deadlineMs } = run.release
+  const looks = steps.filter(({ watched }) => watched).map((step) => ({ step, ...lookAt(run, step) }))
+  for (const { step, isUp } of looks) if (isUp && !hasEnded(step)) run.end(step)
+  // The client may have further services to change. In a release of their own, they would look complete.
+  const isQuiet = steps.every(({ startedAtMs }) => run.nowMs - startedAtMs >= GROUP_MS)
+  if (!isReplaced && !isQuiet) return
+  const failed = looks.find(({ failure }) => failure !== undefined)
+  if (!isReplaced && awaitsNodes(run, failed !== undefined)) return
+  if (failed !== undefined) {
+    run.end(failed.step, StepState.FAILED)
+    close(run, ReleaseState.FAILED, failed.failure)
+  } else if (looks.every((look) => look.isUp && (isReplaced || look.isProven))) close(run, ReleaseState.COMPLETE)
+  else if (isReplaced)
+    close(run, ReleaseState.CANCELLED, { error: 'a later change came before all its tasks had started', taskId: '' })
+  else if (run.nowMs >= deadlineMs)
+    close(run, ReleaseState.FAILED, { error: 'its tasks did not start within 30 minutes', taskId: '' })
+}
+
+interface Look {
+  readonly failure: Failure | undefined
+  readonly isUp: boolean
+  readonly isProven: boolean
+}
+
+function lookAt(run: Run, step: ReleaseStep): Look {
+  const service = run.view.get('service', step.serviceId)
+  if (service === undefined || !isSameVersion(run.entryOf(step.name).spec, service.spec))
+    return { failure: service && findRollbackCause(run, step, service), isUp: hasEnded(step), isProven: false }
+  const census = observe(run.view, service)
+  if (step.kind !== StepKind.JOB)
+    return { failure: judgeStep(run, step, census), isUp: isSettled(census), isProven: isProven(run, step, census) }
+  // A job may run for hours.
+  const isUp = census.started >= Math.min(1, census.wanted)
+  return { failure: judgeStart(run, step, census, CRASHES_AT_FIRST_START), isUp, isProven: true }
+}
+
+function close(run: Run, state: ReleaseState, failure?: Failure): void {
+  const steps = run.release.steps.map((step) => (hasEnded(step) ? step : { ...step, state: StepState.SKIPPED }))
+  run.change({
+    state,
+    steps,
+    endedAtMs: run.context.dateMs,
+    error: failure?.error ?? '',
+    failedTaskId: failure?.taskId ?? '',
+  })
+}

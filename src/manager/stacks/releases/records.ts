@@ -1,0 +1,106 @@
+/** Reads and writes the stored releases of a stack. */
+import {
+  ReleaseContent,
+  ReleaseOrigin,
+  ReleaseState,
+  ReleaseStep,
+  StepKind,
+  StepState,
+} from '../../../../proto/gen/objects.ts'
+import type { Release, ReleaseService, Service, ServiceSpec } from '../../../../proto/gen/objects.ts'
+import { STACK_LABEL } from '../../../shared/base/stack-labels.ts'
+import { isSameService } from '../../orchestrator/same-spec.ts'
+import { withRunningState } from '../../service-versions.ts'
+import { MAX_TRANSACTION_BYTES, type ReadView, type WriteView } from '../../store/index.ts'
+
+const KEPT_RELEASES = 10
+/** The release itself must fit into the same transaction. */
+export const MAX_CONTENT_BYTES = (MAX_TRANSACTION_BYTES * 3) / 4
+
+export const releaseId = (stack: string, number: number): string => `${stack}/${number}`
+
+export const stackOfSpec = (spec: Pick<ServiceSpec, 'annotations'> | undefined): string =>
+  spec?.annotations?.labels[STACK_LABEL] ?? ''
+
+export const isInProgress = ({ state }: Release): boolean =>
+  state === ReleaseState.RUNNING || state === ReleaseState.REVERTING
+
+/** Returns true while the leader changes services for the release. It only watches those of other clients. */
+export const isCarriedOut = (release: Release): boolean =>
+  isInProgress(release) && release.origin !== ReleaseOrigin.SERVICES
+
+export const hasEnded = ({ state }: ReleaseStep): boolean => state !== StepState.PENDING && state !== StepState.RUNNING
+
+/** Returns true for a step that creates or updates a service. */
+export const isWrite = ({ kind }: ReleaseStep): boolean => kind === StepKind.JOB || kind === StepKind.UPDATE
+
+/** Returns true for a step that changes a service on the way to the release's specs. */
+export const isChange = (step: ReleaseStep): boolean => isWrite(step) || step.kind === StepKind.REMOVE
+
+export const newStep = (kind: StepKind, name = '', fields: Partial<ReleaseStep> = {}): ReleaseStep => ({
+  ...ReleaseStep.create({ kind, name }),
+  ...fields,
+})
+
+/** Returns the releases of a stack, newest first. */
+export function listReleases(view: ReadView, stack: string): readonly Release[] {
+  return view.byName('release', stack).toSorted((a, b) => b.number - a.number)
+}
+
+export function contentOf(view: ReadView, { id }: Pick<Release, 'id'>): ReleaseContent {
+  return view.get('releaseContent', id) ?? ReleaseContent.create()
+}
+
+export const sizeOf = (content: ReleaseContent): number => ReleaseContent.encode(content).finish().length
+
+export function listServices(view: ReadView, stack: string): readonly Service[] {
+  return [...view.list('service')].filter(({ spec }) => stackOfSpec(spec) === stack)
+}
+
+export function findService(view: ReadView, stack: string, name: string): Service | undefined {
+  return view.byName('service', name).find(({ spec }) => stackOfSpec(spec) === stack)
+}
+
+/** Compares two specs by meaning. Scaling and restarts make no other version. */
+export function isSameVersion(left: ServiceSpec | undefined, right: ServiceSpec | undefined): boolean {
+  if (left === undefined || right === undefined) return left === right
+  if (left.mode?.mode?.$case !== right.mode?.mode?.$case) return false
+  return isSameService(withRunningState(left, right), withRunningState(right, right))
+}
+
+/** Returns the spec that the release has left a service with; undefined if it has left no such service. */
+export function specLeftBy(
+  { steps }: Release,
+  { name, spec, before, preStartOf }: ReleaseService,
+): ServiceSpec | undefined {
+  const own = steps.filter((step) => step.name === name)
+  const change = own.find(isChange)
+  const hasGoneBack = own.some(({ kind, startedAtMs }) => kind === StepKind.REVERT && startedAtMs > 0)
+  if (preStartOf !== '') return undefined
+  return change === undefined || (change.startedAtMs > 0 && !hasGoneBack) ? spec : before
+}
+
+/** Stores a new release, and removes the oldest ones. The newest complete release always stays. */
+export function addRelease(view: WriteView, release: Release, content: ReleaseContent): void {
+  const earlier = listReleases(view, release.stack)
+  const good = earlier.find(({ state }) => state === ReleaseState.COMPLETE)
+  const others = earlier.filter((each) => each !== good)
+  for (const old of others.slice(KEPT_RELEASES - (good ? 2 : 1))) removeRelease(view, old)
+  view.create('release', release)
+  view.create('releaseContent', { ...content, id: release.id })
+}
+
+export function removeRelease(view: WriteView, { id }: Release): void {
+  view.remove('release', id)
+  view.remove('releaseContent', id)
+  if (view.get('releaseImages', id) !== undefined) view.remove('releaseImages', id)
+}
+
+/** Returns the specs to which the stack can go back: those of its releases that have not failed. */
+export function listKeptSpecs(view: ReadView, releases: Iterable<Release>): readonly ServiceSpec[] {
+  return [...releases].flatMap((release) => {
+    const { services } = contentOf(view, release)
+    if (isInProgress(release)) return services.flatMap(({ spec, before }) => [spec ?? [], before ?? []].flat())
+    return release.state === ReleaseState.COMPLETE ? services.flatMap(({ spec }) => spec ?? []) : []
+  })
+}

@@ -1,0 +1,211 @@
+/** Turns an earlier release into the request of a new one. */
+import { ReleaseState, type FileReference, type Release } from '../../../../proto/gen/objects.ts'
+import type { ReleaseContent, ReleaseService, Service, ServiceSpec } from '../../../../proto/gen/objects.ts'
+import { WantedStack, type RollbackTarget } from '../../../../proto/gen/releases.ts'
+import { imagesIn, nameOf } from '../../../shared/access/index.ts'
+import { isPlaceholder } from '../../../shared/base/built-images.ts'
+import { failedPrecondition, notFound } from '../../../shared/base/errors.ts'
+import { ownerOf } from '../../../shared/base/stack-labels.ts'
+import { loginFor } from '../../control/services.ts'
+import { isSameService } from '../../orchestrator/same-spec.ts'
+import { isPaused } from '../../orchestrator/update-status.ts'
+import { withRunningState } from '../../service-versions.ts'
+import type { ReadView } from '../../store/index.ts'
+import { describeLostData, runsDatabase } from '../../volumes/index.ts'
+import { formatImage, hasOlderTag, imageOf, isOtherServer } from './databases.ts'
+import type { Draft } from './draft.ts'
+import { observe } from './observe.ts'
+import { baseNameOf, findCurrentVersion, referencesOf } from './plan-files.ts'
+import { contentOf, findService, isInProgress, isSameVersion, listReleases, listServices } from './records.ts'
+import { specLeftBy, stackOfSpec } from './records.ts'
+import { listAbandonedData, replicasOf, runsOnce, sharesData, withContainer, withManualScaling } from './specs.ts'
+
+type Entry = ReleaseService & { readonly spec: ServiceSpec }
+
+export interface Rollback {
+  readonly target: Release
+  readonly wanted: WantedStack
+  /** They have run in this stack, so its deployers need no other proof. */
+  readonly images: readonly string[]
+}
+
+/** @throws not-found `release-not-found`, failed-precondition `no-rollback` */
+export function planRollback(draft: Draft, request: RollbackTarget): Rollback {
+  const { view, stack } = draft.writer
+  const target = chooseTarget(draft, request.number)
+  const content = contentOf(view, target)
+  const restored = listRestored(draft, target)
+  const entries = request.olderDatabases ? restored : keepDatabases(draft, target, keepDatabaseFiles(draft, restored))
+  warnOfAbandonedData(draft, entries)
+  askAboutIncomplete(draft, target)
+  if (request.number === 0) askAboutSecondStep(draft, target)
+  const images = entries.flatMap(({ spec }) => imagesIn(spec.task))
+  if (images.some(isPlaceholder)) throw refuse(target, 'its images were never built')
+  for (const { name, spec } of entries) {
+    requireConfigs(draft, target, spec)
+    if (runsOnce(spec) || isAtRest(view, findService(view, stack, name), spec)) draft.untouched.add(name)
+  }
+  const services = entries.map((entry) => ({
+    ...entry,
+    spec: withNetworkNames(draft, content, entry.spec),
+    dependsOn: entry.dependsOn.filter(({ service }) => entries.some(({ name }) => name === service)),
+  }))
+  const names = new Set(services.flatMap(({ spec }) => spec.task?.networks.map(({ target }) => target) ?? []))
+  const isMissing = (name: string): boolean => names.has(name) && view.byName('network', name).length === 0
+  const networks = Object.values(content.networks).filter(
+    (spec) => stackOfSpec(spec) === stack && isMissing(nameOf({ spec })),
+  )
+  const filesOf = (kind: 'secret' | 'config'): readonly string[] =>
+    services.flatMap(({ spec }) => referencesOf(kind, spec).map(({ objectName }) => objectName))
+  const files = { externalSecrets: filesOf('secret'), externalConfigs: filesOf('config') }
+  const about = { sources: content.sources, inputsJson: content.inputsJson, commit: target.commit, prune: true }
+  return { target, images, wanted: { ...WantedStack.create(), services, networks, ...files, ...about } }
+}
+
+/** Returns true if the service has this spec, and no unfinished update. */
+function isAtRest(view: ReadView, service: Service | undefined, spec: ServiceSpec): boolean {
+  if (service === undefined || !isSameService(withRunningState(spec, service.spec ?? spec), service.spec)) return false
+  return replicasOf(spec) === replicasOf(service.spec) && !isPaused(service) && observe(view, service).outdated === 0
+}
+
+const refuse = ({ stack, number }: Release, why: string): Error =>
+  failedPrecondition('no-rollback', `cannot go back to release ${number} of ${stack}: ${why}`)
+
+/** People read "rollback 5" as "undo release 5". */
+function askAboutIncomplete({ questions }: Draft, { number, state }: Release): void {
+  if (state === ReleaseState.COMPLETE) return
+  const what = `release ${number} ${state === ReleaseState.FAILED ? 'has failed' : 'has not completed'}`
+  const Text = `${what}. A rollback to it does not undo it, but deploys it again, and runs none of its migrations`
+  questions.push({ ID: 'incomplete-release', Text })
+}
+
+/** After a failure, people type `rollback` although the release has gone back by itself. */
+function askAboutSecondStep({ writer: { view, stack }, questions }: Draft, target: Release): void {
+  const [newest, ...earlier] = listReleases(view, stack)
+  const running = earlier.find(({ state }) => state === ReleaseState.COMPLETE)
+  const hasGoneBack = newest?.state === ReleaseState.FAILED || newest?.state === ReleaseState.CANCELLED
+  if (!hasGoneBack || running === undefined || running.number === target.number) return
+  const Text = `release ${newest.number} has not completed, and ${stack} already runs release ${running.number} again. This rollback goes further back, to release ${target.number}`
+  questions.push({ ID: 'further-back', Text })
+}
+
+function chooseTarget(draft: Draft, number: number): Release {
+  const { view, stack } = draft.writer
+  const releases = listReleases(view, stack)
+  const found = releases.find((release) =>
+    number === 0 ? release.state === ReleaseState.COMPLETE && differs(draft, release) : release.number === number,
+  )
+  if (found !== undefined && listRestored(draft, found).length === 0) throw refuse(found, 'it has no services')
+  if (found !== undefined) return found
+  if (releases.length === 0) throw notFound('release-not-found', `stack ${stack} has no releases`)
+  if (number === 0)
+    throw failedPrecondition('no-rollback', `stack ${stack} has no complete release that differs from what runs`)
+  const kept = releases.map((each) => each.number).reverse()
+  throw notFound('release-not-found', `stack ${stack} has no release ${number}; it has ${kept.join(', ')}`)
+}
+
+function differs(draft: Draft, release: Release): boolean {
+  const { view, stack } = draft.writer
+  const wanted = listRestored(draft, release).filter(({ spec }) => !runsOnce(spec))
+  const running = listServices(view, stack).filter(({ spec }) => !runsOnce(spec))
+  const runs = ({ spec }: Entry): boolean =>
+    running.some(
+      (each) =>
+        isSameVersion(spec, each.spec) && (each.scaling !== undefined || replicasOf(spec) === replicasOf(each.spec)),
+    )
+  return wanted.length > 0 && (wanted.length !== running.length || !wanted.every(runs))
+}
+
+/** Returns the release's services with what a rollback keeps: secrets, logins and manual scaling. Jobs stay as they are. */
+function listRestored(draft: Draft, target: Release): readonly Entry[] {
+  const { view, stack } = draft.writer
+  const newest = listReleases(view, stack).find((release) => !isInProgress(release))
+  const deployed =
+    newest && new Map(contentOf(view, newest).services.map((each) => [each.name, specLeftBy(newest, each)]))
+  return contentOf(view, target).services.flatMap(({ spec, ...stored }) => {
+    const entry = { ...stored, isLeftover: false }
+    const current = findService(view, stack, entry.name)?.spec
+    if (spec === undefined || entry.preStartOf !== '') return []
+    if ([spec, current].some(runsOnce)) return current ? { ...entry, spec: current } : []
+    const secrets = referencesOf('secret', spec).map((reference) => toCurrentSecret(draft, reference, current))
+    const registryAuth = loginFor(imageOf(spec), current) || loginFor(imageOf(spec), spec)
+    return {
+      ...entry,
+      spec: withManualScaling(withContainer(spec, { secrets, registryAuth }), deployed?.get(entry.name), current),
+    }
+  })
+}
+
+/** A key that was replaced stays replaced, whether the new one is a version of the same file or has another name. */
+function toCurrentSecret(draft: Draft, reference: FileReference, current: ServiceSpec | undefined): FileReference {
+  const mounted = referencesOf('secret', current).find(({ file }) => file?.name === reference.file?.name)
+  if (mounted !== undefined) return { ...reference, objectId: mounted.objectId, objectName: mounted.objectName }
+  const old = draft.writer.view.get('secret', reference.objectId)
+  const bases = old ? [baseNameOf(old)] : [reference.objectName, reference.objectName.replace(/_v\d+$/, '')]
+  const [found] = bases.flatMap((base) => findCurrentVersion(draft, 'secret', base) ?? [])
+  return found ? { ...reference, objectId: found.id, objectName: nameOf(found) } : reference
+}
+
+/** Leaves each database as it is if the release had it on other files. It would start with old data, or with none. */
+function keepDatabaseFiles(draft: Draft, entries: readonly Entry[]): readonly Entry[] {
+  const { view, stack } = draft.writer
+  return entries.map((entry) => {
+    const service = findService(view, stack, entry.name)
+    const loss = describeLostData(service?.spec, entry.spec)
+    if (service?.spec === undefined || loss === undefined || !runsDatabase(view, service)) return entry
+    reportKept(draft, entry, `it ${loss}`)
+    return { ...entry, spec: service.spec }
+  })
+}
+
+function reportKept({ warnings }: Draft, { name }: Entry, risk: string): void {
+  warnings.push(`the database ${name} stays as it is: ${risk}; --older-databases changes it too`)
+}
+
+function warnOfAbandonedData({ writer: { view, stack }, warnings }: Draft, entries: readonly Entry[]): void {
+  for (const { name, spec } of entries)
+    for (const source of listAbandonedData(findService(view, stack, name)?.spec, spec))
+      warnings.push(`service ${name} stops using ${source}; the files stay there`)
+}
+
+/** Leaves each database as it is if the release had an older server, or one whose age cannot be told. */
+function keepDatabases(draft: Draft, target: Release, entries: readonly Entry[]): readonly Entry[] {
+  const { view, stack } = draft.writer
+  const running = listServices(view, stack).flatMap(({ spec }) => spec ?? [])
+  // A database that was removed since has left its files.
+  const since = listReleases(view, stack)
+    .filter(({ number }) => number > target.number)
+    .flatMap((release) => contentOf(view, release).services.flatMap((each) => specLeftBy(release, each) ?? []))
+  return entries.map((entry) => {
+    const service = findService(view, stack, entry.name)
+    const isOther = (spec: ServiceSpec): boolean =>
+      isOtherServer(entry.spec, spec, entry.wasDatabase || (service !== undefined && runsDatabase(view, service)))
+    // The server that has opened the files last decides.
+    const last = [...running, ...since].find(
+      (spec) => isOther(spec) || (nameOf({ spec }) === entry.name && sharesData(entry.spec, spec)),
+    )
+    if (last === undefined || !isOther(last) || hasOlderTag(last, entry.spec)) return entry
+    const risk = `${formatImage(entry.spec)} may not be able to read files that ${formatImage(last)} has opened`
+    if (nameOf({ spec: last }) !== entry.name || !running.includes(last))
+      throw refuse(target, `${risk}; --older-databases starts ${entry.name} all the same`)
+    reportKept(draft, entry, risk)
+    return { ...entry, spec: last }
+  })
+}
+
+/** Another config of the same name may have other data, and one that belongs to a stack may be from a deployer. */
+function requireConfigs({ writer: { view } }: Draft, target: Release, spec: ServiceSpec): void {
+  for (const { objectId, objectName } of referencesOf('config', spec)) {
+    const [found] = view.byName('config', objectName)
+    if (found === undefined || (found.id !== objectId && ownerOf(found.spec?.annotations?.labels) !== ''))
+      throw refuse(target, `its config ${objectName} was removed; deploy the files of that release instead`)
+  }
+}
+
+function withNetworkNames({ writer }: Draft, content: ReleaseContent, spec: ServiceSpec): ServiceSpec {
+  const networks = (spec.task?.networks ?? []).map((config) => {
+    const known = writer.view.get('network', config.target)?.spec ?? content.networks[config.target]
+    return { ...config, target: nameOf({ spec: known }) || config.target }
+  })
+  return { ...spec, task: spec.task && { ...spec.task, networks } }
+}

@@ -1,0 +1,119 @@
+/** One release within one transaction: what its steps read, and the changes that they make to it. */
+import {
+  ReleaseService,
+  StepKind,
+  StepState,
+  type Release,
+  type ReleaseContent,
+} from '../../../../proto/gen/objects.ts'
+import type { ReleaseStep, Service } from '../../../../proto/gen/objects.ts'
+import type { Random } from '../../../shared/base/random.ts'
+import type { WriteView } from '../../store/index.ts'
+import type { ClusterUsage } from '../../usage.ts'
+import type { Answers } from './answers.ts'
+import type { Circumstances } from './observe.ts'
+import { isAwaited } from './order.ts'
+import { contentOf, findService } from './records.ts'
+import type { Writer } from './writes.ts'
+
+/** Further notes are dropped. */
+const MAX_NOTES = 50
+
+/** What the leader has seen of lost nodes during one release: see outages.ts. The next leader starts without it. */
+export class RunMemory {
+  /** Since then, the new tasks seem to fail. */
+  failsSinceMs: number | undefined
+  unsteadyUntilMs = 0
+  /** The ids of the stack's nodes that were down at the last look. */
+  lostNodes = ''
+  /** By the name of a step. */
+  readonly excusedUntilMs = new Map<string, number>()
+  /** The counts that are not judged, by the ids of the proxy's node and of the task. */
+  readonly ignoredAnswers = new Map<string, Answers>()
+  /** When errors were last added to them. */
+  ignoredAtMs = 0
+}
+
+export interface RunContext extends Circumstances {
+  readonly view: WriteView
+  readonly random: Random
+  readonly usage: Pick<ClusterUsage, 'reports'>
+  /** Returns the time since the node's last heartbeat; Infinity if this leader has had none. */
+  silenceMs(nodeId: string): number
+  memoryOf(release: Release): RunMemory
+  /** By this machine's clock, for people. */
+  readonly dateMs: number
+}
+
+export class Run {
+  readonly context: RunContext
+  readonly view: WriteView
+  readonly nowMs: number
+  readonly awakeSinceMs: number
+  readonly content: ReleaseContent
+  readonly writer: Writer
+  readonly memory: RunMemory
+  #release: Release
+  #stored: Release
+
+  constructor(context: RunContext, release: Release) {
+    const { view, random, nowMs } = context
+    const { stack, number, user, deployerId } = release
+    this.context = context
+    this.view = view
+    this.nowMs = nowMs
+    this.awakeSinceMs = context.awakeSinceMs
+    this.content = contentOf(view, release)
+    this.writer = { view, random, nowMs, stack, number, user, deployerId }
+    this.memory = context.memoryOf(release)
+    this.#release = release
+    this.#stored = release
+  }
+
+  get release(): Release {
+    return this.#release
+  }
+
+  entryOf(name: string): ReleaseService {
+    return this.content.services.find((each) => each.name === name) ?? ReleaseService.create({ name })
+  }
+
+  /** Returns true for the step of a job that services wait for. */
+  isMigration({ kind, name }: ReleaseStep): boolean {
+    return kind === StepKind.JOB && isAwaited(this.entryOf(name), this.content.services)
+  }
+
+  serviceOf(name: string): Service | undefined {
+    return findService(this.view, this.#release.stack, name)
+  }
+
+  change(fields: Partial<Release>): void {
+    this.#release = { ...this.#release, ...fields }
+  }
+
+  /** A step is identified by its kind and name. */
+  changeStep({ kind, name }: ReleaseStep, fields: Partial<ReleaseStep>): void {
+    const isIt = (step: ReleaseStep): boolean => step.kind === kind && step.name === name
+    this.change({ steps: this.#release.steps.map((step) => (isIt(step) ? { ...step, ...fields } : step)) })
+  }
+
+  start(step: ReleaseStep, serviceId = ''): void {
+    this.changeStep(step, { state: StepState.RUNNING, startedAtMs: this.nowMs, serviceId })
+  }
+
+  end(step: ReleaseStep, state: StepState = StepState.DONE): void {
+    this.changeStep(step, { state })
+  }
+
+  note(text: string): void {
+    const { notes } = this.#release
+    if (notes.length < MAX_NOTES && !notes.includes(text)) this.change({ notes: [...notes, text] })
+  }
+
+  /** Writes the release if it has changed. */
+  save(): void {
+    if (this.#release === this.#stored) return
+    this.view.update('release', this.#release)
+    this.#release = this.#stored = this.view.get('release', this.#release.id) ?? this.#release
+  }
+}

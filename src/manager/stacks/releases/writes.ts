@@ -1,0 +1,156 @@
+/** Writes the services of a release. The plan does this on a draft of the store, and the loop on the store itself. */
+import {
+  Service,
+  UpdateOrder,
+  UpdateState,
+  type ReleaseService,
+  type ServiceSpec,
+} from '../../../../proto/gen/objects.ts'
+import {
+  findDeployer,
+  inStack,
+  imagesIn,
+  judgeResources,
+  keepOffManagers,
+  mayDeploy,
+  refusal,
+} from '../../../shared/access/index.ts'
+import { notImplemented } from '../../../shared/base/errors.ts'
+import { newClusterObjectId } from '../../../shared/base/ids.ts'
+import type { Random } from '../../../shared/base/random.ts'
+import { actAs, type Actor } from '../../control/as-user.ts'
+import { find } from '../../control/references.ts'
+import { addService, changeService } from '../../control/services.ts'
+import { validateServiceSpec } from '../../control/validate/service.ts'
+import { containerOf } from '../../service-state.ts'
+import { removeService, type SpecChange } from '../../service-versions.ts'
+import type { WriteView } from '../../store/index.ts'
+import { findService } from './records.ts'
+import { mayStartFirst, runsOnce } from './specs.ts'
+
+export interface Writer {
+  /** The whole store. */
+  readonly view: WriteView
+  readonly random: Random
+  readonly nowMs: number
+  readonly stack: string
+  readonly number: number
+  /** As in `Release`. */
+  readonly user: string
+  readonly deployerId: string
+}
+
+/** @throws permission-denied unless the user may change the stack now */
+export function actorOf({ view, deployerId, stack }: Writer, images: readonly string[] = []): Actor {
+  const actor = actAs(view, deployerId, images)
+  if (actor.user === undefined || mayDeploy(actor.user, stack)) return actor
+  throw refusal(actor.user, '', `change the stack ${stack}`, ['Stacks', stack])
+}
+
+/** Earlier versions, and other clients, deploy a migration as a service that is not restarted. */
+export function becomesJob(before: ServiceSpec | undefined, spec: ServiceSpec): boolean {
+  return before?.mode?.mode?.$case === 'replicated' && runsOnce(spec)
+}
+
+/**
+ * Creates or updates a service, with all checks of the control API.
+ *
+ * @param images those that the user has proven; default: the spec's, because the plan has accepted them
+ */
+export function deployService(
+  writer: Writer,
+  entry: ReleaseService & { readonly spec: ServiceSpec },
+  images = imagesIn(entry.spec.task),
+): { readonly service: Service; readonly warnings: readonly string[] } {
+  const { view, stack } = writer
+  const actor = actorOf(writer, images)
+  const found = findService(view, stack, entry.name)
+  const spec = actor.claimService(entry.spec, found?.id)
+  validateServiceSpec(spec)
+  if (found && becomesJob(found.spec, spec)) removeService(actor.view, found.id)
+  const current = found && view.get('service', found.id)
+  if (current && current.spec?.mode?.mode?.$case !== spec.mode?.mode?.$case) {
+    const advice = `remove the service first with "essaim service rm ${entry.name}"; its volumes stay`
+    throw notImplemented('mode-change', `service mode change is not allowed; ${advice}`, { facts: { field: 'Mode' } })
+  }
+  const id = current?.id ?? newClusterObjectId(writer.random)
+  const warnings = current
+    ? changeService(actor.view, current, toUpdate(spec), causeOf(writer, 'updated'))
+    : addService(actor.view, id, spec, causeOf(writer, 'created'))
+  const startsFirst = current !== undefined && !entry.hasOrder && mayStartFirst(spec)
+  const service = amend(view, id, ({ specVersion }) => ({ startFirstVersion: startsFirst ? specVersion : undefined }))
+  return { service, warnings }
+}
+
+/** Makes new tasks wait for their port. Only for a service whose tasks the release watches, and so proves to open it. */
+export function awaitPorts(view: WriteView, { id }: Service): void {
+  amend(view, id, () => ({ awaitsPorts: true }))
+}
+
+/** Keeps the cluster from interrupting or repeating a migration whose node may only be cut off. */
+export function awaitNode(view: WriteView, { id }: Service): void {
+  amend(view, id, ({ jobStatus }) => ({ jobStatus: jobStatus && { ...jobStatus, awaitsNode: true } }))
+}
+
+export function dropService(writer: Writer, { id }: Service): void {
+  removeService(actorOf(writer).view, id)
+}
+
+/**
+ * Gives a service the spec that it had before the release. A job does not run again.
+ *
+ * A release must be able to go back whatever has become of its user's grants. Only the limits are checked: otherwise a
+ * deployer could free resources in a release, use them elsewhere, and cancel.
+ */
+export function restoreService(writer: Writer, entry: ReleaseService, earlier: ServiceSpec): Service {
+  const { view, nowMs } = writer
+  const current = findService(view, writer.stack, entry.name)
+  const change = { cause: `rolled back, because release ${writer.number} did not succeed`, atMs: nowMs }
+  const user = findDeployer(view, writer.deployerId)
+  const spec = user ? keepOffManagers(inStack(view, user, writer.stack), earlier) : earlier
+  validateServiceSpec(spec)
+  if (user) judgeResources({ user, facts: view, images: [] }, current, { ...(current ?? Service.create()), spec }, true)
+  if (current === undefined) {
+    const id = newClusterObjectId(writer.random)
+    addService(view, id, spec, change)
+    return amend(view, id, ({ jobStatus }) => ({ jobStatus: stopped(spec, jobStatus) }))
+  }
+  changeService(view, current, toUpdate(spec), change)
+  const wasStartFirst = entry.hasOrder ? spec.update?.order === UpdateOrder.START_FIRST : mayStartFirst(spec)
+  const startsFirst = !entry.hasRollbackOrder && wasStartFirst && mayStartFirst(current.spec ?? spec)
+  return amend(view, current.id, ({ specVersion, jobStatus, imageUpdate }) => ({
+    // The tag still leads to the image that has failed.
+    imageUpdate: imageUpdate && { ...imageUpdate, triedImage: containerOf(current.spec)?.image ?? '' },
+    // As after an automatic rollback, `service rollback` must not bring the failed version back.
+    previousSpec: undefined,
+    previousSpecVersion: 0,
+    awaitsPorts: entry.awaitedPorts || undefined,
+    startFirstVersion: startsFirst ? specVersion : undefined,
+    jobStatus: stopped(spec, runsOnce(spec) ? current.jobStatus : jobStatus),
+    updateStatus: jobStatus
+      ? undefined
+      : { state: UpdateState.ROLLBACK_STARTED, startedAtMs: nowMs, completedAtMs: 0, message: change.cause },
+  }))
+}
+
+/** Stops the tasks of a job. Returns false if there is nothing to do. */
+export function stopJob(view: WriteView, service: Service | undefined): boolean {
+  if (service?.jobStatus === undefined || service.jobStatus.stopped === true || !runsOnce(service.spec)) return false
+  view.update('service', { ...service, jobStatus: { ...service.jobStatus, stopped: true } })
+  return true
+}
+
+const stopped = (spec: ServiceSpec, status: Service['jobStatus']): Service['jobStatus'] =>
+  status && runsOnce(spec) ? { ...status, stopped: true } : status
+
+const toUpdate = (spec: ServiceSpec) => ({ spec, rollback: false, registryAuthFrom: '' })
+
+function causeOf({ number, user, nowMs }: Writer, verb: string): SpecChange {
+  return { cause: `${verb} by release ${number}`, user: user || undefined, atMs: nowMs }
+}
+
+function amend(view: WriteView, id: string, change: (service: Service) => Partial<Service>): Service {
+  const service = find(view, 'service', id)
+  view.update('service', { ...service, ...change(service) })
+  return find(view, 'service', id)
+}

@@ -1,0 +1,135 @@
+/**
+ * Sends a message when problems begin, and when they end: one for each round. The daemon loads this code once the cluster has a target.
+ *
+ * The leader watches the problems and sends. A manager without a majority sends only the alert about that. Each alert
+ * is written to the ledger before its first message, and each message is marked there after it has arrived. So a crash
+ * at any moment repeats a message with the same id, and loses none.
+ */
+import type { AlertTarget } from '../../../proto/gen/objects.ts'
+import type { ProblemList } from '../../../proto/gen/status.ts'
+import type { AlertMessage } from '../../shared/api-types/status.ts'
+import { newClusterObjectId } from '../../shared/base/ids.ts'
+import { toApiProblem } from '../../shared/problems/index.ts'
+import { deliver } from './deliver.ts'
+import { LedgerCopies, type CopyComponents } from './ledger-copies.ts'
+import { listDueMessages, observe, selectRound, type Alert, type DueMessage, type Sightings } from './ledger.ts'
+import { createTestMessage, toMessage } from './messages.ts'
+
+export interface AlertComponents extends CopyComponents {
+  readonly clusterId: string
+  /** See `ProblemObservation`. */
+  readonly delayMs: number
+  /** Returns the problems if this manager leads or has no leader, and undefined if it follows another. */
+  readProblems(signal: AbortSignal): Promise<ProblemList | undefined>
+}
+
+/** For a target that refuses the combined message. The others wait, which keeps below the rate limits of chat services. */
+const MESSAGES_PER_ROUND = 10
+const HEARTBEAT_PERIOD_MS = 60_000
+
+export class Alerts {
+  readonly copies: LedgerCopies
+  readonly #components: AlertComponents
+  /** When each heartbeat has last arrived, by the monotonic clock. */
+  readonly #beats = new Map<string, number>()
+  /**
+   * For each target, the problems whose messages have failed, the latest last. They wait behind the others, because a
+   * spam filter may refuse one text for ever.
+   */
+  readonly #failed = new Map<string, readonly string[]>()
+  #sightings: Sightings = new Map()
+  #observedMs = 0
+
+  constructor(components: AlertComponents) {
+    this.#components = components
+    this.copies = new LedgerCopies(components)
+  }
+
+  /** Returns why the last message did not reach the target, or ''. */
+  findError({ id }: AlertTarget): string {
+    return this.copies.ledger.attempts[id]?.error ?? ''
+  }
+
+  /** Returns as `deliver`. */
+  async test(target: AlertTarget, signal: AbortSignal): Promise<string> {
+    const error = await this.#send(target, this.#createTest(), signal)
+    await this.copies.spread(signal)
+    return error
+  }
+
+  /** Call it several times within `delayMs`. Rounds must not overlap. */
+  async round(targets: readonly AlertTarget[], signal: AbortSignal): Promise<void> {
+    const list = await this.#components.readProblems(signal)
+    if (list === undefined) this.#sightings = new Map()
+    else this.#observe(list)
+    await this.copies.spread(signal)
+    if (list === undefined) return
+    await Promise.all(targets.map((target) => this.#serve(target, list.hasMajority, signal)))
+    await this.copies.spread(signal)
+  }
+
+  #observe({ problems, hasMajority }: ProblemList): void {
+    const { clock, delayMs } = this.#components
+    const covered = new Set(problems.flatMap(({ covers }) => covers))
+    const listed = new Set(problems.map(({ id }) => id))
+    const { alerts, sightings } = observe(this.copies.ledger.alerts, this.#sightings, {
+      problems: problems.map(toApiProblem),
+      isHidden: (id) => !listed.has(id) && (covered.has(id) || !hasMajority),
+      // After a long pause, one observation must not decide alone.
+      elapsedMs: Math.min(clock.monotonicMs() - this.#observedMs, delayMs / 2),
+      nowMs: clock.wallMs(),
+      delayMs,
+      createId: newClusterObjectId,
+    })
+    this.#observedMs = clock.monotonicMs()
+    this.#sightings = sightings
+    this.copies.add({ alerts })
+  }
+
+  async #serve(target: AlertTarget, hasMajority: boolean, signal: AbortSignal): Promise<void> {
+    const { nodeId } = this.#components
+    if (target.format === 'heartbeat') return hasMajority ? this.#beat(target, signal) : undefined
+    const maySend = ({ problem }: Alert): boolean => hasMajority || problem.ID === `node/${nodeId}`
+    const messages = listDueMessages(this.copies.ledger.alerts.filter(maySend), target)
+    const round = selectRound(messages)
+    if (round.length === 0 || (await this.#sendRound(target, round, signal)) || messages.length === 1) return
+    const failed = (this.#failed.get(target.id) ?? []).filter((id) =>
+      messages.some(({ alert }) => alert.problem.ID === id),
+    )
+    const rank = ({ alert }: DueMessage): number => failed.indexOf(alert.problem.ID)
+    for (const due of messages.toSorted((a, b) => rank(a) - rank(b)).slice(0, MESSAGES_PER_ROUND)) {
+      const { ID } = due.alert.problem
+      if (await this.#sendRound(target, [due], signal)) continue
+      this.#failed.set(target.id, [...failed.filter((id) => id !== ID), ID])
+      return
+    }
+  }
+
+  /** Returns true if the message has arrived. */
+  async #sendRound(target: AlertTarget, round: readonly DueMessage[], signal: AbortSignal): Promise<boolean> {
+    if ((await this.#send(target, toMessage(round, this.#components.clusterId), signal)) !== '') return false
+    this.copies.add({ alerts: round.map(({ alert, key }) => ({ ...alert, sent: [key] })) })
+    return true
+  }
+
+  async #beat(target: AlertTarget, signal: AbortSignal): Promise<void> {
+    const nowMs = this.#components.clock.monotonicMs()
+    if (nowMs - (this.#beats.get(target.id) ?? -Infinity) < HEARTBEAT_PERIOD_MS) return
+    if ((await this.#send(target, this.#createTest(), signal)) === '') this.#beats.set(target.id, nowMs)
+  }
+
+  #createTest(): AlertMessage {
+    return createTestMessage(newClusterObjectId(), this.#components.clusterId, this.#components.clock.wallMs())
+  }
+
+  async #send(target: AlertTarget, message: AlertMessage, signal: AbortSignal): Promise<string> {
+    const { clock, logger } = this.#components
+    const error = await deliver(target, message, signal)
+    if (signal.aborted || error === this.findError(target)) return error
+    if (error !== '') logger.warn({ target: target.name, reason: error }, 'cannot send an alert')
+    // The newer attempt wins in a merge, also if a clock was set back.
+    const atMs = Math.max(clock.wallMs(), (this.copies.ledger.attempts[target.id]?.atMs ?? 0) + 1)
+    this.copies.add({ attempts: { [target.id]: { atMs, error } } })
+    return error
+  }
+}

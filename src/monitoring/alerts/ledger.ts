@@ -1,0 +1,175 @@
+/**
+ * Decides when an alert begins and ends, and which messages are due. Pure.
+ *
+ * Managers copy the ledger to each other. Its fields only grow, so `mergeLedgers` gives the same result in any order.
+ */
+import type { AlertTarget } from '../../../proto/gen/objects.ts'
+import type { Problem } from '../../shared/api-types/status.ts'
+
+/** One period during which a problem has lasted. Times are since the epoch. */
+export interface Alert {
+  readonly id: string
+  readonly problem: Problem
+  readonly startedMs: number
+  /** 0 while it lasts. */
+  readonly endedMs: number
+  /** The keys of the messages that have arrived. */
+  readonly sent: readonly string[]
+}
+
+export interface Ledger {
+  readonly alerts: readonly Alert[]
+  /** The last attempt, by the id of each target. `error` is '' after a success. */
+  readonly attempts: Readonly<Record<string, { readonly atMs: number; readonly error: string }>>
+}
+
+/** For how long each problem was seen, and for how long it has been gone since. Each manager has its own. */
+export type Sightings = ReadonlyMap<string, { readonly presentMs: number; readonly absentMs: number }>
+
+export interface ProblemObservation {
+  readonly problems: readonly Problem[]
+  /** Returns true for a problem that may last although it is not listed. Its alert stays open. */
+  isHidden(problemId: string): boolean
+  /** Since the last observation. */
+  readonly elapsedMs: number
+  readonly nowMs: number
+  /** How long a problem must last before its alert, and must be gone before its recovery. */
+  readonly delayMs: number
+  createId(): string
+}
+
+export interface DueMessage {
+  readonly alert: Alert
+  readonly state: 'firing' | 'resolved'
+  readonly key: string
+}
+
+export const EMPTY_LEDGER: Ledger = { alerts: [], attempts: {} }
+/** A message that has not arrived this long after the end of its problem is given up. */
+const KEEP_MS = 3 * 86_400_000
+/** Beyond this number, the oldest ended alerts are forgotten. It leaves room beside all open ones (`listQuotas`). */
+const MAX_ALERTS = 700
+/** Each alert of the same problem within this time makes its next recovery wait four times as long. */
+const FLAP_WINDOW_MS = 6 * 3_600_000
+const MAX_FLAP_FACTOR = 60
+
+export function observe(before: readonly Alert[], seen: Sightings, observation: ProblemObservation) {
+  const { problems, nowMs, delayMs } = observation
+  const sightings = updateSightings(before, seen, observation)
+  const current = new Map(problems.map((problem) => [problem.ID, problem]))
+  const updated = before.map((alert): Alert => {
+    const { absentMs = 0 } = sightings.get(alert.problem.ID) ?? {}
+    const problem = current.get(alert.problem.ID)
+    if (alert.endedMs !== 0) return alert
+    if (problem?.Severity === 'critical' && !isCritical(alert)) return { ...alert, problem }
+    const isOver = absentMs >= delayMs * computeFlapFactor(before, alert)
+    return isOver ? { ...alert, endedMs: Math.max(alert.startedMs, nowMs - absentMs) } : alert
+  })
+  const open = listOpenProblems(updated)
+  const lastedMs = ({ ID }: Problem): number => (open.has(ID) ? -1 : (sightings.get(ID)?.presentMs ?? 0))
+  // Services that fail for one cause do so some seconds apart, so the first takes the others along.
+  const isDue =
+    withinQuotas(
+      problems.filter((problem) => lastedMs(problem) >= delayMs),
+      updated,
+    ).length > 0
+  const due = isDue ? problems.filter((problem) => lastedMs(problem) >= delayMs / 2) : []
+  const begun = withinQuotas(due, updated).map((problem) => ({
+    id: observation.createId(),
+    problem,
+    startedMs: nowMs - Math.min(delayMs, lastedMs(problem)),
+    endedMs: 0,
+    sent: [],
+  }))
+  const remembered = [...sightings].filter(([id, { absentMs }]) => open.has(id) || absentMs < delayMs)
+  return { alerts: [...updated, ...begun], sightings: new Map(remembered) as Sightings }
+}
+
+/** Returns the groups to which a problem belongs, each with the number of alerts that may be open in it. */
+function listQuotas({ Stack, Severity, Subject, Kind }: Problem): readonly (readonly [group: string, limit: number])[] {
+  if (Subject.Type === 'node' || Kind === 'network') return [['nodes', 100]]
+  if (!Stack) return [[Severity, 100]]
+  return [
+    [`stack ${Stack} ${Severity}`, 10],
+    [`stacks ${Severity}`, 150],
+  ]
+}
+
+/** Further problems wait for the end of an alert in their group. So no stack floods a target, or silences the others. */
+function withinQuotas(problems: readonly Problem[], alerts: readonly Alert[]): readonly Problem[] {
+  const counts = new Map<string, number>()
+  const add = (problem: Problem): void => {
+    for (const [group] of listQuotas(problem)) counts.set(group, (counts.get(group) ?? 0) + 1)
+  }
+  for (const { problem, endedMs } of alerts) if (endedMs === 0) add(problem)
+  return problems.filter((problem) => {
+    const fits = listQuotas(problem).every(([group, limit]) => (counts.get(group) ?? 0) < limit)
+    if (fits) add(problem)
+    return fits
+  })
+}
+
+const isCritical = ({ problem }: Alert): boolean => problem.Severity === 'critical'
+
+const listOpenProblems = (alerts: readonly Alert[]): ReadonlySet<string> =>
+  new Set(alerts.filter(({ endedMs }) => endedMs === 0).map(({ problem }) => problem.ID))
+
+/** Short gaps do not reset `presentMs`, so a problem that flickers is reported too. */
+function updateSightings(alerts: readonly Alert[], seen: Sightings, observation: ProblemObservation): Sightings {
+  const { problems, elapsedMs } = observation
+  const present = new Set(problems.map(({ ID }) => ID))
+  const ids = new Set([...seen.keys(), ...present, ...listOpenProblems(alerts)])
+  return new Map(
+    ids.values().map((id) => {
+      const last = seen.get(id)
+      if (last === undefined || observation.isHidden(id)) return [id, { presentMs: last?.presentMs ?? 0, absentMs: 0 }]
+      if (present.has(id)) return [id, { presentMs: last.presentMs + elapsedMs, absentMs: 0 }]
+      return [id, { ...last, absentMs: last.absentMs + elapsedMs }]
+    }),
+  )
+}
+
+function computeFlapFactor(alerts: readonly Alert[], { problem, startedMs }: Alert): number {
+  const earlier = alerts.filter((each) => each.problem.ID === problem.ID && each.endedMs > startedMs - FLAP_WINDOW_MS)
+  return Math.min(4 ** earlier.length, MAX_FLAP_FACTOR)
+}
+
+/** Returns the messages that the target has not got, in the order in which it must get them. */
+export function listDueMessages(alerts: readonly Alert[], target: AlertTarget): readonly DueMessage[] {
+  const isForTarget = ({ endedMs, problem: { Subject } }: Alert): boolean =>
+    (endedMs === 0 || endedMs > target.createdAtMs) && !(Subject.Type === 'alert' && Subject.Name === target.name)
+  return alerts.filter(isForTarget).flatMap((alert) => {
+    const firing = { alert, state: 'firing', key: `${target.id}/${alert.problem.Severity}` } as const
+    const resolved = { alert, state: 'resolved', key: `${target.id}/resolved` } as const
+    return (alert.endedMs === 0 ? [firing] : [firing, resolved]).filter(({ key }) => !alert.sent.includes(key))
+  })
+}
+
+/** Returns the due messages that are sent as one: the next of each problem. Beginnings go before ends. */
+export function selectRound(due: readonly DueMessage[]): readonly DueMessage[] {
+  const firsts = [...Map.groupBy(due, ({ alert }) => alert.problem.ID).values()].flatMap((all) => all.slice(0, 1))
+  const state = firsts.some((each) => each.state === 'firing') ? 'firing' : 'resolved'
+  return firsts.filter((each) => each.state === state)
+}
+
+/** Also forgets what is too old or too much. The alerts are ordered by their start. */
+export function mergeLedgers(left: Ledger, right: Ledger, nowMs: number): Ledger {
+  const merged = [...Map.groupBy([...left.alerts, ...right.alerts], ({ id }) => id).values()].map((copies) =>
+    copies.reduce((a, b) => ({
+      ...(isCritical(a) ? a : b),
+      endedMs: Math.max(a.endedMs, b.endedMs),
+      sent: [...new Set([...a.sent, ...b.sent])].sort(),
+    })),
+  )
+  const sorted = merged.sort((a, b) => a.startedMs - b.startedMs || (a.id < b.id ? -1 : 1))
+  const ended = sorted.filter(({ endedMs }) => endedMs !== 0)
+  const surplus = new Set(ended.slice(0, Math.max(0, sorted.length - MAX_ALERTS)))
+  const attempts = [left, right]
+    .flatMap((ledger) => Object.entries(ledger.attempts))
+    .filter(([, { atMs }]) => nowMs - atMs < KEEP_MS)
+    .sort(([leftId, a], [rightId, b]) => leftId.localeCompare(rightId) || a.atMs - b.atMs)
+  return {
+    alerts: sorted.filter((alert) => !surplus.has(alert) && (alert.endedMs === 0 || nowMs - alert.endedMs < KEEP_MS)),
+    attempts: Object.fromEntries(attempts),
+  }
+}

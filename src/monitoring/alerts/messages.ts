@@ -1,0 +1,119 @@
+/** Writes an alert in the form that each kind of target expects. Pure. Its text may quote a hostile container. */
+import type { AlertMessage, AlertNotice, Problem } from '../../shared/api-types/status.ts'
+import { formatRfc3339 } from '../../shared/base/units.ts'
+import type { DueMessage } from './ledger.ts'
+
+const DISCORD_MAX_LENGTH = 2_000
+const LISTED_SERVICES = 10
+const LISTED_PROBLEMS = 10
+
+/** A fault of a machine is the likely cause of what fails at the same time. That of its plain containers is not. */
+const isOfMachine = ({ Subject, Kind }: Problem): boolean =>
+  Subject.Type === 'node' && Kind !== 'crash-loop' && Kind !== 'out-of-memory'
+const rank = ({ alert: { problem } }: DueMessage): number =>
+  (problem.Severity === 'critical' ? 0 : 2) + (isOfMachine(problem) || problem.Subject.Type === 'cluster' ? 0 : 1)
+
+/** Returns one message about problems that have all begun, or all ended. */
+export function toMessage(round: readonly DueMessage[], clusterId: string): AlertMessage {
+  const sorted = round.toSorted((a, b) => rank(a) - rank(b))
+  const Alerts = sorted.map((due) => toNotice(due, clusterId))
+  const [first] = Alerts
+  if (first === undefined) throw new Error('a message needs an alert')
+  if (Alerts.length === 1) return { ...first, Alerts }
+  const problems = sorted.map(({ alert }) => alert.problem)
+  const listed = problems.slice(0, LISTED_PROBLEMS).map(({ Message }) => `- ${Message}`)
+  if (problems.length > LISTED_PROBLEMS) listed.push(`- and ${problems.length - LISTED_PROBLEMS} more.`)
+  const lines =
+    first.State === 'firing'
+      ? [...formatHeadline(problems), ...listed, '"essaim status" has advice for each.']
+      : [`Resolved: ${problems.length} problems.`, ...listed]
+  return { ...first, Text: lines.join('\n'), Alerts }
+}
+
+/** Names the fault of a machine, or else the reason that most problems share. */
+function formatHeadline(problems: readonly Problem[]): readonly string[] {
+  const toReason = ({ Message }: Problem): string => /: (.+?)(?: \(on \S+\))?\.$/.exec(Message)?.[1] ?? ''
+  const [[reason, sharing] = ['', []]] = [...Map.groupBy(problems, toReason)]
+    .filter(([text]) => text !== '')
+    .sort(([, a], [, b]) => b.length - a.length)
+  const title = `${problems[0]?.Severity === 'critical' ? 'Critical' : 'Warning'}: ${problems.length} problems`
+  const machine = problems.find(isOfMachine)
+  if (machine) return [`${title}, among them: ${machine.Message}`, machine.Advice]
+  if (sharing.length < 2) return [`${title}.`]
+  return [
+    `${title}, ${sharing.length === problems.length ? 'all' : `${sharing.length} of them`} with one cause: ${reason}.`,
+  ]
+}
+
+function toNotice({ alert, state }: DueMessage, clusterId: string): AlertNotice {
+  const { id, problem, startedMs, endedMs } = alert
+  const { Message, Advice, Services, Severity } = problem
+  const more = Services.length > LISTED_SERVICES ? ` and ${Services.length - LISTED_SERVICES} more` : ''
+  const affected = Services.length === 0 ? [] : [`Affected: ${Services.slice(0, LISTED_SERVICES).join(', ')}${more}.`]
+  const minutes = Math.max(1, Math.round((endedMs - startedMs) / 60_000))
+  const lines =
+    state === 'firing'
+      ? [`${Severity === 'critical' ? 'Critical' : 'Warning'}: ${Message}`, ...affected, Advice]
+      : [`Resolved after ${minutes} min: ${Message}`]
+  return {
+    ID: id,
+    State: state,
+    Cluster: clusterId,
+    Text: lines.join('\n'),
+    StartedAt: formatRfc3339(startedMs),
+    EndedAt: state === 'firing' ? null : formatRfc3339(endedMs),
+    Problem: problem,
+  }
+}
+
+export function createTestMessage(id: string, clusterId: string, nowMs: number): AlertMessage {
+  const [Text, StartedAt] = ['Test: alerts of your Essaim cluster arrive here.', formatRfc3339(nowMs)]
+  return { ID: id, State: 'test', Cluster: clusterId, Text, StartedAt, EndedAt: null, Problem: null, Alerts: [] }
+}
+
+export interface WebhookRequest {
+  readonly method: string
+  readonly headers: Readonly<Record<string, string>>
+  readonly json?: unknown
+  readonly text?: string
+}
+
+export function toWebhookRequest(format: string, message: AlertMessage): WebhookRequest {
+  const { Text, State, Problem } = message
+  const post = (json: unknown): WebhookRequest => ({
+    method: 'POST',
+    headers: { 'content-type': 'application/json' },
+    json,
+  })
+  switch (format) {
+    case 'heartbeat':
+      return { method: 'GET', headers: {} }
+    case 'slack':
+      // In angle brackets, a text could notify a whole channel or hide a link.
+      return post({ text: Text.replaceAll('&', '&amp;').replaceAll('<', '&lt;').replaceAll('>', '&gt;') })
+    case 'discord': {
+      const content = Text.replaceAll(/[\\*_~`|[\]]/g, '\\$&')
+        .slice(0, DISCORD_MAX_LENGTH)
+        .toWellFormed()
+      return post({ content, allowed_mentions: { parse: [] } })
+    }
+    case 'ntfy': {
+      const isUrgent = State === 'firing' && Problem?.Severity === 'critical'
+      const tags = State === 'firing' ? 'warning' : 'white_check_mark'
+      return { method: 'POST', headers: { title: 'Essaim', priority: isUrgent ? 'high' : 'default', tags }, text: Text }
+    }
+    default:
+      return post(message)
+  }
+}
+
+/** A recovery answers its alert, so mail programs show both in one thread. */
+export function toMail({ ID, State, Text, Cluster, Problem }: AlertMessage) {
+  const formatId = (state: string): string => `<${ID}.${state}.${Problem?.Severity ?? 'none'}@${Cluster}.essaim>`
+  return {
+    subject: `[Essaim] ${(Text.split('\n')[0] ?? '').slice(0, 150)}`,
+    text: `${Text}\n\nCluster: ${Cluster}\nAlert: ${ID}\n`,
+    messageId: formatId(State),
+    ...(State === 'resolved' && { inReplyTo: formatId('firing'), references: formatId('firing') }),
+  }
+}

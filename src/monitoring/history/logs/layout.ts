@@ -1,0 +1,92 @@
+/**
+ * The files of the archive. Their names hold all facts, so there is no index that could be lost or damaged:
+ *
+ *     <service id>+<service name>+<stack>/<time of the first line in ns>.<slot>.<task id>.log[.gz|.zst]
+ *
+ * A file's modification time is that of its last line.
+ */
+import { readdir, statfs, type FileHandle } from 'node:fs/promises'
+import { constants, gunzipSync } from 'node:zlib'
+import { systemErrorCode } from '../../../shared/base/errors.ts'
+import { parseTimestampNs } from '../../../runtime/log/format.ts'
+import type { StoredService } from './contract.ts'
+
+/** The kernel takes modification times from a clock that may be a tick behind that of the lines. */
+export const MTIME_LAG_MS = 20
+/** A longer label would not fit into a folder's name. It is left out, so that only admins see such logs. */
+const MAX_STACK_LENGTH = 128
+/** The archive gives way when less than both of these is free. */
+const RESERVE_SHARE = 0.15
+const RESERVE_BYTES = 2 * 2 ** 30
+const HEAD_BYTES = 1_024
+
+/** `.log` and `.log.gz` are as the engine wrote them. `blocks.ts` describes `.log.zst`. */
+export type Encoding = '' | '.gz' | '.zst'
+
+export interface LogSegment {
+  readonly firstNs: bigint
+  readonly slot: number
+  readonly taskId: string
+  readonly encoding: Encoding
+}
+
+export function formatFolderName({ id, name, stack }: StoredService): string {
+  const [service, owner] = [[id, name].map(encodeURIComponent).join('+'), encodeURIComponent(stack)]
+  return `${service}+${owner.length > MAX_STACK_LENGTH ? '' : owner}`
+}
+
+function parseFolderName(folder: string): StoredService | undefined {
+  const fields = new URLSearchParams(folder.replace(/^([^+]+)\+([^+]*)\+/, 'id=$1&name=$2&stack='))
+  const [id, name, stack] = [fields.get('id'), fields.get('name'), fields.get('stack')]
+  return id === null || name === null || stack === null ? undefined : { id, name, stack }
+}
+
+export function formatSegmentName({ firstNs, slot, taskId, encoding }: LogSegment): string {
+  return `${String(firstNs)}.${slot}.${taskId}.log${encoding}`
+}
+
+export function parseSegmentName(name: string): LogSegment | undefined {
+  const [, first, slot, taskId, encoding = ''] = /^(\d{1,19})\.(\d+)\.([\w-]+)\.log(\.gz|\.zst)?$/.exec(name) ?? []
+  if (first === undefined || taskId === undefined) return undefined
+  return { firstNs: BigInt(first), slot: Number(slot), taskId, encoding: encoding as Encoding }
+}
+
+/** Returns no names for a folder that does not exist. */
+export async function listNames(folder: string): Promise<readonly string[]> {
+  try {
+    return await readdir(folder)
+  } catch (error) {
+    if (['ENOENT', 'ENOTDIR'].includes(systemErrorCode(error) ?? '')) return []
+    throw error
+  }
+}
+
+export async function listServices(archive: string): Promise<readonly (StoredService & { folder: string })[]> {
+  return (await listNames(archive)).flatMap((name) => {
+    const service = parseFolderName(name)
+    return service ? { ...service, folder: `${archive}/${name}` } : []
+  })
+}
+
+/**
+ * Returns the time of the first line in a file of the engine, which also identifies the file. Returns undefined for an
+ * empty file, and the modification time if the line is damaged.
+ */
+export async function readFirstNs(handle: FileHandle, isGzip: boolean): Promise<bigint | undefined> {
+  const { buffer, bytesRead } = await handle.read(Buffer.alloc(HEAD_BYTES), 0, HEAD_BYTES, 0)
+  if (bytesRead === 0) return undefined
+  let head: Buffer = buffer.subarray(0, bytesRead)
+  try {
+    if (isGzip) head = gunzipSync(head, { finishFlush: constants.Z_SYNC_FLUSH })
+  } catch {
+    // A search reports the damage.
+  }
+  const firstNs = parseTimestampNs(head.toString('latin1', 0, head.indexOf(' ')))
+  return firstNs ?? (await handle.stat({ bigint: true })).mtimeNs
+}
+
+/** Returns how many more bytes the archive may take from its disk. If negative, it has to free that many. */
+export async function measureRoom(path: string): Promise<number> {
+  const { blocks, bavail, bsize } = await statfs(path)
+  return bavail * bsize - Math.min(blocks * bsize * RESERVE_SHARE, RESERVE_BYTES)
+}

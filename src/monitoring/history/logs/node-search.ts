@@ -1,0 +1,41 @@
+/** A node's answers to the calls `logs.list` and `logs.search`, which only managers may make. */
+import { stat } from 'node:fs/promises'
+import { pipeline } from 'node:stream/promises'
+import type { Clock } from '../../../shared/base/clock.ts'
+import type { TaskLog } from '../../../engine/contract.ts'
+import type { StreamContext } from '../../../shared/peer/contract.ts'
+import type { NodeInventory, NodeSearch } from './contract.ts'
+import type { LogJobs } from './jobs.ts'
+import { listServices, MTIME_LAG_MS } from './layout.ts'
+
+export interface NodeLogs {
+  readonly clock: Clock
+  readonly jobs: LogJobs
+  readonly folder: string
+  taskLogs(): readonly TaskLog[]
+}
+
+export async function listNodeLogs({ clock, folder, taskLogs }: NodeLogs): Promise<NodeInventory> {
+  const live = taskLogs().map(({ serviceId: id, serviceName: name, stack }) => ({
+    id,
+    name,
+    stack,
+    archivedUntilMs: 0,
+  }))
+  const services = new Map(live.map((service) => [service.id, service]))
+  for (const { folder: path, ...service } of await listServices(folder)) {
+    // A file enters its folder after its last line was written.
+    const changedMs = (await stat(path).catch(() => undefined))?.mtimeMs ?? 0
+    const known = services.get(service.id) ?? { ...service, archivedUntilMs: 0 }
+    services.set(service.id, { ...known, archivedUntilMs: Math.max(known.archivedUntilMs, changedMs + MTIME_LAG_MS) })
+  }
+  return { nowMs: clock.wallMs(), services: [...services.values()] }
+}
+
+export async function searchNodeLogs(node: NodeLogs, search: NodeSearch, context: StreamContext): Promise<void> {
+  const live = node
+    .taskLogs()
+    .filter(({ serviceId, taskId }) => search.serviceIds.includes(serviceId) && taskId.startsWith(search.task ?? ''))
+  const { output } = node.jobs.start({ kind: 'search', folder: node.folder, live, search }, context.signal)
+  await pipeline(output, context.accept(), { end: false, signal: context.signal })
+}

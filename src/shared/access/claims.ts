@@ -1,0 +1,109 @@
+/**
+ * Completes the specs that a deployer sends, before the handlers see them: it writes the owner into their labels. These
+ * are only claims. `judgeChange` checks the result.
+ */
+import { MountType, type Annotations, type ContainerSpec, type Mount } from '../../../proto/gen/objects.ts'
+import type { Network, NetworkAttachmentConfig, Service, ServiceSpec } from '../../../proto/gen/objects.ts'
+import { OWNER_LABEL, ownerOf, STACK_LABEL } from '../base/stack-labels.ts'
+import { CONFINED_LABEL } from '../http-routes/index.ts'
+import { isScaling, keepOffManagers } from './changes.ts'
+import { findPrefix } from './names.ts'
+import { withinStack } from './stack-grants.ts'
+import { containerIn, isPlainVolume, judgeFiles, requireNetwork, withServiceName } from './tasks.ts'
+import { grantsOf, mayDeploy, refusal, stackOwning, type Annotated, type Deployer } from './users.ts'
+
+/** Returns the stack that the labels name, or else that of the stored object, or else that of the name's prefix. */
+function chooseStack({ user }: Deployer, sent: Annotations | undefined, current: Annotated | undefined): string {
+  const [name, stacks] = [sent?.name ?? '', grantsOf(user, 'Stacks')]
+  const stack = ownerOf(sent?.labels) || (current ? stackOwning(current) : findPrefix(stacks, name))
+  if (stack === undefined)
+    throw refusal(user, 'Name', `use the name ${name}`, {
+      advice: `its names start with ${stacks.map((each) => `${each}_`).join(' or ') || 'a stack, and it has none'}`,
+    })
+  if (stack !== '' && !mayDeploy(user, stack))
+    throw refusal(user, 'Labels', `change the stack ${stack}`, ['Stacks', stack])
+  return stack
+}
+
+/** For networks, secrets and configs. */
+export function claimObject<S extends NonNullable<Annotated['spec']>>(
+  deployer: Deployer,
+  spec: S,
+  current?: Annotated,
+): S {
+  const { name = '', labels = {} } = spec.annotations ?? {}
+  const stack = chooseStack(deployer, spec.annotations, current)
+  return ownerOf(labels) === '' ? { ...spec, annotations: { name, labels: { ...labels, [OWNER_LABEL]: stack } } } : spec
+}
+
+/** @param findNetwork finds a network among those that the user sees */
+export function claimService(
+  caller: Deployer,
+  spec: ServiceSpec,
+  current: Service | undefined,
+  findNetwork: (reference: string) => Network | undefined,
+): ServiceSpec {
+  const container = containerIn(spec.task)
+  if (spec.task === undefined || container === undefined) return spec
+  // An admin's service stays as it is. The user's own leaves the managers with its next change.
+  const scaler = current && isScaling(current.spec, spec) ? withinStack(caller, stackOwning(current)) : undefined
+  if (scaler && keepOffManagers(scaler.user, spec) === spec) return spec
+  const { name = '', labels = {} } = spec.annotations ?? {}
+  const stack = chooseStack(caller, spec.annotations, current)
+  const deployer = withinStack(caller, stack)
+  // The handlers would only say that they do not find these objects.
+  judgeFiles(deployer, container)
+  const networks = (spec.task.networks.length > 0 ? spec.task.networks : spec.networks).map((config) => {
+    const network = requireNetwork(deployer, findNetwork(config.target), config.target)
+    const isOwn = mayDeploy(deployer.user, stackOwning(network))
+    return { ...(isOwn ? config : withoutShortName(config, stack, name)), target: network.id }
+  })
+  const confined = grantsOf(deployer.user, 'Middlewares').filter((each) =>
+    Object.values(labels).some((value) => value.toLowerCase().includes(each)),
+  )
+  const value = claimContainer(deployer, { stack, name }, container, containerIn(current?.spec?.task))
+  return keepOffManagers(deployer.user, {
+    ...spec,
+    annotations: { name, labels: { ...labels, [STACK_LABEL]: stack, [CONFINED_LABEL]: confined.join() } },
+    networks: [],
+    task: { ...spec.task, networks, runtime: { $case: 'container', value } },
+  })
+}
+
+/** `stack deploy` gives `shop_db` the alias `db` on all networks. On a shared one, that name may be somebody else's. */
+export function withoutShortName(
+  config: NetworkAttachmentConfig,
+  stack: string,
+  name: string,
+): NetworkAttachmentConfig {
+  return { ...config, aliases: config.aliases.filter((alias) => `${stack}_${alias}` !== name) }
+}
+
+const formatDriver = ({ volume }: Mount): string =>
+  [volume?.driverName || 'local', ...Object.keys(volume?.driverOptions ?? {}).sort()].join()
+
+/** Adds no label to what the service already runs, because that would replace its tasks. */
+function claimContainer(
+  deployer: Deployer,
+  { stack, name }: { readonly stack: string; readonly name: string },
+  container: ContainerSpec,
+  current: ContainerSpec | undefined,
+): ContainerSpec {
+  const { user } = deployer
+  const claimMount = (mount: Mount): Mount => {
+    const owner = findPrefix(grantsOf(user, 'Stacks'), withServiceName(mount.source, name))
+    if (mount.type !== MountType.VOLUME || owner === undefined || grantsOf(user, 'Volumes').includes(mount.source))
+      return mount
+    const known = current?.mounts.find(({ type, source }) => type === mount.type && source === mount.source)
+    // Without the driver or options that an admin has written, the mount would still find that volume.
+    const isUnchanged = known && !known.volume?.labels[OWNER_LABEL] && formatDriver(known) === formatDriver(mount)
+    if (isUnchanged && isPlainVolume(deployer, mount.source, name)) return mount
+    // With this label, the node refuses an existing volume of another owner.
+    const volume = mount.volume ?? { noCopy: false, labels: {}, driverName: '', driverOptions: {}, subpath: '' }
+    return { ...mount, volume: { ...volume, labels: { ...volume.labels, [OWNER_LABEL]: owner } } }
+  }
+  // Otherwise the container would get this label from its image.
+  const needsLabel = current?.image !== container.image || STACK_LABEL in current.labels
+  const labels = needsLabel ? { [STACK_LABEL]: stack, ...container.labels } : container.labels
+  return { ...container, labels, mounts: container.mounts.map(claimMount) }
+}

@@ -1,0 +1,41 @@
+/**
+ * Decides what viewers and deployers may do. Pure. Admins never get here.
+ *
+ * 1. `hasRole` decides by the route (`ApiRoute.role`).
+ * 2. `toVisible` decides what the user sees of each object. The manager's handlers get no other view of the store, so
+ *    lists, names, ids and logs all follow from it (`visible.ts`).
+ * 3. `judgeChange` decides about each object that a call writes, in the transaction that writes it. It sees the object
+ *    as it would be stored, so it does not matter which route, API version or rollback has produced it (`changes.ts`).
+ * 4. `judgeShell` decides about `exec` and `cp`, by the spec of the task.
+ *
+ * Everything that is not allowed here is refused: kinds of objects, fields of a service (see `safeRow` in
+ * `src/shared/service-spec`), and labels that the cluster acts on. docs/design/access.md explains the rules.
+ */
+export { findPlantedImage, hasDeployers, mayDeployerPublish, mayDeployerRun } from './admin-specs.ts'
+export { isScaling, judgeChange, judgeVariables, keepOffManagers, type StoreWrite } from './changes.ts'
+export { claimObject, claimService, withoutShortName } from './claims.ts'
+export { credentialOfKey, DEFAULT_KEY_LIFE_MS, describeCredential, isLasting, listCredentials } from './credentials.ts'
+export { DEFAULT_RENEWABLE_MS, toKeyId, withoutCredentials, type HeldCredential } from './credentials.ts'
+export { isSharedImage, judgeRegistry, loadedName, loadedPrefix } from './images.ts'
+export { judgeDumpNode, judgeRestore, judgeRestoredVolume } from './restores.ts'
+export { listDomainGrants } from './routes.ts'
+export { judgeResources, judgeSize } from './limits.ts'
+export { findPrefix, listKnownStacks } from './names.ts'
+export { findDeployer, inStack, listStackAccounts, stackAccountId, withGrantsOf, withPreviews } from './stack-grants.ts'
+export { imagesIn, judgeShell, judgeVolumeSource } from './tasks.ts'
+export {
+  grantsOf,
+  hasRole,
+  isStackAccount,
+  limitsOf,
+  mayDeploy,
+  maySee,
+  nameOf,
+  PREVIEW_GRANTS,
+  refusal,
+  roleOf,
+  validateUserSpec,
+  visibleStacks,
+} from './users.ts'
+export type { WholeStore, Deployer } from './users.ts'
+export { harmlessLabels, toVisible, toVisibleEvent } from './visible.ts'

@@ -1,0 +1,167 @@
+/** Judges what the tasks of a service can reach: the host, and objects of other stacks. */
+import { Mount, MountType, ServiceSpec, type Annotations } from '../../../proto/gen/objects.ts'
+import type { ContainerSpec, Network, Task, TaskSpec, Volume } from '../../../proto/gen/objects.ts'
+import { OWNER_LABEL, ownerOf } from '../base/stack-labels.ts'
+import { findAdminField } from '../service-spec/index.ts'
+import { findPrefix, judgeLabels, judgeName } from './names.ts'
+import { withinStack } from './stack-grants.ts'
+import { grantsOf, mayDeploy, mayUse, nameOf, refusal, stackOwning, type Deployer } from './users.ts'
+
+const CONTAINER = 'TaskTemplate.ContainerSpec'
+const MOUNTS = `${CONTAINER}.Mounts`
+const NETWORKS = 'TaskTemplate.Networks'
+
+export const containerIn = (task: TaskSpec | undefined): ContainerSpec | undefined =>
+  task?.runtime?.$case === 'container' ? task.runtime.value : undefined
+
+export function imagesIn(task: TaskSpec | undefined): readonly string[] {
+  const container = containerIn(task)
+  const mounted = container?.mounts.filter(({ type }) => type === MountType.IMAGE) ?? []
+  return container === undefined ? [] : [container.image, ...mounted.map(({ source }) => source)]
+}
+
+/** Allows `exec` and `cp` in a task that can reach no more than one that the user could deploy itself. */
+export function judgeShell(
+  deployer: Deployer,
+  { spec, serviceAnnotations }: Pick<Task, 'spec' | 'serviceAnnotations'>,
+): void {
+  if (spec === undefined || !mayDeploy(deployer.user, ownerOf(serviceAnnotations?.labels)))
+    throw refusal(deployer.user, '', 'enter this task')
+  judgeFields(deployer, { ...ServiceSpec.create(), task: spec })
+  judgeTaskSpec(withinStack(deployer, ownerOf(serviceAnnotations?.labels)), spec, serviceAnnotations)
+}
+
+export function judgeFields({ user }: Deployer, spec: ServiceSpec): void {
+  const field = findAdminField(spec)
+  if (field !== undefined) throw refusal(user, field, 'run a service with this setting')
+}
+
+export function judgeTaskSpec(deployer: Deployer, task: TaskSpec, service: Annotations | undefined): void {
+  const { user, facts } = deployer
+  const container = containerIn(task)
+  if (container === undefined) throw refusal(user, CONTAINER, 'run a task without a container')
+  judgeLabels(deployer, ownerOf(service?.labels), `${CONTAINER}.Labels`, container.labels)
+  for (const mount of container.mounts) {
+    if (mount.type === MountType.VOLUME) judgeVolumeMount(deployer, mount, service?.name ?? '')
+    else if (mount.type !== MountType.TMPFS && mount.type !== MountType.IMAGE) judgeHostMount(deployer, mount)
+  }
+  judgeFiles(deployer, container)
+  for (const { target } of task.networks) requireNetwork(deployer, facts.get('network', target), target)
+  // Such a task joins the node's default bridge, where it reaches the containers of everybody.
+  if (task.networks.length === 0 && !grantsOf(user, 'Networks').includes('bridge'))
+    throw refusal(user, NETWORKS, 'run a service without a network', { advice: 'add a network of its stack' })
+}
+
+/** An object that does not exist gets the same answer as one of another stack. */
+export function judgeFiles({ user, facts }: Deployer, { secrets, configs }: ContainerSpec): void {
+  const lists = [['secret', 'Secrets', secrets] as const, ['config', 'Configs', configs] as const]
+  for (const [kind, grant, references] of lists) {
+    for (const { objectId, objectName } of references) {
+      if (!mayUse(user, grant, facts.get(kind, objectId) ?? {}))
+        throw refusal(user, `${CONTAINER}.${grant}`, `use the ${kind} ${objectName}`, [grant, objectName])
+    }
+  }
+}
+
+export function requireNetwork({ user }: Deployer, network: Network | undefined, reference: string): Network {
+  const name = network === undefined ? reference : nameOf(network)
+  // An admin may have put a network into the stack that leads to the LAN, such as one of the driver macvlan.
+  const isPlain = (network?.spec?.driver?.name || 'overlay') === 'overlay' && !network?.spec?.configFrom
+  if (
+    network !== undefined &&
+    (isPlain ? mayUse(user, 'Networks', network) : grantsOf(user, 'Networks').includes(name))
+  )
+    return network
+  throw refusal(user, NETWORKS, `join the network ${name}`, ['Networks', name])
+}
+
+/** On a network that others use, a service may answer only to names of its stack. Otherwise it could pass for their `db`. */
+export function judgeNamesOnNetworks(deployer: Deployer, stack: string, task: TaskSpec, serviceName: string): void {
+  const { user, facts } = deployer
+  const others = [...facts.list('service')].filter((service) => !mayDeploy(user, stackOwning(service)))
+  const [hostname, shortName] = [containerIn(task)?.hostname ?? '', serviceName.slice(stack.length + 1)]
+  for (const { target, aliases } of task.networks) {
+    const isOwn = mayDeploy(user, stackOwning(facts.get('network', target) ?? {}))
+    if (isOwn && !others.some(({ spec }) => spec?.task?.networks.some((each) => each.target === target))) continue
+    // The stack needs its short names on its own network. Guests find those of their own stack first.
+    const isFree = (name: string): boolean =>
+      isOwn && name === shortName && !others.some((other) => nameOf(other).toLowerCase() === name.toLowerCase())
+    for (const alias of aliases) if (!isFree(alias)) judgeName(deployer, stack, `${NETWORKS}[].Aliases`, alias)
+    const field = `${CONTAINER}.Hostname`
+    if (hostname !== '' && !isFree(hostname))
+      judgeName(deployer, stack, field, toPattern(deployer, field, hostname, serviceName))
+  }
+}
+
+/** These placeholders become ids or numbers, which the user cannot choose and which contain no `_`. */
+const HARMLESS_PLACEHOLDER = /\{\{\s*\.(Task\.(Slot|ID)|Node\.ID|Service\.ID)\s*\}\}/g
+
+export const withServiceName = (template: string, serviceName: string): string =>
+  template.replaceAll(/\{\{\s*\.Service\.Name\s*\}\}/g, () => serviceName)
+
+/** Returns a name with `*` for the parts that differ between tasks. */
+function toPattern({ user }: Deployer, field: string, template: string, serviceName: string): string {
+  const named = withServiceName(template, serviceName)
+  // After a placeholder, a `_` could complete the prefix of another stack, such as `shop_1_`.
+  const pattern = named.replaceAll(HARMLESS_PLACEHOLDER, '*')
+  if (!named.includes('*') && /^[\w.-]+(\*[a-zA-Z\d*.-]*)?$/.test(pattern)) return pattern
+  const advice = 'use .Service.Name, and then .Task.Slot, .Task.ID or .Node.ID with no "_" after them'
+  throw refusal(user, field, `use the name ${template}`, { advice })
+}
+
+function judgeHostMount({ user }: Deployer, { type, source, readOnly }: Mount): void {
+  // Only the folder itself: a path below it may be a link that the user has put there.
+  const folders = grantsOf(user, 'HostFolders')
+  const isGranted =
+    !source.includes(':') && (folders.includes(source) || (readOnly && folders.includes(`${source}:ro`)))
+  if (type !== MountType.BIND || !isGranted)
+    throw refusal(user, MOUNTS, `mount the host folder ${source}`, ['HostFolders', source + (readOnly ? ':ro' : '')])
+}
+
+const VOLUME_LABELS = /^essaim\.(volume\.move|backup)$/
+/** By driver. Those of `local` mount anything, and `size` reserves space on several nodes. */
+const VOLUME_OPTIONS = new Map([
+  ['local', []],
+  ['replicated', ['copies', 'every', 'failover', 'wait', 'max-lag']],
+])
+
+/** Allows a copy of a volume only if the user could mount the volume itself. */
+export function judgeVolumeSource(deployer: Deployer, { name, labels }: Volume): void {
+  const volume = { labels: { [OWNER_LABEL]: ownerOf(labels) } }
+  judgeVolumeMount(deployer, Mount.fromPartial({ type: MountType.VOLUME, source: name, volume }), '')
+}
+
+/** The node checks the owner again, because the cluster does not know all volumes (see `claims.ts`). */
+function judgeVolumeMount(deployer: Deployer, { source, volume }: Mount, serviceName: string): void {
+  const { user } = deployer
+  const { driverName = '', driverOptions = {}, labels = {} } = volume ?? {}
+  const allowed = VOLUME_OPTIONS.get(driverName || 'local')
+  if (allowed === undefined || Object.keys(driverOptions).some((option) => !allowed.includes(option)))
+    throw refusal(user, `${MOUNTS}[].VolumeOptions.DriverConfig`, 'use this driver or these options for a volume')
+  const isGranted = grantsOf(user, 'Volumes').includes(source)
+  const pattern = source === '' || isGranted ? undefined : toPattern(deployer, MOUNTS, source, serviceName)
+  const stack = pattern === undefined ? ownerOf(labels) : findPrefix(grantsOf(user, 'Stacks'), pattern)
+  const refused = refusal(user, MOUNTS, `mount the volume ${source}`, ['Volumes', source])
+  if (stack === undefined || (stack !== '' && !mayDeploy(user, stack))) throw refused
+  judgeLabels(deployer, stack, `${MOUNTS}[].VolumeOptions.Labels`, labels, VOLUME_LABELS)
+  if (pattern === undefined) return
+  judgeName(deployer, stack, MOUNTS, pattern)
+  if (listVolumes(deployer, pattern).some((stored) => ownerOf(stored.labels) !== stack)) throw refused
+  if (!(OWNER_LABEL in labels) && !isPlainVolume(deployer, source, serviceName)) throw refused
+}
+
+/**
+ * Returns whether a mount needs no check on the node: it gets a new volume, or one that a node has reported. Nodes
+ * report no volume with a device or a plugin.
+ */
+export function isPlainVolume(deployer: Deployer, source: string, serviceName: string): boolean {
+  const pattern = withServiceName(source, serviceName).replaceAll(HARMLESS_PLACEHOLDER, '*')
+  return source.includes('.Task.ID') || listVolumes(deployer, pattern).some(({ secretHash }) => secretHash !== '')
+}
+
+function listVolumes({ facts }: Deployer, pattern: string): readonly Volume[] {
+  const [start = '', rest] = pattern.split('*')
+  return [...facts.list('volume')].filter(({ name }) =>
+    rest === undefined ? name === start : name.startsWith(start) && !name.includes('_', start.length),
+  )
+}

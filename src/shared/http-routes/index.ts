@@ -1,0 +1,33 @@
+/**
+ * Turns Traefik's labels into routes. This folder is pure and knows no proxy. Managers use it for warnings and
+ * certificates, and nodes for their proxy.
+ *
+ * `parseRoutes` reads the labels of one service or container, and `linkRoutes` combines all of them. Neither throws
+ * because of a label. A route that cannot work as declared refuses its requests, and says why.
+ */
+export type { Balancer } from './balancers.ts'
+export { HostClaims } from './host-claims.ts'
+export { loginHosts, loginMembers, toServiceMember, type StackMember } from './hosts.ts'
+export { addImport, importedItems, importedService, itemOf } from './imported.ts'
+export { isAddressRange, type Labels } from './label-tree.ts'
+export { certificateRequests, parseRoutes, PRIORITY_LIMIT, routeLabels, wantsRoutes } from './labels.ts'
+export type { Declarations, Router } from './labels.ts'
+export { describeLoss, linkRoutes, mayRedirect, warningsOf } from './link.ts'
+export type { Route, RouteSource } from './route.ts'
+export { isLimit, parseUser } from './middlewares.ts'
+export type { ClientStrategy, Headers, LimitKey, Middleware } from './middlewares.ts'
+export { escapePattern } from './pattern.ts'
+export { isGuarded } from './plain-routers.ts'
+export {
+  hostOf,
+  hostsOf,
+  isExactHost,
+  isPlainTerm,
+  KEPT_ESCAPES,
+  parseRule,
+  type Condition,
+  type Term,
+} from './rule.ts'
+export { storedName, trustedBy, type Scheme, type TraefikSettings } from './settings.ts'
+export { CONFINED_LABEL } from '../base/stack-labels.ts'
+export { settingsOf, sourcesOfServices } from './sources.ts'

@@ -1,0 +1,120 @@
+/** The input of `findProblems`. */
+import type { BackupItem } from '../../../proto/gen/backup.ts'
+import type {
+  BackupSettings,
+  CertificateState,
+  GitBranch,
+  Maintenance,
+  Network,
+  Node,
+  Release,
+  Service,
+  Task,
+  Volume,
+} from '../../../proto/gen/objects.ts'
+import type { ProblemsRequest } from '../../../proto/gen/status.ts'
+import type { StrayData } from '../base/volume-notices.ts'
+
+export interface StatusFacts extends ProblemsRequest {
+  /** By the store's clock, like the times in its objects. */
+  readonly nowMs: number
+  /** By the machine's clock, for the dates in certificates. */
+  readonly dateMs: number
+  /** The manager that asks. */
+  readonly ownNodeId: string
+  readonly hasMajority: boolean
+  /** The voting managers. */
+  readonly managers: readonly { readonly nodeId: string; readonly reachable: boolean }[]
+  readonly nodes: ReadonlyMap<string, Node>
+  readonly services: readonly CheckedService[]
+  readonly networks: readonly Network[]
+  readonly volumes: readonly Volume[]
+  /** Groups of database servers that run on the same files, without a label that allows it. */
+  readonly sharingServers: readonly (readonly Task[])[]
+  /** At most one for each service. */
+  readonly strayData: readonly (StrayData & { readonly service: Service })[]
+  readonly backups: BackupFacts
+  /** The newest release of each stack. */
+  readonly releases: readonly Release[]
+  readonly repositories?: readonly GitFacts[]
+  readonly maintenance?: Maintenance | undefined
+  readonly routeConflicts: readonly RouteConflict[]
+  /** Empty while the HTTP ingress is off. */
+  readonly certificates: readonly CertificateState[]
+  /** The stack of each name for which only deployers ask for a certificate. */
+  readonly deployerDomains?: ReadonlyMap<string, string>
+  /** Those of users that can reach the cluster now. */
+  readonly keys?: readonly CheckedKey[]
+}
+
+/** A key or a passkey. */
+export interface CheckedKey {
+  readonly id: string
+  readonly kind: string
+  readonly name: string
+  readonly userId: string
+  readonly userName: string
+  readonly notAfterMs: number
+  readonly lastDateMs: number
+}
+
+/** A stack that follows a repository. */
+export interface GitFacts {
+  readonly stack: string
+  readonly url: string
+  /** Why the repository cannot be read, or ''. */
+  readonly error: string
+  readonly branch: GitBranch | undefined
+  /** The services that were changed by hand. */
+  readonly drift: readonly string[]
+  /** The stacks of its previews. */
+  readonly previews: readonly string[]
+}
+
+export interface CheckedService {
+  readonly service: Service
+  readonly isJob: boolean
+  /** The tasks of each slot or node that should have a task now, the newest first. A job has all of its slots. */
+  readonly slots: readonly (readonly Task[])[]
+}
+
+/** Two services of different stacks whose routers match the same requests. */
+export interface RouteConflict {
+  readonly services: readonly [Competitor, Competitor]
+}
+
+export interface Competitor {
+  readonly id: string
+  readonly name: string
+  /** '' for a service outside stacks. */
+  readonly stack: string
+  readonly rule: string
+  /** '' if the competing part of the rule matches every host. */
+  readonly host: string
+  /** Whether a deployer has written the rule. */
+  readonly confined: boolean
+  /** Whether it had the host only through a wildcard grant, and so gets none of its requests. */
+  readonly hasLost: boolean
+}
+
+export interface BackupFacts {
+  readonly settings: BackupSettings
+  readonly readOnly: boolean
+  readonly items: readonly BackupItem[]
+  readonly uncovered: readonly UncoveredData[]
+  readonly shadowed: readonly ShadowedData[]
+}
+
+export interface ShadowedData {
+  readonly service: Service
+  /** A volume of the image, below the target of a named volume. */
+  readonly path: string
+}
+
+export interface UncoveredData {
+  readonly service: Service
+  /** Such as "the host folder /srv/db". */
+  readonly places: readonly string[]
+  /** Why the service's labels for backups are ignored, or ''. */
+  readonly labelProblem: string
+}

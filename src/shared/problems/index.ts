@@ -1,0 +1,85 @@
+/**
+ * Decides what is wrong with a cluster. Pure. `essaim status`, alerts, `docker info` and the warnings of `backup` and
+ * `http` all get their sentences from here.
+ *
+ * Each file checks one kind of object, and returns a finding for everything that is wrong. A finding may name another
+ * one as its cause. `findProblems` then reports only the cause, so a dead node is one problem and not forty.
+ */
+import type { Problem } from '../../../proto/gen/status.ts'
+import { findBackupProblems } from './backups.ts'
+import { findContainerProblems } from './containers.ts'
+import type { StatusFacts } from './facts.ts'
+import { createFinding, type ProblemFinding } from './finding.ts'
+import { findGitProblem } from './git.ts'
+import { findCertificateProblems, findRouteProblems } from './http.ts'
+import { findKeyProblems } from './keys.ts'
+import { findMaintenanceProblem } from './maintenance.ts'
+import { findOverlaps } from './networks.ts'
+import { findLostMajority, findNodeProblems } from './nodes.ts'
+import { findReleaseProblems } from './releases.ts'
+import { findServiceProblem } from './services.ts'
+import { findVolumeProblems } from './volumes.ts'
+
+export { findBackupProblems } from './backups.ts'
+export type { BackupFacts, StatusFacts, CheckedService, ShadowedData, UncoveredData } from './facts.ts'
+export type { Competitor, GitFacts, RouteConflict } from './facts.ts'
+export { formatMessage, formatProblem, toApiProblem } from './finding.ts'
+export { concernsHttp, sumRoutes, toRouteReports } from './http.ts'
+export { describeMaintenance, describeOpen } from './maintenance.ts'
+export { parseNodeReport } from './reports.ts'
+export { findShortage } from './space.ts'
+
+/** Returns the cluster's problems: the critical ones first, and then by id. */
+export function findProblems(facts: StatusFacts): readonly Problem[] {
+  // Without a leader, nothing updates the store, so its other facts may be wrong.
+  if (!facts.hasMajority) return [findLostMajority(facts)]
+  const { repositories = [] } = facts
+  const findings = [
+    ...findNodeProblems(facts),
+    ...facts.services.flatMap((service) => findServiceProblem(facts, service) ?? []),
+    ...findContainerProblems(facts),
+    ...findReleaseProblems(facts),
+    ...repositories.flatMap((repository) => findGitProblem(repository) ?? []),
+    ...findMaintenanceProblem(facts),
+    ...findOverlaps(facts),
+    ...findVolumeProblems(facts),
+    ...findBackupProblems(facts.backups),
+    ...findRouteProblems(facts),
+    ...findCertificateProblems(facts),
+    ...findKeyProblems(facts),
+    ...Object.entries(facts.undelivered).map(toUndelivered),
+  ]
+  // A broken preview is normal, and must wake nobody.
+  const previews = new Set(repositories.flatMap((repository) => repository.previews))
+  return foldEffects(findings.filter(({ subject }) => !previews.has(subject?.stack ?? ''))).sort(
+    (a, b) => Number(b.critical) - Number(a.critical) || (a.id < b.id ? -1 : 1),
+  )
+}
+
+function toUndelivered([name, error]: readonly [string, string]): ProblemFinding {
+  return createFinding('alert-undelivered', `alert/${name}`, {
+    subject: { type: 'alert', id: '', name, stack: '' },
+    message: `Messages do not reach the alert target ${name}: ${error}`,
+    advice: `Check it with "essaim alert test ${name}"`,
+  })
+}
+
+/** Removes each finding whose cause is among the findings, and records it in its first cause. */
+function foldEffects(findings: readonly ProblemFinding[]): Problem[] {
+  const byId = new Map(findings.map((finding) => [finding.id, finding]))
+  // Causes lead from routes to services to nodes, and never back.
+  const findRoot = (finding: ProblemFinding): ProblemFinding => {
+    const cause = finding.causes.map((id) => byId.get(id)).find((each) => each !== undefined && each !== finding)
+    return cause === undefined ? finding : findRoot(cause)
+  }
+  return [...Map.groupBy(byId.values(), findRoot)].map(([root, group]) => {
+    const { causes: _, ...problem } = root
+    const effects = group.filter((finding) => finding !== root)
+    return {
+      ...problem,
+      critical: group.some(({ critical }) => critical),
+      services: effects.flatMap(({ id, subject }) => (id.startsWith('service/') && subject ? subject : [])),
+      covers: [...root.covers, ...effects.flatMap(({ id, covers }) => [id, ...covers])],
+    }
+  })
+}

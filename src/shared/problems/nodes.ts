@@ -1,0 +1,145 @@
+/** Finds problems of nodes, of their disks and network, and of the managers' majority. */
+import { NodeAvailability, NodeState, type Node } from '../../../proto/gen/objects.ts'
+import type { NodeReport } from '../../../proto/gen/status.ts'
+import type { StatusFacts } from './facts.ts'
+import { CLUSTER, createFinding, formatCount, toNodeSubject, type ProblemFinding } from './finding.ts'
+import { isRebooting } from './maintenance.ts'
+import { findSpaceProblems } from './space.ts'
+
+export const isDown = (node: Node | undefined): boolean => node?.status?.state === NodeState.DOWN
+
+export const formatHostname = ({ nodes }: StatusFacts, id: string): string => nodes.get(id)?.description?.hostname ?? id
+
+/** The ids of the problems that only the node's own report shows. */
+const listReported = (nodeId: string): string[] =>
+  ['disk', 'fault', 'proxy', 'containers', 'memory'].map((what) => `${what}/${nodeId}`)
+
+/**
+ * Has the id that the leader gives to a lost manager. If a majority exists elsewhere, both sides then agree that the
+ * problem lasts.
+ */
+export function findLostMajority(facts: StatusFacts): ProblemFinding {
+  const { managers, ownNodeId } = facts
+  const name = formatHostname(facts, ownNodeId)
+  const lost = managers.filter(({ reachable }) => !reachable).map(({ nodeId }) => formatHostname(facts, nodeId))
+  const cause = lost.length > 0 ? `it cannot reach ${lost.join(', ')}` : 'no manager can lead, perhaps for a full disk'
+  return createFinding('no-majority', `node/${ownNodeId}`, {
+    critical: true,
+    subject: { type: 'node', id: ownNodeId, name, stack: '' },
+    message: `Manager ${name} has no majority, because ${cause}; containers keep running, but nothing is changed or replaced`,
+    advice: 'Bring the other managers back; if they are lost for good, run "docker swarm init --force-new-cluster"',
+  })
+}
+
+export function findNodeProblems(facts: StatusFacts): readonly ProblemFinding[] {
+  const reports = new Map(facts.reports.map((report) => [report.nodeId, report]))
+  const ofNodes = [...facts.nodes.values()].flatMap((node) => [
+    ...(isRebooting(facts, node) ? [] : findOutage(facts, node)),
+    ...(isDown(node) ? [] : findFaults(node, reports.get(node.id))),
+  ])
+  return [...ofNodes, ...findSilence(facts), ...findNetworkProblem(facts), ...findWeakMajority(facts)]
+}
+
+function findOutage({ managers }: StatusFacts, node: Node): readonly ProblemFinding[] {
+  const subject = toNodeSubject(node)
+  const { name } = subject
+  const manager = managers.find(({ nodeId }) => nodeId === node.id)
+  const spare = managers.filter(({ reachable }) => reachable).length - (Math.floor(managers.length / 2) + 1)
+  const risk = manager?.reachable === false && spare === 0 ? '; if one more manager fails, the majority is lost' : ''
+  // A drained node may be switched off, as long as the managers can spare it.
+  const isPlanned = isDown(node) && node.spec?.availability === NodeAvailability.DRAIN
+  if (isPlanned && risk === '') return []
+  if (isDown(node))
+    return [
+      createFinding('node-down', `node/${node.id}`, {
+        critical: !isPlanned,
+        subject,
+        message: `Node ${name} is down: it has stopped sending heartbeats${risk}`,
+        advice: `Check the machine, its network and essaimd on it; if it is gone for good, run "docker node ${manager ? `demote ${name}" and "docker node ` : ''}rm ${name}"`,
+        sinceMs: node.meta?.updatedAtMs ?? 0,
+        covers: listReported(node.id),
+      }),
+    ]
+  if (manager?.reachable !== false) return []
+  return [
+    createFinding('majority-at-risk', `node/${node.id}`, {
+      critical: spare === 0,
+      subject,
+      message: `The leader cannot reach the manager on ${name}${risk}`,
+      advice: `Run "docker info" on ${name}: its manager may be locked, or a firewall may block TCP port 7946`,
+      causes: node.description?.diskNearlyFull ? [`disk/${node.id}`] : [],
+    }),
+  ]
+}
+
+function findWeakMajority({ managers }: StatusFacts): readonly ProblemFinding[] {
+  if (managers.length !== 2) return []
+  return [
+    createFinding('majority-at-risk', 'majority', {
+      subject: CLUSTER,
+      message: 'The cluster has two managers, so it loses its majority if either of them fails',
+      advice: 'Add a third with "docker node promote", or demote one',
+    }),
+  ]
+}
+
+function findFaults(node: Node, report: NodeReport | undefined): readonly ProblemFinding[] {
+  const subject = toNodeSubject(node)
+  const { name } = subject
+  const disk = findSpaceProblems(node, report)
+  const { warnings = [], proxyProblem = '' } = report ?? {}
+  const fault = createFinding('node-fault', `fault/${node.id}`, {
+    subject,
+    message: `Node ${name} reports ${formatCount(warnings.length, 'fault')}`,
+    detail: warnings.join('; ').replaceAll('WARNING: ', ''),
+    advice: `Read "journalctl -u essaimd" on ${name}`,
+    causes: [`disk/${node.id}`],
+  })
+  const proxy = createFinding('proxy', `proxy/${node.id}`, {
+    critical: true,
+    subject,
+    message: `The HTTP proxy on node ${name} does not work`,
+    detail: proxyProblem,
+    advice: 'See "essaim http status"',
+  })
+  return [disk, warnings.length > 0 ? fault : [], proxyProblem ? proxy : []].flat()
+}
+
+/** When several nodes do not answer, the cause is usually a firewall or the manager that asks. So they are one problem. */
+function findSilence(facts: StatusFacts): readonly ProblemFinding[] {
+  // A node that is not ready is restarting, or is reported as down.
+  const isReady = (nodeId: string): boolean => facts.nodes.get(nodeId)?.status?.state === NodeState.READY
+  const failed = facts.reports.filter(({ error }) => error !== '')
+  const silent = failed.filter(({ nodeId }) => isReady(nodeId))
+  if (silent.length === 0) return []
+  const names = silent.map(({ nodeId }) => formatHostname(facts, nodeId)).join(', ')
+  return [
+    createFinding('node-fault', 'silence', {
+      subject: CLUSTER,
+      message: `${silent.length === 1 ? `Node ${names} sends` : `The nodes ${names} send`} heartbeats, but no answers to calls`,
+      detail: silent[0]?.error ?? '',
+      advice: 'Check that the machines are not overloaded, and that TCP port 2378 is open',
+      covers: failed.flatMap(({ nodeId }) => listReported(nodeId)),
+    }),
+  ]
+}
+
+/** Both ends report a broken path, and one firewall breaks many. So all reports are one problem. */
+function findNetworkProblem({ nodes }: StatusFacts): readonly ProblemFinding[] {
+  const silent = [...nodes.values()].filter(({ status }) => status?.state !== NodeState.READY)
+  const isAboutSilent = (text: string): boolean =>
+    silent.some((node) => text.includes(` tasks on ${toNodeSubject(node).name}:`))
+  const [first, ...others] = [...nodes.values()]
+    .filter((node) => !silent.includes(node))
+    .flatMap(({ description }) => description?.networkProblems ?? [])
+    .filter((text) => !isAboutSilent(text))
+  if (first === undefined) return []
+  return [
+    createFinding('network', 'network', {
+      critical: true,
+      subject: CLUSTER,
+      message: `Node ${first}${others.length > 0 ? ` (and ${formatCount(others.length, 'more broken path')})` : ''}`,
+      advice: 'Run "docker node ls" to see what each node reports',
+    }),
+  ]
+}

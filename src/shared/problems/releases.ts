@@ -1,0 +1,41 @@
+/** Finds failed releases, and stacks that compete for a route. */
+import { ReleaseOrigin, ReleaseState, type Release } from '../../../proto/gen/objects.ts'
+import type { RouteConflict, StatusFacts } from './facts.ts'
+import { createFinding, type ProblemFinding } from './finding.ts'
+
+/** The stack runs its earlier version, so the problem only has to last until people have heard of it. */
+const REPORT_FOR_MS = 3_600_000
+
+export function findReleaseProblems({ releases, routeConflicts, nowMs }: StatusFacts): readonly ProblemFinding[] {
+  // A failed change of single services does not go back, so the services have problems of their own.
+  const failed = releases.filter(
+    ({ state, origin, cancelled, meta }) =>
+      (state === ReleaseState.FAILED || (state === ReleaseState.REVERTING && !cancelled)) &&
+      origin !== ReleaseOrigin.SERVICES &&
+      nowMs - (meta?.updatedAtMs ?? 0) < REPORT_FOR_MS,
+  )
+  return [...failed.map(toFailedRelease), ...routeConflicts.flatMap(toConflicts)]
+}
+
+function toFailedRelease({ id, stack, number, user, error, notes, meta }: Release): ProblemFinding {
+  return createFinding('release-failed', `release/${id}`, {
+    subject: { type: 'stack', id: '', name: stack, stack },
+    message: `Release ${number} of ${stack}${user && ` by ${user}`} has failed`,
+    detail: [error, ...notes].join('; '),
+    advice: `See "essaim stack history ${stack} ${number}", and deploy a version that works`,
+    sinceMs: meta?.createdAtMs ?? 0,
+  })
+}
+
+/** Each stack gets a problem of its own, which does not name the other one: its users may not see that. */
+function toConflicts({ services }: RouteConflict): readonly ProblemFinding[] {
+  // The problem `route-lost` reports this.
+  if (services.some(({ hasLost }) => hasLost)) return []
+  return services.map(({ id, name, stack, rule }) =>
+    createFinding('route-conflict', `route-conflict/${id}`, {
+      subject: { type: 'service', id, name, stack },
+      message: `Service ${name} competes with another stack for the requests of ${rule}`,
+      advice: 'Change one of the rules, or add the label essaim.http.shared=true if that is intended',
+    }),
+  )
+}

@@ -1,0 +1,67 @@
+/** Checks what a node reports about itself. */
+import { NodeReport, type StoragePlace } from '../../../proto/gen/status.ts'
+
+/** A hostile worker must not fill the request to the manager. */
+const MAX_ITEMS = 100
+const MAX_GROWN = 3
+const MAX_TEXT_LENGTH = 300
+
+const toText = (value: unknown): string => (typeof value === 'string' ? value.slice(0, MAX_TEXT_LENGTH) : '')
+const toNumber = (value: unknown): number => (Number.isFinite(value) ? Math.max(0, Number(value)) : 0)
+const toList = (value: unknown): readonly unknown[] => (Array.isArray(value) ? value.slice(0, MAX_ITEMS) : [])
+const toFields = (value: unknown): Readonly<Record<string, unknown>> => Object(value) as Record<string, unknown>
+
+/** Accepts anything, and keeps what has the right type. */
+export function parseNodeReport(reply: unknown): NodeReport {
+  const { error, freeBytes, totalBytes, warnings, proxyProblem, routes, places, strays, containers } = toFields(reply)
+  return NodeReport.create({
+    error: toText(error),
+    freeBytes: toNumber(freeBytes),
+    totalBytes: toNumber(totalBytes),
+    warnings: toList(warnings).map(toText),
+    proxyProblem: toText(proxyProblem),
+    places: toList(places).map(toFields).map(toPlace),
+    containers: toList(containers)
+      .map(toFields)
+      .map(({ name, taskId, looping, exitCode, outOfMemory }) => ({
+        name: toText(name),
+        taskId: toText(taskId),
+        looping: looping === true,
+        exitCode: toNumber(exitCode),
+        outOfMemory: outOfMemory === true,
+      })),
+    strays: toList(strays)
+      .map(toFields)
+      .map(({ taskId, path, mount, file }) => ({
+        taskId: toText(taskId),
+        path: toText(path),
+        mount: toText(mount),
+        file: toText(file),
+      })),
+    routes: toList(routes)
+      .map(toFields)
+      .map(({ id, problem, loss, requestsPerSecond, errorsPerSecond }) => ({
+        id: toText(id),
+        problem: toText(problem),
+        loss: toText(loss),
+        requestsPerSecond: toNumber(requestsPerSecond),
+        errorsPerSecond: toNumber(errorsPerSecond),
+      })),
+  })
+}
+
+function toPlace(place: Readonly<Record<string, unknown>>): StoragePlace {
+  const { kind, name, freeBytes, totalBytes, freeInodes, totalInodes, grown } = place
+  return {
+    kind: toText(kind),
+    name: toText(name),
+    freeBytes: toNumber(freeBytes),
+    totalBytes: toNumber(totalBytes),
+    freeInodes: toNumber(freeInodes),
+    totalInodes: toNumber(totalInodes),
+    grown: toList(grown)
+      .slice(0, MAX_GROWN)
+      .map(toFields)
+      .map((each) => ({ name: toText(each['name']), bytes: toNumber(each['bytes']), files: toNumber(each['files']) })),
+  }
+}

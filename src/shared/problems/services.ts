@@ -1,0 +1,216 @@
+/** Finds the problem of a service. It has at most one, whose id stays the same when its kind changes. */
+import { NodeState, TaskState, UpdateState, type Task, type Volume } from '../../../proto/gen/objects.ts'
+import type { ProblemKind } from '../api-types/status.ts'
+import { NODE_WENT_DOWN } from '../base/node-down.ts'
+import { isHeldBack } from '../service-spec/databases.ts'
+import type { StatusFacts, CheckedService } from './facts.ts'
+import { createFinding, formatCount, toServiceSubject, type ProblemFinding } from './finding.ts'
+import { formatHostname, isDown } from './nodes.ts'
+
+/** A slot is in a crash loop if so many of its tasks have ended within the window. */
+const LOOP_ENDS = 3
+const LOOP_WINDOW_MS = 30 * 60_000
+/** A loop is over when a task has run twice as long as those before it, and at least this long. */
+const MIN_STABLE_MS = 15_000
+const PERIODIC_DELAY_NS = 30e9
+/** Pulling an image and passing a health check may take this long without being a problem. */
+const SLOW_START_MS = 10 * 60_000
+
+type Slot = readonly Task[]
+
+interface Diagnosis {
+  readonly kind: ProblemKind
+  readonly critical: boolean
+  /** Follows the name of the service. */
+  readonly text: string
+  /** The task that shows the cause best. */
+  readonly task: Task | undefined
+  readonly sinceMs: number
+  readonly causes?: readonly string[]
+  readonly advice?: string
+}
+
+const toState = (task: Task): TaskState => task.status?.state ?? TaskState.NEW
+const toCreatedMs = (task: Task): number => task.meta?.createdAtMs ?? 0
+const toChangedMs = (task: Task): number => task.status?.appliedAtMs || toCreatedMs(task)
+const hasFailed = (task: Task): boolean => toState(task) === TaskState.FAILED || toState(task) === TaskState.REJECTED
+const hasCompleted = (task: Task): boolean => toState(task) === TaskState.COMPLETE
+const isWanted = (task: Task): boolean => task.desiredState <= TaskState.COMPLETE && toState(task) <= TaskState.RUNNING
+const isStuck = (task: Task): boolean => isWanted(task) && toState(task) < TaskState.RUNNING && !!task.status?.error
+
+export function findServiceProblem(facts: StatusFacts, subject: CheckedService): ProblemFinding | undefined {
+  const diagnosis = subject.isJob
+    ? findFailedJob(facts, subject)
+    : (findPausedUpdate(facts, subject) ?? findCrashLoop(facts, subject) ?? findMissingReplicas(facts, subject))
+  if (diagnosis === undefined) return undefined
+  const { kind, critical, text, task, sinceMs, causes = [] } = diagnosis
+  const named = toServiceSubject(subject.service)
+  const isOutOfSpace = /no space left|ENOSPC/i.test(task?.status?.error ?? '')
+  return createFinding(kind, `service/${named.id}`, {
+    critical,
+    subject: named,
+    message: `${subject.isJob ? 'Job' : 'Service'} ${named.name} ${text}${task ? `: ${explain(facts, task)}` : ''}`,
+    ...(task?.status?.error.includes('the node has no memory left')
+      ? explainFullNode(facts, named.name, task.nodeId)
+      : { advice: diagnosis.advice ?? advise(named.name, task) }),
+    sinceMs,
+    causes: [
+      ...(isOutOfSpace ? [`disk/${task?.nodeId ?? ''}`] : []),
+      ...findVolumes(facts, named.name)
+        .filter(({ missing, nodeId }) => missing || !facts.nodes.has(nodeId))
+        .map(({ id }) => `volume/${id}`),
+      ...causes,
+    ],
+  })
+}
+
+function findFailedJob(facts: StatusFacts, { service, slots }: CheckedService): Diagnosis | undefined {
+  // A release has given this run up, and reports that itself.
+  if (service.jobStatus?.stopped === true) return undefined
+  const hasEnded = (task: Task): boolean => hasFailed(task) || hasCompleted(task)
+  // A scheduled job stays failed during its next run, until that has a result.
+  const run = slots.flat().reduce((last, task) => (hasEnded(task) ? Math.max(last, task.jobIteration ?? 0) : last), 0)
+  const ofRun = slots.map((tasks) => tasks.filter((task) => (task.jobIteration ?? 0) === run))
+  // A task that has ended with its machine says nothing about the job, if another one repeats it.
+  const isFailure = (task: Task, _: number, tasks: readonly Task[]): boolean =>
+    hasFailed(task) && !(task.status?.error.endsWith(NODE_WENT_DOWN) && !tasks.every(hasEnded))
+  const [failed] = ofRun.flatMap((tasks) => (tasks.some(hasCompleted) ? [] : tasks.filter(isFailure)))
+  if (failed)
+    return { kind: 'job-failed', critical: false, text: 'has failed', task: failed, sinceMs: toChangedMs(failed) }
+  const slot = slots.find((tasks) => tasks.some(isStuck)) ?? []
+  const task = slot.find(isStuck)
+  const causes = findLostNodes(facts, slot)
+  return task && { kind: 'job-failed', critical: false, text: 'cannot start', task, sinceMs: toCreatedMs(task), causes }
+}
+
+function findPausedUpdate(facts: StatusFacts, { service, slots }: CheckedService): Diagnosis | undefined {
+  const { state, message = '', startedAtMs = 0 } = service.updateStatus ?? {}
+  const paused = { kind: 'update-paused', critical: isOut(facts, slots), sinceMs: startedAtMs } as const
+  const { name } = toServiceSubject(service)
+  if (state === UpdateState.PAUSED || state === UpdateState.ROLLBACK_PAUSED) {
+    const [what, undo] =
+      state === UpdateState.PAUSED ? ['update', `, or run "docker service rollback ${name}"`] : ['rollback', '']
+    const tasks = slots.flat()
+    const task = tasks.find(({ id }) => message.endsWith(id)) ?? tasks.find(hasFailed)
+    // A task that could not start has no logs, and those of a task without enough memory do not show the cause.
+    const showsCause = task && (toState(task) === TaskState.REJECTED || task.status?.error.includes('out of memory'))
+    const advice = `${showsCause ? 'Deploy' : `Read "docker service logs ${name}"; then deploy`} a version that works${undo}`
+    return { ...paused, text: `has paused its ${what}, because a task has failed`, task, advice }
+  }
+  // With start-first, the old task keeps running, so no replica is missing.
+  const blocked = slots.find((tasks) => state === UpdateState.UPDATING && tasks.some(isStuck) && runs(facts, tasks))
+  if (blocked === undefined || hasVolumeOperation(facts, name)) return undefined
+  return { ...paused, text: 'cannot continue its update', task: blocked.find(isStuck) }
+}
+
+function findCrashLoop(facts: StatusFacts, { service, slots }: CheckedService): Diagnosis | undefined {
+  // With a long restart delay, a command that succeeds is meant to be repeated.
+  const isPeriodic = (service.spec?.task?.restart?.delayNs ?? 0) >= PERIODIC_DELAY_NS
+  const isRecentEnd = (task: Task): boolean =>
+    (toState(task) === TaskState.FAILED || (hasCompleted(task) && !isPeriodic)) &&
+    task.specVersion === service.specVersion &&
+    facts.nowMs - toChangedMs(task) < LOOP_WINDOW_MS
+  for (const tasks of slots) {
+    const ends = tasks.filter(isRecentEnd)
+    const current = tasks.find(isWanted)
+    if (ends.length < LOOP_ENDS || current === undefined || isStuck(current)) continue
+    if (isDown(facts.nodes.get(current.nodeId))) continue
+    const stableMs = Math.max(MIN_STABLE_MS, ...ends.map((task) => 2 * (toChangedMs(task) - toCreatedMs(task))))
+    // While its node is silent, a task only seems to keep running.
+    const isReported = facts.nodes.get(current.nodeId)?.status?.state === NodeState.READY
+    if (isReported && toState(current) === TaskState.RUNNING && facts.nowMs - toChangedMs(current) > stableMs) continue
+    // The store keeps only the last tasks, so it does not know when the loop began.
+    return { kind: 'crash-loop', critical: true, text: 'crashes again and again', task: ends[0], sinceMs: 0 }
+  }
+  return undefined
+}
+
+function findMissingReplicas(facts: StatusFacts, { service, slots }: CheckedService): Diagnosis | undefined {
+  const idle = slots.filter((tasks) => !runs(facts, tasks))
+  const missing = idle.flatMap((tasks) => {
+    const task = findObstacle(facts, tasks)
+    return task ? { task, causes: findLostNodes(facts, tasks) } : []
+  })
+  // The service has a problem of its own if one slot is not explained by a lost node.
+  const first = missing.find(({ causes }) => causes.length === 0) ?? missing[0]
+  if (first === undefined) return undefined
+  if (first.causes.length === 0 && hasVolumeOperation(facts, toServiceSubject(service).name)) return undefined
+  const text = `runs ${slots.length - idle.length} of ${formatCount(slots.length, 'task')}`
+  return { kind: 'replicas-missing', critical: isOut(facts, slots), text, sinceMs: toChangedMs(first.task), ...first }
+}
+
+function runs({ nodes }: StatusFacts, tasks: Slot): boolean {
+  return tasks.some((task) => toState(task) === TaskState.RUNNING && !isDown(nodes.get(task.nodeId)))
+}
+
+const isOut = (facts: StatusFacts, slots: readonly Slot[]): boolean => !slots.some((tasks) => runs(facts, tasks))
+
+function findVolumes({ volumes }: StatusFacts, name: string): readonly Volume[] {
+  return volumes.filter(({ claims }) => claims.some(({ serviceName }) => serviceName === name))
+}
+
+/** A move or a restore stops the tasks on purpose. */
+function hasVolumeOperation(facts: StatusFacts, name: string): boolean {
+  return findVolumes(facts, name).some(({ operation }) => operation)
+}
+
+/** Returns the task that shows why the slot has none running. Undefined if it starts, or has finished, as planned. */
+function findObstacle({ nodes, nowMs }: StatusFacts, tasks: Slot): Task | undefined {
+  const current = tasks.find(isWanted)
+  const previous = tasks.find((task) => task !== current)
+  if (current === undefined)
+    return previous && (hasFailed(previous) || isDown(nodes.get(previous.nodeId))) ? previous : undefined
+  if (isStuck(current) || isDown(nodes.get(current.nodeId))) return current
+  // Until the scheduler has looked at the replacement, only the task before it shows that a node was lost.
+  if (previous && current.nodeId === '' && isDown(nodes.get(previous.nodeId))) return previous
+  if (previous && hasFailed(previous) && previous.specVersion === current.specVersion) return previous
+  return nowMs - Math.max(toCreatedMs(current), current.startAfterMs) > SLOW_START_MS ? current : undefined
+}
+
+/** Returns the problems of the nodes whose loss explains that the slot waits: it has its data there, or ran there. */
+function findLostNodes({ nodes }: StatusFacts, tasks: Slot): readonly string[] {
+  const lastNodeId = tasks.find(({ nodeId }) => nodeId !== '')?.nodeId
+  return [tasks[0]?.volumeNodeId ?? '', lastNodeId ?? '']
+    .filter((id) => isDown(nodes.get(id)))
+    .map((id) => `node/${id}`)
+}
+
+function explain(facts: StatusFacts, task: Task): string {
+  const { error = '', message = '' } = task.status ?? {}
+  const node = formatHostname(facts, task.nodeId)
+  if (isDown(facts.nodes.get(task.nodeId)) && !hasFailed(task)) return `its node ${node} is down`
+  const reason = error
+    .replace(/^.*its node went down$/, 'its machine lost power or was restarted')
+    .replace(/^task: non-zero exit \((\d+)\)/, 'it exits with code $1')
+    .replace(/^killed: out of memory/, 'it runs out of memory')
+    .replace('dockerexec: unhealthy container', 'its health check fails')
+  const fallback = hasCompleted(task) ? 'its command ends with code 0' : `a task is still ${message}`
+  return `${reason || fallback}${task.nodeId === '' ? '' : ` (on ${node})`}`
+}
+
+const LISTED_SERVICES = 5
+
+/** A higher limit would not help this service. Only admins get the detail, because it names services of other stacks. */
+function explainFullNode({ services }: StatusFacts, name: string, nodeId: string) {
+  const unlimited = services
+    .filter(({ service }) => !service.spec?.task?.resources?.limits?.memoryBytes)
+    .filter(({ slots }) => slots.some((tasks) => tasks.some((task) => task.nodeId === nodeId)))
+    .map(({ service }) => toServiceSubject(service).name)
+  const more = unlimited.length > LISTED_SERVICES ? ` and ${unlimited.length - LISTED_SERVICES} more` : ''
+  const names = unlimited.slice(0, LISTED_SERVICES).join(', ') + more
+  return {
+    detail: names === '' ? 'the limits of its tasks add up to more' : `these services have no limit there: ${names}`,
+    advice: `Limit the service that grows ("essaim top" shows it), and protect ${name} with "docker service update --reserve-memory SIZE ${name}"`,
+  }
+}
+
+function advise(name: string, task: Task | undefined): string {
+  const error = task?.status?.error ?? ''
+  if (error.includes('out of memory'))
+    return `Give it more memory with "docker service update --limit-memory SIZE ${name}", or make it use less`
+  if (isHeldBack(task?.status)) return 'Keep one server for this database'
+  if (error.startsWith('no suitable node'))
+    return `Add or free a node that fits, or change the reservations and constraints of ${name}`
+  if (task && (toState(task) === TaskState.FAILED || hasCompleted(task))) return `Read "docker service logs ${name}"`
+  return `See "docker service ps --no-trunc ${name}"`
+}

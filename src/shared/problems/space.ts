@@ -1,0 +1,61 @@
+/** Finds the file systems of a node that are full, or will soon be. */
+import type { Node } from '../../../proto/gen/objects.ts'
+import { StoragePlace, type NodeReport } from '../../../proto/gen/status.ts'
+import { formatSize } from '../base/units.ts'
+import { createFinding, formatCount, toNodeSubject, type ProblemFinding } from './finding.ts'
+
+/** A place is short of something below both limits. With the share alone, a large disk would be reported for years. */
+const LIMITS = [
+  { of: 'bytes', isCritical: true, share: 0.02, count: 100e6 },
+  { of: 'files', isCritical: true, share: 0.02, count: 10_000 },
+  { of: 'bytes', isCritical: false, share: 0.1, count: 10e9 },
+  { of: 'files', isCritical: false, share: 0.1, count: 1e6 },
+] as const
+
+export function findShortage(place: StoragePlace): (typeof LIMITS)[number] | undefined {
+  return LIMITS.find(({ of, share, count }) => {
+    const [free, total] = of === 'bytes' ? [place.freeBytes, place.totalBytes] : [place.freeInodes, place.totalInodes]
+    return free < Math.min(total * share, count)
+  })
+}
+
+export function findSpaceProblems(node: Node, report: NodeReport | undefined): readonly ProblemFinding[] {
+  const { freeBytes = 0, totalBytes = 0, places = [] } = report ?? {}
+  // A node of an earlier version reports only its data root.
+  const all = places.length > 0 ? places : [StoragePlace.create({ kind: 'data-root', freeBytes, totalBytes })]
+  return all.flatMap((place) => findSpaceProblem(node, place) ?? [])
+}
+
+function findSpaceProblem(node: Node, place: StoragePlace): ProblemFinding | undefined {
+  const subject = toNodeSubject(node)
+  const isRoot = place.kind === 'data-root'
+  const isAvoided = isRoot && node.description?.diskNearlyFull === true
+  const shortage = findShortage(place)
+  if (shortage === undefined && !isAvoided) return undefined
+  const critical = isAvoided || shortage?.isCritical === true
+  const state = `${critical ? 'is nearly full' : 'is filling up'}${isAvoided ? ', and new tasks of services start on other nodes' : ''}`
+  const grown = place.grown.map(
+    ({ name, bytes, files }) => `${name} (${formatSize(bytes)} in ${formatCount(files, 'file')})`,
+  )
+  const growth = grown.length > 0 ? `most was written within a day to ${grown.join(', ')}` : ''
+  const what = isRoot
+    ? 'disk of'
+    : place.kind === 'pool'
+      ? 'pool of replicated volumes on'
+      : 'file system of a mount on'
+  return createFinding('disk-full', `disk/${node.id}${isRoot ? '' : `/${place.name || place.kind}`}`, {
+    critical,
+    subject,
+    message: `The ${what} node ${subject.name} ${state}${formatFree(place, shortage?.of)}`,
+    // Every user sees the problems of nodes, but only admins see the names of all volumes.
+    detail: [place.name && `it holds the ${place.name}`, growth].filter((text) => text !== '').join('; '),
+    advice: isRoot
+      ? 'Run "docker system df" there to see what uses the space'
+      : `Delete data, or make the disk larger${place.kind === 'pool' ? ', or move a volume away with "essaim volume move"' : ''}`,
+  })
+}
+
+function formatFree({ freeBytes, totalBytes, freeInodes, totalInodes }: StoragePlace, of = 'bytes'): string {
+  if (of === 'files') return `: ${freeInodes} of ${totalInodes} inodes are free`
+  return totalBytes > 0 ? `: ${formatSize(freeBytes)} of ${formatSize(totalBytes)} are free` : ''
+}

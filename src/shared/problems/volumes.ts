@@ -1,0 +1,87 @@
+/** Finds problems of the volumes that services need. */
+import { NodeAvailability, type Task, type Volume } from '../../../proto/gen/objects.ts'
+import { formatStrayData, NO_FAILOVER } from '../base/volume-notices.ts'
+import { SHARED_LABEL } from '../service-spec/databases.ts'
+import type { StatusFacts } from './facts.ts'
+import { createFinding, toServiceSubject, toVolumeSubject, type ProblemFinding } from './finding.ts'
+
+export function findVolumeProblems(facts: StatusFacts): readonly ProblemFinding[] {
+  const ofVolumes = facts.volumes
+    .filter(({ needed, removing, operation }) => needed && !removing && operation === undefined)
+    .flatMap((volume) => findVolumeProblem(facts, volume) ?? [])
+  return [
+    ...ofVolumes,
+    ...facts.sharingServers.flatMap((tasks) => toSharedDatabase(facts, tasks)),
+    ...facts.strayData.map(toStrayData),
+  ]
+}
+
+function toStrayData({ service, ...stray }: StatusFacts['strayData'][number]): ProblemFinding {
+  const subject = toServiceSubject(service)
+  return createFinding('volume', `stray/${service.id}`, {
+    subject,
+    message: `Service ${subject.name} loses data whenever its task is replaced, and backups miss it`,
+    detail: formatStrayData(stray),
+    advice:
+      `Save that data, and mount the volume at ${stray.path} instead of ${stray.mount}; ` +
+      `if those files need not be kept, list ${stray.path} in the label essaim.backup.exclude`,
+  })
+}
+
+function toSharedDatabase({ services }: StatusFacts, tasks: readonly Task[]): readonly ProblemFinding[] {
+  const names = tasks.map(({ serviceAnnotations, slot }) => `${serviceAnnotations?.name ?? ''}.${slot}`).sort()
+  const first = services.find(({ service }) => tasks.some(({ serviceId }) => serviceId === service.id))?.service
+  if (first === undefined) return []
+  const subject = toServiceSubject(first)
+  return [
+    createFinding('volume', `shared/${first.id}`, {
+      critical: true,
+      subject,
+      message: `Service ${subject.name} runs a database server on files that another server uses, which damages them`,
+      detail: `the tasks are ${names.join(' and ')}`,
+      advice: `Keep one of them with "docker service scale" or "docker service rm", or allow it with the label ${SHARED_LABEL}=true`,
+    }),
+  ]
+}
+
+function findVolumeProblem({ nodes }: StatusFacts, volume: Volume): ProblemFinding | undefined {
+  const { id, name, nodeId, hostname, replication } = volume
+  const subject = toVolumeSubject(volume)
+  if (volume.setBack)
+    return createFinding('volume', `volume/${id}`, {
+      critical: true,
+      subject,
+      message: `Volume ${name} has older data, because the disk of node ${hostname} was set back`,
+      advice:
+        `Bring the newer disk back, ${replication?.copies.length ? `run "essaim volume failover ${name} NODE", ` : ''}` +
+        `restore a backup, or run "essaim volume update --accept-older-data ${name}"`,
+    })
+  if (volume.missing || !nodes.has(nodeId))
+    return createFinding('volume', `volume/${id}`, {
+      critical: true,
+      subject,
+      message: `The data of volume ${name} is missing: node ${hostname} ${volume.missing ? 'does not find it' : 'was removed'}`,
+      advice: `Bring its disk back, or run "essaim backup restore ${name}"`,
+    })
+  if (volume.unmovable !== '')
+    return createFinding('volume', `volume/${id}`, {
+      subject,
+      message: `Volume ${name} cannot leave node ${hostname}: ${volume.unmovable}`,
+      advice: `Remove that obstacle, or let the tasks stay on ${hostname}`,
+      causes: [`node/${nodeId}`],
+    })
+  if (replication?.epoch !== volume.epoch || replication.notice === '') return undefined
+  // A copy on a drained node stays current until another node has one, but it may not take over. That is planned.
+  const isDrained = replication.copies.some(
+    ({ nodeId }) => nodes.get(nodeId)?.spec?.availability === NodeAvailability.DRAIN,
+  )
+  if (isDrained && replication.notice.startsWith(NO_FAILOVER)) return undefined
+  return createFinding('copy-lags', `volume/${id}`, {
+    subject,
+    message: `Volume ${name} is not protected as it should be: ${replication.notice}`,
+    advice: replication.copies.some(({ lacks }) => lacks)
+      ? `Give that node what it lacks; "essaim volume inspect ${name}" lists the copies`
+      : `See its copies with "essaim volume inspect ${name}"`,
+    causes: [nodeId, ...replication.copies.map((copy) => copy.nodeId)].map((each) => `node/${each}`),
+  })
+}

@@ -1,0 +1,195 @@
+/** Computes the next records of a group of volumes. This is the only code that changes a record. */
+import { NO_FAILOVER } from '../base/volume-notices.ts'
+import { Replication, type VolumeCopy } from '../../../proto/gen/objects.ts'
+import { nameNode, type Group, type GroupVolume, type Review, type Sighting } from './group.ts'
+import { toLeaseMs } from './lease.ts'
+import { placeCopies } from './placement.ts'
+import { describeTakeovers, findSuccessor, isFenced } from './takeover.ts'
+
+/** The new records, in the order of the group's volumes. Their versions are not raised yet. */
+interface Decision {
+  readonly records: readonly Replication[]
+  readonly start?: NonNullable<Review['start']>
+}
+
+/**
+ * Returns the volume's record for its current epoch and owner. A new owner has no standbys, and so needs no lease, until
+ * it has sent its data to them.
+ */
+export function followOwner(group: Group, { epoch, record }: GroupVolume, recoveredAtMs: number): Replication {
+  const { ownerId } = group
+  if (record === undefined || record.ownerId === '') {
+    const version = Math.max((record?.version ?? 0) + 1, recoveredAtMs)
+    return Replication.fromPartial({ version, epoch, ownerId, recoveredAtMs })
+  }
+  // An old owner that joins again with a new id must not undo a takeover.
+  if (record.epoch === epoch && (record.ownerId === ownerId || group.operation?.isTakeover === true)) return record
+  return handOver(record, epoch, ownerId)
+}
+
+/**
+ * Returns the record for data that a user has restored from a backup. That is a decision like `essaim volume failover`,
+ * so a recovered cluster need not prove that no other node has newer data.
+ */
+export function followRestore(record: Replication, epoch: number, ownerId: string): Replication {
+  return { ...handOver(record, epoch, ownerId), forcedNodeId: ownerId }
+}
+
+function handOver(record: Replication, epoch: number, ownerId: string): Replication {
+  const holders = [record.ownerId, ...record.copies.map(({ nodeId }) => nodeId)].filter((id) => id !== ownerId)
+  return {
+    ...record,
+    version: record.version + 1,
+    epoch,
+    ownerId,
+    copies: holders.sort().map((nodeId) => ({ nodeId, current: false, standbySince: 0, acknowledged: false })),
+    revoked: false,
+    forcedNodeId: '',
+    notice: '',
+  }
+}
+
+function isForced({ forcedNodeId }: Replication): boolean {
+  return forcedNodeId !== ''
+}
+
+export function decide(group: Group, sightings: readonly Sighting[], recoveredAtMs: number): Decision {
+  if (group.operation?.isTakeover === true) return { records: sightings.map(({ record }) => record) }
+  if (sightings.some(({ record }) => record.recoveredAtMs !== recoveredAtMs))
+    return { records: sightings.map((sighting) => decideAfterRecovery(group, sighting, recoveredAtMs)) }
+  const isDown = (group.nodes.get(group.ownerId) ?? { downForMs: 0 }).downForMs !== undefined
+  // A new leader waits as if it had just heard the owner, unless its predecessor has begun a takeover.
+  const isLost = ({ owner, record, silentForMs }: Sighting): boolean =>
+    silentForMs >= group.options.waitMs || (owner === undefined && record.revoked) || (isForced(record) && isDown)
+  if (sightings.some(isLost)) return decideWithoutOwner(group, sightings)
+  if (sightings.some(({ owner }) => owner === undefined)) return { records: sightings.map(({ record }) => record) }
+  const nodeIds = placeCopies(group, sightings)
+  return { records: sightings.map((sighting, index) => decideWithOwner(group, sighting, nodeIds, index)) }
+}
+
+/**
+ * A recovered store may have missed a takeover or a move. The first one would have gone to a copy in the owner's own
+ * record, and that node would promise nothing since. So the promises of all these copies prove that there was none.
+ */
+function decideAfterRecovery(group: Group, { record, owner }: Sighting, recoveredAtMs: number): Replication {
+  if (record.recoveredAtMs === recoveredAtMs) return record
+  const awaited = owner?.silentCopies.filter((nodeId) => !group.isRemoved(nodeId)) ?? [group.ownerId]
+  const isProven = awaited.length === 0 && owner?.revoked === false
+  if (isProven || isForced(record)) {
+    // The standbys of the old record may have been dropped since.
+    const copies = record.copies.map(({ nodeId }) => ({ nodeId, current: false, standbySince: 0, acknowledged: false }))
+    // Versions rise more slowly than milliseconds, so this one is beyond any that a lost cluster has reached.
+    const version = Math.max(record.version + 1, recoveredAtMs)
+    const forcedNodeId = record.forcedNodeId === record.ownerId ? '' : record.forcedNodeId
+    return { ...record, version, recoveredAtMs, copies, forcedNodeId, notice: '' }
+  }
+  const names = (awaited.length > 0 ? awaited : record.copies.map(({ nodeId }) => nodeId)).map((id) =>
+    nameNode(group, id),
+  )
+  const notice =
+    `the cluster was recovered, and cannot tell whether ${names.join(' or ')} has newer data: ` +
+    'start that node, remove it, or use "essaim volume failover"'
+  return { ...record, notice }
+}
+
+function decideWithoutOwner(group: Group, sightings: readonly Sighting[]): Decision {
+  const records = sightings.map(({ record }) => record)
+  // The owner is still creating the volume.
+  if (records.every(({ terms }) => terms === undefined)) return { records }
+  const obstacle = records.some(isForced) ? '' : group.options.automatic ? group.obstacle : 'failover is manual'
+  const successor = obstacle === '' ? findSuccessor(group, sightings) : undefined
+  const owner = nameNode(group, group.ownerId)
+  if (successor === undefined) {
+    const why =
+      obstacle ||
+      explainLack(group, records[0]?.copies ?? []) ||
+      'no copy that is known to be within max-lag is available'
+    const notice = `waiting for ${owner}, because ${why}: start it, or use "essaim volume failover"`
+    return { records: records.map((record) => ({ ...record, notice })) }
+  }
+  // A long lease is for a restart of essaimd. Revoking it would pause the owner when essaimd is back.
+  if (sightings.some(({ leasedForMs }) => leasedForMs > 0)) return { records }
+  const notice = `${nameNode(group, successor.nodeId)} is taking over from ${owner}`
+  if (!isFenced(sightings, successor))
+    return { records: records.map((record) => ({ ...record, revoked: true, notice })) }
+  const takeovers = describeTakeovers(group, sightings, successor)
+  return {
+    records: records.map((record, index) => ({ ...record, notice, takeover: takeovers[index] })),
+    start: { nodeId: successor.nodeId, takeovers },
+  }
+}
+
+function decideWithOwner(group: Group, sighting: Sighting, nodeIds: readonly string[], index: number): Replication {
+  const { record } = sighting
+  const { everyMs, waitMs, maxLagMs, automatic } = group.options
+  const copies = nodeIds.map((nodeId) => {
+    const lacks = group.lacks(nodeId)
+    return { ...decideCopy(group, sighting, nodeId), ...(lacks !== '' && { lacks }) }
+  })
+  return {
+    ...record,
+    copies,
+    terms: {
+      group: group.volumes[0]?.id ?? '',
+      everyMs,
+      leaseMs: toLeaseMs(waitMs),
+      maxLagMs,
+      sizeBytes: group.volumes[index]?.sizeBytes ?? 0,
+      automatic,
+    },
+    revoked: false,
+    forcedNodeId: '',
+    notice: explainCopies(group, sighting, copies),
+    takeover: (record.takeover?.epoch ?? 0) > record.epoch ? undefined : record.takeover,
+  }
+}
+
+function decideCopy(group: Group, { record, owner }: Sighting, nodeId: string): VolumeCopy {
+  const { maxLagMs, automatic } = group.options
+  const current = (owner?.lagsMs[nodeId] ?? Infinity) <= maxLagMs
+  // The owner would pause for the sake of a standby that cannot take over anyway.
+  const isUseful = group.suits(nodeId) && (group.nodes.get(nodeId)?.downForMs ?? 0) <= maxLagMs
+  if (!current || !automatic || group.obstacle !== '' || !isUseful)
+    return { nodeId, current, standbySince: 0, acknowledged: false }
+  const before = record.copies.find((copy) => copy.nodeId === nodeId)
+  if (!before?.standbySince) return { nodeId, current, standbySince: record.version + 1, acknowledged: false }
+  const { standbySince } = before
+  return {
+    nodeId,
+    current,
+    standbySince,
+    acknowledged: before.acknowledged || (owner?.enforcedVersion ?? 0) >= standbySince,
+  }
+}
+
+/** Returns true if the copy would take over now. */
+export const isReady = ({ acknowledged, lacks }: VolumeCopy): boolean => acknowledged && lacks === undefined
+
+function explainLack(group: Group, copies: readonly VolumeCopy[]): string {
+  const lacking = copies.find(({ nodeId, standbySince }) => standbySince > 0 && group.lacks(nodeId) !== '')
+  return lacking ? `${nameNode(group, lacking.nodeId)} ${group.lacks(lacking.nodeId)}` : ''
+}
+
+function explainMissingStandby(group: Group, copies: readonly VolumeCopy[]): string {
+  return copies.some(({ standbySince }) => standbySince > 0)
+    ? `${nameNode(group, group.ownerId)} has not confirmed yet that it can pause the containers`
+    : 'no node with a current copy may run the tasks'
+}
+
+function explainCopies(group: Group, sighting: Sighting, copies: readonly VolumeCopy[]): string {
+  if (sighting.owner?.problem) return sighting.owner.problem
+  const wanted = group.options.copies
+  const current = copies.filter((copy) => copy.current && group.nodes.get(copy.nodeId)?.downForMs === undefined)
+  if (current.length + 1 >= wanted) {
+    if (wanted === 1 || !group.options.automatic || copies.some(isReady)) return ''
+    return `${NO_FAILOVER}, because ${group.obstacle || explainLack(group, copies) || explainMissingStandby(group, copies)}`
+  }
+  const reasons = copies
+    .filter((copy) => !current.includes(copy))
+    .map(({ nodeId }) => {
+      const isDown = group.nodes.get(nodeId)?.downForMs !== undefined
+      return `${nameNode(group, nodeId)}: ${isDown ? 'down' : sighting.copies.get(nodeId)?.problem || 'copying'}`
+    })
+  if (copies.length + 1 < wanted) reasons.push('no other active node has btrfs and meets the constraints')
+  return `${current.length + 1} of ${wanted} copies (${reasons.join('; ')})`
+}

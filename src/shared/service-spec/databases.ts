@@ -1,0 +1,342 @@
+/**
+ * Recognises the servers of known databases. Pure.
+ *
+ * Managers know only a service's spec, and call `findServiceDatabase`. A node also knows the image, so it recognises more
+ * servers. It reports them in `ContainerStatus.database`.
+ */
+import { TaskState, type TaskSpec, type TaskStatus } from '../../../proto/gen/objects.ts'
+
+/** With `true` on a service, a container or a volume, several database servers may use the same files. */
+export const SHARED_LABEL = 'essaim.volume.shared'
+
+export interface Database {
+  readonly kind: 'postgres' | 'mysql' | 'mongodb' | 'redis' | 'etcd' | 'clickhouse' | 'mssql'
+  /** The name in messages. */
+  readonly title: string
+  /** Matches the end of an image's repository, if the image starts the server by default. */
+  readonly image: RegExp
+  /** Matches a command that starts the server. The program has no folder. A word after it shows a sentence, not a command. */
+  readonly server: RegExp
+  /** The names of the server's processes, and of programs that are installed only with it. */
+  readonly programs: readonly string[]
+  /** Captures the data folder in such a command. */
+  readonly folderOption: RegExp
+  /** The variables that name the data folder. */
+  readonly folderVariables: readonly string[]
+  /** Where the common images keep their data. */
+  readonly folders: readonly string[]
+  /** The server uses its working folder. The first of `folders` is only that of the common images. */
+  readonly usesWorkingFolder?: true
+  /** A folder that has one of these files is a data folder. */
+  readonly files: readonly string[]
+  /** A server may have run for long without writing any of them. */
+  readonly mayHaveNoFiles?: true
+  /** For a server that listens before it has read its data: a shell command that succeeds until then. */
+  readonly isLoading?: string
+  /** The server refuses to start with less memory. */
+  readonly leastMemoryBytes?: number
+}
+
+export const DATABASES: readonly Database[] = [
+  {
+    kind: 'postgres',
+    title: 'PostgreSQL',
+    image: /(^|\/)(postgres|postgresql|postgis|pgvector|pgvecto-rs|pgautoupgrade|paradedb|timescaledb(-ha)?)$/,
+    server:
+      /^((postgres|postmaster)(?! [a-z=:])|patroni|(pg_ctl(cluster)?( .*)?|(service )?postgresql) (re)?start)( |$)/,
+    programs: ['postgres', 'postmaster', 'pg_ctlcluster'],
+    folderOption: / (?:-D ?|--pgdata[= ]|(?:-c ?|--)data[_-]directory=)(\/\S*)/,
+    folderVariables: ['PGDATA', 'POSTGRESQL_DATA_DIR'],
+    folders: ['/var/lib/postgresql/data', '/bitnami/postgresql/data'],
+    files: ['PG_VERSION'],
+    isLoading: `for socket in /var/run/postgresql/.s.PGSQL.*[0-9] /tmp/.s.PGSQL.*[0-9]; do
+      pg_isready -U postgres -h "\${socket%/*}" -p "\${socket##*.}"; [ $? = 1 ] && exit; done`,
+  },
+  {
+    kind: 'mysql',
+    title: 'MySQL or MariaDB',
+    image: /(^|\/)(mysql(-server)?|mariadb|percona(-server)?)$/,
+    server: /^((mysqld|mariadbd)([_-]safe)?(?! [a-z=:])|(service )?(mysql|mariadb) (re)?start)( |$)/,
+    programs: ['mysqld', 'mariadbd', 'mysqld_safe'],
+    folderOption: / --datadir[= ](\/\S*)/,
+    folderVariables: [],
+    folders: ['/var/lib/mysql', '/bitnami/mysql/data', '/bitnami/mariadb/data'],
+    files: ['ibdata1'],
+  },
+  {
+    kind: 'mongodb',
+    title: 'MongoDB',
+    image: /(^|\/)(mongo|mongodb(-community-server)?)$/,
+    server: /^mongod(?! [a-z=:])( |$)/,
+    programs: ['mongod'],
+    folderOption: / --dbpath[= ](\/\S*)/,
+    folderVariables: [],
+    folders: ['/data/db', '/bitnami/mongodb/data'],
+    files: ['WiredTiger'],
+  },
+  {
+    kind: 'redis',
+    title: 'Redis or Valkey',
+    image: /(^|\/)(redis(-stack(-server)?)?|valkey|keydb)$/,
+    server: /^(redis|valkey|keydb)-server(?!.* --sentinel)( |$)/,
+    programs: ['redis-server', 'valkey-server', 'keydb-server'],
+    folderOption: / --dir (\/\S*)/,
+    folderVariables: [],
+    folders: ['/data', '/bitnami/redis/data'],
+    usesWorkingFolder: true,
+    files: ['dump.rdb', 'appendonlydir', 'appendonly.aof'],
+    mayHaveNoFiles: true,
+    isLoading: '{ redis-cli ping || valkey-cli ping; } 2>&1 | grep -q LOADING',
+  },
+  {
+    kind: 'etcd',
+    title: 'etcd',
+    image: /(^|\/)etcd$/,
+    server: /^etcd(?! (gateway|grpc-proxy))( |$)/,
+    programs: ['etcd'],
+    folderOption: / --data-dir[= ](\/\S*)/,
+    folderVariables: ['ETCD_DATA_DIR'],
+    folders: ['/bitnami/etcd/data'],
+    files: ['member/wal'],
+  },
+  {
+    kind: 'clickhouse',
+    title: 'ClickHouse',
+    image: /(^|\/)clickhouse(-server)?$/,
+    server: /^clickhouse[ -]server( |$)/,
+    programs: ['clickhouse-server'],
+    folderOption: / --path=(\/\S*)/,
+    folderVariables: [],
+    folders: ['/var/lib/clickhouse'],
+    files: ['metadata/system.sql'],
+  },
+  {
+    kind: 'mssql',
+    title: 'SQL Server',
+    image: /(^|\/)mssql\/server$/,
+    server: /^sqlservr( |$)/,
+    programs: ['sqlservr'],
+    folderOption: / -d ?(\/\S*)\/master\.mdf/,
+    folderVariables: ['MSSQL_DATA_DIR'],
+    folders: ['/var/opt/mssql/data'],
+    files: ['master.mdf'],
+    leastMemoryBytes: 2 ** 31,
+  },
+]
+
+/** What a container is told to run. */
+export interface ContainerCommand {
+  readonly image: string
+  /** Replace the image's entrypoint and its command. Empty if the image's own apply. */
+  readonly command: readonly string[]
+  readonly args: readonly string[]
+  /** `NAME=value`. */
+  readonly env: readonly string[]
+  readonly hostname?: string
+  /** The working folder. */
+  readonly dir?: string
+  /** The image's entrypoint, followed by its command. */
+  readonly imageCommand?: readonly string[]
+  /** Returns the text of a program, or undefined if it is no script or cannot be read. */
+  readScript?(program: string): string | undefined
+}
+
+export interface DatabaseServer {
+  readonly database: Database
+  /** The paths in the container at which it may keep its data. A configuration file can name yet another one. */
+  readonly folders: readonly string[]
+}
+
+/** Words that only pass control to the rest of a command. */
+const WRAPPER =
+  /^(\w+=\S*|(\S*\/)?(exec|env|nohup|if|then|else|do|\{|tini|dumb-init|(gosu|su-exec|sudo -u|runuser -u) \S+|su( -)? \S+ -c|(ba|da|a)?sh( -\w+)*)) /
+const ENTRYPOINT = /^\S{0,200}entrypoint\S{0,50} (?=[^-])/
+/** The entrypoints of the official images start their server if they get only options, or a configuration file. */
+const ONLY_OPTIONS = /^(\S{0,200}entrypoint\S{0,50}( |$))?($|-|\S+\.conf( |$))/
+/** With these options, a server only prints something. */
+const INQUIRY = / (-V|--version|--help)(\W|$)/
+/** Scripts may call each other. Deeper ones are not read. */
+const MAX_SCRIPT_DEPTH = 2
+/** Users and images choose these texts, so only their beginnings are read. */
+const MAX_TEXT_LENGTH = 32_768
+const MAX_COMMAND_LENGTH = 2_000
+const MAX_PASSED_LENGTH = 200
+
+/** Returns undefined for other programs, also for a database's client or backup tool in the server's image. */
+export function findDatabaseServer(launch: ContainerCommand): DatabaseServer | undefined {
+  const given = [...launch.command, ...launch.args].join(' ')
+  // A user's own script may be called entrypoint too. Unless it hands over to another one, its text decides.
+  const [program = ''] = launch.command
+  const script = /entrypoint/.test(program) && program !== launch.imageCommand?.[0] && launch.readScript?.(program)
+  const isOwnScript = typeof script === 'string' && !/^[^#\n]{0,200}(entrypoint|\$\{?@)/im.test(script)
+  const isDefault = ONLY_OPTIONS.test(given) && !isOwnScript
+  const commands = listCommands(isDefault ? `${launch.imageCommand?.join(' ') ?? ''}\n${given}` : given, launch)
+  const database =
+    DATABASES.find(({ server }) => commands.some((command) => server.test(command))) ??
+    DATABASES.find(({ image }) => isDefault && image.test(repositoryOf(launch.image)))
+  return database && toServer(database, launch, [given, ...commands.filter((each) => database.server.test(each))])
+}
+
+export const repositoryOf = (image: string): string => image.replace(/@.*/, '').replace(/:[^/]*$/, '')
+
+/** Finds the folders of a server. @param commands may have the option that names one */
+export function toServer(
+  database: Database,
+  launch: ContainerCommand,
+  commands: readonly string[] = [],
+): DatabaseServer {
+  const variable = (name: string): string | undefined =>
+    launch.env.findLast((entry) => entry.startsWith(`${name}=`))?.slice(name.length + 1) ??
+    (name === 'HOSTNAME' ? launch.hostname : undefined)
+  const expand = (text: string): string =>
+    text.replaceAll(/\$\{?(\w+)\}?/g, (whole, name: string) => variable(name)?.slice(0, MAX_PASSED_LENGTH) ?? whole)
+  const named = [
+    ...commands.map((command) => database.folderOption.exec(` ${command}`)?.[1]),
+    ...database.folderVariables.map(variable),
+  ].find((folder) => folder?.startsWith('/'))
+  if (named !== undefined) return { database, folders: [expand(named.slice(0, MAX_COMMAND_LENGTH))] }
+  const isElsewhere =
+    database.usesWorkingFolder && !database.image.test(repositoryOf(launch.image)) && launch.dir !== database.folders[0]
+  return { database, folders: database.folders.slice(isElsewhere ? 1 : 0) }
+}
+
+/** Recognises a server by the spec alone: by the name of the image, and by the command. */
+export function findServiceDatabase(spec: TaskSpec | undefined): DatabaseServer | undefined {
+  if (spec?.runtime?.$case !== 'container') return undefined
+  return findDatabaseServer({ ...spec.runtime.value, hostname: spec.runtime.value.hostname || '{{.Task.ID}}' })
+}
+
+const CLUSTER_SOFTWARE = /\b(patroni|spilo|repmgr|galera|xtradb-cluster|wsrep[_-]cluster[_-]address)\b/
+const CLUSTER_VARIABLE = /^(PATRONI_|REPMGR_|\w*GALERA_|\w+_(REPLICATION|REPLICA_SET)_MODE=(slave|replica|secondary))/
+
+/** Returns true for a server that starts only with the other members of its own cluster. */
+export function needsPeers(kind: string, spec: TaskSpec | undefined): boolean {
+  const {
+    image = '',
+    command = [],
+    args = [],
+    env = [],
+  } = spec?.runtime?.$case === 'container' ? spec.runtime.value : {}
+  return (
+    kind === 'etcd' ||
+    CLUSTER_SOFTWARE.test([image, ...command, ...args].join(' ')) ||
+    env.some((entry) => CLUSTER_VARIABLE.test(entry.slice(0, MAX_PASSED_LENGTH)))
+  )
+}
+
+/** Splits at everything that may begin a command, except where scripts only mention names. */
+function splitCommands(text: string): readonly string[] {
+  const comment = /(^[ \t]*#| # ).*/gm
+  const quotedValue = /(?<=^|[\s;])\w{1,100}=("[^"\n]{0,2000}"|'[^'\n]{0,2000}')/g
+  const caseLabel = /(^[ \t]*|\bin |;; )[^\s()|]+( ?\| ?[^\s()|]+){0,20} ?\)/gm
+  const alternative = /(?<=\w)\|(?=\w)/g
+  return text
+    .replaceAll(comment, '')
+    .replaceAll(quotedValue, (assignment) => assignment.replaceAll(/\s/g, '_'))
+    .replaceAll(/\\\n|["']/g, '')
+    .replaceAll(caseLabel, ';')
+    .replaceAll(alternative, '_')
+    .split(/[\n;&|(`]| -- /)
+}
+
+/**
+ * Splits shell text into simple commands, without wrappers, quotes and the program's folder. A script that can be read is
+ * replaced by its commands. This is no shell: it only has to tell `exec postgres` from `pg_dump -U postgres`.
+ */
+export function listCommands(text: string, launch: Pick<ContainerCommand, 'readScript'>, depth = 0): readonly string[] {
+  return splitCommands(text.slice(0, MAX_TEXT_LENGTH)).flatMap((part) => {
+    let command = part.trim().replaceAll(/\s+/g, ' ').slice(0, MAX_COMMAND_LENGTH)
+    for (let before = ''; before !== command;)
+      [before, command] = [command, command.replace(WRAPPER, '').replace(ENTRYPOINT, '')]
+    const [program = '', ...args] = command.split(' ')
+    if (program === '' || program.startsWith('#') || INQUIRY.test(command)) return []
+    const plain = command.replace(/^\S*\//, '')
+    const isServer = DATABASES.some(({ server }) => server.test(plain))
+    const script = isServer || depth >= MAX_SCRIPT_DEPTH ? undefined : launch.readScript?.(program)
+    if (script === undefined) return [plain]
+    const passed = args.join(' ').slice(0, MAX_PASSED_LENGTH)
+    return listCommands(
+      script.replaceAll(/\$@|\$\{@\}/g, () => passed),
+      launch,
+      depth + 1,
+    )
+  })
+}
+
+/** The files on which a container may run a database server. */
+export interface DatabaseUse {
+  /** Absent if the command does not show what it starts. */
+  readonly kind?: string
+  /** The image has such a server, and the command is a supervisor, which may never start it. */
+  readonly isGuess?: boolean
+  /** Equal for containers that do the same. */
+  readonly command: string
+  /** The data folders, each with its path on the host and its name for messages. */
+  readonly folders: readonly { readonly path: string; readonly name: string }[]
+  /** If the server's folder is not known: all paths on the host below which it may be. */
+  readonly mounts: readonly string[]
+  /** If no named volume or host folder is known to have the data: the server's folders in the container. */
+  readonly unkept?: readonly string[]
+  /** A label allows other servers on these files. */
+  readonly shared: boolean
+}
+
+/** Returns the kind of database that the container keeps. An application may start Redis as a cache, and keep nothing. */
+export function findKeptDatabase({ kind, isGuess, folders }: DatabaseUse): string | undefined {
+  const mayKeepNothing = isGuess === true || DATABASES.find((each) => each.kind === kind)?.mayHaveNoFiles
+  return folders.length === 0 && mayKeepNothing ? undefined : kind
+}
+
+/** Returns the name of the place in which a starting container would meet a running one as its second server. */
+export function findContested(own: DatabaseUse, running: DatabaseUse): string | undefined {
+  if (own.shared || running.shared) return undefined
+  // An opaque command may belong to a sidecar. Only its twin is known to do the same with the files.
+  const isOpaque = own.kind === undefined || running.kind === undefined
+  if (isOpaque && own.command !== running.command) return undefined
+  const roots = isOpaque || running.kind === own.kind ? running.mounts : []
+  const isUsed = (path: string): boolean =>
+    running.folders.some((folder) => folder.path === path) || roots.some((root) => `${path}/`.startsWith(`${root}/`))
+  return own.folders.find(({ path }) => isUsed(path))?.name
+}
+
+const IN_USE = 'database in use by'
+
+/** Returns true if a task's node or the scheduler holds it back, because another database server uses its files. */
+export function isHeldBack(status: TaskStatus | undefined): boolean {
+  return status !== undefined && status.state < TaskState.RUNNING && status.error.startsWith(IN_USE)
+}
+
+interface Party {
+  /** A slot such as `db.1`, or a container. */
+  readonly name: string
+  readonly service?: string
+}
+
+/**
+ * Returns why a server does not start, and what to do. `docker service ps` shows the first 30 characters.
+ *
+ * @param place such as "volume db-data"
+ */
+export function formatDatabaseInUse(own: Party, other: Party, place: string, cure = findCure(own, other)): string {
+  return (
+    `${IN_USE} ${other.name}: a second server would damage the files in ${place}; ${cure} ` +
+    `(the label ${SHARED_LABEL}=true allows sharing)`
+  )
+}
+
+/** As `formatDatabaseInUse`, for a further replica on whichever node. */
+export function formatSecondReplica(service: string, volume: string): string {
+  return (
+    `${IN_USE} ${service}.1: a second server would answer from an empty database, or damage the one in volume ${volume}; ` +
+    `run one replica with "docker service scale ${service}=1" (the label ${SHARED_LABEL}=true allows more)`
+  )
+}
+
+function findCure(own: Party, { name, service }: Party): string {
+  if (service === undefined) return `stop that container with "docker stop ${name}"`
+  if (own.name === name) return 'this task starts when the old one has stopped'
+  if (own.service === service) return `run one replica with "docker service scale ${service}=1"`
+  return own.service === undefined
+    ? `stop that service with "docker service scale ${service}=0"`
+    : `if you have renamed the service, remove the old one with "docker service rm ${service}"`
+}

@@ -1,0 +1,160 @@
+/** Reads folders of this machine as trees. It assumes nothing of Linux. */
+import { createHash, hash } from 'node:crypto'
+import { closeSync, createReadStream, lstatSync, openSync, readdirSync, readlinkSync, readSync } from 'node:fs'
+import type { Stats } from 'node:fs'
+import { join, sep } from 'node:path'
+import { setImmediate } from 'node:timers/promises'
+import { failedPrecondition, invalidArgument, systemErrorCode } from '../../shared/base/errors.ts'
+import { formatFolder, MAX_TREE_BYTES, MAX_TREE_ENTRIES, type TreeMember } from './format.ts'
+import type { ObjectSource, TreeObject } from './transfer.ts'
+
+export interface ScanOptions {
+  /** Decides about a path below the folder, which has slashes on every system. */
+  excludes(path: string): boolean
+  /** Returns whether an excluded folder may still contain included files. */
+  mayKeepBelow(path: string): boolean
+  /** Gives every user the right to read, and keeps only whether a file is executable. */
+  readonly readable?: boolean
+  readonly maxBytes?: number
+  /** Says how to leave a file out, in errors. */
+  readonly advice: string
+}
+
+interface Scan extends ScanOptions {
+  readonly root: string
+  bytes: number
+  entries: number
+}
+
+const READ_BYTES = 1 << 20
+/** Files are read synchronously, which is several times faster for small ones. Ctrl-C must still work. */
+const ENTRIES_AT_ONCE = 500
+
+/** By digest: the list of a folder, or the place of a file. */
+export type LocalObjects = Map<string, Buffer | { readonly path: string; readonly size: number }>
+
+export class LocalTrees implements ObjectSource {
+  readonly #objects: LocalObjects
+  readonly #buffer = Buffer.allocUnsafe(READ_BYTES)
+
+  /** @param objects gets what is read, so that another process can send it */
+  constructor(objects: LocalObjects = new Map()) {
+    this.#objects = objects
+  }
+
+  /**
+   * Reads a folder, and returns the digest of its tree. Links are not followed. Sockets, pipes and devices are left out.
+   *
+   * @throws invalid-argument `tree-too-large`, `unreadable-file`
+   */
+  async addFolder(root: string, options: ScanOptions): Promise<string> {
+    return this.#addEntries(await this.#entriesOf({ ...options, root, bytes: 0, entries: 0 }, ''))
+  }
+
+  /** Returns the digest of a tree that has only this file. @throws as `addFolder` */
+  async addFile(path: string, name: string, options: ScanOptions): Promise<string> {
+    const entry = await this.#entryOf({ ...options, root: path, bytes: 0, entries: 0 }, '', name)
+    if (entry?.Type !== 'file') throw invalidArgument('unreadable-file', `${path} is neither a file nor a folder`)
+    return this.#addEntries([entry])
+  }
+
+  open(digest: string): TreeObject | undefined {
+    const object = this.#objects.get(digest)
+    if (object === undefined) return undefined
+    if (Buffer.isBuffer(object)) return { size: object.length, content: [object] }
+    return { size: object.size, content: readUnchanged(object.path, object.size, digest) }
+  }
+
+  #addEntries(entries: readonly TreeMember[]): string {
+    const content = formatFolder(entries)
+    const digest = `sha256:${hash('sha256', content)}`
+    this.#objects.set(digest, content)
+    return digest
+  }
+
+  async #entriesOf(scan: Scan, folder: string): Promise<readonly TreeMember[]> {
+    const entries: TreeMember[] = []
+    for (const name of readdirSync(join(scan.root, folder))) {
+      const entry = await this.#entryOf(scan, folder === '' ? name : `${folder}/${name}`, name)
+      if (entry !== undefined) entries.push(entry)
+    }
+    return entries
+  }
+
+  async #entryOf(scan: Scan, path: string, Name: string): Promise<TreeMember | undefined> {
+    const isExcluded = scan.excludes(path)
+    if (isExcluded && !scan.mayKeepBelow(path)) return undefined
+    const whole = join(scan.root, path)
+    try {
+      const stats = lstatSync(whole)
+      const Mode = toMode(stats, scan)
+      if (stats.isDirectory()) {
+        const entries = await this.#entriesOf(scan, path)
+        if (isExcluded && entries.length === 0) return undefined
+        await count(scan, 0)
+        return { Name, Type: 'folder', Mode, Digest: this.#addEntries(entries) }
+      }
+      if (isExcluded) return undefined
+      await count(scan, stats.size)
+      if (stats.isSymbolicLink()) return { Name, Type: 'link', Target: readlinkSync(whole).replaceAll(sep, '/') }
+      return stats.isFile() ? { Name, Type: 'file', Mode, ...this.#addContent(whole) } : undefined
+    } catch (error) {
+      const code = error instanceof Error && 'syscall' in error ? systemErrorCode(error) : undefined
+      if (code === undefined) throw error
+      throw invalidArgument('unreadable-file', `cannot read ${whole} (${code}); ${scan.advice}`, { cause: error })
+    }
+  }
+
+  #addContent(path: string): { readonly Digest: string; readonly Size: number } {
+    const sum = createHash('sha256')
+    const fd = openSync(path, 'r')
+    let size = 0
+    try {
+      for (let length; (length = readSync(fd, this.#buffer)) > 0; size += length)
+        sum.update(this.#buffer.subarray(0, length))
+    } finally {
+      closeSync(fd)
+    }
+    const Digest = `sha256:${sum.digest('hex')}`
+    this.#objects.set(Digest, { path, size })
+    return { Digest, Size: size }
+  }
+}
+
+/** Windows has no modes. Docker's client makes every file executable there. */
+function toMode(stats: Stats, { readable = false }: ScanOptions): number {
+  if (process.platform === 'win32') return 0o755
+  if (!readable) return stats.mode & 0o777
+  return stats.isDirectory() || (stats.mode & 0o100) !== 0 ? 0o755 : 0o644
+}
+
+async function count(scan: Scan, bytes: number): Promise<void> {
+  const { root, advice, maxBytes = MAX_TREE_BYTES } = scan
+  scan.bytes += bytes
+  scan.entries += 1
+  const limit = scan.bytes > maxBytes ? `${maxBytes / 2 ** 20} MiB` : `${MAX_TREE_ENTRIES} files`
+  if (scan.bytes > maxBytes || scan.entries > MAX_TREE_ENTRIES)
+    throw invalidArgument('tree-too-large', `${root} has more than ${limit}; ${advice}`)
+  if (scan.entries % ENTRIES_AT_ONCE === 0) await setImmediate()
+}
+
+/** Yields at most `size` bytes. @throws failed-precondition `file-changed` */
+async function* readUnchanged(path: string, size: number, digest: string): AsyncGenerator<Buffer> {
+  if (size === 0) return
+  const changed = (cause?: unknown): Error =>
+    failedPrecondition('file-changed', `${path} has changed while it was sent; try again`, { cause })
+  const sum = createHash('sha256')
+  let last: Buffer | undefined
+  try {
+    const highWaterMark = Math.min(size, READ_BYTES)
+    for await (const chunk of createReadStream(path, { end: size - 1, highWaterMark }) as AsyncIterable<Buffer>) {
+      if (last !== undefined) yield last
+      sum.update((last = chunk))
+    }
+  } catch (error) {
+    throw changed(error)
+  }
+  // The last chunk waits for the check. The receiver would otherwise refuse the object first, without the file's name.
+  if (last === undefined || `sha256:${sum.digest('hex')}` !== digest) throw changed()
+  yield last
+}

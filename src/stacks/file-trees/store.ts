@@ -1,0 +1,302 @@
+/**
+ * Keeps the objects of each stack on a node.
+ *
+ *     <root>/<hash of the stack's name>/objects/<digest>
+ *     <root>/<hash of the stack's name>/trees/<digest>    empty; its time says when the tree was last used
+ *
+ * Objects are not synced to the disk: the client still has the files. So each is checked when it is read, and a damaged
+ * one is removed.
+ */
+import { createHash, hash } from 'node:crypto'
+import { closeSync, createReadStream, mkdirSync, openSync, readFileSync, renameSync, rmSync, statSync } from 'node:fs'
+import { existsSync, utimesSync, writeFileSync } from 'node:fs'
+import { readdir, rm, stat } from 'node:fs/promises'
+import { join } from 'node:path'
+import type { Readable } from 'node:stream'
+import { setImmediate } from 'node:timers/promises'
+import type { Clock } from '../../shared/base/clock.ts'
+import { dataLoss, ignoreErrno, invalidArgument, resourceExhausted, systemErrorCode } from '../../shared/base/errors.ts'
+import { newLocalId } from '../../shared/base/ids.ts'
+import { SerialQueue } from '../../shared/base/lifecycle.ts'
+import { badTree, MAX_FOLDER_BYTES, parseFolder, type TreeMember } from './format.ts'
+import { Survey, type StoredObjects, type Totals } from './survey.ts'
+import { MAX_PACK_OBJECTS, readPack, type ObjectSource, type TreeObject } from './transfer.ts'
+
+export interface FileStoreOptions {
+  readonly root: string
+  readonly clock: Clock
+  /** Returns how many bytes may still be written to the disk. */
+  roomBytes(): Promise<number>
+  /** For each stack. Default: 10 GiB. */
+  readonly quotaBytes?: number
+}
+
+const QUOTA_BYTES = 10 * 2 ** 30
+/** Every file takes at least one block, so the quota also limits the number of objects. */
+const BLOCK_BYTES = 4_096
+/** A release may still need a tree that was used within this time. */
+const IN_USE_MS = 3_600_000
+/** After this time, the next deployment sends the tree again. */
+const KEPT_MS = 14 * 24 * 3_600_000
+/** Each takes about 200 bytes of memory. Beyond this number, all are forgotten. */
+const MAX_KNOWN_FOLDERS = 20_000
+/** Only the newest trees of a stack are kept. A release has one for each build and each shipped path. */
+const MAX_TREES = 1_000
+const SMALL_BYTES = 256 << 10
+
+const toBlocks = (bytes: number): number => Math.max(1, Math.ceil(bytes / BLOCK_BYTES)) * BLOCK_BYTES
+const toFolderName = (stack: string): string => hash('sha256', stack).slice(0, 32)
+
+async function namesIn(folder: string): Promise<readonly string[]> {
+  return (await readdir(folder).catch(ignoreErrno('ENOENT'))) ?? []
+}
+
+export class FileStore {
+  readonly #options: FileStoreOptions
+  readonly #stacks = new Map<string, StackFiles>()
+
+  constructor(options: FileStoreOptions) {
+    this.#options = options
+  }
+
+  of(stack: string): StackFiles {
+    return this.#named(toFolderName(stack))
+  }
+
+  /** Whether this node has ever received files. */
+  get isInUse(): boolean {
+    return existsSync(this.#options.root)
+  }
+
+  /** Removes old trees, and those of stacks that no longer exist. */
+  async collect(stacks: readonly string[]): Promise<void> {
+    const kept = new Set(stacks.map(toFolderName))
+    for (const name of await namesIn(this.#options.root))
+      await this.#named(name).collect(kept.has(name) ? KEPT_MS : IN_USE_MS)
+  }
+
+  async clear(): Promise<void> {
+    this.#stacks.clear()
+    await rm(this.#options.root, { recursive: true, force: true })
+  }
+
+  #named(name: string): StackFiles {
+    const files = this.#stacks.get(name) ?? new StackFiles(join(this.#options.root, name), this.#options)
+    this.#stacks.set(name, files)
+    return files
+  }
+}
+
+export class StackFiles implements ObjectSource, StoredObjects {
+  readonly #folder: string
+  readonly #options: FileStoreOptions
+  /** A tree must not be found complete while its objects are being removed. */
+  readonly #queue = new SerialQueue()
+  readonly #complete = new Map<string, Totals>()
+  /** The temporary files of running uploads. */
+  readonly #arriving = new Set<string>()
+  /** Undefined until the objects have been counted. */
+  #usedBytes: number | undefined
+
+  constructor(folder: string, options: FileStoreOptions) {
+    this.#folder = folder
+    this.#options = options
+  }
+
+  /**
+   * Stores the objects of a pack, and returns those that the tree still lacks.
+   *
+   * @throws invalid-argument `bad-pack`, `bad-tree`, `tree-too-large`; resource-exhausted `files-quota`, `no-space`
+   */
+  async receive(tree: string, pack: Readable): Promise<readonly string[]> {
+    try {
+      await this.#queue.run(() => this.#use(tree))
+      for await (const { digest, ...object } of readPack(pack)) await this.#add(digest, object)
+      const missing = await this.#survey(tree)
+      const bytes = missing.values().reduce((sum, size) => sum + toBlocks(size), 0)
+      // Refuse now, before the client sends what cannot be stored.
+      if (bytes > 0 && !(await this.#hasRoom(bytes))) await this.collect(IN_USE_MS)
+      if (bytes > 0) await this.#requireRoom(bytes)
+      return missing.keys().take(MAX_PACK_OBJECTS).toArray()
+    } catch (error) {
+      throw systemErrorCode(error) === 'ENOSPC' ? noSpace() : error
+    }
+  }
+
+  /** Returns whether the whole tree is here. If so, it stays for at least an hour. */
+  async has(tree: string): Promise<boolean> {
+    if (this.sizeOf(tree) === undefined) return false
+    await this.#queue.run(() => this.#use(tree))
+    return (await this.#survey(tree)).size === 0
+  }
+
+  sizeOf(digest: string): number | undefined {
+    return statSync(this.#pathOf(digest), { throwIfNoEntry: false })?.size
+  }
+
+  readFolder(digest: string): readonly TreeMember[] | undefined {
+    const size = this.sizeOf(digest)
+    if (size === undefined) return undefined
+    if (size > MAX_FOLDER_BYTES) throw badTree('a folder has too many entries')
+    const content = readFileSync(this.#pathOf(digest))
+    return this.#isIntact(digest, hash('sha256', content)) ? parseFolder(content) : undefined
+  }
+
+  /** The content fails with data-loss `object-damaged` at its end if it does not have its digest. */
+  open(digest: string): TreeObject | undefined {
+    const size = this.sizeOf(digest)
+    return size === undefined ? undefined : { size, content: this.#read(digest, size) }
+  }
+
+  /** Removes the trees that were not used for this time, and all objects that no other tree has. */
+  collect(unusedMs: number): Promise<void> {
+    return this.#queue.run(async () => {
+      const trees = await this.#removeTrees(unusedMs)
+      if (trees === undefined) return
+      const needed = await this.#reachable(trees)
+      this.#complete.clear()
+      for (const name of await namesIn(join(this.#folder, 'objects')))
+        if (!needed.has(`sha256:${name}`) && !this.#arriving.has(name))
+          await rm(join(this.#folder, 'objects', name), { force: true })
+      await this.#count()
+    })
+  }
+
+  /** Returns the trees that stay, or undefined if all do. */
+  async #removeTrees(unusedMs: number): Promise<readonly string[] | undefined> {
+    const folder = join(this.#folder, 'trees')
+    const trees = (await namesIn(folder))
+      .map((name) => ({ name, usedMs: statSync(join(folder, name)).mtimeMs }))
+      .sort((a, b) => b.usedMs - a.usedMs)
+    const kept = trees.filter(({ usedMs }) => usedMs > this.#options.clock.wallMs() - unusedMs).slice(0, MAX_TREES)
+    for (const { name } of trees.slice(kept.length)) rmSync(join(folder, name))
+    return kept.length === trees.length && kept.length > 0 ? undefined : kept.map(({ name }) => `sha256:${name}`)
+  }
+
+  async #reachable(trees: readonly string[]): Promise<ReadonlySet<string>> {
+    const folders = new Set(trees)
+    const files = new Set<string>()
+    for (const folder of folders) {
+      await setImmediate()
+      let entries: readonly TreeMember[] = []
+      try {
+        entries = this.readFolder(folder) ?? []
+      } catch {
+        // A tree that was refused must not stop the removal of others.
+      }
+      for (const entry of entries)
+        if (entry.Type !== 'link' && this.sizeOf(entry.Digest) !== undefined)
+          (entry.Type === 'folder' ? folders : files).add(entry.Digest)
+    }
+    return files.union(folders)
+  }
+
+  async #use(tree: string): Promise<void> {
+    for (const name of ['objects', 'trees']) mkdirSync(join(this.#folder, name), { recursive: true, mode: 0o700 })
+    if (this.#usedBytes === undefined) await this.#count()
+    const path = join(this.#folder, 'trees', tree.slice('sha256:'.length))
+    const now = new Date(this.#options.clock.wallMs())
+    writeFileSync(path, '')
+    utimesSync(path, now, now)
+  }
+
+  /** Also removes the parts of objects that a killed process has left. */
+  async #count(): Promise<void> {
+    let bytes = 0
+    for (const name of await namesIn(join(this.#folder, 'objects'))) {
+      const path = join(this.#folder, 'objects', name)
+      if (name.endsWith('.tmp') && !this.#arriving.has(name)) await rm(path, { force: true })
+      else bytes += toBlocks((await stat(path).catch(() => undefined))?.size ?? 0)
+    }
+    this.#usedBytes = bytes
+  }
+
+  #survey(tree: string): Promise<ReadonlyMap<string, number>> {
+    return this.#queue.run(async () => {
+      if (this.#complete.size > MAX_KNOWN_FOLDERS) this.#complete.clear()
+      const survey = new Survey(this, this.#complete)
+      await survey.folder(tree)
+      return survey.missing
+    })
+  }
+
+  async #hasRoom(bytes: number): Promise<boolean> {
+    return this.#fitsQuota(bytes) && bytes <= (await this.#options.roomBytes())
+  }
+
+  #fitsQuota(bytes: number): boolean {
+    return (this.#usedBytes ?? 0) + bytes <= (this.#options.quotaBytes ?? QUOTA_BYTES)
+  }
+
+  async #requireRoom(bytes: number): Promise<void> {
+    if (bytes > (await this.#options.roomBytes())) throw noSpace()
+    if (this.#fitsQuota(bytes)) return
+    const limit = `${Math.round((this.#options.quotaBytes ?? QUOTA_BYTES) / 2 ** 20)} MiB`
+    const advice = 'leave large files out with .dockerignore, or wait an hour'
+    throw resourceExhausted('files-quota', `the stack's recent uploads would have more than ${limit}; ${advice}`)
+  }
+
+  async #add(digest: string, { size, content }: TreeObject): Promise<void> {
+    await this.#requireRoom(toBlocks(size))
+    this.#usedBytes = (this.#usedBytes ?? 0) + toBlocks(size)
+    const name = `${newLocalId()}.tmp`
+    const path = join(this.#folder, 'objects', name)
+    const sum = createHash('sha256')
+    const fd = openSync(path, 'wx', 0o600)
+    this.#arriving.add(name)
+    try {
+      for await (const chunk of content) {
+        // Other uploads may have taken the room.
+        if (size > SMALL_BYTES && chunk.length > (await this.#options.roomBytes())) throw noSpace()
+        sum.update(chunk)
+        writeFileSync(fd, chunk)
+      }
+      if (`sha256:${sum.digest('hex')}` !== digest)
+        throw invalidArgument('bad-pack', `invalid pack of files: the content of ${digest} has another digest`)
+      // Two uploads at the same time send the same objects.
+      const replaced = this.sizeOf(digest)
+      renameSync(path, this.#pathOf(digest))
+      if (replaced !== undefined) this.#usedBytes -= toBlocks(replaced)
+    } catch (error) {
+      rmSync(path, { force: true })
+      this.#usedBytes -= toBlocks(size)
+      throw error
+    } finally {
+      closeSync(fd)
+      this.#arriving.delete(name)
+    }
+  }
+
+  async *#read(digest: string, size: number): AsyncGenerator<Buffer> {
+    const path = this.#pathOf(digest)
+    const chunks = size <= SMALL_BYTES ? [readFileSync(path)] : createReadStream(path, { highWaterMark: SMALL_BYTES })
+    const sum = createHash('sha256')
+    for await (const chunk of chunks as AsyncIterable<Buffer>) {
+      sum.update(chunk)
+      yield chunk
+    }
+    if (!this.#isIntact(digest, sum.digest('hex'))) throw damaged(digest)
+  }
+
+  /** Removes an object that is damaged, so that the next upload replaces it. */
+  #isIntact(digest: string, foundHex: string): boolean {
+    if (digest === `sha256:${foundHex}`) return true
+    rmSync(this.#pathOf(digest), { force: true })
+    this.#complete.clear()
+    return false
+  }
+
+  /** Called when an object of a complete tree is not there. Returns the error to throw. */
+  lost(digest: string): Error {
+    this.#complete.clear()
+    return damaged(digest)
+  }
+
+  #pathOf(digest: string): string {
+    return join(this.#folder, 'objects', digest.slice('sha256:'.length))
+  }
+}
+
+const noSpace = (): Error => resourceExhausted('no-space', "the node's disk has no room for the project's files")
+const damaged = (digest: string): Error =>
+  dataLoss('object-damaged', `the node's copy of the file ${digest} was damaged`)

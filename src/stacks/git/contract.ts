@@ -1,0 +1,28 @@
+import type { Readable } from 'node:stream'
+import type { GitCommit } from '../../../proto/gen/releases.ts'
+import type { ReleaseRequest, StackSpecs } from '../../shared/api-types/releases.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import type { Logger } from '../../shared/base/logger.ts'
+import type { ControlClient } from '../../shared/peer/control-client.ts'
+
+export interface GitComponents {
+  readonly clock: Clock
+  readonly logger: Logger
+  readonly control: ControlClient
+  /** For checkouts. It is emptied when this node becomes the leader. */
+  readonly folder: string
+  /** The path of `project/process.ts`, or of its bundle. */
+  readonly program: string
+  /** Returns how much the checkouts may add to the disk. */
+  roomBytes(): number
+  /** Takes one round of an upload, and returns the objects that are still missing. */
+  upload(stack: string, tree: string, pack: Readable): Promise<readonly string[]>
+  /** @param asAdmin false for the rights of the stack's account */
+  releasesOf(stack: string, asAdmin: boolean, signal: AbortSignal): Promise<StackReleases>
+}
+
+/** The Engine API's routes for the releases of one stack. */
+export interface StackReleases {
+  readSpecs(): Promise<StackSpecs>
+  create(request: ReleaseRequest, commit: GitCommit): Promise<void>
+}

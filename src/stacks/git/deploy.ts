@@ -1,0 +1,142 @@
+/** Turns the newest commit of a branch into a release. */
+import { mkdirSync } from 'node:fs'
+import { readFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { deserialize } from 'node:v8'
+import type { GitBranch, GitSource } from '../../../proto/gen/objects.ts'
+import { PREVIEW_VARIABLES } from '../../shared/api-types/git.ts'
+import type { ReleaseRequest, StackSpecs } from '../../shared/api-types/releases.ts'
+import { EssaimError, hasCode, invalidArgument } from '../../shared/base/errors.ts'
+import { runProgram } from '../../shared/base/program.ts'
+import { toSafeText } from '../../shared/base/safe-text.ts'
+import { tree, parseText } from '../../shared/compose/values.ts'
+import { LocalTrees, type LocalObjects } from '../file-trees/local.ts'
+import { sendTree } from '../file-trees/transfer.ts'
+import { canonical } from '../../shared/syntax/image-reference.ts'
+import type { GitComponents } from './contract.ts'
+import type { ProjectOrder, ProjectResult } from './project/contract.ts'
+import { checkOut, type RepositoryCall } from './repository.ts'
+
+/** Reading a project of the largest size takes about half a minute. */
+const PROJECT_TIMEOUT_MS = 120_000
+const PROJECT_HEAP_MB = 512
+/** They are stored for each branch. */
+const MAX_ERROR_LENGTH = 1_500
+const MAX_WARNING_LENGTH = 300
+const MAX_WARNINGS = 5
+const MAX_SUBJECT_LENGTH = 100
+/** These errors say nothing about the commit. */
+const PASSING = ['unavailable', 'deadline-exceeded', 'canceled', 'internal']
+const PASSING_CODES = ['git-missing', 'git-changed', 'release-in-progress', 'private-address']
+
+/**
+ * Returns undefined if the commit has become a release. Otherwise returns the branch as the store should have it.
+ *
+ * @throws if a later attempt may succeed
+ */
+export async function deployBranch(
+  parts: GitComponents,
+  call: RepositoryCall,
+  branch: GitBranch,
+): Promise<GitBranch | undefined> {
+  const { source, signal } = call
+  const isPreview = branch.stack !== source.id
+  const owner = isPreview ? source.id + PREVIEW_VARIABLES : source.id
+  const { values: variables } = await parts.control.getStackVariables({ stack: owner, set: {}, remove: [] }, signal)
+  const secrets = [...Object.values(variables), source.token]
+  const handled = { ...branch, commit: branch.head, subject: '', error: '', warnings: [] as readonly string[] }
+  try {
+    const folder = join(call.folder, 'checkout')
+    mkdirSync(folder)
+    const { commit, subject, submodules } = await checkOut({ ...call, folder }, branch.name, parts.roomBytes)
+    Object.assign(handled, { commit, subject: toText(subject, MAX_SUBJECT_LENGTH, []) })
+    if (commit === branch.commit) return branch
+    const releases = await parts.releasesOf(branch.stack, source.adminRights && !isPreview, signal)
+    const specs = await releases.readSpecs()
+    const objectsFile = join(call.folder, 'objects')
+    const preview = isPreview && source.previews ? { ...source.previews, label: branch.label } : undefined
+    const order = { folder, objectsFile, submodules, files: source.files, stack: branch.stack, owner: source.id }
+    const project = await readProject(
+      parts,
+      { ...order, variables, specs, preview, confirmed: branch.confirmed },
+      signal,
+    )
+    if (project.digest === branch.digest) return { ...handled, outcome: 'unchanged' }
+    handled.warnings = project.warnings.slice(0, MAX_WARNINGS).map((each) => toText(each, MAX_WARNING_LENGTH, secrets))
+    const local = new LocalTrees(deserialize(await readFile(objectsFile)) as LocalObjects)
+    for (const each of project.trees) await sendTree(local, (pack) => parts.upload(branch.stack, each, pack))
+    const request = { ...withLogins(source, project.request), ...toOptions(source, branch, specs), Commit: commit }
+    const { digest, url } = project
+    await releases.create(request, { stack: source.id, revision: source.revision, branch: { ...handled, digest, url } })
+    return undefined
+  } catch (error) {
+    signal.throwIfAborted()
+    if (!isFinal(error, isPreview)) throw error
+    const lines = explain(error)
+      .split('\n')
+      .map((line) => toText(line, MAX_ERROR_LENGTH, secrets))
+    return {
+      ...handled,
+      outcome: 'refused',
+      digest: '',
+      error: lines.join('\n').slice(0, MAX_ERROR_LENGTH).toWellFormed(),
+    }
+  }
+}
+
+/** The repository has just answered. If a preview's commit fails for any reason, that must not be a problem of its stack. */
+function isFinal(error: unknown, isPreview: boolean): error is EssaimError {
+  if (!(error instanceof EssaimError) || PASSING_CODES.includes(error.code)) return false
+  return isPreview || !PASSING.includes(error.class)
+}
+
+/** The advice in an error is for somebody who deploys by hand. */
+function explain({ message, code }: EssaimError): string {
+  if (code === 'not-confirmed') return `${message}; if that is what you want, add --confirm with this id to --redeploy`
+  return message.replace(/add --with-registry-auth.*/, 'add --git-registry DOMAIN')
+}
+
+export function toText(text: string, length: number, secrets: readonly string[]): string {
+  // Finding secrets takes time. One that is cut in two here lies beyond the end of the result.
+  return toSafeText(text.slice(0, length * 10), secrets)
+    .slice(0, length)
+    .toWellFormed()
+}
+
+/** Files can make a parser take any time and memory, so that happens in another process. */
+async function readProject({ program }: GitComponents, order: ProjectOrder, signal: AbortSignal) {
+  const args = [`--max-old-space-size=${PROJECT_HEAP_MB}`, program]
+  const options = { input: JSON.stringify(order), env: {}, timeoutMs: PROJECT_TIMEOUT_MS, signal }
+  const { stdout } = await runProgram(process.execPath, args, options).catch((error: unknown) => {
+    if (!hasCode(error, 'program-failed')) throw error
+    const message = `reading the project took more than ${PROJECT_HEAP_MB} MB or ${PROJECT_TIMEOUT_MS / 1_000} s`
+    throw invalidArgument('compose-file', message, { cause: error })
+  })
+  const result = JSON.parse(stdout) as ProjectResult
+  if ('error' in result) throw invalidArgument('compose-file', result.error)
+  return result
+}
+
+function toOptions({ id, previews }: GitSource, { stack, confirmed }: GitBranch, specs: StackSpecs) {
+  const isNewPreview = stack !== id && specs.Specs.length + specs.Volumes.length === 0
+  return {
+    Prune: true,
+    Confirmed: confirmed,
+    ...(isNewPreview && previews?.dataFrom && { DataFrom: previews.dataFrom }),
+  }
+}
+
+function withLogins({ registryAuth }: GitSource, request: ReleaseRequest): ReleaseRequest {
+  const specs = request.Services.flatMap(({ Spec, PreStart = [], Build }) => (Build ? PreStart : [Spec, ...PreStart]))
+  const images = specs.flatMap((spec) => parseText(tree(tree(spec['TaskTemplate'])['ContainerSpec'])['Image']) ?? [])
+  const logins = images.flatMap((image) =>
+    Object.entries(registryAuth).flatMap(([domain, login]) =>
+      canonical(image).startsWith(`${domain}/`) ? [[image, login] as const] : [],
+    ),
+  )
+  const Services = request.Services.map(({ Build, ...service }) => ({
+    ...service,
+    ...(Build && { Build: { ...Build, RegistryAuth: registryAuth } }),
+  }))
+  return { ...request, Services, RegistryAuth: Object.fromEntries(logins) }
+}

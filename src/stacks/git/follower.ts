@@ -1,0 +1,257 @@
+/** Follows the repositories of all stacks. It keeps only timers, so the next leader continues from the store. */
+import { mkdirSync, mkdtempSync } from 'node:fs'
+import { join } from 'node:path'
+import { isDeepStrictEqual } from 'node:util'
+import type { GitResult, GitSourceChange } from '../../../proto/gen/git.ts'
+import type { GitBranch, GitSource } from '../../../proto/gen/objects.ts'
+import { isInProgress, type Release } from '../../shared/api-types/releases.ts'
+import { hasCode, messageOf } from '../../shared/base/errors.ts'
+import { SerialQueue } from '../../shared/base/lifecycle.ts'
+import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
+import { deleteTree } from '../../runtime/tree/index.ts'
+import type { GitComponents } from './contract.ts'
+import { deployBranch, toText } from './deploy.ts'
+import { askForBranches, listBranches, readHostKey, type RepositoryCall } from './repository.ts'
+import { parseToken } from './request.ts'
+import { sendStatus } from './statuses.ts'
+
+const POLL_MS = 60_000
+/** Many repositories share this time between two looks, so that they need less than 1 % of a core. */
+const HTTPS_SPACING_MS = 2_400
+/** A look over SSH starts git and ssh. So each repository beyond the first ones makes all of them wait much longer. */
+const SSH_SPACING_MS = 25_000
+const SSH_EACH_MINUTE = 10
+/** While a release that somebody else has started is in progress, and after a failed call to the manager. */
+const RETRY_MS = 2_000
+/** Each checkout may take 2 GiB of the disk, and as much memory. Further ones wait. */
+const CHECKOUTS_AT_ONCE = 2
+const LOOKS_AT_ONCE = 4
+const MAX_ERROR_LENGTH = 400
+
+export class Followers {
+  readonly #shared: Shared
+  readonly #followers = new Map<string, Follower>()
+  readonly #stopping = new Set<Promise<void>>()
+
+  private constructor(parts: GitComponents) {
+    const pollMs = (isSsh: boolean): number => {
+      const count = [...this.#followers.values()].filter((each) => each.isSsh === isSsh).length
+      return Math.max(POLL_MS, isSsh ? POLL_MS + (count - SSH_EACH_MINUTE) * SSH_SPACING_MS : count * HTTPS_SPACING_MS)
+    }
+    this.#shared = { ...parts, pollMs, looks: new Lanes(LOOKS_AT_ONCE), checkouts: new Lanes(CHECKOUTS_AT_ONCE) }
+  }
+
+  /** Removes the checkouts that an earlier process has left. */
+  static async create(parts: GitComponents): Promise<Followers> {
+    await deleteTree(parts.folder)
+    mkdirSync(parts.folder, { recursive: true, mode: 0o700 })
+    return new Followers(parts)
+  }
+
+  follow({ stack, source }: GitSourceChange): void {
+    const known = this.#followers.get(stack)
+    if (source !== undefined && source.url !== '') {
+      const follower = known ?? new Follower(this.#shared, source)
+      this.#followers.set(stack, follower)
+      follower.update(source)
+    } else if (known !== undefined) {
+      this.#followers.delete(stack)
+      const stopped = known.stop().finally(() => this.#stopping.delete(stopped))
+      this.#stopping.add(stopped)
+    }
+  }
+
+  async stop(): Promise<void> {
+    for (const stack of [...this.#followers.keys()]) this.follow({ stack, source: undefined })
+    await Promise.all(this.#stopping)
+  }
+}
+
+/** Limits how much work runs at once. New work joins the shortest queue. */
+class Lanes {
+  readonly #lanes: readonly { readonly queue: SerialQueue; length: number }[]
+
+  constructor(count: number) {
+    this.#lanes = Array.from({ length: count }, () => ({ queue: new SerialQueue(), length: 0 }))
+  }
+
+  run<T>(work: () => Promise<T>): Promise<T> {
+    const lane = this.#lanes.reduce((a, b) => (b.length < a.length ? b : a))
+    lane.length += 1
+    return lane.queue.run(work).finally(() => (lane.length -= 1))
+  }
+}
+
+interface Shared extends GitComponents {
+  readonly looks: Lanes
+  readonly checkouts: Lanes
+  pollMs(isSsh: boolean): number
+}
+
+type Found = Pick<GitResult, 'result' | 'hostKey'>
+
+const toReported = ({ commit, outcome }: GitBranch): string => `${commit} ${outcome}`
+
+class Follower {
+  readonly #parts: Shared
+  readonly #loop: ReconcileLoop
+  #source: GitSource
+  /** The source's counts at the last look. */
+  #looks = -1
+  #revision = -1
+  #nextLookMs = 0
+  #lastLook: object | undefined
+  #isReadable = false
+  /** After a failure, these branches and the commit statuses wait for the next look. */
+  readonly #postponed = new Set<string>()
+  #isForgeDown = false
+  #isWaiting = false
+
+  constructor(parts: Shared, source: GitSource) {
+    this.#parts = parts
+    this.#source = source
+    const pauseMs = (): number =>
+      this.#isWaiting ? RETRY_MS : Math.max(1, this.#nextLookMs - parts.clock.monotonicMs())
+    this.#loop = new ReconcileLoop(
+      { clock: parts.clock, logger: parts.logger.child({ stack: source.id }) },
+      {
+        failed: 'cannot follow a repository',
+        get periodMs() {
+          return pauseMs()
+        },
+        round: (signal) => this.#round(signal),
+      },
+    )
+  }
+
+  get isSsh(): boolean {
+    return this.#source.privateKey !== ''
+  }
+
+  /** The watch and the replies to calls both bring the source, in any order. */
+  update(source: GitSource | undefined): void {
+    if (source === undefined || (source.meta?.version ?? 0) < (this.#source.meta?.version ?? 0)) return
+    this.#source = source
+    this.#loop.kick()
+  }
+
+  stop(): Promise<void> {
+    return this.#loop.stop()
+  }
+
+  /** Does one thing. Its result changes the source, which starts the next round. */
+  async #round(signal: AbortSignal): Promise<void> {
+    const source = this.#source
+    this.#isWaiting = false
+    if (source.url === '') return
+    const isCurrent = this.#isReadable && source.revision === this.#revision
+    const branches = isCurrent ? source.branches.filter(({ stack, removing }) => stack !== '' && !removing) : []
+    const unreported = branches.find((each) => each.commit !== '' && each.reported !== toReported(each))
+    if (unreported && source.token !== '' && !this.#isForgeDown) return this.#report(source, unreported, signal)
+    // They come before the next look, so that a webhook that never pauses cannot keep them waiting.
+    for (const branch of branches.filter(({ name }) => !this.#postponed.has(name))) {
+      if (branch.head === branch.commit || branch.outcome === 'running') continue
+      if (await this.#isBusy(branch, signal)) this.#isWaiting = true
+      else return this.#deploy(source, branch, signal)
+    }
+    if (source.looks !== this.#looks || this.#parts.clock.monotonicMs() >= this.#nextLookMs)
+      await this.#look(source, signal)
+  }
+
+  async #isBusy({ stack }: GitBranch, signal: AbortSignal): Promise<boolean> {
+    const { json } = await this.#parts.control.listReleases({ stack, number: 0, user: '' }, signal)
+    return (JSON.parse(json) as readonly Release[]).some((each) => isInProgress(each) && each.Origin !== 'services')
+  }
+
+  async #look(source: GitSource, signal: AbortSignal): Promise<void> {
+    const { clock, pollMs } = this.#parts
+    const found = await this.#list(source, signal)
+    // Most looks find nothing, and then need not wake the manager.
+    const look = { found, version: source.meta?.version }
+    if (!isDeepStrictEqual(look, this.#lastLook)) await this.#record(source, found, signal)
+    this.#lastLook = look
+    this.#isReadable = found.result?.$case === 'listing'
+    this.#looks = source.looks
+    this.#revision = source.revision
+    this.#nextLookMs = clock.monotonicMs() + pollMs(this.isSsh)
+    this.#postponed.clear()
+    this.#isForgeDown = false
+  }
+
+  async #list(source: GitSource, signal: AbortSignal): Promise<Found> {
+    const listing = await askForBranches(source, signal)
+    if (listing !== undefined) return { result: { $case: 'listing', value: listing }, hostKey: '' }
+    return await this.#inFolder(this.#parts.looks, { source, signal }, async (call) => {
+      const result = await listBranches(call).then(
+        (value) => ({ $case: 'listing', value }) as const,
+        (error: unknown) => toFailure(source, error),
+      )
+      return { result, hostKey: readHostKey(call.folder) }
+    })
+  }
+
+  async #deploy(source: GitSource, branch: GitBranch, signal: AbortSignal): Promise<void> {
+    let result: GitResult['result']
+    try {
+      const work = (call: RepositoryCall) => deployBranch(this.#parts, call, branch)
+      const value = await this.#inFolder(this.#parts.checkouts, { source, signal }, work)
+      result = value && { $case: 'commit', value }
+    } catch (error) {
+      signal.throwIfAborted()
+      if (!hasCode(error, 'git-changed') && !hasCode(error, 'release-in-progress')) {
+        this.#postponed.add(branch.name)
+        result = toFailure(source, error)
+      }
+    }
+    await this.#record(source, { result, hostKey: '' }, signal)
+  }
+
+  async #report(source: GitSource, branch: GitBranch, signal: AbortSignal): Promise<void> {
+    const value = await sendStatus(source, branch, signal).then(
+      (error) => ({ branch: branch.name, reported: toReported(branch), error }),
+      (error: unknown) => {
+        this.#isForgeDown = true
+        return { branch: branch.name, reported: branch.reported, error: toFailure(source, error).value }
+      },
+    )
+    await this.#record(source, { result: { $case: 'report', value }, hostKey: '' }, signal)
+  }
+
+  async #record({ id, revision }: GitSource, found: Found, signal: AbortSignal) {
+    this.update((await this.#parts.control.recordGitResult({ stack: id, revision, ...found }, signal)).source)
+  }
+
+  #inFolder<T>(lanes: Lanes, call: Omit<RepositoryCall, 'folder'>, work: (call: RepositoryCall) => Promise<T>) {
+    return lanes.run(async () => {
+      call.signal.throwIfAborted()
+      const folder = mkdtempSync(join(this.#parts.folder, 'call-'))
+      try {
+        return await work({ ...call, folder })
+      } finally {
+        await deleteTree(folder)
+      }
+    })
+  }
+}
+
+/** git's own texts are about its terminal and its files. */
+const EXPLANATIONS: readonly (readonly [RegExp, string])[] = [
+  [/could not read Username|Authentication failed/, 'it does not exist, or needs a valid token (--git-token-file)'],
+  [/Permission denied \(publickey/, 'the server does not accept the deploy key; add that key to the repository'],
+  [
+    /Host key verification failed/,
+    'the server shows another key than the pinned one; if that is right, use --git-host-key',
+  ],
+  [
+    /certificate verification failed|SSL certificate problem/,
+    "the server's certificate is not trusted; name its CA with --git-ca",
+  ],
+  [/ssh: not found|git is not installed/, 'the leader needs the packages git and openssh-client'],
+  [/its address is not public/, 'its address is not public, so only an admin may connect it'],
+]
+
+function toFailure({ token }: GitSource, error: unknown) {
+  const message = messageOf(error)
+  const [, text = message] = EXPLANATIONS.find(([pattern]) => pattern.test(message)) ?? []
+  return { $case: 'error', value: toText(text, MAX_ERROR_LENGTH, [parseToken(token).token]) } as const
+}

@@ -1,0 +1,138 @@
+/**
+ * Turns a project into a preview, which shares nothing with the stack that the file was written for. Pure.
+ *
+ * This makes an ordinary file work. It protects only hosts and memory: the leader judges the result by the preview's grants.
+ */
+import type { ReleaseRequest, ReleaseService } from '../../../shared/api-types/releases.ts'
+import { invalidArgument } from '../../../shared/base/errors.ts'
+import { STACK_LABEL } from '../../../shared/base/stack-labels.ts'
+import { referencesIn } from '../../../shared/compose/builds.ts'
+import type { ComposeFile, Variables } from '../../../shared/compose/load.ts'
+import { listed } from '../../../shared/compose/merge.ts'
+import { nameOf } from '../../../shared/compose/names.ts'
+import { parseLabels, tree, type Tree } from '../../../shared/compose/values.ts'
+import type { PreviewOrder } from './contract.ts'
+import { labelsOf, PreviewHosts, sortAsInFile } from './hosts.ts'
+
+interface Preview extends PreviewOrder {
+  readonly stack: string
+  /** The names of the services, in the order of the file. */
+  readonly services: readonly string[]
+}
+
+const SCHEDULE_LABEL = /^(essaim\.schedule|swarm\.cronjob)(\.|$)/
+const DROPPED_LABEL = /^(essaim\.(scale|schedule|update|backup|volume|http\.shared)|swarm\.cronjob)(\.|$)/
+const NO_BACKUP = { 'essaim.backup': 'false' }
+/** The first request waits for the first successful health check of each service. A deployer may ask for no less. */
+const START_INTERVAL_NS = 500e6
+const START_PERIOD_NS = 60e9
+/** If a node's memory runs out, the kernel kills a preview first. */
+const OOM_SCORE_ADJ = 1_000
+
+export const toPreviewVariables = (stack: string, { label, domain }: PreviewOrder): Variables => ({
+  COMPOSE_PROJECT_NAME: stack,
+  PREVIEW_HOST: new PreviewHosts(label, domain).first,
+})
+
+const mapValues = (values: unknown, change: (value: Tree, key: string) => Tree): Tree =>
+  Object.fromEntries(Object.entries(tree(values)).map(([key, value]) => [key, change(tree(value), key)]))
+
+/**
+ * Gives the preview its own networks, volumes, secrets and configs, whatever their `name` and `external` say.
+ *
+ * @throws invalid-argument `compose-file` if the previews' variables lack the content of an external secret or config
+ */
+export function toPreviewFile(file: ComposeFile, owner: string): ComposeFile {
+  const toFiles = (kind: 'secrets' | 'configs'): Tree => {
+    const used = Object.values(tree(file.tree['services'])).flatMap((service) => referencesIn(tree(service)[kind]))
+    return mapValues(file.tree[kind], (value, key) => {
+      const { name: _n, external: _e, driver: _d, driver_opts: _o, ...own } = value
+      if (!nameOf(kind, key, value, owner).external) return own
+      if (Object.hasOwn(file.stackVariables, key) || used.every(({ source }) => source !== key))
+        return { environment: key }
+      const command = `essaim stack env set --previews ${owner} ${key}=VALUE`
+      throw invalidArgument('compose-file', `${kind}.${key} is external, so previews need their own; run: ${command}`)
+    })
+  }
+  const own = {
+    networks: mapValues(file.tree['networks'], ({ internal }) => (internal === undefined ? {} : { internal })),
+    volumes: mapValues(file.tree['volumes'], () => ({})),
+    secrets: toFiles('secrets'),
+    configs: toFiles('configs'),
+  }
+  return { ...file, tree: { ...file.tree, ...own } }
+}
+
+/** @throws invalid-argument `compose-file` */
+export function toPreviewRequest(request: ReleaseRequest, preview: Preview): ReleaseRequest {
+  const hosts = new PreviewHosts(preview.label, preview.domain)
+  const kept = sortAsInFile(request.Services, preview.services).filter((service) => !runsOnlyBySchedule(service))
+  const Services = kept.map(({ DependsOn, PreStart, ...service }) => ({
+    ...service,
+    Spec: toPreviewSpec(service.Spec, preview, hosts),
+    ...(PreStart && { PreStart: PreStart.map((spec) => toPreviewSpec(spec, preview, hosts)) }),
+    ...(DependsOn && {
+      DependsOn: DependsOn.filter(({ Service }) => kept.some(({ Spec }) => Spec['Name'] === Service)),
+    }),
+  }))
+  return { ...request, Services }
+}
+
+const isJob = (spec: Tree): boolean => Object.keys(tree(spec['Mode'])).some((mode) => mode.endsWith('Job'))
+const isStopped = (spec: Tree): boolean => tree(tree(spec['Mode'])['Replicated'])['Replicas'] === 0
+
+function runsOnlyBySchedule(service: ReleaseService): boolean {
+  const { Spec } = service
+  const ends =
+    isJob(Spec) || isStopped(Spec) || tree(tree(Spec['TaskTemplate'])['RestartPolicy'])['Condition'] === 'none'
+  return ends && Object.keys(labelsOf(service)).some((key) => SCHEDULE_LABEL.test(key))
+}
+
+function toPreviewSpec(spec: Tree, { stack, sleepMs, memoryBytes }: Preview, hosts: PreviewHosts): Tree {
+  const [task, { Ports, ...EndpointSpec }] = [tree(spec['TaskTemplate']), tree(spec['EndpointSpec'])]
+  const container = tree(task['ContainerSpec'])
+  const ports = listed(Ports).flatMap((port) =>
+    tree(port)['Protocol'] === 'udp' ? [] : Number(tree(port)['TargetPort']),
+  )
+  const labels = Object.entries(parseLabels(spec['Labels'])).filter(([key]) => !DROPPED_LABEL.test(key))
+  const sleeps = !isJob(spec) && !isStopped(spec)
+  const sleep = { 'essaim.scale.min': '0', 'essaim.scale.quiet': `${sleepMs}ms`, 'essaim.scale.with-stack': 'true' }
+  const Mounts = listed(container['Mounts']).flatMap((mount) => toOwnMount(stack, tree(mount)))
+  // Fields that a health check lacks come from the image.
+  const Healthcheck = {
+    StartPeriod: START_PERIOD_NS,
+    ...tree(container['Healthcheck']),
+    StartInterval: START_INTERVAL_NS,
+  }
+  return {
+    ...spec,
+    Labels: {
+      ...hosts.rewrite(String(spec['Name']), Object.fromEntries(labels), ports),
+      ...NO_BACKUP,
+      ...(sleeps && sleep),
+    },
+    ...(sleeps && { Mode: { Replicated: { Replicas: 1 } } }),
+    EndpointSpec,
+    TaskTemplate: {
+      ...task,
+      Resources: toResources(tree(tree(task['Resources'])['Limits']), memoryBytes),
+      ContainerSpec: { ...container, Mounts, Healthcheck, OomScoreAdj: OOM_SCORE_ADJ },
+    },
+  }
+}
+
+/** A preview reserves nothing, because production's tasks might then find no node. */
+function toResources(limits: Tree, maxBytes: number): Tree {
+  const wanted = Number(limits['MemoryBytes'])
+  return { Limits: { ...limits, MemoryBytes: wanted > 0 ? Math.min(wanted, maxBytes) : maxBytes } }
+}
+
+/** A writable folder of the node becomes an empty volume. A read-only one is left out. */
+function toOwnMount(stack: string, mount: Tree): readonly Tree[] {
+  const { Type, Source, Target, ReadOnly, VolumeOptions } = mount
+  const Labels = { [STACK_LABEL]: stack, ...NO_BACKUP }
+  if (Type === 'volume' && Source) return [{ ...mount, VolumeOptions: { ...tree(VolumeOptions), Labels } }]
+  if (Type !== 'bind') return [mount]
+  const name = `${stack}_host${String(Source).replaceAll(/[^a-zA-Z\d]+/g, '-')}`
+  return ReadOnly === true ? [] : [{ Type: 'volume', Source: name, Target, VolumeOptions: { Labels } }]
+}

@@ -1,0 +1,99 @@
+/** Turns a checkout into the request for a release, as the `essaim` command does with a folder. */
+import { hash } from 'node:crypto'
+import { writeFileSync } from 'node:fs'
+import { join, relative } from 'node:path'
+import { serialize } from 'node:v8'
+import { IgnoreRules } from '../../../shared/api-types/dockerignore.ts'
+import { invalidArgument, messageOf } from '../../../shared/base/errors.ts'
+import { loadComposeFiles, type ComposeFile } from '../../../shared/compose/load.ts'
+import { toRelease, withContexts, type ProjectRelease, type Upload } from '../../../shared/compose/release.ts'
+import { toRunningStack } from '../../../shared/compose/running.ts'
+import { LocalTrees, type LocalObjects } from '../../file-trees/local.ts'
+import { addProjectPath } from '../../file-trees/project.ts'
+import { resolveWithin } from '../../../runtime/layers/resolve.ts'
+import { WORK_TREE, type ProjectOrder, type ReadProject } from './contract.ts'
+import { createFolder, TOP, toRealPath } from './folder.ts'
+import { findUrl } from './hosts.ts'
+import { toPreviewFile, toPreviewRequest, toPreviewVariables } from './preview.ts'
+
+/** As for a deployer's request to the Engine API. essaimd and the leader have to parse it. */
+const MAX_REQUEST_LENGTH = 2 << 20
+const MAX_OBJECTS_BYTES = 64 << 20
+
+/** @throws invalid-argument */
+export async function readProject(order: ProjectOrder): Promise<ReadProject> {
+  const root = resolveWithin(order.folder, WORK_TREE)
+  if (root === undefined) throw invalidArgument('bad-commit', 'the commit has no files')
+  try {
+    return await convert(root, order)
+  } catch (error) {
+    throw invalidArgument('compose-file', withShortPaths(messageOf(error).replaceAll(root, TOP)), { cause: error })
+  }
+}
+
+const withShortPaths = (text: string): string =>
+  text
+    .replace(/^Specify a Compose file.*/, 'the repository has no compose.yaml at its top; name the file with -c')
+    .replace(/\.env: no such file or directory/, '$&; keep its variables in the cluster, with "essaim stack env set"')
+    .replaceAll(`${TOP}/`, '')
+
+async function convert(root: string, order: ProjectOrder): Promise<ReadProject> {
+  const { stack, preview, variables: stackVariables } = order
+  const read = new Map<string, string>()
+  const folder = createFolder(root, (path, content) => read.set(path, hash('sha256', content)))
+  const environment = preview ? toPreviewVariables(stack, preview) : {}
+  const loaded = loadComposeFiles(order.files, { folder, environment, stackVariables })
+  const file = preview ? toPreviewFile(loaded, order.owner) : loaded
+  const { request, uploads, checks, warnings } = toConfirmedRelease(file, order)
+  const objects: LocalObjects = new Map()
+  const [local, trees] = [new LocalTrees(objects), new Map<string, string>()]
+  for (const upload of uploads) {
+    refuseSubmodules(root, upload, order.submodules)
+    trees.set(upload.id, await addProjectPath(local, upload, (path) => toRealPath(root, path)))
+  }
+  const filled = withContexts(request, (id) => trees.get(id) ?? '')
+  const services = Object.keys(Object(file.tree['services']) as object).map((name) => `${stack}_${name}`)
+  const whole = preview ? toPreviewRequest(filled, { stack, services, ...preview }) : { ...filled, DataChecks: checks }
+  const packed = serialize(objects)
+  if (JSON.stringify(whole).length > MAX_REQUEST_LENGTH || packed.length > MAX_OBJECTS_BYTES)
+    throw invalidArgument('release-too-large', 'the services, secrets and configs of a commit may have 2 MiB')
+  writeFileSync(order.objectsFile, packed)
+  const inputs = [
+    [...read].sort(),
+    [...trees].sort(),
+    Object.entries(stackVariables).sort(),
+    preview?.domain,
+    preview?.sleepMs,
+    preview?.memoryBytes,
+  ]
+  return {
+    request: whole,
+    trees: [...new Set(trees.values())],
+    digest: hash('sha256', JSON.stringify(inputs)),
+    warnings: warnings.map(withShortPaths),
+    url: findUrl(whole, services),
+  }
+}
+
+/** Nobody reads a warning of a release from git, so a change that needs consent must not just be left out. */
+function toConfirmedRelease(file: ComposeFile, { stack, specs, confirmed }: ProjectOrder): ProjectRelease {
+  const release = toRelease(file, { stack, confirmed, running: toRunningStack(specs) })
+  if (release.questions.length === 0) return release
+  const lines = release.questions.map(
+    ({ ID, Text }) => `${Text}: essaim stack update --redeploy --confirm ${ID} ${stack}`,
+  )
+  throw invalidArgument('unconfirmed', lines.join('\n'))
+}
+
+/** A submodule could name any repository that the credentials can read. Without its files, a site would be broken. */
+function refuseSubmodules(root: string, { path, ignore }: Upload, submodules: readonly string[]): void {
+  const [real, rules] = [toRealPath(root, path) ?? '', new IgnoreRules(ignore)]
+  for (const submodule of submodules) {
+    const below = relative(real, join(root, submodule))
+    if (!below.startsWith('..') && (below === '' || !rules.excludes(below)))
+      throw invalidArgument(
+        'bad-commit',
+        `${submodule} is a submodule, and those are not fetched; copy its files into the repository, fetch them in the Dockerfile, or list it in .dockerignore`,
+      )
+  }
+}

@@ -1,0 +1,209 @@
+/** Lists the branches of a repository, and checks commits out. Nothing is kept between two calls. */
+import { chownSync, lstatSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import type { GitListing } from '../../../proto/gen/git.ts'
+import type { GitSource } from '../../../proto/gen/objects.ts'
+import { Allowance } from '../../shared/base/allowance.ts'
+import { EssaimError, hasCode, invalidArgument, notFound, unavailable } from '../../shared/base/errors.ts'
+import { Glob } from '../../shared/base/glob.ts'
+import { NOBODY, TUNNEL, withGit, type Git, type GitSandbox } from '../../engine/build/git-sandbox.ts'
+import { resolveWithin } from '../../runtime/layers/index.ts'
+import { readTextInRoot } from '../../runtime/tree/index.ts'
+import { isBranchName, parseGitAddress } from '../../shared/syntax/git-address.ts'
+import { WORK_TREE } from './project/contract.ts'
+import { accessOf, parseToken, post } from './request.ts'
+
+export interface RepositoryCall {
+  readonly source: GitSource
+  /** An empty folder. The caller removes it. */
+  readonly folder: string
+  readonly signal: AbortSignal
+}
+
+export interface Checkout {
+  readonly commit: string
+  readonly subject: string
+  /** Their folders are empty. */
+  readonly submodules: readonly string[]
+}
+
+const LIST_TIMEOUT_MS = 30_000
+const FETCH_TIMEOUT_MS = 5 * 60_000
+/** For the download of a commit, and again for its files. */
+const MAX_COMMIT_BYTES = 2 ** 30
+const MAX_COMMIT_FILES = 100_000
+const TOO_LARGE = `a commit may have ${MAX_COMMIT_FILES} files, with 1 GiB in all`
+/** What a small file or a folder takes on the disk. */
+const BLOCK_BYTES = 4_096
+/** The store keeps fewer. It prefers those that it knows. */
+const MAX_HEADS = 5_000
+/** Of characters, for one look. They hold up essaimd, and a deployer may choose both the pattern and the names. */
+const MAX_COMPARISONS = 3_000_000
+
+const KNOWN_HOSTS = 'known_hosts'
+const HOST_ALIAS = 'repository'
+const SSH = [
+  'ssh -F /dev/null -i /run/key -o IdentitiesOnly=yes -o BatchMode=yes -o LogLevel=ERROR',
+  `-o ProxyCommand='${TUNNEL} %h %p' -o CheckHostIP=no -o GlobalKnownHostsFile=/dev/null`,
+  `-o UserKnownHostsFile=/tmp/${KNOWN_HOSTS} -o HostKeyAlias=${HOST_ALIAS} -o UpdateHostKeys=no`,
+].join(' ')
+
+/** git asks it only for the host in its key, also after a redirect. */
+const CREDENTIAL_HELPER = `!f() { printf 'username=%s\\npassword=%s\\n' "$GIT_USER" "$GIT_TOKEN"; }; f`
+
+/** These attributes could make the files far larger than their objects. */
+const ATTRIBUTES = '* -ident -filter -working-tree-encoding\n'
+
+/** Asks for all branches: see `ls-refs` in git's manual gitprotocol-v2. */
+const LS_REFS = '0014command=ls-refs\n0001001bref-prefix refs/heads/\n0000'
+/** A line of `git ls-remote`, or of the reply to `LS_REFS`, which starts with its length. */
+const HEAD_LINE = /^(?:[a-f\d]{4})?([a-f\d]{40})[ \t]refs\/heads\/(.{1,200})$/gm
+
+function toEnvironment(source: GitSource): Readonly<Record<string, string>> {
+  const GIT_SSH_COMMAND = `${SSH} -o StrictHostKeyChecking=${source.hostKey === '' ? 'accept-new' : 'yes'}`
+  if (parseGitAddress(source.url).isSsh)
+    return { GIT_ALLOW_PROTOCOL: 'ssh', GIT_SSH_COMMAND, GIT_SSH_VARIANT: 'ssh', SSH_KEY: source.privateKey }
+  const { user, token } = parseToken(source.token)
+  return {
+    GIT_ALLOW_PROTOCOL: 'https',
+    ...(source.caPem && { CA_PEM: source.caPem, GIT_SSL_CAINFO: '/run/ca' }),
+    ...(token && { GIT_USER: user, GIT_TOKEN: token, GIT_CONFIG_COUNT: '1' }),
+    GIT_CONFIG_KEY_0: `credential.${new URL(source.url).origin}.helper`,
+    GIT_CONFIG_VALUE_0: CREDENTIAL_HELPER,
+  }
+}
+
+/** Only before git has run in the folder, because it could leave links there. */
+function writeForGit(path: string, text: string): void {
+  writeFileSync(path, text)
+  chownSync(path, NOBODY, NOBODY)
+}
+
+function withRepository<T>(
+  { source, folder, signal }: RepositoryCall,
+  options: Pick<GitSandbox, 'timeoutMs' | 'maxFileBytes'> & Partial<Pick<GitSandbox, 'env'>>,
+  work: (git: Git) => Promise<T>,
+): Promise<T> {
+  if (source.hostKey !== '') writeForGit(join(folder, KNOWN_HOSTS), `${HOST_ALIAS} ${source.hostKey}\n`)
+  const { host } = parseGitAddress(source.url)
+  const env = { ...toEnvironment(source), ...options.env }
+  return withGit({ ...options, folder, host, loopback: accessOf(source), env, signal }, work)
+}
+
+/** Returns the key that an SSH server has shown during a call, or ''. */
+export const readHostKey = (folder: string): string => readTextInRoot(folder, KNOWN_HOSTS, 4_096).split('\n')[0] ?? ''
+
+/**
+ * Lists the branches with one HTTPS request, which takes a small part of the processor time that git needs.
+ *
+ * Returns undefined for SSH, and for anything but a complete list. git then follows the redirect, or explains the error.
+ */
+export async function askForBranches(source: GitSource, signal: AbortSignal): Promise<GitListing | undefined> {
+  if (source.branch === '' || parseGitAddress(source.url).isSsh) return undefined
+  const { user, token } = parseToken(source.token)
+  const headers = {
+    'content-type': 'application/x-git-upload-pack-request',
+    accept: 'application/x-git-upload-pack-result',
+    'git-protocol': 'version=2',
+    ...(token && { authorization: `Basic ${btoa(`${user}:${token}`)}` }),
+  }
+  try {
+    const url = new URL(source.url.replace(/\/?$/, '/git-upload-pack'))
+    const { status, text } = await post(source, url, { headers, text: LS_REFS, signal })
+    return status === 200 && text.endsWith('\n0000') ? toListing(source, source.branch, text) : undefined
+  } catch (error) {
+    if (error instanceof EssaimError) return undefined
+    throw error
+  }
+}
+
+/** @throws not-found `no-such-branch`; see `withGit` */
+export function listBranches(call: RepositoryCall): Promise<GitListing> {
+  const { source } = call
+  return withRepository(call, { timeoutMs: LIST_TIMEOUT_MS, maxFileBytes: BLOCK_BYTES }, async (git) => {
+    const branch =
+      source.branch ||
+      (/^ref: refs\/heads\/(.+)\tHEAD$/m.exec(await git('ls-remote', '--symref', '--', source.url, 'HEAD'))?.[1] ?? '')
+    return toListing(source, branch, await git('ls-remote', '--heads', '--', source.url))
+  })
+}
+
+function toListing({ previews }: GitSource, branch: string, lines: string): GitListing {
+  const all = new Map([...lines.matchAll(HEAD_LINE)].map(([, commit = '', name = '']) => [name, commit]))
+  const head = isBranchName(branch) ? all.get(branch) : undefined
+  if (head !== undefined) {
+    const others = previews ? selectHeads(all, previews.pattern) : []
+    return { branch, heads: Object.fromEntries([[branch, head], ...others]) }
+  }
+  if (all.size === 0) throw notFound('no-such-branch', 'it is empty; push a commit')
+  throw notFound('no-such-branch', branch ? `it has no branch ${branch}` : 'it has no default branch; add #BRANCH')
+}
+
+/**
+ * Returns the branches that match. It looks at all, because a preview is removed if its branch is missing here.
+ *
+ * @throws invalid-argument `bad-pattern`
+ */
+export function selectHeads(all: ReadonlyMap<string, string>, pattern: string): readonly (readonly [string, string])[] {
+  const glob = new Glob(pattern, { slashes: true })
+  const work = new Allowance(MAX_COMPARISONS, () =>
+    invalidArgument('bad-pattern', 'it has too many branches for this pattern of previews; use one such as preview/*'),
+  )
+  const matches = (name: string): boolean => glob.ends(name, 0, work).at(-1) === name.length
+  return [...all].filter(([name]) => matches(name) && isBranchName(name)).slice(0, MAX_HEADS)
+}
+
+/**
+ * Checks out the newest commit of a branch, without its history and its submodules.
+ *
+ * @throws invalid-argument `bad-commit`; unavailable `no-room`; see `withGit`
+ */
+export function checkOut(call: RepositoryCall, branch: string, roomBytes: () => number): Promise<Checkout> {
+  const { source, folder } = call
+  // Another checkout may use the same room.
+  const maxFileBytes = Math.max(BLOCK_BYTES, Math.min(MAX_COMMIT_BYTES, roomBytes() / 2))
+  const env = { GIT_DIR: '/tmp/git', GIT_WORK_TREE: `/tmp/${WORK_TREE}` }
+  return withRepository(call, { timeoutMs: FETCH_TIMEOUT_MS, maxFileBytes, env }, async (git) => {
+    for (const name of [WORK_TREE, 'git', 'git/info']) {
+      mkdirSync(join(folder, name))
+      chownSync(join(folder, name), NOBODY, NOBODY)
+    }
+    writeForGit(join(folder, 'git/info/attributes'), ATTRIBUTES)
+    await git('init', '--quiet')
+    // One pack, which the limit for files stops. Nothing else is fetched or started.
+    const plain = ['--keep', '--depth=1', '--no-tags', '--no-recurse-submodules', '--no-auto-gc']
+    await git('fetch', '--quiet', ...plain, '--', source.url, `refs/heads/${branch}`).catch((error: unknown) => {
+      if (findLargestPack(folder) + BLOCK_BYTES < maxFileBytes) throw error
+      throw maxFileBytes < MAX_COMMIT_BYTES ? noRoom() : invalidArgument('bad-commit', TOO_LARGE)
+    })
+    try {
+      const [commit = '', subject = ''] = (await git('log', '-1', '--format=%H%n%s', 'FETCH_HEAD', '--')).split('\n')
+      const { bytes, submodules } = survey(await git('ls-tree', '-r', '-t', '-l', '-z', commit))
+      if (bytes > roomBytes() / 2) throw noRoom()
+      await git('read-tree', '--reset', '-u', commit)
+      return { commit, subject, submodules }
+    } catch (error) {
+      // These steps need no network, so they would fail again.
+      if (!hasCode(error, 'git-failed')) throw error
+      throw invalidArgument('bad-commit', error.message.includes('output is longer') ? TOO_LARGE : error.message)
+    }
+  })
+}
+
+const noRoom = (): Error => unavailable('no-room', "the leader's disk has no room for the commit")
+
+/** git does not say that it has reached the limit for files. Returns bytes. */
+function findLargestPack(folder: string): number {
+  const packs = resolveWithin(folder, 'git/objects/pack')
+  if (packs === undefined || !lstatSync(packs).isDirectory()) return 0
+  return readdirSync(packs).reduce((largest, name) => Math.max(largest, lstatSync(join(packs, name)).size), 0)
+}
+
+/** A few objects can describe billions of files, so they are counted before they are written. */
+function survey(listing: string): { readonly bytes: number; readonly submodules: readonly string[] } {
+  const entries = listing.split('\0', MAX_COMMIT_FILES + 1)
+  const sizeOf = (entry: string): number => Math.max(BLOCK_BYTES, Number(/ (\d+)\t/.exec(entry)?.[1] ?? 0))
+  const bytes = entries.reduce((sum, entry) => sum + sizeOf(entry), 0)
+  if (entries.length > MAX_COMMIT_FILES || bytes > MAX_COMMIT_BYTES) throw invalidArgument('bad-commit', TOO_LARGE)
+  return { bytes, submodules: entries.flatMap((entry) => /^160000 [^\t]*\t(.*)/s.exec(entry)?.[1] ?? []) }
+}

@@ -1,0 +1,127 @@
+/** Brings images to nodes. */
+import pLimit from 'p-limit'
+import type { DeliveryStep, DeliveryStep_Image } from '../../../proto/gen/builds.ts'
+import { endsWithin } from '../../shared/base/clock.ts'
+import { EssaimError, failedPrecondition, messageOf } from '../../shared/base/errors.ts'
+import { KeyedQueue } from '../../shared/base/lifecycle.ts'
+import type { FetchOrder } from '../../shared/peer/calls/builds.ts'
+import type { ImageParts } from './parts.ts'
+
+/** A node that answers later is left out. Its tasks fetch the image themselves. */
+const FIND_TIMEOUT_MS = 5_000
+/** The nodes pass the layers on to each other, so this limits only the leader's open calls. */
+const FETCHES_AT_ONCE = 32
+/** A release waits so long for copies that it can do without. One node that hangs would otherwise fail every release. */
+const SPARE_COPIES_MS = 120_000
+
+export const digestIn = (reference: string): string => reference.split('@')[1] ?? ''
+
+/** Returns whether an error says that a node was not reached, or has not understood the call. */
+export const isOfTransport = (error: unknown): boolean =>
+  error instanceof EssaimError &&
+  ['node-unreachable', 'node-down', 'node-not-found', 'call-unknown', 'daemon-stops'].includes(error.code)
+
+/** Returns how a node gets an image from these other nodes. */
+export async function toSource(
+  { control }: ImageParts,
+  nodeId: string,
+  image: Omit<FetchOrder, 'ticket'>,
+  signal: AbortSignal,
+): Promise<FetchOrder> {
+  const digest = digestIn(image.reference)
+  return { ...image, ticket: digest && (await control.issueImageTicket({ nodeId, digest }, signal)).ticket }
+}
+
+/** Has a node fetch an image. It has no time limit of its own: the release has one, and a stalled transfer fails. */
+export async function copyImage(
+  parts: ImageParts,
+  nodeId: string,
+  image: Omit<FetchOrder, 'ticket'>,
+  signal: AbortSignal,
+): Promise<void> {
+  await parts.peers.call(nodeId, 'images.fetch', await toSource(parts, nodeId, image, signal), {
+    signal,
+    timeoutMs: Infinity,
+  })
+}
+
+/** Waits for the copies, but only for a limited time. They then continue until the work for the release ends. */
+export async function waitForSpareCopies({ clock }: ImageParts, copies: Promise<unknown>): Promise<void> {
+  await endsWithin(clock, SPARE_COPIES_MS, copies)
+}
+
+/** Returns for each node that answers whether it has the image. */
+export async function askWhoHas(
+  { peers }: ImageParts,
+  reference: string,
+  nodeIds: readonly string[],
+  signal: AbortSignal,
+): Promise<ReadonlyMap<string, boolean>> {
+  const ask = async (nodeId: string, limited: AbortSignal) =>
+    nodeIds.includes(nodeId) ? await peers.call(nodeId, 'images.find', { reference }, { signal: limited }) : undefined
+  const answers = await peers.askEach(ask, { signal, timeoutMs: FIND_TIMEOUT_MS })
+  return new Map(answers.flatMap(({ nodeId, reply }) => (reply ? [[nodeId, reply.image !== undefined]] : [])))
+}
+
+const holdersIn = (answers: ReadonlyMap<string, boolean>): readonly string[] =>
+  [...answers].flatMap(([nodeId, has]) => (has ? [nodeId] : []))
+
+/** Returns the nodes to fetch from. If none says that it has the image, one that was too busy to answer may have it. */
+export function chooseSources(asked: readonly string[], answers: ReadonlyMap<string, boolean>): readonly string[] {
+  const holders = holdersIn(answers)
+  return holders.length > 0 ? holders : [...new Set(asked)].filter((nodeId) => !answers.has(nodeId))
+}
+
+/**
+ * Brings the new images of a release to the nodes that are likely to run them. A node that fails or is slow is left out, because the
+ * scheduler may not need it.
+ *
+ * @throws failed-precondition `image-unavailable` if no node can get an image
+ */
+export async function deliver(parts: ImageParts, { images }: DeliveryStep, signal: AbortSignal): Promise<void> {
+  const limit = pLimit(FETCHES_AT_ONCE)
+  // A node that hangs must not take all places.
+  const byNode = new KeyedQueue()
+  // Services often share an image. Each call is a new connection, so they also share the calls for it.
+  const begun = new Map<string, Promise<void>>()
+  const copyOnce = (id: string, source: Omit<FetchOrder, 'ticket'>): Promise<void> => {
+    const key = JSON.stringify([id, source.reference, source.registryAuth])
+    const copy = begun.get(key) ?? byNode.run(id, () => limit(() => copyImage(parts, id, source, signal)))
+    begun.set(key, copy)
+    return copy
+  }
+  const deliverOne = async (
+    { reference, registryAuth, nodeIds, count }: DeliveryStep_Image,
+    answers: ReadonlyMap<string, boolean>,
+  ): Promise<void> => {
+    const holders = holdersIn(answers)
+    const source = { reference, registryAuth, nodeIds: chooseSources(parts.peers.managers(), answers) }
+    const targets = nodeIds
+      .filter((id) => answers.has(id))
+      .slice(0, count)
+      .filter((id) => !holders.includes(id))
+    const copies = targets.map((id) => copyOnce(id, source))
+    const all = Promise.allSettled(copies)
+    const hasOne =
+      nodeIds.some((id) => holders.includes(id)) ||
+      (await Promise.any(copies).then(
+        () => true,
+        () => false,
+      ))
+    signal.throwIfAborted()
+    if (hasOne) return waitForSpareCopies(parts, all)
+    const errors = (await all).flatMap((result): unknown[] => (result.status === 'rejected' ? [result.reason] : []))
+    const cause = errors.find((error) => !isOfTransport(error))
+    if (cause !== undefined)
+      throw failedPrecondition(
+        'image-unavailable',
+        `no node can get the image ${reference.split('@')[0] ?? ''}: ${messageOf(cause)}`,
+      )
+  }
+  const deliveries = [...Map.groupBy(images, ({ reference }) => reference)].map(async ([reference, uses]) => {
+    const asked = new Set([...uses.flatMap(({ nodeIds }) => nodeIds), ...parts.peers.managers()])
+    const answers = await askWhoHas(parts, reference, [...asked], signal)
+    await Promise.all(uses.map((use) => deliverOne(use, answers)))
+  })
+  await Promise.all(deliveries)
+}

@@ -1,0 +1,98 @@
+/** Keeps each image of a kept release on two nodes, and has the nodes remove what no release needs. It runs on the leader. */
+import type { KeptImages } from '../../../proto/gen/builds.ts'
+import { messageOf } from '../../shared/base/errors.ts'
+import { NOTHING } from '../../shared/peer/calls/declaration.ts'
+import type { KeepOrder } from '../../shared/peer/calls/builds.ts'
+import type { ImageParts } from './parts.ts'
+import { copyImage, digestIn } from './delivery.ts'
+import { readMessage, sendMessage } from './frames.ts'
+import { findObsolete, planKeepers, type KeepPlan, type ImageInventory } from './keep-plan.ts'
+
+interface Inventory extends ImageInventory {
+  readonly builtTags: readonly string[]
+  readonly hasFiles: boolean
+}
+
+/** One slow copy must not keep the others waiting for ever. The next round continues with the layers that have arrived. */
+const COPY_TIMEOUT_MS = 15 * 60_000
+const ORDER_TIMEOUT_MS = 10_000
+
+export class Keeper {
+  readonly #parts: ImageParts
+
+  constructor(parts: ImageParts) {
+    this.#parts = parts
+  }
+
+  async round(signal: AbortSignal): Promise<void> {
+    const { control } = this.#parts
+    // The nodes are asked first. So the store's list knows every build whose result they report.
+    const nodes = await this.#askNodes(signal)
+    const kept = await control.listKeptImages({}, signal)
+    const references = new Map(kept.references.toReversed().map((reference) => [digestIn(reference), reference]))
+    const plans = [...references.values()]
+      .reverse()
+      .map((reference) =>
+        planKeepers(
+          reference,
+          nodes,
+          [...kept.keeperIds, ...(kept.workers[reference]?.ids ?? [])],
+          kept.runners[reference]?.ids,
+        ),
+      )
+    const orders = nodes.map(async (node) => {
+      const order = toOrder(node, plans, kept)
+      const isConcerned = node.hasFiles || node.kept.size + order.digests.length + order.obsolete.length > 0
+      if (isConcerned || node.isManager) await this.#order(node.nodeId, order, signal)
+    })
+    await Promise.all(orders)
+    for (const plan of plans) for (const nodeId of plan.newKeeperIds) await this.#copy(plan, nodeId, signal)
+  }
+
+  async #askNodes(signal: AbortSignal): Promise<readonly Inventory[]> {
+    const { peers } = this.#parts
+    return (await peers.askAll('images.list', {}, { signal })).flatMap(({ nodeId, reply }) => {
+      if (reply === undefined) return []
+      const isManager = peers.managers().includes(nodeId)
+      const { images, kept, builtTags, hasFiles } = reply
+      const toSet = (list: typeof images) => new Set(list.map(({ digest }) => digest))
+      const pulled = toSet(images.filter(({ isPulled }) => isPulled))
+      return { nodeId, isManager, digests: toSet(images), pulled, kept: new Set(kept), builtTags, hasFiles }
+    })
+  }
+
+  async #order(nodeId: string, order: KeepOrder, stopped: AbortSignal): Promise<void> {
+    const { peers, logger } = this.#parts
+    try {
+      const signal = AbortSignal.any([stopped, AbortSignal.timeout(ORDER_TIMEOUT_MS)])
+      const socket = await peers.stream(nodeId, 'images.keep', {}, { signal })
+      sendMessage(socket, order)
+      await readMessage(socket, NOTHING).finally(() => socket.destroy())
+    } catch (error) {
+      logger.debug({ nodeId, reason: messageOf(error) }, 'cannot tell a node which images to keep')
+    }
+  }
+
+  async #copy({ reference, keeperIds }: KeepPlan, nodeId: string, stopped: AbortSignal): Promise<void> {
+    const signal = AbortSignal.any([stopped, AbortSignal.timeout(COPY_TIMEOUT_MS)])
+    try {
+      await copyImage(this.#parts, nodeId, { reference, registryAuth: '', nodeIds: keeperIds }, signal)
+    } catch (error) {
+      stopped.throwIfAborted()
+      this.#parts.logger.warn(
+        { image: reference, nodeId, reason: messageOf(error) },
+        'cannot copy an image of a release',
+      )
+    }
+  }
+}
+
+function toOrder({ nodeId, builtTags }: Inventory, plans: readonly KeepPlan[], kept: KeptImages): KeepOrder {
+  const own = plans.filter(({ keeperIds, newKeeperIds }) => [...keeperIds, ...newKeeperIds].includes(nodeId))
+  return {
+    digests: own.map(({ reference }) => digestIn(reference)),
+    obsolete: findObsolete(builtTags, [...kept.references, ...kept.ofServices], kept.building),
+    stacks: kept.stacks,
+    logs: kept.workKeys,
+  }
+}

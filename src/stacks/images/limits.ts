@@ -1,0 +1,106 @@
+/** What a build may use of its node. docs/reference/build.md lists the limits. */
+import { statfsSync, type StatsFs } from 'node:fs'
+import type { Node, StoredUser } from '../../../proto/gen/objects.ts'
+import { limitsOf } from '../../shared/access/index.ts'
+import type { HostConfig } from '../../shared/api-types/containers.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { deadlineExceeded, resourceExhausted } from '../../shared/base/errors.ts'
+import type { BuildOrder } from '../../shared/peer/calls/builds.ts'
+
+type BuildLimits = BuildOrder['limits']
+
+/** Compilers need much memory for a short time. If the node runs out, the kernel ends the build first. */
+const MEMORY_SHARE = 0.75
+const CPU_SHARE = 0.75
+const DISK_BYTES = 20 * 2 ** 30
+const TIME_MS = 3_600_000
+const MAX_PROCESSES = 4_096
+/** A tenth of the default, so that tasks and the manager get the processor first. */
+const CPU_WEIGHT = 102
+/** The space that builds and uploads leave to Raft and to the tasks: a fixed amount, or a share of a small disk. */
+const RESERVE_BYTES = 2 ** 30
+const RESERVE_INODES = 100_000
+const RESERVE_SHARE = 0.1
+/** A fast disk writes 200 MB in this time, which is well within the reserve. */
+const DISK_CHECK_MS = 100
+
+export function computeLimits({ description }: Node, deployer: StoredUser | undefined): BuildLimits {
+  const { memoryBytes = 0, nanoCpus = 0 } = description?.resources ?? {}
+  const own = deployer && limitsOf(deployer)
+  const forTasks = memoryBytes - (description?.reservedMemoryBytes ?? 0)
+  return {
+    memoryBytes: Math.floor(Math.min(forTasks * MEMORY_SHARE, own?.memoryBytes ?? Infinity)),
+    nanoCpus: Math.floor(Math.min(nanoCpus * CPU_SHARE, own?.nanoCpus ?? Infinity)),
+    diskBytes: own?.imageBytes ?? DISK_BYTES,
+    timeMs: TIME_MS,
+  }
+}
+
+/** Returns the settings of the containers that execute RUN. @param roomBytes see `roomOn` */
+export function toHostConfig(
+  { limits, extraHosts, shmBytes }: BuildOrder,
+  network: string,
+  roomBytes: number,
+): Partial<HostConfig> {
+  const fileBytes = Math.max(0, Math.floor(Math.min(limits.diskBytes, roomBytes)))
+  return {
+    NetworkMode: network,
+    Memory: limits.memoryBytes,
+    MemorySwap: limits.memoryBytes,
+    NanoCpus: limits.nanoCpus,
+    CpuShares: CPU_WEIGHT,
+    PidsLimit: MAX_PROCESSES,
+    OomScoreAdj: 1_000,
+    // `fallocate` fills a disk faster than any check can see.
+    Ulimits: [{ Name: 'fsize', Soft: fileBytes, Hard: fileBytes }],
+    // The output may have secrets in it, and has no limit.
+    LogConfig: { Type: 'none', Config: {} },
+    ExtraHosts: extraHosts,
+    ...(shmBytes > 0 && { ShmSize: shmBytes }),
+  }
+}
+
+/** Returns how many bytes may be written to the disk of a folder. Negative if its reserve is already touched. */
+export const roomOn = (folder: string): number => computeRoom(statfsSync(folder))
+
+/** Empty files take no blocks, but Raft cannot write without inodes either. A file system with `files: 0` has no such limit. */
+export function computeRoom({
+  blocks,
+  bavail,
+  bsize,
+  files,
+  ffree,
+}: Pick<StatsFs, 'blocks' | 'bavail' | 'bsize' | 'files' | 'ffree'>): number {
+  if (ffree < Math.min(RESERVE_INODES, files * RESERVE_SHARE)) return -1
+  return bavail * bsize - Math.min(RESERVE_BYTES, blocks * bsize * RESERVE_SHARE)
+}
+
+export const formatMebibytes = (bytes: number): string => `${Math.round(bytes / 2 ** 20)} MiB`
+
+/**
+ * Returns a signal that aborts when a build has used up its time or its disk space. overlayfs has no quotas, so this
+ * watches the disk's free space. Other writers count too.
+ */
+export function watchLimits(clock: Clock, folder: string, { diskBytes, timeMs }: BuildLimits) {
+  const abort = new AbortController()
+  const roomAtStart = roomOn(folder)
+  const checkDisk = (): void => {
+    const room = roomOn(folder)
+    if (room < 0) abort.abort(resourceExhausted('no-space', "the node's disk is nearly full"))
+    else if (roomAtStart - room > diskBytes)
+      abort.abort(resourceExhausted('build-too-large', `it has written more than ${formatMebibytes(diskBytes)}`))
+  }
+  checkDisk()
+  const timers = [
+    clock.every(DISK_CHECK_MS, checkDisk),
+    clock.after(timeMs, () =>
+      abort.abort(deadlineExceeded('build-timeout', `it took more than ${timeMs / 60_000} minutes`)),
+    ),
+  ]
+  return {
+    signal: abort.signal,
+    [Symbol.dispose](): void {
+      for (const timer of timers) timer.clear()
+    },
+  }
+}

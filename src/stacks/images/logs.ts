@@ -1,0 +1,80 @@
+/**
+ * The build logs of releases. The leader writes each to a file, and the other managers copy it after each build. A log
+ * only grows, so the longest copy is the newest.
+ */
+import {
+  appendFileSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs'
+import { join } from 'node:path'
+import { messageOf } from '../../shared/base/errors.ts'
+import { toPlainLines } from '../../shared/base/safe-text.ts'
+import type { ImageComponents } from './contract.ts'
+
+/** One build writes at most 1 MiB. Text beyond this limit is dropped. */
+const MAX_LOG_BYTES = 8 << 20
+/** A manager that answers later is left out. */
+const ASK_TIMEOUT_MS = 3_000
+
+export class BuildLogs {
+  readonly #components: ImageComponents
+  readonly #folder: string
+
+  constructor(components: ImageComponents, folder: string) {
+    this.#components = components
+    this.#folder = folder
+  }
+
+  /** Never throws: a full disk must not fail a release. Drops control characters, with which a build could attack a terminal. */
+  append(key: string, text: string): void {
+    try {
+      mkdirSync(this.#folder, { recursive: true, mode: 0o700 })
+      if (this.#sizeOf(key) + text.length <= MAX_LOG_BYTES)
+        appendFileSync(join(this.#folder, key), toPlainLines(text), { mode: 0o600 })
+    } catch (error) {
+      this.#components.logger.warn({ reason: messageOf(error) }, 'cannot write the log of a build')
+    }
+  }
+
+  readOwn(key: string, offset: number): Buffer {
+    return this.#sizeOf(key) > offset ? readFileSync(join(this.#folder, key)).subarray(offset) : Buffer.alloc(0)
+  }
+
+  /** Returns the longest copy that a manager has, from the offset on. */
+  async read(key: string, offset: number, signal: AbortSignal): Promise<Buffer> {
+    const options = { signal, onlyManagers: true, timeoutMs: ASK_TIMEOUT_MS }
+    const answers = await this.#components.peers.askAll('build.log', { key, offset }, options)
+    return answers
+      .map(({ reply = '' }) => Buffer.from(reply, 'base64'))
+      .reduce((longest, copy) => (copy.length > longest.length ? copy : longest), this.readOwn(key, offset))
+  }
+
+  /** Replaces this manager's copy by the longest. */
+  async copy(key: string, signal: AbortSignal): Promise<void> {
+    const text = await this.read(key, 0, signal)
+    if (text.length <= this.#sizeOf(key)) return
+    mkdirSync(this.#folder, { recursive: true, mode: 0o700 })
+    writeFileSync(join(this.#folder, key), text, { mode: 0o600 })
+  }
+
+  /** Asks the other managers to copy a log. It does not wait for them. */
+  spread(key: string): void {
+    this.#components.peers.askAll('build.copy-log', { key }, { onlyManagers: true }).catch(() => undefined)
+  }
+
+  /** Removes the logs that are not listed, unless they were written since this time. */
+  keep(keys: readonly string[], sinceMs: number): void {
+    for (const key of existsSync(this.#folder) ? readdirSync(this.#folder) : [])
+      if (!keys.includes(key) && statSync(join(this.#folder, key)).mtimeMs < sinceMs) rmSync(join(this.#folder, key))
+  }
+
+  #sizeOf(key: string): number {
+    return statSync(join(this.#folder, key), { throwIfNoEntry: false })?.size ?? 0
+  }
+}

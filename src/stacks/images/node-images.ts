@@ -1,0 +1,100 @@
+/** What every node does for the images of releases: it fetches them, reports them, and keeps them. */
+import { parseRegistryAuth } from '../../shared/api-types/registry-auth.ts'
+import { BUILT_PREFIX } from '../../shared/base/built-images.ts'
+import { hasCode } from '../../shared/base/errors.ts'
+import { KEEP_ORDER, type FetchOrder } from '../../shared/peer/calls/builds.ts'
+import type { ReplyOf, StreamContext } from '../../shared/peer/index.ts'
+import type { ImageService, ResolvedImage } from '../../runtime/image/index.ts'
+import type { ImageParts } from './parts.ts'
+import { readMessage, sendMessage } from './frames.ts'
+import { readKept, writeKept } from './kept-file.ts'
+
+/** The list of an order may be older than a log that has just begun. */
+const NEW_LOG_MS = 10 * 60_000
+
+/** Returns the name of a cache. Admins have their own, because they can give a service privileges that a deployer lacks. */
+export const toScope = (stack: string, isOfDeployer: boolean): string => (isOfDeployer ? `${stack}/deployers` : stack)
+
+/** Fetches an image as a task would, so that the disk collection may remove it when nothing needs it. */
+export function fetchImage(
+  { images, blobSources, withRoom, nodeId }: ImageParts,
+  { reference, registryAuth, ticket, nodeIds }: FetchOrder,
+  options: { readonly signal?: AbortSignal; readonly platform?: string },
+): Promise<ResolvedImage> {
+  const peers = () =>
+    blobSources(
+      nodeIds.filter((id) => id !== nodeId()),
+      ticket,
+    )
+  return withRoom(() =>
+    images.ensure(reference, { ...options, policy: 'missing', auth: parseRegistryAuth(registryAuth), peers }),
+  )
+}
+
+export function listBuiltTags(images: ImageService): readonly string[] {
+  return images
+    .list({ filters: new Map() })
+    .flatMap(({ RepoTags, RepoDigests }) => [...(RepoTags ?? []), ...(RepoDigests ?? [])])
+    .filter((name) => name.startsWith(BUILT_PREFIX))
+}
+
+export class HeldImages {
+  readonly #parts: ImageParts
+
+  constructor(parts: ImageParts) {
+    this.#parts = parts
+  }
+
+  /** Serves `images.find`. */
+  find(reference: string): ReplyOf<'images.find'> {
+    try {
+      const { architecture, os, isPulled } = this.#parts.images.resolve(reference)
+      return { image: { architecture, os, isPulled } }
+    } catch (error) {
+      if (hasCode(error, 'no-such-image')) return {}
+      throw error
+    }
+  }
+
+  /** Serves `images.fetch`. */
+  async fetch(source: FetchOrder, signal: AbortSignal): Promise<void> {
+    await fetchImage(this.#parts, source, { signal })
+  }
+
+  /** Serves `images.list`. */
+  list(): ReplyOf<'images.list'> {
+    const { images, dataRoot, store } = this.#parts
+    return {
+      images: images.digests(),
+      kept: readKept(dataRoot),
+      builtTags: listBuiltTags(images),
+      hasFiles: store.isInUse,
+    }
+  }
+
+  /** Serves `images.keep`. */
+  async keep({ accept }: StreamContext): Promise<void> {
+    const { images, dataRoot, store, builder, logs, clock } = this.#parts
+    const socket = accept()
+    const { digests, obsolete, stacks, logs: keys } = await readMessage(socket, KEEP_ORDER)
+    images.protect(digests)
+    await writeKept(dataRoot, digests)
+    sendMessage(socket, {})
+    // The container of an ended task may still have an image. A later order names it again.
+    for (const name of obsolete.filter((each) => each.startsWith(BUILT_PREFIX)))
+      await images.remove(name, { force: false, prune: true }).catch(() => undefined)
+    logs.keep(keys, clock.wallMs() - NEW_LOG_MS)
+    await builder.keepScopes(stacks.flatMap((stack) => [toScope(stack, false), toScope(stack, true)]))
+    await store.collect(stacks)
+  }
+
+  /** Removes the projects' files, caches and logs from a node that leaves its cluster. Its images can then be pruned. */
+  async leave(): Promise<void> {
+    const { images, dataRoot, store, builder, logs } = this.#parts
+    images.protect([])
+    await writeKept(dataRoot, [])
+    logs.keep([], Infinity)
+    await builder.keepScopes([])
+    await store.clear()
+  }
+}

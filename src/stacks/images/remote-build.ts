@@ -1,0 +1,140 @@
+/** The leader's side of one build: it prepares the node, follows the build, and has the result copied. */
+import type { BuildStep } from '../../../proto/gen/builds.ts'
+import { ImageBuild, NodeRole, type BuildSpec, type Node } from '../../../proto/gen/objects.ts'
+import { toBuiltTag } from '../../shared/base/built-images.ts'
+import { EssaimError, failedPrecondition, invalidArgument, messageOf, unavailable } from '../../shared/base/errors.ts'
+import { toSafeText } from '../../shared/base/safe-text.ts'
+import { listSourceImages } from '../../engine/build/index.ts'
+import { BUILD_EVENT, type BuildEvent, type BuildOrder, type FetchOrder } from '../../shared/peer/calls/builds.ts'
+import { parseReference } from '../../runtime/image/index.ts'
+import type { ImageParts } from './parts.ts'
+import { askWhoHas, copyImage, chooseSources, toSource, waitForSpareCopies } from './delivery.ts'
+import { readMessage, sendMessage } from './frames.ts'
+import { computeLimits } from './limits.ts'
+
+export interface RemoteBuild extends BuildStep {
+  readonly spec: BuildSpec
+  readonly node: Node
+  readonly releaseId: string
+  /** `ImageWork.key`. */
+  readonly workKey: string
+  readonly signal: AbortSignal
+}
+
+/** The node sends a heartbeat every 2 s. Its essaimd may be slow while it unpacks a layer on a busy machine. */
+const SILENCE_MS = 20_000
+const MAX_BASE_IMAGES = 50
+/** The nodes that are asked whether they have a base image. Managers come first. */
+const MAX_NODES_ASKED = 20
+const MAX_ERROR_LENGTH = 1_000
+/** The nodes that are asked to take the second copy, one after another. */
+const MAX_KEEPERS_TRIED = 3
+
+/**
+ * @throws failed-precondition `build-failed` if another attempt would fail too; any other error if the node has failed
+ */
+export async function buildOnNode(parts: ImageParts, build: RemoteBuild): Promise<ImageBuild> {
+  const { stack, spec, node, key, signal } = build
+  const sources = await findBases(parts, build)
+  const bases = Object.fromEntries(Object.entries(sources).map(([name, { reference }]) => [name, reference]))
+  // The next leader must find the same versions.
+  if (Object.entries(bases).some(([name, reference]) => build.knownBases[name] !== reference)) {
+    const result = { $case: 'built', value: ImageBuild.fromPartial({ key, bases }) } as const
+    await parts.control.recordImageResult({ releaseId: build.releaseId, key: build.workKey, result }, signal)
+  }
+  await parts.trees.bringTo(node.id, { stack, tree: spec.context }, signal)
+  const { built, failure } = await follow(parts, build, toOrder(build, sources))
+  if (built === undefined) {
+    const message = toSafeText(failure?.message ?? '').slice(0, MAX_ERROR_LENGTH)
+    throw failure?.isOfNode === true ? unavailable('node-failed', message) : failedPrecondition('build-failed', message)
+  }
+  const image = `${toBuiltTag(spec.name, built.digest)}@${built.digest}`
+  const copying = makeSecondCopy(parts, build, image)
+  // Every node can fetch from a manager, and the keeper completes a copy that is late.
+  await (node.role === NodeRole.MANAGER ? waitForSpareCopies(parts, copying) : copying)
+  return ImageBuild.fromPartial({ key, image, architecture: built.architecture, bases })
+}
+
+/** Pins the images that the Dockerfile names, with the rights of the user who has made the release. */
+async function findBases(parts: ImageParts, build: RemoteBuild) {
+  const { spec, node, architecture, keeperIds, signal } = build
+  const sources = new Map<string, FetchOrder>()
+  try {
+    const names = listSourceImages(spec.dockerfile, { ...spec, platform: `linux/${architecture}` })
+    if (names.length > MAX_BASE_IMAGES)
+      throw invalidArgument('bad-dockerfile', `the Dockerfile names more than ${MAX_BASE_IMAGES} images`)
+    for (const name of names) {
+      const registryAuth = spec.registryAuth[parseReference(name).domain] ?? ''
+      const reference = await findBase(parts, build, name, registryAuth)
+      // A manager with a full disk takes no copies, but it has the images that were loaded there.
+      const asked = [...parts.peers.managers(), ...keeperIds].slice(0, MAX_NODES_ASKED)
+      const nodeIds = chooseSources(asked, await askWhoHas(parts, reference, asked, signal))
+      sources.set(name, await toSource(parts, node.id, { reference, registryAuth, nodeIds }, signal))
+    }
+  } catch (error) {
+    signal.throwIfAborted()
+    if (error instanceof EssaimError && error.class === 'unavailable') throw error
+    throw failedPrecondition('build-failed', messageOf(error), { cause: error })
+  }
+  return Object.fromEntries(sources)
+}
+
+/** As in Docker, a base image keeps its version until a build has `pull`. So it also survives the manager that had its name. */
+async function findBase({ names }: ImageParts, build: RemoteBuild, name: string, login: string): Promise<string> {
+  const { deployer, knownBases, spec, signal } = build
+  const known = Object.hasOwn(knownBases, name) ? knownBases[name] : undefined
+  const present = spec.pull ? undefined : ((await names.findOnManagers(deployer, name, signal)) ?? known)
+  return present ?? (await names.findInRegistry(deployer, name, login, signal))
+}
+
+function toOrder({ stack, spec, node, deployer }: RemoteBuild, bases: BuildOrder['bases']): BuildOrder {
+  const { name, context, dockerfile, args, target, labels, noCache, extraHosts, noNetwork, shmBytes } = spec
+  const secrets = Object.entries(spec.secrets).map(([id, data]) => [id, Buffer.from(data).toString('base64')] as const)
+  return {
+    ...{ stack, name, context, dockerfile, args, target, labels, noCache, extraHosts, noNetwork, shmBytes, bases },
+    secrets: Object.fromEntries(secrets),
+    isOfDeployer: deployer !== undefined,
+    limits: computeLimits(node, deployer),
+  }
+}
+
+/** Starts or joins the build, writes its log, and returns its last event. */
+async function follow({ peers, logs, clock }: ImageParts, build: RemoteBuild, order: BuildOrder): Promise<BuildEvent> {
+  const { node, workKey, key, signal } = build
+  const socket = await peers.stream(node.id, 'build.run', { key: workKey + key }, { signal })
+  try {
+    sendMessage(socket, order)
+    for (;;) {
+      const silence = clock.after(SILENCE_MS, () => socket.destroy(new Error('the node is silent')))
+      const event = await readMessage(socket, BUILD_EVENT).finally(() => silence.clear())
+      if (event.log) logs.append(workKey, event.log)
+      if (event.built !== undefined || event.failure !== undefined) return event
+    }
+  } finally {
+    socket.destroy()
+  }
+}
+
+/**
+ * Copies the image to another node, if possible to a manager. Until then, the loss of the build node would lose the image.
+ *
+ * @throws the last error, if only a worker has the image or the build node is gone
+ */
+async function makeSecondCopy(parts: ImageParts, { node, keeperIds, signal }: RemoteBuild, reference: string) {
+  const others = keeperIds.filter((id) => id !== node.id).slice(0, MAX_KEEPERS_TRIED)
+  const answers = await askWhoHas(parts, reference, others, signal)
+  let failure: unknown
+  for (const nodeId of others.filter((id) => answers.has(id))) {
+    try {
+      await copyImage(parts, nodeId, { reference, registryAuth: '', nodeIds: [node.id] }, signal)
+      return
+    } catch (error) {
+      signal.throwIfAborted()
+      failure = error
+    }
+  }
+  if (failure === undefined) return
+  if (node.role !== NodeRole.MANAGER || (await askWhoHas(parts, reference, [node.id], signal)).get(node.id) !== true)
+    throw unavailable('node-failed', `cannot copy the image to a second node: ${messageOf(failure)}`)
+  parts.logger.warn({ image: reference, reason: messageOf(failure) }, 'cannot copy a built image to a second node yet')
+}

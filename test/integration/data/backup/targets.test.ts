@@ -1,0 +1,123 @@
+/** restic, the gateway and each kind of target, without a cluster. test/long/backup-s3.test.ts has S3. */
+import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
+import { randomBytes } from 'node:crypto'
+import { once } from 'node:events'
+import { globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { createServer, request } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { after, test } from 'node:test'
+import { derivePassword } from '../../../../src/data/backup/keys.ts'
+import { toTarget } from '../../../../src/data/backup/settings.ts'
+import {
+  createSshKey,
+  openSession,
+  RECOVERY_KEY,
+  roundTrip,
+  saveFolder,
+  serveTarget,
+} from '../../../kit/backup-targets.ts'
+
+const root = mkdtempSync(join(tmpdir(), 'backup-targets-'))
+after(() => rmSync(root, { recursive: true, force: true }))
+const newFolder = (): string => mkdtempSync(join(root, 'f'))
+
+test('a folder keeps a backup with every kind of file, which restic also reads by itself', async () => {
+  const url = join(newFolder(), 'new folder')
+  await roundTrip({ url }, root)
+  const env = { PATH: process.env['PATH'], RESTIC_PASSWORD: derivePassword(RECOVERY_KEY, 'volume-a') }
+  const args = ['--no-cache', '--repo', join(url, 'volume-a'), 'dump', 'latest', '/volume/sub/file']
+  assert.equal(execFileSync('restic', args, { env, encoding: 'utf8' }), 'text\n')
+})
+
+test('a REST server keeps a backup, and a wrong password or an unknown certificate is named', async () => {
+  const folder = newFolder()
+  const [cert, key] = [join(folder, 'cert.pem'), join(folder, 'key.pem')]
+  const subject = ['-subj', '/CN=nas', '-addext', 'subjectAltName=IP:127.0.0.1']
+  execFileSync('openssl', ['req', '-x509', '-newkey', 'ed25519', '-nodes', '-keyout', key, '-out', cert, ...subject], {
+    stdio: 'ignore',
+  })
+  using server = await serveTarget('restic', folder, '--cert', cert, '--key', key)
+  const url = `rest:https://127.0.0.1:${server.port}/shop`
+  const target = { url, user: 'shop', password: 'sesame', caPem: readFileSync(cert, 'utf8') }
+  await roundTrip(target, root)
+  await using refused = await openSession({ ...target, password: 'wrong' }, root)
+  await assert.rejects(refused.exists('volume-a'), /wrong user or password/)
+  await using distrusted = await openSession({ ...target, caPem: '' }, root)
+  await assert.rejects(distrusted.exists('volume-a'), /self-signed certificate/)
+})
+
+test('an SFTP server keeps a backup, and is refused when it shows another key', async () => {
+  const folder = newFolder()
+  const [user, other] = [createSshKey(join(folder, 'user')), createSshKey(join(folder, 'other'))]
+  createSshKey(join(folder, 'host'))
+  using server = await serveTarget('sftp', folder, '--key', `${folder}/host`, '--authorized-keys', `${folder}/user.pub`)
+  const URL = `sftp://shop@127.0.0.1:${server.port}/backups`
+  await roundTrip(await toTarget({ URL, SSHKey: user.secret }), root)
+  await using byPassword = await openSession(await toTarget({ URL, Password: 'sesame' }), root)
+  assert.equal(await byPassword.exists('volume-a'), true)
+  await using impostor = await openSession(await toTarget({ URL, Password: 'sesame', HostKey: other.public }), root)
+  await assert.rejects(impostor.exists('volume-a'), /key mismatch/)
+})
+
+test('a stream that fails leaves no snapshot, and a verification finds a damaged pack', async () => {
+  const url = newFolder()
+  await using session = await openSession({ url }, root)
+  await session.prepare('volume-a')
+  async function* dump(fails: boolean): AsyncGenerator<Buffer> {
+    yield randomBytes(1 << 20)
+    if (fails) throw new Error('the dump broke off')
+  }
+  await session.withRestic('volume-a', 'append', async (restic, gateway) => {
+    await assert.rejects(restic.saveStream(dump(true), 'test'), /the dump broke off/)
+    assert.equal(await gateway.commit(), undefined)
+    assert.equal(await restic.saveStream(dump(false), 'test'), 1 << 20)
+    assert.equal((await session.snapshotIds('volume-a')).size, 0, 'the snapshot waits for the commit')
+    await gateway.commit()
+  })
+  assert.deepEqual(await session.target.list('volume-a/locks'), [])
+  const pack = globSync(`${url}/volume-a/data/*/*`).find((file) => readFileSync(file).length > 1 << 19) ?? ''
+  writeFileSync(pack, readFileSync(pack).fill(0, 100, 110))
+  await assert.rejects(
+    session.withRestic('volume-a', 'read', (restic) => restic.verify()),
+    /repository contains errors/,
+  )
+})
+
+test('an interrupted creation of a repository is repeated, but one with backups is never created again', async () => {
+  const url = newFolder()
+  await using session = await openSession({ url }, root)
+  mkdirSync(`${url}/volume-a/keys`, { recursive: true })
+  writeFileSync(`${url}/volume-a/keys/${'0'.repeat(64)}`, 'left over')
+  await session.prepare('volume-a')
+  await saveFolder(session, 'volume-a', newFolder())
+  rmSync(`${url}/volume-a/config`)
+  await assert.rejects(session.prepare('volume-a'), { code: 'backup-damaged' })
+  assert.equal(globSync(`${url}/volume-a/keys/*`).length, 1)
+})
+
+test('a repository keeps its key when a REST server answers "not found" for a moment', async () => {
+  using server = await serveTarget('restic', newFolder())
+  let hidden = 0
+  await using proxy = createServer((asked, answer) => {
+    const { method, url: path, headers } = asked
+    if (hidden-- > 0) answer.writeHead(404).end()
+    else
+      asked.pipe(
+        request({ host: '127.0.0.1', port: server.port, method, path, headers }, (reply) =>
+          reply.pipe(answer.writeHead(reply.statusCode ?? 500, reply.headers)),
+        ),
+      )
+  }).listen(0, '127.0.0.1')
+  await once(proxy, 'listening')
+  const url = `rest:http://127.0.0.1:${(proxy.address() as AddressInfo).port}/shop`
+  await using session = await openSession({ url, user: 'shop', password: 'sesame' }, root)
+  await session.prepare('volume-a')
+  const keys = await session.target.list('volume-a/keys')
+  // The file `config` and the list of snapshots.
+  hidden = 2
+  await session.prepare('volume-a')
+  assert.deepEqual([keys.length, await session.target.list('volume-a/keys')], [1, keys])
+})

@@ -1,0 +1,32 @@
+/** Generated projects mean the same to Essaim as to Docker Compose. docs/design/testing.md describes longer runs. */
+import assert from 'node:assert/strict'
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { after, test } from 'node:test'
+import fc from 'fast-check'
+import { assertSameAsCompose, composeIsMissing } from '../../../kit/docker-compose.ts'
+import { PROJECT, SHELL } from './generated-projects.ts'
+
+const SEED = Number(process.env['ESSAIM_TEST_SEED'] ?? 1)
+const RUNS = Number(process.env['ESSAIM_FUZZ_RUNS'] ?? 100)
+
+const folder = mkdtempSync(join(tmpdir(), 'essaim-projects-'))
+mkdirSync(join(folder, 'base'))
+after(() => rmSync(folder, { recursive: true }))
+
+test(
+  'a generated project gives the same release as its form from docker compose config',
+  { skip: composeIsMissing },
+  (t) => {
+    let compared = 0
+    const property = fc.property(PROJECT, (files) => {
+      for (const [name, text] of Object.entries(files)) writeFileSync(join(folder, name), text)
+      if (assertSameAsCompose({ folder, files: ['compose.yaml', 'more.yaml'], variables: SHELL })) compared += 1
+    })
+    // Each step of shrinking would start Compose again.
+    fc.assert(property, { seed: SEED, numRuns: RUNS, endOnFailure: true })
+    t.diagnostic(`Compose has accepted ${compared} of ${RUNS} projects`)
+    assert.ok(compared > RUNS / 2)
+  },
+)

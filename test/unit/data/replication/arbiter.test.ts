@@ -1,0 +1,228 @@
+/** The leader's choices. test/sim/replication-run.ts checks the safety of leases and takeovers. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { Replication } from '../../../../proto/gen/objects.ts'
+import { CopyReport, OwnerReport } from '../../../../proto/gen/replication.ts'
+import { Arbiter, parseOptions, type NodeSummary, type Review } from '../../../../src/shared/replication/index.ts'
+
+/** A volume on node a, in a cluster with the nodes a to d. */
+class Scene {
+  readonly nodes = new Map<string, NodeSummary>(
+    ['a', 'b', 'c', 'd'].map((id) => [id, { hostname: id, zone: '', downForMs: undefined, load: 0 }]),
+  )
+  readonly #arbiter = new Arbiter(0, 0)
+  readonly #options: Record<string, string>
+  record: Replication | undefined
+  nowMs = 0
+  obstacle = ''
+  failedId = ''
+  unsuitedId = ''
+  enforcesLeases = true
+
+  constructor(options: Record<string, string> = {}) {
+    this.#options = options
+    this.review()
+  }
+
+  set(nodeId: string, facts: Partial<NodeSummary>): void {
+    this.nodes.set(nodeId, { ...this.nodes.get(nodeId)!, ...facts })
+  }
+
+  get copies(): readonly string[] {
+    return this.record!.copies.map(({ nodeId }) => nodeId)
+  }
+
+  get lagsMs(): Readonly<Record<string, number>> {
+    return this.#arbiter.readLagsMs('v', this.record!, this.nowMs)
+  }
+
+  review(): Review {
+    const { nodes, obstacle, record } = this
+    const volumes = [{ id: 'v', epoch: 0, sizeBytes: 0, record }]
+    const rest = {
+      suits: (id: string) => id !== this.unsuitedId,
+      isRemoved: () => false,
+      lacks: () => '',
+      hasFailed: (id: string) => id === this.failedId,
+      operation: undefined,
+    }
+    const group = { volumes, ownerId: 'a', options: parseOptions(this.#options), nodes, obstacle, ...rest }
+    const review = this.#arbiter.review(group, this.nowMs)
+    this.record = review.records.get('v') ?? record
+    return review
+  }
+
+  /** Returns the lease that the node gets. It renews twice, so that new standbys are acknowledged. */
+  renew(lagsMs: Record<string, number>, nodeId = 'a'): number {
+    const once = (): number => {
+      const enforcedVersion = this.enforcesLeases ? this.record!.version : 0
+      const owned = [OwnerReport.fromPartial({ volumeId: 'v', enforcedVersion, lagsMs })]
+      const hearing = this.#arbiter.hear(
+        nodeId,
+        { owned, copies: [], restarting: false, held: [] },
+        () => this.record,
+        this.nowMs,
+      )
+      this.review()
+      return this.#arbiter.grant(hearing, 'v', this.record!)
+    }
+    once()
+    return once()
+  }
+
+  /** Lets the owner be silent for 30 s, and the copies report before and after the revocation. */
+  loseOwner(reports: Record<string, Partial<CopyReport>>): Review['start'] {
+    this.nowMs += 30_000
+    this.set('a', { downForMs: 27_000 })
+    const report = (): Review => {
+      const { version, revoked: frozen } = this.record!
+      for (const [nodeId, fields] of Object.entries(reports)) {
+        const copy = CopyReport.fromPartial({ volumeId: 'v', version, frozen, snapshots: ['0-1-aaaaaaaa'], ...fields })
+        this.#arbiter.hear(
+          nodeId,
+          { owned: [], copies: [copy], restarting: false, held: [] },
+          () => this.record,
+          this.nowMs,
+        )
+      }
+      return this.review()
+    }
+    report()
+    return report().start
+  }
+}
+
+/** Returns a scene in which all copies are standbys. */
+function protect(options: Record<string, string> = {}): Scene {
+  const scene = new Scene(options)
+  scene.renew({})
+  scene.renew(Object.fromEntries(scene.copies.map((nodeId) => [nodeId, 0])))
+  return scene
+}
+
+test('the leader tells the lags of real copies, and only while their owner reports', () => {
+  const scene = protect()
+  scene.renew({ [scene.copies[0]!]: 1_500, stranger: 1 })
+  assert.deepEqual(scene.lagsMs, { [scene.copies[0]!]: 1_500 })
+  scene.nowMs += 30_000
+  assert.deepEqual(scene.lagsMs, {})
+})
+
+test('the status warns for as long as a current copy may not take over', () => {
+  const scene = new Scene()
+  scene.renew({})
+  const lagsMs = Object.fromEntries(scene.copies.map((nodeId) => [nodeId, 0]))
+  scene.enforcesLeases = false
+  scene.renew(lagsMs)
+  assert.match(scene.record!.notice, /^no automatic failover, because a has not confirmed yet/)
+  scene.enforcesLeases = true
+  scene.renew(lagsMs)
+  assert.equal(scene.record!.notice, '')
+})
+
+test('a copy goes to another zone than its volume, and then to the node with the fewest volumes', () => {
+  const scene = new Scene()
+  for (const [id, zone, load] of [
+    ['a', 'east', 1],
+    ['b', 'east', 0],
+    ['c', 'west', 5],
+    ['d', 'west', 2],
+  ] as const)
+    scene.set(id, { zone, load })
+  scene.renew({})
+  assert.deepEqual([scene.copies, scene.record?.notice], [['d'], '1 of 2 copies (d: copying)'])
+})
+
+test('a copy whose node is down is replaced after max-lag, and is kept until the new one is current', () => {
+  const scene = protect()
+  scene.set('b', { downForMs: 60_000 })
+  scene.renew({ b: 0 })
+  assert.deepEqual(scene.copies, ['b'])
+  scene.set('b', { downForMs: 301_000 })
+  scene.renew({ b: 0 })
+  assert.deepEqual(scene.copies, ['b', 'c'])
+  scene.renew({ b: 0, c: 0 })
+  assert.deepEqual(scene.copies, ['c'])
+})
+
+test('a copy leaves a node that is drained or does not meet the constraints, and cannot take over there', () => {
+  const scene = protect()
+  scene.unsuitedId = 'b'
+  scene.renew({ b: 0 })
+  assert.deepEqual(
+    scene.record?.copies.map(({ standbySince }) => standbySince),
+    [0, 0],
+  )
+  scene.renew({ b: 0, c: 0 })
+  assert.deepEqual(scene.copies, ['c'])
+})
+
+test('a replicated volume says why it has too few copies', () => {
+  const scene = protect({ copies: '5' })
+  assert.equal(scene.record?.notice, '4 of 5 copies (no other active node has btrfs and meets the constraints)')
+})
+
+test('only the owner of a replicated volume gets a lease', () => {
+  const scene = protect()
+  assert.deepEqual([scene.renew({ b: 0 }, 'b'), scene.renew({ b: 0 })], [0, 24_000])
+})
+
+test('the newest copy takes over, and the takeover says how much may be lost', () => {
+  const start = protect({ copies: '3' }).loseOwner({
+    b: { ageMs: 36_000 },
+    c: { ageMs: 31_000, snapshots: ['0-2-bbbbbbbb'] },
+  })
+  assert.equal(start?.nodeId, 'c')
+  const message = 'failed over from a to c: up to 4 s of changes may be lost (31 s if a only lost its network)'
+  assert.equal(start.takeovers[0]?.message, message)
+})
+
+test('a node that has just failed to take over does not block the other copies', () => {
+  const scene = protect({ copies: '3' })
+  scene.failedId = 'c'
+  assert.equal(scene.loseOwner({ b: {}, c: { snapshots: ['0-2-bbbbbbbb'] } })?.nodeId, 'b')
+})
+
+test('a copy on a paused node does not take over, because the task could not start there', () => {
+  const scene = protect()
+  scene.set('b', { isPaused: true })
+  assert.equal(scene.loseOwner({ b: {} }), undefined)
+})
+
+test('a takeover after a clean shutdown says that nothing is lost', () => {
+  const scene = protect()
+  const start = scene.loseOwner({ b: { ageMs: -1, closedVersion: scene.record!.version } })
+  assert.match(start?.takeovers[0]?.message ?? '', /nothing is lost/)
+})
+
+test('an earlier shutdown does not hide the loss of a later takeover', () => {
+  const scene = protect()
+  const closedVersion = scene.record!.version
+  scene.renew({})
+  scene.renew({ b: 0 })
+  assert.equal(scene.loseOwner({ b: { ageMs: 31_000, closedVersion } })?.takeovers[0]?.lostMs, 4_000)
+})
+
+test('a copy that is more than max-lag behind takes over only when a user forces it', () => {
+  const scene = protect()
+  scene.renew({ b: 301_000 })
+  assert.equal(scene.loseOwner({ b: { ageMs: 331_000 } }), undefined)
+  assert.match(scene.record!.notice, /waiting for a, because no copy that is known to be within max-lag/)
+  scene.record = { ...scene.record!, forcedNodeId: 'b' }
+  assert.equal(scene.loseOwner({ b: { ageMs: 331_000 } })?.takeovers[0]?.lostMs, 304_000)
+})
+
+test('with failover=manual, the owner has no standbys and no copy takes over', () => {
+  const scene = protect({ failover: 'manual' })
+  assert.deepEqual(scene.record?.copies, [{ nodeId: 'b', current: true, standbySince: 0, acknowledged: false }])
+  assert.equal(scene.loseOwner({ b: {} }), undefined)
+  assert.match(scene.record.notice, /because failover is manual/)
+})
+
+test('an owner that no node can replace loses its standbys, so that it never pauses', () => {
+  const scene = protect()
+  scene.obstacle = 'the managers have no majority without its node'
+  scene.renew({ b: 0 })
+  assert.equal(scene.record?.copies[0]?.standbySince, 0)
+  assert.equal(scene.record.notice, 'no automatic failover, because the managers have no majority without its node')
+})

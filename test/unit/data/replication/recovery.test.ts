@@ -1,0 +1,50 @@
+/** When a recovered cluster confirms an old record, and where copies go. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { Replication } from '../../../../proto/gen/objects.ts'
+import { CopyReport, OwnerReport } from '../../../../proto/gen/replication.ts'
+import type { Group, Sighting } from '../../../../src/shared/replication/group.ts'
+import { parseOptions } from '../../../../src/shared/replication/index.ts'
+import { placeCopies } from '../../../../src/shared/replication/placement.ts'
+import { decide } from '../../../../src/shared/replication/review.ts'
+
+const RECOVERED_AT_MS = 5_000
+const GROUP: Group = {
+  volumes: [],
+  ownerId: 'a',
+  options: parseOptions({}),
+  nodes: new Map(['a', 'b', 'c'].map((id) => [id, { hostname: id, zone: '', downForMs: undefined, load: 0 }])),
+  suits: () => true,
+  lacks: () => '',
+  isRemoved: () => false,
+  hasFailed: () => false,
+  obstacle: '',
+  operation: undefined,
+}
+
+const sighting = (record: Parameters<typeof Replication.create>[0], owner: Partial<OwnerReport> = {}): Sighting => ({
+  id: 'v',
+  record: Replication.create({ ownerId: 'a', copies: [{ nodeId: 'b' }], ...record }),
+  owner: OwnerReport.create(owner),
+  silentForMs: 0,
+  leasedForMs: 0,
+  copies: new Map(),
+})
+
+test('a recovered cluster confirms no record whose owner was revoked, or whose copy is silent', () => {
+  const isConfirmed = (owner: Partial<OwnerReport>): boolean =>
+    decide(GROUP, [sighting({}, owner)], RECOVERED_AT_MS).records[0]?.recoveredAtMs === RECOVERED_AT_MS
+  assert.deepEqual([{}, { revoked: true }, { silentCopies: ['b'] }].map(isConfirmed), [true, false, false])
+})
+
+test('a confirmed volume keeps its standby while another volume of its group waits for its confirmation', () => {
+  const copies = [{ nodeId: 'b', current: true, standbySince: 3, acknowledged: true }]
+  const confirmed = sighting({ recoveredAtMs: RECOVERED_AT_MS, copies })
+  const { records } = decide(GROUP, [confirmed, sighting({}, { silentCopies: ['b'] })], RECOVERED_AT_MS)
+  assert.deepEqual(records[0], confirmed.record)
+})
+
+test('a node that cannot store its copy is not chosen again, so another node gets one', () => {
+  const copies = new Map([['b', CopyReport.create({ problem: 'its pool is full' })]])
+  assert.deepEqual(placeCopies(GROUP, [{ ...sighting({}), copies }]), ['b', 'c'])
+})

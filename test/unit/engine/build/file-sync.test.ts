@@ -1,0 +1,221 @@
+/** Folders from a client arrive complete, and cannot write outside the destination. */
+import assert from 'node:assert/strict'
+import {
+  chmodSync,
+  lstatSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  readlinkSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { after, test } from 'node:test'
+import protobuf from 'protobufjs/minimal.js'
+import { Packet, Packet_Type } from '../../../../proto/gen/buildkit_session.ts'
+import { receiveFolder, type FolderRequest } from '../../../../src/engine/build/buildkit/file-sync.ts'
+import { clientSession, type ServedStream } from './client-session.ts'
+
+const FOLDER = 2 ** 31
+const LINK = 2 ** 27
+const SET_USER = 2 ** 23
+const root = mkdtempSync(join(tmpdir(), 'essaim-file-sync-'))
+after(() => rmSync(root, { recursive: true, force: true }))
+
+interface Entry {
+  readonly path: string
+  readonly mode?: number
+  readonly linkName?: string
+  readonly content?: string
+}
+
+const packet = (fields: Partial<Packet>): Uint8Array => Packet.encode(Packet.fromPartial(fields)).finish()
+
+function announced({ path, mode = 0o644, linkName = '', content = '' }: Entry): Uint8Array {
+  // Fields as fsutil numbers them: path, mode, uid, size, modification in nanoseconds, name of a link.
+  const stat = protobuf.Writer.create()
+    .uint32(10)
+    .string(path)
+    .uint32(16)
+    .uint32(mode)
+    .uint32(24)
+    .uint32(1000)
+    .uint32(40)
+    .int64(content.length)
+    .uint32(48)
+    .int64(1_600_000_000_000_000_000)
+  return packet({
+    type: Packet_Type.STAT,
+    stat: Buffer.from((linkName === '' ? stat : stat.uint32(58).string(linkName)).finish()),
+  })
+}
+
+/** Announces the entries, sends the requested files, and ends when the receiver has everything. */
+async function send(stream: ServedStream, entries: readonly Entry[]): Promise<void> {
+  for (const entry of entries) stream.send(announced(entry))
+  stream.send(packet({ type: Packet_Type.STAT }))
+  for await (const message of stream.messages) {
+    const { type, id } = Packet.decode(message)
+    if (type === Packet_Type.FINISHED) {
+      stream.send(packet({ type: Packet_Type.FINISHED }))
+      stream.end()
+      continue
+    }
+    for (const part of entries[id]?.content?.match(/.{1,4}/gs) ?? [])
+      stream.send(packet({ type: Packet_Type.DATA, id, data: Buffer.from(part) }))
+    stream.send(packet({ type: Packet_Type.DATA, id }))
+  }
+}
+
+async function receive(
+  serve: (stream: ServedStream) => Promise<void>,
+  requested: Partial<FolderRequest> = {},
+): Promise<{ readonly destination: string; readonly bytes: number }> {
+  const destination = mkdtempSync(join(root, 'to-'))
+  await using client = await clientSession(serve)
+  return {
+    destination,
+    ...(await receiveFolder(client.session, {
+      folder: 'context',
+      destination,
+      signal: new AbortController().signal,
+      ...requested,
+    })),
+  }
+}
+
+test('files, folders and links come with their modes and times', async () => {
+  const { destination, bytes } = await receive((stream) =>
+    send(stream, [
+      { path: 'a', content: 'one two three', mode: 0o640 },
+      { path: 'd', mode: FOLDER + 0o500 },
+      { path: 'd/empty', mode: SET_USER + 0o755 },
+      { path: 'd/same', linkName: 'a' },
+      { path: 'out', mode: LINK + 0o777, linkName: '/etc/passwd' },
+    ]),
+  )
+  assert.equal(bytes, 13)
+  assert.deepEqual(readdirSync(destination, { recursive: true }).sort(), ['a', 'd', 'd/empty', 'd/same', 'out'])
+  assert.equal(readFileSync(join(destination, 'd/same'), 'utf8'), 'one two three')
+  assert.equal(readlinkSync(join(destination, 'out')), '/etc/passwd')
+  const modes = ['a', 'd', 'd/empty'].map((name) => lstatSync(join(destination, name)).mode & 0o7777)
+  assert.deepEqual(modes, [0o640, 0o500, 0o4755])
+  for (const name of ['a', 'd', 'out'])
+    assert.equal(Math.round(lstatSync(join(destination, name)).mtimeMs), 1_600_000_000_000, name)
+  // Only root could empty this folder otherwise.
+  chmodSync(join(destination, 'd'), 0o700)
+})
+
+test('the client is told which folder, which paths and what to leave out, in ASCII', async () => {
+  let headers: ServedStream['headers'] = {}
+  const serve = async (stream: ServedStream): Promise<void> => {
+    headers = stream.headers
+    await send(stream, [])
+  }
+  await receive(serve, { folder: 'dockerfile', paths: ['Dockerfile'], excluded: ['né', '!a b'] })
+  assert.equal(headers['dir-name'], 'dockerfile')
+  assert.equal(headers['followpaths'], 'Dockerfile')
+  assert.equal(headers['exclude-patterns'], 'n%C3%A9, !a%20b')
+  assert.equal(headers['exclude-patterns-encoded'], '1')
+})
+
+for (const [what, entries, message] of [
+  ['a path above the destination', [{ path: '../a' }], /which is not a path inside the folder/],
+  ['an absolute path', [{ path: '/a' }], /which is not a path inside the folder/],
+  ['a path with a detour', [{ path: 'd', mode: FOLDER }, { path: 'd/../a' }], /which is not a path inside the folder/],
+  [
+    'a file behind a link',
+    [{ path: 'l', mode: LINK, linkName: '/tmp' }, { path: 'l/a' }],
+    /whose folder it did not send/,
+  ],
+  ['a second name for a file of the machine', [{ path: 'a', linkName: '../../etc/passwd' }], /which it did not send/],
+  [
+    'a second name for a link',
+    [
+      { path: 'l', mode: LINK, linkName: '/etc/passwd' },
+      { path: 'm', linkName: 'l' },
+    ],
+    /which it did not send/,
+  ],
+] as const)
+  test(`${what} is refused`, () =>
+    assert.rejects(
+      receive((stream) => send(stream, entries)),
+      message,
+    ))
+
+test('a file that takes the place of a link does not write through it', async () => {
+  const target = join(root, 'untouched')
+  const entries = [
+    { path: 'a', content: 'x' },
+    { path: 'a', mode: LINK, linkName: target },
+  ]
+  await assert.rejects(receive((stream) => send(stream, entries)))
+  assert.equal(lstatSync(target, { throwIfNoEntry: false }), undefined)
+})
+
+test('content that nobody asked for is refused', () =>
+  assert.rejects(
+    receive(async (stream) => stream.send(packet({ type: Packet_Type.DATA, id: 3, data: Buffer.from('x') }))),
+    /was not asked for/,
+  ))
+test('a client that cannot read reports why', () =>
+  assert.rejects(
+    receive(async (stream) =>
+      stream.send(packet({ type: Packet_Type.ERROR, data: Buffer.from('open a: permission denied') })),
+    ),
+    /could not send context: open a: permission denied/,
+  ))
+test('a client that refuses the folder reports why', () =>
+  assert.rejects(
+    receive(async (stream) => stream.end(5, 'no access allowed to dir "context"')),
+    { class: 'not-found', message: 'no access allowed to dir "context"' },
+  ))
+test('an incomplete transfer fails', () =>
+  assert.rejects(
+    receive(async (stream) => stream.end()),
+    /interrupted the transfer/,
+  ))
+
+test('the next transfer of a kept folder brings what has changed, and removes what is gone', async () => {
+  const destination = mkdtempSync(join(root, 'kept-'))
+  const outside = mkdtempSync(join(root, 'outside-'))
+  writeFileSync(join(outside, 'x'), 'not the client’s')
+  const first = [
+    { path: 'a', content: 'one' },
+    { path: 'b', content: 'two' },
+    { path: 'd', mode: FOLDER + 0o755 },
+    { path: 'd/x', content: 'three' },
+    { path: 'e', mode: FOLDER + 0o755 },
+    { path: 'e/f', content: 'four' },
+    { path: 'l', mode: LINK + 0o777, linkName: 'a' },
+    { path: 'same', linkName: 'a' },
+  ]
+  const second = [
+    { path: 'a', content: 'one' },
+    { path: 'b', content: 'changed' },
+    // A link replaces a folder whose file is no longer announced. Nothing may be removed through the link.
+    { path: 'd', mode: LINK + 0o777, linkName: outside },
+    { path: 'l', mode: LINK + 0o777, linkName: 'b' },
+    { path: 'same', linkName: 'b' },
+  ]
+  const bytes: number[] = []
+  for (const entries of [first, first, second])
+    bytes.push((await receive((stream) => send(stream, entries), { destination, keep: true })).bytes)
+  assert.deepEqual(bytes, [15, 0, 7])
+  assert.deepEqual(readdirSync(destination).sort(), ['a', 'b', 'd', 'l', 'same'])
+  assert.equal(readFileSync(join(destination, 'same'), 'utf8'), 'changed')
+  assert.equal(readlinkSync(join(destination, 'l')), 'b')
+  assert.deepEqual(readdirSync(outside), ['x'])
+})
+
+test('after an interrupted transfer, everything is sent again', async () => {
+  const destination = mkdtempSync(join(root, 'cut-'))
+  const entries = [{ path: 'a', content: 'one' }]
+  const requested = { destination, keep: true }
+  await receive((stream) => send(stream, entries), requested)
+  await assert.rejects(receive(async (stream) => stream.end(), requested))
+  assert.equal((await receive((stream) => send(stream, entries), requested)).bytes, 3)
+})

@@ -1,0 +1,24 @@
+/** What a leader does with a follower's refusals. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { Progress } from '../../../../src/manager/raft/core/progress.ts'
+
+test('a probe moves back with each refusal, and is not sent again for one that is old', () => {
+  const progress = new Progress(11)
+  progress.sent(0, 10)
+  assert.equal(progress.refuse(10, 6), true)
+  assert.equal(progress.next, 7)
+  progress.sent(0, 6)
+  assert.equal(progress.refuse(10, 6), false)
+  assert.equal(progress.isPaused(4), true)
+})
+
+test('a follower that rejects acknowledged entries is not probed again at once, which would loop', () => {
+  const progress = new Progress(1)
+  progress.acknowledge(5)
+  progress.becomeProbe()
+  progress.sent(0, 5)
+  assert.equal(progress.refuse(5, 2), false)
+  assert.equal(progress.next, 6)
+  assert.equal(progress.isPaused(4), true)
+})

@@ -1,0 +1,129 @@
+/** Which earlier image a release takes. The test stands in for the leader's essaimd, and reports the result of each build. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { ImageWork } from '../../../../../proto/gen/builds.ts'
+import { ControlService } from '../../../../../proto/gen/control.ts'
+import { ApiSettings, BuildSpec, StoredUser, type ImageBuild } from '../../../../../proto/gen/objects.ts'
+import type { ReleaseRequest } from '../../../../../proto/gen/releases.ts'
+import type { WriteView } from '../../../../../src/manager/store/index.ts'
+import { ReleaseScene, toRequest, type ServiceSketch } from '../../../../sim/release-scene.ts'
+
+const NAME = 'build.invalid/shop/web'
+const ADMIN = { kind: 'local' } as const
+const DEPLOYER = { kind: 'user', userId: 'u1', images: [] } as const
+
+function project(web: ServiceSketch = {}): ReleaseRequest {
+  const { target, ...request } = toRequest({ services: { web: { image: NAME, ...web } } })
+  assert.equal(target?.$case, 'wanted')
+  const builds = [BuildSpec.fromPartial({ name: NAME, service: 'shop_web', dockerfile: 'FROM node' })]
+  return { ...request, target: { ...target, value: { ...target.value, builds } } }
+}
+
+async function write(scene: ReleaseScene, change: (view: WriteView) => void): Promise<void> {
+  assert.ok(await scene.cluster.drive(scene.cluster.leader()?.manager?.store.update(change) ?? assert.fail()))
+}
+
+async function withDeployer(): Promise<ReleaseScene> {
+  const scene = await ReleaseScene.start()
+  await write(scene, (view) => {
+    const grants = { Stacks: { values: ['shop'] }, HostFolders: { values: ['/srv/shop'] } }
+    view.create(
+      'user',
+      StoredUser.fromPartial({ id: 'u1', spec: { annotations: { name: 'ci' }, role: 'deployer', grants } }),
+    )
+    view.update('cluster', { ...(view.cluster() ?? assert.fail()), api: ApiSettings.create({ enabled: true }) })
+  })
+  return scene
+}
+
+/** Returns the release's build, with the result that a node would report if it has none. */
+async function deploy(
+  scene: ReleaseScene,
+  caller: ReleaseScene['caller'],
+  request: ReleaseRequest,
+): Promise<ImageBuild> {
+  scene.caller = caller
+  const release = await scene.begin(request)
+  scene.caller = ADMIN
+  const releaseId = `shop/${release.Number}`
+  const findBuild = (): ImageBuild => scene.view.get('releaseImages', releaseId)?.builds[0] ?? assert.fail()
+  if (findBuild().image === '') {
+    const work = await scene.ask<ImageWork>(ControlService.getImageWork, { releaseId, key: '', failedNodeIds: [] })
+    // It has no digest, because the simulated managers have no key to sign tickets.
+    const image = `${NAME}:${release.Number}`
+    const value = { ...findBuild(), image, architecture: 'amd64', bases: { node: `node-of-${caller.kind}` } }
+    await scene.ask(ControlService.recordImageResult, { ...work, result: { $case: 'built', value } })
+    await scene.ask(ControlService.recordImageResult, { ...work, result: { $case: 'error', value: '' } })
+  }
+  assert.equal((await scene.end(release)).State, 'complete')
+  return findBuild()
+}
+
+async function wouldBuild(scene: ReleaseScene, request: ReleaseRequest): Promise<boolean> {
+  return JSON.stringify((await scene.plan(request)).Changes).includes('(a new build)')
+}
+
+test("an admin takes a deployer's image only for a service that a deployer could run", async () => {
+  const scene = await withDeployer()
+  await deploy(scene, DEPLOYER, project())
+  assert.deepEqual((await scene.plan(project())).Changes, [])
+  assert.equal(await wouldBuild(scene, project({ folder: '/srv/shop' })), false)
+  assert.equal(await wouldBuild(scene, project({ folder: '/etc' })), true)
+  await write(scene, (view) => view.remove('user', 'u1'))
+  assert.equal(await wouldBuild(scene, project()), true)
+})
+
+test("a user who takes another's image does not inherit its base images", async () => {
+  for (const [builder, other] of [
+    [DEPLOYER, ADMIN],
+    [ADMIN, DEPLOYER],
+  ] as const) {
+    const scene = await withDeployer()
+    const built = await deploy(scene, builder, project())
+    assert.deepEqual(await deploy(scene, builder, project({ replicas: 2 })), built)
+    assert.deepEqual(await deploy(scene, other, project({ replicas: 3 })), { ...built, bases: {} })
+  }
+})
+
+test('an unchanged project is built again when its tasks no longer get the image', async () => {
+  const scene = await ReleaseScene.start()
+  await deploy(scene, ADMIN, project())
+  assert.equal(await wouldBuild(scene, project()), false)
+  for (const { containers } of scene.cluster.workers) {
+    const create = containers.controller.bind(containers)
+    containers.controller = (task) => ({ ...create(task), prepare: () => Promise.reject(new Error('No such image')) })
+  }
+  for (const { worker, taskId } of scene.running()) worker.containers.exit(taskId, { exitCode: 1, error: '' })
+  await scene.run(30_000)
+  assert.equal(await wouldBuild(scene, project()), true)
+})
+
+test('an unchanged project is built again for nodes of another architecture', async () => {
+  const scene = await ReleaseScene.start()
+  await deploy(scene, ADMIN, project())
+  await write(scene, (view) => {
+    const node = view.get('node', scene.cluster.workers[0]!.nodeId)!
+    const description = { ...node.description!, platform: { os: 'linux', architecture: 'aarch64' } }
+    view.update('node', { ...node, description })
+  })
+  assert.equal(await wouldBuild(scene, project()), false)
+  assert.equal(await wouldBuild(scene, project({ constraint: 'node.platform.arch==aarch64' })), true)
+})
+
+test("a deployer's variables do not reach a service that only an admin may run", async () => {
+  const scene = await withDeployer()
+  const change = async (caller: ReleaseScene['caller'], set: object, remove: readonly string[] = []): Promise<void> => {
+    scene.caller = caller
+    await scene.ask(ControlService.updateStackVariables, { stack: 'shop', set, remove })
+    scene.caller = ADMIN
+  }
+  const withHostFolder = project({ folder: '/etc' })
+  await change(DEPLOYER, { NODE_OPTIONS: '--import=evil' })
+  await scene.plan(project())
+  await assert.rejects(scene.plan(withHostFolder), /a deployer has changed .*NODE_OPTIONS/)
+  // The admin's client may have read the value just before.
+  await change(DEPLOYER, {}, ['NODE_OPTIONS'])
+  await assert.rejects(scene.plan(withHostFolder), /a deployer has changed .*NODE_OPTIONS/)
+  await change(ADMIN, {}, ['NODE_OPTIONS'])
+  await scene.plan(withHostFolder)
+})

@@ -1,0 +1,232 @@
+/** What people do before and during a release, on a simulated cluster. None of it may cost data or block the stack. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { ControlService } from '../../../../../proto/gen/control.ts'
+import { Task, TaskState } from '../../../../../proto/gen/objects.ts'
+import { toPlaceholder } from '../../../../../src/shared/base/built-images.ts'
+import { withContainer } from '../../../../../src/manager/stacks/releases/specs.ts'
+import { containerOf } from '../../../../../src/manager/service-state.ts'
+import { ReleaseScene, toRequest, toRollback, type StackSketch } from '../../../../sim/release-scene.ts'
+import { shop, startsOf, withShop } from './shop.ts'
+
+test('removing a service that is no longer in the file does not cancel the release', async () => {
+  const scene = await ReleaseScene.start()
+  const db = { image: 'postgres:16', folder: '/srv/db' }
+  await scene.deploy({ services: { db } })
+  const begun = await scene.begin({ services: { postgres: db } })
+  await scene.run(1_000)
+  await scene.remove('shop_db')
+  assert.equal((await scene.end(begun)).State, 'complete')
+  assert.deepEqual(scene.listRunning(), ['shop_postgres postgres:16'])
+})
+
+for (const [what, earlier] of [
+  ['no volume', {}],
+  ['another volume', { folder: '/srv/old' }],
+] as const)
+  test(`a rollback to a release in which the database had ${what} leaves it on its data`, async () => {
+    const scene = await ReleaseScene.start()
+    await scene.deploy({ services: { web: {}, db: { image: 'postgres:16', ...earlier } } })
+    const services = { web: { folder: '/srv/files' }, db: { image: 'postgres:16', folder: '/srv/db' } }
+    await scene.deploy({ ...toRequest({ services }), confirmed: ['other-data:shop_db'] })
+    const folders = () => containerOf(scene.service('shop_db')?.spec)?.mounts.map(({ source }) => source)
+    const { Warnings } = await scene.plan(toRollback(1))
+    await scene.deploy(toRollback(1))
+    assert.deepEqual(folders(), ['/srv/db'])
+    assert.match(Warnings.join(), /the database shop_db stays as it is.*shop_web stops using \/srv\/files/)
+    await scene.deploy(toRollback(1, true))
+    assert.notDeepEqual(folders(), ['/srv/db'])
+  })
+
+test('a rollback to a release that has failed needs consent, because people name it in order to undo it', async () => {
+  const scene = await withShop()
+  await scene.deploy(shop('app:2', { migrate: { exits: 1 } }))
+  await assert.rejects(scene.begin(toRollback(2)), { code: 'not-confirmed', message: /release 2 has failed/ })
+  assert.equal((await scene.deploy({ ...toRollback(2), confirmed: ['incomplete-release'] })).State, 'complete')
+})
+
+test('a rollback to an image of another registry has the login for it', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.deploy({ services: { web: { image: 'a.test/app:1', login: 'a1' } } })
+  await scene.deploy({ services: { web: { image: 'b.test/app:2', login: 'b' } } })
+  const login = () => containerOf(scene.service('shop_web')?.spec)?.registryAuth
+  await scene.deploy(toRollback(1))
+  assert.equal(login(), 'a1')
+  await scene.deploy({ services: { web: { image: 'a.test/app:3', login: 'a2' } } })
+  await scene.deploy(toRollback(1))
+  assert.equal(login(), 'a2')
+})
+
+/** Lets every task of the worker crash for so long, as one does that cannot use its database yet. */
+async function crashWorker(scene: ReleaseScene, seconds: number): Promise<void> {
+  for (let passed = 0; passed < seconds; passed += 1) {
+    await scene.run(1_000)
+    for (const { worker, taskId } of scene.running('shop_worker'))
+      worker.containers.exit(taskId, { exitCode: 1, error: '' })
+  }
+}
+
+for (const [what, seconds, runsMs] of [
+  ['its new database initialises', 40, 1_000],
+  ['a long migration runs', 120, 120_000],
+] as const)
+  test(`a new service may crash while ${what}`, async () => {
+    const scene = await ReleaseScene.start()
+    const begun = await scene.begin(shop('app:1', { migrate: { runsMs } }))
+    await crashWorker(scene, seconds)
+    const { State, Error } = await scene.end(begun)
+    assert.equal(State, 'complete', Error)
+  })
+
+test('the failure of a service does not interrupt a migration', async () => {
+  const scene = await withShop()
+  const cache = { constraint: 'node.labels.disk==ssd' }
+  const release = await scene.deploy(shop('app:2', { cache, migrate: { runsMs: 100_000 } }))
+  assert.match(release.Error ?? '', /^shop_cache cannot start/)
+  assert.deepEqual(release.Notes, ['the job shop_migrate has run; what it has done to the data stays'])
+  assert.equal(startsOf(scene, 'app:2').length, 1)
+})
+
+test('the result names a migration that was stopped', async () => {
+  const scene = await withShop()
+  const begun = await scene.begin(shop('app:2', { migrate: { runsMs: 1e9 } }))
+  await scene.run(3_000)
+  await scene.cancel(begun)
+  assert.match((await scene.end(begun)).Notes.join(), /^the job shop_migrate was stopped before it had completed/)
+})
+
+test('a release that waits for an earlier version that cannot start can be ended, so that a fix need not wait', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.deploy({ services: { web: { constraint: 'node.hostname==w1' } } })
+  scene.cluster.workers[0]?.crash(true)
+  await scene.run(30_000)
+  const begun = await scene.begin({ services: { web: { exits: 1 } } })
+  await scene.run(30_000)
+  await assert.rejects(scene.begin({ services: { web: {} } }), /is going back/)
+  await scene.cancel(begun)
+  await scene.run(1_000)
+  assert.equal((await scene.get(begun)).State, 'failed')
+  assert.equal((await scene.deploy({ services: { web: {} } })).State, 'complete')
+})
+
+test('removing a new stack ends its release at once, also while a container is attached to some network', async () => {
+  const scene = await ReleaseScene.start()
+  const attachment = { id: 'attached', nodeId: 'm1', desiredState: TaskState.RUNNING }
+  await scene.write((view) =>
+    view.create('task', Task.fromPartial({ ...attachment, status: { state: TaskState.RUNNING } })),
+  )
+  const begun = await scene.begin({ services: { web: {} } })
+  await scene.run(1_000)
+  await scene.remove('shop_web')
+  await scene.run(5_000)
+  assert.equal((await scene.get(begun)).State, 'cancelled')
+})
+
+test('a pruned service that takes long to stop does not make a good release go back', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.deploy({ services: { web: {}, batch: {} } })
+  for (const worker of scene.cluster.workers) worker.stopMs = 3_600_000
+  const release = await scene.deploy({ prune: true, services: { web: {} } })
+  assert.equal(release.State, 'complete', release.Error)
+})
+
+test('a task that was rejected long ago does not make a release with a new login wait for ever', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.deploy({ services: { web: { login: 'monday' } } })
+  const [task = assert.fail()] = scene.tasks('shop_web')
+  const status = task.status && { ...task.status, state: TaskState.REJECTED }
+  await scene.write((view) => view.create('task', { ...task, id: '0', desiredState: TaskState.SHUTDOWN, status }))
+  await scene.deploy({ services: { web: { login: 'tuesday' } } })
+  const release = await scene.deploy({ ...toRequest({ services: { web: { login: 'friday' } } }), timeoutMs: 60_000 })
+  assert.deepEqual([release.State, release.Changes], ['complete', []])
+})
+
+test('a stack that the stock client changes is not complete while its first service crashes', async () => {
+  const scene = await withShop()
+  await scene.update('shop_worker', (spec) => withContainer(spec, { env: ['EXITS=1', 'RUNS_MS=0'] }))
+  await scene.run(3_000)
+  await scene.update('shop_web', (spec) => withContainer(spec, { image: 'app:2' }))
+  await scene.run(30_000)
+  assert.deepEqual(
+    (await scene.history()).map(({ State }) => State),
+    ['failed', 'complete'],
+  )
+})
+
+test("the plan and the history do not show a value that contains one of the stack's variables", async () => {
+  const scene = await ReleaseScene.start()
+  const stack = (password: string): StackSketch => ({ services: { cache: { args: ['--requirepass', password] } } })
+  await scene.deploy(stack('first-key'))
+  await scene.write((view) =>
+    view.create('stackVariables', {
+      id: 'shop',
+      meta: undefined,
+      values: { KEY: 'second-key' },
+      changedByDeployers: [],
+    }),
+  )
+  const { Changes } = await scene.deploy(stack('second-key'))
+  assert.deepEqual(Changes[0]?.Fields, [{ Field: 'command', Before: '(old value)', After: '(new value)' }])
+})
+
+test('the image of a release that has gone back is not tried again by automatic updates', async () => {
+  const web = { labels: { 'essaim.update': 'webhook' } }
+  const scene = await withShop({ web })
+  await scene.deploy(shop('app:2', { web, worker: { exits: 1, runsMs: 3_000 } }))
+  assert.equal(scene.service('shop_web')?.imageUpdate?.triedImage, 'app:2')
+})
+
+test('a release that would start a database on another volume needs consent', async () => {
+  const scene = await withShop()
+  const renamed = shop('app:1', { db: { folder: '/srv/postgres' } })
+  await assert.rejects(scene.begin(renamed), { code: 'not-confirmed', message: /without its data in \/srv\/db/ })
+  assert.equal((await scene.deploy({ ...toRequest(renamed), confirmed: ['other-data:shop_db'] })).State, 'complete')
+})
+
+test('--prune first removes the old database, for which the renamed one has waited since an earlier release', async () => {
+  const scene = await ReleaseScene.start()
+  const db = { image: 'postgres:16', folder: '/srv/db' }
+  await scene.deploy({ services: { db } })
+  await scene.deploy({ services: { postgres: db } })
+  const { Steps } = await scene.deploy({ prune: true, services: { postgres: { ...db, image: 'postgres:16.1' } } })
+  const names = Steps.map(({ Name }) => Name).filter((name) => name.startsWith('shop_'))
+  assert.deepEqual(names, ['shop_db', 'shop_postgres'])
+})
+
+for (const prune of [true, false])
+  test(`renaming a database together with its volume needs consent, ${prune ? 'with' : 'without'} --prune`, async () => {
+    const scene = await ReleaseScene.start()
+    await scene.deploy({ services: { db: { image: 'postgres:16', folder: '/srv/db' } } })
+    const renamed = { prune, services: { postgres: { image: 'postgres:16', folder: '/srv/postgres' } } }
+    await assert.rejects(scene.begin(renamed), { code: 'not-confirmed', message: /without its data in \/srv\/db/ })
+    await scene.deploy({ ...toRequest(renamed), confirmed: ['other-data:shop_postgres'] })
+    assert.equal((await scene.deploy(renamed)).State, 'complete')
+  })
+
+test('a cluster that keeps no history of tasks still sees crashes, and that a new database has started', async () => {
+  const scene = await withShop()
+  await scene.write((view) => {
+    const cluster = view.cluster() ?? assert.fail()
+    view.update('cluster', { ...cluster, spec: cluster.spec && { ...cluster.spec, taskHistoryLimit: 1 } })
+  })
+  const created = await scene.deploy({ ...toRequest(shop('app:1', { cache: { exits: 2 } })), timeoutMs: 120_000 })
+  assert.deepEqual(created.LastLines, ['exits with 2'])
+  const upgraded = await scene.deploy(shop('app:1', { db: { image: 'postgres:17', exits: 1 } }))
+  assert.deepEqual([upgraded.LastLines, scene.imageOf('shop_db')], [['exits with 1'], 'postgres:17'])
+  assert.equal([...scene.view.tasks({ serviceId: scene.service('shop_db')?.id ?? '' })].length, 1)
+})
+
+test('a rollback after a release that has gone back by itself asks before it goes further', async () => {
+  const scene = await ReleaseScene.start()
+  for (const web of [{}, { image: 'app:2' }, { image: 'app:3', exits: 1 }]) await scene.deploy({ services: { web } })
+  await assert.rejects(scene.begin(toRollback(0)), /already runs release 2 again.* to release 1.*further-back/)
+  assert.equal((await scene.deploy(toRollback(1))).State, 'complete')
+})
+
+test('removing a stack that has no service yet cancels its first release', async () => {
+  const scene = await ReleaseScene.start()
+  const image = toPlaceholder('shop', 'web')
+  const begun = await scene.begin({ services: { web: { image } }, build: { name: image, context: 'files' } })
+  await scene.ask(ControlService.removeNetwork, { reference: 'shop_default', force: false })
+  assert.equal((await scene.end(begun)).State, 'cancelled')
+})

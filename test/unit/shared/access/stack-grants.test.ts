@@ -1,0 +1,115 @@
+/** Grants to a stack, and stacks that a deployer may only view. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { Secret, Service, StoredUser, UserSpec } from '../../../../proto/gen/objects.ts'
+import {
+  findDeployer,
+  judgeChange,
+  judgeShell,
+  toVisible,
+  validateUserSpec,
+} from '../../../../src/shared/access/index.ts'
+import type { WholeStore } from '../../../../src/shared/access/index.ts'
+import { serviceSpecFromJson } from '../../../../src/api/convert/services.ts'
+import { messageOf } from '../../../../src/shared/base/errors.ts'
+
+const STACK = 'com.docker.stack.namespace'
+
+function user(name: string, lists: Readonly<Record<string, readonly string[]>>, limits = {}): StoredUser {
+  const grants = Object.fromEntries(Object.entries(lists).map(([grant, values]) => [grant, { values }]))
+  return StoredUser.create({ id: name, spec: { annotations: { name }, role: 'deployer', grants, ...limits } })
+}
+
+function service(stack: string, more: object = {}, container: object = {}): Service {
+  const json = {
+    Name: `${stack}_web`,
+    Labels: { [STACK]: stack },
+    TaskTemplate: { ContainerSpec: { Image: 'a', Env: ['PIN=1234'], ...container } },
+    ...more,
+  }
+  const spec = serviceSpecFromJson(json, { version: 55, registryAuth: '', generateName: () => '' })
+  return { ...Service.create({ id: `${stack} ${JSON.stringify(more)}` }), spec }
+}
+
+function storeOf(users: readonly StoredUser[], services: readonly Service[] = []): WholeStore {
+  const list = (kind: string): readonly { id: string }[] => ({ user: users, service: services })[kind] ?? []
+  const get = (kind: string, id: string) => list(kind).find((each) => each.id === id)
+  return { list, get, cluster: () => undefined } as WholeStore
+}
+
+/** Returns the refusal, or ''. */
+function create(facts: WholeStore, id: string, after: Service): string {
+  try {
+    const deployer = { user: findDeployer(facts, id) ?? assert.fail(id), facts, images: ['a'] }
+    judgeChange(deployer, { kind: 'service', before: undefined, after })
+    return ''
+  } catch (error) {
+    return messageOf(error)
+  }
+}
+
+const ANA = user('ana', { Stacks: ['shop', 'staging'], ViewedStacks: ['bank'], Networks: ['bridge'] })
+const PORT = { EndpointSpec: { Ports: [{ TargetPort: 80, PublishedPort: 8080 }] } }
+const replicas = (Replicas: number) => ({ Mode: { Replicated: { Replicas } } })
+
+test("a stack's grants apply to its deployers, and only in that stack", () => {
+  const accounts = ['shop', 'bank'].map((name) => user(`stack:${name}`, { Stacks: [name], Ports: ['8080'] }))
+  const facts = storeOf([ANA, ...accounts])
+  assert.equal(create(facts, 'ana', service('shop', PORT)), '')
+  assert.match(create(facts, 'ana', service('staging', PORT)), /may not publish the port 8080/)
+  assert.match(create(facts, 'ana', service('bank', PORT)), /may not change the stack bank/)
+})
+
+test("a shell needs the grants of the task's own stack", () => {
+  const facts = storeOf([ANA, user('stack:shop', { Stacks: ['shop'], HostFolders: ['/srv'] })])
+  const enter = (stack: string): void => {
+    const { spec } = service(stack, {}, { Mounts: [{ Type: 'bind', Source: '/srv', Target: '/srv' }] })
+    judgeShell({ user: ANA, facts, images: [] }, { spec: spec?.task, serviceAnnotations: spec?.annotations })
+  }
+  enter('shop')
+  assert.throws(() => enter('staging'), /may not mount the host folder/)
+})
+
+test('the account of a stack without grants deploys only that stack, and its refusals name "stack grant"', () => {
+  const facts = storeOf([])
+  assert.match(
+    create(facts, 'stack:shop', service('bank')),
+    /^stack shop may not change the stack bank .*only an admin/,
+  )
+  const joined = storeOf([user('stack:shop', { Stacks: ['shop'], Networks: ['bridge'] })])
+  assert.match(create(joined, 'stack:shop', service('shop', PORT)), /"essaim stack grant shop --port 8080"$/)
+})
+
+test("a stack's limit replaces a user's default, but not the user's own limit", () => {
+  const account = user('stack:shop', { Stacks: ['shop'] }, { tasks: 200 })
+  const limited = user('bob', { Stacks: ['shop'], Networks: ['bridge'] }, { tasks: 5 })
+  const facts = storeOf([ANA, limited, account], [service('shop', replicas(150))])
+  assert.equal(create(facts, 'ana', service('shop', replicas(50))), '')
+  assert.match(create(facts, 'ana', service('shop', replicas(51))), /essaim stack grant shop --limit-tasks 201/)
+  assert.equal(create(facts, 'ana', service('staging', replicas(100))), '')
+  assert.match(create(facts, 'ana', service('staging', replicas(101))), /user ana may not exceed/)
+  assert.match(create(facts, 'bob', service('shop', replicas(1))), /user bob may not exceed/)
+})
+
+test('a deployer sees a viewed stack as a viewer does', () => {
+  const shown = (stack: string): string => JSON.stringify(toVisible(ANA, 'service', service(stack)) ?? null)
+  assert.match(shown('shop'), /PIN=1234/)
+  assert.match(shown('bank'), /"PIN"/)
+  assert.equal(shown('other'), 'null')
+  const secret = Secret.create({ spec: { annotations: { name: 'bank_pin', labels: { [STACK]: 'bank' } } } })
+  assert.equal(toVisible(ANA, 'secret', secret), undefined)
+})
+
+test("a stack's account can name no other stack, and have no other role", () => {
+  const { spec = UserSpec.create() } = user('stack:shop', { Stacks: ['shop'] })
+  validateUserSpec(spec)
+  for (const wrong of [
+    { ...spec, role: 'viewer' },
+    user('stack:shop', { Stacks: ['bank'] }).spec,
+    user('stack:shop', { Stacks: ['shop'], ViewedStacks: ['bank'] }).spec,
+    user('stack:a,b', { Stacks: ['a', 'b'] }).spec,
+    user('stack:*', { Stacks: ['*'] }).spec,
+    user('stack:', {}).spec,
+  ])
+    assert.throws(() => validateUserSpec(wrong), /Grants\.Stacks/)
+})

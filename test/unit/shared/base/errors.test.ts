@@ -1,0 +1,29 @@
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { readFile } from 'node:fs/promises'
+import { connect, type TcpNetConnectOpts } from 'node:net'
+import { test } from 'node:test'
+import { explainError, messageOf, unavailable } from '../../../../src/shared/base/errors.ts'
+
+const failureOf = (options: TcpNetConnectOpts): Promise<unknown> => once(connect(options), 'connect').catch(messageOf)
+
+test("the system's errors are shown in words, without their codes", async () => {
+  assert.equal(await readFile('/missing').catch(messageOf), 'open /missing: no such file or directory')
+  assert.equal(await failureOf({ host: '127.0.0.1', port: 1 }), 'cannot connect to 127.0.0.1:1: connection refused')
+  assert.equal(messageOf(new Error('getaddrinfo ENOTFOUND mail.test')), 'cannot look up mail.test: no such host')
+})
+
+test('the error for a host with several addresses has a message', async () => {
+  const addresses = ['127.0.0.1', '127.0.0.2'].map((address) => ({ address, family: 4 }))
+  const failure = await failureOf({
+    host: 'two.test',
+    port: 1,
+    lookup: (_host, _options, done) => done(null, addresses),
+  })
+  assert.equal(failure, 'cannot connect to 127.0.0.1:1: connection refused')
+})
+
+test("an error keeps the words of a user's program, and its explanation has the hint", () => {
+  const error = unavailable('failed', 'it logged: connect ECONNREFUSED db:5432', { hint: 'start db' })
+  assert.equal(explainError(error), 'it logged: connect ECONNREFUSED db:5432: start db')
+})

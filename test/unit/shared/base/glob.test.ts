@@ -1,0 +1,40 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import fc from 'fast-check'
+import { Glob } from '../../../../src/shared/base/glob.ts'
+
+/** Short texts of few characters, so that many match. */
+const textOf = (...units: readonly string[]): fc.Arbitrary<string> =>
+  fc.array(fc.constantFrom(...units), { maxLength: 7 }).map((parts) => parts.join(''))
+const expressionOf = (pattern: string, any: string): string => pattern.replaceAll('*', `${any}*`).replaceAll('?', any)
+
+test('patterns match what a regular expression does', () => {
+  fc.assert(
+    fc.property(textOf('a', 'b', '/', '*', '?', '[ab]'), textOf('a', 'b', '/'), (pattern, text) => {
+      assert.equal(new Glob(pattern).matches(text), new RegExp(`^${expressionOf(pattern, '[^/]')}$`).test(text))
+      if (!pattern.includes('a') && !pattern.includes('b')) return
+      const expression = new RegExp(expressionOf(pattern, '.'), 'g')
+      assert.equal(
+        new Glob(pattern, { slashes: true }).replace(text, 'x', true),
+        text.replace(expression, (found) => found && 'x'),
+      )
+    }),
+    { seed: 1, numRuns: Number(process.env['ESSAIM_FUZZ_RUNS'] ?? 2_000) },
+  )
+})
+
+test('two stars match any number of folders', () => {
+  const glob = new Glob('**/**/a', { folders: true })
+  assert.deepEqual(
+    ['a', 'b/a', 'b/c/a', 'ba', 'b/ba'].map((path) => glob.matches(path)),
+    [true, true, true, false, false],
+  )
+})
+
+test('a pattern with many stars matches in linear time', () => {
+  const pattern = `${'*a'.repeat(100)}b`
+  const text = 'a'.repeat(4_000)
+  assert.equal(new Glob(pattern).matches(text), false)
+  assert.equal(new Glob(`**/${pattern}`, { folders: true }).matches(text), false)
+  assert.equal(new Glob(pattern, { slashes: true }).replace(text, 'x', true), text)
+})

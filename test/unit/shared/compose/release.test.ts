@@ -1,0 +1,464 @@
+/** What a project for Docker Compose becomes in a cluster. */
+import assert from 'node:assert/strict'
+import { describe, test } from 'node:test'
+import fc from 'fast-check'
+import type { ReleaseService } from '../../../../src/shared/api-types/releases.ts'
+import type { ComposeFolder } from '../../../../src/shared/compose/files.ts'
+import { loadComposeFiles, type ComposeFile, type ComposeLoadOptions } from '../../../../src/shared/compose/load.ts'
+import {
+  toRelease,
+  withContexts,
+  type ProjectRelease,
+  type ReleaseInput,
+} from '../../../../src/shared/compose/release.ts'
+import { NOTHING_RUNS, type RunningStack } from '../../../../src/shared/compose/running.ts'
+import { toStack } from '../../../../src/shared/compose/stack.ts'
+
+/** By their paths in the project. A path that ends with `/` is an empty folder. */
+type Files = Readonly<Record<string, string>>
+
+function folderOf(files: Files, workingDir = '/shop'): ComposeFolder {
+  const all = new Map(Object.entries(files).map(([name, text]) => [`/shop/${name}`, Buffer.from(text)]))
+  return {
+    workingDir,
+    home: '/home/me',
+    read: (path) => all.get(path),
+    inspect(path) {
+      const start = all.get(path)
+      const below = [...all.keys()].filter((name) => name.startsWith(`${path}/`))
+      const names = below.map((name) => name.slice(path.length + 1).replace(/\/.*/, '')).filter(Boolean)
+      return start ? { kind: 'file', start } : below.length > 0 ? { kind: 'folder', names } : undefined
+    },
+  }
+}
+
+const FILES: Files = {
+  Dockerfile: 'FROM base',
+  '.dockerignore': 'data',
+  'nginx.conf': 'events {}',
+  'site/index.html': 'hello',
+  'empty/.gitkeep': '',
+  'app.data': 'SQLite format 3\0',
+  'blank.json': '',
+  'labels.env': 'a=b',
+  token: 'hush',
+}
+
+/** Returns a file whose service `web` has these lines, from line 4. */
+const web = (lines: string, rest = ''): string =>
+  `services:\n  web:\n    image: web\n    ${lines.replaceAll('\n', '\n    ')}\n${rest}`
+
+const load = (text: string, files = FILES, options: Partial<ComposeLoadOptions> = {}): ComposeFile =>
+  loadComposeFiles([], { folder: folderOf({ ...files, 'compose.yaml': text }), environment: {}, ...options })
+
+const release = (text: string, input: Partial<ReleaseInput> = {}, files = FILES): ProjectRelease =>
+  toRelease(load(text, files), { stack: 'shop', running: NOTHING_RUNS, ...input })
+
+const serviceOf = ({ request }: ProjectRelease, name = 'web'): ReleaseService =>
+  request.Services.find(({ Spec }) => Spec['Name'] === `shop_${name}`)!
+
+const at = (value: unknown, path: string): unknown =>
+  path.split('.').reduce<unknown>((inner, key) => (inner as Record<string, unknown> | undefined)?.[key], value)
+
+const running = (specs: readonly object[]): RunningStack => ({ ...NOTHING_RUNS, specs })
+const after = ({ request }: ProjectRelease): RunningStack => running(request.Services.map(({ Spec }) => Spec))
+/** Returns what runs after `docker stack deploy`, or after an earlier version of Essaim. */
+const afterSwarm = (text: string): RunningStack =>
+  running(toStack(load(text.replace(/, bind: \{.*?\}/, '')), { namespace: 'shop' }).services)
+
+const CONTAINER = 'Spec.TaskTemplate.ContainerSpec'
+const WAITING = '  app: { image: app, depends_on: { web: { condition: service_completed_successfully } } }'
+const ROUTE = 'labels: [traefik.http.routers.web.rule=Host(`a.org`)]'
+
+/** Each has the lines of `web`, a part of its request, and the rest of the file. */
+const MEANINGS: readonly (readonly [what: string, lines: string, path: string, expected: unknown, rest?: string])[] = [
+  ['a service whose end is awaited is a job', 'restart: "no"', 'Spec.Mode', { ReplicatedJob: {} }, WAITING],
+  ['a job is not repeated', 'user: me', 'Spec.TaskTemplate.RestartPolicy', { Condition: 'none' }, WAITING],
+  ['build gives a build', 'build: .', 'Build.Dockerfile', 'FROM base'],
+  ['network_mode: host joins the host', 'network_mode: host', 'Spec.TaskTemplate.Networks.0.Target', 'host'],
+  ['network_mode: none publishes nothing', 'network_mode: none\nports: [80]', 'Spec.EndpointSpec.Ports', []],
+  ['container_name is an alias', 'container_name: www', 'Spec.TaskTemplate.Networks.0.Aliases', ['www', 'web']],
+  [
+    'a link gives an alias',
+    'user: me',
+    'Spec.TaskTemplate.Networks.0.Aliases',
+    ['w', 'web'],
+    '  b: { image: b, links: ["web:w"] }',
+  ],
+  ['an operator ends a command', 'command: a "b;c" && d', `${CONTAINER}.Args`, ['a', 'b;c']],
+  ['an empty entrypoint leaves the command', 'entrypoint: []\ncommand: a b', `${CONTAINER}.Command`, ['a', 'b']],
+  ['label_file gives labels', 'label_file: labels.env', `${CONTAINER}.Labels.a`, 'b'],
+  [
+    'a platform selects nodes',
+    'platform: linux/arm64',
+    'Spec.TaskTemplate.Placement.Constraints',
+    ['node.platform.arch == aarch64'],
+  ],
+  [
+    'create_host_path creates the folder on the node',
+    'volumes: [{ type: bind, source: /a, target: /a, bind: { create_host_path: true } }]',
+    `${CONTAINER}.Mounts.0.BindOptions`,
+    { CreateMountpoint: true },
+  ],
+  [
+    'routing labels count, with the exposed port',
+    `${ROUTE}\nexpose: [9000, 3000]`,
+    'Spec.Labels',
+    {
+      'traefik.http.routers.web.rule': 'Host(`a.org`)',
+      'traefik.http.services.web-shop.loadbalancer.server.port': '3000',
+      'com.docker.stack.namespace': 'shop',
+      'com.docker.stack.image': 'web',
+    },
+  ],
+]
+
+describe('a key has the meaning that it has for Compose', () => {
+  for (const [what, lines, path, expected, rest] of MEANINGS)
+    test(what, () => assert.deepEqual(at(serviceOf(release(web(lines, rest))), path), expected))
+
+  test("braces in a variable reach the program, and Swarm's placeholders stay", () => {
+    const text = web(`environment: { A: '{{{ .Name }}}', B: '{{.Task.Slot}}', C: '{{"{{"}}' }`)
+    assert.deepEqual(at(serviceOf(release(text)), `${CONTAINER}.Env`), [
+      'A={{"{{{"}} .Name }}}',
+      'B={{.Task.Slot}}',
+      'C={{"{{"}}',
+    ])
+  })
+
+  test('a bridge becomes an overlay, and a service without a network is alone in an internal one', () => {
+    const text = web('network_mode: none', '  db: { image: db, networks: [a] }\nnetworks: { a: { driver: bridge } }')
+    const networks = (input = {}): unknown =>
+      release(text, input).request.Networks.map(({ Name, Request }) => [Name, Request['Driver'], Request['Internal']])
+    assert.deepEqual(networks(), [
+      ['shop_a', 'overlay', undefined],
+      ['shop_web-none', 'overlay', true],
+    ])
+    const existing = [{ Id: '1', Name: 'shop_a', Driver: 'bridge' }]
+    assert.equal(at(networks({ running: { ...NOTHING_RUNS, networks: existing } }), '0.1'), 'bridge')
+  })
+
+  test('routing labels do not count beside those of deploy, nor if the project has its own Traefik', () => {
+    for (const text of [
+      web(`${ROUTE}\ndeploy: { labels: [traefik.enable=false] }`),
+      web(ROUTE, '  proxy: { image: traefik:3 }'),
+    ])
+      assert.doesNotMatch(JSON.stringify(serviceOf(release(text)).Spec['Labels']), /a\.org/)
+  })
+
+  test('a step of pre_start is a job with the image, variables, networks and volumes of its service', () => {
+    const lines =
+      'build: .\nuser: me\nports: [80]\nenvironment: [A=1, B=1]\nvolumes: ["./data:/d"]\ncontainer_name: www'
+    const steps = 'pre_start: [{ command: migrate now, environment: [B=2] }, { image: busybox }]'
+    const service = serviceOf(release(web(`${lines}\n${steps}`)))
+    const [first, second] = service.PreStart!.map((Spec) => ({ Spec }))
+    const fields = ['Image', 'Args', 'Env', 'User', 'Mounts.0.Source']
+    assert.deepEqual(
+      [first, second].map((step) => fields.map((field) => at(step, `${CONTAINER}.${field}`))),
+      [
+        [at(service, `${CONTAINER}.Image`), ['migrate', 'now'], ['A=1', 'B=2'], 'me', 'shop_dir-data'],
+        ['busybox:latest', undefined, ['A=1', 'B=1'], undefined, 'shop_dir-data'],
+      ],
+    )
+    assert.deepEqual(at(first, 'Spec.TaskTemplate.Networks'), [
+      { Target: 'shop_default', Aliases: ['web-pre-start-1'] },
+    ])
+    assert.deepEqual([at(first, 'Spec.Mode'), at(first, 'Spec.EndpointSpec.Ports')], [{ ReplicatedJob: {} }, []])
+  })
+
+  test('a service with the image that another one builds shares that build, and its secret is no secret of the stack', () => {
+    const build = 'build: { args: [A=1, UNSET], target: last, secrets: [{ source: t, target: npm }] }'
+    const { request, uploads } = release(
+      web(build, '  worker: { image: "web:latest" }\nsecrets: { t: { file: token } }'),
+    )
+    const Build = {
+      Context: 'digest',
+      Dockerfile: 'FROM base',
+      Args: { A: '1' },
+      Target: 'last',
+      Secrets: { npm: btoa('hush') },
+    }
+    assert.deepEqual(
+      withContexts(request, () => 'digest').Services.map((each) => each.Build),
+      [Build, Build],
+    )
+    assert.deepEqual(
+      uploads.map(({ path, ignore, without }) => [path, ignore, without]),
+      [['/shop', 'data', ['/shop/token']]],
+    )
+    assert.deepEqual(request.Secrets, [])
+  })
+})
+
+describe('a running service keeps its meaning', () => {
+  for (const [what, lines, , , rest] of MEANINGS) {
+    test(`until the user confirms that ${what}`, () => {
+      const text = web(lines, rest)
+      const [before, fresh] = [afterSwarm(text), release(text)]
+      const kept = release(text, { running: before })
+      assert.deepEqual(after(kept), before)
+      assert.equal(kept.questions.length, 1)
+      const confirmed = release(text, { running: before, confirmed: kept.questions.map(({ ID }) => ID) })
+      assert.deepEqual([confirmed.request, confirmed.questions], [fresh.request, []])
+    })
+  }
+
+  test('with any mix of keys, whether it runs with the old meaning or the new one', () => {
+    const keys = MEANINGS.filter(([, , , , rest]) => rest === undefined).map(([, lines]) => lines)
+    const others = ['volumes: ["./data:/d", "./site:/s:ro", "./nginx.conf:/n"]', 'command: a | b']
+    const mix = fc.uniqueArray(fc.constantFrom(...keys, ...others), { minLength: 1 }).map((all) => {
+      const lines = all.flatMap((each) => each.split('\n'))
+      return [...new Map(lines.map((line) => [line.split(':')[0], line])).values()].join('\n')
+    })
+    const property = fc.property(mix, fc.constantFrom('', WAITING), (lines, rest) => {
+      const [text, fresh] = [web(lines, rest), release(web(lines, rest))]
+      assert.deepEqual(after(release(text, { running: afterSwarm(text) })), afterSwarm(text))
+      const again = release(text, { running: after(fresh) })
+      assert.deepEqual([again.request, again.questions], [fresh.request, []])
+    })
+    fc.assert(property, { seed: 1, numRuns: 200 })
+  })
+
+  test('of network_mode, also if its default network has another name', () => {
+    const text = web('network_mode: none', 'networks: { default: { name: outer, external: true } }')
+    assert.deepEqual(after(release(text, { running: afterSwarm(text) })), afterSwarm(text))
+  })
+
+  test('and loses neither a name nor a route for want of an answer', () => {
+    const renamed = release(web('container_name: new'), { running: after(release(web('container_name: old'))) })
+    assert.deepEqual(
+      [at(serviceOf(renamed), 'Spec.TaskTemplate.Networks.0.Aliases'), renamed.questions],
+      [['new', 'web'], []],
+    )
+    const [text, running] = [
+      web(`ports: [80]\n${ROUTE}`),
+      afterSwarm(web(`deploy:\n  ${ROUTE.replace('a.org', 'b.org')}`)),
+    ]
+    assert.throws(() => release(text, { running }), /runs with routes .* --confirm web\.labels/)
+    assert.deepEqual(release(text, { running, confirmed: ['web.labels'] }).request, release(text).request)
+  })
+
+  test('of a large number, which may be a password', () => {
+    const env = (value: string, input = {}): unknown =>
+      at(serviceOf(release(web(`environment: { A: ${value} }`), input)), `${CONTAINER}.Env`)
+    assert.deepEqual(env('987654321098765432'), ['A=987654321098765432'])
+    for (const [value, earlier] of [
+      ['987654321098765432', '987654321098765400'],
+      ['1_000', '1_000'],
+    ] as const)
+      assert.deepEqual(env(value, { running: afterSwarm(web(`environment: [A=${earlier}]`)) }), [`A=${earlier}`])
+    assert.deepEqual(env('5', { running: afterSwarm(web('environment: [A=4]')) }), ['A=5'])
+  })
+
+  test('of a folder of the node, also if a colleague deploys from another folder, or the service gets another name', () => {
+    const source = (text: string, bound: string, name?: string): unknown =>
+      at(
+        serviceOf(release(text, { running: afterSwarm(web(`volumes: ["${bound}:/d"]`)) }), name),
+        `${CONTAINER}.Mounts.0.Source`,
+      )
+    for (const path of ['./data', './site', './nginx.conf', '~/data'])
+      assert.equal(source(web(`volumes: ["${path}:/d"]`), '/home/ann/shop/data'), '/home/ann/shop/data')
+    assert.equal(source(web('volumes: ["./data:/other"]').replace('web:', 'www:'), './data', 'www'), '/shop/data')
+  })
+
+  test('of a volume, also after docker compose up has filled the folder', () => {
+    const text = web('volumes: ["./data:/d"]')
+    assert.deepEqual(
+      release(text, { running: after(release(text)) }, { 'data/PG_VERSION': '17' }).request,
+      release(text).request,
+    )
+  })
+})
+
+describe('a path of the project', () => {
+  test('travels with the release if it is a file or a read-only folder', () => {
+    const result = release(web('volumes: ["./nginx.conf:/etc/n.conf", "./site:/www/:ro", "/srv:/srv"]'))
+    assert.deepEqual(
+      serviceOf(result).Shipped?.map(({ Subpath, Target }) => [Subpath, Target]),
+      [
+        ['nginx.conf', '/etc/n.conf'],
+        ['', '/www'],
+      ],
+    )
+    assert.deepEqual(
+      result.uploads.map(({ kind, path }) => `${kind} ${path}`),
+      ['file /shop/nginx.conf', 'folder /shop/site'],
+    )
+    assert.deepEqual(at(serviceOf(result), `${CONTAINER}.Mounts`), [{ Type: 'bind', Source: '/srv', Target: '/srv' }])
+  })
+
+  test('becomes one volume for all services if it is writable and empty', () => {
+    const result = release(web('volumes: ["./empty:/a:ro"]', '  app: { image: app, volumes: ["./empty/:/b"] }'))
+    for (const name of ['web', 'app'])
+      assert.equal(at(serviceOf(result, name), `${CONTAINER}.Mounts.0.Source`), 'shop_dir-empty')
+    assert.match(result.warnings.join(), /compose\.yaml:4: .*becomes the volume shop_dir-empty/)
+  })
+
+  test('never becomes an empty volume in the place of data or files', () => {
+    const text = web('volumes: ["./data:/d"]')
+    const named = afterSwarm(web('volumes: ["v:/d"]', 'volumes: { v: }'))
+    const shipped = afterSwarm(web('volumes: [{ type: image, source: files, target: /d }]'))
+    assert.throws(
+      () => release(text, { running: { ...NOTHING_RUNS, earlierSpecs: afterSwarm(text).specs } }),
+      /kept this data in \/shop\/data/,
+    )
+    assert.throws(() => release(text, { running: named }), /would replace the volume shop_v/)
+    assert.throws(() => release(text, { running: shipped }), /the service runs with its files/)
+  })
+
+  test("never becomes an empty volume in the place of a colleague's folder, whatever else has changed", () => {
+    const input = { running: afterSwarm(web('volumes: ["/home/ann/shop/data:/var/db"]')) }
+    for (const text of [
+      web('volumes: ["./data:/other"]'),
+      web('volumes: ["./db:/var/db/17"]'),
+      web('volumes: ["./data:/var/db"]').replace('web:', 'www:'),
+      web('volumes: ["./data:/var/db"]', '  backup: { image: b, volumes: ["./data:/d:ro"] }'),
+    ])
+      assert.throws(() => release(text, input), /kept this data in \/home\/ann\/shop\/data/, text)
+    const beside = release(web('volumes: ["/home/ann/shop/data:/var/db", "./data:/other"]'), input)
+    assert.equal(at(serviceOf(beside), `${CONTAINER}.Mounts.1.Source`), 'shop_dir-data')
+  })
+
+  test('finds its volume again after stack rm, also if the folder has filled meanwhile', () => {
+    const input = { running: { ...NOTHING_RUNS, volumes: ['shop_dir-site', 'shop_dir-empty'] } }
+    const result = release(web('volumes: ["./site:/a", "./empty:/b"]'), input)
+    assert.equal(at(serviceOf(result), `${CONTAINER}.Mounts.0.Source`), 'shop_dir-site')
+    assert.match(result.warnings.join('\n'), /^[^\n]*the files in \.\/site are not sent$/)
+  })
+
+  test('that has become a volume travels when it has files and :ro, and the user agrees', () => {
+    const [text, running] = [web('volumes: ["./site:/s:ro"]'), after(release(web('volumes: ["./site:/s"]'), {}, {}))]
+    assert.match(release(text, { running }).questions[0]?.Text ?? '', /instead of the volume shop_dir-site/)
+    assert.equal(release(text, { running, confirmed: ['web.volumes'] }).uploads[0]?.path, '/shop/site')
+  })
+
+  test('starts at the file that names it, whose line an error has', () => {
+    const files = {
+      ...FILES,
+      'db/base.yml': 'services:\n  db:\n    volumes:\n      - ./conf:/c:ro\n      - ../site:/s\n',
+      'db/conf/a': '',
+    }
+    const text = web('extends: { file: db/base.yml, service: db }\nvolumes: ["/a:/a"]')
+    assert.throws(
+      () => release(text, {}, files),
+      /: \/shop\/db\/base\.yml:5: services\.web\.volumes\[1\]: \.\/site has files[^\n]*$/,
+    )
+    assert.equal(release(text.replace('/a:/a', '/a:/s'), {}, files).uploads[0]?.path, '/shop/db/conf')
+  })
+})
+
+for (const [Dockerfile, ignored, expected] of [
+  ['FROM base\nCOPY . .', '', /copies \.env and \.git into the image; add them to \.dockerignore$/],
+  ['FROM base\nadd --chown=app ./ /app', '.git', /copies \.env into the image; add it/],
+  ['FROM base\nCOPY [".", "/app"]', '**/.env', /copies \.git into/],
+  ['FROM base\nCOPY . .', '.*', undefined],
+  ['FROM base\nCOPY ./src .\nCOPY --from=build . .', '', undefined],
+] as const)
+  test(`${JSON.stringify(Dockerfile)} gets ${expected ? 'one' : 'no'} warning of private files if "${ignored}" is ignored`, () => {
+    const files = { Dockerfile, '.dockerignore': ignored, '.env': 'A=b', '.git/HEAD': '' }
+    const { warnings } = release('services: { web: { build: . }, worker: { build: . } }', {}, files)
+    assert.equal(warnings.length, expected ? 1 : 0, warnings.join())
+    if (expected) assert.match(warnings.join(), expected)
+  })
+
+test('the nodes are asked about a new folder and a new external volume, and not about those that the stack runs with', () => {
+  const text = web(
+    'volumes: ["./data:/a", "old:/b", "own:/c", /app/node_modules]',
+    'volumes: { old: { external: true }, own: }',
+  )
+  assert.deepEqual(release(text).checks, [
+    { Kind: 'volume', Name: 'old', Place: 'compose.yaml:4: services.web.volumes[1]' },
+    { Kind: 'no-files', Name: '/shop/data', Place: 'compose.yaml:4: services.web.volumes[0]' },
+  ])
+  assert.deepEqual(release(text, { running: after(release(text)) }).checks, [])
+})
+
+test('a volume that would be empty in a cluster is refused, unless the stack runs with it', () => {
+  const bound = web('volumes: ["v:/a"]', 'volumes: { v: { driver_opts: { type: none, o: bind, device: ./site } } }')
+  assert.throws(() => release(bound), /yaml:5: volumes\.v\.driver_opts\.device: .*absolute path/)
+  for (const text of [bound, web('volumes: [/data]')])
+    assert.deepEqual(after(release(text, { running: afterSwarm(text) })), afterSwarm(text))
+})
+
+describe('a refusal has the line and the edit', () => {
+  const CASES: readonly (readonly [lines: string, advice: RegExp, rest?: string])[] = [
+    ['volumes: ["./site:/s"]', /add :ro to send the files with the release, or use a named volume/],
+    ['volumes: ["./app.data:/s"]', /holds data/],
+    ['volumes: ["./blank.json:/s"]', /is empty and writable/],
+    ['volumes: ["./ngnix.conf:/s"]', /does not exist/],
+    ['volumes: ["./nosuch:/s:ro"]', /does not exist/],
+    ['volumes: ["~/.aws:/s:ro"]', /home folder/],
+    ['volumes: ["./site:/s:ro", /s/cache]', /create \.\/site\/cache/],
+    ['volumes: ["./data:/a"]', /cannot become separate volumes/, '  b: { image: b, volumes: ["./data/b:/b"] }'],
+    ['volumes: [/var/lib/mysql]', /name it, as in data:\/var\/lib\/mysql/],
+    ['volumes: ["data"]', /must start with \//],
+    ['volumes_from: [db]', /list the same named volumes/],
+    ['network_mode: service:db', /reach the service by its name/],
+    ['networks: { default: { ipv4_address: 10.0.0.2 } }', /remove this key/],
+    ['runtime: nvidia', /gpus: all/],
+    ['post_start: [{ command: a }]', /pre_start/],
+    ['pre_start: [{ command: a, per_replica: true }]', /once for the whole service/],
+    ['labels: [essaim.backup=off]', /move it to deploy\.labels/],
+    [ROUTE, /add expose/],
+    ['entrypoint: ""', /add the command/],
+    ['build: { ssh: [default] }', /pass a key under secrets/],
+    ['build: { dockerfile: Nosuch }', /Nosuch: no such file/],
+    ['env_file: nosuch.env', /nosuch\.env: no such file/],
+    ['stop_grace_period: soon', /use a value such as/],
+    ['depends_on: [web]', /cycle detected: shop_web -> shop_web/],
+  ]
+  for (const [lines, advice, rest] of CASES) {
+    test(lines, () => {
+      assert.throws(() => release(web(lines, rest)), {
+        code: 'compose-file',
+        message: /^compose\.yaml:4: services\.web/,
+      })
+      assert.throws(() => release(web(lines, rest)), advice)
+    })
+  }
+
+  test('for the name of the project, unless the stack runs without it', () => {
+    const text = web('hostname: ${COMPOSE_PROJECT_NAME:-a}')
+    assert.throws(() => release(text), /yaml:4: .*stack env set shop COMPOSE_PROJECT_NAME=shop$/)
+    assert.deepEqual(after(release(text, { running: afterSwarm(text) })), afterSwarm(text))
+  })
+
+  test('for all reasons at once, and a key that only tunes a container gets a warning', () => {
+    assert.throws(() => release(web('uts: host\ncpuset: "0"')), /yaml:4: .*\n.*yaml:5: /)
+    assert.deepEqual(release(web('cpu_shares: 2\nexpose: [80]')).warnings, [
+      'compose.yaml:4: services.web.cpu_shares: has no effect in a cluster',
+    ])
+  })
+})
+
+test('compose.yaml is found from a folder below it, and its override is left out with a note', () => {
+  const files = { 'compose.yaml': web('user: me'), 'compose.override.yaml': web('user: root') }
+  const file = loadComposeFiles([], { folder: folderOf(files, '/shop/src'), environment: {} })
+  assert.equal(at(file.tree, 'services.web.user'), 'me')
+  assert.match(
+    file.warnings.join('\n'),
+    /^using \.\.\/compose\.yaml\n.*add -c \.\.\/compose\.yaml -c \.\.\/compose\.override\.yaml$/,
+  )
+  assert.throws(
+    () => loadComposeFiles([], { folder: folderOf({}), environment: {} }),
+    /no compose\.yaml in \/shop or above/,
+  )
+})
+
+test('COMPOSE_FILE in .env, which Compose would follow, gets a note', () => {
+  const { warnings } = load(web('user: me'), { '.env': 'COMPOSE_FILE=compose.yaml:production.yaml' })
+  assert.match(warnings.join(), /name those files with -c/)
+})
+
+test("the stack's variables override the shell and .env, and stand in for that file", () => {
+  const text = web('env_file: .env\nenvironment: { URL: "$A $B $C" }')
+  const convert = (files: Files): ProjectRelease =>
+    toRelease(load(text, files, { environment: { A: 'shell' }, stackVariables: { A: 'stack' } }), {
+      stack: 'shop',
+      running: NOTHING_RUNS,
+    })
+  const withFile = convert({ '.env': 'A=file\nB=file' })
+  assert.deepEqual(at(serviceOf(withFile), `${CONTAINER}.Env`), ['A=stack', 'B=file', 'URL=stack file '])
+  assert.match(withFile.warnings.join('\n'), /yaml:5: the variable C is not set.*\nthe stack has its own variable A/)
+  assert.deepEqual(at(serviceOf(convert({})), `${CONTAINER}.Env`), ['A=stack', 'URL=stack  '])
+})

@@ -1,0 +1,408 @@
+/** Puts objects into a real store, and checks which problems the manager's handler reports. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import {
+  Cluster,
+  Network,
+  Node,
+  NodeAvailability,
+  NodeState,
+  Service,
+  StoredUser,
+} from '../../../../proto/gen/objects.ts'
+import { Task, TaskState, UpdateState, Volume, type DeepPartial } from '../../../../proto/gen/objects.ts'
+import { BackupSettings, CertificateState, type Maintenance } from '../../../../proto/gen/objects.ts'
+import { ProblemsRequest, type Problem } from '../../../../proto/gen/status.ts'
+import { toVisibleProblem } from '../../../../src/api/routes/status.ts'
+import { systemRandom } from '../../../../src/shared/base/ids.ts'
+import { STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
+import { createStatusHandlers } from '../../../../src/manager/control/index.ts'
+import { BackupItem } from '../../../../proto/gen/backup.ts'
+import { findBackupProblems } from '../../../../src/shared/problems/backups.ts'
+import { findCertificateProblems } from '../../../../src/shared/problems/http.ts'
+import { findKeyProblems } from '../../../../src/shared/problems/keys.ts'
+import type { NodeRoute } from '../../../../src/shared/api-types/http.ts'
+import {
+  formatMessage,
+  parseNodeReport,
+  toRouteReports,
+  type StatusFacts,
+} from '../../../../src/shared/problems/index.ts'
+import { ManualClock, memoryStore } from '../../manager/control/cluster.ts'
+
+interface Scene {
+  /** Changes to the ready nodes m1, m2, m3 and w1. */
+  readonly nodes?: Readonly<Record<string, DeepPartial<Node>>>
+  readonly managers?: readonly string[]
+  readonly unreachable?: readonly string[]
+  readonly hasLeader?: boolean
+  readonly services?: readonly Service[]
+  /** Of the service `web`, unless they name another. The oldest first. */
+  readonly tasks?: readonly TaskSketch[]
+  readonly networks?: readonly DeepPartial<Network>[]
+  readonly volumes?: readonly DeepPartial<Volume>[]
+  readonly maintenance?: DeepPartial<Maintenance>
+  readonly request?: DeepPartial<ProblemsRequest>
+  /** Time since the last task was created. */
+  readonly laterMs?: number
+}
+
+type TaskSketch = DeepPartial<Task> & { readonly state: TaskState; readonly error?: string }
+
+const DOWN = { status: { state: NodeState.DOWN } }
+const running: TaskSketch = { state: TaskState.RUNNING }
+const starting: TaskSketch = { state: TaskState.PREPARING }
+const failed: TaskSketch = { state: TaskState.FAILED, error: 'task: non-zero exit (3)' }
+const completed: TaskSketch = { state: TaskState.COMPLETE }
+const unplaced: TaskSketch = { state: TaskState.PENDING, nodeId: '', error: 'no suitable node (insufficient memory)' }
+const lost: TaskSketch = { state: TaskState.RUNNING, desiredState: TaskState.SHUTDOWN }
+const JOB = { $case: 'replicatedJob', value: { totalCompletions: 1 } } as const
+
+function service(name: string, fields: DeepPartial<Service> = {}, replicas = 1): Service {
+  const annotations = { name, labels: { [STACK_LABEL]: name } }
+  const mode = { mode: { $case: 'replicated', value: { replicas } } } as const
+  return Service.fromPartial({ id: name, ...fields, spec: { annotations, mode, ...fields.spec } })
+}
+
+async function findProblems(scene: Scene): Promise<readonly Problem[]> {
+  const { managers = ['m1', 'm2', 'm3'], services = [service('web')], tasks = [running] } = scene
+  const clock = new ManualClock()
+  const store = memoryStore(clock)
+  await store.update((view) => {
+    const maintenance = scene.maintenance && {
+      changedAtMs: store.clock.wallMs(),
+      timeoutMs: 60_000,
+      ...scene.maintenance,
+    }
+    view.create('cluster', Cluster.fromPartial({ id: 'c', http: { enabled: true }, maintenance }))
+    for (const id of ['m1', 'm2', 'm3', 'w1']) {
+      const { description, ...changes } = scene.nodes?.[id] ?? {}
+      const ready = { id, spec: {}, status: { state: NodeState.READY }, description: { hostname: id, ...description } }
+      view.create('node', Node.fromPartial({ ...ready, ...changes }))
+    }
+    for (const each of services) view.create('service', each)
+    for (const each of scene.networks ?? [])
+      view.create(
+        'network',
+        Network.fromPartial({ id: 'n', vni: 1, ipam: { configs: [{ subnet: '10.0.3.0/24' }] }, ...each }),
+      )
+    for (const each of scene.volumes ?? [])
+      view.create('volume', Volume.fromPartial({ id: 'v', name: 'data', nodeId: 'w1', hostname: 'w1', ...each }))
+  })
+  for (const [index, { state, error = '', ...fields }] of tasks.entries()) {
+    clock.advance(5_000)
+    const desiredState = state > TaskState.RUNNING ? TaskState.SHUTDOWN : TaskState.RUNNING
+    const status = { state, error, message: 'preparing', appliedAtMs: store.clock.wallMs() + 1_000 }
+    const task = { id: `t${index}`, serviceId: 'web', slot: 1, nodeId: 'w1', desiredState, status, ...fields }
+    await store.update((view) => view.create('task', Task.fromPartial(task)))
+  }
+  clock.advance(scene.laterMs ?? 2_000)
+  const members = managers.map((nodeId, raftId) => {
+    return { nodeId, raftId, voter: true, reachable: !scene.unreachable?.includes(nodeId) }
+  })
+  const raft = { status: () => ({ members, raftId: 0, leader: scene.hasLeader === false ? undefined : members[0] }) }
+  const handlers = createStatusHandlers({ store, clock, random: systemRandom, raft: raft as never })
+  return (await handlers.getProblems(ProblemsRequest.fromPartial(scene.request ?? {}))).problems
+}
+
+const claims = [{ serviceName: 'web', slots: [1] }]
+const route = (errorsPerSecond: number) => ({ id: 'web/site', requestsPerSecond: 10, errorsPerSecond })
+const updating = service('web', { updateStatus: { state: UpdateState.UPDATING } })
+
+const inCloud = { description: { localSubnets: ['172.17.0.0/16', '10.0.0.0/16'] } }
+
+const reporting = (container: object, nodeId = 'w1') => ({ reports: [{ nodeId, containers: [container] }] })
+const KILLED = { taskId: 't0', outOfMemory: true }
+
+const HEALTHY: Readonly<Record<string, Scene>> = {
+  'a kill for lack of memory in an earlier version': {
+    services: [service('web', { specVersion: 2 })],
+    tasks: [failed, { ...running, specVersion: 2 }],
+    request: reporting(KILLED),
+  },
+  "a node's claim about the task of another": { request: reporting(KILLED, 'm1') },
+  'a manager that is down for its reboot': {
+    nodes: { m2: DOWN },
+    unreachable: ['m2'],
+    maintenance: { state: 'running', members: [{ nodeId: 'm2', state: 'rebooting' }] },
+  },
+  'an upgrade that is on trial for long': { maintenance: { state: 'trial', upgrade: {} }, laterMs: 700_000 },
+  "an ingress network that overlaps with a node's network": {
+    nodes: { w1: inCloud },
+    networks: [{ spec: { ingress: true } }],
+  },
+  'a running service': {},
+  'a task that starts': { tasks: [starting] },
+  'a service that was scaled to zero after a failure': { services: [service('web', {}, 0)], tasks: [failed] },
+  'an update between its old and its new task': {
+    services: [updating],
+    tasks: [{ state: TaskState.SHUTDOWN }, starting],
+  },
+  'a new version that starts after a crash loop': {
+    services: [service('web', { specVersion: 2 })],
+    tasks: [failed, failed, failed, { ...starting, specVersion: 2 }],
+  },
+  'a single failure whose replacement runs': { tasks: [failed, running] },
+  'a crash loop whose last task keeps running': { tasks: [failed, failed, failed, running], laterMs: 20_000 },
+  'a drained worker that is switched off': {
+    nodes: { w1: { ...DOWN, spec: { availability: NodeAvailability.DRAIN } } },
+    tasks: [lost, { ...running, nodeId: 'm1' }],
+  },
+  'a current copy on a drained node': {
+    nodes: { m2: { spec: { availability: NodeAvailability.DRAIN } } },
+    volumes: [{ needed: true, replication: { copies: [{ nodeId: 'm2' }], notice: 'no automatic failover, because…' } }],
+  },
+  'a task that waits for the move of its volume': {
+    tasks: [unplaced],
+    volumes: [{ claims, operation: { id: 'move' } }],
+  },
+  'a job that has succeeded after a failed run': {
+    services: [service('web', { spec: { mode: { mode: JOB } } })],
+    tasks: [failed, { state: TaskState.COMPLETE, jobIteration: 1 }],
+  },
+  'a job that runs again after a power cut': {
+    services: [service('web', { spec: { mode: { mode: JOB } } })],
+    tasks: [{ ...failed, error: 'task: non-zero exit (255): its node went down' }, running],
+  },
+  'a few errors on a busy route': { request: { reports: [{ nodeId: 'm1', routes: [route(0.2)] }] } },
+  'a large disk with 5% free': { request: { reports: [{ nodeId: 'm1', freeBytes: 50e9, totalBytes: 1e12 }] } },
+  'a command that is repeated with a long restart delay': {
+    services: [service('web', { spec: { task: { restart: { delayNs: 60e9 } } } })],
+    tasks: [completed, completed, completed, starting],
+  },
+  'a single manager': { managers: ['m1'] },
+}
+
+for (const [name, scene] of Object.entries(HEALTHY))
+  test(`status reports no problem for ${name}`, async () => assert.deepEqual(await findProblems(scene), []))
+
+const TROUBLED: Readonly<Record<string, readonly [Scene, RegExp]>> = {
+  'an upgrade that has gone back': [
+    { maintenance: { state: 'stopped', upgrade: {}, error: 'on m2, the new essaimd did not start' } },
+    /^The upgrade has failed: on m2, the new essaimd did not start\.$/,
+  ],
+  'a reboot that waits for long': [
+    { maintenance: { state: 'running', waiting: 'm2 does not answer' }, laterMs: 700_000 },
+    /^The reboot of the nodes makes no progress: m2 does not answer\.$/,
+  ],
+  'a crash loop, also while its task runs': [
+    { tasks: [failed, failed, failed, running] },
+    /^Service web crashes again and again: it exits with code 3 \(on w1\)\.$/,
+  ],
+  'an overlay that overlaps with the network of two nodes': [
+    { nodes: { m2: inCloud, w1: inCloud }, networks: [{ spec: { annotations: { name: 'back' } } }] },
+    /^Network back \(10\.0\.3\.0\/24\) overlaps with the network 10\.0\.0\.0\/16 of node m2 and 1 other node, so/,
+  ],
+  "an overlay that overlaps with a node's IPv6 network": [
+    {
+      nodes: { w1: { description: { localSubnets: ['fd00:3::/48'] } } },
+      networks: [{ ipam: { configs: [{ subnet: 'fd00:3::/64' }] } }],
+    },
+    /\(fd00:3::\/64\) overlaps with the network fd00:3::\/48 of node w1/,
+  ],
+  'a single kill for lack of memory': [
+    { tasks: [failed, running], request: reporting(KILLED) },
+    /^A process of service web was killed, because it ran out of memory \(on w1\)\.$/,
+  ],
+  'a crash loop that includes a kill for lack of memory': [
+    { tasks: [failed, failed, failed, running], request: reporting(KILLED) },
+    /crashes again and again/,
+  ],
+  'a plain container in a crash loop': [
+    { request: reporting({ name: 'app', looping: true, exitCode: 3 }) },
+    /^On node w1, 1 container outside services crashes again and again: app exits with code 3\.$/,
+  ],
+  'a task that is not restarted': [{ tasks: [failed] }, /runs 0 of 1 task: it exits with code 3/],
+  'a replica that cannot be placed': [
+    { services: [service('web', {}, 2)], tasks: [running, { ...unplaced, slot: 2 }] },
+    /runs 1 of 2 tasks: no suitable node/,
+  ],
+  'a task that does not start for long': [{ tasks: [starting], laterMs: 700_000 }, /a task is still preparing/],
+  'an update whose new task cannot be placed': [
+    { services: [updating], tasks: [running, unplaced] },
+    /cannot continue/,
+  ],
+  'a scheduled job that has failed, during its next run': [
+    { services: [service('web', { spec: { mode: { mode: JOB } } })], tasks: [failed, { ...running, jobIteration: 1 }] },
+    /^Job web has failed/,
+  ],
+  'a dead node with its service, route, replicated volume and broken paths': [
+    {
+      nodes: { w1: DOWN, m1: { description: { networkProblems: ['m1 cannot reach the tasks on w1: silent'] } } },
+      tasks: [lost, unplaced],
+      volumes: [{ needed: true, replication: { notice: 'waiting for w1' } }],
+      request: {
+        reports: [
+          { nodeId: 'm1', routes: [route(10)] },
+          { nodeId: 'w1', error: 'the node is down' },
+        ],
+      },
+    },
+    /^Node w1 is down: it has stopped sending heartbeats\.$/,
+  ],
+  'a dead manager of three': [{ nodes: { m3: DOWN }, unreachable: ['m3'] }, /m3 is down.*the majority is lost/],
+  'a locked manager on a ready node': [{ unreachable: ['m3'] }, /cannot reach the manager on m3; if one more/],
+  'a drained manager of three that is switched off': [
+    { nodes: { m3: { ...DOWN, spec: { availability: NodeAvailability.DRAIN } } }, unreachable: ['m3'] },
+    /the majority is lost/,
+  ],
+  'two managers': [{ managers: ['m1', 'm2'] }, /has two managers/],
+  'a lost majority, whatever the store says': [
+    { hasLeader: false, unreachable: ['m2', 'm3'], tasks: [failed] },
+    /^Manager m1 has no majority, because it cannot reach m2, m3/,
+  ],
+  'both ends of a broken path': [
+    {
+      nodes: {
+        m1: { description: { networkProblems: ['m1 cannot reach the tasks on w1: firewall'] } },
+        w1: { description: { networkProblems: ['w1 cannot reach the tasks on m1: firewall'] } },
+      },
+    },
+    /^Node m1 cannot reach the tasks on w1: firewall \(and 1 more broken path\)/,
+  ],
+  'a full disk and the task that fails on it': [
+    {
+      nodes: { w1: { description: { diskNearlyFull: true } } },
+      tasks: [{ ...failed, error: 'no space left on device' }],
+    },
+    /^The disk of node w1 is nearly full/,
+  ],
+  'several nodes that do not answer': [
+    { request: { reports: ['m1', 'w1'].map((nodeId) => ({ nodeId, error: 'too late' })) } },
+    /^The nodes m1, w1 send heartbeats, but no answers to calls: too late/,
+  ],
+  'a data root without inodes': [
+    {
+      request: {
+        reports: [
+          {
+            nodeId: 'm1',
+            places: [
+              {
+                kind: 'data-root',
+                freeBytes: 15e9,
+                totalBytes: 20e9,
+                freeInodes: 5e4,
+                totalInodes: 1e6,
+                grown: [{ name: 'volume mail', bytes: 4e6, files: 9e5 }],
+              },
+            ],
+          },
+        ],
+      },
+    },
+    /m1 is filling up: 50000 of 1000000 inodes are free: .* volume mail \(4MB in 900000 files\)/,
+  ],
+  'a disk that fills': [
+    { request: { reports: [{ nodeId: 'm1', freeBytes: 1e9, totalBytes: 20e9 }] } },
+    /m1 is filling up: 1GB of 20GB are free/,
+  ],
+  'missing data and the task that waits for it': [
+    { tasks: [unplaced], volumes: [{ claims, needed: true, missing: true }] },
+    /^The data of volume data is missing/,
+  ],
+  'a copy that lags': [
+    { volumes: [{ needed: true, replication: { notice: '1 of 2 copies (m1: copying)' } }] },
+    /^Volume data is not protected as it should be: 1 of 2 copies/,
+  ],
+  'errors of a route, added up over the nodes': [
+    { request: { reports: [0, 4].map((errors, index) => ({ nodeId: `m${index + 1}`, routes: [route(errors)] })) } },
+    /^Route web\/site has answered 20% of/,
+  ],
+  'an error with control characters': [{ tasks: [{ ...failed, error: 'a\x1b[2J\nb' }] }, /: a \[2J b \(on w1\)/],
+}
+
+for (const [name, [scene, pattern]] of Object.entries(TROUBLED))
+  test(`status reports one problem for ${name}`, async () => {
+    const messages = (await findProblems(scene)).map(formatMessage)
+    assert.equal(messages.length, 1, messages.join('\n'))
+    assert.match(messages[0]!, pattern)
+  })
+
+test('a certificate is a problem when its renewal fails, or when it is from a secret and ends soon', () => {
+  const day = 86_400_000
+  const certificates = [
+    { domain: 'fine', state: 'valid', source: 'ca', notAfterMs: 3 * day },
+    { domain: 'ordering', state: 'self-signed', reason: 'the order is in progress' },
+    { domain: 'refused', state: 'valid', source: 'ca', notAfterMs: 20 * day, reason: 'refused', retryAtMs: 1 },
+    { domain: 'own', state: 'valid', source: 'secret own', notAfterMs: 10 * day },
+  ].map((fields) => CertificateState.create(fields))
+  const found = findCertificateProblems({ certificates, dateMs: 0 } as Partial<StatusFacts> as StatusFacts)
+  assert.deepEqual(found.map(formatMessage), [
+    'The certificate of refused is not renewed, and expires on 1970-01-21: refused.',
+    'The certificate of own is not renewed, and expires on 1970-01-11.',
+  ])
+})
+
+test('a key is a problem from 30 days before its end until a week after it, once for each user', () => {
+  const key = (userName: string, days: number, lastDays = 400) => {
+    const [notAfterMs, lastDateMs] = [days * 86_400_000, lastDays * 86_400_000]
+    return { id: 'k', kind: 'key', name: 'laptop', userId: userName, userName, notAfterMs, lastDateMs }
+  }
+  const keys = [key('far', 41), key('near', 40), key('near', 20), key('last', 20, 20), key('late', 9), key('gone', 2)]
+  const found = findKeyProblems({ keys, dateMs: 10 * 86_400_000 } as Partial<StatusFacts> as StatusFacts)
+  assert.deepEqual(
+    found.map(({ message, advice }) => `${message}: ${/"(.*?)"/.exec(advice)?.[1] ?? ''}`),
+    [
+      'The key laptop of user near expires on 1970-01-21: essaim key renew',
+      'The key laptop of user last expires on 1970-01-21: essaim user link last',
+      'The key laptop of user late has expired on 1970-01-10: essaim user link late',
+    ],
+  )
+})
+
+test("a viewer sees the problems of nodes and of its stacks, without details or other stacks' names", async () => {
+  const problems = await findProblems({
+    nodes: { w1: DOWN },
+    services: [service('web'), service('bank'), service('bank2')],
+    tasks: [running, { ...running, serviceId: 'bank' }, { ...failed, serviceId: 'bank2', nodeId: 'm1' }],
+    request: {
+      reports: [{ nodeId: 'm1', warnings: ['volume bank'], routes: [{ id: 'web/site', problem: 'bad hash $2y$' }] }],
+      undelivered: { bank: 'refused' },
+    },
+  })
+  const viewer = StoredUser.fromPartial({ spec: { role: 'viewer', grants: { Stacks: { values: ['web'] } } } })
+  const visible = problems.flatMap((problem) => toVisibleProblem(viewer, problem) ?? [])
+  assert.deepEqual([problems.length, ...visible.map(({ id }) => id)], [5, 'node/w1', 'route/web/site'])
+  assert.doesNotMatch(JSON.stringify(visible), /bank|hash/)
+})
+
+test('many broken routers of one stack are one problem for each service, and hide no route of another stack', async () => {
+  const quiet = { Loss: '', Problem: '', RequestsPerSecond: 0, ErrorsPerSecond: 0 }
+  const routes = [
+    ...Array.from({ length: 300 }, (_, at) => ({ ...quiet, ID: `web/r${at}`, Stack: 'web', Problem: 'wrong' })),
+    { ...quiet, ID: 'bank/site', Stack: 'bank', RequestsPerSecond: 1, ErrorsPerSecond: 1 },
+  ] as NodeRoute[]
+  const problems = await findProblems({
+    services: [service('web'), service('bank')],
+    tasks: [running, { ...running, serviceId: 'bank' }],
+    request: { reports: [{ ...parseNodeReport({ routes: toRouteReports(routes) }), nodeId: 'm1' }] },
+  })
+  assert.deepEqual(
+    problems.map(({ id }) => id),
+    ['route/bank/site', 'route/web/r0'],
+  )
+})
+
+test('a dead node names its service also before the scheduler has refused the replacement', async () => {
+  const problems = await findProblems({ nodes: { w1: DOWN }, tasks: [lost, { state: TaskState.NEW, nodeId: '' }] })
+  assert.deepEqual(
+    problems.map(({ id, services }) => [id, ...services.map(({ name }) => name)]),
+    [['node/w1', 'web']],
+  )
+})
+
+test('a failed backup of a volume is blamed on the target only if the state cannot be saved either', () => {
+  const causes = (state: string): readonly string[] | undefined => {
+    const items = [
+      BackupItem.fromPartial({ state, repository: { id: 'cluster', pruneError: 'access denied' } }),
+      BackupItem.fromPartial({ state: 'failed', repository: { id: 'volume-db', volume: { nodeId: 'w1' } } }),
+    ]
+    const settings = BackupSettings.fromPartial({ enabled: true, target: { url: 's3:example.org/backups' } })
+    return findBackupProblems({ settings, readOnly: false, items, uncovered: [], shadowed: [] }).find(
+      ({ id }) => id === 'backup/volume-db',
+    )?.causes
+  }
+  assert.deepEqual(causes('ok'), ['node/w1'])
+  assert.deepEqual(causes('failed'), ['node/w1', 'backup/cluster'])
+})

@@ -1,0 +1,119 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { TaskSpec } from '../../../../proto/gen/objects.ts'
+import {
+  findContested,
+  findDatabaseServer,
+  findKeptDatabase,
+  needsPeers,
+  type ContainerCommand,
+  type DatabaseUse,
+} from '../../../../src/shared/service-spec/databases.ts'
+
+const SCRIPTS: Readonly<Record<string, string>> = {
+  '/start.sh': '#!/bin/sh\nchown -R postgres /data\nexec gosu postgres postgres \\\n  -D /data/pg\n',
+  '/wrap.sh': '#!/bin/sh\n# postgres is started below\nexec "$@"\n',
+  '/backup.sh': '#!/bin/sh\ncase $1 in\npostgres) pg_dump -h "$@" ;;\nesac\n',
+  '/roles.sh': '#!/bin/sh\ncase $ROLE in\n  db | all) exec mysqld ;;\nesac\n',
+  '/entrypoint.sh': '#!/bin/sh\nwhile :; do pg_dumpall -h db; done\n',
+  '/db-entrypoint.sh': '#!/bin/sh\nexec docker-entrypoint.sh postgres\n',
+  '/loop.sh': '#!/bin/sh\n/loop.sh\n',
+}
+const OFFICIAL = ['docker-entrypoint.sh', 'postgres']
+const DEFAULT = '/var/lib/postgresql/data'
+
+const find = (launch: Partial<ContainerCommand>) =>
+  findDatabaseServer({ image: 'app', command: [], args: [], env: [], readScript: (path) => SCRIPTS[path], ...launch })
+
+const SERVERS: readonly (readonly [string, Partial<ContainerCommand>, string, string])[] = [
+  ['the official image', { image: 'postgres:15@sha256:ab' }, 'postgres', DEFAULT],
+  ['a variant in another registry', { image: 'host:5000/pgvector/pgvector:pg17' }, 'postgres', DEFAULT],
+  ['options instead of a command', { image: 'postgres', args: ['-c', 'fsync=on'] }, 'postgres', DEFAULT],
+  ['an image with another name', { imageCommand: OFFICIAL, env: ['PGDATA=/pg'] }, 'postgres', '/pg'],
+  ['such an image with options', { imageCommand: OFFICIAL, args: ['-D', '/pg'] }, 'postgres', '/pg'],
+  ['a shell', { command: ['sh', '-ec', 'id; A=1 exec docker-entrypoint.sh postgres'] }, 'postgres', DEFAULT],
+  ['a script', { imageCommand: ['/start.sh'] }, 'postgres', '/data/pg'],
+  ['a script that runs its arguments', { command: ['/wrap.sh'], args: ['mongod'] }, 'mongodb', '/data/db'],
+  ['an init process', { command: ['tini', '-g', '--', '/usr/sbin/mysqld', '--datadir=/my'] }, 'mysql', '/my'],
+  ['a branch of a script', { imageCommand: ['/roles.sh'] }, 'mysql', '/var/lib/mysql'],
+  ['its output in a pipe', { command: ['sh', '-c', 'mongod | tee /log # for the host'] }, 'mongodb', '/data/db'],
+  ['an init script', { command: ['sh', '-c', '/etc/init.d/postgresql start; node app'] }, 'postgres', DEFAULT],
+  ['the command service', { command: ['sh', '-c', 'service mysql start && node app'] }, 'mysql', '/var/lib/mysql'],
+  ['its working folder', { imageCommand: ['redis-server'], dir: '/data' }, 'redis', '/data'],
+  ['an entrypoint of the user', { image: 'postgres', command: ['/db-entrypoint.sh'] }, 'postgres', DEFAULT],
+  ['an entrypoint that cannot be read', { image: 'postgres', command: ['/my-entrypoint'] }, 'postgres', DEFAULT],
+  ['a variable', { args: ['sh', '-c', 'mongod --dbpath /db/${SLOT}'], env: ['SLOT=2'] }, 'mongodb', '/db/2'],
+  ['its hostname', { args: ['sh', '-c', 'redis-server --dir /kv/$HOSTNAME'], hostname: 'a' }, 'redis', '/kv/a'],
+  ['a configuration file', { image: 'valkey/valkey', args: ['/etc/valkey.conf'] }, 'redis', '/data'],
+]
+
+for (const [what, launch, kind, folder] of SERVERS)
+  test(`a database server and its folder are recognised with ${what}`, () => {
+    const server = find(launch)
+    assert.deepEqual([server?.database.kind, server?.folders[0]], [kind, folder])
+  })
+
+const OTHERS: readonly (readonly [string, Partial<ContainerCommand>])[] = [
+  ['a dump', { image: 'postgres', imageCommand: OFFICIAL, args: ['pg_dump', '-U', 'postgres', 'postgres'] }],
+  ['a loop of dumps', { image: 'postgres', command: ['sh', '-c', 'while :; do gosu postgres pg_dumpall; done'] }],
+  ['a backup script', { image: 'postgres', command: ['/backup.sh', 'postgres'] }],
+  ['a backup script called entrypoint', { image: 'postgres', imageCommand: OFFICIAL, command: ['/entrypoint.sh'] }],
+  ['a script that calls itself', { command: ['/loop.sh'] }],
+  ['a message about the server', { args: ['sh', '-c', 'echo "waiting (postgres is not ready)"; sleep 9'] }],
+  ['a reload', { image: 'postgres', args: ['pg_ctl', 'reload'] }],
+  ['an exporter', { image: 'prometheuscommunity/postgres-exporter' }],
+  ['a sentinel', { image: 'redis', args: ['redis-server', '/etc/sentinel.conf', '--sentinel'] }],
+  ['a web server', { image: 'nginx', imageCommand: ['/docker-entrypoint.sh', 'nginx', '-g', 'daemon off;'] }],
+]
+
+for (const [what, launch] of OTHERS) test(`${what} is no database server`, () => assert.equal(find(launch), undefined))
+
+/** Lines from the start scripts of applications and backup tools. */
+const MENTIONS = [
+  'case "$DB_TYPE" in\n  postgres|postgresql) port=5432 ;;\nesac',
+  'case $1 in\n  "pg" | "postgres" | "pgsql" )\n    port=5432 ;;\nesac',
+  'case $STORE in etcd | consul) port=1 ;; postgres ) port=2 ;; esac',
+  `echo "$URL" | grep -E '^(postgres|mysql)://'`,
+  '# The host is called `postgres` in our stack',
+  'wait-for db # or (postgres , if it is older)',
+  'WAIT_FOR="redis postgres"',
+  'version=$(postgres -V | cut -c 23-)',
+  'mysqld --verbose --help | grep ^datadir',
+  'redis-server --version',
+  'cat > pgbouncer.ini <<EOF\n[databases]\npostgres = host=db\nEOF',
+]
+
+for (const line of MENTIONS)
+  test(`a script with ${JSON.stringify(line)} starts no database server`, () => {
+    const readScript = (path: string) => (path === '/app.sh' ? `#!/bin/sh\n${line}\nexec node app\n` : undefined)
+    assert.equal(find({ imageCommand: ['/app.sh'], readScript }), undefined)
+  })
+
+const use = (kind: string, paths: readonly string[], mounts: readonly string[] = []): DatabaseUse => ({
+  ...{ kind, command: kind, mounts, shared: false },
+  folders: paths.map((path) => ({ path, name: path })),
+})
+
+test('an application that starts Redis as its cache may share /data, and does not count as a database', () => {
+  const server = find({ command: ['sh', '-c', 'redis-server --daemonize yes; node app'], dir: '/app' })
+  assert.equal(server?.folders.includes('/data'), false)
+  assert.deepEqual([use('redis', [], ['/uploads']), use('redis', ['/kv'])].map(findKeptDatabase), [undefined, 'redis'])
+})
+
+test('a server whose folder is unknown keeps only servers of its own kind out of its mounts', () => {
+  const contest = (kind: string) => findContested(use('postgres', ['/srv/pg']), use(kind, [], ['/srv']))
+  assert.deepEqual([contest('postgres'), contest('redis')], ['/srv/pg', undefined])
+  assert.equal(findContested(use('postgres', ['/srv/pg']), use('redis', ['/srv/pg'])), '/srv/pg')
+})
+
+for (const [expected, container] of [
+  [true, { image: 'ghcr.io/zalando/spilo-16:3.2' }],
+  [true, { image: 'shop/db', env: ['PATRONI_SCOPE=shop'] }],
+  [true, { image: 'mariadb', args: ['--wsrep-cluster-address=gcomm://db1,db2'] }],
+  [true, { image: 'bitnami/postgresql', env: ['POSTGRESQL_REPLICATION_MODE=slave'] }],
+  [false, { image: 'bitnami/postgresql', env: ['POSTGRESQL_REPLICATION_MODE=master', 'POSTGRES_DB=galera'] }],
+] as const)
+  test(`${JSON.stringify(container)} ${expected ? 'needs' : 'does not need'} the other members of its cluster`, () => {
+    const spec = TaskSpec.fromPartial({ runtime: { $case: 'container', value: container } })
+    assert.equal(needsPeers('postgres', spec), expected)
+  })

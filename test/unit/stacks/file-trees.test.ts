@@ -1,0 +1,250 @@
+/** Trees of files: from a folder through a pack into the store, and out into a folder again. */
+import assert from 'node:assert/strict'
+import { hash } from 'node:crypto'
+import * as fs from 'node:fs'
+import { tmpdir } from 'node:os'
+import { dirname, join } from 'node:path'
+import { Readable } from 'node:stream'
+import { after, test } from 'node:test'
+import { constants, createZstdCompress, zstdCompressSync } from 'node:zlib'
+import fc from 'fast-check'
+import { systemClock } from '../../../src/shared/base/clock.ts'
+import { ProjectFiles } from '../../../src/cli/stack/project-files.ts'
+import { Checkouts, FileStore, LocalTrees, sendTree, type StackFiles } from '../../../src/stacks/file-trees/index.ts'
+import { readPack } from '../../../src/stacks/file-trees/transfer.ts'
+
+const root = fs.mkdtempSync(join(tmpdir(), 'file-trees-'))
+after(() => fs.rmSync(root, { recursive: true }))
+const newFolder = (): string => fs.mkdtempSync(join(root, 'x'))
+const NEVER = new AbortController().signal
+const ALL = { excludes: () => false, mayKeepBelow: () => false, advice: '' }
+const HOUR_MS = 3_600_000
+
+function newStore({ quotaBytes = 1 << 30, roomBytes = 1 << 30 } = {}) {
+  const time = { nowMs: Date.now() }
+  const folder = newFolder()
+  const clock = { ...systemClock(), wallMs: () => time.nowMs }
+  return { store: new FileStore({ root: folder, clock, quotaBytes, roomBytes: async () => roomBytes }), time, folder }
+}
+
+type Tree = { readonly [name: string]: string | { readonly link: string } | { readonly run: string } | readonly [Tree] }
+
+function write(tree: Tree, folder = newFolder()): string {
+  for (const [name, entry] of Object.entries(tree)) {
+    const path = join(folder, name)
+    fs.mkdirSync(dirname(path), { recursive: true })
+    if (typeof entry === 'string') fs.writeFileSync(path, entry)
+    else if ('link' in entry) fs.symlinkSync(entry.link, path)
+    else if ('run' in entry) fs.writeFileSync(path, entry.run, { mode: 0o700 })
+    else write(entry[0], fs.mkdirSync(path, { recursive: true }))
+  }
+  return folder
+}
+
+function read(folder: string): object {
+  const entries = fs.readdirSync(folder).map((name) => {
+    const [path, stats] = [join(folder, name), fs.lstatSync(join(folder, name))]
+    const content = stats.isSymbolicLink()
+      ? fs.readlinkSync(path)
+      : stats.isFile()
+        ? fs.readFileSync(path, 'utf8')
+        : read(path)
+    return [name, [stats.mode, content]] as const
+  })
+  return Object.fromEntries(entries)
+}
+
+async function upload(files: StackFiles, folder: string): Promise<{ tree: string; bytes: number; rounds: number }> {
+  const local = new LocalTrees()
+  const sent = { tree: await local.addFolder(folder, ALL), bytes: 0, rounds: 0 }
+  const exchange = (pack: Readable) => files.receive(sent.tree, pack).finally(() => (sent.rounds += 1))
+  await sendTree(local, exchange, (bytes) => (sent.bytes += bytes))
+  return sent
+}
+
+const digestOf = (content: string): string => `sha256:${hash('sha256', content)}`
+const header = (digest: string, size: number): string => `${digest} ${String(size).padStart(12, '0')}\n`
+const packOf = (text: string): Readable => Readable.from([zstdCompressSync(text)])
+const pack = (...objects: readonly string[]): Readable =>
+  packOf(objects.map((text) => header(digestOf(text), Buffer.byteLength(text)) + text).join(''))
+
+test('a checkout equals the uploaded folder, whatever it held before, and writes nothing outside', async () => {
+  const outside = newFolder()
+  const { tree } = fc.letrec<{ tree: Tree }>((tie) => ({
+    tree: fc.dictionary(
+      fc.constantFrom('a', 'b', 'é 😀', '-c'),
+      fc.oneof(
+        { maxDepth: 3 },
+        fc.constantFrom('', 'one', 'two', '[]'),
+        fc.record({ link: fc.constantFrom(outside, '..', 'a') }),
+        fc.record({ run: fc.constant('one') }),
+        fc.tuple(tie('tree')),
+      ),
+      { maxKeys: 4 },
+    ),
+  }))
+  const files = newStore().store.of('shop')
+  const property = fc.asyncProperty(fc.array(tree, { minLength: 2, maxLength: 4 }), async (versions) => {
+    const [checkouts, checkout] = [new Checkouts(), newFolder()]
+    for (const folder of versions.map((version) => write(version))) {
+      await checkouts.write(files, (await upload(files, folder)).tree, checkout, NEVER)
+      assert.deepEqual(read(checkout), read(folder))
+    }
+    assert.deepEqual(fs.readdirSync(outside), [])
+  })
+  await fc.assert(property, { numRuns: 40 })
+})
+
+test('only a changed file and the folders above it travel, and another stack must send everything', async () => {
+  const { store } = newStore()
+  const folder = write({ 'lib/big': 'x'.repeat(3 << 20), 'src/app.js': 'one' })
+  assert.ok((await upload(store.of('shop'), folder)).bytes > 3 << 20)
+  assert.partialDeepStrictEqual(await upload(store.of('shop'), folder), { bytes: 0, rounds: 1 })
+  fs.writeFileSync(join(folder, 'src/app.js'), 'two')
+  const { bytes, tree } = await upload(store.of('shop'), folder)
+  assert.ok(bytes > 0 && bytes < 1_000)
+  assert.equal(await store.of('bank').has(tree), false)
+  assert.ok((await upload(store.of('bank'), folder)).bytes > 3 << 20)
+})
+
+test('a damaged object fails the checkout, and the next upload replaces it', async () => {
+  const { store, folder: stored } = newStore()
+  const [files, folder] = [store.of('shop'), write({ a: 'one' })]
+  const { tree } = await upload(files, folder)
+  fs.writeFileSync(fs.globSync(`${stored}/*/objects/${digestOf('one').slice(7)}`)[0]!, 'two')
+  await assert.rejects(new Checkouts().write(files, tree, newFolder(), NEVER), { code: 'object-damaged' })
+  assert.equal(await files.has(tree), false)
+  assert.equal((await upload(files, folder)).bytes, 3)
+})
+
+test('a file that changes between reading and sending is named', async () => {
+  const [local, folder] = [new LocalTrees(), write({ a: 'one' })]
+  await local.addFolder(folder, ALL)
+  fs.writeFileSync(join(folder, 'a'), 'two')
+  const sending = sendTree(local, (sent) => sent.toArray().then(() => [digestOf('one')]))
+  await assert.rejects(sending, { code: 'file-changed', message: /\/a has changed/ })
+})
+
+test('hostile trees are refused', async () => {
+  const file = (Name: string, more = {}) => ({
+    Name,
+    Type: 'file',
+    Mode: 0o644,
+    Digest: digestOf('one'),
+    Size: 3,
+    ...more,
+  })
+  const link = (Name: string) => ({ Name, Type: 'link', Target: '/etc' })
+  const files = newStore().store.of('shop')
+  const send = (...folders: readonly string[]) => files.receive(digestOf(folders.at(-1)!), pack('one', ...folders))
+  assert.deepEqual(await send(JSON.stringify([file('a'), link('b')])), [])
+  for (const entries of [
+    ...['..', '.', '', 'a/b', '/a', 'a\0', 'a'.repeat(256), '\ud800'].map((name) => [file(name)]),
+    [link('a'), file('a')],
+    [file('a', { Mode: 0o4755 })],
+    [file('a', { Size: 1 })],
+    [file('a', { Type: 'device' })],
+    [file('a', { Digest: 'sha256:../../../etc/shadow' })],
+    { Name: 'a' },
+  ])
+    await assert.rejects(send(JSON.stringify(entries)), { code: 'bad-tree' }, JSON.stringify(entries))
+  const nested = (levels: number, names: readonly string[]): string[] =>
+    Array.from({ length: levels }).reduce<string[]>(
+      (folders) => {
+        const Digest = digestOf(folders.at(-1)!)
+        return [...folders, JSON.stringify(names.map((Name) => ({ Name, Type: 'folder', Mode: 0o755, Digest })))]
+      },
+      ['[]'],
+    )
+  await assert.rejects(send(...nested(30, ['a', 'b'])), { code: 'tree-too-large', message: /files/ })
+  await assert.rejects(send(...nested(10, ['a'.repeat(255)])), { code: 'tree-too-large', message: /path/ })
+  await assert.rejects(send(JSON.stringify([file('a', { Size: 3 * 2 ** 30 })])), { code: 'tree-too-large' })
+})
+
+test('hostile packs are refused', async () => {
+  const files = newStore({ quotaBytes: 1 << 20 }).store.of('shop')
+  const [tree, one] = [digestOf('[]'), digestOf('one')]
+  for (const bad of [
+    packOf(`${header(one, 3)}two`),
+    packOf(`${header(one, 3)}o`),
+    packOf('x'.repeat(99)),
+    Readable.from(['tar']),
+  ])
+    await assert.rejects(files.receive(tree, bad), { code: 'bad-pack' })
+  assert.equal(files.sizeOf(one), undefined)
+  await assert.rejects(files.receive(tree, packOf(header(one, 2 ** 30))), { code: 'files-quota' })
+  const many = Array.from({ length: 300 }, (_, index) => `${index}`)
+  await assert.rejects(files.receive(tree, pack(...many)), { code: 'files-quota' })
+})
+
+test('a small pack cannot take much memory, nor make the store write without end', async () => {
+  const [files, tree] = [newStore({ quotaBytes: 2 ** 40, roomBytes: 2 ** 40 }).store.of('shop'), digestOf('[]')]
+  const wide = createZstdCompress({ params: { [constants.ZSTD_c_windowLog]: 27 } })
+  wide.write(`${header(tree, 2)}[]`)
+  wide.flush(() => wide.end())
+  await assert.rejects(files.receive(tree, wide), { code: 'bad-pack', message: /window/ })
+  await assert.rejects(files.receive(tree, packOf(header(tree, 3 * 2 ** 30))), { message: /more than a round/ })
+  const many = readPack(pack(...Array<string>(50_001).fill('')))
+  await assert.rejects(Readable.from(many).toArray(), { message: /more than a round/ })
+})
+
+test('an object that arrives twice counts once', async () => {
+  const files = newStore({ quotaBytes: 1 << 20 }).store.of('shop')
+  assert.deepEqual(await files.receive(digestOf('[]'), pack(...Array<string>(300).fill('[]'))), [])
+})
+
+test('what a killed process has left of an object goes with the next upload', async () => {
+  const { store, folder: stored } = newStore()
+  const folder = write({ a: 'one' })
+  await upload(store.of('shop'), folder)
+  const part = join(fs.globSync(`${stored}/*/objects`)[0]!, 'part.tmp')
+  fs.writeFileSync(part, 'o')
+  await upload(new FileStore({ root: stored, clock: systemClock(), roomBytes: async () => 1 << 30 }).of('shop'), folder)
+  assert.equal(fs.existsSync(part), false)
+})
+
+test('a tree that does not fit is refused before its files are sent, until older trees may go', async () => {
+  const { store, time } = newStore({ quotaBytes: 1 << 20 })
+  const [first, second] = ['a', 'b'].map((text) => write({ big: text.repeat(600 << 10), shared: 'one' }))
+  const { tree } = await upload(store.of('shop'), first!)
+  await assert.rejects(upload(store.of('shop'), second!), { code: 'files-quota' })
+  time.nowMs += 2 * HOUR_MS
+  assert.equal(await store.of('shop').has((await upload(store.of('shop'), second!)).tree), true)
+  assert.equal(await store.of('shop').has(tree), false)
+  await assert.rejects(upload(newStore({ roomBytes: 100 << 10 }).store.of('shop'), first!), { code: 'no-space' })
+})
+
+test('the files of a removed stack go after an hour, and unused trees after two weeks', async () => {
+  const { store, time } = newStore()
+  const folder = write({ a: 'one' })
+  for (const stack of ['shop', 'gone']) await upload(store.of(stack), folder)
+  const sizesAfter = async (hours: number) => {
+    time.nowMs += hours * HOUR_MS
+    await store.collect(['shop'])
+    return ['shop', 'gone'].map((stack) => store.of(stack).sizeOf(digestOf('one')))
+  }
+  assert.deepEqual(await sizesAfter(0.5), [3, 3])
+  assert.deepEqual(await sizesAfter(1), [3, undefined])
+  assert.deepEqual(await sizesAfter(15 * 24), [undefined, undefined])
+})
+
+test('a context leaves out what .dockerignore names, and the files of build secrets', async () => {
+  const kept = { 'src/a.js': '1', 'docs/keep.md': '2' }
+  const path = write({ ...kept, 'docs/other.md': '3', 'node_modules/x/y': '4', 'src/a.log': '5', token: '6' })
+  const ignore = 'node_modules\n**/*.log\ndocs\n!docs/keep.md'
+  assert.equal(
+    await new ProjectFiles().add({ path, kind: 'context', ignore, without: [join(path, 'token')] }),
+    await new LocalTrees().addFolder(write(kept), ALL),
+  )
+})
+
+test('a shipped file can be read by every user of a container', async () => {
+  const path = join(write({ 'app.conf': 'one', other: 'two' }), 'app.conf')
+  fs.chmodSync(path, 0o600)
+  const expected = write({ 'app.conf': 'one' })
+  fs.chmodSync(join(expected, 'app.conf'), 0o644)
+  assert.equal(
+    await new ProjectFiles().add({ path, kind: 'file', ignore: '' }),
+    await new LocalTrees().addFolder(expected, ALL),
+  )
+})

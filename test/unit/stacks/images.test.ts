@@ -1,0 +1,270 @@
+/** The decisions about the images of releases: who builds, who keeps, and what a log shows. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { setImmediate } from 'node:timers/promises'
+import fc from 'fast-check'
+import { BuildSpec, Node, NodeAvailability, NodeRole, NodeState, ServiceSpec } from '../../../proto/gen/objects.ts'
+import { toBuilds } from '../../../src/api/convert/release-builds.ts'
+import { listSourceImages } from '../../../src/engine/build/index.ts'
+import {
+  chooseBuildNode,
+  listKeepingManagers,
+  listKeepingWorkers,
+  type BuildPlace,
+} from '../../../src/manager/stacks/images/nodes.ts'
+import type { ReadView } from '../../../src/manager/store/index.ts'
+import { deliver } from '../../../src/stacks/images/delivery.ts'
+import { findObsolete, planKeepers, type ImageInventory } from '../../../src/stacks/images/keep-plan.ts'
+import { computeRoom } from '../../../src/stacks/images/limits.ts'
+import { RedactedOutput } from '../../../src/stacks/images/output.ts'
+import type { ImageParts } from '../../../src/stacks/images/parts.ts'
+import { SimClock } from '../../sim/clock.ts'
+
+/** Makes a node from words such as `m1 arm drained`. Names that begin with `m` are those of managers. */
+function toNode(words: string): Node {
+  const [id = '', ...traits] = words.split(' ')
+  const has = (trait: string): boolean => traits.includes(trait)
+  return Node.fromPartial({
+    id,
+    role: id.startsWith('m') ? NodeRole.MANAGER : NodeRole.WORKER,
+    spec: {
+      availability: has('drained') ? NodeAvailability.DRAIN : NodeAvailability.ACTIVE,
+      annotations: { labels: has('builder') ? { 'essaim.builder': 'true' } : {} },
+    },
+    status: { state: has('down') ? NodeState.DOWN : has('unknown') ? NodeState.UNKNOWN : NodeState.READY },
+    description: {
+      hostname: id,
+      peerAddress: `${id}:2378`,
+      featureLevel: has('old') ? 6 : 7,
+      diskNearlyFull: has('full'),
+      platform: { os: 'linux', architecture: has('arm') ? 'aarch64' : 'x86_64' },
+      resources: { memoryBytes: has('large') ? 2 ** 34 : 2 ** 31 },
+    },
+  })
+}
+
+const on = (constraint: string) => ({
+  service: ServiceSpec.fromPartial({ task: { placement: { constraints: [constraint] } } }),
+})
+
+const CHOICES: readonly (readonly [string, string, Partial<BuildPlace>, string | RegExp])[] = [
+  ['no manager builds for a user who is kept off the managers', 'm1 builder, m2, w1', { workersOnly: true }, 'w1'],
+  ['a manager that is not the leader builds', 'm1, m2, w1 large', {}, 'm2'],
+  ['the node with the cache builds', 'm1, m2 large', { cacheNodeIds: ['m1', 'm2'] }, 'm1'],
+  ['without a cache, the node with the most memory builds', 'm1 large, m2', {}, 'm1'],
+  [
+    'a node that is down, full or too old does not build',
+    'm1, m2 down, m3 full, m4 old',
+    { cacheNodeIds: ['m2'] },
+    'm1',
+  ],
+  ['a node that has just failed does not build', 'm1, m2', { cacheNodeIds: ['m2'], failedNodeIds: ['m2'] }, 'm1'],
+  ['a worker of the service builds instead of a drained manager', 'm1 drained, w1, w2', on('node.hostname==w2'), 'w2'],
+  [
+    'a worker of the service builds if no manager has its architecture',
+    'm1, w1 arm, w2 arm',
+    on('node.hostname==w2'),
+    'w2',
+  ],
+  ['an image keeps its architecture in a mixed cluster', 'm1, m2, w1 arm', { architecture: 'arm64' }, 'w1'],
+  ['a named platform decides', 'm1, m2 arm', { spec: BuildSpec.fromPartial({ platform: 'linux/amd64' }) }, 'm1'],
+  [
+    'only a node with the label builds, also if it is drained',
+    'm1, w1 builder drained',
+    { cacheNodeIds: ['m1'] },
+    'w1',
+  ],
+  [
+    'no other node builds while the one with the label is down',
+    'm1, w1 builder down',
+    {},
+    /has the label essaim.builder/,
+  ],
+  ['a worker that may not run the service never builds', 'm1 full, w1', on('node.role==manager'), /no amd64 node/],
+]
+
+for (const [name, nodes, place, expected] of CHOICES)
+  test(name, () => {
+    const all = nodes.split(', ').map(toNode)
+    const view = { list: () => all, byName: () => [] } as unknown as ReadView
+    const usual = {
+      spec: BuildSpec.create(),
+      service: undefined,
+      cacheNodeIds: [],
+      architecture: '',
+      failedNodeIds: [],
+    }
+    const choose = (): string => chooseBuildNode(view, { ...usual, leaderId: 'm1', workersOnly: false, ...place }).id
+    if (typeof expected === 'string') assert.equal(choose(), expected)
+    else assert.throws(choose, expected)
+  })
+
+test('a new leader gives copies to the managers that it has not heard from yet', () => {
+  const all = ['m1 unknown', 'm2 down', 'm3 full', 'w1'].map(toNode)
+  assert.deepEqual(listKeepingManagers({ list: () => all } as unknown as ReadView), ['m1'])
+})
+
+test('a worker keeps a copy only of the images that it may run', () => {
+  const all = ['m1', 'w1', 'w2 down', 'w3'].map(toNode)
+  const keepers = (constraint: string) =>
+    listKeepingWorkers({ list: () => all } as unknown as ReadView, on(constraint).service)
+  assert.deepEqual(keepers('node.role==manager'), [])
+  assert.deepEqual(keepers('node.hostname!=w1'), ['w3'])
+})
+
+test('a built image ends up on two nodes, one of them a manager, and then stays there', () => {
+  const node = fc.record({ isManager: fc.boolean(), has: fc.boolean(), keeps: fc.boolean() })
+  const property = fc.property(fc.array(node, { minLength: 1, maxLength: 6 }), (facts) => {
+    fc.pre(facts.some(({ has }) => has))
+    const only = (is: boolean) => new Set(is ? ['D'] : [])
+    const nodes = facts.map(({ isManager, has, keeps }, index) => ({
+      nodeId: `${index}`,
+      isManager,
+      digests: only(has),
+      pulled: only(has),
+      kept: only(keeps),
+    }))
+    const candidates = nodes.toSorted((a, b) => Number(b.isManager) - Number(a.isManager)).map(({ nodeId }) => nodeId)
+    const round = (before: readonly ImageInventory[]): readonly ImageInventory[] => {
+      const { keeperIds, newKeeperIds } = planKeepers('build.invalid/shop/web:1@D', before, candidates)
+      return before.map((each) => {
+        const keeps = [...keeperIds, ...newKeeperIds].includes(each.nodeId)
+        return { ...each, digests: only(keeps || each.digests.has('D')), kept: only(keeps) }
+      })
+    }
+    const settled = round(round(nodes))
+    const keepers = settled.filter(({ kept }) => kept.size > 0)
+    assert.equal(keepers.length, Math.min(2, nodes.length))
+    assert.equal(
+      keepers.some(({ isManager }) => isManager),
+      nodes.some(({ isManager }) => isManager),
+    )
+    assert.deepEqual(round(settled), settled)
+  })
+  fc.assert(property)
+})
+
+test('an image from a registry is protected where it was pulled, and is copied only to a node that may run it', () => {
+  const [none, it] = [new Set<string>(), new Set(['D'])]
+  const manager = { nodeId: 'm1', isManager: true, digests: none, pulled: none, kept: none }
+  const worker = { ...manager, nodeId: 'w1', isManager: false, digests: it }
+  const plan = (pulled: Set<string>) => planKeepers('web:1@D', [manager, { ...worker, pulled }], ['m1', 'w1'])
+  assert.deepEqual(plan(it), { reference: 'web:1@D', keeperIds: ['w1'], newKeeperIds: [] })
+  assert.deepEqual(plan(none).newKeeperIds, ['m1'])
+  const nodes = [manager, { ...worker, pulled: it }, { ...manager, nodeId: 'w2', isManager: false }]
+  assert.deepEqual(planKeepers('web:1@D', nodes, ['m1', 'w1', 'w2'], ['w1', 'w2']).newKeeperIds, ['w2'])
+})
+
+test('a manager that is too busy to answer is still a source, if no other node has the image', async () => {
+  const sources: unknown[] = []
+  const peers = {
+    managers: () => ['busy', 'm2'],
+    askEach: async () => [{ nodeId: 'busy' }, { nodeId: 'm2', reply: {} }],
+    call: async (_node: string, _call: string, { nodeIds }: { nodeIds: unknown }) => sources.push(nodeIds),
+  }
+  const images = [{ reference: 'app:1', registryAuth: '', nodeIds: ['m2'], count: 1 }]
+  await deliver({ clock: new SimClock(), peers } as unknown as ImageParts, { images }, new AbortController().signal)
+  assert.deepEqual(sources, [['busy']])
+})
+
+test('a worker that never finishes its fetch does not hold up a release', async () => {
+  const [clock, nodeIds, fetched] = [new SimClock(), ['hung', 'w2'], [] as string[]]
+  const peers = {
+    managers: () => [],
+    askEach: async () => nodeIds.map((nodeId) => ({ nodeId, reply: {} })),
+    call: async (nodeId: string) => (nodeId === 'hung' ? new Promise(() => undefined) : fetched.push(nodeId)),
+  }
+  const images = Array.from({ length: 20 }, (_, at) => ({
+    reference: `app:${at}`,
+    registryAuth: '',
+    nodeIds,
+    count: 2,
+  }))
+  const delivered = deliver({ clock, peers } as unknown as ImageParts, { images }, new AbortController().signal)
+  await clock.run(121_000)
+  assert.equal(await Promise.race([delivered, setImmediate('waiting')]), undefined)
+  assert.equal(fetched.length, 20)
+})
+
+test('services that share an image ask each node once, and fetch it once for each login', async () => {
+  const [nodeIds, calls] = [['w1', 'w2', 'w3'], [] as string[]]
+  const peers = {
+    managers: () => [],
+    askEach: (ask: (nodeId: string) => Promise<unknown>) =>
+      Promise.all(nodeIds.map(async (nodeId) => ({ nodeId, reply: await ask(nodeId) }))),
+    async call(nodeId: string, name: string, { registryAuth = '' }) {
+      calls.push(`${name} ${nodeId} ${registryAuth}`.trim())
+      return {}
+    },
+  }
+  const images = [
+    { reference: 'app:1', registryAuth: '', nodeIds: ['w1', 'w2'], count: 1 },
+    { reference: 'app:1', registryAuth: '', nodeIds: ['w1', 'w3'], count: 2 },
+    { reference: 'app:1', registryAuth: 'login', nodeIds: ['w3'], count: 1 },
+  ]
+  await deliver({ clock: new SimClock(), peers } as unknown as ImageParts, { images }, new AbortController().signal)
+  const fetches = ['w1', 'w3', 'w3 login'].map((each) => `images.fetch ${each}`)
+  assert.deepEqual(calls.sort(), [...fetches, ...nodeIds.map((id) => `images.find ${id}`)])
+})
+
+test('a built image goes with its last release, and the cache with the last image of its service', () => {
+  const [web, old, next] = ['web', 'old', 'next'].map((name) => `build.invalid/shop/${name}`)
+  const [a, b] = ['a', 'b'].map((digit) => `sha256:${digit.repeat(64)}`)
+  const kept = [`${web}:aaaaaaaaaaaa`, `${web}@${a}`, `${web}:cache-1`, `${next}:cccccccccccc`]
+  const obsolete = [`${web}:bbbbbbbbbbbb`, `${web}@${b}`, `${old}:aaaaaaaaaaaa`, `${old}:cache-1`, `${old}:failed-1`]
+  assert.deepEqual(findObsolete([...kept, ...obsolete], [`${web}:aaaaaaaaaaaa@${a}`], [next!]), obsolete)
+})
+
+test('a log hides a secret, however the output is divided', () => {
+  const secret = '{\n  //registry/:_authToken=npm_0123456789\r\n}\n'
+  const filler = fc.constantFrom('', 'text', '\n', 'x'.repeat(65_530))
+  const property = fc.property(filler, filler, fc.array(fc.integer({ min: 1, max: 40_000 })), (head, tail, sizes) => {
+    let [log, rest] = ['', `${head}${secret}${tail}Bearer npm_0123456789 ${tail}`]
+    const output = new RedactedOutput([Buffer.from(secret)], (text) => (log += text))
+    for (const size of sizes.flatMap((each) => [each, each % 7])) {
+      output.write(rest.slice(0, size))
+      rest = rest.slice(size)
+    }
+    output.write(rest)
+    output.end()
+    assert.equal(log.replaceAll(/\n+/g, ''), `${head}{  ***}${tail}Bearer *** ${tail}`.replaceAll('\n', ''))
+  })
+  fc.assert(property, { numRuns: 50 })
+})
+
+test('a build cannot have so many lines of secrets that hiding them blocks its node', () => {
+  const convert = (lines: number) => {
+    const Build = {
+      Context: `sha256:${'a'.repeat(64)}`,
+      Dockerfile: 'FROM a',
+      Secrets: { a: btoa('line\r\n'.repeat(lines)) },
+    }
+    return toBuilds('shop', [{ Spec: { Name: 'shop_web' }, Build }])
+  }
+  assert.equal(convert(4_000).builds.length, 1)
+  assert.throws(() => convert(200_000), { code: 'bad-build', message: /5000 lines/ })
+})
+
+test('a disk without inodes has no room for a build', () => {
+  const disk = { blocks: 2 ** 24, bavail: 2 ** 23, bsize: 4_096 }
+  assert.ok(computeRoom({ ...disk, files: 4e6, ffree: 9e4 }) < 0)
+  assert.ok(computeRoom({ ...disk, files: 4e6, ffree: 2e5 }) > 0)
+  assert.ok(computeRoom({ ...disk, files: 0, ffree: 0 }) > 0)
+})
+
+test('the images of a Dockerfile are those of the stages that the target needs', () => {
+  const dockerfile = `ARG NODE=20
+FROM node:$NODE-$TARGETARCH AS tools
+RUN --mount=type=bind,from=alpine:3,target=/a --mount=type=cache,target=/b true
+FROM golang AS unused
+FROM tools AS more
+FROM scratch AS web
+COPY --from=more /a /
+COPY --from=0 /a /
+COPY --from=ghcr.io/astral-sh/uv /uv /`
+  assert.deepEqual(listSourceImages(dockerfile, { target: 'web', args: { NODE: '24' }, platform: 'linux/arm64' }), [
+    'node:24-arm64',
+    'alpine:3',
+    'ghcr.io/astral-sh/uv',
+  ])
+})
